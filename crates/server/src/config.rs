@@ -69,6 +69,8 @@ pub struct GatewayConfig {
     pub allows_plain_sign_in: bool,
     /// The id of an access key that signs in to the console as the administrator.
     pub root_key: Option<String>,
+    /// The history that new buckets get from now on. Zero means none.
+    pub default_history: Option<Duration>,
     /// The proxies whose headers about the client count.
     pub proxies: TrustedProxies,
     /// Time after which an idle connection is closed.
@@ -203,6 +205,7 @@ impl Default for GatewayConfig {
             has_console: true,
             allows_plain_sign_in: false,
             root_key: None,
+            default_history: None,
             proxies: TrustedProxies::default(),
             idle_timeout: Duration::from_secs(75),
             skips_auth: false,

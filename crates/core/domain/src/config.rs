@@ -1,8 +1,8 @@
 //! Configuration: small documents that change rarely, and that every gateway needs.
 //!
 //! A row has a path such as `kms/default/1`, a JSON document, and perhaps a secret. The state
-//! machine reads neither. A change names the revision that its author has read, and is refused if
-//! there was another change since then.
+//! machine reads only few of them. A change names the revision that its author has read, and is
+//! refused if there was another change since then.
 //!
 //! The rows below [`IDENTITIES`] are users, groups, roles, policies and their keys. There can be
 //! many, so they have their own limits and their own read. An empty document removes one.
@@ -29,6 +29,20 @@ pub const LOST_KEY: &[u8] = br#"{"lost":true}"#;
 /// The path of a row that names a generated cluster secret of which nobody may have a copy. Its
 /// document is the id of that secret's backup key as a JSON string, or `null` after a confirmation.
 pub const UNCONFIRMED_SECRET: &str = "servers/unconfirmed-secret";
+
+/// The path of the row with the history of new buckets. Its document is a number of seconds as a
+/// JSON string, or `null`.
+pub const DEFAULT_HISTORY: &str = "servers/default-history";
+
+/// The path of the row whose secret has the [`root_key_hash`] of each root key that was set, newest
+/// first. The first one is the root key of the store.
+pub const ROOT_KEYS: &str = "servers/root-keys";
+
+/// Returns the entry for a key in [`ROOT_KEYS`].
+pub fn root_key_hash(id: &str, secret: &[u8]) -> [u8; 32] {
+    let setting = [b"root key ", id.as_bytes(), b"\n", secret].concat();
+    *crate::ChunkId::of(&setting).as_bytes()
+}
 
 /// The beginning of the paths of identities.
 pub const IDENTITIES: &str = "iam/";

@@ -11,6 +11,7 @@
 pub(crate) mod audit;
 mod bodies;
 mod cursors;
+mod default_history;
 mod read;
 mod revert;
 mod rules;

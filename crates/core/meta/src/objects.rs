@@ -517,6 +517,7 @@ impl Machine<'_> {
         };
         self.put(Table::Buckets, &keys::bucket(bucket), &row)?;
         self.add_usage(bucket, attributes)?;
+        self.begin_default_history(bucket)?;
         self.record_bucket(EventKind::BucketCreated, bucket)
     }
 }

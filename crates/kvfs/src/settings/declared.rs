@@ -214,6 +214,9 @@ pub const SERVER: Role = Role {
         setting("VOTERS", "voters", "3", "Servers that vote on the metadata: 1, 3, 5 or 7"),
         setting("ROOT_USER", "", "",
             "Access key id of the administrator. MINIO_ROOT_USER and MINIO_ACCESS_KEY work too"),
+        setting("DEFAULT_HISTORY", "", "",
+            "History of each new bucket, such as 7d. The store keeps the value until a server \
+            starts with another one, or with off"),
         setting("BUCKETS", "", "",
             "Buckets to create, separated by commas. NAME:public allows anonymous reads. \
             MINIO_DEFAULT_BUCKETS works too"),

@@ -90,6 +90,7 @@ fn read_all(reader: &mut RoleReader, root_names: [&str; 2], places: Places) -> S
         },
         gateway: Some(GatewayConfig {
             root_key: root.as_ref().map(|it| it.id.clone()),
+            default_history: reader.optional("DEFAULT_HISTORY", "off, or 1s to 36500d", history_of),
             ..gateway(reader, tls.is_some())
         }),
         peers: Peers::Gossip(Box::new(cluster(reader, root))),
@@ -120,6 +121,16 @@ fn read_all(reader: &mut RoleReader, root_names: [&str; 2], places: Places) -> S
         drops_root: reader.switch("DROP_ROOT"),
         ..Settings::default()
     }
+}
+
+fn history_of(text: &str) -> Option<std::time::Duration> {
+    if text.eq_ignore_ascii_case("off") {
+        return Some(std::time::Duration::ZERO);
+    }
+    let keep = durations::parse(text).ok()?;
+    (1..=36_500 * 86_400)
+        .contains(&keep.as_secs())
+        .then_some(keep)
 }
 
 fn cluster(reader: &mut RoleReader, root: Option<NewAccessKey>) -> ClusterConfig {

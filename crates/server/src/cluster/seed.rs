@@ -11,8 +11,7 @@ use api::reads::Credential;
 use api::{AdminError, Query};
 use bootstrap::client_file::secret_text;
 use bootstrap::{BackupKey, Secret};
-use domain::ChunkId;
-use domain::config::{UNCONFIRMED_SECRET, Value};
+use domain::config::{DEFAULT_HISTORY, ROOT_KEYS, UNCONFIRMED_SECRET, Value, root_key_hash};
 use domain::sigv4::AccessKey;
 use membership::secret::fingerprint;
 use membership::trust::derive;
@@ -28,10 +27,7 @@ pub const ROWS: &str = "servers/";
 /// Its secret is the access key of `kvfs keys env`. Its document can name a key that this replaces.
 const COMMAND_KEY: &str = "servers/access-key";
 
-/// Its secret has the hashes of the root keys that were set, newest first.
-const ROOT_KEYS: &str = "servers/root-keys";
-
-/// The most hashes there.
+/// The most hashes in [`ROOT_KEYS`].
 const KEPT_ROOT_KEYS: usize = 32;
 
 /// Registers the keys, and completes the file for commands. Can be repeated.
@@ -50,6 +46,7 @@ pub async fn register(state: &State) -> Result<()> {
     state.gossiper.report.lock().has_proven_secret = true;
 
     mark_generated_secret(state).await?;
+    default_history(state).await?;
     let command_key = command_key(state).await?;
     if let Some(root) = &state.settings.root {
         root_key(state, root)
@@ -107,6 +104,20 @@ pub async fn set_mark(state: &State, name: &str, text: &str) -> Result<()> {
         return Ok(());
     }
     row.name = (!text.is_empty()).then(|| text.into());
+    row.write(state).await
+}
+
+/// Stores the setting, if this server has it. So one that lacks it takes no protection away.
+async fn default_history(state: &State) -> Result<()> {
+    let Some(keep) = state.gateway.default_history else {
+        return Ok(());
+    };
+    let seconds = (!keep.is_zero()).then(|| keep.as_secs().to_string());
+    let mut row = Row::read(state, DEFAULT_HISTORY).await?;
+    if row.name == seconds {
+        return Ok(());
+    }
+    row.name = seconds;
     row.write(state).await
 }
 
@@ -203,7 +214,7 @@ async fn root_key(state: &State, key: &NewAccessKey) -> Result<()> {
         Some(last) => state.keys.all().all(|it| keyed_hash(it) != *last),
         None => state.book.others().is_empty(),
     };
-    let hash = *ChunkId::of(setting.as_bytes()).as_bytes();
+    let hash = root_key_hash(&key.id, key.secret.as_bytes());
     let known = Row::read(state, ROOT_KEYS)
         .await?
         .secret

@@ -63,7 +63,7 @@ impl Machine<'_> {
         }
     }
 
-    fn act(&mut self, bucket: &BucketName, action: &Action) -> Result<(), CommandError> {
+    pub(super) fn act(&mut self, bucket: &BucketName, action: &Action) -> Result<(), CommandError> {
         let feed = of_bucket(&*self.tables, bucket)?;
         match action {
             Action::Keep(rule) => self.keep(bucket, *rule),

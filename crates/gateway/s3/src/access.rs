@@ -15,6 +15,7 @@ mod authorization;
 mod budget;
 pub mod lock;
 pub mod policy;
+pub mod survey;
 
 use serde::{Deserialize, Serialize};
 
@@ -83,12 +84,25 @@ pub struct AccessRequest<'c, 'a> {
     /// The ACL that can give the right, and its name there. `None` if only the owner of the bucket
     /// and its policy can give it.
     pub grant: Option<(&'a Acl, Permission)>,
-    /// Whether the request must be allowed with any tags that the object might have.
-    pub has_unknown_tags: bool,
+    /// The requests that it stands for.
+    pub case: Case,
     /// The values for conditions, except those about the caller.
     pub values: Values<'a>,
     /// The work that its policies may still cause.
     pub budget: &'a Budget,
+}
+
+/// The requests that an [`AccessRequest`] stands for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Case {
+    /// Only itself.
+    Exact,
+    /// It must be allowed with any tags that the object might have.
+    AnyTags,
+    /// Its key is a prefix, and only the caller is known. A refusal holds for all such requests.
+    Best,
+    /// The same, but a permission holds for all of them.
+    Worst,
 }
 
 /// Returns the value of a condition key about the time.

@@ -102,14 +102,19 @@ pub enum Setting {
 impl Bucket {
     /// Returns the settings that decide about access.
     pub fn scope(&self) -> Scope<'_> {
-        Scope::Bucket(BucketRules {
+        Scope::Bucket(self.rules())
+    }
+
+    /// Returns these settings alone.
+    pub fn rules(&self) -> BucketRules<'_> {
+        BucketRules {
             acl: &self.acl,
             policy: self.policy.as_ref(),
             public_access: self.public_access.unwrap_or_default(),
             ownership: self.ownership,
             versioning: self.versioning,
             encryption: self.encryption.as_ref(),
-        })
+        }
     }
 
     /// Changes a setting.

@@ -275,6 +275,7 @@ fn for_bucket<'a>(bucket: BucketRules<'a>, access: &AccessRequest<'a, '_>) -> Ve
 mod tests {
     use super::*;
     use crate::access::Budget;
+    use crate::access::Case;
     use crate::access::acl::Permission;
 
     #[test]
@@ -322,7 +323,7 @@ mod tests {
                     action: "s3:GetObject",
                     resource: "arn:aws:s3:::b/k",
                     grant: Some((&acl, Permission::Read)),
-                    has_unknown_tags: false,
+                    case: Case::Exact,
                     values: &|_, _| None,
                     budget: &Budget::default(),
                 };

@@ -17,6 +17,7 @@ mod condition;
 mod denials;
 mod document;
 mod keys;
+mod prefixes;
 mod principal;
 mod shape;
 mod statement;
@@ -26,7 +27,7 @@ use std::cell::RefCell;
 
 use serde::{Deserialize, Serialize};
 
-pub use self::actions::{names_action, s3_action, with_version, without_version};
+pub use self::actions::{bucket_actions, names_action, s3_action, with_version, without_version};
 pub use self::binding::{Binding, Names};
 use self::condition::Condition;
 use self::document::{Document, Effect};
@@ -229,6 +230,13 @@ impl Policy {
             Some(None) => format!("statement {}", at + 1),
             Some(Some(sid)) => format!("statement {} ({sid:?})", at + 1),
         }
+    }
+
+    /// Returns the JSON of the statement at an index.
+    pub fn json_of(&self, at: usize) -> Option<String> {
+        let document: serde_json::Value = serde_json::from_str(&self.text).ok()?;
+        let all = document.get("Statement")?;
+        Some(all.get(at).unwrap_or(all).to_string())
     }
 
     /// Returns whether `kvfs bucket access` or the console has written one of the statements.

@@ -8,7 +8,9 @@ use super::parameters::{Parameters, shown};
 use super::rows::{self, Entity, Kind, Managed, Provider, Row};
 use super::{Directory, Identities};
 use crate::access::arn::{Arn, account_number, is_account};
-use crate::access::{AccessRequest, Budget, Caller, MemberKind, Scope, Values, Verdict, authorize};
+use crate::access::{
+    AccessRequest, Budget, Caller, Case, MemberKind, Scope, Values, Verdict, authorize,
+};
 use crate::wire::error::{Code, Result, S3Error};
 use crate::wire::xml::XmlWriter;
 
@@ -120,7 +122,7 @@ impl<'a> Request<'a> {
                 action,
                 resource,
                 grant: None,
-                has_unknown_tags: false,
+                case: Case::Exact,
                 values: &values,
                 budget: &Budget::default(),
             },

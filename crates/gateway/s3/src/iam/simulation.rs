@@ -10,7 +10,7 @@ use super::parameters::{Parameters, invalid, shown};
 use super::request::{Request, Rows, at_most, members};
 use crate::access::arn::with_account_number;
 use crate::access::policy::{has_value, is_key, s3_action, without_version};
-use crate::access::{AccessRequest, Budget, Values};
+use crate::access::{AccessRequest, Budget, Case, Values};
 use crate::wire::error::Result;
 use crate::wire::xml::XmlWriter;
 
@@ -76,7 +76,7 @@ pub(super) fn simulate(request: &Request<'_>, xml: &mut XmlWriter) -> Rows {
                     action,
                     resource: target,
                     grant: None,
-                    has_unknown_tags: false,
+                    case: Case::Exact,
                     values: &|key, any_case| {
                         values(key, any_case).filter(|_| has_value(action, key))
                     },

@@ -12,7 +12,7 @@ use super::{Directory, Identities, session_policy};
 use crate::access::arn::{Arn, account_number};
 use crate::access::caller::WebIdentity;
 use crate::access::policy::SESSION_CLAIMS;
-use crate::access::{AccessRequest, Budget, Caller, Scope, Values, authorize};
+use crate::access::{AccessRequest, Budget, Caller, Case, Scope, Values, authorize};
 use crate::wire::error::{Code, Result, S3Error};
 use crate::wire::xml::XmlWriter;
 
@@ -182,7 +182,7 @@ fn trust(
         action,
         resource: &arn_of(account, role),
         grant: None,
-        has_unknown_tags: false,
+        case: Case::Exact,
         values,
         budget: &Budget::default(),
     };

@@ -146,6 +146,12 @@ pub fn s3_action(text: &str) -> Option<&'static str> {
     all.find(|action| action.eq_ignore_ascii_case(text))
 }
 
+/// Returns the actions that requests can need in a bucket, and whether each is about an object.
+pub fn bucket_actions() -> impl Iterator<Item = (&'static str, bool)> {
+    let in_buckets = checked().filter(|it| it.1 != Account);
+    in_buckets.map(|(action, on)| (action, on == Object))
+}
+
 /// Returns all actions with their resources.
 pub(super) fn known() -> impl Iterator<Item = (&'static str, On)> {
     checked().chain(with(Unused))

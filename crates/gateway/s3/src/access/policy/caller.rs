@@ -151,6 +151,22 @@ impl Caller {
         self.identity()?.session.as_ref()
     }
 
+    /// Returns the policies of a member and of its groups.
+    pub fn policies(&self) -> &[Arc<NamedPolicy>] {
+        self.identity().map_or(&[], |it| &it.policies)
+    }
+
+    /// Returns the name of the user, `ROLE/SESSION`, or the account. Empty without a key.
+    pub fn name(&self) -> String {
+        match (self.member(), self.session()) {
+            (Some(role), Some(session)) if role.kind == MemberKind::Role => {
+                format!("{}/{}", role.name, session.name)
+            }
+            (Some(member), _) => member.name.clone(),
+            (None, _) => self.account().unwrap_or_default().into(),
+        }
+    }
+
     /// Returns whether the caller is a user or role without any policy.
     pub fn has_no_policies(&self) -> bool {
         let identity = self.identity();
@@ -165,7 +181,7 @@ impl Caller {
             statements.any(|it| it.effect == Effect::Allow && it.actions.has_action(action))
         };
         let limit = self.session().and_then(|it| it.policy.as_ref());
-        let policies = self.identity().map_or(&[][..], |it| &it.policies);
+        let policies = self.policies();
         self.account().is_some()
             && limit.is_none_or(allows)
             && (self.member().is_none() || policies.iter().any(|it| allows(&it.policy)))

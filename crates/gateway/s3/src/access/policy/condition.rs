@@ -142,6 +142,11 @@ impl Condition {
             && self.set != Some(Set::AllValues)
     }
 
+    /// Returns whether it holds exactly for the values that match one of its patterns.
+    pub fn is_pattern(&self) -> bool {
+        matches!(self.operator, Operator::Equals | Operator::Like) && !self.is_negative
+    }
+
     /// Returns whether only certain users or networks satisfy the condition.
     pub fn limits_callers(&self) -> bool {
         let is_narrow = |expected: &Template| match self.operator {

@@ -7,7 +7,7 @@ use super::principal::{self, Principal, PrincipalMatch};
 use super::template::Template;
 use super::{Kind, keys, malformed};
 use crate::access::arn::{Arn, with_account_number};
-use crate::access::{AccessRequest, Values};
+use crate::access::{AccessRequest, Case, Values};
 use crate::wire::error::Result;
 
 /// The actions that a trust policy can name. Templates for Kubernetes often have the last one.
@@ -139,6 +139,10 @@ impl Statement {
             principal::best_match(&self.principals, self.effect, access, written_at)?
         };
 
+        if matches!(access.case, Case::Best | Case::Worst) {
+            return self.counts_for_prefix(access, values).then_some(meant);
+        }
+
         // A variable without a value matches nothing, unless that would open something.
         let if_unknown = self.resources.is_negated && self.effect == Effect::Allow;
         let hits = |it: &Template| {
@@ -147,7 +151,7 @@ impl Statement {
         };
         let has_resource = self.resources.patterns.iter().any(hits) != self.resources.is_negated;
         let holds = |it: &Condition| {
-            if access.has_unknown_tags && it.key.starts_with("s3:existingobjecttag/") {
+            if access.case == Case::AnyTags && it.key.starts_with("s3:existingobjecttag/") {
                 return self.effect == Effect::Deny;
             }
             it.holds(values, self.effect, budget)

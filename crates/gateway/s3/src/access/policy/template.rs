@@ -4,6 +4,8 @@
 //! request. `${aws:username, 'nobody'}` has a default, and `${*}`, `${?}` and `${$}` are these
 //! characters themselves. The value of a variable is literal text, even if it contains `*`.
 
+use api::summary::Reach;
+
 use super::malformed;
 use crate::access::{Budget, Values};
 use crate::wire::error::Result;
@@ -124,6 +126,39 @@ impl Template {
         Some(rest.is_some_and(|rest| is_at_end(last, rest)))
     }
 
+    /// Returns the keys of its variables.
+    pub fn variables(&self) -> impl Iterator<Item = &str> {
+        self.pieces.iter().flatten().filter_map(|it| match it {
+            Piece::Variable { key, .. } => Some(key.as_str()),
+            _ => None,
+        })
+    }
+
+    /// Returns the text before its first wildcard. `None` if the request lacks a variable.
+    pub fn head(&self, values: Values<'_>) -> Option<String> {
+        self.segments(values)?.swap_remove(0).into_iter().next()
+    }
+
+    /// Returns how many of the texts with a prefix match. `None` if the request lacks a variable.
+    pub fn reach(&self, prefix: &str, values: Values<'_>, budget: &Budget) -> Option<Reach> {
+        budget.spend(self.steps(prefix) + 64 * self.stars);
+        let segments = self.segments(values)?;
+        let has_star = segments.len() > 1;
+        if has_star && *segments.last()? == [""] && self.matches(prefix, values, budget)? {
+            return Some(Reach::All);
+        }
+
+        // The first `*` can take the rest of the prefix, so only the part before it must fit.
+        let literals = segments.first()?.iter();
+        let start = literals.flat_map(|it| [None].into_iter().chain(it.chars().map(Some)));
+        let mut start = start.skip(1);
+        let fits = prefix.chars().all(|found| match start.next() {
+            Some(expected) => expected.is_none_or(|it| it == found),
+            None => has_star,
+        });
+        Some(if fits { Reach::Some } else { Reach::None })
+    }
+
     /// Returns the cost of a comparison with `text`, without the search for segments with `?`.
     pub fn steps(&self, text: &str) -> usize {
         let own = 16 + self.text.len() / 8;
@@ -144,8 +179,11 @@ impl Template {
     }
 
     fn segments(&self, values: Values<'_>) -> Option<Vec<Segment>> {
+        let Some(pieces) = &self.pieces else {
+            return Some(self.text.split('*').map(|it| vec![it.into()]).collect());
+        };
         let mut segments = vec![vec![String::new()]];
-        for piece in self.pieces.iter().flatten() {
+        for piece in pieces {
             let segment = segments.last_mut()?;
             match piece {
                 Piece::Text(text) => segment.last_mut()?.push_str(text),

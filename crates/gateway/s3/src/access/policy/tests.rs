@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::access::Caller;
+use crate::access::Case;
 
 /// A decision without its statement.
 #[derive(Debug, PartialEq)]
@@ -43,7 +44,7 @@ fn evaluate(statement: &str, caller: &str) -> Result<Decision> {
             action: "s3:GetObject",
             resource: "arn:aws:s3:::b/public/k",
             grant: None,
-            has_unknown_tags: false,
+            case: Case::Exact,
             budget: &Default::default(),
             values: &values,
         },
@@ -214,7 +215,7 @@ fn an_unknown_address_opens_nothing() {
                     action: "s3:GetObject",
                     resource: "arn:aws:s3:::b/k",
                     grant: None,
-                    has_unknown_tags: false,
+                    case: Case::Exact,
                     budget: &Default::default(),
                     values: &|_, _| None,
                 },
@@ -282,7 +283,7 @@ fn policies_for_minio_keep_their_meaning() {
                 action,
                 resource: &format!("arn:aws:s3:::{resource}"),
                 grant: None,
-                has_unknown_tags: false,
+                case: Case::Exact,
                 budget: &Default::default(),
                 values: &|key, _| (key == "s3:prefix").then(|| vec!["ann/".into()]),
             };
@@ -348,7 +349,7 @@ fn patterns_for_kms_keys_keep_their_limits() {
             action: "s3:PutObject",
             resource: "arn:aws:s3:::b/k",
             grant: None,
-            has_unknown_tags: false,
+            case: Case::Exact,
             values: &values,
             budget: &Default::default(),
         };

@@ -8,7 +8,7 @@ use super::conditions::is_list;
 use super::{RequestContext, Resource};
 use crate::access::acl::{Acl, Permission};
 use crate::access::policy::with_version;
-use crate::access::{AccessRequest, Scope, Verdict, authorize};
+use crate::access::{AccessRequest, Case, Scope, Verdict, authorize};
 use crate::store::{Attributes, Bucket, STORAGE_CLASS, Upload};
 use crate::wire::error::{Code, Result, S3Error};
 
@@ -30,7 +30,7 @@ impl RequestContext<'_> {
         grant: Grant<'_>,
         target: Resource<'_>,
     ) -> bool {
-        self.verdict(bucket, action, grant, target, false)
+        self.verdict(bucket, action, grant, target, Case::Exact)
             .is_allowed()
     }
 
@@ -42,13 +42,13 @@ impl RequestContext<'_> {
         grant: Grant<'_>,
         target: Resource<'_>,
     ) -> bool {
-        self.verdict(bucket, action, grant, target, true)
+        self.verdict(bucket, action, grant, target, Case::AnyTags)
             .is_allowed()
     }
 
     /// Returns whether a policy denies an action.
     pub fn is_denied(&self, bucket: &Bucket, action: &'static str, target: Resource<'_>) -> bool {
-        self.verdict(bucket, action, None, target, false)
+        self.verdict(bucket, action, None, target, Case::Exact)
             .is_denied()
     }
 
@@ -60,7 +60,7 @@ impl RequestContext<'_> {
             action,
             resource: &format!("arn:aws:s3:::{bucket}"),
             grant: None,
-            has_unknown_tags: false,
+            case: Case::Exact,
             values: &|name, _| self.value_of_request(name),
             budget: &self.budget,
         };
@@ -150,7 +150,7 @@ impl RequestContext<'_> {
         action: &'static str,
         grant: Grant<'_>,
         target: Resource<'_>,
-        has_unknown_tags: bool,
+        case: Case,
     ) -> Verdict<'v> {
         let action = target.version.map_or(action, |_| with_version(action));
         let resource = match target.key {
@@ -162,7 +162,7 @@ impl RequestContext<'_> {
             action,
             resource: &resource,
             grant,
-            has_unknown_tags,
+            case,
             values: &|name, any_case| self.value(name, any_case, action, target),
             budget: &self.budget,
         };

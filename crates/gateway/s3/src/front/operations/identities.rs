@@ -12,8 +12,8 @@ use domain::id::hex;
 use parking_lot::Mutex;
 use sha2::{Digest, Sha256};
 
-use crate::access::acl::Permission;
 use crate::access::arn::Arn;
+use crate::access::survey::permission_in_acl;
 use crate::access::{AccessRequest, Caller, Scope, authorize};
 use crate::front::audit::Seen;
 use crate::front::origin::{Origin, Place, Signing};
@@ -303,17 +303,4 @@ fn explain(
         _ => verdict.to_string(),
     };
     (decision, reason)
-}
-
-/// Returns the permission with which the ACL of a bucket can allow an action.
-fn permission_in_acl(action: &str) -> Option<Permission> {
-    match action {
-        "s3:GetBucketAcl" => Some(Permission::ReadAcp),
-        "s3:PutBucketAcl" => Some(Permission::WriteAcp),
-        "s3:PutObject" | "s3:DeleteObject" | "s3:AbortMultipartUpload" => Some(Permission::Write),
-        "s3:GetBucketLocation" => Some(Permission::Read),
-        _ => action
-            .starts_with("s3:ListBucket")
-            .then_some(Permission::Read),
-    }
 }

@@ -14,7 +14,7 @@ use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::Instant;
 
 use super::changes::{CONFIGURE, LOOK_EVERY, first_page, invalid};
-use crate::access::{AccessRequest, Budget, Caller, authorize};
+use crate::access::{AccessRequest, Budget, Caller, Case, authorize};
 use crate::front::context::RequestContext;
 use crate::front::origin::Origin;
 use crate::front::signer::Signer;
@@ -167,7 +167,7 @@ impl Watcher {
             action: LISTEN,
             resource: &format!("arn:aws:s3:::{}", self.name),
             grant: None,
-            has_unknown_tags: false,
+            case: Case::Exact,
             values: &|key, _| self.origin.value(&self.front, key, &self.headers),
             budget: &Budget::default(),
         };

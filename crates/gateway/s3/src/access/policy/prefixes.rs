@@ -1,0 +1,146 @@
+//! Compares a statement with all requests for the keys below a prefix, in three-valued logic.
+//!
+//! A resource or a condition fits all of these requests, none, or perhaps some. In the best case
+//! for the caller, an `Allow` counts if it fits some, and a `Deny` only if it fits all. In the
+//! worst case, it is the other way round. More of `Allow` and less of `Deny` never take a right
+//! away, so each real request lies between these two cases.
+//!
+//! Statements are compared one by one. So an `Allow` and a `Deny` for the same folder still give
+//! "some" for the bucket.
+
+use api::summary::Reach;
+
+use super::condition::Condition;
+use super::document::Effect;
+use super::statement::Statement;
+use super::template::Template;
+use super::{Policy, has_value};
+use crate::access::{AccessRequest, Caller, Case, MemberKind, Values};
+
+impl Policy {
+    /// Returns the prefixes in a bucket that its `Allow` statements name.
+    pub fn prefixes(&self, bucket: &str, values: Values<'_>) -> Vec<String> {
+        let start = format!("arn:aws:s3:::{bucket}/");
+        let mut found = Vec::new();
+        for statement in self
+            .statements()
+            .iter()
+            .filter(|it| it.effect == Effect::Allow)
+        {
+            let resources = statement.resources.patterns.iter();
+            found.extend(
+                resources.filter_map(|it| Some(it.head(values)?.strip_prefix(&start)?.to_string())),
+            );
+            let lists = statement
+                .conditions
+                .iter()
+                .filter(|it| it.key == "s3:prefix");
+            let folders = lists
+                .flat_map(|it| &it.expected)
+                .filter(|it| it.text().ends_with('*'));
+            found.extend(folders.filter_map(|it| it.head(values)));
+        }
+        found
+    }
+}
+
+impl Statement {
+    /// Returns whether its resources and conditions count in the best or the worst case.
+    pub(super) fn counts_for_prefix(
+        &self,
+        access: &AccessRequest<'_, '_>,
+        values: Values<'_>,
+    ) -> bool {
+        let conditions = self
+            .conditions
+            .iter()
+            .map(|it| self.of_condition(it, access, values));
+        match conditions.fold(self.of_resources(access, values), Reach::min) {
+            Reach::None => false,
+            Reach::Some => (self.effect == Effect::Allow) == (access.case == Case::Best),
+            Reach::All => true,
+        }
+    }
+
+    fn of_resources(&self, access: &AccessRequest<'_, '_>, values: Values<'_>) -> Reach {
+        let if_missing = certain(self.resources.is_negated && self.effect == Effect::Allow);
+        let of_one = |it: &Template| {
+            if varies(it, access.caller) {
+                let widest = Template::parse(&it.widened(), true, &|_| None).ok();
+                let reach = widest.and_then(|it| it.reach(access.resource, values, access.budget));
+                return reach
+                    .unwrap_or(Reach::Some)
+                    .max(if_missing)
+                    .min(Reach::Some);
+            }
+            let reach = if access.resource.contains('/') {
+                it.reach(access.resource, values, access.budget)
+            } else {
+                it.matches(access.resource, values, access.budget)
+                    .map(certain)
+            };
+            reach.unwrap_or(if_missing)
+        };
+        let reach = self
+            .resources
+            .patterns
+            .iter()
+            .map(of_one)
+            .max()
+            .unwrap_or_default();
+        match reach {
+            Reach::All if self.resources.is_negated => Reach::None,
+            Reach::None if self.resources.is_negated => Reach::All,
+            _ => reach,
+        }
+    }
+
+    fn of_condition(
+        &self,
+        it: &Condition,
+        access: &AccessRequest<'_, '_>,
+        values: Values<'_>,
+    ) -> Reach {
+        let is_prefix = it.key == "s3:prefix";
+        if it.expected.iter().any(|it| varies(it, access.caller)) {
+            Reach::Some
+        } else if is_fixed(&it.key, access.caller)
+            || is_prefix && !has_value(access.action, &it.key)
+        {
+            certain(it.holds(values, self.effect, access.budget))
+        } else if is_prefix && it.is_pattern() {
+            let prefix = values(&it.key, false).unwrap_or_default().concat();
+            let reaches = it
+                .expected
+                .iter()
+                .filter_map(|it| it.reach(&prefix, values, access.budget));
+            reaches.max().unwrap_or_default()
+        } else {
+            Reach::Some
+        }
+    }
+}
+
+fn certain(fits: bool) -> Reach {
+    if fits { Reach::All } else { Reach::None }
+}
+
+fn varies(template: &Template, caller: &Caller) -> bool {
+    template.variables().any(|key| !is_fixed(key, caller))
+}
+
+/// Returns whether a condition key has the same value in all requests of a caller.
+fn is_fixed(key: &str, caller: &Caller) -> bool {
+    if key == "aws:userid" || key.starts_with("jwt:") {
+        let is_role = caller
+            .member()
+            .is_some_and(|it| it.kind == MemberKind::Role);
+        return !is_role || caller.session().is_some();
+    }
+    #[rustfmt::skip]
+    let keys = [
+        "aws:principalaccount", "aws:principalarn", "aws:principaltype", "aws:resourceaccount",
+        "aws:username", "s3:resourceaccount",
+    ];
+    keys.contains(&key)
+}

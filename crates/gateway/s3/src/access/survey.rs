@@ -1,0 +1,226 @@
+//! Finds out what a caller may do in a bucket, with the function that decides real requests.
+
+use std::collections::BTreeSet;
+
+use api::summary::{Folder, Holder, HolderKind, ObjectRights, Reach};
+
+use super::acl::Permission;
+use super::policy::{bucket_actions, has_value};
+use super::{
+    AccessRequest, BucketRules, Budget, Caller, Case, MemberKind, Scope, Verdict, authorize,
+};
+
+/// The most folders of a caller that are named.
+const MAX_FOLDERS: usize = 100;
+
+/// A prefix that stands for the keys outside of all folders.
+const ELSEWHERE: &str = "\u{10ffff}";
+
+/// The fields of [`ObjectRights`], with their actions.
+const VERBS: [(&str, &str); 4] = [
+    ("list", "s3:ListBucket"),
+    ("read", "s3:GetObject"),
+    ("write", "s3:PutObject"),
+    ("delete", "s3:DeleteObject"),
+];
+
+/// A caller in a bucket.
+#[derive(Clone, Copy)]
+#[expect(missing_docs)]
+pub struct Survey<'a> {
+    pub bucket: &'a str,
+    pub rules: BucketRules<'a>,
+    pub caller: &'a Caller,
+    /// Once it is spent, each result is [`Reach::Some`].
+    pub budget: &'a Budget,
+}
+
+impl<'a> Survey<'a> {
+    /// Returns the rights of the caller, and their sources.
+    pub fn holder(self) -> Holder {
+        let rights = self.rights("");
+        let mut folders = Vec::new();
+        let mut outside = rights;
+        if reaches(rights).contains(&Reach::Some) {
+            outside = self.rights(ELSEWHERE);
+            folders = self.folders(outside);
+        }
+        let mut text = describe(rights, outside, &folders);
+        if folders.len() == MAX_FOLDERS {
+            text += "; perhaps more in further folders";
+        }
+
+        let mut because = BTreeSet::new();
+        for prefix in folders.iter().map(|it| &*it.prefix).chain([""]) {
+            because.extend(VERBS.iter().filter_map(|it| self.source(it.1, prefix)));
+        }
+        if text.is_empty() {
+            // The right to change the policy or the ACL is enough to get all others.
+            let others = self.actions("");
+            because.extend(others.iter().filter_map(|it| self.source(it, "")));
+            text = others.join(", ");
+        }
+
+        let (kind, name) = match self.caller.member().map(|it| it.kind) {
+            Some(MemberKind::User) => (HolderKind::User, self.caller.name()),
+            Some(MemberKind::Role) => (HolderKind::Role, self.caller.name()),
+            None if self.caller.account().is_some() => (HolderKind::Account, self.caller.name()),
+            None => (HolderKind::Public, "public".into()),
+        };
+        Holder {
+            kind,
+            name,
+            rights,
+            folders,
+            text,
+            because: because.into_iter().collect(),
+        }
+    }
+
+    /// Returns the actions that can be allowed for the bucket, or for a key with a prefix.
+    pub fn actions(self, prefix: &str) -> Vec<String> {
+        let all = bucket_actions().map(|(action, _)| action);
+        let possible = all.filter(|it| self.reach(it, prefix) != Reach::None);
+        possible.map(String::from).collect()
+    }
+
+    /// Returns for how many requests with a prefix an action is allowed.
+    pub fn reach(self, action: &str, prefix: &str) -> Reach {
+        match self.decide(action, prefix, Case::Best) {
+            Verdict::TooCostly => Reach::Some,
+            best if !best.is_allowed() => Reach::None,
+            _ if self.decide(action, prefix, Case::Worst).is_allowed() => Reach::All,
+            _ => Reach::Some,
+        }
+    }
+
+    fn rights(self, prefix: &str) -> ObjectRights {
+        let [list, read, write, delete] = VERBS.map(|it| self.reach(it.1, prefix));
+        ObjectRights {
+            list,
+            read,
+            write,
+            delete,
+        }
+    }
+
+    fn folders(self, outside: ObjectRights) -> Vec<Folder> {
+        let caller = self.caller;
+        let values = |key: &str, _| caller.value(key, &self.rules.acl.owner);
+        let own = caller.policies().iter().map(|it| &it.policy);
+        let limit = caller.session().and_then(|it| it.policy.as_ref());
+        let policies = own.chain(limit).chain(self.rules.policy);
+        let prefixes: BTreeSet<_> = policies
+            .flat_map(|it| it.prefixes(self.bucket, &values))
+            .collect();
+
+        let mut folders: Vec<Folder> = Vec::new();
+        for prefix in prefixes.into_iter().filter(|it| !it.is_empty()) {
+            if folders.len() == MAX_FOLDERS || self.budget.is_spent() {
+                break;
+            }
+            let parent = folders.iter().rfind(|it| prefix.starts_with(&it.prefix));
+            let rights = self.rights(&prefix);
+            if exceeds(rights, parent.map_or(outside, |it| it.rights)) {
+                folders.push(Folder { prefix, rights });
+            }
+        }
+        folders
+    }
+
+    fn source(self, action: &str, prefix: &str) -> Option<String> {
+        let is_owner =
+            self.caller.member().is_none() && self.caller.account() == Some(&self.rules.acl.owner);
+        match self.decide(action, prefix, Case::Best) {
+            verdict if verdict.is_allowed() && is_owner => Some("it owns the bucket".into()),
+            Verdict::AllowedBy(it) => Some(format!(
+                "{} of {}",
+                it.policy.describe(it.statement),
+                it.label
+            )),
+            Verdict::AllowedByAcl => Some("the ACL of the bucket".into()),
+            _ => None,
+        }
+    }
+
+    fn decide(self, action: &str, prefix: &str, case: Case) -> Verdict<'a> {
+        let mut resource = format!("arn:aws:s3:::{}", self.bucket);
+        if bucket_actions().any(|it| it == (action, true)) {
+            resource = format!("{resource}/{prefix}");
+        }
+        let values = |key: &str, _| {
+            (key == "s3:prefix" && has_value(action, key)).then(|| vec![prefix.to_string()])
+        };
+        let access = AccessRequest {
+            caller: self.caller,
+            action,
+            resource: &resource,
+            grant: permission_in_acl(action).map(|it| (self.rules.acl, it)),
+            case,
+            values: &values,
+            budget: self.budget,
+        };
+        authorize(Scope::Bucket(self.rules), &access)
+    }
+}
+
+/// Returns whether one of the rights reaches further than in `other`.
+pub fn exceeds(rights: ObjectRights, other: ObjectRights) -> bool {
+    reaches(rights)
+        .into_iter()
+        .zip(reaches(other))
+        .any(|(own, other)| own > other)
+}
+
+/// Returns the permission with which the ACL of a bucket can allow an action.
+pub fn permission_in_acl(action: &str) -> Option<Permission> {
+    match action {
+        "s3:GetBucketAcl" => Some(Permission::ReadAcp),
+        "s3:PutBucketAcl" => Some(Permission::WriteAcp),
+        "s3:PutObject" | "s3:DeleteObject" | "s3:AbortMultipartUpload" => Some(Permission::Write),
+        "s3:GetBucketLocation" => Some(Permission::Read),
+        _ => action
+            .starts_with("s3:ListBucket")
+            .then_some(Permission::Read),
+    }
+}
+
+fn reaches(rights: ObjectRights) -> [Reach; 4] {
+    [rights.list, rights.read, rights.write, rights.delete]
+}
+
+/// Returns a text such as `list, read; write in site/`. Empty without any right.
+fn describe(whole: ObjectRights, outside: ObjectRights, folders: &[Folder]) -> String {
+    let whole = reaches(whole);
+    let outside = reaches(outside);
+    let mut parts = Vec::new();
+    let mut add = |fits: &dyn Fn(usize) -> bool, place: &str| {
+        let verbs: Vec<_> = (0..VERBS.len())
+            .filter(|at| fits(*at))
+            .map(|at| VERBS[at].0)
+            .collect();
+        if !verbs.is_empty() {
+            parts.push(verbs.join(", ") + place);
+        }
+    };
+
+    let limited = " (for some keys, or under conditions)";
+    let is_only_in_folders = |at: usize| {
+        outside[at] == Reach::None
+            && folders
+                .iter()
+                .any(|it| reaches(it.rights)[at] > Reach::None)
+    };
+    add(&|at| whole[at] == Reach::All, "");
+    add(
+        &|at| whole[at] == Reach::Some && !is_only_in_folders(at),
+        limited,
+    );
+    for Folder { prefix, rights } in folders {
+        for (reach, end) in [(Reach::All, ""), (Reach::Some, limited)] {
+            let fits = |at: usize| reaches(*rights)[at] == reach && reach > outside[at];
+            add(&fits, &format!(" in {prefix}{end}"));
+        }
+    }
+    parts.join("; ")
+}

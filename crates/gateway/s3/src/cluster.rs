@@ -20,6 +20,7 @@ mod identities;
 mod notify;
 mod objects;
 mod restores;
+mod root;
 mod uploads;
 
 use std::sync::Arc;
@@ -50,6 +51,7 @@ pub struct Cluster {
     keys: Arc<FollowedKeys<Credential>>,
     directory: Arc<identities::Followed>,
     buckets: RecentBuckets,
+    root: parking_lot::Mutex<root::RootRecord>,
     /// The revision of the keys when `buckets` was last emptied.
     keys_revision: AtomicU64,
     /// Whether all gateways were seen to have [`domain::level::ENFORCING_LEVEL`].
@@ -76,6 +78,7 @@ impl Cluster {
             keys,
             directory,
             buckets: RecentBuckets::default(),
+            root: Default::default(),
             keys_revision: AtomicU64::new(0),
             are_gateways_new: AtomicBool::new(false),
             clock,

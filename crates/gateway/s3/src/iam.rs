@@ -23,6 +23,7 @@ mod jwt;
 mod keys;
 mod managed;
 pub mod oidc;
+pub mod operators;
 pub mod parameters;
 mod profiles;
 mod providers;
@@ -36,6 +37,7 @@ mod sts;
 mod tagging;
 mod tags;
 pub mod targets;
+pub mod user_keys;
 
 use std::sync::Arc;
 

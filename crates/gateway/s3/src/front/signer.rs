@@ -72,6 +72,11 @@ impl Signer {
             .ok_or(Code::InvalidAccessKeyId.into())
     }
 
+    /// Returns whether it has the root key, as far as the store has read its record.
+    pub fn is_root(&self) -> bool {
+        matches!(self.caller, Caller::Account(_)) && self.store.is_root(&self.id)
+    }
+
     /// Returns the signer of a request that begins at this time.
     pub fn at(self, begun_ms: u64) -> Self {
         Self { begun_ms, ..self }

@@ -1,8 +1,6 @@
 //! The policies of users, groups and roles: their own (inline), and attached ones.
 
-use domain::level::KEY_POLICY_LEVEL;
-
-use super::directory::is_later_built_in;
+use super::directory::level_of_policy;
 use super::request::{Request, Rows, at_most, members, missing};
 use super::rows::Kind;
 use crate::access::policy::{self, Policy};
@@ -66,8 +64,8 @@ pub(super) fn attach(request: &Request<'_>, kind: Kind) -> Rows {
         entity.attached.insert(request.policy()?.0);
         at_most(entity.attached.len(), MAX_POLICIES, "attached policies")
     })?;
-    if is_later_built_in(&request.policy()?.0) {
-        rows.extend(request.missing_level_row(KEY_POLICY_LEVEL));
+    if let Some(level) = level_of_policy(&request.policy()?.0) {
+        rows.extend(request.missing_level_row(level));
     }
     Ok(rows)
 }

@@ -28,7 +28,7 @@ pub const ADMIN: &str = domain::usage::NATIVE_OWNER;
 
 /// Names and actions of the policies that every account has.
 #[rustfmt::skip]
-const BUILT_IN: [(&str, &[&str]); 7] = [
+const BUILT_IN: [(&str, &[&str]); 9] = [
     ("AmazonS3FullAccess", &["s3:*"]),
     ("AmazonS3ReadOnlyAccess", &["s3:Get*", "s3:List*"]),
     ("IAMFullAccess", &["iam:*"]),
@@ -36,16 +36,21 @@ const BUILT_IN: [(&str, &[&str]); 7] = [
     ("AdministratorAccess", &["s3:*", "iam:*", "sts:*"]),
     ("ObjectReadAccess", &["s3:GetObject", "s3:GetObjectVersion", "s3:GetBucketLocation"]),
     ("ObjectWriteAccess", &["s3:PutObject"]),
+    ("KvfsMonitor", &["kvfs:Monitor"]),
+    ("KvfsOperator", &["kvfs:Monitor", "kvfs:Operate"]),
 ];
 
-/// The number of these that gateways below [`domain::level::KEY_POLICY_LEVEL`] know.
-const EARLIER_BUILT_INS: usize = 4;
-
-/// Returns whether older gateways lack a policy, as [`Entity::attached`] names it.
-pub(super) fn is_later_built_in(key: &str) -> bool {
-    let name = key.strip_prefix("aws/").unwrap_or_default();
-    let mut later = BUILT_IN[EARLIER_BUILT_INS..].iter();
-    later.any(|it| it.0.eq_ignore_ascii_case(name))
+/// Returns the level that gateways need for a policy, as [`Entity::attached`] names it.
+pub(super) fn level_of_policy(key: &str) -> Option<u32> {
+    let name = key.strip_prefix("aws/")?;
+    match BUILT_IN
+        .iter()
+        .position(|it| it.0.eq_ignore_ascii_case(name))?
+    {
+        0..4 => None,
+        4..7 => Some(domain::level::KEY_POLICY_LEVEL),
+        _ => Some(domain::level::OPERATOR_LEVEL),
+    }
 }
 
 /// All identities at one revision of the configuration.
@@ -101,7 +106,7 @@ pub(super) struct Parsed {
 /// A managed policy with its parsed default version.
 pub(super) struct ParsedManaged {
     pub managed: Managed,
-    default: Arc<NamedPolicy>,
+    pub default: Arc<NamedPolicy>,
 }
 
 /// The built-in policies, as [`Entity::attached`] names them.
@@ -169,6 +174,22 @@ impl Directory {
             MemberKind::Role => Kind::Role,
         };
         self.account(account).named(kind, name).is_some()
+    }
+
+    /// Returns the users and then the roles of an account, as callers.
+    pub fn members(&self, account: &str) -> Vec<Caller> {
+        let known = self.account(account);
+        let all = known.all(Kind::User).chain(known.all(Kind::Role));
+        all.map(|it| self.caller(account, it, None)).collect()
+    }
+
+    /// Returns a user as a caller.
+    pub fn user(&self, account: &str, name: &str) -> Option<Caller> {
+        Some(self.caller(
+            account,
+            self.account(account).named(Kind::User, name)?,
+            None,
+        ))
     }
 
     /// Returns the name of the user who has an access key in this account.

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use api::caller::WithAdminToken;
 use axum::body::{Body, Bytes};
 use axum::http::Method;
 use axum::http::request::Parts;
@@ -22,7 +23,7 @@ use crate::front::{Front, headers};
 use crate::iam::actions::Action;
 use crate::iam::parameters::{Parameters, invalid, shown};
 use crate::iam::request::{Explanation, Request};
-use crate::iam::{self, ADMIN, Identities};
+use crate::iam::{self, ADMIN, Identities, operators};
 use crate::store::Bucket;
 use crate::wire::address::Address;
 use crate::wire::error::{Code, Result, S3Error};
@@ -99,6 +100,11 @@ pub(in crate::front) async fn respond_to(
         origin.signing = Some(signing(parts));
         front.store.forget_unused_names().await;
     }
+    let has_token = parts.extensions.get::<WithAdminToken>().is_some();
+    if caller == Caller::Account(ADMIN.into()) && action.right.starts_with("iam:") {
+        front.store.fresh_directory().await?;
+        front.store.refresh_root().await?;
+    }
     let now_ms = front.clock.wall_ms();
     let plan = |directory: &iam::Directory| {
         // The permission must come from a directory that is as new as the one that is changed.
@@ -115,7 +121,15 @@ pub(in crate::front) async fn respond_to(
         };
         seen.resource
             .get_or_init(|| action.resource(&request).chars().take(700).collect());
-        action.run(&request, request_id)
+        let (rows, response) = action.run(&request, request_id)?;
+        let is_root = || has_token || signer.as_ref().is_some_and(Signer::is_root);
+        if rows.iter().any(|it| operators::needs_root(directory, it)) && !is_root() {
+            return Err(S3Error::new(Code::AccessDenied, operators::ONLY_ROOT));
+        }
+        if !rows.is_empty() && action.right.starts_with("iam:") {
+            seen.changed.get_or_init(|| changed(action, &parameters));
+        }
+        Ok((rows, response))
     };
     if iam::claims::saves_trust(action.name, &parameters) {
         // Only a request that would succeed can keep older gateways out.
@@ -128,6 +142,25 @@ pub(in crate::front) async fn respond_to(
         }
     }
     Ok(document(iam::change(&*front.store, plan).await?))
+}
+
+/// Returns what an action has changed, for its event.
+fn changed(action: &Action, parameters: &Parameters) -> String {
+    let names = [
+        "UserName",
+        "GroupName",
+        "RoleName",
+        "PolicyName",
+        "PolicyArn",
+        "AccessKeyId",
+        "Status",
+    ];
+    let given = names
+        .iter()
+        .filter_map(|it| parameters.get(it)?.rsplit('/').next());
+    format!("{} {}", action.name, given.collect::<Vec<_>>().join(", "))
+        .trim_end()
+        .into()
 }
 
 /// Returns the response for an error, in the form of these APIs.
@@ -187,7 +220,7 @@ fn parameters(parts: &Parts, body: &Bytes) -> Result<Parameters> {
 }
 
 /// Returns the form of a signature that was verified.
-fn signing(parts: &Parts) -> Signing {
+pub(in crate::front) fn signing(parts: &Parts) -> Signing {
     if parts.headers.contains_key("authorization") {
         return Signing::v4(Place::Header, None);
     }
@@ -198,7 +231,13 @@ fn signing(parts: &Parts) -> Signing {
     )
 }
 
-async fn authenticate(front: &Front, parts: &Parts, body: &Bytes, seen: &Seen) -> Result<Signer> {
+/// Verifies the signature of a request whose body was read.
+pub(in crate::front) async fn authenticate(
+    front: &Front,
+    parts: &Parts,
+    body: &Bytes,
+    seen: &Seen,
+) -> Result<Signer> {
     let request = sigv4::Request {
         method: parts.method.as_str(),
         path: parts.uri.path(),

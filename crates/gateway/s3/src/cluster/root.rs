@@ -1,0 +1,51 @@
+//! Recognizes the root key by the record in the metadata, so that all servers agree on it.
+
+use api::Query;
+use domain::config::{ROOT_KEYS, root_key_hash};
+use domain::keys_version::KeysVersion;
+use subtle::ConstantTimeEq;
+
+use super::{ADMIN, Cluster};
+use crate::iam::Identities;
+use crate::wire::error::Result;
+
+/// A gateway's copy of the record.
+#[derive(Default)]
+pub(super) struct RootRecord {
+    /// The version that the keys had before it was read.
+    version: Option<KeysVersion>,
+    hashes: Vec<u8>,
+}
+
+impl Cluster {
+    /// Reads the record, if a key has changed since the last time.
+    pub async fn refresh_root(&self) -> Result<()> {
+        let version = Some(self.keys_version());
+        if self.root.lock().version >= version {
+            return Ok(());
+        }
+        let mut rows = self.query(Query::config()).await?.rows.into_iter();
+        let hashes = rows.find(|it| it.0 == ROOT_KEYS).and_then(|it| it.2.secret);
+        let mut known = self.root.lock();
+        if known.version < version {
+            *known = RootRecord {
+                version,
+                hashes: hashes.unwrap_or_default(),
+            };
+        }
+        Ok(())
+    }
+
+    /// Returns whether this is the id of the root key, and that is enabled.
+    pub fn is_root(&self, id: &str) -> bool {
+        let key = self.access_key(id).filter(|it| it.user == ADMIN);
+        key.is_some_and(|key| {
+            let hash = root_key_hash(id, &key.secret);
+            let known = self.root.lock();
+            known
+                .hashes
+                .get(..hash.len())
+                .is_some_and(|it| it.ct_eq(&hash).into())
+        })
+    }
+}

@@ -1,0 +1,118 @@
+//! Identifies the holder of an access key for the admin API.
+
+use std::time::Duration;
+
+use api::caller::{AdminRight, SignedIn};
+use axum::body::Bytes;
+use axum::http::HeaderMap;
+use axum::http::request::Parts;
+
+use super::Front;
+use super::audit::Seen;
+use super::operations::identities::{authenticate, signing};
+use super::origin::Origin;
+use super::signer::Signer;
+use crate::access::survey::permission_in_acl;
+use crate::access::{AccessRequest, Budget, Caller, Case, Scope, Verdict, authorize};
+use crate::iam::{ADMIN, Identities, operators};
+use crate::wire::error::{Code, Result, S3Error};
+
+/// The wait for the newest keys, in a request that must also work without a leader.
+const FRESH_WITHIN: Duration = Duration::from_secs(2);
+
+/// The sender of a request for the admin API.
+#[derive(Clone)]
+pub struct AdminCaller {
+    /// Its identity in policies. The admin token acts as the account `admin`.
+    pub caller: Caller,
+    /// The id of its access key. `None` for the admin token.
+    pub key: Option<String>,
+    /// Its right.
+    pub right: AdminRight,
+    front: Front,
+    origin: Origin,
+    headers: HeaderMap,
+}
+
+impl AdminCaller {
+    /// Returns the sender of a request whose admin token was checked.
+    pub fn with_token(front: &Front, parts: &Parts) -> Self {
+        Self {
+            caller: Caller::Account(ADMIN.into()),
+            key: None,
+            right: AdminRight::Root,
+            front: front.clone(),
+            origin: Origin {
+                signing: Some(signing(parts)),
+                ..Origin::of(front, parts)
+            },
+            headers: parts.headers.clone(),
+        }
+    }
+
+    /// Verifies the signature of a request, unless the console has verified its session. With
+    /// `is_urgent`, the last known keys count while no server leads.
+    pub async fn verify(
+        front: &Front,
+        parts: &Parts,
+        body: &Bytes,
+        is_urgent: bool,
+    ) -> Result<Self> {
+        let signer = match parts.extensions.get::<SignedIn>() {
+            Some(it) => Signer::verify(front, &it.id, it.token.clone(), |_, _| Ok(()))?.0,
+            None => {
+                let hash = parts.headers.get("x-amz-content-sha256");
+                if !parts.headers.contains_key("authorization")
+                    || hash.is_some_and(|it| it.len() != 64)
+                {
+                    let message =
+                        "The admin API needs a signature in a header that covers the body.";
+                    return Err(S3Error::new(Code::AccessDenied, message));
+                }
+                authenticate(front, parts, body, &Seen::default()).await?
+            }
+        };
+
+        let refresh = async {
+            front.store.fresh_directory().await?;
+            front.store.refresh_root().await
+        };
+        if is_urgent {
+            // The status and a recovery are needed most when this fails.
+            drop(tokio::time::timeout(FRESH_WITHIN, refresh).await);
+        } else {
+            refresh.await?;
+        }
+
+        let mut found = Self::with_token(front, parts);
+        found.caller = signer.current_caller()?;
+        if !signer.is_root() {
+            found.right = operators::right_of(&found.caller, &|key, _| found.value(key));
+        }
+        front.requests.note_use(&signer.id, front.clock.wall_ms());
+        found.key = Some(signer.id);
+        Ok(found)
+    }
+
+    /// Decides a request of this caller for S3 or IAM, with the conditions of the present one.
+    pub fn decide<'a>(&'a self, scope: Scope<'a>, action: &str, resource: &str) -> Verdict<'a> {
+        let acl = match scope {
+            Scope::Bucket(rules) => Some(rules.acl),
+            Scope::Account | Scope::Role { .. } => None,
+        };
+        let access = AccessRequest {
+            caller: &self.caller,
+            action,
+            resource,
+            grant: acl.zip(permission_in_acl(action)),
+            case: Case::Exact,
+            values: &|key, _| self.value(key),
+            budget: &Budget::default(),
+        };
+        authorize(scope, &access)
+    }
+
+    fn value(&self, key: &str) -> Option<Vec<String>> {
+        self.origin.value(&self.front, key, &self.headers)
+    }
+}

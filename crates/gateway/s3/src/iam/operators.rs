@@ -1,0 +1,98 @@
+//! The rights of users and roles for the admin API.
+//!
+//! Many policies allow `*`, and many users may write policies. Neither must lead to the disks and
+//! the keys of the store. So there are three rules:
+//!
+//! 1. Only the built-in policies `KvfsMonitor` and `KvfsOperator` allow the actions `kvfs:…`. Other
+//!    policies can only deny them.
+//! 2. Only the root key and the admin token change a holder of these policies, or give it a key.
+//!    This is checked on the rows of a change, so it covers each action of IAM.
+//! 3. A role has the right only with an OIDC token. Others can create keys for a user that it
+//!    trusts.
+
+use std::sync::Arc;
+
+use api::caller::AdminRight;
+
+use super::Directory;
+use super::directory::{Account, BUILT_INS};
+use super::rows::{self, Entity, Kind, Row, UserKey};
+use crate::access::{AccessRequest, Budget, Caller, Case, MemberKind, Scope, Values, authorize};
+
+/// The policies, as [`Entity::attached`] names them.
+const POLICIES: [&str; 2] = ["aws/kvfsoperator", "aws/kvfsmonitor"];
+
+/// The message for a change that breaks the second rule.
+pub const ONLY_ROOT: &str = "Only the root key and the admin token can give the policies \
+    KvfsMonitor and KvfsOperator, change their holders, or create keys for these.";
+
+/// Returns the right that the policies of a caller give.
+pub fn right_of(caller: &Caller, values: Values<'_>) -> AdminRight {
+    let has_token = caller
+        .session()
+        .is_some_and(|it| it.claims.contains_key("sub"));
+    if caller
+        .member()
+        .is_none_or(|it| it.kind == MemberKind::Role && !has_token)
+    {
+        return AdminRight::None;
+    }
+    let has = |key: &str| {
+        caller
+            .policies()
+            .iter()
+            .any(|it| Arc::ptr_eq(it, &BUILT_INS[key].default))
+    };
+    let [is_operator, is_monitor] = POLICIES.map(has);
+    let is_allowed = |action| {
+        let access = AccessRequest {
+            caller,
+            action,
+            resource: "*",
+            grant: None,
+            case: Case::Exact,
+            values,
+            budget: &Budget::default(),
+        };
+        authorize(Scope::Account, &access).is_allowed()
+    };
+    if !(is_operator || is_monitor) || !is_allowed("kvfs:Monitor") {
+        AdminRight::None
+    } else if is_operator && is_allowed("kvfs:Operate") {
+        AdminRight::Operate
+    } else {
+        AdminRight::Monitor
+    }
+}
+
+/// Returns whether only the root key may write a row.
+pub fn needs_root(directory: &Directory, (path, value): &Row) -> bool {
+    let (account, table, name) = rows::split(path).unwrap_or_default();
+    let account = directory.account(account);
+    match table {
+        "entity" => {
+            let after = serde_json::from_slice::<Entity>(&value.document).ok();
+            let before = account.with_id(name).map(|it| &it.entity);
+            after.iter().chain(before).any(|it| holds(account, it))
+        }
+        "key" => serde_json::from_slice::<UserKey>(&value.document).is_ok_and(|key| {
+            // Whoever finds a leaked key may disable or remove it.
+            let keeps_secret = directory
+                .keys
+                .get(name)
+                .is_some_and(|it| it.1 == value.secret);
+            let account = directory.account(&key.account);
+            let user = account.with_id(&key.user);
+            (key.is_active || !keeps_secret) && user.is_some_and(|it| holds(account, &it.entity))
+        }),
+        // A further client id would let in the tokens for another application.
+        "provider" => account.all(Kind::Role).any(|it| holds(account, &it.entity)),
+        _ => false,
+    }
+}
+
+fn holds(account: &Account, entity: &Entity) -> bool {
+    let groups = entity.groups.iter().filter_map(|id| account.with_id(id));
+    let mut all = groups.map(|it| &it.entity).chain([entity]);
+    all.any(|it| POLICIES.iter().any(|key| it.attached.contains(*key)))
+}

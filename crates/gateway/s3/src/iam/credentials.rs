@@ -170,7 +170,7 @@ fn permanent<'d>(
         });
     };
     let user = directory.account(&key.account).with_id(&key.user)?;
-    (key.is_active && store.is_user(&key.account)).then_some(Permanent {
+    (key.works_at(store.now_ms()) && store.is_user(&key.account)).then_some(Permanent {
         secret: secret.clone()?,
         account: key.account.clone(),
         user: Some(user),

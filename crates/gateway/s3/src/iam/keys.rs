@@ -2,11 +2,13 @@
 //!
 //! `CreateAccessKey` also takes `KvfsAccessKeyId` and `KvfsSecretAccessKey`, so that an application
 //! can keep the key that it had in another store. `KvfsPolicy` limits a key like a session policy,
-//! and `Description` names its purpose. A key with a policy cannot obtain other credentials.
+//! `KvfsExpires` ends it, and `Description` names its purpose. A key with a policy cannot obtain
+//! other credentials, and one that expires can obtain only temporary ones, which end with it.
 
 use api::keys::NewAccessKey;
 use domain::id::hex;
-use domain::level::KEY_POLICY_LEVEL;
+use domain::level::{KEY_POLICY_LEVEL, OPERATOR_LEVEL};
+use domain::timestamp::{parse_rfc3339, rfc3339};
 use subtle::ConstantTimeEq;
 
 use super::credentials::TEMPORARY;
@@ -40,6 +42,13 @@ pub(super) fn create(request: &Request<'_>, xml: &mut XmlWriter) -> Rows {
                        key with a policy of its own.";
         return Err(S3Error::new(Code::AccessDenied, message));
     }
+    let signer = request.key_id.and_then(|id| request.directory.keys.get(id));
+    if signer.is_some_and(|it| it.0.expires_ms.is_some()) {
+        return Err(S3Error::new(
+            Code::AccessDenied,
+            "A key that expires cannot create keys.",
+        ));
+    }
     let user = user(request)?;
     let (id, secret) = match request.parameters.get("KvfsAccessKeyId") {
         Some(id) => (id.into(), given_secret(request, id)?),
@@ -64,6 +73,7 @@ pub(super) fn create(request: &Request<'_>, xml: &mut XmlWriter) -> Rows {
             created_ms: request.now_ms,
             policy: None,
             description: String::new(),
+            expires_ms: None,
         },
         |(key, _)| key.clone(),
     );
@@ -83,7 +93,8 @@ pub(super) fn create(request: &Request<'_>, xml: &mut XmlWriter) -> Rows {
     }
     let mut rows = vec![rows::row(path, &key, Some(secret.into_bytes()))];
     if is_described {
-        rows.extend(request.missing_level_row(KEY_POLICY_LEVEL));
+        let level = key.expires_ms.map_or(KEY_POLICY_LEVEL, |_| OPERATOR_LEVEL);
+        rows.extend(request.missing_level_row(level));
     }
     Ok(rows)
 }
@@ -120,17 +131,26 @@ pub(super) fn delete(request: &Request<'_>, _: &mut XmlWriter) -> Rows {
     Ok(vec![rows::removal(named(request)?.0)])
 }
 
-/// Gives a key the policy and the description in a request. Without them, it keeps its own, so no
+/// Gives a key the policy, end and description in a request. Without them, it keeps its own, so no
 /// repeated request widens its rights. Returns whether it has changed.
 fn describe(request: &Request<'_>, key: &mut UserKey) -> Result<bool> {
-    let before = (key.policy.clone(), key.description.clone());
+    let before = key.clone();
     if let Some(text) = request.parameters.get("KvfsPolicy") {
         key.policy = Some(Policy::of_kind(Kind::Identity, text)?.text().into());
     }
     if let Some(text) = request.parameters.description()? {
         key.description = text.into();
     }
-    Ok(before.0 != key.policy || before.1 != key.description)
+    if let Some(text) = request.parameters.get("KvfsExpires") {
+        let end_ms = parse_rfc3339(text)
+            .and_then(|it| u64::try_from(it).ok())
+            .map(|it| it * 1000);
+        let wrong = || invalid("KvfsExpires must be a future time, in RFC 3339.".into());
+        key.expires_ms = Some(end_ms.filter(|it| *it > request.now_ms).ok_or_else(wrong)?);
+    }
+    Ok(before.policy != key.policy
+        || before.description != key.description
+        || before.expires_ms != key.expires_ms)
 }
 
 /// Returns the user of the keys. Those of an account stay with the operator, who can then be sure
@@ -175,6 +195,9 @@ fn write(xml: &mut XmlWriter, user: &Entity, id: &str, key: &UserKey) {
     write_created(xml, key.created_ms);
     if let Some(policy) = &key.policy {
         xml.text("KvfsPolicy", encode(policy.as_bytes()));
+    }
+    if let Some(end_ms) = key.expires_ms {
+        xml.text("KvfsExpires", rfc3339(end_ms));
     }
     if !key.description.is_empty() {
         xml.text("Description", &key.description);

@@ -149,6 +149,16 @@ pub struct UserKey {
     /// A text for people.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub description: String,
+    /// Wall clock at which it stops working, in milliseconds.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub expires_ms: Option<u64>,
+}
+
+impl UserKey {
+    /// Returns whether requests can be signed with it at this time.
+    pub fn works_at(&self, now_ms: u64) -> bool {
+        self.is_active && self.expires_ms.is_none_or(|end| now_ms < end)
+    }
 }
 
 /// The document of a target's row.

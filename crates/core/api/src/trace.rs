@@ -20,6 +20,8 @@ pub struct TraceQuery {
     pub bucket: Option<String>,
     /// The name of a user, role or account, or an access key id.
     pub user: Option<String>,
+    /// The account, with all its users and roles.
+    pub account: Option<String>,
     /// The status.
     pub status: Option<u16>,
     /// Only those that took at least so many milliseconds.

@@ -7,6 +7,7 @@
 //! A change is committed only if its bucket still has the settings that allowed it. Otherwise, the
 //! request is repeated from the check of its permission, with the document that it has sent.
 
+mod admin_caller;
 mod attributes;
 mod audit;
 mod body;
@@ -19,10 +20,12 @@ mod headers;
 mod operations;
 mod origin;
 mod refusal;
+pub mod requests;
 mod signer;
 mod source_marks;
 #[cfg(test)]
 mod tests;
+mod traced;
 
 use std::sync::Arc;
 
@@ -44,6 +47,7 @@ use crate::wire::address::Address;
 use crate::wire::cors;
 use crate::wire::error::{Code, Result, S3Error};
 use crate::wire::operation::Operation;
+pub use admin_caller::AdminCaller;
 use audit::Seen;
 use budget::DocumentBudget;
 use context::RequestContext;
@@ -53,6 +57,7 @@ use operations::{
 };
 use refusal::{drain, refusal};
 use signer::{RequestCredentials, with_new_keys};
+pub use traced::author;
 
 /// The settings of an S3 listener.
 #[derive(Clone, Debug)]
@@ -92,6 +97,8 @@ pub struct Front {
     pub audit: Option<Audit>,
     /// The OIDC providers. Without them, no token is accepted.
     pub providers: Option<Arc<Providers>>,
+    /// The recent requests.
+    pub requests: Arc<requests::Requests>,
 }
 
 impl From<Unwritable> for S3Error {
@@ -137,13 +144,14 @@ async fn accept(State(listener): State<Arc<Listener>>, request: Request) -> Resp
 
 async fn handle(listener: Arc<Listener>, request: Request) -> Response {
     let front = &listener.front;
+    let begun = front.clock.monotonic();
     let (parts, body) = request.into_parts();
     let id = request_id::current().unwrap_or_else(|| "-".into());
     let body = Mutex::new(Some(body));
     let sites = cors_headers(front, &parts).await;
     let seen = Seen::default();
     let is_for_identities = identities::is_for(front, &parts);
-    let (line, answer) = match reserve(front.audit.as_ref(), &front.clock) {
+    let (line, mut answer) = match reserve(front.audit.as_ref(), &front.clock) {
         Ok(line) if is_for_identities => {
             // Boxed, so that the future of each S3 request stays small.
             (
@@ -157,6 +165,7 @@ async fn handle(listener: Arc<Listener>, request: Request) -> Response {
         ),
         Err(error) => (None, Err(error.into())),
     };
+    traced::record(front, &parts, &seen, &id, begun, &mut answer);
     let refused = answer.as_ref().err().map(|error| error.code);
     let mut response = match answer {
         Ok(response) => response,

@@ -34,6 +34,10 @@ pub(super) struct Seen {
     pub source: Mutex<Option<ObjectName>>,
     /// The keys of DeleteObjects.
     pub keys: Mutex<Vec<NamedKey>>,
+    /// The right that it has lacked.
+    pub lack: Mutex<Option<super::traced::Lack>>,
+    /// The text for its event, if it creates a bucket or changes an identity.
+    pub changed: OnceLock<String>,
 }
 
 impl Seen {

@@ -103,6 +103,7 @@ async fn store_of(
 
 /// A store, and the values that a script has stored.
 struct Run {
+    front: Front,
     router: Router,
     store: Arc<Cluster>,
     clock: Arc<dyn Clock>,
@@ -161,6 +162,7 @@ impl Run {
         cluster: Option<sim::cluster::Cluster>,
     ) -> Self {
         let front = Front {
+            requests: Arc::default(),
             providers: Some(tokens::providers(clock.clone())),
             store: store.clone(),
             settings: Arc::new(Settings {
@@ -174,7 +176,8 @@ impl Run {
             audit,
         };
         Self {
-            router: router(front),
+            router: router(front.clone()),
+            front,
             store,
             clock,
             script_clock: None,

@@ -63,6 +63,7 @@ fn measure(effort: Effort) -> Result<Vec<S3FrontResult>> {
         .build()?;
     let store = runtime.block_on(start_store(&key, clock.clone()))?;
     let router = router(Front {
+        requests: Arc::default(),
         providers: None,
         store: Arc::new(store),
         settings: Arc::new(Settings {

@@ -30,8 +30,9 @@ impl RequestContext<'_> {
         grant: Grant<'_>,
         target: Resource<'_>,
     ) -> bool {
-        self.verdict(bucket, action, grant, target, Case::Exact)
-            .is_allowed()
+        !self.is_refused(bucket, action, grant, target, Case::Exact, |it| {
+            !it.is_allowed()
+        })
     }
 
     /// Returns whether the caller has a right, whichever tags the object has.
@@ -42,14 +43,21 @@ impl RequestContext<'_> {
         grant: Grant<'_>,
         target: Resource<'_>,
     ) -> bool {
-        self.verdict(bucket, action, grant, target, Case::AnyTags)
-            .is_allowed()
+        !self.is_refused(bucket, action, grant, target, Case::AnyTags, |it| {
+            !it.is_allowed()
+        })
     }
 
     /// Returns whether a policy denies an action.
     pub fn is_denied(&self, bucket: &Bucket, action: &'static str, target: Resource<'_>) -> bool {
-        self.verdict(bucket, action, None, target, Case::Exact)
-            .is_denied()
+        self.is_refused(
+            bucket,
+            action,
+            None,
+            target,
+            Case::Exact,
+            Verdict::is_denied,
+        )
     }
 
     /// Returns what the caller's own policies say about an action on a bucket that need not exist,
@@ -64,7 +72,10 @@ impl RequestContext<'_> {
             values: &|name, _| self.value_of_request(name),
             budget: &self.budget,
         };
-        authorize(Scope::Account, &access)
+        let verdict = authorize(Scope::Account, &access);
+        self.seen
+            .note_verdict(&access, verdict, self.caller.account(), false);
+        verdict
     }
 
     /// Returns the error if the policies were too costly for all decisions of this request.
@@ -144,14 +155,15 @@ impl RequestContext<'_> {
         Ok(false)
     }
 
-    fn verdict<'v>(
+    fn is_refused<'v>(
         &'v self,
         bucket: &'v Bucket,
         action: &'static str,
         grant: Grant<'_>,
         target: Resource<'_>,
         case: Case,
-    ) -> Verdict<'v> {
+        refuses: fn(Verdict<'v>) -> bool,
+    ) -> bool {
         let action = target.version.map_or(action, |_| with_version(action));
         let resource = match target.key {
             Some(key) if !is_list(action) => format!("arn:aws:s3:::{}/{key}", target.bucket),
@@ -166,7 +178,13 @@ impl RequestContext<'_> {
             values: &|name, any_case| self.value(name, any_case, action, target),
             budget: &self.budget,
         };
-        authorize(bucket.scope(), &access)
+        let verdict = authorize(bucket.scope(), &access);
+        if refuses(verdict) {
+            let is_minor = is_list(action) && target.key.is_some();
+            self.seen
+                .note_verdict(&access, verdict, Some(&bucket.acl.owner), is_minor);
+        }
+        refuses(verdict)
     }
 }
 

@@ -226,7 +226,10 @@ pub(in crate::front) async fn create(call: &RequestContext<'_>) -> Result<Respon
             Err(Code::BucketAlreadyOwnedByYou.into())
         }
         // A client that did not get the first response repeats the request.
-        _ => {
+        known => {
+            if known.is_none() {
+                call.seen.changed.get_or_init(|| "CreateBucket".into());
+            }
             let mut response = empty(StatusCode::OK);
             set(&mut response, "location", &format!("/{name}"));
             Ok(response)

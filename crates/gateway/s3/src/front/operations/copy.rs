@@ -96,7 +96,11 @@ impl Source {
         let ObjectLookup::Object(opened) = found else {
             let missing = |code| S3Error::from(code).detail("Key", &name.key);
             let error = match version {
-                _ if !may_know => Code::AccessDenied.into(),
+                _ if !may_know => {
+                    // This lets the message name the same right as for a key that exists.
+                    call.is_authorized(&bucket, "s3:GetObject", None, target(name, version, &[]));
+                    Code::AccessDenied.into()
+                }
                 Some(id) => missing(Code::NoSuchVersion).detail("VersionId", id),
                 None => missing(Code::NoSuchKey),
             };

@@ -149,6 +149,8 @@ pub(in crate::front) async fn find(
     // Users who cannot list the bucket must not learn which keys exist.
     let read = Some((&bucket.acl, Permission::Read));
     if !call.is_authorized(&bucket, "s3:ListBucket", read, call.target()?) {
+        // This lets the message name the same right as for a key that exists.
+        call.is_authorized(&bucket, action, None, call.target()?);
         return Err(Code::AccessDenied.into());
     }
     let is_marker = matches!(found, ObjectLookup::Marker { .. });

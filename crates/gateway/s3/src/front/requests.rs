@@ -1,0 +1,204 @@
+//! The recent requests of a gateway, in rings of a fixed size.
+//!
+//! Successes, missing objects and other failures each have a ring, so that a flood of one kind does
+//! not push out the others. Readers poll with a cursor. A request never waits for one: a slow
+//! reader loses entries, and its cursor tells how many.
+
+use std::collections::{HashMap, VecDeque};
+use std::sync::Arc;
+
+use api::insight::Authorship;
+use api::trace::{MAX_REQUESTS, Trace, TraceQuery, TracedRequest};
+use parking_lot::Mutex;
+use tokio::sync::Notify;
+
+use crate::iam::credentials::TEMPORARY;
+
+/// The entries of each ring. A usual one has 500 bytes, and the largest denial 6 KiB.
+const SIZES: [usize; 3] = [4096, 1024, 2048];
+
+/// The most changes that wait for their event.
+const MAX_WAITING: usize = 10_000;
+
+/// What a gateway remembers of its requests. A restart empties it.
+#[derive(Default)]
+pub struct Requests {
+    rings: Mutex<[Ring; 3]>,
+    /// Wall clock at the last request of each permanent key, in milliseconds.
+    uses: Mutex<HashMap<String, u64>>,
+    changes: Mutex<VecDeque<Authorship>>,
+    has_changes: Notify,
+}
+
+#[derive(Default)]
+struct Ring {
+    entries: VecDeque<Arc<TracedRequest>>,
+    /// The number of all entries that it has ever had.
+    count: u64,
+}
+
+impl Requests {
+    /// Adds a request.
+    pub fn add(&self, request: TracedRequest) {
+        let nth = match request.status {
+            ..400 => 0,
+            404 => 1,
+            _ => 2,
+        };
+        let request = Arc::new(request);
+        let ring = &mut self.rings.lock()[nth];
+        if ring.entries.len() == SIZES[nth] {
+            ring.entries.pop_front();
+        }
+        ring.entries.push_back(request);
+        ring.count += 1;
+    }
+
+    /// Returns the matching requests. `run` tells the cursors of this process from earlier ones.
+    pub fn trace(&self, query: &TraceQuery, run: u64, now_ms: u64) -> Trace {
+        let seen = query.after.as_ref().map(|text| {
+            let numbers: Vec<u64> = text.split('.').filter_map(|it| it.parse().ok()).collect();
+            match numbers[..] {
+                [own, first, second, third] if own == run => [first, second, third],
+                _ => [0; 3],
+            }
+        });
+        let only_errors = query.errors || query.status.is_some_and(|it| it >= 400);
+
+        let mut trace = Trace {
+            cursor: run.to_string(),
+            ..Trace::default()
+        };
+        let mut found = Vec::new();
+        for (nth, ring) in self.rings.lock().iter().enumerate() {
+            trace.cursor += &format!(".{}", ring.count);
+            if nth == 0 && only_errors {
+                continue;
+            }
+            let kept = ring.entries.len() as u64;
+            let new = seen.map_or(kept, |it| ring.count.saturating_sub(it[nth]));
+            trace.lost += new.saturating_sub(kept);
+            found.extend(
+                ring.entries
+                    .range(kept.saturating_sub(new) as usize..)
+                    .cloned(),
+            );
+        }
+
+        found.retain(|it| matches(it, query, now_ms));
+        trace.requests = found.into_iter().map(Arc::unwrap_or_clone).collect();
+        keep_newest(&mut trace, query);
+        trace
+    }
+
+    /// Notes that a key has signed a request.
+    pub(super) fn note_use(&self, id: &str, now_ms: u64) {
+        let mut uses = self.uses.lock();
+        if let Some(last) = uses.get_mut(id) {
+            *last = now_ms;
+        } else if !id.starts_with(TEMPORARY) && uses.len() < 2 * domain::config::MAX_ALL_ROWS {
+            uses.insert(id.into(), now_ms);
+        }
+    }
+
+    /// Returns the time of the last request of each key.
+    pub fn uses(&self) -> HashMap<String, u64> {
+        self.uses.lock().clone()
+    }
+
+    /// Notes a change of a setting, for [`Self::next_changes`].
+    pub fn note_change(&self, change: Authorship) {
+        let mut changes = self.changes.lock();
+        // The store keeps no more events either.
+        if changes.len() == MAX_WAITING {
+            changes.pop_front();
+        }
+        changes.push_back(change);
+        self.has_changes.notify_one();
+    }
+
+    /// Waits for changes, and takes at most `most`.
+    pub async fn next_changes(&self, most: usize) -> Vec<Authorship> {
+        while self.changes.lock().is_empty() {
+            self.has_changes.notified().await;
+        }
+        let mut changes = self.changes.lock();
+        let count = changes.len().min(most);
+        changes.drain(..count).collect()
+    }
+}
+
+/// Sorts the requests, and counts those beyond the limit as lost.
+pub fn keep_newest(trace: &mut Trace, query: &TraceQuery) {
+    trace.requests.sort_by_key(|it| it.time_ms);
+    let limit = query.limit.unwrap_or(100).min(MAX_REQUESTS);
+    let surplus = trace.requests.len().saturating_sub(limit);
+    trace.requests.drain(..surplus);
+    trace.lost += surplus as u64;
+}
+
+fn matches(it: &TracedRequest, query: &TraceQuery, now_ms: u64) -> bool {
+    let role = it.user.split('/').next().unwrap_or_default();
+    let is_named = |name: &str| [&*it.user, role, &it.access_key].contains(&name);
+    let age_ms = now_ms.saturating_sub(it.time_ms);
+    query.since_seconds.is_none_or(|most| age_ms / 1000 < most)
+        && query.bucket.as_ref().is_none_or(|name| *name == it.bucket)
+        && query.user.as_deref().is_none_or(is_named)
+        && query
+            .account
+            .as_ref()
+            .is_none_or(|name| *name == it.account)
+        && query.status.is_none_or(|status| status == it.status)
+        && query
+            .slower_ms
+            .is_none_or(|least| it.duration_ms >= least as f64)
+        && query
+            .id
+            .as_ref()
+            .is_none_or(|start| it.id.starts_with(start))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn add(requests: &Requests, status: u16, count: usize) {
+        for _ in 0..count {
+            requests.add(TracedRequest {
+                status,
+                ..TracedRequest::default()
+            });
+        }
+    }
+
+    #[test]
+    fn a_flood_does_not_push_out_a_denial() {
+        let requests = Requests::default();
+        add(&requests, 403, 1);
+        add(&requests, 200, 10_000);
+        add(&requests, 404, 10_000);
+        let query = TraceQuery {
+            status: Some(403),
+            ..TraceQuery::default()
+        };
+        assert_eq!(requests.trace(&query, 1, 0).requests.len(), 1);
+    }
+
+    #[test]
+    fn a_reader_gets_or_counts_each_request_once() {
+        let requests = Requests::default();
+        let mut query = TraceQuery::default();
+        for count in [3, 0, 150, 10_000, 1] {
+            add(&requests, 200, count);
+            add(&requests, 503, count);
+            let trace = requests.trace(&query, 1, 0);
+            assert_eq!(trace.requests.len(), 100.min(2 * count));
+            assert_eq!(trace.requests.len() + trace.lost as usize, 2 * count);
+            query.after = Some(trace.cursor);
+        }
+
+        let restarted = Requests::default();
+        add(&restarted, 200, 2);
+        assert_eq!(restarted.trace(&query, 2, 0).requests.len(), 2);
+    }
+}

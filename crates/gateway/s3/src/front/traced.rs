@@ -1,0 +1,235 @@
+//! Describes a request for the trace, and keeps the reason of its refusal.
+
+use std::time::Duration;
+
+use api::insight::Authorship;
+use api::trace::{Denial, TracedRequest};
+use axum::http::Method;
+use axum::http::request::Parts;
+use axum::response::Response;
+
+use super::Front;
+use super::audit::Seen;
+use super::origin::Origin;
+use crate::access::{AccessRequest, Caller, Verdict};
+use crate::iam::{ADMIN, Identities, user_keys};
+use crate::wire::address::Address;
+use crate::wire::error::{Code, Result, S3Error};
+use crate::wire::operation::Operation;
+
+/// The longest statement that is kept, in bytes, and the longest reason, in characters.
+const MAX_STATEMENT: usize = 2048;
+const MAX_REASON: usize = 400;
+
+/// The first right that a request has lacked.
+pub(super) struct Lack {
+    denial: Denial,
+    reason: String,
+    /// Whether it only decides between 403 and 404. Any other one replaces it.
+    is_minor: bool,
+}
+
+impl Seen {
+    /// Notes a verdict, if it is the first refusal. `owner` has the resource.
+    pub fn note_verdict(
+        &self,
+        access: &AccessRequest<'_, '_>,
+        verdict: Verdict<'_>,
+        owner: Option<&str>,
+        is_minor: bool,
+    ) {
+        let kind = match verdict {
+            Verdict::AllowedBy(_) | Verdict::AllowedByAcl => return,
+            Verdict::DeniedBy(_) => "explicit",
+            Verdict::TooCostly => "too-costly",
+            Verdict::OutsideSession => "session",
+            Verdict::NotForMember => "member",
+            Verdict::NotForAccount => "account",
+            Verdict::NotTrusted => "trust",
+        };
+        let mut lack = self.lack.lock();
+        if lack.as_ref().is_some_and(|it| is_minor || !it.is_minor) {
+            return;
+        }
+        let statement = match verdict {
+            Verdict::DeniedBy(it) => it.policy.json_of(it.statement),
+            _ => None,
+        };
+        let denial = Denial {
+            kind: kind.into(),
+            principal: access.caller.principal(),
+            action: access.action.into(),
+            resource: access.resource.into(),
+            is_own_account: owner.is_some() && owner == access.caller.account(),
+            statement: statement.filter(|it| it.len() <= MAX_STATEMENT),
+        };
+        let reason = match (verdict, access.caller) {
+            (Verdict::NotForAccount, Caller::Anonymous) => "the request is not signed".into(),
+            _ => verdict.to_string(),
+        };
+        *lack = Some(Lack {
+            denial,
+            reason,
+            is_minor,
+        });
+    }
+}
+
+/// Adds a request to the trace. Names the missing right in its error, for the owner's account.
+pub(super) fn record(
+    front: &Front,
+    parts: &Parts,
+    seen: &Seen,
+    id: &str,
+    begun: Duration,
+    answer: &mut Result<Response>,
+) {
+    let mut request = describe(front, parts, seen);
+    request.id = id.into();
+    request.duration_ms = front.clock.monotonic().saturating_sub(begun).as_secs_f64() * 1e3;
+    if !request.access_key.is_empty() {
+        front
+            .requests
+            .note_use(&request.access_key, request.time_ms);
+    }
+
+    match answer {
+        Ok(response) => {
+            request.status = response.status().as_u16();
+            if let Some(change) = change(parts, seen, &request) {
+                front.requests.note_change(change);
+            }
+        }
+        Err(error) => {
+            request.status = error.code.status().as_u16();
+            if request.status >= 400 {
+                add_error(front, seen, error, &mut request);
+            }
+        }
+    }
+    front.requests.add(request);
+}
+
+/// Returns the caller in an event.
+pub fn author(name: &str, account: &str, key: &str) -> String {
+    match name {
+        "" => "a caller without a key".into(),
+        _ if name == account || account == ADMIN => format!("{name} with the key {key}"),
+        _ => format!("{account}/{name} with the key {key}"),
+    }
+}
+
+fn describe(front: &Front, parts: &Parts, seen: &Seen) -> TracedRequest {
+    let name = seen.name().unwrap_or(if parts.method.as_str().len() < 8 {
+        parts.method.as_str()
+    } else {
+        ""
+    });
+    let mut request = TracedRequest {
+        time_ms: front.clock.wall_ms(),
+        operation: name.strip_prefix("s3.").unwrap_or(name).into(),
+        client: Origin::of(front, parts)
+            .peer
+            .map(|it| it.to_canonical().to_string())
+            .unwrap_or_default(),
+        ..TracedRequest::default()
+    };
+    let host = parts.headers.get("host").and_then(|it| it.to_str().ok());
+    let domain = front.settings.domain.as_deref();
+    match Address::parse(parts.uri.path(), host.unwrap_or_default(), domain) {
+        Ok(Address::Object(bucket, key)) => {
+            request.bucket = bucket.as_str().into();
+            request.key = String::from_utf8_lossy(key.as_bytes()).into_owned();
+        }
+        Ok(Address::Bucket(bucket)) => {
+            request.bucket = bucket.as_str().into();
+            request.key = seen.form_key.get().cloned().unwrap_or_default();
+        }
+        Ok(Address::Service) | Err(_) => {}
+    }
+    if let Some((caller, key, _)) = seen.caller.get() {
+        request.user = caller.name();
+        request.account = caller.account().unwrap_or_default().into();
+        request.access_key.clone_from(key);
+    }
+    request
+}
+
+fn add_error(front: &Front, seen: &Seen, error: &mut S3Error, request: &mut TracedRequest) {
+    // The messages about a malformed request can quote its headers.
+    let usual = S3Error::from(error.code).message;
+    let is_denial = error.code == Code::AccessDenied;
+    let is_safe = is_denial || error.code == Code::QuotaExceeded || request.status >= 500;
+    let mut reason = if is_safe {
+        error.message.to_string()
+    } else {
+        usual.to_string()
+    };
+
+    // An unknown id can be a secret that was pasted into the wrong field.
+    let claimed = error.details.iter().find(|it| it.0 == "AWSAccessKeyId");
+    let exists = |id: &str| {
+        front.store.access_key(id).is_some()
+            || user_keys::find(&front.store.directory(), id, 0).is_some()
+    };
+    if let Some((_, id)) = claimed.filter(|it| exists(&it.1)) {
+        request.access_key.clone_from(id);
+    }
+
+    if let Some(lack) = seen
+        .lack
+        .lock()
+        .take()
+        .filter(|_| is_denial && error.message == usual)
+    {
+        let Denial {
+            action,
+            resource,
+            principal,
+            ..
+        } = &lack.denial;
+        if lack.denial.is_own_account {
+            let who = principal.as_ref().unwrap_or(&request.account);
+            let resource = resource.replace(char::is_control, "\u{fffd}");
+            let id = &request.id;
+            error.message =
+                format!("{usual} {who} lacks {action} on {resource}. See `kvfs why {id}`.").into();
+        }
+        reason = lack.reason;
+        request.denial = Some(lack.denial);
+    }
+
+    let reason: String = reason.chars().take(MAX_REASON).collect();
+    if request.status == 403 {
+        let TracedRequest {
+            id,
+            user,
+            access_key,
+            operation,
+            ..
+        } = &*request;
+        tracing::info!(target: "access", id, user, access_key, operation, reason, "refused");
+    }
+    request.error = Some(error.code.name().into());
+    request.reason = Some(reason);
+}
+
+/// Returns the event of a successful request, if that has changed a bucket or an identity.
+fn change(parts: &Parts, seen: &Seen, request: &TracedRequest) -> Option<Authorship> {
+    use Operation::{CreateBucket, MoveMirror};
+    let is_setting = matches!(parts.method, Method::PUT | Method::DELETE)
+        && request.key.is_empty()
+        && seen
+            .operation
+            .get()
+            .is_some_and(|it| !matches!(it, CreateBucket | MoveMirror));
+    let action = seen
+        .changed
+        .get()
+        .or(is_setting.then_some(&request.operation))?;
+    Some(Authorship {
+        who: author(&request.user, &request.account, &request.access_key),
+        action: action.clone(),
+        subject: request.bucket.clone(),
+    })
+}

@@ -27,7 +27,10 @@ use std::cell::RefCell;
 
 use serde::{Deserialize, Serialize};
 
-pub use self::actions::{bucket_actions, names_action, s3_action, with_version, without_version};
+pub use self::actions::{
+    READER_ACTIONS, WRITER_ACTIONS, bucket_actions, names_action, s3_action, with_version,
+    without_version,
+};
 pub use self::binding::{Binding, Names};
 use self::condition::Condition;
 use self::document::{Document, Effect};

@@ -173,6 +173,14 @@ impl Cluster {
         Ok(names)
     }
 
+    /// Returns the next buckets of all accounts. Empty after the last one.
+    pub async fn bucket_page(&self, after: Option<String>) -> Result<Vec<(BucketName, Bucket)>> {
+        let page = self.query(Query::buckets(after)).await?;
+        page.iter()
+            .map(|it| Ok((it.name.clone(), attributes::bucket(it)?)))
+            .collect()
+    }
+
     /// Returns the next buckets with their encoded settings. Empty after the last one.
     pub(super) async fn buckets_after(
         &self,

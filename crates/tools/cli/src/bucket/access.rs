@@ -12,13 +12,12 @@ use client::NativeError;
 use domain::secret::is_key_name;
 use http::StatusCode;
 use s3::access::acl::{Acl, Grantee};
-use s3::access::policy::MANAGED_SID as SID;
+use s3::access::policy::{MANAGED_SID as SID, READER_ACTIONS, WRITER_ACTIONS};
 use s3::wire::xml::Element;
 use serde::Serialize;
 use serde_json::{Value, json};
 
 use super::settings::{Change, Settings};
-use crate::identities::iam::rights::{READ, WRITE};
 use crate::identities::users;
 use crate::session::Session;
 
@@ -191,13 +190,13 @@ fn statement(bucket: &str, user: &str, can_write: bool) -> Value {
     if user == PUBLIC {
         return json!({
             "Sid": sid, "Effect": "Allow", "Principal": "*",
-            "Action": READ[..1], "Resource": [objects],
+            "Action": READER_ACTIONS[..1], "Resource": [objects],
         });
     }
     let actions = if can_write {
-        [READ, WRITE].concat()
+        [READER_ACTIONS, WRITER_ACTIONS].concat()
     } else {
-        READ.to_vec()
+        READER_ACTIONS.to_vec()
     };
     json!({
         "Sid": sid, "Effect": "Allow",
@@ -211,7 +210,7 @@ impl Rights {
         let right = |statement: &Value| {
             let user = statement["Sid"].as_str()?.strip_prefix(SID)?;
             let actions = statement["Action"].as_array()?;
-            let can_write = actions.iter().any(|action| action == WRITE[0]);
+            let can_write = actions.iter().any(|action| action == WRITER_ACTIONS[0]);
             Some(Right {
                 user: user.to_string(),
                 right: if can_write { "write" } else { "read" }.into(),

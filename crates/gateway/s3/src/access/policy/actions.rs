@@ -116,6 +116,27 @@ const TABLE: &[(Support, On, &[&str])] = &[
     ]),
 ];
 
+/// The actions of readers. The public can only read objects whose names it knows.
+pub const READER_ACTIONS: &[&str] = &[
+    "s3:GetObject",
+    "s3:GetObjectVersion",
+    "s3:GetObjectAttributes",
+    "s3:GetObjectTagging",
+    "s3:GetBucketLocation",
+    "s3:ListBucket",
+    "s3:ListBucketVersions",
+];
+
+/// The further actions of writers.
+pub const WRITER_ACTIONS: &[&str] = &[
+    "s3:PutObject",
+    "s3:PutObjectTagging",
+    "s3:DeleteObject",
+    "s3:AbortMultipartUpload",
+    "s3:ListMultipartUploadParts",
+    "s3:ListBucketMultipartUploads",
+];
+
 /// The actions that have a twin for requests that name a version.
 #[rustfmt::skip]
 const TWINS: [(&str, &str); 8] = [

@@ -9,7 +9,7 @@ use std::path::Path;
 use anyhow::{Context, Result, bail};
 use client::ErrorCode;
 use domain::BucketName;
-use s3::access::policy::{Kind, Policy};
+use s3::access::policy::{Kind, Policy, READER_ACTIONS, WRITER_ACTIONS};
 use serde::Serialize;
 use serde_json::{Value, json};
 
@@ -18,34 +18,15 @@ use super::{Iam, has_code};
 /// The name of the inline policy with the rights for buckets.
 pub(crate) const BUCKETS: &str = "kvfs-buckets";
 
-/// The actions of readers. The public can only read objects whose names it knows.
-pub(crate) const READ: &[&str] = &[
-    "s3:GetObject",
-    "s3:GetObjectVersion",
-    "s3:GetObjectAttributes",
-    "s3:GetObjectTagging",
-    "s3:GetBucketLocation",
-    "s3:ListBucket",
-    "s3:ListBucketVersions",
-];
-
-/// The further actions of writers.
-pub(crate) const WRITE: &[&str] = &[
-    "s3:PutObject",
-    "s3:PutObjectTagging",
-    "s3:DeleteObject",
-    "s3:AbortMultipartUpload",
-    "s3:ListMultipartUploadParts",
-    "s3:ListBucketMultipartUploads",
-];
-
 /// Attempts of a change. Each one fails only if another change has succeeded.
 const ATTEMPTS: usize = 50;
 
-/// Short names for built-in policies. All but the first are MinIO's.
+/// Short names for built-in policies. All but the first three are MinIO's.
 #[rustfmt::skip]
-const ALIASES: [(&str, &[&str]); 5] = [
+const ALIASES: [(&str, &[&str]); 7] = [
     ("admin", &["AmazonS3FullAccess", "IAMFullAccess"]),
+    ("operator", &["KvfsOperator"]),
+    ("monitor", &["KvfsMonitor"]),
     ("readwrite", &["AmazonS3FullAccess"]),
     ("readonly", &["AmazonS3ReadOnlyAccess"]),
     ("writeonly", &["ObjectWriteAccess"]),
@@ -388,8 +369,11 @@ fn rights_in(policy: &str) -> BucketRights {
 /// Returns the statements for one right.
 fn statements(place: &str, right: Right) -> Vec<Value> {
     let (sid, mut actions) = match right {
-        Right::Read => (format!("kvfs-read {place}"), READ.to_vec()),
-        Right::Write => (format!("kvfs-write {place}"), [READ, WRITE].concat()),
+        Right::Read => (format!("kvfs-read {place}"), READER_ACTIONS.to_vec()),
+        Right::Write => (
+            format!("kvfs-write {place}"),
+            [READER_ACTIONS, WRITER_ACTIONS].concat(),
+        ),
     };
     let (bucket, folder) = place.split_once('/').unwrap_or((place, ""));
     let bucket = format!("arn:aws:s3:::{bucket}");

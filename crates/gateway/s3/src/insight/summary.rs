@@ -1,0 +1,243 @@
+//! The summary of a bucket, as far as a caller may see it.
+
+use std::collections::BTreeSet;
+
+use api::caller::AdminRight;
+use api::summary::{BucketBrief, BucketSummary, Holder, MAX_HOLDERS, ObjectRights};
+use domain::encryption::Encryption;
+use domain::timestamp::rfc3339;
+
+use crate::access::survey::{Survey, exceeds};
+use crate::access::{Budget, Caller, Ownership, Scope};
+use crate::front::AdminCaller;
+use crate::iam::Identities;
+use crate::store::{Bucket, Versioning};
+use crate::wire::error::{Code, Result};
+
+/// The name of an account that no policy and no ACL can name.
+const ANY_ACCOUNT: &str = "*";
+
+/// A bucket that is looked at.
+pub struct Subject<'a> {
+    name: &'a str,
+    bucket: &'a Bucket,
+    budget: Budget,
+}
+
+impl<'a> Subject<'a> {
+    /// Creates it. All its results together may cost as much as the decisions of one request.
+    pub fn new(name: &'a str, bucket: &'a Bucket) -> Self {
+        Self {
+            name,
+            bucket,
+            budget: Budget::default(),
+        }
+    }
+
+    /// Returns the rights of a caller.
+    pub fn holder(&self, caller: &Caller) -> Holder {
+        self.survey(caller).holder()
+    }
+
+    /// Returns the rights of callers without a key, if they have any.
+    pub fn public(&self) -> Option<Holder> {
+        Some(self.holder(&Caller::Anonymous)).filter(|it| !it.text.is_empty())
+    }
+
+    /// Returns its entry in the caller's list, if it has one.
+    pub fn listed(&self, who: &AdminCaller, has_history: bool) -> Option<BucketBrief> {
+        let right = who.decide(Scope::Account, "s3:ListAllMyBuckets", "arn:aws:s3:::*");
+        let brief = self.brief(who, has_history);
+        // A right that everybody has must not give away the name of a bucket.
+        let is_for_caller = || {
+            let anybody = self.holder(&Caller::Account(ANY_ACCOUNT.into()));
+            brief.own.rights != ObjectRights::default()
+                && has_more(&brief.own, &anybody)
+                && !self.budget.is_spent()
+        };
+        let is_listed =
+            self.is_own(who) && right.is_allowed() || !right.is_denied() && is_for_caller();
+        is_listed.then_some(brief)
+    }
+
+    /// Returns the summary, without the parts that only coordinators know.
+    pub async fn summary(
+        &self,
+        store: &dyn Identities,
+        who: &AdminCaller,
+        prefix: &str,
+        has_history: bool,
+    ) -> Result<BucketSummary> {
+        let brief = self.brief(who, has_history);
+        if (brief.own.text.is_empty() || self.budget.is_spent()) && who.right < AdminRight::Monitor
+        {
+            return Err(Code::AccessDenied.into());
+        }
+        let bucket = self.bucket;
+        let arn = format!("arn:aws:s3:::{}", self.name);
+        let is_operator = who.right >= AdminRight::Operate;
+        let may = |action| is_operator || who.decide(bucket.scope(), action, &arn).is_allowed();
+
+        let mut summary = BucketSummary {
+            brief,
+            actions: self.survey(&who.caller).actions(prefix),
+            access: None,
+            access_notes: Vec::new(),
+            restorable_since: None,
+            encryption: may("s3:GetEncryptionConfiguration").then(|| self.encryption()),
+            lock: may("s3:GetBucketObjectLockConfiguration").then(|| self.lock()),
+            quota: None,
+            redundancy: None,
+            lifecycle_rules: may("s3:GetLifecycleConfiguration").then_some(bucket.lifecycle.len()),
+            cors_rules: may("s3:GetBucketCORS").then_some(bucket.cors.len()),
+            notification_rules: may("s3:GetBucketNotification")
+                .then_some(bucket.notifications.len()),
+        };
+        if may("s3:GetBucketPolicy") && may("s3:GetBucketAcl") {
+            let may_check = who
+                .decide(Scope::Account, "iam:SimulatePrincipalPolicy", "*")
+                .is_allowed();
+            let sees_users = is_operator || self.is_own(who) && may_check;
+            let holders = self.holders(store, sees_users).await?;
+            summary.access_notes = self.notes(&holders, sees_users);
+            summary.access = Some(holders);
+        }
+        Ok(summary)
+    }
+
+    /// Returns the public, the owner, and everybody who has more rights than these imply.
+    async fn holders(&self, store: &dyn Identities, sees_users: bool) -> Result<Vec<Holder>> {
+        let directory = store.fresh_directory().await?;
+        let owner = &self.bucket.acl.owner;
+        let public = self.holder(&Caller::Anonymous);
+        let anybody = self.holder(&Caller::Account(ANY_ACCOUNT.into()));
+        let mut holders = Vec::from_iter(self.public());
+        if has_more(&anybody, &public) {
+            holders.push(anybody.clone());
+        }
+
+        let mut others = BTreeSet::from_iter(store.enabled_accounts());
+        for account in others.take(owner).into_iter().chain(others) {
+            let is_owner = account == *owner;
+            let of_account = self.holder(&Caller::Account(account.clone()));
+            if has_more(&of_account, &anybody) || is_owner && !of_account.text.is_empty() {
+                holders.push(of_account.clone());
+            }
+            if !sees_users || !is_owner && self.bucket.policy.is_none() {
+                continue;
+            }
+            for member in directory.members(&account) {
+                let mut holder = self.holder(&member);
+                if holders.len() >= MAX_HOLDERS || self.budget.is_spent() {
+                    break;
+                }
+                if is_owner && has_more(&holder, &public) {
+                    holders.push(holder);
+                } else if !is_owner && has_more_reach(&holder, &of_account) {
+                    holder.name = format!("{account}/{}", holder.name);
+                    holders.push(holder);
+                }
+                tokio::task::consume_budget().await;
+            }
+            if self.budget.is_spent() {
+                break;
+            }
+        }
+        holders.truncate(MAX_HOLDERS);
+        Ok(holders)
+    }
+
+    fn notes(&self, holders: &[Holder], sees_users: bool) -> Vec<String> {
+        let has_acls = self.bucket.ownership != Some(Ownership::BucketOwnerEnforced);
+        let ignores_public = self.bucket.public_access.is_some_and(|it| it.ignore_acls);
+        #[rustfmt::skip]
+        let notes = [
+            (!sees_users, "Users and roles are left out, because you may not check their rights."),
+            (holders.len() == MAX_HOLDERS, "The list is cut, and there can be more."),
+            (self.budget.is_spent(), "The list is incomplete: the policies take too long."),
+            (has_acls && !ignores_public, "The ACL of an object can share it, or make it public."),
+            (has_acls && ignores_public, "The ACL of an object can share it with an account."),
+        ];
+        notes
+            .iter()
+            .filter(|it| it.0)
+            .map(|it| it.1.into())
+            .collect()
+    }
+
+    fn brief(&self, who: &AdminCaller, has_history: bool) -> BucketBrief {
+        let bucket = self.bucket;
+        let mut own = self.holder(&who.caller);
+        let mut owner = bucket.acl.owner.clone();
+        if !self.is_own(who) && who.right < AdminRight::Monitor {
+            own.because.clear();
+            owner.clear();
+        }
+        let versioning = match bucket.versioning {
+            Versioning::Never => "never",
+            Versioning::Enabled => "enabled",
+            Versioning::Suspended => "suspended",
+        };
+        BucketBrief {
+            name: self.name.into(),
+            owner,
+            created_at: rfc3339(bucket.created_ms),
+            is_public: self.public().is_some(),
+            versioning: versioning.into(),
+            has_history,
+            can_undo: has_history || bucket.versioning == Versioning::Enabled,
+            is_encrypted: bucket.encryption.is_some(),
+            is_locked: bucket.lock.is_some(),
+            own,
+        }
+    }
+
+    fn encryption(&self) -> String {
+        match self.bucket.encryption.as_ref().map(|it| it.encryption()) {
+            None => "none".into(),
+            Some(Encryption::Named(name)) => format!("SSE-KMS with the key {name}"),
+            Some(_) => "SSE-S3".into(),
+        }
+    }
+
+    fn lock(&self) -> String {
+        match self.bucket.lock.map(|it| it.default) {
+            None => "none".into(),
+            Some(None) => "enabled, without a default retention".into(),
+            Some(Some(it)) => format!("{} for {} d", it.mode.name(), it.days),
+        }
+    }
+
+    fn is_own(&self, who: &AdminCaller) -> bool {
+        who.caller.account() == Some(&self.bucket.acl.owner)
+    }
+
+    fn survey<'s>(&'s self, caller: &'s Caller) -> Survey<'s> {
+        Survey {
+            bucket: self.name,
+            rules: self.bucket.rules(),
+            caller,
+            budget: &self.budget,
+        }
+    }
+}
+
+/// Returns whether a holder can have a right that `other` lacks.
+fn has_more(holder: &Holder, other: &Holder) -> bool {
+    has_more_reach(holder, other) || holder.because.iter().any(|it| !other.because.contains(it))
+}
+
+fn has_more_reach(holder: &Holder, other: &Holder) -> bool {
+    let of_other = |prefix: &str| {
+        let parent = other
+            .folders
+            .iter()
+            .rfind(|it| prefix.starts_with(&it.prefix));
+        parent.map_or(other.rights, |it| it.rights)
+    };
+    exceeds(holder.rights, other.rights)
+        || holder
+            .folders
+            .iter()
+            .any(|it| exceeds(it.rights, of_other(&it.prefix)))
+}

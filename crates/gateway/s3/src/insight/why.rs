@@ -1,0 +1,208 @@
+//! Turns a traced request into an explanation and a fix.
+
+use api::caller::AdminRight;
+use api::trace::{Denial, Explanation, TracedRequest};
+use api::warning::Step;
+use domain::BucketName;
+
+use super::summary::Subject;
+use crate::access::Caller;
+use crate::access::policy::{READER_ACTIONS, WRITER_ACTIONS};
+use crate::cluster::Cluster;
+use crate::front::AdminCaller;
+use crate::iam::{Identities, user_keys};
+use crate::wire::error::{Code, S3Error};
+
+/// Explains a request that `who` may see.
+pub async fn explain(
+    store: &Cluster,
+    who: &AdminCaller,
+    mut request: TracedRequest,
+) -> Explanation {
+    if who.right < AdminRight::Operate {
+        hide_policies(who, &mut request);
+    }
+    let (text, fix) = match &request.denial {
+        Some(denial) => {
+            let rights = present_rights(store, &request, denial)
+                .await
+                .unwrap_or_default();
+            (of_denial(&request, denial) + &rights, fix(&request, denial))
+        }
+        None => of_error(store, &request),
+    };
+    Explanation { request, text, fix }
+}
+
+/// Removes what only those may know who can read the policies.
+fn hide_policies(who: &AdminCaller, request: &mut TracedRequest) {
+    if request.denial.take_if(|it| !it.is_own_account).is_some() {
+        request.reason = Some(S3Error::from(Code::AccessDenied).message.into());
+    }
+    if let Some(denial) = &mut request.denial
+        && !matches!(who.caller, Caller::Account(_))
+    {
+        denial.statement = None;
+    }
+}
+
+fn of_denial(request: &TracedRequest, denial: &Denial) -> String {
+    let who = if request.user.is_empty() {
+        "The public"
+    } else {
+        &request.user
+    };
+    let reason = request.reason.as_deref().unwrap_or_default();
+    let text = format!(
+        "{who} lacks {} on {}: {reason}.",
+        denial.action,
+        place(denial)
+    );
+    if denial.action == "s3:ListBucket" && !request.key.is_empty() {
+        return text + " The object does not exist, and without that right the response is 403.";
+    }
+    text
+}
+
+/// Returns a sentence with the rights that a user has in the bucket.
+async fn present_rights(
+    store: &Cluster,
+    request: &TracedRequest,
+    denial: &Denial,
+) -> Option<String> {
+    let user = store
+        .directory()
+        .user(&request.account, user(request, denial)?)?;
+    let name = BucketName::parse(bucket(denial)).ok()?;
+    let bucket = store.bucket(&name).await.ok()?;
+    let rights = Subject::new(name.as_str(), &bucket).holder(&user).text;
+    let who = &request.user;
+    Some(match &*rights {
+        "" => format!(" At present, {who} has no right in {name}."),
+        _ => format!(" At present, {who} has these rights in {name}: {rights}."),
+    })
+}
+
+fn fix(request: &TracedRequest, denial: &Denial) -> Option<Step> {
+    let action = denial.action.as_str();
+    let bucket = bucket(denial);
+    let flags = [("--read", READER_ACTIONS), ("--write", WRITER_ACTIONS)];
+    let flag = flags
+        .iter()
+        .find(|it| it.1.contains(&action))
+        .map(|it| it.0);
+    // People paste the command into a shell, so it has no key, and no name that needs quotes.
+    let flag = flag.filter(|_| {
+        [bucket, &request.user, &request.account]
+            .into_iter()
+            .all(is_word)
+    });
+    Some(match (&*denial.kind, flag, user(request, denial)) {
+        ("explicit", ..) => Step::by_hand("change or remove that statement: no Allow outweighs it"),
+        ("session", ..) => {
+            Step::by_hand(format!("use credentials whose own policy allows {action}"))
+        }
+        ("member", Some(flag), Some(user)) => Step::run(
+            "to allow it in the whole bucket, run",
+            format!("kvfs user add {user} {flag} {bucket}"),
+        ),
+        ("member", ..) => Step::by_hand(format!(
+            "give {} a policy that allows {action} on {}",
+            request.user, denial.resource
+        )),
+        ("account", Some(_), _) if request.user.is_empty() && action == "s3:GetObject" => {
+            Step::run(
+                "give the client a key, or a URL from `kvfs share`. To publish all objects, run",
+                format!("kvfs bucket access {bucket} --read public"),
+            )
+        }
+        ("account", ..) if request.user.is_empty() => {
+            Step::by_hand("give the client an access key")
+        }
+        ("account", ..) if denial.is_own_account => Step::by_hand(
+            "the object belongs to the account that has written it: set the object ownership of \
+             the bucket to BucketOwnerEnforced",
+        ),
+        ("account", Some(flag), _) => Step::run(
+            "to allow it in the whole bucket, its owner runs",
+            format!("kvfs bucket access {bucket} {flag} {}", request.account),
+        ),
+        ("account", ..) => Step::by_hand(format!("allow {action} in the policy of the bucket")),
+        _ => return None,
+    })
+}
+
+fn of_error(store: &Cluster, request: &TracedRequest) -> (String, Option<Step>) {
+    let id = &request.access_key;
+    let key = user_keys::find(&store.directory(), id, request.time_ms);
+    let time = domain::timestamp::rfc3339(request.time_ms);
+    let end = key
+        .as_ref()
+        .and_then(|it| it.expires_at.as_ref())
+        .filter(|it| **it <= time);
+    let reason = request.reason.clone().unwrap_or_default();
+    let list = Step::run("to see the keys, run", "kvfs keys list");
+    match (request.error.as_deref(), end) {
+        (None, _) => ("The request has succeeded.".into(), None),
+        (Some("InvalidAccessKeyId"), Some(end)) => (
+            format!("The key {id} has expired at {end}."),
+            Some(Step::by_hand("create a new one with `kvfs user key USER`")),
+        ),
+        (Some("InvalidAccessKeyId"), _) if key.is_some() => (
+            format!("The key {id} was disabled, or its account was."),
+            Some(list),
+        ),
+        (Some("InvalidAccessKeyId"), _) => (
+            "The access key id is unknown or disabled.".into(),
+            Some(list),
+        ),
+        (Some("SignatureDoesNotMatch"), _) => (
+            "The access key exists, but the signature does not fit it.".into(),
+            Some(Step::by_hand(
+                "check the secret key. A proxy must not change the header Host or the path",
+            )),
+        ),
+        (Some("RequestTimeTooSkewed"), _) => (
+            reason,
+            Some(Step::by_hand(
+                "correct the clock of the client or of the server",
+            )),
+        ),
+        (Some("QuotaExceeded"), _) => (
+            reason,
+            Some(Step::run("to see the quotas, run", "kvfs usage")),
+        ),
+        _ if request.status >= 500 && request.status != 501 => (
+            reason,
+            Some(Step::run("to find the cause, run", "kvfs status")),
+        ),
+        _ => (reason, None),
+    }
+}
+
+fn user<'a>(request: &'a TracedRequest, denial: &Denial) -> Option<&'a str> {
+    denial
+        .principal
+        .as_ref()?
+        .starts_with("user/")
+        .then_some(&request.user)
+}
+
+fn place(denial: &Denial) -> &str {
+    denial
+        .resource
+        .strip_prefix("arn:aws:s3:::")
+        .unwrap_or(&denial.resource)
+}
+
+fn bucket(denial: &Denial) -> &str {
+    place(denial).split('/').next().unwrap_or_default()
+}
+
+/// Returns whether a shell takes a text as one word, and no command takes it as a flag.
+pub fn is_word(text: &str) -> bool {
+    !text.starts_with('-')
+        && text
+            .bytes()
+            .all(|it| it.is_ascii_alphanumeric() || b"+,-./=@_".contains(&it))
+}

@@ -35,6 +35,8 @@ pub struct Config {
     pub notices: Vec<String>,
     /// Problems that need an operator, for the same places.
     pub warnings: Vec<String>,
+    /// The settings that have no effect, as sentences for `kvfs doctor`.
+    pub ignored: Vec<String>,
 }
 
 /// The settings of a coordinator.
@@ -69,6 +71,10 @@ pub struct GatewayConfig {
     pub allows_plain_sign_in: bool,
     /// The id of an access key that signs in to the console as the administrator.
     pub root_key: Option<String>,
+    /// The URL at which clients reach the store, without a slash at its end.
+    pub public_url: Option<String>,
+    /// The name and the addresses of the machine, if the listener is on all interfaces.
+    pub hosts: Vec<String>,
     /// The history that new buckets get from now on. Zero means none.
     pub default_history: Option<Duration>,
     /// The proxies whose headers about the client count.
@@ -180,6 +186,21 @@ impl Config {
     }
 }
 
+impl GatewayConfig {
+    /// Returns the URLs of a listener that this machine reaches at `address`.
+    pub fn urls(&self, address: &str) -> Vec<String> {
+        let scheme = if self.front.is_tls { "https" } else { "http" };
+        if self.hosts.is_empty() {
+            return vec![format!("{scheme}://{address}")];
+        }
+        let port = address.rsplit(':').next().unwrap_or_default();
+        self.hosts
+            .iter()
+            .map(|host| format!("{scheme}://{host}:{port}"))
+            .collect()
+    }
+}
+
 impl Default for Peers {
     fn default() -> Self {
         Self::Fixed(FixedPeers::default())
@@ -205,6 +226,8 @@ impl Default for GatewayConfig {
             has_console: true,
             allows_plain_sign_in: false,
             root_key: None,
+            public_url: None,
+            hosts: Vec::new(),
             default_history: None,
             proxies: TrustedProxies::default(),
             idle_timeout: Duration::from_secs(75),

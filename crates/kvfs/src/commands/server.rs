@@ -81,8 +81,16 @@ async fn say_ready(settings: &Settings, handle: &Handle) -> Result<()> {
         Some(id) => println!("S3:       the access key is {id}"),
         None => println!("S3:       `kvfs keys env` prints an access key"),
     }
+    match &gateway.public_url {
+        Some(public) => println!("address:  {public}"),
+        None if gateway.hosts.is_empty() => {}
+        None => println!("address:  {}", gateway.urls(address).join("  ")),
+    }
     if gateway.has_console {
-        println!("console:  {url}/ui/");
+        println!(
+            "console:  {}/ui/",
+            gateway.public_url.as_ref().unwrap_or(&url)
+        );
     }
     if handle
         .objects()

@@ -63,6 +63,9 @@ pub fn gateway(reader: &mut RoleReader, is_tls: bool) -> GatewayConfig {
         oidc_token: reader.path("OIDC_TOKEN_FILE"),
         webhook_ca: authorities(reader, "WEBHOOK_CA_FILE"),
 
+        public_url: reader.optional("PUBLIC_URL", "a URL such as https://s3.example.org", |it| {
+            Some(client::Endpoint::parse(it)?.url())
+        }),
         has_console: reader.switch("UI"),
         allows_plain_sign_in: reader.switch("UI_PLAIN_HTTP"),
         proxies: proxies.unwrap_or_default(),

@@ -78,8 +78,11 @@ fn read_all(reader: &mut RoleReader, root_names: [&str; 2], places: Places) -> S
     let check_every = check_every.unwrap_or_default();
     coordinator.loops.idle_witness_every = check_every;
 
+    let addr = parts::listener(reader, "ADDR");
+    let hosts = hosts_of(&addr);
     let config = Config {
-        addr: parts::listener(reader, "ADDR"),
+        addr,
+        ignored: Vec::new(),
         data_dir: places.data_dir,
         disks: places.disks,
         nodes: dn::Options {
@@ -91,6 +94,7 @@ fn read_all(reader: &mut RoleReader, root_names: [&str; 2], places: Places) -> S
         gateway: Some(GatewayConfig {
             root_key: root.as_ref().map(|it| it.id.clone()),
             default_history: reader.optional("DEFAULT_HISTORY", "off, or 1s to 36500d", history_of),
+            hosts,
             ..gateway(reader, tls.is_some())
         }),
         peers: Peers::Gossip(Box::new(cluster(reader, root))),
@@ -121,6 +125,21 @@ fn read_all(reader: &mut RoleReader, root_names: [&str; 2], places: Places) -> S
         drops_root: reader.switch("DROP_ROOT"),
         ..Settings::default()
     }
+}
+
+/// Returns the name and the addresses of this machine, for a listener on all interfaces.
+fn hosts_of(address: &str) -> Vec<String> {
+    if ![":", "0.0.0.0:", "[::]:"]
+        .iter()
+        .any(|it| address.starts_with(it))
+    {
+        return Vec::new();
+    }
+    [
+        vec![bootstrap::system::host_name()],
+        bootstrap::system::addresses(),
+    ]
+    .concat()
 }
 
 fn history_of(text: &str) -> Option<std::time::Duration> {

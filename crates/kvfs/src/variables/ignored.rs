@@ -27,6 +27,7 @@ pub fn report(read: Read, all: BTreeMap<String, String>) -> Read {
             settings.config.warnings.push(ignored.text);
         } else {
             tracing::warn!("{}", ignored.text);
+            settings.config.ignored.push(ignored.text);
         }
     }
     Ok((settings, resolved))

@@ -136,6 +136,16 @@ pub fn host_name() -> String {
     name.map_or("localhost".into(), |name| name.trim().into())
 }
 
+/// Returns the IPv4 addresses of this machine, without those of loopback.
+pub fn addresses() -> Vec<String> {
+    let routes = std::fs::read_to_string("/proc/net/fib_trie").unwrap_or_default();
+    let pairs = routes.lines().zip(routes.lines().skip(1));
+    let own = pairs.filter(|(_, next)| next.trim() == "/32 host LOCAL");
+    let own = own.filter_map(|(line, _)| line.split_whitespace().last());
+    let own: std::collections::BTreeSet<_> = own.filter(|it| !it.starts_with("127.")).collect();
+    own.into_iter().map(String::from).collect()
+}
+
 /// Returns the number of open files and sockets, or `None` if the system does not provide it.
 pub fn open_files() -> Option<u64> {
     Some(std::fs::read_dir("/proc/self/fd").ok()?.count() as u64)

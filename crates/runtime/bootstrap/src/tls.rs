@@ -25,7 +25,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use parking_lot::RwLock;
 use rustls::crypto::{CryptoProvider, aws_lc_rs};
 use rustls::pki_types::pem::{self, PemObject};
-use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use rustls::pki_types::{CertificateDer, PrivateKeyDer, UnixTime};
 use rustls::server::WebPkiClientVerifier;
 use rustls::{ClientConfig, RootCertStore, ServerConfig};
 
@@ -157,6 +157,21 @@ impl<C, F: Files<C>> Reloadable<F, C> {
             *self.current.write() = fresh;
         }
         Ok(())
+    }
+}
+
+impl ServerTls {
+    /// Returns when the certificate in its file expires, in Unix seconds. Blocks.
+    pub fn expires_s(&self) -> Option<u64> {
+        let chain = certificates(&self.files.as_ref()?.pair.cert).ok()?;
+        let own = webpki::EndEntityCert::try_from(chain.first()?).ok()?;
+        // The library tells the date only in this error. It checks the dates before the issuer.
+        let never = UnixTime::since_unix_epoch(std::time::Duration::MAX);
+        let usage = webpki::KeyUsage::server_auth();
+        match own.verify_for_usage(&[], &[], &[], never, usage, None, None) {
+            Err(webpki::Error::CertExpired { not_after, .. }) => Some(not_after.as_secs()),
+            _ => None,
+        }
     }
 }
 

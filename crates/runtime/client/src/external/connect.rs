@@ -60,6 +60,12 @@ impl Endpoint {
         format!("{}:{}", self.host, self.port)
     }
 
+    /// Returns `SCHEME://HOST:PORT`, without the usual port.
+    pub fn url(&self) -> String {
+        let scheme = if self.is_tls { "https" } else { "http" };
+        format!("{scheme}://{}", self.authority())
+    }
+
     /// Returns the value of the header `Host`.
     pub fn authority(&self) -> String {
         if self.port == usual_port(self.is_tls) {

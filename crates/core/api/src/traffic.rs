@@ -30,7 +30,7 @@ pub struct Scrape {
 }
 
 /// The averages of one period.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 pub struct TrafficSample {
     /// The end of the period, on the clock of `now_ms`.

@@ -6,6 +6,7 @@
 
 mod bodies;
 mod history;
+mod sum;
 mod totals;
 
 use std::sync::Arc;
@@ -14,7 +15,7 @@ use std::time::Duration;
 use api::Clock;
 use api::admin::NodeInfo;
 use api::endpoints::{NODES, TRAFFIC, responses::NodeList};
-use api::traffic::Capacity;
+use api::traffic::{Capacity, TrafficReport};
 use axum::body::Body;
 use axum::extract::{Request, State};
 use axum::http::{HeaderValue, header};
@@ -27,6 +28,7 @@ use tokio::time::{Instant, MissedTickBehavior, timeout};
 
 pub use self::bodies::{Api, ByteCounters};
 use self::history::{History, PERIOD, capacity_of};
+pub use self::sum::sum;
 use self::totals::Totals;
 use crate::routing::paths::forward;
 
@@ -47,12 +49,16 @@ impl Traffic {
         Self { history, clock }
     }
 
+    /// Returns the samples of the last hour.
+    pub fn report(&self) -> TrafficReport {
+        self.history
+            .lock()
+            .report(Instant::now(), self.clock.wall_ms())
+    }
+
     /// Returns the router for [`TRAFFIC`]. The caller must check the admin token.
     pub fn router(&self) -> Router {
-        let show = |State(traffic): State<Self>| async move {
-            let history = traffic.history.lock();
-            Json(history.report(Instant::now(), traffic.clock.wall_ms()))
-        };
+        let show = |State(traffic): State<Self>| async move { Json(traffic.report()) };
         Router::new()
             .route(TRAFFIC.route.path, get(show))
             .with_state(self.clone())

@@ -10,6 +10,7 @@ use axum::extract::{Request, State};
 use axum::http::{StatusCode, header};
 use axum::middleware::{Next, from_fn_with_state};
 use axum::response::{IntoResponse, Response};
+use bootstrap::Secret;
 use bootstrap::metrics::Metrics;
 
 use crate::config::MetricsAccess;
@@ -34,6 +35,12 @@ pub fn serve(
         .merge(inner)
 }
 
+/// Returns a second token for the metrics. The first one can be the admin token, and this one
+/// allows nothing else.
+pub fn scrape_token(first: &Secret) -> Secret {
+    membership::trust::derive(first, "scrape token")
+}
+
 struct Guard {
     access: MetricsAccess,
     domain: Option<String>,
@@ -44,8 +51,10 @@ async fn check(State(guard): State<Arc<Guard>>, request: Request, next: Next) ->
     if is_for_bucket(&request, guard.domain.as_deref()) {
         return forward(&guard.inner, request).await;
     }
+    let headers = request.headers();
+    let has = |token: &Secret| bearer::has_token(headers, token);
     match &guard.access.token {
-        Some(token) if !bearer::has_token(request.headers(), token) => {
+        Some(token) if !has(token) && !has(&scrape_token(token)) => {
             let challenge = [(header::WWW_AUTHENTICATE, "Bearer")];
             let text = "send KVFS_METRICS_TOKEN as `Authorization: Bearer TOKEN`\n";
             (StatusCode::UNAUTHORIZED, challenge, text).into_response()

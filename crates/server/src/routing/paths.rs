@@ -90,6 +90,12 @@ impl PathRouter {
         self
     }
 
+    /// Adds a service that comes before all others.
+    pub fn with_first(mut self, prefix: &'static str, router: Router) -> Self {
+        self.by_prefix.insert(0, (prefix, router));
+        self
+    }
+
     /// Returns the router of the listener.
     pub fn router(self) -> Router {
         self.into_router()

@@ -64,7 +64,7 @@ impl<S: Clone + Send + Sync + 'static> Routes<S> {
 }
 
 /// Returns the JSON of a result.
-pub(super) fn render<T: Serialize>(outcome: Outcome<T>) -> Response {
+pub fn render<T: Serialize>(outcome: Outcome<T>) -> Response {
     let (situation, error) = match outcome {
         Ok(value) => return Json(value).into_response(),
         Err(error @ AdminError::Invalid(_)) => (ErrorCode::BadRequest, error),

@@ -96,6 +96,7 @@ impl History {
         TrafficReport {
             now_ms,
             samples: samples.collect(),
+            unreachable: Vec::new(),
         }
     }
 }

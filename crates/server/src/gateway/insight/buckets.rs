@@ -1,0 +1,111 @@
+//! Lists and summaries of buckets.
+
+use std::sync::Arc;
+
+use api::AdminError;
+use api::caller::AdminRight;
+use api::endpoints::requests::WhichBucket;
+use api::endpoints::{BUCKET_POLICY, HISTORIES, HISTORY, USAGE};
+use api::summary::{BucketList, BucketPage, BucketSummary, WhichSummary};
+use api::usage::UsageQuery;
+use domain::BucketName;
+use s3::front::AdminCaller;
+use s3::insight::summary::Subject;
+
+use super::{Insight, Outcome, failed};
+
+/// A response ends with the page of the metadata that reaches this number.
+const ENOUGH: usize = 1000;
+
+/// No key is longer.
+const MAX_PREFIX: usize = 1024;
+
+pub async fn list(
+    insight: Arc<Insight>,
+    who: AdminCaller,
+    page: BucketPage,
+) -> Outcome<BucketList> {
+    let histories = match insight.admin.fetch(&HISTORIES).await {
+        Err(AdminError::NotFound(_)) => None,
+        found => Some(found?),
+    };
+    let mut list = BucketList::default();
+    let mut after = page.after;
+    while list.buckets.len() < ENOUGH {
+        let page = insight
+            .front
+            .store
+            .bucket_page(after)
+            .await
+            .map_err(failed)?;
+        let Some((last, _)) = page.last() else {
+            return Ok(list);
+        };
+        after = Some(last.to_string());
+        for (name, bucket) in &page {
+            let has_history = match &histories {
+                Some(all) => all.iter().any(|it| it == name.as_str()),
+                // An older leader has no such list.
+                None => restorable_since(&insight, name).await?.is_some(),
+            };
+            list.buckets
+                .extend(Subject::new(name.as_str(), bucket).listed(&who, has_history));
+            tokio::task::yield_now().await;
+        }
+    }
+    // The last one that was read can belong to another account.
+    list.next = list.buckets.last().map(|it| it.name.clone());
+    Ok(list)
+}
+
+pub async fn summary(
+    insight: Arc<Insight>,
+    who: AdminCaller,
+    which: WhichSummary,
+) -> Outcome<BucketSummary> {
+    let name =
+        BucketName::parse(&which.bucket).map_err(|it| AdminError::Invalid(it.to_string()))?;
+    if which.prefix.len() > MAX_PREFIX {
+        return Err(AdminError::Invalid(format!(
+            "a prefix has at most {MAX_PREFIX} bytes"
+        )));
+    }
+    let store = &*insight.front.store;
+    let bucket = store.bucket(&name).await.map_err(failed)?;
+    let since = restorable_since(&insight, &name).await?;
+    let subject = Subject::new(name.as_str(), &bucket);
+    let mut summary = subject
+        .summary(store, &who, &which.prefix, since.is_some())
+        .await
+        .map_err(failed)?;
+    summary.restorable_since = since;
+
+    if who.right >= AdminRight::Monitor || summary.access.is_some() {
+        let query = UsageQuery {
+            bucket: Some(which.bucket),
+            after: None,
+        };
+        summary.quota = insight
+            .admin
+            .query(&USAGE, &query)
+            .await?
+            .buckets
+            .pop()
+            .map(|it| it.quota);
+        summary.redundancy = Some(
+            insight
+                .admin
+                .query(&BUCKET_POLICY, &WhichBucket::new(&name))
+                .await?,
+        );
+    }
+    Ok(summary)
+}
+
+async fn restorable_since(insight: &Insight, name: &BucketName) -> Outcome<Option<String>> {
+    Ok(insight
+        .admin
+        .query(&HISTORY, &WhichBucket::new(name))
+        .await?
+        .restorable_since)
+}

@@ -1,0 +1,223 @@
+//! Looks for what works today, and can go wrong later.
+
+use std::sync::Arc;
+
+use api::doctor::{Finding, Findings};
+use api::endpoints::requests::Nothing;
+use api::endpoints::{HISTORIES, STATUS};
+use api::summary::Reach;
+use api::verdict::VerdictCode;
+use api::warning::{Step, WarningCode};
+use domain::timestamp::rfc3339;
+use s3::front::AdminCaller;
+use s3::iam::{Identities, user_keys};
+use s3::insight::summary::Subject;
+use s3::insight::why::is_word;
+use s3::store::Versioning;
+
+use super::local::Setup;
+use super::{Insight, Outcome, Topic, failed};
+
+/// The notice before a certificate or a key expires. Clients of ACME renew earlier than this.
+const NOTICE_MS: u64 = 21 * 86_400_000;
+
+/// The most findings with one code.
+const MAX_OF_KIND: usize = 100;
+
+pub async fn findings(insight: Arc<Insight>, _: AdminCaller, _: Nothing) -> Outcome<Findings> {
+    let mut found = of_servers(&insight).await;
+    found.extend(of_keys(&insight));
+    let with_leader = async {
+        found.extend(of_status(&insight).await?);
+        found.extend(of_buckets(&insight).await?);
+        Outcome::Ok(())
+    };
+    if let Err(error) = with_leader.await {
+        found.push(not_checked(
+            "",
+            format!("the buckets were not checked: {error}"),
+        ));
+    }
+
+    found.sort_by(|a, b| (!a.is_warning, &a.code).cmp(&(!b.is_warning, &b.code)));
+    let mut findings = Vec::new();
+    for kind in found.chunk_by(|a, b| a.code == b.code) {
+        findings.extend(kind.iter().take(MAX_OF_KIND).cloned());
+        if let Some(next) = kind.get(MAX_OF_KIND) {
+            let text = format!("and {} more of this kind", kind.len() - MAX_OF_KIND);
+            findings.push(Finding {
+                is_warning: next.is_warning,
+                ..warning(&next.code, "", text, None)
+            });
+        }
+    }
+    Ok(Findings { findings })
+}
+
+async fn of_status(insight: &Insight) -> Outcome<Vec<Finding>> {
+    let status = insight.admin.fetch(&STATUS).await?;
+    let mut found = Vec::new();
+    let verdict = status.verdict.unwrap_or_default();
+    let text = format!("{}: {}", verdict.code.name(), verdict.headline);
+    match verdict.code {
+        VerdictCode::Safe | VerdictCode::Checking => {}
+        VerdictCode::Unprotected => {
+            let fix = Step::by_hand("add a disk or a server, or keep a copy with `kvfs mirror`");
+            found.push(Finding {
+                is_warning: false,
+                ..warning("data", "", text, Some(fix))
+            });
+        }
+        _ => found.push(Finding {
+            code: "data".into(),
+            ..not_checked("", text)
+        }),
+    }
+    for it in status.warnings {
+        let code = WarningCode::ALL.iter().find(|known| known.0 == it.code);
+        let end = it
+            .next
+            .as_ref()
+            .map(|it| format!(": {}", it.text))
+            .unwrap_or_default();
+        let text = it.text.strip_suffix(&end).unwrap_or(&it.text).into();
+        found.push(warning(
+            code.map_or("unknown", |it| it.1),
+            &it.subject,
+            text,
+            it.next,
+        ));
+    }
+    Ok(found)
+}
+
+async fn of_servers(insight: &Insight) -> Vec<Finding> {
+    let now_ms = insight.front.clock.wall_ms();
+    let (setups, unreachable) = insight.ask_all::<Setup>(|_| Topic::Setup).await;
+    let silent = |name: &String| {
+        not_checked(
+            name,
+            format!("the settings of server {name} were not checked"),
+        )
+    };
+    let mut found: Vec<_> = unreachable.iter().map(silent).collect();
+    for (name, setup) in setups {
+        let server = if name.is_empty() {
+            "this gateway".into()
+        } else {
+            format!("server {name}")
+        };
+        for text in setup.ignored {
+            let fix = Step::by_hand("correct or remove the setting, and restart the server");
+            found.push(warning(
+                "server-settings",
+                &name,
+                format!("{server}: {text}"),
+                Some(fix),
+            ));
+        }
+        let end_ms = setup.certificate_expires_s.map(|it| it * 1000);
+        if let Some(end_ms) = end_ms.filter(|it| *it < now_ms + NOTICE_MS) {
+            let verb = if end_ms < now_ms {
+                "has expired"
+            } else {
+                "expires"
+            };
+            let text = format!("the certificate of {server} {verb} at {}", rfc3339(end_ms));
+            let fix = Step::by_hand("replace the files in KVFS_TLS_DIR. No restart is needed");
+            found.push(warning("certificate-expires", &name, text, Some(fix)));
+        }
+    }
+    found
+}
+
+fn of_keys(insight: &Insight) -> Vec<Finding> {
+    let now_ms = insight.front.clock.wall_ms();
+    let soon = rfc3339(now_ms + NOTICE_MS);
+    let keys = user_keys::list(&insight.front.store.directory(), now_ms).into_iter();
+    keys.filter(|it| it.is_enabled)
+        .filter_map(|key| {
+            let end = key.expires_at.filter(|it| *it < soon)?;
+            let user = key.user?;
+            let text = format!("the key {} of {user} expires at {end}", key.id);
+            let fix = is_word(&user).then(|| {
+                Step::run(
+                    "if it is still needed, run",
+                    format!("kvfs user key {user}"),
+                )
+            });
+            Some(Finding {
+                is_warning: false,
+                ..warning("key-expires", &key.id, text, fix)
+            })
+        })
+        .collect()
+}
+
+async fn of_buckets(insight: &Insight) -> Outcome<Vec<Finding>> {
+    let histories = insight.admin.fetch(&HISTORIES).await?;
+    let mut found = Vec::new();
+    let mut after = None;
+    loop {
+        let page = insight
+            .front
+            .store
+            .bucket_page(after)
+            .await
+            .map_err(failed)?;
+        let Some((last, _)) = page.last() else {
+            return Ok(found);
+        };
+        after = Some(last.to_string());
+        for (name, bucket) in &page {
+            let name = name.as_str();
+            let word = if is_word(name) { name } else { "BUCKET" };
+            if let Some(public) = Subject::new(name, bucket).public() {
+                let text = format!("bucket {name} is public: {}", public.text);
+                let fix = Step::run(
+                    "unless that is intended, run",
+                    format!("kvfs bucket access {word} --remove public"),
+                );
+                let is_warning = public.rights.write.max(public.rights.delete) > Reach::None;
+                found.push(Finding {
+                    is_warning,
+                    ..warning("bucket-public", name, text, Some(fix))
+                });
+            }
+            if bucket.versioning != Versioning::Enabled && histories.iter().all(|it| it != name) {
+                let text = format!("a delete or an overwrite in bucket {name} cannot be undone");
+                let fix = Step::run(
+                    "to keep a history, run",
+                    format!("kvfs bucket history {word} --keep 7d"),
+                );
+                found.push(Finding {
+                    is_warning: false,
+                    ..warning("bucket-not-restorable", name, text, Some(fix))
+                });
+            }
+            tokio::task::yield_now().await;
+        }
+    }
+}
+
+fn warning(code: &str, subject: &str, text: String, fix: Option<Step>) -> Finding {
+    Finding {
+        code: code.into(),
+        is_warning: true,
+        subject: subject.into(),
+        text,
+        fix,
+    }
+}
+
+fn not_checked(subject: &str, text: String) -> Finding {
+    warning(
+        "not-checked",
+        subject,
+        text,
+        Some(Step::run(
+            "for the cause and the next step, run",
+            "kvfs status",
+        )),
+    )
+}

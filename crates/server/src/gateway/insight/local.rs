@@ -1,0 +1,87 @@
+//! What each gateway knows only itself, and how another server asks for it.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+
+use api::Clock;
+use api::trace::TraceQuery;
+use async_trait::async_trait;
+use bootstrap::tls::ServerTls;
+use s3::front::requests::Requests;
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+
+use crate::gateway::traffic::Traffic;
+
+/// The other servers.
+#[async_trait]
+pub trait OtherServers: Send + Sync {
+    /// Returns the name of this server, and those of the others.
+    fn names(&self) -> (String, Vec<String>);
+    /// Returns the host at which this server reaches one of them.
+    fn host_of(&self, name: &str) -> Option<String>;
+    /// Returns the result of [`Local::answer`] on one of them.
+    async fn ask(&self, name: &str, topic: Topic) -> anyhow::Result<Value>;
+}
+
+/// The subject of a request to another server.
+#[derive(Clone, Serialize, Deserialize)]
+pub enum Topic {
+    /// Its `Trace`.
+    Trace(Box<TraceQuery>),
+    /// Its `TrafficReport`.
+    Traffic,
+    /// Its [`KeyUses`].
+    KeyUses,
+    /// Its [`Setup`].
+    Setup,
+}
+
+/// The last request of each key since a start, in milliseconds.
+#[derive(Serialize, Deserialize)]
+pub struct KeyUses {
+    pub since_ms: u64,
+    pub last_ms: HashMap<String, u64>,
+}
+
+/// Facts about the settings of a server.
+#[derive(Serialize, Deserialize)]
+pub struct Setup {
+    pub urls: Vec<String>,
+    pub ignored: Vec<String>,
+    pub certificate_expires_s: Option<u64>,
+}
+
+/// The sources of the responses.
+pub struct Local {
+    pub requests: Arc<Requests>,
+    pub traffic: Traffic,
+    pub clock: Arc<dyn Clock>,
+    pub started_ms: u64,
+    pub tls: Option<Arc<ServerTls>>,
+    pub urls: Vec<String>,
+    pub ignored: Vec<String>,
+}
+
+impl Local {
+    /// Returns the JSON for a topic.
+    pub fn answer(&self, topic: &Topic) -> Value {
+        match topic {
+            Topic::Trace(query) => json!(self.requests.trace(
+                query,
+                self.started_ms,
+                self.clock.wall_ms()
+            )),
+            Topic::Traffic => json!(self.traffic.report()),
+            Topic::KeyUses => json!(KeyUses {
+                since_ms: self.started_ms,
+                last_ms: self.requests.uses()
+            }),
+            Topic::Setup => json!(Setup {
+                urls: self.urls.clone(),
+                ignored: self.ignored.clone(),
+                certificate_expires_s: self.tls.as_ref().and_then(|it| it.expires_s()),
+            }),
+        }
+    }
+}

@@ -1,0 +1,125 @@
+//! The requests of all servers: their trace, their explanations, their sum, and their authors.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use api::AdminError;
+use api::caller::AdminRight;
+use api::endpoints::RECORD_AUTHORS;
+use api::endpoints::requests::Nothing;
+use api::insight::MAX_AUTHORSHIPS;
+use api::trace::{Explanation, Trace, TraceQuery, WhichRequest};
+use api::traffic::TrafficReport;
+use client::HttpAdmin;
+use s3::access::Caller;
+use s3::front::AdminCaller;
+use s3::front::requests::{Requests, keep_newest};
+
+use super::{Insight, Outcome, Topic};
+
+/// The least time between two log entries with authors, so that many changes share one.
+const PAUSE: Duration = Duration::from_millis(50);
+
+/// Merges the traces of all servers. The cursor has a part `NAME_CURSOR` for each.
+pub async fn trace(insight: Arc<Insight>, _: AdminCaller, query: TraceQuery) -> Outcome<Trace> {
+    let mut cursors = BTreeMap::new();
+    for part in query
+        .after
+        .as_deref()
+        .unwrap_or_default()
+        .split_terminator('~')
+    {
+        let wrong = || AdminError::Invalid("`after` must be the cursor of a response".into());
+        let (name, cursor) = part.split_once('_').ok_or_else(wrong)?;
+        cursors.insert(name.to_string(), cursor.to_string());
+    }
+    let topic = |name: &str| {
+        Topic::Trace(Box::new(TraceQuery {
+            after: cursors.get(name).cloned(),
+            ..query.clone()
+        }))
+    };
+    let (traces, unreachable) = insight.ask_all::<Trace>(topic).await;
+
+    let mut all = Trace {
+        unreachable,
+        ..Trace::default()
+    };
+    for (name, mut trace) in traces {
+        for request in &mut trace.requests {
+            request.server.clone_from(&name);
+        }
+        all.requests.append(&mut trace.requests);
+        all.lost += trace.lost;
+        cursors.insert(name, trace.cursor);
+    }
+    all.cursor = cursors
+        .iter()
+        .map(|(name, it)| format!("{name}_{it}~"))
+        .collect();
+    keep_newest(&mut all, &query);
+    Ok(all)
+}
+
+pub async fn why(
+    insight: Arc<Insight>,
+    who: AdminCaller,
+    which: WhichRequest,
+) -> Outcome<Explanation> {
+    let sees_all = who.right >= AdminRight::Operate;
+    let own_key = who
+        .key
+        .clone()
+        .filter(|_| !sees_all && !matches!(who.caller, Caller::Account(_)));
+    let query = TraceQuery {
+        status: which.id.is_none().then_some(403),
+        id: which.id.clone(),
+        account: who.caller.account().filter(|_| !sees_all).map(String::from),
+        user: own_key.clone(),
+        ..TraceQuery::default()
+    };
+    let mut found = trace(insight.clone(), who.clone(), query).await?;
+    // The filter also matches a user whose name is the id of this key.
+    found
+        .requests
+        .retain(|it| own_key.as_ref().is_none_or(|key| *key == it.access_key));
+
+    let Some(request) = found.requests.pop() else {
+        let whose = if sees_all { "" } else { " of yours" };
+        let mut text = format!("no server remembers such a request{whose}: send it again");
+        if !found.unreachable.is_empty() {
+            text += &format!(". No response from {}", found.unreachable.join(", "));
+        }
+        return Err(AdminError::NotFound(text));
+    };
+    if which.id.is_some_and(|id| id != request.id)
+        && found.requests.iter().any(|it| it.id != request.id)
+    {
+        return Err(AdminError::Invalid(
+            "several ids begin like this: name more of it".into(),
+        ));
+    }
+    Ok(s3::insight::why::explain(&insight.front.store, &who, request).await)
+}
+
+pub async fn traffic(insight: Arc<Insight>, _: AdminCaller, _: Nothing) -> Outcome<TrafficReport> {
+    let (reports, unreachable) = insight.ask_all(|_| Topic::Traffic).await;
+    let sum = crate::gateway::traffic::sum(reports.into_iter().map(|it| it.1).collect());
+    let sum = sum.ok_or_else(|| AdminError::Unavailable("no server has responded".into()))?;
+    Ok(TrafficReport { unreachable, ..sum })
+}
+
+/// Adds an event for each change of a setting through this gateway, and never returns.
+///
+/// The event follows its change, so a crash between the two loses the name. The state machine
+/// records the change itself, and the audit log has each request.
+pub async fn record_authors(requests: Arc<Requests>, admin: HttpAdmin) {
+    loop {
+        let changes = requests.next_changes(MAX_AUTHORSHIPS).await;
+        if let Err(error) = admin.send(&RECORD_AUTHORS, &changes).await {
+            tracing::info!(%error, ?changes, "the authors of changes were not added to the events");
+        }
+        tokio::time::sleep(PAUSE).await;
+    }
+}

@@ -16,7 +16,7 @@ use futures_util::future::try_join_all;
 use crate::config::FixedPeers;
 use crate::coordinator_mode::CoordinatorMode;
 use crate::disks::{Disks, Location};
-use crate::gateway::Gateway;
+use crate::gateway::{Administration, Gateway};
 use crate::platform::Platform;
 use crate::process::{
     CoordinatorKeys, Exit, Port, Process, Ready, coordinator_routes, with_group_routes,
@@ -187,11 +187,18 @@ impl<'a> Start<'a> {
         match (gateway, self.process.mode.get()) {
             (Some(gateway), _) => {
                 let is_secret_with_data = self.secret.is_none() || config.is_self_contained();
-                gateway.router(
-                    config.secrets.admin_token.as_ref(),
-                    is_secret_with_data,
-                    |front| self.with_coordinator(front),
-                )
+                let administration =
+                    config
+                        .secrets
+                        .admin_token
+                        .clone()
+                        .map(|token| Administration {
+                            token,
+                            is_secret_with_data,
+                            metrics: config.metrics.clone(),
+                            others: None,
+                        });
+                gateway.router(administration, |front| self.with_coordinator(front))
             }
             (None, Some(mode)) => {
                 let health = health_router(self.health(mode));

@@ -1,7 +1,9 @@
 //! The routes of a gateway: S3, the native API and the console.
 
 pub mod admin;
+pub mod insight;
 mod read_only;
+mod signed;
 mod traffic;
 
 use std::sync::Arc;
@@ -10,7 +12,7 @@ use std::time::Duration;
 use api::Metadata;
 use axum::Router;
 use bootstrap::{Secret, audit};
-use client::ExternalClient;
+use client::{ExternalClient, Http, HttpAdmin};
 use edge::{Auth, Counts, Edge, UrlKeys};
 use objects::Objects;
 use s3::cluster::{ADMIN, Cluster, Notifier};
@@ -19,12 +21,15 @@ use s3::iam::oidc::{OwnToken, Providers};
 use s3::iam::sign_on::ConsoleSignOn;
 use web::Console;
 
+use self::insight::{Insight, Local, OtherServers};
 use self::read_only::read_only;
+use self::signed::SignedAdmin;
 use self::traffic::{Api, ByteCounters, Traffic};
-use crate::config::GatewayConfig;
+use crate::config::{GatewayConfig, MetricsAccess};
 use crate::platform::Platform;
 use crate::process::Process;
 use crate::routing::deferred::DeferredRouter;
+use crate::routing::in_memory::InMemory;
 use crate::routing::paths::{PathRouter, Respond};
 
 /// The time for a request to an OIDC provider. A client waits meanwhile.
@@ -32,6 +37,16 @@ const PROVIDER_WITHIN: Duration = Duration::from_secs(5);
 
 /// The time in which a webhook must respond.
 const WEBHOOK_WITHIN: Duration = Duration::from_secs(10);
+
+/// The admin API of a gateway. Without an admin token, it has none.
+pub struct Administration {
+    pub token: Secret,
+    /// Whether the cluster secret is in the data directory.
+    pub is_secret_with_data: bool,
+    pub metrics: MetricsAccess,
+    /// `None` for the separate roles.
+    pub others: Option<Arc<dyn OtherServers>>,
+}
 
 /// A gateway. It answers requests about objects with 503 until [`Self::serve`] is called.
 pub struct Gateway<'a> {
@@ -43,6 +58,9 @@ pub struct Gateway<'a> {
     pub buckets: Arc<Cluster>,
     audit: Option<audit::Audit>,
     providers: Arc<Providers>,
+    front: Front,
+    /// What only this gateway knows.
+    pub local: Arc<Local>,
     /// The native API, which also has the health checks.
     pub native: Router,
     pub s3: Router,
@@ -92,12 +110,27 @@ impl<'a> Gateway<'a> {
             .map(|path| Box::new(move || bootstrap::text::read(&path)) as OwnToken);
         let providers = Providers::new(Arc::new(to_providers), clock.clone());
         let providers = Arc::new(providers.with_own_token(own_token));
-        let mut s3 = s3::front::router(Front {
+        let front = Front {
             store: buckets.clone(),
             settings: Arc::new(settings.front.clone()),
             clock: clock.clone(),
             audit: audit.clone(),
             providers: Some(providers.clone()),
+            requests: Arc::default(),
+        };
+        let mut s3 = s3::front::router(front.clone());
+        let local = Arc::new(Local {
+            requests: front.requests.clone(),
+            traffic: Traffic::new(clock.clone()),
+            clock: clock.clone(),
+            started_ms: clock.wall_ms(),
+            tls: platform.tls.clone(),
+            urls: process
+                .address
+                .get()
+                .map(|it| settings.urls(it))
+                .unwrap_or_default(),
+            ignored: process.config.ignored.clone(),
         });
 
         let loops = &process.loops;
@@ -127,6 +160,8 @@ impl<'a> Gateway<'a> {
             buckets,
             audit,
             providers,
+            front,
+            local,
             native,
             s3,
             deferred_s3: deferred_native.twin(),
@@ -138,42 +173,81 @@ impl<'a> Gateway<'a> {
     /// because it registers metrics and starts to sample them.
     pub fn router(
         &self,
-        admin_token: Option<&Secret>,
-        is_secret_with_data: bool,
+        administration: Option<Administration>,
         add: impl FnOnce(PathRouter) -> PathRouter,
     ) -> Router {
-        let metrics = &self.process.metrics;
-        let traffic = Traffic::new(self.platform.clock.clone());
-        let service = admin::Service {
-            traffic: traffic.clone(),
-            store: self.buckets.clone(),
-            providers: self.providers.clone(),
-            objects: self.objects.clone(),
-            is_secret_with_data,
-        };
-
-        let bytes = ByteCounters::register(metrics);
+        let bytes = ByteCounters::register(&self.process.metrics);
         let s3 = bytes.counting(Api::S3, self.deferred_s3.clone());
         let native = bytes.counting(Api::Native, self.deferred_native.clone());
 
         // The first match wins, so the longer paths come first.
-        let front = PathRouter::gateway(s3, self.settings.front.domain.as_deref());
-        let front = add(admin::add(front, service, admin_token))
-            .with_gateway_health(&self.native)
-            .with("/v1/", native.into_router())
-            .router();
-
-        // Without an admin token, no client could read the samples.
-        if let Some(token) = admin_token {
-            let sampling = traffic.sample(metrics.clone(), bytes, front.clone(), token.clone());
-            self.process.loops.spawn("traffic", sampling);
-        }
+        let front = add(PathRouter::gateway(
+            s3,
+            self.settings.front.domain.as_deref(),
+        ))
+        .with_gateway_health(&self.native)
+        .with("/v1/", native.into_router());
+        let console = self.console(administration.as_ref().map(|it| &it.token));
+        let front = match administration {
+            Some(administration) => self.administered(front, administration, bytes),
+            None => front.router(),
+        };
 
         if self.settings.has_console {
-            web::in_front_of(front, self.console(admin_token))
+            web::in_front_of(front, console)
         } else {
             front
         }
+    }
+
+    /// Adds the admin endpoints of a gateway, and starts the loops behind them.
+    fn administered(&self, front: PathRouter, with: Administration, bytes: ByteCounters) -> Router {
+        let token = with.token;
+        let service = admin::Service {
+            traffic: self.local.traffic.clone(),
+            store: self.buckets.clone(),
+            providers: self.providers.clone(),
+            objects: self.objects.clone(),
+            is_secret_with_data: with.is_secret_with_data,
+        };
+        let signed = |next| {
+            let layer = SignedAdmin {
+                next,
+                front: self.front.clone(),
+                service: service.clone(),
+                token: token.clone(),
+            };
+            layer.into_router()
+        };
+        let inner = signed(front.clone());
+        let http = Http::new(
+            Arc::new(InMemory(inner.clone())),
+            self.platform.clock.clone(),
+            None,
+        );
+        let admin = HttpAdmin::new(http, vec!["localhost:9000".into()], token.expose_text());
+
+        let Process { loops, metrics, .. } = self.process;
+        let traffic = self.local.traffic.clone();
+        loops.spawn(
+            "traffic",
+            traffic.sample(metrics.clone(), bytes, inner, token.clone()),
+        );
+        loops.spawn(
+            "authors",
+            insight::record_authors(self.front.requests.clone(), admin.clone()),
+        );
+
+        let insight = Insight {
+            front: self.front.clone(),
+            local: self.local.clone(),
+            others: with.others,
+            admin,
+            metrics: with.metrics,
+            public_url: self.settings.public_url.clone(),
+        };
+        let front = admin::add(front, service.clone(), token.clone());
+        signed(insight.add_to(front, token.clone()))
     }
 
     /// Waits until the native API can check signatures.
@@ -197,6 +271,7 @@ impl<'a> Gateway<'a> {
             admin_token: admin_token.map(|token| token.expose_text().into()),
             admin_user: ADMIN,
             root_key: self.settings.root_key.clone(),
+            public_url: self.settings.public_url.clone(),
             allows_plain_http: self.settings.allows_plain_sign_in,
             access_keys: self.buckets.access_keys(),
             sign_on: Some(Arc::new(ConsoleSignOn {

@@ -165,6 +165,7 @@ async fn respond_to(recovery: &Arc<Recovery>, call: Call) -> Result<Value> {
         calls::Request::Flush => json!(leader()?.flush_backups().await?),
         calls::Request::Backlog(nodes) => json!(leader()?.backlog(&nodes).await?),
         calls::Request::Check(question) => json!(check::answer(state, leader()?, question).await?),
+        calls::Request::Local(topic) => state.local.get().context("it starts")?.answer(&topic),
         calls::Request::Recover(request) => json!(recovery.step(request).await?),
     })
 }

@@ -13,6 +13,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use super::state::State;
+use crate::gateway::insight::{OtherServers, Topic};
 
 /// The path of all calls.
 pub const PATH: &str = "/v1/servers/call";
@@ -54,6 +55,38 @@ pub enum Request {
     Recover(RecoveryRequest),
     /// The leader says whether servers may stop, as a `Result<Check, UnknownName>`.
     Check(Question),
+    /// The server tells what only its gateway knows.
+    Local(Topic),
+}
+
+#[async_trait::async_trait]
+impl OtherServers for State {
+    fn names(&self) -> (String, Vec<String>) {
+        let others = self
+            .gossiper
+            .report
+            .lock()
+            .expects
+            .iter()
+            .cloned()
+            .collect();
+        (self.name.clone(), others)
+    }
+
+    fn host_of(&self, name: &str) -> Option<String> {
+        Some(
+            self.roster()
+                .addresses
+                .get(name)?
+                .rsplit_once(':')?
+                .0
+                .into(),
+        )
+    }
+
+    async fn ask(&self, name: &str, topic: Topic) -> Result<serde_json::Value> {
+        send(self, name, Request::Local(topic)).await
+    }
 }
 
 /// Sends a request to a server, which can be this one.

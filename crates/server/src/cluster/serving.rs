@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
+use api::endpoints::{LOCAL_STATUS, RECOVER};
 use axum::http::{StatusCode, Uri};
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
@@ -25,8 +26,8 @@ use super::ports::{CAN_READ, Routers};
 use super::state::State;
 use super::store::Store;
 use super::{admin, buckets, report, seed};
-use crate::gateway::Gateway;
 use crate::gateway::admin::refusal;
+use crate::gateway::{Administration, Gateway};
 use crate::process::{Ready, STEP_TIMEOUT};
 
 /// Pause before a step of the start is repeated.
@@ -37,6 +38,8 @@ pub struct Serving {
     pub state: Arc<State>,
 
     pub routers: Routers,
+    /// The endpoints that need no metadata.
+    pub early: Router,
     pub added: Option<Arc<Added>>,
 }
 
@@ -83,6 +86,7 @@ impl Serving {
         let (gateway, store) = self.open_gateway(objects);
         self.repeat("registering the keys", || seed::register(state))
             .await;
+        loops.spawn("root key", gateway.buckets.clone().follow_root());
         // The disks get the fingerprint of the secret only after that has opened the keys.
         loops.spawn("registry", state.clone().follow_registry(objects.views()));
         // A write before that would be acknowledged by the disks of a single server.
@@ -167,8 +171,19 @@ impl Serving {
         let given = &state.keys.given;
         let is_secret_with_data =
             given.origin == Origin::New || given.stored.as_ref() == Some(&given.text);
-        let router = gateway.router(Some(&state.keys.admin), is_secret_with_data, |front| {
-            front.with_admin(admin::router(state))
+        let administration = Administration {
+            token: state.keys.admin.clone(),
+            is_secret_with_data,
+            metrics: state.metrics_access(),
+            others: Some(state.clone()),
+        };
+        state.local.get_or_init(|| gateway.local.clone());
+        // With a signature in place of the token, the early endpoints arrive here too.
+        let router = gateway.router(Some(administration), |front| {
+            front
+                .with(RECOVER.route.path, self.early.clone())
+                .with(LOCAL_STATUS.route.path, self.early.clone())
+                .with_admin(admin::router(state))
         });
         self.routers.gateway.set(router.clone());
         let store = Store {

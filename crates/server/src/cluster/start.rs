@@ -128,6 +128,7 @@ impl Listening {
                 settings.allows_shared_disk,
             ),
             known_mounts: Mutex::default(),
+            local: OnceLock::new(),
             started: Instant::now(),
             waiting: UnreadyReason::default(),
             layout: Mutex::new(checked.layout),
@@ -155,12 +156,14 @@ impl Listening {
         report::refresh(&state);
 
         let routers = Routers::new(&state.waiting);
-        sockets.listen(&state, &routers, added.clone())?;
+        let recovery = Arc::new(Recovery::new(state.clone()));
+        sockets.listen(&recovery, &routers, added.clone())?;
         Ok(Self {
             state: state.clone(),
             serving: Serving {
                 state,
                 routers,
+                early: admin::early_router(&recovery),
                 added,
             },
             creates_from: checked.creates_from,
@@ -350,21 +353,21 @@ impl Sockets {
 
     fn listen(
         self,
-        state: &Arc<State>,
+        recovery: &Arc<Recovery>,
         routers: &Routers,
         added: Option<Arc<Added>>,
     ) -> Result<()> {
+        let state = &recovery.state;
         let State {
             process,
             platform,
             keys,
             ..
         } = &**state;
-        let recovery = Arc::new(Recovery::new(state.clone()));
         process.address.set(ports::local(self.public.address()))?;
 
         let next = routers.public(
-            admin::early_router(&recovery),
+            admin::early_router(recovery),
             |checks| check::with_maintenance(state.clone(), checks),
             state.gateway.front.domain.as_deref(),
         );
@@ -393,7 +396,7 @@ impl Sockets {
             |router| peer_layer::guard(router, Some(keys.cluster.clone()), platform.clock.clone());
         let rest = PathRouter::new(routers.coordinator.clone())
             .with(gossip::PATH, guard(state.gossiper.router()))
-            .with(calls::PATH, guard(admin::calls_router(&recovery)));
+            .with(calls::PATH, guard(admin::calls_router(recovery)));
         let router = ports::cluster(state.disks.clone(), rest.router());
         process.listen(platform, Port::Cluster, self.cluster, router);
         Ok(())

@@ -1,7 +1,7 @@
 //! The state that the loops and the requests of a server share.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use anyhow::Result;
 use api::Metadata;
@@ -26,6 +26,7 @@ use super::ports::UnreadyReason;
 use crate::config::{ClusterConfig, GatewayConfig, MetricsAccess};
 use crate::data_dir::DataDir;
 use crate::disks::Disks;
+use crate::gateway::insight::Local;
 use crate::platform::Platform;
 use crate::process::Process;
 
@@ -57,6 +58,8 @@ pub struct State {
     /// The last round of gossip.
     pub answers: watch::Sender<Answers>,
     pub leader: ToLeader,
+    /// What only the gateway of this server knows, once that is open.
+    pub local: OnceLock<Arc<Local>>,
 
     /// The address that `kvfs cluster token` prints.
     pub join_address: String,

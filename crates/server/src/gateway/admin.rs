@@ -6,7 +6,9 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::time::Duration;
 
+use api::admin::ClusterStatus;
 use api::endpoints::responses::{Failure, Rights};
 use api::endpoints::{ACCOUNTS, PUT_TARGET, REMOVE_ACCOUNT, REMOVE_TARGET, TARGETS};
 use api::endpoints::{CHANGE_NAMED_KEYS, ISSUERS, NAMED_KEYS, PUT_ISSUER, REMOVE_ISSUER, RIGHTS};
@@ -33,6 +35,9 @@ use crate::routing::paths::PathRouter;
 /// All paths of the administration give this response, so it does not show which of them exist.
 const NO_TOKEN: &str = "the admin token is missing or wrong: send `Authorization: Bearer TOKEN`";
 
+/// The longest time for which the keys delay a status.
+const KEYS_WITHIN: Duration = Duration::from_secs(2);
+
 /// What the endpoints use.
 #[derive(Clone)]
 pub struct Service {
@@ -44,12 +49,8 @@ pub struct Service {
     pub is_secret_with_data: bool,
 }
 
-/// Adds the paths to a gateway that has an admin token. Call it before the other paths of the
-/// administration are added.
-pub fn add(front: PathRouter, service: Service, token: Option<&Secret>) -> PathRouter {
-    let Some(token) = token.cloned() else {
-        return front;
-    };
+/// Adds the paths to a gateway that has an admin token.
+pub fn add(front: PathRouter, service: Service, token: Secret) -> PathRouter {
     let history = service.traffic.router();
     let router = Router::new()
         .route(RIGHTS.route.path, get(rights))
@@ -67,12 +68,12 @@ pub fn add(front: PathRouter, service: Service, token: Option<&Secret>) -> PathR
         .merge(history)
         .layer(from_fn_with_state(token, admin_only));
     front
-        .with(api::endpoints::TRAFFIC.route.path, router.clone())
-        .with(RIGHTS.route.path, router.clone())
-        .with(ACCOUNTS.route.path, router.clone())
-        .with(ISSUERS.route.path, router.clone())
-        .with(TARGETS.route.path, router.clone())
-        .with(NAMED_KEYS.route.path, router)
+        .with_first(api::endpoints::TRAFFIC.route.path, router.clone())
+        .with_first(RIGHTS.route.path, router.clone())
+        .with_first(ACCOUNTS.route.path, router.clone())
+        .with_first(ISSUERS.route.path, router.clone())
+        .with_first(TARGETS.route.path, router.clone())
+        .with_first(NAMED_KEYS.route.path, router)
 }
 
 pub async fn admin_only(State(token): State<Secret>, request: Request, next: Next) -> Response {
@@ -174,15 +175,36 @@ pub fn wrong_body(example: &str, error: &serde_json::Error) -> Response {
 }
 
 impl Service {
-    fn show(&self, keyring: Result<Arc<Keyring>, ObjectError>) -> Response {
+    /// Adds the keys that this gateway cannot open to a response with the status.
+    pub async fn with_locked_keys(&self, response: Response) -> Response {
+        let keyring = tokio::time::timeout(KEYS_WITHIN, self.objects.keyring(false)).await;
+        // Without them, the status still has the verdict of the coordinators.
+        let keys = keyring.ok().and_then(Result::ok).map(|it| self.named(&it));
+        let Some(keys) = keys.filter(|it| it.keys.iter().any(|key| key.problem.is_some())) else {
+            return response;
+        };
+        let body = axum::body::to_bytes(response.into_body(), usize::MAX).await;
+        match serde_json::from_slice::<ClusterStatus>(&body.unwrap_or_default()) {
+            Ok(mut status) => {
+                status.add_locked_keys(&keys);
+                Json(status).into_response()
+            }
+            Err(error) => refusal(StatusCode::BAD_GATEWAY, &format!("invalid status: {error}")),
+        }
+    }
+
+    fn named(&self, keyring: &Keyring) -> NamedKeys {
         let settings = self.objects.settings().keys.as_ref();
+        NamedKeys {
+            keys: keyring.keys.iter().filter_map(info).collect(),
+            has_master_key: settings.is_some_and(|it| it.root() == Root::File),
+            is_secret_with_data: self.is_secret_with_data,
+        }
+    }
+
+    fn show(&self, keyring: Result<Arc<Keyring>, ObjectError>) -> Response {
         match keyring {
-            Ok(keyring) => Json(NamedKeys {
-                keys: keyring.keys.iter().filter_map(info).collect(),
-                has_master_key: settings.is_some_and(|it| it.root() == Root::File),
-                is_secret_with_data: self.is_secret_with_data,
-            })
-            .into_response(),
+            Ok(keyring) => Json(self.named(&keyring)).into_response(),
             // 403 would mean that the token is wrong.
             Err(error @ ObjectError::Key(_)) => refusal(StatusCode::CONFLICT, &error.to_string()),
             Err(error) => refusal(error.code().response().0, &error.to_string()),

@@ -1,5 +1,8 @@
 //! Recognizes the root key by the record in the metadata, so that all servers agree on it.
 
+use std::sync::Arc;
+use std::time::Duration;
+
 use api::Query;
 use domain::config::{ROOT_KEYS, root_key_hash};
 use domain::keys_version::KeysVersion;
@@ -8,6 +11,9 @@ use subtle::ConstantTimeEq;
 use super::{ADMIN, Cluster};
 use crate::iam::Identities;
 use crate::wire::error::Result;
+
+/// The time between two looks at the version of the keys.
+const LOOK_EVERY: Duration = Duration::from_secs(1);
 
 /// A gateway's copy of the record.
 #[derive(Default)]
@@ -18,6 +24,16 @@ pub(super) struct RootRecord {
 }
 
 impl Cluster {
+    /// Keeps the record up to date, so that the root key also works when no server leads.
+    pub async fn follow_root(self: Arc<Self>) {
+        loop {
+            if let Err(error) = self.refresh_root().await {
+                tracing::debug!(%error, "failed to read the record of the root key, will retry");
+            }
+            tokio::time::sleep(LOOK_EVERY).await;
+        }
+    }
+
     /// Reads the record, if a key has changed since the last time.
     pub async fn refresh_root(&self) -> Result<()> {
         let version = Some(self.keys_version());

@@ -1,0 +1,154 @@
+//! Lets access keys call the admin API.
+//!
+//! All handlers check only the admin token. This layer verifies a signature or a session, compares
+//! the caller's right with the one that the endpoint declares, and only then adds the token.
+
+use api::caller::{AdminRight, HEADER_ADMIN_TOKEN, SignedIn, WithAdminToken};
+use api::endpoints::{self, PLAN_REPAIRS, RECOVER, Route, STATUS};
+use api::insight::Authorship;
+use api::routes::ADMIN_PREFIX;
+use axum::body::to_bytes;
+use axum::extract::Request;
+use axum::http::{HeaderValue, Method, StatusCode, header};
+use axum::response::Response;
+use bootstrap::Secret;
+use futures_util::future::BoxFuture;
+use s3::front::{AdminCaller, Front, author};
+use s3::wire::{address, query};
+use subtle::ConstantTimeEq;
+
+use super::admin::{Service, refusal};
+use crate::routing::paths::{PathRouter, Respond, is_for_bucket};
+
+/// The longest body. It is read before its signature is checked.
+const MAX_BODY: usize = 128 << 10;
+
+/// The fields that name the subject of a change. None of them is secret.
+const SUBJECTS: [&str; 7] = ["bucket", "addr", "id", "kid", "user", "name", "action"];
+
+/// The routes of a gateway that has an admin token.
+pub struct SignedAdmin {
+    pub next: PathRouter,
+    pub front: Front,
+    pub service: Service,
+    pub token: Secret,
+}
+
+impl Respond for SignedAdmin {
+    fn respond(&self, mut request: Request) -> BoxFuture<'_, Response> {
+        if request.uri().path() == "/" {
+            let sent = request.headers().get(HEADER_ADMIN_TOKEN);
+            if sent.is_some_and(|it| it.as_bytes().ct_eq(self.token.expose()).into()) {
+                request.extensions_mut().insert(WithAdminToken);
+            }
+        }
+        let Some(route) = self.route_of(&request) else {
+            return self.next.respond(request);
+        };
+        Box::pin(async move {
+            let has_key =
+                request.extensions().get::<SignedIn>().is_some() || is_for_bucket(&request, None);
+            let response = if has_key {
+                self.admit(route, request).await
+            } else {
+                self.next.respond(request).await
+            };
+            if route.name == STATUS.route.name && response.status().is_success() {
+                return self.service.with_locked_keys(response).await;
+            }
+            response
+        })
+    }
+}
+
+impl SignedAdmin {
+    fn route_of(&self, request: &Request) -> Option<&'static Route> {
+        let path = Some(request.uri().path()).filter(|it| it.starts_with(ADMIN_PREFIX))?;
+        let host = request
+            .headers()
+            .get(header::HOST)
+            .and_then(|it| it.to_str().ok());
+        let domain = self.front.settings.domain.as_deref();
+        if host
+            .zip(domain)
+            .is_some_and(|(host, it)| address::bucket_in(host, it).is_some())
+        {
+            return None;
+        }
+        endpoints::ALL
+            .iter()
+            .copied()
+            .find(|it| it.path == path && it.method == request.method())
+    }
+
+    async fn admit(&self, route: &Route, request: Request) -> Response {
+        let (mut parts, body) = request.into_parts();
+        let Ok(body) = to_bytes(body, MAX_BODY).await else {
+            let why = format!("the body is incomplete, or longer than {MAX_BODY} bytes");
+            return refusal(StatusCode::BAD_REQUEST, &why);
+        };
+        let is_urgent = route.needs <= AdminRight::Monitor || route.name == RECOVER.route.name;
+        let who = match AdminCaller::verify(&self.front, &parts, &body, is_urgent).await {
+            Ok(who) => who,
+            Err(it) if it.code.status().is_server_error() => {
+                return refusal(it.code.status(), &it.message);
+            }
+            Err(it) => return refusal(StatusCode::UNAUTHORIZED, &it.message),
+        };
+        let name = who.caller.name();
+        if who.right < route.needs {
+            let why = format!(
+                "this key of {name} may not do that: use {}",
+                route.needs.holders()
+            );
+            return refusal(StatusCode::FORBIDDEN, &why);
+        }
+
+        let Ok(mut bearer) = HeaderValue::from_bytes(&[b"Bearer ", self.token.expose()].concat())
+        else {
+            return refusal(
+                StatusCode::CONFLICT,
+                "the admin token does not fit into a header",
+            );
+        };
+        bearer.set_sensitive(true);
+        parts.headers.insert(header::AUTHORIZATION, bearer);
+        // The API refuses pages of other sites by this header, and would take a form for S3.
+        parts.headers.remove(header::ORIGIN);
+        parts.headers.remove(header::CONTENT_TYPE);
+
+        let change = Authorship {
+            who: author(
+                &name,
+                who.caller.account().unwrap_or_default(),
+                who.key.as_deref().unwrap_or_default(),
+            ),
+            action: route.name.to_lowercase(),
+            subject: subject(parts.uri.query().unwrap_or_default(), &body),
+        };
+        parts.extensions.insert(who);
+        let response = self
+            .next
+            .respond(Request::from_parts(parts, body.into()))
+            .await;
+        let changes = route.method != Method::GET
+            && ![PLAN_REPAIRS.route.name, RECOVER.route.name].contains(&route.name);
+        if changes && response.status().is_success() {
+            self.front.requests.note_change(change);
+        }
+        response
+    }
+}
+
+fn subject(text: &str, body: &[u8]) -> String {
+    let body: serde_json::Value = serde_json::from_slice(body).unwrap_or_default();
+    let value = |name: &&str| match query::pairs(text).find(|it| it.0 == name.as_bytes()) {
+        Some((_, value)) => Some(String::from_utf8_lossy(&value).into_owned()),
+        None => body.get(name)?.as_str().map(String::from),
+    };
+    SUBJECTS
+        .iter()
+        .filter_map(value)
+        .collect::<Vec<_>>()
+        .join(", ")
+}

@@ -47,7 +47,7 @@ fn methods(cluster: &Cluster, role: &str, path: &str) -> Vec<&'static str> {
 
 /// Returns the paths that any role might serve.
 fn paths() -> BTreeSet<&'static str> {
-    let mut paths = BTreeSet::from(["/metrics", "/ui/", web::SESSION, web::LINK]);
+    let mut paths = BTreeSet::from(["/metrics", "/ui/", web::SESSION, web::LINK, web::ZIP]);
     paths.extend(["/minio/health/live", "/minio/health/ready"]);
     paths.extend(["/minio/health/cluster", "/minio/health/cluster/read"]);
     paths.extend(edge::ROUTES.iter().map(|(path, _)| *path));

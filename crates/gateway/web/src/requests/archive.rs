@@ -1,0 +1,389 @@
+//! Streams objects as a ZIP file.
+//!
+//! Each object is read with an ordinary request of the user, so all rights and the audit log apply.
+//! Objects that are refused or gone are listed in a last file. After any other failure the response
+//! breaks off, so that the browser does not save a part as if it were all.
+
+use std::collections::HashSet;
+use std::io::{self, Write};
+use std::sync::{Arc, mpsc};
+
+use api::ErrorCode;
+use axum::body::{Body, Bytes, to_bytes};
+use axum::extract::Request;
+use axum::http::request::Parts;
+use axum::http::{HeaderValue, Method, StatusCode, header};
+use axum::middleware::Next;
+use axum::response::{IntoResponse, Response};
+use futures_util::{StreamExt, stream};
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, percent_encode};
+use zip::write::{SimpleFileOptions, StreamWriter, ZipWriter};
+
+use super::{Refusal, Server};
+
+/// The most archives that a gateway sends at the same time.
+pub(super) const MAX_AT_ONCE: usize = 8;
+
+/// The most objects in an archive, and the most bytes of their names. Its index is in memory.
+const MAX_OBJECTS: usize = 100_000;
+const MAX_NAME_BYTES: usize = 8 << 20;
+
+/// The longest form, and the longest page of a list.
+const MAX_FORM: usize = 1 << 20;
+const MAX_PAGE: usize = 8 << 20;
+
+/// The file that names the objects that are missing.
+const MISSING: &str = "MISSING-FROM-THIS-ZIP.txt";
+
+const ENCODED: &AsciiSet = &NON_ALPHANUMERIC
+    .remove(b'-')
+    .remove(b'_')
+    .remove(b'.')
+    .remove(b'~');
+const ENCODED_PATH: &AsciiSet = &ENCODED.remove(b'/');
+
+/// Lists the objects, and then begins the response.
+pub(super) async fn respond(
+    server: Arc<Server>,
+    request: Request,
+    next: Next,
+) -> Result<Response, Refusal> {
+    if request.method() != Method::POST {
+        return Err(Refusal::new(
+            ErrorCode::MethodNotAllowed,
+            "this path supports only POST",
+        ));
+    }
+    let (mut parts, body) = request.into_parts();
+    let wrong = || {
+        Refusal::new(
+            ErrorCode::BadRequest,
+            "expected a form of up to 1 MiB with session and bucket",
+        )
+    };
+    let body = to_bytes(body, MAX_FORM).await.map_err(|_| wrong())?;
+    let form: Vec<(String, String)> = serde_urlencoded::from_bytes(&body).map_err(|_| wrong())?;
+    let field = |name: &str| form.iter().find(|it| it.0 == name).map(|it| it.1.as_str());
+
+    let session = HeaderValue::try_from(format!("Bearer {}", field("session").ok_or_else(wrong)?));
+    let kept = [header::HOST, header::USER_AGENT, header::REFERER].into_iter();
+    parts.headers = kept
+        .filter_map(|name| Some((name.clone(), parts.headers.get(name)?.clone())))
+        .collect();
+    parts
+        .headers
+        .insert(header::AUTHORIZATION, session.map_err(|_| wrong())?);
+    parts.method = Method::GET;
+    server.subject(&parts.headers).await?.ok_or_else(wrong)?;
+    let place = server.archives.clone().try_acquire_owned();
+    let place = place.map_err(|_| Refusal::new(ErrorCode::Busy, "too many ZIP files at once"))?;
+
+    let bucket =
+        domain::BucketName::parse(field("bucket").ok_or_else(wrong)?).map_err(|_| wrong())?;
+    let prefix = field("prefix").unwrap_or_default().to_string();
+    let title = prefix
+        .rsplit('/')
+        .find(|it| !it.is_empty())
+        .unwrap_or(bucket.as_str());
+    let disposition = format!(
+        "attachment; filename*=UTF-8''{}.zip",
+        encode(file_name(title.as_bytes()).as_bytes())
+    );
+    let source = Source {
+        server,
+        next,
+        parts,
+        bucket: encode(bucket.as_str().as_bytes()),
+        prefix,
+    };
+    let names: Vec<&str> = form
+        .iter()
+        .filter(|it| it.0 == "name")
+        .map(|it| it.1.as_str())
+        .collect();
+    let keys = source
+        .keys(if names.is_empty() { &[""] } else { &names })
+        .await?;
+
+    let (sender, written) = mpsc::channel();
+    let archive = Archive {
+        source,
+        keys: keys.into_iter(),
+        object: None,
+        zip: Some(ZipWriter::new_stream(Pieces(sender))),
+        written,
+        names: HashSet::from([MISSING.into()]),
+        missing: String::new(),
+    };
+    let pieces = stream::try_unfold((archive, place), |(mut archive, place)| async move {
+        io::Result::Ok(archive.next().await?.map(|piece| (piece, (archive, place))))
+    });
+    let headers = [
+        (header::CONTENT_TYPE, "application/zip".into()),
+        (header::CACHE_CONTROL, "no-store".into()),
+        (header::CONTENT_DISPOSITION, disposition),
+    ];
+    Ok((headers, Body::from_stream(pieces)).into_response())
+}
+
+/// A folder of a bucket, with the session that reads it.
+struct Source {
+    server: Arc<Server>,
+    next: Next,
+    /// The connection and the session of the user.
+    parts: Parts,
+    /// Percent-encoded.
+    bucket: String,
+    prefix: String,
+}
+
+impl Source {
+    async fn get(&self, rest: &str) -> Result<Response, Refusal> {
+        let mut request = Request::from_parts(self.parts.clone(), Body::empty());
+        let uri = format!("/{}{rest}", self.bucket).parse();
+        *request.uri_mut() =
+            uri.map_err(|_| Refusal::new(ErrorCode::BadRequest, "a name is too long"))?;
+        self.server.translate(&mut request, false).await?;
+        Ok(self.next.clone().run(request).await)
+    }
+
+    /// Returns the keys of these objects, and of all in these folders.
+    async fn keys(&self, names: &[&str]) -> Result<Vec<Vec<u8>>, Refusal> {
+        let mut keys = Vec::new();
+        let mut bytes = 0;
+        for name in names {
+            let start = format!("{}{name}", self.prefix).into_bytes();
+            let mut after = Vec::new();
+            loop {
+                let (page, has_more) = if name.is_empty() || name.ends_with('/') {
+                    self.page(&start, &after).await?
+                } else {
+                    (vec![start.clone()], false)
+                };
+                after = page.last().cloned().unwrap_or_default();
+                bytes += page.iter().map(Vec::len).sum::<usize>();
+                keys.extend(page);
+                if keys.len() > MAX_OBJECTS || bytes > MAX_NAME_BYTES {
+                    let why = "a ZIP file has at most 100,000 objects, and 8 MiB of names: use \
+                               `kvfs sync`";
+                    return Err(Refusal::new(ErrorCode::TooLarge, why));
+                }
+                if !has_more {
+                    break;
+                }
+            }
+        }
+        keys.sort();
+        keys.dedup();
+        Ok(keys)
+    }
+
+    async fn page(&self, prefix: &[u8], after: &[u8]) -> Result<(Vec<Vec<u8>>, bool), Refusal> {
+        let query = format!(
+            "?encoding-type=url&marker={}&prefix={}",
+            encode(after),
+            encode(prefix)
+        );
+        let response = self.get(&query).await?;
+        let status = response.status();
+        let body = to_bytes(response.into_body(), MAX_PAGE).await;
+        let Some(body) = body.ok().filter(|_| status.is_success()) else {
+            let code = match status {
+                StatusCode::FORBIDDEN => ErrorCode::Forbidden,
+                StatusCode::NOT_FOUND => ErrorCode::NoSuchBucket,
+                _ => ErrorCode::Unavailable,
+            };
+            return Err(Refusal::new(
+                code,
+                format!("the folder cannot be listed: {status}"),
+            ));
+        };
+        // Encoded keys have no markup and no entities.
+        let text = String::from_utf8_lossy(&body);
+        let keys = text
+            .split("<Key>")
+            .skip(1)
+            .filter_map(|it| it.split('<').next());
+        let keys = keys.map(|it| percent_decode_str(&it.replace('+', " ")).collect());
+        Ok((keys.collect(), text.contains("<IsTruncated>true<")))
+    }
+}
+
+/// Collects what the library writes. [`Archive::next`] empties it after each piece.
+struct Pieces(mpsc::Sender<Vec<u8>>);
+
+impl Write for Pieces {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        // Without a receiver, the client is gone.
+        self.0.send(bytes.into()).ok();
+        Ok(bytes.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+struct Archive {
+    source: Source,
+    keys: std::vec::IntoIter<Vec<u8>>,
+    /// The rest of the object that is being written.
+    object: Option<axum::body::BodyDataStream>,
+    /// `None` after its end.
+    zip: Option<ZipWriter<StreamWriter<Pieces>>>,
+    written: mpsc::Receiver<Vec<u8>>,
+    names: HashSet<String>,
+    missing: String,
+}
+
+impl Archive {
+    /// Takes one step, and returns its bytes.
+    async fn next(&mut self) -> io::Result<Option<Bytes>> {
+        let Some(mut zip) = self.zip.take() else {
+            return Ok(None);
+        };
+        if let Some(object) = &mut self.object {
+            match object.next().await {
+                Some(piece) => zip.write_all(&piece.map_err(io::Error::other)?)?,
+                None => self.object = None,
+            }
+            self.zip = Some(zip);
+        } else if let Some(key) = self.keys.next() {
+            self.begin(&mut zip, &key).await?;
+            self.zip = Some(zip);
+        } else {
+            if !self.missing.is_empty() {
+                zip.start_file(MISSING, options(None))?;
+                zip.write_all(self.missing.as_bytes())?;
+            }
+            zip.finish()?;
+        }
+        Ok(Some(
+            self.written.try_iter().collect::<Vec<_>>().concat().into(),
+        ))
+    }
+
+    async fn begin(
+        &mut self,
+        zip: &mut ZipWriter<StreamWriter<Pieces>>,
+        key: &[u8],
+    ) -> io::Result<()> {
+        let path = format!("/{}", percent_encode(key, ENCODED_PATH));
+        let response = self
+            .source
+            .get(&path)
+            .await
+            .map_err(|it| io::Error::other(it.1))?;
+        let status = response.status();
+        let text = |name| response.headers().get(name).and_then(|it| it.to_str().ok());
+        let size = text(header::CONTENT_LENGTH).and_then(|it| it.parse::<u64>().ok());
+        let options =
+            options(text(header::LAST_MODIFIED)).large_file(size.is_none_or(|it| it >= 1 << 31));
+
+        let relative = key.get(self.source.prefix.len()..).unwrap_or_default();
+        let is_folder = key.ends_with(b"/") && size == Some(0);
+        let mut name = match relative.strip_suffix(b"/") {
+            _ if is_folder && relative.is_empty() => return Ok(()),
+            Some(folder) if is_folder => file_name(folder) + "/",
+            _ => file_name(relative),
+        };
+        if status.is_client_error() {
+            self.missing += &format!("{status}: {name}\n");
+        } else if !status.is_success() {
+            return Err(io::Error::other(format!(
+                "an object cannot be read: {status}"
+            )));
+        } else if !is_folder {
+            // A file system cannot have a file and a folder with one name.
+            let inside = [key, b"/"].concat();
+            let rest = self.keys.as_slice();
+            if rest
+                .get(rest.partition_point(|it| *it < inside))
+                .is_some_and(|it| it.starts_with(&inside))
+            {
+                name.push('~');
+            }
+            while !self.names.insert(name.clone()) {
+                name.push('~');
+            }
+            zip.start_file(name, options)?;
+            self.object = Some(response.into_body().into_data_stream());
+        } else if self.names.insert(name.clone()) {
+            zip.add_directory(name, options)?;
+        }
+        Ok(())
+    }
+}
+
+/// Returns the options of a file. Most objects are compressed already.
+fn options(modified: Option<&str>) -> SimpleFileOptions {
+    let time = || {
+        let since = httpdate::parse_http_date(modified?)
+            .ok()?
+            .duration_since(std::time::UNIX_EPOCH)
+            .ok()?;
+        let stamp = domain::timestamp::stamp(since.as_millis() as u64);
+        let part = |at: usize| stamp.get(at..at + 2)?.parse().ok();
+        let year = stamp.get(..4)?.parse().ok()?;
+        zip::DateTime::from_date_and_time(year, part(4)?, part(6)?, part(9)?, part(11)?, part(13)?)
+            .ok()
+    };
+    SimpleFileOptions::default()
+        .compression_method(zip::CompressionMethod::Stored)
+        .last_modified_time(time().unwrap_or_default())
+}
+
+/// Returns a path that stays below its directory on each system. What could leave it, or could
+/// disguise a name, is percent-encoded.
+fn file_name(key: &[u8]) -> String {
+    let is_unsafe = |it: char| {
+        it.is_control()
+            || matches!(it, '\\' | ':' | '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
+    };
+    let all = |bytes: &[u8]| percent_encode(bytes, NON_ALPHANUMERIC).to_string();
+    let part = |part: &[u8]| match std::str::from_utf8(part) {
+        Ok("") => "%2F".into(),
+        // Windows drops the dots and spaces at the end of a name.
+        Ok(text) if !text.trim_matches(['.', ' ']).is_empty() => {
+            let one = |it: char| {
+                if is_unsafe(it) {
+                    all(it.to_string().as_bytes())
+                } else {
+                    it.into()
+                }
+            };
+            text.chars().map(one).collect()
+        }
+        _ => all(part),
+    };
+    key.split(|it| *it == b'/')
+        .map(part)
+        .collect::<Vec<String>>()
+        .join("/")
+}
+
+fn encode(bytes: &[u8]) -> String {
+    percent_encode(bytes, ENCODED).to_string()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn no_name_leaves_the_directory() {
+        #[rustfmt::skip]
+        let cases: [(&[u8], &str); 7] = [
+            ("a b/ä.txt".as_bytes(), "a b/ä.txt"),
+            (b"../../x",             "%2E%2E/%2E%2E/x"),
+            (b"/etc/passwd",         "%2F/etc/passwd"),
+            (b"C:\\..\\x",           "C%3A%5C..%5Cx"),
+            (b".. /x",               "%2E%2E%20/x"),
+            (b"a\n\x1b[2J",          "a%0A%1B[2J"),
+            (b"\xff",                "%FF"),
+        ];
+        for (key, expected) in cases {
+            assert_eq!(file_name(key), expected);
+        }
+    }
+}

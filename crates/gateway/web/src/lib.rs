@@ -5,15 +5,14 @@
 //!
 //! | Request with a session | What the gateway does |
 //! |---|---|
-//! | `/v1/admin/…` | sends the admin token instead, if an administrator has signed in |
+//! | `/v1/admin/…` | names the verified access key, or sends the admin token |
 //! | other paths | signs the request for S3, with an access key of the user |
 //!
 //! So both APIs check the same rights as for every other client, and the page never knows a secret.
 //! There are no cookies: other sites cannot send requests in the user's name.
 //!
 //! The files of the page are in `page`, and run as they are: there is no build step. `console.js`
-//! comes first. Each page has a module with `load`, which fetches its data, and `view`, which
-//! returns what is shown. `view.js` puts that into the document and updates what has changed.
+//! comes first.
 //!
 //! Objects and the console share an origin. Therefore each response that is not the console's own
 //! tells browsers to run its scripts in an origin of their own. See ADR 134.
@@ -25,4 +24,4 @@ mod requests;
 mod session;
 
 pub use files::{PageFile, SHARED};
-pub use requests::{Console, LINK, SESSION, in_front_of};
+pub use requests::{Console, LINK, SESSION, ZIP, in_front_of};

@@ -1,10 +1,12 @@
 //! Answers the console's own requests, and translates those that carry a session.
 
+mod archive;
 mod sign_in;
 mod single_sign_on;
 
 use std::sync::Arc;
 
+use api::caller::{SignedIn, WithAdminToken};
 use api::reads::Credential;
 use api::routes::OperationName;
 use api::sign_on::SignOn;
@@ -20,7 +22,7 @@ use domain::sigv4::{AccessKey, Unsigned};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::json;
-use tokio::sync::watch;
+use tokio::sync::{Semaphore, watch};
 
 use crate::files;
 use crate::session::Subject;
@@ -31,6 +33,10 @@ pub const SESSION: &str = "/v1/session";
 
 /// Creates a link to an object: POST with its `path`, a `query`, and the `seconds` of its validity.
 pub const LINK: &str = "/v1/session/link";
+
+/// Streams objects as a ZIP file: POST with a form that has the `session`, a `bucket`, a `prefix`,
+/// and a `name` for each object or folder below that. Only a form lets a browser save a stream.
+pub const ZIP: &str = "/v1/session/zip";
 
 /// Single sign-on. GET lists the issuers, and says whether `plain_http` is allowed.
 /// POST with an [`Attempt`](api::sign_on::Attempt) returns
@@ -61,6 +67,8 @@ pub struct Console {
     pub admin_user: &'static str,
     /// The id of an access key that signs in as the administrator.
     pub root_key: Option<String>,
+    /// The URL of the store in links for other people.
+    pub public_url: Option<String>,
     /// Whether the page asks for secrets without TLS.
     pub allows_plain_http: bool,
     /// The access keys of accounts.
@@ -77,11 +85,17 @@ pub struct Console {
 
 /// Adds the console to the routes of a gateway.
 pub fn in_front_of(router: Router, console: Console) -> Router {
-    router.layer(from_fn_with_state(Arc::new(Server { console }), handle))
+    let archives = Arc::new(Semaphore::new(archive::MAX_AT_ONCE));
+    router.layer(from_fn_with_state(
+        Arc::new(Server { console, archives }),
+        handle,
+    ))
 }
 
 struct Server {
     console: Console,
+    /// Places for the ZIP files that are being sent.
+    archives: Arc<Semaphore>,
 }
 
 async fn handle(State(server): State<Arc<Server>>, mut request: Request, next: Next) -> Response {
@@ -94,6 +108,9 @@ async fn handle(State(server): State<Arc<Server>>, mut request: Request, next: N
         "/" if is_opened_in_browser(&request) => redirect(),
         SESSION => server.sign_in(request).await.into_response(),
         LINK => server.link(request).await.into_response(),
+        ZIP => Box::pin(archive::respond(server, request, next))
+            .await
+            .into_response(),
         PROVIDER => server.single_sign_on(request).await.into_response(),
         _ if path.starts_with(PAGE) => page(&request).into_response(),
         _ => {
@@ -178,6 +195,9 @@ struct LinkedObject {
     query: String,
     /// The time for which the link is valid.
     seconds: u32,
+    /// Whether it is for the public URL of the store, if there is one.
+    #[serde(default)]
+    is_shared: bool,
 }
 
 /// A request for S3 without a signature.
@@ -216,9 +236,14 @@ impl Server {
             let why = format!("expected {expected}, with 1 to {MOST_SECONDS} seconds");
             return Err(Refusal::new(ErrorCode::BadRequest, why));
         }
+        let public = self
+            .console
+            .public_url
+            .as_ref()
+            .filter(|_| target.is_shared);
         let request = ToSign {
             method: &Method::GET,
-            host: &host,
+            host: public.and_then(|it| it.rsplit('/').next()).unwrap_or(&host),
             path: &target.path,
             query: &target.query,
             headers: &HeaderMap::new(),
@@ -243,6 +268,27 @@ impl Server {
             };
             let signed = self.sign(&subject, &to_sign, AT_ONCE_S)?;
             *request.uri_mut() = Uri::from(signed);
+            if subject == Subject::Admin {
+                request.extensions_mut().insert(WithAdminToken);
+            }
+            return Ok(true);
+        }
+
+        let key = match subject.clone() {
+            Subject::Admin => None,
+            Subject::Root => self.root_key().map(|(id, _)| SignedIn { id, token: None }),
+            Subject::Key(id) => Some(SignedIn { id, token: None }),
+            Subject::Temporary { id, token } => Some(SignedIn {
+                id,
+                token: Some(token),
+            }),
+        };
+        let path = request.uri().path();
+        if let Some(key) = key
+            && self.console.admin_token.is_some()
+            && path.starts_with(api::routes::ADMIN_PREFIX)
+        {
+            request.extensions_mut().insert(key);
             return Ok(true);
         }
 
@@ -376,6 +422,7 @@ mod tests {
             admin_token: Some("the admin token".into()),
             admin_user: "admin",
             root_key: None,
+            public_url: None,
             allows_plain_http: false,
             sign_on: None,
             access_keys: watch::channel(Arc::new(keys)).1,
@@ -440,8 +487,11 @@ mod tests {
 
         let alice = sign_in(&console, ALICE).await;
         let headers = [("authorization", &*alice)];
-        let (response, _) = send_request(&console, "GET /v1/admin/status", &headers, "").await;
-        assert_eq!(response.status(), StatusCode::FORBIDDEN);
+        let (_, seen) = send_request(&console, "GET /v1/admin/status", &headers, "").await;
+        assert_eq!(
+            seen, "/v1/admin/status ",
+            "a key does not become the admin token"
+        );
         let link = r#"{"path": "/b/k", "seconds": 60}"#;
         let (_, link) = send_request(&console, "POST /v1/session/link", &headers, link).await;
         assert!(link.contains("Credential=KV2%2F"), "{link}");

@@ -10,6 +10,8 @@ use api::insight::ObjectRecord;
 use api::{AdminError, routes};
 use bytes::Bytes;
 use domain::record::ObjectName;
+use domain::sigv4::{AccessKey, Unsigned};
+use domain::timestamp::stamp;
 use futures_util::future::BoxFuture;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -39,6 +41,8 @@ pub struct HttpAdmin {
     http: Http,
     addresses: Vec<String>,
     token: String,
+    /// Signs the requests, in place of the token.
+    key: Option<AccessKey>,
 }
 
 impl HttpAdmin {
@@ -48,6 +52,15 @@ impl HttpAdmin {
             http,
             addresses,
             token: token.into(),
+            key: None,
+        }
+    }
+
+    /// Returns a client for gateways that signs with an access key.
+    pub fn with_key(http: Http, addresses: Vec<String>, key: AccessKey) -> Self {
+        Self {
+            key: Some(key),
+            ..Self::new(http, addresses, "")
         }
     }
 
@@ -145,7 +158,11 @@ impl HttpAdmin {
         let mut search = LeaderSearch::default();
         let mut electing = false;
         while let Some(address) = search.next(&self.addresses) {
-            match self.http.send(&address, request).await {
+            match self
+                .http
+                .send(&address, &self.authorized(&address, request))
+                .await
+            {
                 Ok(reply) if reply.status == StatusCode::SERVICE_UNAVAILABLE => {
                     electing |= reply.headers.contains_key(routes::HEADER_LEADER);
                     search.failed(address, said(&reply), leader_named(&reply));
@@ -172,7 +189,11 @@ impl HttpAdmin {
         let request = self.request(&endpoints::BACKUP.route, "");
         let mut reasons = Vec::new();
         for address in &self.addresses {
-            match self.http.download(address, &request).await {
+            match self
+                .http
+                .download(address, &self.authorized(address, &request))
+                .await
+            {
                 Ok(download) if download.status.is_success() => return Ok(Backup(download)),
                 Ok(download) => {
                     let status = download.status;
@@ -193,9 +214,51 @@ impl HttpAdmin {
     fn request(&self, route: &Route, query: &str) -> HttpRequest {
         let separator = if query.is_empty() { "" } else { "?" };
         let target = format!("{}{separator}{query}", route.path);
-        HttpRequest::new(route.method.clone(), target)
-            .timeout(route.timeout)
-            .header("authorization", format!("Bearer {}", self.token))
+        HttpRequest::new(route.method.clone(), target).timeout(route.timeout)
+    }
+
+    /// Adds the token, or a signature that covers the body.
+    fn authorized(&self, address: &str, request: &HttpRequest) -> HttpRequest {
+        let mut request = request.clone();
+        let Some(key) = &self.key else {
+            return request.header("authorization", format!("Bearer {}", self.token));
+        };
+        // A signature has its own encoding of the query.
+        request.target = request.target.replace('+', "%20");
+        let (path, query) = request
+            .target
+            .split_once('?')
+            .unwrap_or((&request.target, ""));
+        let pairs = query.split('&').filter_map(|it| it.split_once('='));
+        let pairs = pairs.map(|(name, value)| {
+            let value: Vec<u8> = percent_encoding::percent_decode_str(value).collect();
+            format!(
+                "{name}={}",
+                percent_encoding::percent_encode(&value, crate::s3::UNRESERVED)
+            )
+        });
+        let hash = domain::ChunkId::of(&request.body).to_hex();
+        let host = crate::s3::host_of(address);
+        let unsigned = Unsigned {
+            method: request.method.as_str(),
+            host,
+            path,
+            query: &pairs.collect::<Vec<_>>(),
+            headers: &[],
+            payload: Some(&hash),
+        };
+        let now_ms = self.http.wall_ms();
+        let date = stamp(now_ms);
+        let signed = [
+            ("x-amz-content-sha256", hash.as_bytes()),
+            ("x-amz-date", date.as_bytes()),
+        ];
+        let authorization = key.authorize(&unsigned, &signed, now_ms);
+        request
+            .header("host", host)
+            .header("x-amz-content-sha256", hash)
+            .header("x-amz-date", date)
+            .header("authorization", authorization)
     }
 }
 

@@ -112,6 +112,10 @@ impl Http {
         })
     }
 
+    pub(crate) fn wall_ms(&self) -> u64 {
+        self.0.clock.wall_ms()
+    }
+
     /// Returns the cluster secret.
     pub(crate) fn secret(&self) -> Option<Arc<[u8]>> {
         self.0.secret.clone()

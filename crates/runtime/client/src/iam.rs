@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use ::http::{HeaderMap, Method};
+use ::http::Method;
 use percent_encoding::percent_decode_str;
 use quick_xml::events::Event;
 
@@ -28,7 +28,15 @@ impl S3 {
     pub async fn iam(&self, action: &str, pairs: Pairs<'_>) -> Result<Node, NativeError> {
         let form = serde_urlencoded::to_string([&[("Action", action)], pairs].concat());
         let form = form.expect("pairs of texts are a form");
-        let sending = self.send_request(Method::POST, S3Path::default(), HeaderMap::new(), form);
+        // Whoever sees an unsigned form, or a signed URL in a log, could call any action with it.
+        let mut headers = self.iam_headers.clone();
+        let hash = domain::ChunkId::of(form.as_bytes()).to_hex();
+        headers.insert(
+            "x-amz-content-sha256",
+            hash.parse().expect("hex fits into a header"),
+        );
+        let client = self.clone().signing_headers();
+        let sending = client.send_request(Method::POST, S3Path::default(), headers, form);
         let (_, response) = sending.await?;
 
         let name = format!("{action}Response");

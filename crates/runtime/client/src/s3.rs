@@ -20,7 +20,7 @@ use crate::request::{GATEWAY_TIMEOUT, HttpError, HttpRequest};
 use crate::transport::{Payload, Transport};
 
 /// Characters that are not escaped in a query.
-const UNRESERVED: &AsciiSet = &NON_ALPHANUMERIC
+pub(crate) const UNRESERVED: &AsciiSet = &NON_ALPHANUMERIC
     .remove(b'-')
     .remove(b'_')
     .remove(b'.')
@@ -41,6 +41,8 @@ pub struct S3 {
     transport: Transport,
     clock: Arc<dyn Clock>,
     settings: Arc<Settings>,
+    /// Further headers of the requests for IAM.
+    pub(crate) iam_headers: HeaderMap,
 }
 
 /// Where requests go, and how they are signed.
@@ -74,8 +76,7 @@ pub struct S3Path<'a> {
 impl Settings {
     pub(crate) fn gateway(address: String, key: AccessKey) -> Self {
         Self {
-            // Clients leave out the usual port.
-            host: address.strip_suffix(":80").unwrap_or(&address).into(),
+            host: host_of(&address).into(),
             address,
             is_virtual: false,
             key,
@@ -83,6 +84,14 @@ impl Settings {
             timeout: GATEWAY_TIMEOUT,
         }
     }
+}
+
+/// Returns the header `Host` for an address. Clients leave out the usual ports.
+pub(crate) fn host_of(address: &str) -> &str {
+    address
+        .strip_suffix(":80")
+        .or(address.strip_suffix(":443"))
+        .unwrap_or(address)
 }
 
 impl S3 {
@@ -103,6 +112,7 @@ impl S3 {
             transport,
             clock,
             settings,
+            iam_headers: HeaderMap::new(),
         }
     }
 
@@ -117,6 +127,17 @@ impl S3 {
         let key = &mut Arc::make_mut(&mut self.settings).key;
         key.id = id.into();
         key.secret = secret.into();
+        self
+    }
+
+    /// Returns a client that also shows the admin token to IAM, so that it can appoint operators.
+    pub fn with_admin_token(mut self, token: &str) -> Self {
+        // No store accepts a token that does not fit into a header.
+        if let Ok(mut token) = HeaderValue::from_str(token) {
+            token.set_sensitive(true);
+            self.iam_headers
+                .insert(api::caller::HEADER_ADMIN_TOKEN, token);
+        }
         self
     }
 

@@ -38,7 +38,7 @@ pub(super) fn simulate(request: &Request<'_>, xml: &mut XmlWriter) -> Rows {
     let values =
         |key: &str, any_case| match context.iter().find(|it| it.0.eq_ignore_ascii_case(key)) {
             Some((_, values)) => Some(values.iter().map(|it| it.to_string()).collect()),
-            // The commands sign this request in its URL, and most clients sign in a header.
+            // The console signs this request in its URL, and most clients sign in a header.
             None if key == "s3:authtype" => Some(vec!["REST-HEADER".into()]),
             None if key == "s3:signatureage" => None,
             None if key == "s3:requestobjecttagkeys" => tag_keys(&context),

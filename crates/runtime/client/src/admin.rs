@@ -114,7 +114,20 @@ impl HttpAdmin {
         if !route.example.is_empty() {
             request = request.body(body);
         }
-        Box::pin(self.send_to_leader(request))
+        Box::pin(async move {
+            match self.send_to_leader(request.clone()).await {
+                // S3 has responded: the gateway is older, or has no admin token and may be open.
+                Err(error) if self.key.is_some() && error.to_string().starts_with("<?xml") => {
+                    Self {
+                        key: None,
+                        ..self.clone()
+                    }
+                    .send_to_leader(request)
+                    .await
+                }
+                result => result,
+            }
+        })
     }
 
     /// Returns the leader's list of the coordinators. If there is no leader, returns the list of

@@ -128,6 +128,12 @@ pub enum Command {
     Status(cluster::status::Status),
     /// Show what has happened: lost nodes, elections, new keys and buckets.
     Events(cluster::insight::Events),
+    /// Save the address of a store and an access key, for all other commands.
+    Login(session::login::Login),
+    /// Forget a saved access key.
+    Logout,
+    /// Show which store and which key the commands use.
+    Whoami,
     /// Print a link to the console, which shows and administers the store in your browser.
     Ui,
     /// Repairs: plan, pause, limit, run, check. They run by themselves.
@@ -212,6 +218,9 @@ impl Command {
                 Command::Inspect(inspect) => inspect.run(session).await,
                 Command::Status(status) => status.run(session).await,
                 Command::Events(events) => events.run(session).await,
+                Command::Login(login) => login.run(session).await,
+                Command::Logout => session::login::logout(session),
+                Command::Whoami => session::login::whoami(session).await,
                 Command::Ui => cluster::ui::run(session).await,
                 Command::Repair {
                     verb: Some(verb), ..

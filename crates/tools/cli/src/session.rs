@@ -1,32 +1,54 @@
 //! The session of a command: the address of the store, and the place for the result.
 
+pub(crate) mod login;
+mod profiles;
+mod sources;
+
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow};
-use api::keys::access_key_id;
-use bootstrap::client_file::{ClientFile, DEFAULT_REGION, FIRST_KID};
+use api::caller::CallerInfo;
+use api::endpoints::CALLER;
+use bootstrap::client_file::FIRST_KID;
 use bootstrap::settings::{Problem, Reader, SettingsError, Sources};
 use bootstrap::text::variable;
+use bootstrap::tls::{ClientFiles, system_cas};
 use bootstrap::{Secret, SystemClock};
 use clap::Args;
 use client::{
-    Connector, Http, HttpAdmin, HttpChunkStore, HttpMetadata, Native, S3, TcpConnector,
+    Connector, Endpoint, Http, HttpAdmin, HttpChunkStore, HttpMetadata, Native, S3, TcpConnector,
     http_metadata,
 };
 use domain::sigv4::AccessKey;
 use serde::Serialize;
 
+use self::sources::Found;
 use crate::errors::{NoAccessKey, NoKey, NoStore};
 use crate::link::{self, Link};
 use crate::output::Output;
 
+/// The longest wait for the public URL. Commands also print keys and links without a store.
+const URL_WITHIN: Duration = Duration::from_secs(5);
+
 /// The address of the store and the output format.
 #[derive(Args, Clone, Debug, Default)]
 pub struct ClientOptions {
-    /// Address of the gateway, host:port. Default: the `kvfs up` of this directory
-    /// (kvfs-data/client.toml).
+    /// Use a store that `kvfs login --store NAME` has saved.
+    #[arg(
+        long = "store",
+        id = "saved_store",
+        global = true,
+        env = "KVFS_STORE",
+        value_name = "NAME",
+        value_parser = profiles::parse_name,
+        help_heading = "Client options"
+    )]
+    pub profile: Option<String>,
+    /// URL or host:port of the store. Default: the server of this directory, or that of `kvfs
+    /// login`.
     #[arg(
         long,
         alias = "edge",
@@ -89,12 +111,8 @@ impl ClientOptions {
         let default = Path::new("kvfs-data").join("client.toml");
         let default = Some(default).filter(|path| path.exists());
         let named = self.client.clone();
-        named.or_else(crate::container::client_file).or(default)
-    }
-
-    fn client_file(&self) -> Result<Option<ClientFile>> {
-        let path = self.client_path();
-        Ok(path.map(|path| ClientFile::read(&path)).transpose()?)
+        let found = named.or_else(crate::container::client_file).or(default);
+        found.filter(|_| self.profile.is_none())
     }
 }
 
@@ -135,42 +153,68 @@ impl Session<'_> {
     pub fn native(&self) -> Result<Native> {
         let (address, connector) = self.gateway()?;
         // A gateway without authentication accepts any signature.
-        let (kid, secret) = url_key(self.store.client_file()?)?
+        let (kid, secret) = self
+            .found()?
+            .url_key
             .unwrap_or_else(|| (FIRST_KID.into(), b"unsigned".to_vec()));
         let clock = Arc::new(SystemClock::new());
         Ok(Native::new(connector, clock, address, &kid, &secret))
     }
 
-    /// Returns the access key for the S3 API of the store: that of `KVFS_SECRET_ACCESS_KEY` or of
-    /// the client file. A key that was brought from another store also needs `KVFS_ACCESS_KEY_ID`.
+    fn found(&self) -> Result<Found> {
+        Found::read(self.store)
+    }
+
+    /// Returns the access key.
     pub fn access_key(&self) -> Result<AccessKey> {
-        let file = self.store.client_file()?;
-        let region = file.as_ref().and_then(|file| file.region.clone());
-        let secret = variable("KVFS_SECRET_ACCESS_KEY");
-        let secret = secret.or(file.and_then(|file| file.access_secret));
-        let secret = secret.ok_or_else(|| anyhow!(NoAccessKey))?;
-        Ok(AccessKey {
-            id: variable("KVFS_ACCESS_KEY_ID").unwrap_or_else(|| access_key_id(&secret)),
-            secret: secret.into_bytes(),
-            region: region.unwrap_or_else(|| DEFAULT_REGION.into()),
-        })
+        self.found()?.key.ok_or_else(|| anyhow!(NoAccessKey))
     }
 
     /// Returns a client for the S3 API of the gateway.
     pub fn s3(&self) -> Result<S3> {
         let (address, connector) = self.gateway()?;
-        let clock = Arc::new(SystemClock::new());
-        Ok(S3::new(connector, clock, address, self.access_key()?))
+        let s3 = S3::new(
+            connector,
+            Arc::new(SystemClock::new()),
+            address,
+            self.access_key()?,
+        );
+        let found = self.found()?;
+        Ok(match found.admin_token.filter(|_| !found.prefers_key) {
+            Some(token) => s3.with_admin_token(&token),
+            None => s3,
+        })
     }
 
     /// Returns whether commands for objects use S3: they have an access key, and no URL key.
     pub(crate) fn uses_s3(&self) -> Result<bool> {
-        Ok(url_key(self.store.client_file()?)?.is_none() && self.access_key().is_ok())
+        Ok(self.found()?.url_key.is_none() && self.access_key().is_ok())
     }
 
     /// Returns the URL at which other machines reach the store, without a slash at its end.
     pub(crate) async fn public_url(&self) -> Result<String> {
-        Ok(format!("{}://{}", self.scheme(), self.gateway()?.0))
+        Ok(self.urls().await?.swap_remove(0))
+    }
+
+    /// Returns that URL, and then the others of a server on this machine.
+    pub(crate) async fn urls(&self) -> Result<Vec<String>> {
+        let own = format!("{}://{}", self.scheme(), self.gateway()?.0);
+        let own = Endpoint::parse(&own).map_or(own, |it| it.url());
+        let asked = tokio::time::timeout(URL_WITHIN, self.gateway_admin()?.fetch(&CALLER)).await;
+        // A store that is older, or does not run, is still at the address of the commands.
+        let CallerInfo {
+            public_url,
+            mut urls,
+            ..
+        } = asked.ok().and_then(Result::ok).unwrap_or_default();
+        if public_url.is_some() || !self.found()?.is_local {
+            return Ok(vec![public_url.unwrap_or(own)]);
+        }
+        // With TLS, the address of the commands is a port that changes at each start.
+        if !urls.iter().any(|it| it.starts_with("https:") || *it == own) {
+            urls.insert(0, own);
+        }
+        Ok(urls)
     }
 
     /// Returns a client for the S3 API of the gateway with another key.
@@ -191,31 +235,34 @@ impl Session<'_> {
 
     /// Returns the address of the gateway, and how to connect to it.
     pub(crate) fn gateway(&self) -> Result<(String, Arc<dyn Connector>)> {
-        let file = self.store.client_file()?;
-        let endpoint = self.store.endpoint.clone();
-        let endpoint = endpoint.or(file.map(|file| file.endpoint));
-        let endpoint = endpoint.ok_or_else(|| anyhow!(NoStore))?;
-        let (mut addresses, connector) = reached(&endpoint)?;
+        let found = self.found()?;
+        let endpoint = found.endpoint.ok_or_else(|| anyhow!(NoStore))?;
+        let (mut addresses, connector) = reached(&endpoint, found.ca)?;
         Ok((addresses.swap_remove(0), connector))
     }
 
     /// Returns the scheme of the gateway's URLs.
     pub(crate) fn scheme(&self) -> &'static str {
-        match variable("KVFS_TLS_CA") {
-            Some(_) => "https",
-            None => "http",
+        let endpoint = self
+            .found()
+            .ok()
+            .and_then(|it| it.endpoint)
+            .unwrap_or_default();
+        if endpoint.starts_with("https://") || variable("KVFS_TLS_CA").is_some() {
+            "https"
+        } else {
+            "http"
         }
     }
 
     /// Returns the admin token from the environment or from the client file.
     pub(crate) fn admin_token(&self) -> Result<Option<String>> {
-        let file = self.store.client_file()?;
-        Ok(variable("KVFS_ADMIN_TOKEN").or(file.and_then(|file| file.admin_token)))
+        Ok(self.found()?.admin_token)
     }
 
     /// Returns a client for signing. It needs a key but no store.
     pub fn signer(&self) -> Result<Native> {
-        let key = url_key(self.store.client_file()?)?;
+        let key = self.found()?.url_key;
         let (kid, secret) = key.ok_or_else(|| anyhow!(NoKey))?;
         let clock = Arc::new(SystemClock::new());
         Ok(Native::new(
@@ -233,16 +280,25 @@ impl Session<'_> {
             return Ok(admin.clone());
         }
 
-        let file = self.store.client_file()?;
-        let named = self.store.coord.clone().or(self.store.endpoint.clone());
-        let known = file
-            .as_ref()
-            .map(|file| file.admin.clone().unwrap_or_else(|| file.endpoint.clone()));
-        let address = named.or(known).ok_or_else(|| anyhow!(NoStore))?;
-        let token = self.admin_token()?.unwrap_or_default();
-        let (addresses, connector) = reached(&address)?;
-        let http = Http::new(connector, Arc::new(SystemClock::new()), None);
-        Ok(HttpAdmin::new(http, addresses, token))
+        admin_client(self.found()?)
+    }
+
+    /// Returns a client for the endpoints of the admin API that gateways serve.
+    pub(crate) fn gateway_admin(&self) -> Result<HttpAdmin> {
+        admin_client(Found {
+            admin: None,
+            ..self.found()?
+        })
+    }
+
+    /// Returns one for the endpoints whose response depends on the holder of the access key.
+    pub(crate) fn as_caller(&self) -> Result<HttpAdmin> {
+        let mut found = self.found()?;
+        found.admin_token.take_if(|_| found.prefers_key);
+        admin_client(Found {
+            admin: None,
+            ..found
+        })
     }
 
     /// Returns a client for the metadata, which only processes of the cluster normally use.
@@ -251,7 +307,7 @@ impl Session<'_> {
         let coord =
             coord.ok_or_else(|| anyhow!("name the coordinators with --coord HOST:PORT,…"))?;
         let secret = variable("KVFS_CLUSTER_SECRET").map(|secret| Arc::from(secret.as_bytes()));
-        let (addresses, connector) = reached(coord)?;
+        let (addresses, connector) = reached(coord, None)?;
         let http = Http::new(connector, Arc::new(SystemClock::new()), secret);
         Ok(http_metadata(http, addresses))
     }
@@ -268,24 +324,44 @@ impl Session<'_> {
     /// Returns a client for a data node, which only processes of the cluster normally use.
     pub fn data_node(&self, address: &str) -> Result<HttpChunkStore> {
         let secret = self.cluster_secret()?.map(|secret| secret.share());
-        let (mut addresses, connector) = reached(address)?;
+        let (mut addresses, connector) = reached(address, None)?;
         let http = Http::new(connector, Arc::new(SystemClock::new()), secret);
         Ok(HttpChunkStore::new(http, addresses.swap_remove(0)))
     }
 }
 
-/// Returns the `host:port` of each address in a list, and the connector: TLS if `KVFS_TLS_CA` is
-/// set, else plain HTTP.
+/// Returns a client with the admin token, or else with the access key.
+fn admin_client(found: Found) -> Result<HttpAdmin> {
+    let key = found
+        .key
+        .filter(|_| found.admin_token.is_none() && found.admin.is_none());
+    let address = found
+        .admin
+        .or(found.endpoint)
+        .ok_or_else(|| anyhow!(NoStore))?;
+    let (addresses, connector) = reached(&address, found.ca)?;
+    let http = Http::new(connector, Arc::new(SystemClock::new()), None);
+    Ok(match key {
+        Some(key) => HttpAdmin::with_key(http, addresses, key),
+        None => HttpAdmin::new(http, addresses, found.admin_token.unwrap_or_default()),
+    })
+}
+
+/// Returns the `host:port` of each address in a list, and the connector. TLS trusts `KVFS_TLS_CA`.
+/// Without that, only `https://` uses TLS, and trusts `ca` or the system's authorities.
 ///
 /// Fails if the scheme of an address does not match.
-fn reached(list: &str) -> Result<(Vec<String>, Arc<dyn Connector>)> {
+fn reached(list: &str, ca: Option<PathBuf>) -> Result<(Vec<String>, Arc<dyn Connector>)> {
     let mut reader = Reader::new(Sources::from_process());
-    let files = link::any_link(&mut reader);
+    let ca = ca
+        .or_else(system_cas)
+        .filter(|_| list.starts_with("https://"));
+    let files = link::any_link(&mut reader).or(ca.map(|ca| ClientFiles { ca, pair: None }));
     reader.finish()?;
     let one = |address: &str| {
         let value = address.trim();
         link::bare(value, files.is_some(), "KVFS_TLS_CA")
-            .map(str::to_owned)
+            .map(|bare| Endpoint::parse(value).map_or(bare.into(), |it| it.address()))
             .map_err(|expected| {
                 let name = "the address of the store".to_owned();
                 SettingsError(vec![Problem {
@@ -298,17 +374,4 @@ fn reached(list: &str) -> Result<(Vec<String>, Arc<dyn Connector>)> {
 
     let addresses = list.split(',').map(one).collect::<Result<_, _>>()?;
     Ok((addresses, Link::open(files)?.connector()))
-}
-
-/// Returns the URL key from the environment or from the client file.
-fn url_key(file: Option<ClientFile>) -> Result<Option<(String, Vec<u8>)>> {
-    match variable("EDGE_URLKEY_SECRET") {
-        Some(secret) => {
-            let kid = variable("EDGE_URLKEY_PRIMARY_KID").unwrap_or_else(|| FIRST_KID.into());
-            Ok(Some((kid, secret.into_bytes())))
-        }
-        None => file
-            .map(|file| Ok((file.kid.clone(), file.secret_bytes()?)))
-            .transpose(),
-    }
 }

@@ -51,11 +51,9 @@ impl Status {
         let status = session.admin()?.fetch(&STATUS).await;
         let mut status = servers::or_local_status(session, status).await?;
         let keys = crate::identities::kms::if_any(session).await;
-        // Coordinators have no master key, so only a gateway knows this.
-        for reason in keys.iter().flat_map(crate::identities::kms::locked) {
-            status.data.state = DataState::Unreadable;
-            status.data.reasons.push(reason);
-            status.verdict = None;
+        // A status that comes straight from a coordinator lacks them.
+        if let Some(keys) = &keys {
+            status.add_locked_keys(keys);
         }
         let verdict = status
             .verdict

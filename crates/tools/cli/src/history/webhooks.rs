@@ -13,7 +13,6 @@ use serde_json::json;
 
 use crate::history::describe;
 use crate::identities::keys::read_given_secret;
-use crate::identities::kms::gateway_admin;
 use crate::output::terminal::OneLine;
 use crate::session::Session;
 
@@ -63,7 +62,7 @@ With the tools of AWS, its QueueArn is arn:kvfs:sqs:::thumbs.")]
 impl Webhooks {
     /// Runs the command.
     pub async fn run(self, session: &mut Session<'_>) -> Result<()> {
-        let gateway = || gateway_admin(session);
+        let gateway = || session.gateway_admin();
         let targets = match self {
             Self::Add {
                 name,

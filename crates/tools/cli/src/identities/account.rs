@@ -11,7 +11,6 @@ use clap::Subcommand;
 use domain::usage::NATIVE_OWNER;
 use serde_json::json;
 
-use crate::identities::kms::gateway_admin;
 use crate::identities::users;
 use crate::output::Column::Left;
 use crate::output::Table;
@@ -49,7 +48,7 @@ impl Account {
 
 /// Returns all accounts. A gateway does not know those that have only disabled keys.
 async fn all(session: &Session<'_>) -> Result<Vec<AccountInfo>> {
-    let mut accounts = gateway_admin(session)?.fetch(&ACCOUNTS).await?;
+    let mut accounts = session.gateway_admin()?.fetch(&ACCOUNTS).await?;
     for key in session.admin()?.fetch(&ACCESS_KEYS).await? {
         if let Err(at) = accounts.binary_search_by(|it| it.name.cmp(&key.user)) {
             let account = AccountInfo {
@@ -84,7 +83,7 @@ async fn remove(session: &mut Session<'_>, name: String) -> Result<()> {
         }
     }
     let which = WhichUser { user: name };
-    let gateway = gateway_admin(session)?;
+    let gateway = session.gateway_admin()?;
     let removed = gateway.call(&REMOVE_ACCOUNT, &which, &Nothing {}).await?;
 
     let shown = json!({ "removed": removed, "keys": keys, "buckets": buckets });

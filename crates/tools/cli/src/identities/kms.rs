@@ -2,15 +2,12 @@
 
 use std::io::{self, Read, Write};
 use std::path::Path;
-use std::sync::Arc;
 
 use anyhow::{Context, Result, anyhow};
 use api::endpoints::requests::Nothing;
 use api::endpoints::{CHANGE_NAMED_KEYS, KEY_USAGE, NAMED_KEYS};
 use api::kms::{KeyChange, KeyUsage, NamedKeys, Root, WhichKeyVersion};
-use bootstrap::SystemClock;
 use clap::{Subcommand, ValueEnum};
-use client::{Http, HttpAdmin};
 use objects::encryption::MasterKeys;
 
 use crate::output::Column::{Left, Right};
@@ -96,7 +93,7 @@ impl Kms {
                 root: NewRoot::File,
             } => Some(KeyChange::Rewrap { root: Root::File }),
         };
-        let gateway = gateway_admin(session)?;
+        let gateway = session.gateway_admin()?;
         let keys = match change {
             Some(change) => {
                 gateway
@@ -109,38 +106,14 @@ impl Kms {
     }
 }
 
-/// Returns a client for the endpoints of the admin API that gateways serve.
-pub(crate) fn gateway_admin(session: &Session<'_>) -> Result<HttpAdmin> {
-    let (address, connector) = session.gateway()?;
-    let http = Http::new(connector, Arc::new(SystemClock::new()), None);
-    Ok(HttpAdmin::new(
-        http,
-        vec![address],
-        session.admin_token()?.unwrap_or_default(),
-    ))
-}
-
 /// Returns the keys for the status. A coordinator and an older gateway do not list them.
 pub(crate) async fn if_any(session: &Session<'_>) -> Option<NamedKeys> {
-    let gateway = gateway_admin(session).ok()?;
+    let gateway = session.gateway_admin().ok()?;
     let within = std::time::Duration::from_secs(2);
     tokio::time::timeout(within, gateway.fetch(&NAMED_KEYS))
         .await
         .ok()?
         .ok()
-}
-
-/// Returns a sentence for each enabled key that the gateway cannot open.
-pub(crate) fn locked(keys: &NamedKeys) -> impl Iterator<Item = String> {
-    keys.keys
-        .iter()
-        .filter(|key| key.is_enabled)
-        .filter_map(|key| {
-            let (name, problem) = (OneLine(&key.name), OneLine(key.problem.as_ref()?));
-            Some(format!(
-                "this gateway cannot open the key {name}: {problem}"
-            ))
-        })
 }
 
 /// Reads a file with master keys.

@@ -16,7 +16,6 @@ use sha2::{Digest, Sha256};
 use crate::identities::iam::Iam;
 use crate::identities::iam::rights::{self, BucketRights, Holder};
 use crate::identities::keys::read_secret;
-use crate::identities::kms::gateway_admin;
 use crate::identities::user::show_changes;
 use crate::output::Column::Left;
 use crate::output::Table;
@@ -100,7 +99,7 @@ struct Role<'a> {
 impl Oidc {
     /// Runs the command.
     pub async fn run(self, session: &mut Session<'_>) -> Result<()> {
-        let gateway = gateway_admin(session)?;
+        let gateway = session.gateway_admin()?;
         let issuers = match self {
             Self::Add(add) => return add.run(session).await,
             Self::List => gateway.fetch(&ISSUERS).await?,
@@ -137,7 +136,8 @@ impl Add {
                 self.client_secret_file.as_deref(),
             )?,
         };
-        gateway_admin(session)?
+        session
+            .gateway_admin()?
             .call(&PUT_ISSUER, &Nothing {}, &new)
             .await?;
         iam.changes

@@ -49,7 +49,7 @@ pub(crate) async fn warn_about_earlier_rights(session: &Session<'_>, user: &str)
 
 /// Returns the buckets that belong to a name, or have it in their policy or ACL.
 pub(crate) async fn buckets_of(session: &Session<'_>, user: &str) -> Result<Vec<String>> {
-    let gateway = crate::identities::kms::gateway_admin(session)?;
+    let gateway = session.gateway_admin()?;
     let which = WhichUser { user: user.into() };
     Ok(gateway
         .call(&endpoints::RIGHTS, &which, &Nothing {})

@@ -1,0 +1,84 @@
+//! The stores that `kvfs login` has saved: one file for each, in `~/.config/kvfs/stores`.
+
+use std::io::{ErrorKind, Write};
+use std::os::unix::fs::DirBuilderExt;
+use std::path::PathBuf;
+
+use anyhow::{Context, Result, anyhow};
+use bootstrap::text::variable;
+use serde::{Deserialize, Serialize};
+
+/// The profile that applies without `--store`.
+pub const DEFAULT: &str = "default";
+
+/// The address of a store, and an access key for it.
+#[derive(Clone, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Profile {
+    pub url: String,
+    pub access_key_id: String,
+    pub secret_access_key: String,
+    pub region: Option<String>,
+    /// The authorities of its certificate, in place of those of the system.
+    pub ca: Option<PathBuf>,
+}
+
+impl Profile {
+    /// Returns the path of a profile. `None` without a home directory.
+    pub fn path(name: &str) -> Option<PathBuf> {
+        let home = || Some(PathBuf::from(variable("HOME")?).join(".config"));
+        let base = variable("XDG_CONFIG_HOME")
+            .map(PathBuf::from)
+            .or_else(home)?;
+        Some(base.join(format!("kvfs/stores/{name}.toml")))
+    }
+
+    /// Reads a profile, if it exists.
+    pub fn read(name: &str) -> Result<Option<Self>> {
+        let Some(path) = Self::path(name).filter(|it| it.exists()) else {
+            return Ok(None);
+        };
+        let about = || format!("reading {}", path.display());
+        let text = bootstrap::text::read(&path).with_context(about)?;
+        // The whole error would quote a line, which can have the secret.
+        let parsed =
+            toml::from_str(&text).map_err(|it| anyhow!("{}; run `kvfs login` again", it.message()));
+        parsed.map(Some).with_context(about)
+    }
+
+    /// Replaces a profile atomically. Only its owner can read it.
+    pub fn write(&self, name: &str) -> Result<PathBuf> {
+        let path = Self::path(name).context("set HOME or XDG_CONFIG_HOME")?;
+        let write = || {
+            let directory = path.parent().unwrap_or(&path);
+            std::fs::DirBuilder::new()
+                .recursive(true)
+                .mode(0o700)
+                .create(directory)?;
+            let mut file = tempfile::NamedTempFile::new_in(directory)?;
+            file.write_all(toml::to_string(self)?.as_bytes())?;
+            file.as_file().sync_all()?;
+            file.persist(&path)?;
+            anyhow::Ok(())
+        };
+        write().with_context(|| format!("writing {}", path.display()))?;
+        Ok(path)
+    }
+
+    /// Removes a profile. Returns whether it existed.
+    pub fn remove(name: &str) -> Result<bool> {
+        match Self::path(name).map(std::fs::remove_file) {
+            Some(Ok(())) => Ok(true),
+            Some(Err(error)) if error.kind() != ErrorKind::NotFound => Err(error.into()),
+            _ => Ok(false),
+        }
+    }
+}
+
+/// Checks the name of a profile, which becomes that of a file.
+pub fn parse_name(text: &str) -> Result<String, &'static str> {
+    let is_valid = domain::secret::is_key_name(text);
+    is_valid
+        .then(|| text.into())
+        .ok_or("expected 1 to 64 letters, digits, '.', '_' or '-'")
+}

@@ -1,0 +1,133 @@
+//! Finds the address of the store and the credentials.
+//!
+//! Flags come first, then variables, the client file, and the default profile. `--store` replaces
+//! the last three, so that the secrets of one store are never sent to another one.
+
+use std::path::PathBuf;
+
+use anyhow::Result;
+use api::keys::access_key_id;
+use bootstrap::client_file::{ClientFile, DEFAULT_REGION, FIRST_KID};
+use bootstrap::settings::{Problem, SettingsError};
+use bootstrap::text::variable;
+use client::Endpoint;
+use domain::sigv4::AccessKey;
+
+use super::ClientOptions;
+use super::profiles::{self, Profile};
+
+/// What the options lead to.
+#[derive(Default)]
+pub struct Found {
+    pub endpoint: Option<String>,
+    pub endpoint_from: String,
+    /// The addresses of the admin API, if it is not at the endpoint.
+    pub admin: Option<String>,
+    pub key: Option<AccessKey>,
+    pub key_from: String,
+    pub admin_token: Option<String>,
+    /// Whether the key is from the environment, and the admin token only from a file.
+    pub prefers_key: bool,
+    pub url_key: Option<(String, Vec<u8>)>,
+    pub ca: Option<PathBuf>,
+    /// Whether the endpoint is that of a client file, which can be valid on this machine only.
+    pub is_local: bool,
+}
+
+impl Found {
+    pub fn read(options: &ClientOptions) -> Result<Self> {
+        let mut endpoint = options.endpoint.clone();
+        let mut found = if let Some(name) = &options.profile {
+            endpoint.take_if(|it| Some(&*it) == variable("KVFS_ENDPOINT").as_ref());
+            Self::of_profile(name, Profile::read(name)?.ok_or_else(|| no_profile(name))?)
+        } else {
+            Self::of_surroundings(options)?
+        };
+        if endpoint.is_some() {
+            found.endpoint = endpoint;
+            found.endpoint_from = "--endpoint or KVFS_ENDPOINT".into();
+            found.admin = None;
+            found.is_local = false;
+        }
+        found.admin = options
+            .coord
+            .clone()
+            .filter(|_| options.profile.is_none())
+            .or(found.admin);
+        Ok(found)
+    }
+
+    pub fn of_profile(name: &str, profile: Profile) -> Self {
+        Self {
+            endpoint: Some(profile.url),
+            endpoint_from: format!("the profile {name}"),
+            key: Some(AccessKey {
+                id: profile.access_key_id,
+                secret: profile.secret_access_key.into(),
+                region: profile.region.unwrap_or(DEFAULT_REGION.into()),
+            }),
+            key_from: format!("the profile {name}"),
+            ca: profile.ca,
+            ..Self::default()
+        }
+    }
+
+    fn of_surroundings(options: &ClientOptions) -> Result<Self> {
+        let mut found = Self::default();
+        let mut region = DEFAULT_REGION.to_string();
+        let mut secret = None;
+        if let Some(path) = options.client_path() {
+            let file = ClientFile::read(&path)?;
+            found.url_key = Some((file.kid.clone(), file.secret_bytes()?));
+            found.endpoint = Some(file.endpoint);
+            found.endpoint_from = path.display().to_string();
+            found.key_from = path.display().to_string();
+            found.admin = file.admin;
+            found.admin_token = file.admin_token;
+            found.is_local = true;
+            region = file.region.unwrap_or(region);
+            secret = file.access_secret;
+        } else if options.coord.is_none()
+            && options.admin.is_none()
+            && let Some(profile) = Profile::read(profiles::DEFAULT)?
+            && options
+                .endpoint
+                .as_ref()
+                .is_none_or(|it| Endpoint::parse(it) == Endpoint::parse(&profile.url))
+        {
+            region = profile.region.clone().unwrap_or(region);
+            found = Self::of_profile(profiles::DEFAULT, profile);
+        }
+
+        if let Some(given) = variable("KVFS_SECRET_ACCESS_KEY") {
+            secret = Some(given);
+            found.key_from = "KVFS_SECRET_ACCESS_KEY".into();
+            found.prefers_key = true;
+        }
+        if let Some(secret) = secret {
+            let id = variable("KVFS_ACCESS_KEY_ID").unwrap_or_else(|| access_key_id(&secret));
+            found.key = Some(AccessKey {
+                id,
+                secret: secret.into(),
+                region,
+            });
+        }
+        if let Some(token) = variable("KVFS_ADMIN_TOKEN") {
+            found.admin_token = Some(token);
+            found.prefers_key = false;
+        }
+        if let Some(secret) = variable("EDGE_URLKEY_SECRET") {
+            let kid = variable("EDGE_URLKEY_PRIMARY_KID").unwrap_or_else(|| FIRST_KID.into());
+            found.url_key = Some((kid, secret.into_bytes()));
+        }
+        Ok(found)
+    }
+}
+
+fn no_profile(name: &str) -> SettingsError {
+    SettingsError(vec![Problem {
+        name: "--store".into(),
+        value: name.into(),
+        expected: format!("a saved store: run `kvfs login --store {name} URL`"),
+    }])
+}

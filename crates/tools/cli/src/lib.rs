@@ -9,6 +9,7 @@ pub mod bench;
 mod bucket;
 mod cluster;
 pub mod container;
+mod diagnosis;
 mod errors;
 mod history;
 mod identities;
@@ -134,6 +135,15 @@ pub enum Command {
     Logout,
     /// Show which store and which key the commands use.
     Whoami,
+    /// Show the recent requests of all servers.
+    Trace(diagnosis::trace::Trace),
+    /// Explain why a request was refused, and how to allow it.
+    Why(diagnosis::trace::Why),
+    /// Look for risky settings, and name the fix for each.
+    Doctor(diagnosis::doctor::Doctor),
+    /// Print the settings for Prometheus.
+    #[command(subcommand)]
+    Metrics(diagnosis::metrics::Metrics),
     /// Print a link to the console, which shows and administers the store in your browser.
     Ui,
     /// Repairs: plan, pause, limit, run, check. They run by themselves.
@@ -221,6 +231,10 @@ impl Command {
                 Command::Login(login) => login.run(session).await,
                 Command::Logout => session::login::logout(session),
                 Command::Whoami => session::login::whoami(session).await,
+                Command::Trace(trace) => trace.run(session).await,
+                Command::Why(why) => why.run(session).await,
+                Command::Doctor(doctor) => doctor.run(session).await,
+                Command::Metrics(metrics) => metrics.run(session).await,
                 Command::Ui => cluster::ui::run(session).await,
                 Command::Repair {
                     verb: Some(verb), ..

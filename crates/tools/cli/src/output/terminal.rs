@@ -54,7 +54,9 @@ impl Display for Escaped<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let mut written = 0;
         for (at, character) in self.text.char_indices() {
-            if character.is_control() && !self.kept.contains(&character) {
+            // Direction marks would reorder the rest of the line.
+            let is_mark = matches!(character, '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}');
+            if (character.is_control() || is_mark) && !self.kept.contains(&character) {
                 f.write_str(&self.text[written..at])?;
                 write!(f, "\\u{:04x}", u32::from(character))?;
                 written = at + character.len_utf8();

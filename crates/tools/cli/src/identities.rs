@@ -2,6 +2,8 @@
 
 pub(crate) mod account;
 pub(crate) mod iam;
+mod key_format;
+mod key_list;
 pub(crate) mod keys;
 pub(crate) mod kms;
 pub(crate) mod oidc;

@@ -49,12 +49,24 @@ pub(crate) async fn run(session: &mut Session<'_>) -> Result<()> {
     };
 
     // The browser does not send what follows the `#`.
-    let url = format!("{}://{address}/ui/#link={token}", session.scheme());
-    session.show(&json!({ "url": url }), |out, _| {
+    let urls: Vec<_> = session
+        .urls()
+        .await?
+        .iter()
+        .map(|it| format!("{it}/ui/#link={token}"))
+        .collect();
+    session.show(&json!({ "url": urls[0], "urls": urls }), |out, _| {
+        if urls.len() > 1 {
+            eprintln!(
+                "At the other addresses of this machine:\n\n{}\n",
+                urls[1..].join("\n")
+            );
+        }
         writeln!(
             out,
             "Open this link in your browser within two minutes. It signs you in, so do not share \
-             it.\n\n{url}"
+             it.\n\n{}",
+            urls[0]
         )
     })
 }

@@ -1,7 +1,5 @@
 //! `kvfs keys`: access keys for S3. Only `create` prints a secret, and only once.
 
-use std::collections::BTreeMap;
-use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, ensure};
@@ -9,33 +7,34 @@ use api::AdminError;
 use api::endpoints::requests::{AccessKeySwitch, WhichAccessKey};
 use api::endpoints::{
     ACCESS_KEYS, INHERIT_ACCOUNT, PUT_ACCESS_KEY, REMOVE_ACCESS_KEY, SWITCH_ACCESS_KEY,
+    SWITCH_USER_KEY,
 };
 use api::keys::{AccessKeyInfo, NewAccessKey, access_key_id};
-use bootstrap::client_file::{ClientFile, DEFAULT_REGION};
+use bootstrap::client_file::ClientFile;
 use bootstrap::{Secret, SystemEntropy, text};
 use clap::{Args, Subcommand};
+use domain::sigv4::AccessKey;
 use serde_json::json;
 
-use crate::identities::users;
-use crate::output::Column::Left;
-use crate::output::Table;
+use super::key_format::Format;
+use super::{key_list, users};
 use crate::session::Session;
 
 /// Access keys for S3: create, rotate, list, disable, enable, remove, env.
 #[derive(Subcommand)]
 pub enum Keys {
-    /// Create an access key for a user, and print its secret. The secret is not shown again.
+    /// Create an access key for an account, and print its secret. The secret is not shown again.
     #[command(after_help = "\
 Examples:
   kvfs keys create alice           a key for alice, who owns the buckets that she creates
   kvfs keys create admin           a key that also sees buckets from `kvfs mb` and `kvfs put`
   kvfs keys create app --id ID --secret-file FILE      a key from another store
 
-Such a user is an account: it can create buckets, and users of its own. For an application that \
+An account can create buckets, and users of its own. For an application that \
 needs only some buckets, use `kvfs user add`. `kvfs bucket access BUCKET --read NAME` lets an \
 account read a bucket of another one.")]
     Create {
-        /// Name of the user. A new name creates a user.
+        /// Name of the account. A new name creates one.
         user: String,
         #[command(flatten)]
         existing: Existing,
@@ -43,13 +42,13 @@ account read a bucket of another one.")]
         #[arg(long)]
         inherit: bool,
     },
-    /// Create another key for the user of a key, and print its secret. Both work until you remove
-    /// the old one.
+    /// Create another key for the account of a key, and print its secret. Both work until you
+    /// remove the old one.
     Rotate {
         /// The old access key id.
         id: String,
     },
-    /// List the access keys without their secrets.
+    /// List the keys of accounts and users, with their last use.
     List,
     /// Refuse requests that are signed with a key, until it is enabled again.
     Disable {
@@ -61,8 +60,8 @@ account read a bucket of another one.")]
         /// The access key id.
         id: String,
     },
-    /// Remove a key for good. The buckets, objects and rights of its user remain, and a later key
-    /// with the same user name gets them. `kvfs account remove` prevents that.
+    /// Remove a key for good. The buckets, objects and rights of its account remain, and a later
+    /// key with the same name gets them. `kvfs account remove` prevents that.
     Remove {
         /// The access key id.
         id: String,
@@ -167,14 +166,11 @@ impl Keys {
                 )
                 .await
             }
-            Self::List => {
-                let keys = session.admin()?.fetch(&ACCESS_KEYS).await?;
-                session.show(&keys, |out, keys| table(out, keys))
-            }
+            Self::List => key_list::show(session).await,
             Self::Disable { id } => set_enabled(session, &id, false).await,
             Self::Enable { id } => set_enabled(session, &id, true).await,
             Self::Remove { id } => remove(session, &id).await,
-            Self::Env => env(session),
+            Self::Env => env(session).await,
         }
     }
 }
@@ -216,6 +212,7 @@ async fn create(
     let keys = session.admin()?.send(endpoint, &key).await?;
     let is_new_user = keys.iter().filter(|it| it.user == key.user).count() == 1;
     if is_new_user {
+        users::warn_about_namesake(session, &key.user).await;
         users::warn_about_earlier_rights(session, &key.user).await;
     }
     if is_given {
@@ -232,6 +229,10 @@ async fn create(
 }
 
 async fn remove(session: &mut Session<'_>, id: &str) -> Result<()> {
+    if let Some(user) = key_list::user_of(session, id).await {
+        let text = format!("that is a key of a user: run `kvfs user key {user} --remove {id}`");
+        return Err(AdminError::NotFound(text).into());
+    }
     let admin = session.admin()?;
     let before = admin.fetch(&ACCESS_KEYS).await?;
     let keys = admin
@@ -255,58 +256,43 @@ async fn set_enabled(session: &mut Session<'_>, id: &str, is_enabled: bool) -> R
         id: id.into(),
         enabled: is_enabled,
     };
-    let keys = session.admin()?.query(&SWITCH_ACCESS_KEY, &switch).await?;
-    session.show(&keys, |out, keys| table(out, keys))
-}
-
-fn table(out: &mut dyn Write, keys: &[AccessKeyInfo]) -> io::Result<()> {
-    let mut table = Table::new(&[Left("KEY"), Left("USER"), Left("STATE"), Left("CREATED")]);
-    for key in keys {
-        let state = if key.is_enabled {
-            "enabled"
-        } else {
-            "disabled"
-        };
-        table.row(&[&key.id, &key.user, &state, &key.created_at]);
-    }
-    table.write(out)
-}
-
-/// Prints the access key of the client file, as settings of the AWS tools.
-fn env(session: &mut Session<'_>) -> Result<()> {
-    let path = session.store.client_path();
-    let path = path.context("there is no client file here: run this where `kvfs up` runs")?;
-    let file = ClientFile::read(&path)?;
-    let secret = file.access_secret.with_context(|| {
-        format!(
-            "{} has no access key; `kvfs keys create USER` prints one",
-            path.display()
-        )
-    })?;
-    let scheme = if std::env::var_os("KVFS_TLS_CA").is_some() {
-        "https"
+    if key_list::user_of(session, id).await.is_some() {
+        session
+            .gateway_admin()?
+            .query(&SWITCH_USER_KEY, &switch)
+            .await?;
     } else {
-        "http"
-    };
-    let region = file.region.unwrap_or_else(|| DEFAULT_REGION.into());
-    let variables = [
-        ("AWS_ACCESS_KEY_ID", access_key_id(&secret)),
-        ("AWS_SECRET_ACCESS_KEY", secret),
-        ("AWS_REGION", region.clone()),
-        ("AWS_DEFAULT_REGION", region),
-        ("AWS_ENDPOINT_URL", format!("{scheme}://{}", file.endpoint)),
-    ];
-    let json: BTreeMap<&str, &String> = variables.iter().map(|(name, it)| (*name, it)).collect();
-    session.show(&json, |out, _| {
-        for (name, value) in &variables {
-            writeln!(out, "export {name}={}", quoted(value))?;
-        }
-        // The token belongs to another key, and the store would refuse it.
-        if std::env::var_os("AWS_SESSION_TOKEN").is_some() {
-            writeln!(out, "unset AWS_SESSION_TOKEN")?;
-        }
-        Ok(())
-    })
+        session.admin()?.query(&SWITCH_ACCESS_KEY, &switch).await?;
+    }
+    // The key of this command may be the one that was disabled.
+    if session.admin_token()?.is_none()
+        && session.access_key().is_ok_and(|it| it.id == id)
+        && !is_enabled
+    {
+        return session.show(&json!([]), |out, _| writeln!(out, "disabled {id}"));
+    }
+    key_list::show(session).await
+}
+
+/// Prints the access key of the client file or of the profile, as settings of the AWS tools.
+async fn env(session: &mut Session<'_>) -> Result<()> {
+    let mut key = session.access_key();
+    if let Some(path) = session.store.client_path() {
+        let file = ClientFile::read(&path)?;
+        let missing = || {
+            format!(
+                "{} has no access key; `kvfs keys create admin` prints one",
+                path.display()
+            )
+        };
+        let secret = file.access_secret.with_context(missing)?;
+        key = key.map(|it| AccessKey {
+            id: access_key_id(&secret),
+            secret: secret.into(),
+            ..it
+        });
+    }
+    Format::Env.show(session, "kvfs", &key?).await
 }
 
 /// Returns a value as one word of a shell. The client file can come from anybody who has written

@@ -11,6 +11,8 @@ use s3::iam::credentials::TEMPORARY;
 use serde::Serialize;
 use serde_json::json;
 
+use super::key_format::NewKey;
+use crate::bucket::settings::Settings;
 use crate::identities::iam::Iam;
 use crate::identities::iam::rights::{self, BUCKETS, BucketRights, Holder};
 use crate::identities::keys::Existing;
@@ -28,6 +30,8 @@ Examples:
   kvfs user add loki --write logs --read assets
   kvfs user add ann --write home/ann/ --group staff
   kvfs user add ci --policy policy.json
+  kvfs user add backup --write backups --format rclone --expires 90d
+  kvfs user add me --policy admin --policy operator            for all daily tasks
   kvfs user add app --write data --id ID --secret-file FILE    a key from another store")]
     Add(Add),
     /// List the users with their groups, rights and keys.
@@ -52,8 +56,10 @@ Examples:
         /// Name of the user.
         name: String,
         /// Remove the key with this id.
-        #[arg(long, value_name = "ID")]
+        #[arg(long, value_name = "ID", conflicts_with = "new_key")]
         remove: Option<String>,
+        #[command(flatten)]
+        key: NewKey,
     },
     /// Take rights away from a user.
     #[command(group = clap::ArgGroup::new("what").required(true).multiple(true))]
@@ -99,11 +105,14 @@ pub struct Add {
     /// Add it to this group, which is created if necessary.
     #[arg(long)]
     group: Vec<String>,
-    /// Give it a policy: a .json file, readonly, readwrite, admin or a managed policy.
+    /// Give it a policy: a .json file, readonly, readwrite, admin, operator, monitor, or a managed
+    /// policy.
     #[arg(long, value_name = "FILE_OR_NAME")]
     policy: Vec<String>,
     #[command(flatten)]
     existing: Existing,
+    #[command(flatten)]
+    key: NewKey,
 }
 
 /// A user, as it is shown.
@@ -137,10 +146,15 @@ impl User {
             } => {
                 return check(session, &iam, &name, [&action, &resource], &with).await;
             }
-            Self::Key { name, remove: None } => return new_key(session, &iam, &name).await,
+            Self::Key {
+                name,
+                remove: None,
+                key,
+            } => return key.create(session, &iam, &name).await,
             Self::Key {
                 name,
                 remove: Some(id),
+                ..
             } => remove_key(&mut iam, &name, &id).await?,
             Self::Detach {
                 name,
@@ -190,7 +204,12 @@ impl Add {
         };
         let attached = rights::resolve(&all, &names)?;
         let given = self.existing.key()?;
+        let wants_key = self.key != NewKey::default();
         if let Some((id, secret)) = &given {
+            ensure!(
+                !wants_key,
+                "--format, --expires and --description are for a new key"
+            );
             check_key(id, secret)?;
         }
 
@@ -219,8 +238,9 @@ impl Add {
             return Err(undo(&mut iam, &created, error).await);
         }
 
-        if given.is_none() && key_ids(&iam, &self.name).await?.is_empty() {
-            return new_key(session, &iam, &self.name).await;
+        warn_about_buckets(&iam, &new_rights).await;
+        if wants_key || given.is_none() && key_ids(&iam, &self.name).await?.is_empty() {
+            return self.key.create(session, &iam, &self.name).await;
         }
         show_changes(session, &iam)
     }
@@ -313,18 +333,18 @@ fn inline_policy(path: &Path) -> Result<(String, String)> {
     Ok((name, rights::read_policy(path)?))
 }
 
-async fn new_key(session: &mut Session<'_>, iam: &Iam, user: &str) -> Result<()> {
-    let result = iam.call("CreateAccessKey", &[("UserName", user)]).await?;
-    let key = result.child("AccessKey");
-    let (id, secret) = (key.get("AccessKeyId"), key.get("SecretAccessKey"));
-    session.show(
-        &json!({ "user": user, "id": id, "secret": secret }),
-        |out, _| {
-            writeln!(out, "access key id:      {id}")?;
-            writeln!(out, "secret access key:  {secret}")?;
-            writeln!(out, "Keep the secret. It is not shown again.")
-        },
-    )
+/// Warns of rights for buckets that do not exist, because a name can be mistyped.
+async fn warn_about_buckets(iam: &Iam, rights: &BucketRights) {
+    let names: BTreeSet<_> = rights
+        .keys()
+        .filter_map(|it| it.split('/').next())
+        .collect();
+    for name in names {
+        let found = Settings::of(&iam.s3, name).get("location").await;
+        if found.is_err_and(|it| it.code() == Some(&client::ErrorCode::NoSuchBucket)) {
+            eprintln!("note: there is no bucket {name} yet; `kvfs bucket create {name}` makes it");
+        }
+    }
 }
 
 async fn remove_key(iam: &mut Iam, user: &str, id: &str) -> Result<()> {

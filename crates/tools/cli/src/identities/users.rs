@@ -1,8 +1,8 @@
-//! Warnings about names of users.
+//! Warnings about names of accounts.
 //!
-//! A user is only a name in keys, policies and ACLs. So rights can exist before the first key of a
-//! name, and after its last. The warnings need the admin token. Without it, or without a response,
-//! there is none, and the command still does its work.
+//! An account is only a name in keys, policies and ACLs. So rights can exist before the first key
+//! of a name, and after its last. The warnings need the rights of an operator. Without these, there
+//! is none, and the command still does its work.
 
 use std::time::Duration;
 
@@ -20,12 +20,38 @@ const WITHIN: Duration = Duration::from_secs(5);
 /// The most buckets that a warning names.
 const MAX_SHOWN: usize = 10;
 
-/// Returns the names of all users, or `None` if the caller cannot list them.
+/// Returns the names of all accounts, or `None` if the caller cannot list them.
 pub(crate) async fn all(session: &Session<'_>) -> Option<Vec<String>> {
-    session.admin_token().ok()??;
     let admin = session.admin().ok()?;
     let keys = tokio::time::timeout(WITHIN, admin.fetch(&ACCESS_KEYS)).await;
     Some(keys.ok()?.ok()?.into_iter().map(|key| key.user).collect())
+}
+
+/// Warns if a user has the name of a new account.
+pub(crate) async fn warn_about_namesake(session: &Session<'_>, name: &str) {
+    let list = async {
+        session
+            .gateway_admin()
+            .ok()?
+            .fetch(&endpoints::ACCOUNTS)
+            .await
+            .ok()
+    };
+    let accounts = tokio::time::timeout(WITHIN, list)
+        .await
+        .ok()
+        .flatten()
+        .unwrap_or_default();
+    if accounts
+        .iter()
+        .flat_map(|it| &it.users)
+        .any(|it| it.eq_ignore_ascii_case(name))
+    {
+        eprintln!(
+            "warning: this key is for a new account, and has none of the rights of the user \
+             {name}. `kvfs user key {name}` creates one for that user"
+        );
+    }
 }
 
 /// Warns if buckets belong to the name of a new user, or give rights to it.

@@ -1,0 +1,130 @@
+//! Creates a key for a user, and prints a key as the settings of an application.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use anyhow::Result;
+use api::Clock;
+use bootstrap::{SystemClock, durations};
+use clap::{Args, ValueEnum};
+use domain::sigv4::AccessKey;
+use serde_json::json;
+
+use super::iam::Iam;
+use super::keys::quoted;
+use crate::session::Session;
+
+/// The options of a new key.
+#[derive(Args, Default, PartialEq)]
+#[group(id = "new_key", multiple = true)]
+pub struct NewKey {
+    /// Print the key as the settings of a program.
+    #[arg(long)]
+    format: Option<Format>,
+    /// Let the key stop working after this time, such as 90d.
+    #[arg(long, value_name = "TIME", value_parser = durations::parse)]
+    expires: Option<Duration>,
+    /// Note the purpose of the key.
+    #[arg(long, value_name = "TEXT")]
+    description: Option<String>,
+}
+
+/// The settings of a program.
+#[derive(Clone, Copy, PartialEq, ValueEnum)]
+pub enum Format {
+    /// Shell commands for `aws`, boto3 and the AWS SDKs.
+    Env,
+    /// A section of rclone.conf.
+    Rclone,
+    /// A Secret, for `envFrom`.
+    Kubernetes,
+}
+
+impl NewKey {
+    /// Creates the key, and prints it.
+    pub(super) async fn create(
+        &self,
+        session: &mut Session<'_>,
+        iam: &Iam,
+        user: &str,
+    ) -> Result<()> {
+        let end = self.expires.map(|it| {
+            domain::timestamp::rfc3339(SystemClock::new().wall_ms() + it.as_millis() as u64)
+        });
+        let mut pairs = vec![("UserName", user)];
+        pairs.extend(end.as_deref().map(|it| ("KvfsExpires", it)));
+        pairs.extend(self.description.as_deref().map(|it| ("Description", it)));
+        let result = iam.call("CreateAccessKey", &pairs).await?;
+        let [id, secret] =
+            ["AccessKeyId", "SecretAccessKey"].map(|it| result.child("AccessKey").get(it));
+
+        if let Some(format) = self.format {
+            let key = AccessKey {
+                id: id.into(),
+                secret: secret.into(),
+                ..session.access_key()?
+            };
+            return format.show(session, user, &key).await;
+        }
+        session.show(
+            &json!({ "user": user, "id": id, "secret": secret }),
+            |out, _| {
+                writeln!(out, "access key id:      {id}")?;
+                writeln!(out, "secret access key:  {secret}")?;
+                writeln!(out, "Keep the secret. It is not shown again.")
+            },
+        )
+    }
+}
+
+impl Format {
+    /// Prints a key with the address of the store. JSON always has the variables of AWS.
+    pub(super) async fn show(
+        self,
+        session: &mut Session<'_>,
+        user: &str,
+        key: &AccessKey,
+    ) -> Result<()> {
+        let url = session.public_url().await?;
+        let AccessKey { id, secret, region } = key;
+        let secret = String::from_utf8_lossy(secret);
+        let variables = [
+            ("AWS_ACCESS_KEY_ID", &**id),
+            ("AWS_SECRET_ACCESS_KEY", &secret),
+            ("AWS_REGION", region),
+            ("AWS_DEFAULT_REGION", region),
+            ("AWS_ENDPOINT_URL", &url),
+        ];
+        if self == Self::Kubernetes && url.contains("://127.") {
+            eprintln!("warning: pods cannot reach {url}: set KVFS_PUBLIC_URL on the servers");
+        }
+        session.show(&BTreeMap::from(variables), |out, _| match self {
+            Self::Env => {
+                for (name, value) in variables {
+                    writeln!(out, "export {name}={}", quoted(value))?;
+                }
+                // The token belongs to another key, and the store would refuse it.
+                if std::env::var_os("AWS_SESSION_TOKEN").is_some() {
+                    writeln!(out, "unset AWS_SESSION_TOKEN")?;
+                }
+                Ok(())
+            }
+            Self::Rclone => writeln!(
+                out,
+                "[kvfs]\ntype = s3\nprovider = Other\nendpoint = {url}\nregion = {region}\n\
+                 access_key_id = {id}\nsecret_access_key = {secret}"
+            ),
+            Self::Kubernetes => {
+                let name = user
+                    .to_lowercase()
+                    .replace(|it: char| !it.is_ascii_alphanumeric(), "-");
+                let name = format!("kvfs-{name}");
+                writeln!(out, "apiVersion: v1\nkind: Secret\nmetadata:")?;
+                writeln!(out, "  name: {}\nstringData:", name.trim_end_matches('-'))?;
+                variables
+                    .iter()
+                    .try_for_each(|(name, value)| writeln!(out, "  {name}: {}", json!(value)))
+            }
+        })
+    }
+}

@@ -1,0 +1,100 @@
+//! `kvfs keys list`.
+
+use anyhow::Result;
+use api::endpoints::{ACCESS_KEYS, ALL_KEYS};
+use api::keys::{AccessKeyInfo, AllKeys, KeyDetails};
+
+use crate::output::Column::Left;
+use crate::output::Table;
+use crate::session::Session;
+
+/// Shows the keys of accounts and of users.
+pub(super) async fn show(session: &mut Session<'_>) -> Result<()> {
+    let AllKeys { keys, used_since } = match of_gateway(session).await {
+        Ok(all) => all,
+        Err(error) => {
+            let keys = session.admin()?.fetch(&ACCESS_KEYS).await?;
+            eprintln!("warning: the keys of users are left out: {error}");
+            AllKeys {
+                keys: keys.into_iter().map(of_account).collect(),
+                used_since: None,
+            }
+        }
+    };
+    // In this output, `user` has always been the name of the account.
+    let with_holder = |it: KeyDetails| {
+        let holder = it
+            .user
+            .as_ref()
+            .map_or(it.account.clone(), |user| format!("{}/{user}", it.account));
+        KeyDetails {
+            user: Some(holder),
+            ..it
+        }
+    };
+    let keys: Vec<_> = keys.into_iter().map(with_holder).collect();
+    let unused = used_since.map_or("unknown".into(), |it| format!("not since {}", minute(&it)));
+
+    session.show(&keys, |out, keys| {
+        let columns = [
+            "KEY",
+            "HOLDER",
+            "STATE",
+            "CREATED",
+            "EXPIRES",
+            "LAST USED",
+            "DESCRIPTION",
+        ]
+        .map(Left);
+        let mut table = Table::new(&columns);
+        for key in keys {
+            table.row_of([
+                &*key.id,
+                key.user.as_deref().unwrap_or_default(),
+                if key.is_enabled {
+                    "enabled"
+                } else {
+                    "disabled"
+                },
+                &key.created_at,
+                &key.expires_at.as_deref().map_or("never".into(), minute),
+                &key.last_used_at.as_deref().map_or(unused.clone(), minute),
+                if key.is_root {
+                    "the root key"
+                } else {
+                    &key.description
+                },
+            ]);
+        }
+        table.write(out)
+    })
+}
+
+/// Returns the user of a key. `None` for the key of an account, and if no gateway tells.
+pub(super) async fn user_of(session: &Session<'_>, id: &str) -> Option<String> {
+    of_gateway(session)
+        .await
+        .ok()?
+        .keys
+        .into_iter()
+        .find(|it| it.id == id)?
+        .user
+}
+
+async fn of_gateway(session: &Session<'_>) -> Result<AllKeys> {
+    Ok(session.gateway_admin()?.fetch(&ALL_KEYS).await?)
+}
+
+fn of_account(key: AccessKeyInfo) -> KeyDetails {
+    KeyDetails {
+        id: key.id,
+        account: key.user,
+        is_enabled: key.is_enabled,
+        created_at: key.created_at,
+        ..KeyDetails::default()
+    }
+}
+
+fn minute(time: &str) -> String {
+    format!("{}Z", time.get(..16).unwrap_or(time))
+}

@@ -5,6 +5,7 @@ mod cors;
 mod create;
 mod encrypt;
 mod history;
+mod info;
 pub(crate) mod lifecycle;
 mod limit;
 mod lock;
@@ -37,7 +38,11 @@ pub enum Bucket {
     Redundancy(Policy),
     /// Give the existing objects of a bucket the redundancy of its policy, in the background.
     Rewrite(rewrite::Rewrite),
-    /// Show who may use a bucket besides its owner. With options, change it.
+    /// List the buckets, with their settings and your rights.
+    List,
+    /// Show who has access to a bucket, and what protects its objects.
+    Info(info::Info),
+    /// Show who may use a bucket, and why. With options, change it.
     Access(access::Access),
     /// Show how far back a bucket can be restored. With options, change it.
     History(history::History),
@@ -73,6 +78,8 @@ impl Bucket {
             Bucket::Encrypt(encrypt) => encrypt.run(session).await,
             Bucket::Quota(quota) => quota.run(session).await,
             Bucket::Limit(limit) => limit.run(session).await,
+            Bucket::List => info::list(session).await,
+            Bucket::Info(info) => info.run(session).await,
             Bucket::Access(access) => access.run(session).await,
             Bucket::History(history) => history.run(session).await,
             Bucket::Versions(versions) => versions.run(session).await,

@@ -7,16 +7,19 @@
 use std::io::Write;
 
 use anyhow::{Context, Result, bail};
+use api::AdminError;
+use api::summary::{BucketSummary, Holder, HolderKind, Reach};
 use clap::Args;
 use client::NativeError;
-use domain::secret::is_key_name;
 use http::StatusCode;
 use s3::access::acl::{Acl, Grantee};
 use s3::access::policy::{MANAGED_SID as SID, READER_ACTIONS, WRITER_ACTIONS};
+use s3::iam::parameters::is_in_names;
 use s3::wire::xml::Element;
 use serde::Serialize;
 use serde_json::{Value, json};
 
+use super::info;
 use super::settings::{Change, Settings};
 use crate::identities::users;
 use crate::session::Session;
@@ -24,7 +27,10 @@ use crate::session::Session;
 /// Name of the callers without a key.
 const PUBLIC: &str = "public";
 
-/// Show who may use a bucket besides its owner. With options, change it.
+/// Marks the name of a user, as opposed to an account.
+const USER: &str = "user/";
+
+/// Show who may use a bucket, and why. With options, change it.
 #[derive(Args)]
 #[command(after_help = "\
 Examples:
@@ -34,8 +40,8 @@ Examples:
   kvfs bucket access photos --write alice     alice can also store and delete
   kvfs bucket access photos --remove public   the public cannot read any longer
 
-`kvfs keys create NAME` creates a user. Only the owner of a bucket can change this: use the \
-owner's key.")]
+A name is that of an account, or else of a user in the owner's account. `user/NAME` always means a \
+user. The command fails if another statement undoes its change, and names that.")]
 pub struct Access {
     /// Name of the bucket.
     bucket: String,
@@ -68,32 +74,28 @@ struct Rights {
     /// What the ACL of the bucket grants to others than the owner, such as `READ to everybody`.
     /// `None` if the caller may not read it.
     acl_grants: Option<Vec<String>>,
+    /// Everybody who has access. `None` if the store does not tell.
+    access: Option<Vec<Holder>>,
+    access_notes: Vec<String>,
 }
 
 impl Access {
     /// Runs the command.
-    pub async fn run(self, session: &mut Session<'_>) -> Result<()> {
+    pub async fn run(mut self, session: &mut Session<'_>) -> Result<()> {
         let s3 = session.s3()?;
-        let settings = Settings::of(&s3, &self.bucket);
+        let bucket = self.bucket.clone();
+        let settings = Settings::of(&s3, &bucket);
         let mut statements = statements(&settings).await?;
         let before = statements.clone();
-        let all = self.read.iter().chain(&self.write).chain(&self.remove);
-        for user in all {
-            if !is_key_name(user) {
-                bail!("{user:?} is not the name of a user");
-            }
-            let sid = format!("{SID}{user}");
-            statements.retain(|statement| statement["Sid"] != *sid);
+        // An older store has no summary, and then each name is that of an account.
+        let owner = info::summary(session, &bucket)
+            .await
+            .ok()
+            .map(|it| it.brief.owner);
+        if owner.is_some() {
+            self.find_users(session, &s3, &statements).await;
         }
-        for user in &self.read {
-            statements.push(statement(&self.bucket, user, false));
-        }
-        for user in &self.write {
-            if user == PUBLIC {
-                bail!("the public can only read; name a user");
-            }
-            statements.push(statement(&self.bucket, user, true));
-        }
+        self.edit(&mut statements, owner.as_deref().unwrap_or_default())?;
 
         if statements != before {
             let policy = json!({ "Version": "2012-10-17", "Statement": statements });
@@ -106,8 +108,134 @@ impl Access {
         }
 
         let acl_grants = acl_grants(&settings).await?;
-        let rights = Rights::of(self.bucket, &statements, acl_grants);
+        let mut rights = Rights::of(bucket.clone(), &statements, acl_grants);
+        match info::summary(session, &bucket).await {
+            Ok(summary) => {
+                self.check_goals(&summary)?;
+                rights.access = summary.access;
+                rights.access_notes = summary.access_notes;
+            }
+            Err(error) if owner.is_some() => return Err(error.context("checking the access")),
+            Err(_) => {}
+        }
         session.show(&rights, Rights::show)
+    }
+
+    /// Writes `user/` before each name that a user has, and no account.
+    async fn find_users(&mut self, session: &Session<'_>, s3: &client::S3, statements: &[Value]) {
+        let accounts = users::all(session).await.unwrap_or_default();
+        let has_statement = |name: &str| {
+            statements
+                .iter()
+                .any(|it| it["Sid"] == *format!("{SID}{name}"))
+        };
+        for name in self
+            .read
+            .iter_mut()
+            .chain(&mut self.write)
+            .chain(&mut self.remove)
+        {
+            if name == PUBLIC || accounts.contains(name) || has_statement(name) {
+                continue;
+            }
+            let plain = name.strip_prefix(USER).unwrap_or(name).to_string();
+            // A caller who may not look it up can write `user/` itself.
+            if let Ok(Some(found)) = s3.iam_find("GetUser", &[("UserName", &plain)]).await {
+                *name = format!("{USER}{}", found.child("User").get("UserName"));
+            } else if has_statement(&format!("{USER}{plain}")) {
+                *name = format!("{USER}{plain}");
+            }
+        }
+    }
+
+    fn edit(&self, statements: &mut Vec<Value>, owner: &str) -> Result<()> {
+        // `KVFS_BUCKETS=NAME:public` writes this one.
+        let of_setting = json!({
+            "Effect": "Allow", "Principal": "*", "Action": "s3:GetObject",
+            "Resource": format!("arn:aws:s3:::{}/*", self.bucket),
+        });
+        for name in self.read.iter().chain(&self.write).chain(&self.remove) {
+            let plain = name
+                .strip_prefix(USER)
+                .filter(|_| !owner.is_empty())
+                .unwrap_or(name);
+            if !(1..=64).contains(&plain.len()) || !plain.chars().all(is_in_names) {
+                bail!("{name:?} is not the name of a user");
+            }
+            let sid = format!("{SID}{name}");
+            statements.retain(|it| it["Sid"] != *sid && (name != PUBLIC || *it != of_setting));
+        }
+        if self.write.iter().any(|it| it == PUBLIC) {
+            bail!("the public can only read; name a user");
+        }
+        for (names, can_write) in [(&self.read, false), (&self.write, true)] {
+            statements.extend(
+                names
+                    .iter()
+                    .map(|it| statement(&self.bucket, owner, it, can_write)),
+            );
+        }
+        Ok(())
+    }
+
+    /// Fails if the store decides otherwise than the options ask.
+    fn check_goals(&self, summary: &BucketSummary) -> Result<(), AdminError> {
+        let Some(holders) = &summary.access else {
+            return Ok(());
+        };
+        let bucket = &self.bucket;
+        let find = |name: &str| {
+            let (kind, name) = match name.strip_prefix(USER) {
+                Some(user) => (HolderKind::User, user),
+                None if name == PUBLIC => (HolderKind::Public, name),
+                None => (HolderKind::Account, name),
+            };
+            holders.iter().find(|it| it.kind == kind && it.name == name)
+        };
+        let is_given = |name: &&String| self.read.contains(name) || self.write.contains(name);
+        if let Some(it) = self
+            .remove
+            .iter()
+            .filter(|it| !is_given(it))
+            .find_map(|it| find(it))
+        {
+            let fix = match it.kind {
+                HolderKind::User => "`kvfs user detach` takes the rights of a user away",
+                _ => "Change that in the console, or with `aws s3api`",
+            };
+            let Holder { name, text, .. } = it;
+            let because = it.because.join(", and ");
+            return Err(AdminError::Conflict(format!(
+                "{name} still has access to {bucket} ({text}): {because}. {fix}"
+            )));
+        }
+
+        // An account can get its first key later, and the caller may not see users.
+        let sees_users = !summary
+            .access_notes
+            .iter()
+            .any(|it| it.starts_with("Users and roles"));
+        let is_listed = |it: &&String| {
+            *it == PUBLIC || it.starts_with(USER) && sees_users || find(it).is_some()
+        };
+        for name in self.read.iter().chain(&self.write).filter(is_listed) {
+            let rights = find(name)
+                .or(find(PUBLIC))
+                .map(|it| it.rights)
+                .unwrap_or_default();
+            let (verb, reach) = if self.write.contains(name) {
+                ("write", rights.write)
+            } else {
+                ("read", rights.read)
+            };
+            if reach == Reach::None {
+                return Err(AdminError::Conflict(format!(
+                    "the statement is saved, but {name} still cannot {verb} {bucket}: a Deny or \
+                     the public access block outweighs it. After a request, `kvfs why` names that"
+                )));
+            }
+        }
+        Ok(())
     }
 
     /// Warns if a new right is not for the user whom the caller probably means.
@@ -122,7 +250,7 @@ impl Access {
             let exists = known.contains(user);
             if user == PUBLIC && exists {
                 eprintln!("warning: {PUBLIC} means everybody here, not the user with this name");
-            } else if user != PUBLIC && !exists {
+            } else if user != PUBLIC && !exists && !user.starts_with(USER) {
                 eprintln!(
                     "warning: there is no user {user}. Whoever gets a key with this name gets \
                      this right"
@@ -184,7 +312,7 @@ async fn statements(settings: &Settings<'_>) -> Result<Vec<Value>> {
 }
 
 /// Returns the statement that gives a user rights for a bucket.
-fn statement(bucket: &str, user: &str, can_write: bool) -> Value {
+fn statement(bucket: &str, owner: &str, user: &str, can_write: bool) -> Value {
     let objects = format!("arn:aws:s3:::{bucket}/*");
     let sid = format!("{SID}{user}");
     if user == PUBLIC {
@@ -198,9 +326,13 @@ fn statement(bucket: &str, user: &str, can_write: bool) -> Value {
     } else {
         READER_ACTIONS.to_vec()
     };
+    let principal = if user.starts_with(USER) {
+        format!("arn:aws:iam::{owner}:{user}")
+    } else {
+        format!("arn:aws:iam:::user/{user}")
+    };
     json!({
-        "Sid": sid, "Effect": "Allow",
-        "Principal": { "AWS": [format!("arn:aws:iam:::user/{user}")] },
+        "Sid": sid, "Effect": "Allow", "Principal": { "AWS": [principal] },
         "Action": actions, "Resource": [format!("arn:aws:s3:::{bucket}"), objects],
     })
 }
@@ -222,14 +354,20 @@ impl Rights {
             other_statements: statements.len() - users.len(),
             users,
             acl_grants,
+            access: None,
+            access_notes: Vec::new(),
         }
     }
 
     fn show(out: &mut dyn Write, rights: &Self) -> std::io::Result<()> {
-        let is_acl_private = rights.acl_grants.as_ref().is_some_and(Vec::is_empty);
-        if rights.users.is_empty() && rights.other_statements == 0 && is_acl_private {
-            writeln!(out, "{}: only its owner", rights.bucket)?;
+        if let Some(holders) = &rights.access {
+            return info::access(out, holders, &rights.access_notes);
         }
+        writeln!(
+            out,
+            "{}: the policies of users are not checked",
+            rights.bucket
+        )?;
         for Right { user, right } in &rights.users {
             writeln!(out, "{}: {user} can {right}", rights.bucket)?;
         }
@@ -267,9 +405,9 @@ mod tests {
             "Resource": "arn:aws:s3:::b/*",
         });
         let statements = [
-            statement("b", PUBLIC, false),
-            statement("b", "bob", false),
-            statement("b", "alice", true),
+            statement("b", "admin", PUBLIC, false),
+            statement("b", "admin", "bob", false),
+            statement("b", "admin", "alice", true),
             other,
         ];
         let policy = Policy::parse(json!({ "Statement": statements }).to_string()).unwrap();

@@ -1,0 +1,151 @@
+//! `kvfs bucket list` and `kvfs bucket info`. They only show what the store has computed.
+
+use std::io::{self, Write};
+
+use anyhow::Result;
+use api::endpoints::{BUCKETS, SUMMARY};
+use api::summary::{BucketBrief, BucketPage, BucketSummary, Holder, HolderKind, WhichSummary};
+use clap::Args;
+
+use crate::output::Column::Left;
+use crate::output::terminal::OneLine;
+use crate::output::{Table, human};
+use crate::session::Session;
+
+/// The arguments of `kvfs bucket info`.
+#[derive(Args)]
+pub struct Info {
+    /// Name of the bucket.
+    bucket: String,
+}
+
+impl Info {
+    /// Runs the command.
+    pub async fn run(self, session: &mut Session<'_>) -> Result<()> {
+        let summary = summary(session, &self.bucket).await?;
+        session.show(&summary, |out, it| {
+            for (name, value) in facts(it) {
+                if let Some(value) = value.filter(|it| !it.is_empty()) {
+                    writeln!(out, "{name:<12}{}", OneLine(value))?;
+                }
+            }
+            it.access.iter().try_for_each(|holders| {
+                writeln!(out)?;
+                access(out, holders, &it.access_notes)
+            })
+        })
+    }
+}
+
+/// Shows the buckets that the caller may see or use.
+pub(super) async fn list(session: &mut Session<'_>) -> Result<()> {
+    let admin = session.as_caller()?;
+    let mut buckets = Vec::new();
+    let mut page = BucketPage::default();
+    loop {
+        let found = admin.query(&BUCKETS, &page).await?;
+        buckets.extend(found.buckets);
+        page.after = found.next;
+        if page.after.is_none() {
+            break;
+        }
+    }
+    session.show(&buckets, |out, buckets| {
+        let mut table = Table::new(&[Left("BUCKET"), Left("SETTINGS"), Left("YOUR RIGHTS")]);
+        for it in buckets {
+            table.row(&[&it.name, &badges(it), &it.own.text]);
+        }
+        table.write(out)
+    })
+}
+
+pub(super) async fn summary(session: &Session<'_>, bucket: &str) -> Result<BucketSummary> {
+    let which = WhichSummary {
+        bucket: bucket.into(),
+        prefix: String::new(),
+    };
+    Ok(session.as_caller()?.query(&SUMMARY, &which).await?)
+}
+
+/// Writes who has access, and why.
+pub(super) fn access(out: &mut dyn Write, holders: &[Holder], notes: &[String]) -> io::Result<()> {
+    let mut table = Table::new(&[Left("WHO"), Left("MAY"), Left("BECAUSE")]);
+    for it in holders {
+        let who = match it.kind {
+            HolderKind::Public => "public".into(),
+            HolderKind::Account if it.name == "*" => "every account".into(),
+            HolderKind::Account => format!("account {}", it.name),
+            HolderKind::User => format!("user {}", it.name),
+            HolderKind::Role => format!("role {}", it.name),
+        };
+        table.row(&[&who, &it.text, &it.because.join("; ")]);
+    }
+    table.write(out)?;
+    notes
+        .iter()
+        .try_for_each(|it| writeln!(out, "{}", OneLine(it)))
+}
+
+fn facts(it: &BucketSummary) -> Vec<(&'static str, Option<String>)> {
+    let brief = &it.brief;
+    let undo = match &it.restorable_since {
+        Some(time) => format!("it can be restored to any time since {time}"),
+        None if brief.can_undo => "it keeps old versions".into(),
+        None => "a delete or an overwrite cannot be undone".into(),
+    };
+    let quota = it
+        .quota
+        .as_ref()
+        .map(|it| match (it.bytes.map(human), it.objects) {
+            (Some(bytes), Some(objects)) => format!("{bytes}, and {objects} objects"),
+            (None, Some(objects)) => format!("{objects} objects"),
+            (bytes, None) => bytes.unwrap_or("none".into()),
+        });
+    let redundancy = it.redundancy.as_ref().map(|it| match (&it.ec, it.copies) {
+        (Some(scheme), _) => format!("erasure coding {scheme}"),
+        (None, Some(copies)) => format!("copies: {copies}"),
+        (None, None) => "the default of the store".into(),
+    });
+    let rules = [
+        ("lifecycle", it.lifecycle_rules),
+        ("CORS", it.cors_rules),
+        ("notifications", it.notification_rules),
+    ];
+    let rules: Vec<_> = rules
+        .iter()
+        .filter_map(|it| Some(format!("{} for {}", it.1?, it.0)))
+        .collect();
+    vec![
+        ("bucket", Some(brief.name.clone())),
+        ("owner", Some(brief.owner.clone())),
+        ("created", Some(brief.created_at.clone())),
+        (
+            "public",
+            Some(if brief.is_public { "yes" } else { "no" }.into()),
+        ),
+        ("you may", Some(brief.own.text.clone())),
+        ("versioning", Some(brief.versioning.clone())),
+        ("undo", Some(undo)),
+        ("encryption", it.encryption.clone()),
+        ("lock", it.lock.clone()),
+        ("quota", quota),
+        ("redundancy", redundancy),
+        ("rules", Some(rules.join(", "))),
+    ]
+}
+
+fn badges(it: &BucketBrief) -> String {
+    let all = [
+        (it.is_public, "public"),
+        (it.versioning == "enabled", "versioned"),
+        (it.has_history, "history"),
+        (it.is_encrypted, "encrypted"),
+        (it.is_locked, "locked"),
+    ];
+    let names: Vec<_> = all.iter().filter(|it| it.0).map(|it| it.1).collect();
+    if names.is_empty() {
+        "-".into()
+    } else {
+        names.join(", ")
+    }
+}

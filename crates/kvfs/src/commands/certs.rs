@@ -58,6 +58,9 @@ pub fn dev(session: &mut Session<'_>, dir: &Path, hosts: &[String]) -> Result<()
     ];
     signed(dir, "server", names.clone(), &both, &issuer)?;
     signed(dir, "client", Vec::new(), &both[1..], &issuer)?;
+    for (from, to) in [("server.pem", "public.crt"), ("server.key", "private.key")] {
+        write_new(dir, to, &std::fs::read_to_string(dir.join(from))?)?;
+    }
     say(session, dir, &names)
 }
 
@@ -123,7 +126,17 @@ fn say(session: &mut Session<'_>, dir: &Path, names: &[String]) -> Result<()> {
         )?;
         writeln!(
             out,
-            "# Good for {}. Settings, for every process and for the command line:",
+            "# Start with: kvfs server --tls-dir {}",
+            quoted(&dir.to_string_lossy())
+        )?;
+        writeln!(
+            out,
+            "# Sign in with: kvfs login URL --ca {}",
+            quoted(&file("ca.pem"))
+        )?;
+        writeln!(
+            out,
+            "# Good for {}. Settings for the separate roles:",
             names.join(", ")
         )?;
         settings

@@ -11,6 +11,8 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Report {
+    /// Its version and level.
+    pub version: Option<String>,
     /// The end of its log, if its coordinator runs.
     pub log: Option<LogEnd>,
     /// Whether a majority follows its coordinator.

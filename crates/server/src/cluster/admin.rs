@@ -130,6 +130,7 @@ async fn list(state: &State) -> Result<Listing> {
         if let Some(report) = reports.remove(&server.name) {
             server.slots = Some(report.slots);
             server.mounts = report.mounts;
+            server.version = report.version;
         }
     }
     Ok(Listing {

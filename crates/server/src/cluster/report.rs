@@ -90,6 +90,9 @@ pub fn refresh(state: &State) {
             index,
         }
     });
+    report
+        .version
+        .get_or_insert_with(|| domain::level::holder(env!("CARGO_PKG_VERSION")));
     report.leads = group.is_some_and(|it| it.leads_a_majority());
     report.voters = state.settings.voters;
     report.stamped = slots

@@ -190,6 +190,8 @@ pub struct Server {
     pub slots: Option<Vec<u32>>,
     /// The same disks, with their mount points.
     pub mounts: Vec<Mount>,
+    /// Its version and level. `None` if it is down, or too old to tell.
+    pub version: Option<String>,
 }
 
 /// A disk, as its server has found it at the start.

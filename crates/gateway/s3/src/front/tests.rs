@@ -20,7 +20,9 @@ mod identities;
 mod levels;
 mod limits;
 mod model;
+mod operators;
 mod quotas;
+mod summaries;
 mod targets;
 mod tokens;
 

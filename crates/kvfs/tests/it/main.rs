@@ -18,6 +18,7 @@ mod group;
 mod interface;
 mod native_api;
 mod node_backups;
+mod one_key;
 mod operators;
 mod processes;
 mod quotas;

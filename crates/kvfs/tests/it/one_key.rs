@@ -1,0 +1,332 @@
+//! `kvfs login`, the rights of keys in the admin API, and the commands that explain.
+
+use std::os::unix::fs::PermissionsExt;
+use std::sync::Arc;
+
+use anyhow::{Result, ensure};
+use api::AdminError;
+use api::caller::AdminRight;
+use api::endpoints::{self, STATUS};
+use client::s3::S3Path;
+use client::{Http, HttpAdmin, HttpRequest, TcpConnector};
+use domain::sigv4::AccessKey;
+use harness::{Machine, ROOT_PASSWORD, ROOT_USER, Servers, eventually};
+use http::{HeaderMap, Method};
+use serde_json::{Value, json};
+
+/// A computer that has only what `kvfs login` has saved.
+pub struct Laptop(tempfile::TempDir);
+
+impl Laptop {
+    pub fn root(server: &Machine) -> Self {
+        Self::new(server, &json!({ "id": ROOT_USER, "secret": ROOT_PASSWORD }))
+    }
+
+    fn new(server: &Machine, key: &Value) -> Self {
+        let laptop = Self(tempfile::tempdir().unwrap());
+        laptop.write("file", key["secret"].as_str().unwrap());
+        let id = key["id"].as_str().unwrap();
+        laptop.says(
+            &format!(
+                "login http://{} --id {id} --secret-file file",
+                server.address
+            ),
+            0,
+            "signed in",
+        );
+        laptop
+    }
+
+    pub fn write(&self, name: &str, text: &str) {
+        std::fs::write(self.0.path().join(name), text).unwrap();
+    }
+
+    fn run(&self, line: &str) -> std::process::Output {
+        let mut command = std::process::Command::new(env!("CARGO_BIN_EXE_kvfs"));
+        command.args(line.split(' ')).current_dir(&self.0);
+        command
+            .env_clear()
+            .env("HOME", self.0.path())
+            .output()
+            .unwrap()
+    }
+
+    /// Checks the exit code and a part of the output. Returns all of it.
+    #[track_caller]
+    pub fn says(&self, line: &str, code: i32, part: &str) -> String {
+        let output = self.run(line);
+        let text = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
+        assert!(
+            output.status.code() == Some(code) && text.contains(part),
+            "kvfs {line}: {}\n{text}",
+            output.status
+        );
+        text
+    }
+
+    #[track_caller]
+    pub fn json(&self, line: &str) -> Value {
+        let output = self.run(&format!("{line} --output json"));
+        assert!(output.status.success(), "kvfs {line}: {output:?}");
+        serde_json::from_slice(&output.stdout).unwrap()
+    }
+
+    async fn until(&self, line: &str, part: &str) -> Result<()> {
+        eventually(line, || async {
+            let output = self.run(line);
+            ensure!(
+                String::from_utf8_lossy(&output.stdout).contains(part),
+                "{output:?}"
+            );
+            Ok(())
+        })
+        .await
+    }
+}
+
+pub fn http() -> Http {
+    Http::new(
+        Arc::new(TcpConnector),
+        Arc::new(bootstrap::SystemClock::new()),
+        None,
+    )
+}
+
+fn admin(server: &Machine, key: &Value) -> HttpAdmin {
+    let [id, secret] = ["id", "secret"].map(|it| key[it].as_str().unwrap());
+    let key = AccessKey {
+        id: id.into(),
+        secret: secret.into(),
+        region: "us-east-1".into(),
+    };
+    HttpAdmin::with_key(http(), vec![server.address.clone()], key)
+}
+
+#[tokio::test]
+async fn each_key_has_only_its_own_right() -> Result<()> {
+    let servers = Servers::started(1, 1).await?;
+    let server = &servers[0];
+    let root = Laptop::root(server);
+    let profile = root.0.path().join(".config/kvfs/stores/default.toml");
+    assert_eq!(profile.metadata()?.permissions().mode() & 0o777, 0o600);
+    root.says("whoami", 0, "the root key");
+    root.says("--store other status", 2, "kvfs login --store other");
+
+    root.write(
+        "all.json",
+        r#"{"Statement":{"Effect":"Allow","Action":"*","Resource":"*"}}"#,
+    );
+    let with_token = server
+        .kvfs(&["user", "add", "op", "--policy", "operator"])
+        .await?;
+    for (key, right) in [
+        (root.json("keys create admin"), AdminRight::None),
+        (
+            root.json("user add all --policy all.json"),
+            AdminRight::None,
+        ),
+        (
+            root.json("user add mon --policy monitor"),
+            AdminRight::Monitor,
+        ),
+        (with_token, AdminRight::Operate),
+    ] {
+        let admin = admin(server, &key);
+        assert_eq!(admin.fetch(&endpoints::CALLER).await?.admin, right);
+        for route in endpoints::ALL
+            .iter()
+            .filter(|it| it.needs > right || it.method == Method::GET)
+        {
+            let result = admin.forward(route, "", route.example.into()).await;
+            let is_refused = matches!(result, Err(AdminError::Refused(_)));
+            assert_eq!(
+                is_refused,
+                route.needs > right,
+                "{right:?} {}: {result:?}",
+                route.name
+            );
+        }
+        Laptop::new(server, &key).says("user key mon", 4, "");
+        root.says(
+            &format!("keys disable {}", key["id"].as_str().unwrap()),
+            0,
+            "disabled",
+        );
+        assert!(matches!(
+            admin.fetch(&endpoints::CALLER).await,
+            Err(AdminError::Refused(_))
+        ));
+    }
+
+    // Neither a presigned URL nor an unsigned body counts, even with the root key.
+    for client in [server.s3(), server.s3().signing_headers()] {
+        let path = S3Path {
+            bucket: "v1",
+            key: b"admin/status",
+            query: &[],
+        };
+        let error = client
+            .send_request(Method::GET, path, HeaderMap::new(), "")
+            .await
+            .unwrap_err();
+        assert!(error.to_string().contains("covers the body"), "{error}");
+    }
+
+    let token = format!(
+        "Bearer {}",
+        root.json("metrics config")["token"].as_str().unwrap()
+    );
+    for (path, status) in [("/metrics", 200), (STATUS.route.path, 401)] {
+        let request = HttpRequest::new(Method::GET, path).header("authorization", &token);
+        assert_eq!(http().send(&server.address, &request).await?.status, status);
+    }
+    root.says("logout", 0, "removed");
+    root.says("status", 2, "kvfs login");
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_denial_on_one_server_is_explained_by_another() -> Result<()> {
+    let mut servers = Servers::three().await?;
+    let root = Laptop::root(&servers[0]);
+    root.says("mb uploads", 0, "");
+    let key = root.json("user add ann --write uploads/site/");
+    let ann = Laptop::new(&servers[1], &key);
+    let bob = Laptop::new(&servers[2], &root.json("user add bob"));
+    let put = "put file uploads/\u{1b}[2J\n<b>/../x";
+    ann.says(put, 4, "user/ann lacks s3:PutObject");
+
+    let trace = "trace --status 403 --user ann --limit 1";
+    root.until(trace, "uploads/\\u001b[2J\\u000a<b>/../x")
+        .await?;
+    let why = format!("why {}", &root.json(trace)["id"].as_str().unwrap()[..8]);
+    root.says(&why, 0, "write, delete in site/");
+    ann.says(&why, 0, "no statement allows it");
+    bob.says(&why, 3, "of yours");
+    bob.says("trace", 4, "KvfsOperator");
+    let all = root.says("trace --output json", 0, "iam.CreateAccessKey");
+    assert!(!all.contains("Signature") && !all.contains(key["secret"].as_str().unwrap()));
+
+    let fix = root.json(&why)["fix"]["command"]
+        .as_str()
+        .unwrap()
+        .replacen("kvfs ", "", 1);
+    root.says(&fix, 0, "");
+    ann.says(put, 0, "");
+    root.until(
+        "events",
+        "PutUserPolicy ann, kvfs-buckets, by admin with the key root",
+    )
+    .await?;
+    let keys = root.json("keys list");
+    let of_ann = keys
+        .as_array()
+        .unwrap()
+        .iter()
+        .find(|it| it["id"] == key["id"]);
+    assert!(of_ann.unwrap()["last_used_at"].is_string());
+
+    servers[1].kill();
+    root.until("doctor", "were not checked").await?;
+    servers[2].kill();
+    root.until("status", "unavailable").await
+}
+
+#[tokio::test]
+async fn access_is_shown_as_requests_find_it() -> Result<()> {
+    let mut servers = Servers::new(1, 1)?;
+    servers.set("KVFS_BUCKETS", "pub:public");
+    servers.set("KVFS_DEFAULT_HISTORY", "7d");
+    servers.set("KVFS_PUBLIC_URL", "https://s3.example.org/");
+    servers.set("KVFS_MEMORI", "1GiB");
+    servers.start().await?;
+    let server = &servers[0];
+    let root = Laptop::root(server);
+    root.says("put file pub/a", 0, "");
+    root.says("doctor --check", 1, "KVFS_MEMORI");
+    root.says("doctor", 0, "kvfs bucket access pub --remove public");
+    assert_eq!(server.probe("/pub/a").await?.0, 200);
+    root.says("bucket access pub --remove public", 0, "");
+    assert_eq!(server.probe("/pub/a").await?.0, 403);
+
+    let ann = Laptop::new(server, &root.json("user add ann --write pub/x/"));
+    root.says("bucket access pub", 0, "of the user ann");
+    ann.says("bucket list", 0, "in x/");
+    assert!(ann.json("bucket info pub")["access"].is_null());
+    ann.says("get pub/a copy", 4, "");
+    root.says("bucket access pub --read ann", 0, "");
+    ann.says("get pub/a copy", 0, "");
+    root.says("bucket access pub --remove ann", 4, "of the user ann");
+    root.says("keys create ann", 0, "kvfs user key ann");
+
+    let policy = json!({ "Statement": {
+        "Sid": "Old", "Effect": "Allow", "Principal": "*", "Action": "s3:Get*",
+        "Resource": "arn:aws:s3:::pub/a*",
+    }});
+    let path = S3Path {
+        bucket: "pub",
+        key: b"",
+        query: &[("policy", "")],
+    };
+    server
+        .s3()
+        .send_request(Method::PUT, path, HeaderMap::new(), policy.to_string())
+        .await?;
+    root.says("bucket access pub --remove public", 4, "\"Old\"");
+
+    // The native API creates this bucket with its first object.
+    std::fs::write(server.dir.join("file"), "first")?;
+    server.kvfs(&["put", "file", "new/a"]).await?;
+    root.says("rm new/a", 0, "");
+    root.says("undo new/a", 0, "");
+    root.says("get new/a -", 0, "first");
+    root.says("bucket history pub --off", 0, "");
+    root.says("doctor", 0, "in bucket pub cannot be undone");
+    root.says(
+        "user key ann --format rclone --expires 1d",
+        0,
+        "endpoint = https://s3.example.org\n",
+    );
+    root.says("doctor", 0, "of ann expires at");
+    root.says("ui", 0, "https://s3.example.org/ui/#link=");
+    Ok(())
+}
+
+#[tokio::test]
+async fn doctor_warns_of_a_certificate_that_has_expired() -> Result<()> {
+    let mut servers = Servers::new(1, 1)?;
+    let server = &mut servers[0];
+    server.kvfs(&["certs", "dev", "tls"]).await?;
+    server.set("KVFS_TLS_DIR", "tls").spawn()?;
+    server
+        .eventually("it is ready", || server.kvfs(&["ready"]))
+        .await?;
+    let url = format!("https://{}", server.address);
+    assert_eq!(
+        server.kvfs(&["keys", "env"]).await?["AWS_ENDPOINT_URL"],
+        url
+    );
+
+    let laptop = Laptop(tempfile::tempdir()?);
+    laptop.write("file", ROOT_PASSWORD);
+    let login = format!("login {url} --id root --secret-file file");
+    laptop.says(&login, 5, "");
+    laptop.says(
+        &format!("{login} --ca {}/tls/ca.pem", server.dir.display()),
+        0,
+        "",
+    );
+    assert!(!laptop.says("doctor", 0, "").contains("certificate"));
+
+    let key = rcgen::KeyPair::generate()?;
+    let mut old = rcgen::CertificateParams::new(["localhost".to_string()])?;
+    old.not_after = rcgen::date_time_ymd(2020, 1, 2);
+    std::fs::write(
+        server.dir.join("tls/public.crt"),
+        old.self_signed(&key)?.pem(),
+    )?;
+    std::fs::write(server.dir.join("tls/private.key"), key.serialize_pem())?;
+    let found = server.kvfs(&["doctor"]).await?.to_string();
+    assert!(found.contains("has expired at 2020-01-02"), "{found}");
+    Ok(())
+}

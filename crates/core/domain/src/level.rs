@@ -101,6 +101,9 @@ pub const AUTHOR_LEVEL: u32 = 14;
 /// need it as soon as one of these is used.
 pub const OPERATOR_LEVEL: u32 = 14;
 
+/// From this level on, a bucket can be a website. Gateways need it as soon as there is one.
+pub const WEBSITE_LEVEL: u32 = 14;
+
 /// The longest name of a lease's holder, in characters, including its level.
 pub const MAX_HOLDER_CHARS: usize = 128;
 

@@ -53,7 +53,7 @@ use budget::DocumentBudget;
 use context::RequestContext;
 use operations::{
     bucket_policy, buckets, changes, copy, deletes, forms, identities, list, notifications,
-    objects, properties, revert, uploads,
+    objects, properties, revert, uploads, website,
 };
 use refusal::{drain, refusal};
 use signer::{RequestCredentials, with_new_keys};
@@ -346,6 +346,7 @@ async fn carry_out(
         }
 
         PostObject => forms::post(call).await,
+        GetBucketWebsite | PutBucketWebsite | DeleteBucketWebsite => website::setting(call).await,
         GetBucketCors | PutBucketCors | DeleteBucketCors => buckets::cors(call).await,
         GetBucketLifecycleConfiguration
         | PutBucketLifecycleConfiguration

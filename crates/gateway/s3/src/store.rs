@@ -16,6 +16,7 @@ use crate::access::policy::Policy;
 use crate::access::{BucketRules, Ownership, PublicAccess, Scope};
 use crate::wire::checksum::Algorithm;
 use crate::wire::error::Result;
+use crate::wire::website::Website;
 use crate::wire::{cors, lifecycle, notification};
 
 /// The [`Bucket::changed_at`] of the settings with which a change was allowed. If the bucket has
@@ -64,6 +65,9 @@ pub struct Bucket {
     /// The events that it sends. The state machine reads their targets.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub notifications: Vec<notification::Rule>,
+    /// How it is served as a website.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub website: Option<Website>,
     /// The position at which the lifecycle rules were stored, if that is not `changed_at`.
     pub lifecycle_at: Option<LogPosition>,
     /// The position of its last change. `None` if it is not stored yet.
@@ -97,6 +101,7 @@ pub enum Setting {
     Lifecycle(Vec<lifecycle::Rule>, Option<String>),
     Encryption(Option<BucketEncryption>),
     Notifications(Vec<notification::Rule>),
+    Website(Option<Website>),
 }
 
 impl Bucket {
@@ -130,6 +135,7 @@ impl Bucket {
             Setting::Lock(lock) => self.lock = Some(lock),
             Setting::Encryption(encryption) => self.encryption = encryption,
             Setting::Notifications(rules) => self.notifications = rules,
+            Setting::Website(site) => self.website = site,
             Setting::Cors(rules) => self.cors = rules,
             Setting::Lifecycle(rules, minimum) => {
                 self.lifecycle = rules;

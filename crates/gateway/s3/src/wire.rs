@@ -17,4 +17,5 @@ pub mod pattern;
 pub mod query;
 pub mod sigv2;
 pub mod sigv4;
+pub mod website;
 pub mod xml;

@@ -118,6 +118,9 @@ impl Cluster {
         {
             require_level(self, level).await?;
         }
+        if let Setting::Website(Some(_)) = &setting {
+            require_level(self, domain::level::WEBSITE_LEVEL).await?;
+        }
         let mut bucket = seen.clone();
         bucket.set(setting);
         let change = Change::SetBucket {

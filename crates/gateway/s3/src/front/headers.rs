@@ -16,6 +16,7 @@ use crate::wire::error::{Code, Result, S3Error};
 use crate::wire::lifecycle::{self, DAY_MS, Seen};
 use crate::wire::operation::Operation;
 use crate::wire::query;
+use crate::wire::website::REDIRECT_LOCATION;
 
 /// The most bytes of the headers and the query of a request. AWS allows 8 KiB of headers. Twice
 /// that has room for the longest metadata, 10 tags and the longest source of a copy together.
@@ -45,10 +46,9 @@ pub(super) const STORED: [&str; 6] = [
 
 /// Headers that ask for something that does not exist here. If they were ignored, the client would
 /// rely on it.
-const REFUSED: [&str; 4] = [
+const REFUSED: [&str; 3] = [
     "x-amz-object-lock-event-hold",
     "x-amz-rename-source",
-    "x-amz-website-redirect-location",
     "x-amz-write-offset-bytes",
 ];
 
@@ -235,6 +235,14 @@ pub(super) fn stored(headers: &HeaderMap) -> Result<Vec<(String, String)>> {
         let name = name.as_str();
         if let Some(own) = name.strip_prefix("x-amz-meta-") {
             length += own.len() + value.len();
+        } else if name == REDIRECT_LOCATION {
+            if !["/", "http://", "https://"]
+                .iter()
+                .any(|it| value.as_bytes().starts_with(it.as_bytes()))
+            {
+                let message = format!("{name} must begin with /, http:// or https://.");
+                return Err(S3Error::new(Code::InvalidArgument, message));
+            }
         } else if !(STORED.contains(&name) || name == STORAGE_CLASS && value != "STANDARD") {
             continue;
         }

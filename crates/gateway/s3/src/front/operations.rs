@@ -14,3 +14,4 @@ pub(super) mod objects;
 pub(super) mod properties;
 pub(super) mod revert;
 pub(super) mod uploads;
+pub(super) mod website;

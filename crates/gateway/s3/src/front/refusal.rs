@@ -88,6 +88,7 @@ fn elements_of(code: Code) -> &'static [&'static str] {
         | NoSuchLifecycleConfiguration
         | NoSuchPublicAccessBlockConfiguration
         | NoSuchTagSet
+        | NoSuchWebsiteConfiguration
         | ObjectLockConfigurationNotFoundError
         | OwnershipControlsNotFoundError
         | ServerSideEncryptionConfigurationNotFoundError => &["BucketName"],

@@ -7,6 +7,7 @@ use testkit::fuzz::edit;
 use testkit::fuzz_target;
 
 use crate::access::acl::{Acl, Grantee};
+use crate::wire::website::Website;
 use crate::wire::xml::XmlWriter;
 use crate::wire::{cors, lifecycle, notification};
 
@@ -164,5 +165,26 @@ fn notification_rules_survive_writing() {
         };
         let written = notification::document(&rules);
         assert_eq!(notification::parse(written.as_bytes()), Ok(rules));
+    });
+}
+
+const WEBSITE: &str = "<WebsiteConfiguration>|<IndexDocument>|<Suffix>|i|</Suffix>|</IndexDocument>\
+    |<ErrorDocument>|<Key>|e|</Key>|</ErrorDocument>|<RoutingRules>|<RoutingRule>|<Condition>\
+    |<KeyPrefixEquals>|a/|</KeyPrefixEquals>|</Condition>|<Redirect>|<HostName>|h|</HostName>\
+    |<HttpRedirectCode>|302|</HttpRedirectCode>|</Redirect>|</RoutingRule>|</RoutingRules>\
+    |</WebsiteConfiguration>";
+
+#[test]
+fn websites_survive_writing() {
+    let words = [
+        TEXTS,
+        &["<ReplaceKeyWith/>", "<Protocol>https</Protocol>", "/"],
+    ]
+    .concat();
+    Website::parse(&edit(WEBSITE, &[], &[])).unwrap();
+    fuzz_target!(|input: &[u8]| {
+        if let Ok(site) = Website::parse(&edit(WEBSITE, input, &words)) {
+            assert_eq!(Website::parse(site.document().as_bytes()), Ok(site));
+        }
     });
 }

@@ -85,6 +85,7 @@ codes! {
     MissingRequestBodyError BAD_REQUEST "The body is missing.",
     NoSuchBucket NOT_FOUND "There is no such bucket.",
     NoSuchBucketPolicy NOT_FOUND "The bucket has no policy.",
+    NoSuchWebsiteConfiguration NOT_FOUND "The bucket has no website configuration.",
     NoSuchCORSConfiguration NOT_FOUND "The bucket has no CORS configuration.",
     NoSuchKey NOT_FOUND "There is no such object.",
     NoSuchLifecycleConfiguration NOT_FOUND "The bucket has no lifecycle configuration.",

@@ -3,7 +3,7 @@
 //! S3 has few paths and many parameters: `PUT /bucket` creates a bucket, and `PUT /bucket?acl`
 //! changes who can read it. Most parameters select nothing, such as the `?v=3` behind the name of a
 //! style sheet, and are ignored. But a server that ignored all others too would delete a bucket for
-//! `DELETE /bucket?website`, and report success. So these get `501 NotImplemented`:
+//! `DELETE /bucket?logging`, and report success. So these get `501 NotImplemented`:
 //!
 //! - a *subresource*, which is a parameter that selects an operation, unless [`ROUTES`] has it;
 //! - in a request that changes something, a parameter without a value, because the subresources
@@ -49,6 +49,7 @@ operations! {
     DeleteBucketOwnershipControls,
     DeleteBucketPolicy,
     DeleteBucketTagging,
+    DeleteBucketWebsite,
     DeleteObject,
     DeleteObjects,
     DeleteObjectTagging,
@@ -64,6 +65,7 @@ operations! {
     GetBucketPolicyStatus,
     GetBucketTagging,
     GetBucketVersioning,
+    GetBucketWebsite,
     GetObject,
     GetObjectAcl,
     GetObjectAttributes,
@@ -98,6 +100,7 @@ operations! {
     PutBucketPolicy,
     PutBucketTagging,
     PutBucketVersioning,
+    PutBucketWebsite,
     PutObject,
     PutObjectAcl,
     PutObjectLegalHold,
@@ -131,7 +134,7 @@ const LACKING_ON_BUCKETS: &[&str] = &[
     "abac", "accelerate", "analytics", "default-storage-class", "intelligent-tiering", "inventory",
     "logging", "metadataAnnotationTable", "metadataConfiguration", "metadataInventoryTable",
     "metadataJournalTable", "metadataTable", "metrics", "replication",
-    "requestPayment", "session", "website",
+    "requestPayment", "session",
     "replication-check", "replication-metrics", "replication-reset-status",
 ];
 
@@ -205,6 +208,9 @@ const ROUTES: &[Route] = &[
     (Method::GET, On::Bucket, "cors", Operation::GetBucketCors, &[]),
     (Method::PUT, On::Bucket, "cors", Operation::PutBucketCors, &[]),
     (Method::DELETE, On::Bucket, "cors", Operation::DeleteBucketCors, &[]),
+    (Method::GET, On::Bucket, "website", Operation::GetBucketWebsite, &[]),
+    (Method::PUT, On::Bucket, "website", Operation::PutBucketWebsite, &[]),
+    (Method::DELETE, On::Bucket, "website", Operation::DeleteBucketWebsite, &[]),
     (Method::GET, On::Bucket, "encryption", Operation::GetBucketEncryption, &[]),
     (Method::PUT, On::Bucket, "encryption", Operation::PutBucketEncryption, &[]),
     (Method::DELETE, On::Bucket, "encryption", Operation::DeleteBucketEncryption, &[]),
@@ -367,12 +373,12 @@ mod tests {
             ("PUT /b ", Ok(Operation::CreateBucket)),
             ("PUT /b acl=", Ok(Operation::PutBucketAcl)),
             ("PUT /b new-feature", Err(Code::NotImplemented)),
-            ("PUT /b website", Err(Code::NotImplemented)),
-            ("DELETE /b website=1", Err(Code::NotImplemented)),
+            ("PUT /b logging", Err(Code::NotImplemented)),
+            ("DELETE /b logging=1", Err(Code::NotImplemented)),
             ("DELETE /b/k versionid=1", Err(Code::NotImplemented)),
             ("PUT /b/k append=true&position=4", Err(Code::NotImplemented)),
             ("PUT /b/k policy=1", Err(Code::NotImplemented)),
-            ("GET /b website", Err(Code::NotImplemented)),
+            ("GET /b logging", Err(Code::NotImplemented)),
             ("GET /b acl&tagging", Err(Code::NotImplemented)),
             ("GET /b lifecycle&withUpdatedAt=true", Ok(Operation::GetBucketLifecycleConfiguration)),
             ("GET /b/k v=3&1700000000&location=top", Ok(Operation::GetObject)),

@@ -48,6 +48,7 @@ const TABLE: &[(Support, On, &[&str])] = &[
         "s3:PutBucketObjectLockConfiguration", "s3:PutBucketOwnershipControls",
         "s3:PutBucketPolicy", "s3:PutBucketPublicAccessBlock", "s3:PutBucketTagging",
         "s3:PutBucketVersioning", "s3:PutEncryptionConfiguration", "s3:PutLifecycleConfiguration",
+        "s3:DeleteBucketWebsite", "s3:GetBucketWebsite", "s3:PutBucketWebsite",
     ]),
     (Checked, Account, &[
         "s3:CreateBucket", "s3:ListAllMyBuckets",
@@ -64,15 +65,15 @@ const TABLE: &[(Support, On, &[&str])] = &[
     ]),
     (Unused, Bucket, &[
         "s3:AllowVendedLogDeliveryForResource", "s3:CreateBucketMetadataTableConfiguration",
-        "s3:DeleteBucketMetadataTableConfiguration", "s3:DeleteBucketWebsite",
+        "s3:DeleteBucketMetadataTableConfiguration",
         "s3:GetAccelerateConfiguration", "s3:GetAnalyticsConfiguration", "s3:GetBucketAbac",
         "s3:GetBucketLogging", "s3:GetBucketMetadataTableConfiguration",
-        "s3:GetBucketRequestPayment", "s3:GetBucketWebsite",
+        "s3:GetBucketRequestPayment",
         "s3:GetIntelligentTieringConfiguration", "s3:GetInventoryConfiguration",
         "s3:GetMetricsConfiguration", "s3:GetReplicationConfiguration", "s3:ListTagsForResource",
         "s3:PauseReplication", "s3:PutAccelerateConfiguration", "s3:PutAnalyticsConfiguration",
         "s3:PutBucketAbac", "s3:PutBucketLogging", "s3:PutBucketRequestPayment",
-        "s3:PutBucketWebsite", "s3:PutIntelligentTieringConfiguration",
+        "s3:PutIntelligentTieringConfiguration",
         "s3:PutInventoryConfiguration", "s3:PutMetricsConfiguration",
         "s3:PutReplicationConfiguration", "s3:TagResource", "s3:UntagResource",
         "s3:UpdateBucketMetadataAnnotationTableConfiguration",
@@ -200,7 +201,15 @@ pub fn names_action(entry: &str, action: &str) -> bool {
 
 /// Returns the actions on buckets and objects that a pattern stands for, and requests can need.
 pub(super) fn actions_of(pattern: &Template) -> impl Iterator<Item = (&'static str, On)> {
-    checked().filter(move |(action, on)| *on != Account && is_named(action, pattern))
+    checked().filter(move |(action, on)| {
+        *on != Account && is_validated(action) && is_named(action, pattern)
+    })
+}
+
+/// Returns whether statements are checked for conditions that do not fit an action. Stored policies
+/// can name those of websites in any way, and must stay valid.
+pub(super) fn is_validated(action: &str) -> bool {
+    !action.ends_with("Website")
 }
 
 fn with(support: Support) -> impl Iterator<Item = (&'static str, On)> {

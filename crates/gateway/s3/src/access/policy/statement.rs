@@ -80,7 +80,9 @@ impl Statement {
             for (key, expected) in values.0 {
                 let condition = Condition::check(&operator, &key, expected, &key_of)?;
                 let has_value = |action: &&str| keys::has_value(action, &condition.key);
-                if !s3_actions.is_empty() && !s3_actions.iter().any(has_value) {
+                if s3_actions.iter().any(|it| actions::is_validated(it))
+                    && !s3_actions.iter().any(has_value)
+                {
                     return Err(malformed(format!("no action of the statement has {key}")));
                 }
                 // The author of a Deny relies on it for each action that it spells out.

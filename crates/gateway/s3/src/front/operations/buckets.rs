@@ -22,7 +22,7 @@ use crate::wire::xml::{Element, NAMESPACE, XmlWriter, malformed};
 use crate::wire::{cors, documents, lifecycle};
 
 /// The longest document with a setting, in bytes.
-const MAX_DOCUMENT: usize = 64 << 10;
+pub(super) const MAX_DOCUMENT: usize = 64 << 10;
 
 /// The longest document with lifecycle rules, in bytes. It has room for a thousand of them.
 const MAX_LIFECYCLE: usize = 512 << 10;
@@ -320,6 +320,7 @@ pub(super) async fn change(
         Operation::PutBucketPolicy
             | Operation::DeleteBucketPolicy
             | Operation::DeleteBucketTagging
+            | Operation::DeleteBucketWebsite
             | Operation::DeleteBucketOwnershipControls
             | Operation::DeletePublicAccessBlock
             | Operation::DeleteBucketCors

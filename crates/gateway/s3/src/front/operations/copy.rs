@@ -19,6 +19,7 @@ use crate::store::{Bucket, STORAGE_CLASS, StoredChecksum, Tags, VersionId, Versi
 use crate::wire::address::parse_source;
 use crate::wire::encryption::SOURCE;
 use crate::wire::error::{Code, Result, S3Error};
+use crate::wire::website::REDIRECT_LOCATION;
 use crate::wire::xml::{NAMESPACE, XmlWriter};
 
 /// The object that a copy reads.
@@ -184,6 +185,7 @@ pub(in crate::front) async fn object(call: &RequestContext<'_>) -> Result<Respon
     let changes = !keeps_headers
         || algorithm.is_some()
         || call.header(STORAGE_CLASS).is_some()
+        || call.header(REDIRECT_LOCATION).is_some()
         || encryption.is_some();
     if source.name == name && !changes && source.version.is_none() {
         let message = "The copy would change nothing. Set x-amz-metadata-directive to REPLACE.";
@@ -192,10 +194,11 @@ pub(in crate::front) async fn object(call: &RequestContext<'_>) -> Result<Respon
 
     let mut attributes = attributes(call, &bucket)?;
     if keeps_headers {
-        // As in AWS, a copy does not inherit the storage class.
-        attributes.headers.retain(|(name, _)| name == STORAGE_CLASS);
+        // As in AWS, a copy does not inherit the storage class and the redirect.
+        let is_own = |name: &str| [STORAGE_CLASS, REDIRECT_LOCATION].contains(&name);
+        attributes.headers.retain(|(name, _)| is_own(name));
         let inherited = source.opened.object.attributes.headers.iter();
-        let inherited = inherited.filter(|(name, _)| name != STORAGE_CLASS);
+        let inherited = inherited.filter(|(name, _)| !is_own(name));
         attributes.headers.extend(inherited.cloned());
     }
     let when = call.precondition().await?;

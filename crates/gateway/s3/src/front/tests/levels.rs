@@ -1,6 +1,6 @@
 //! Requests that store something that older gateways cannot read.
 
-use domain::level::{FURTHER_S3_LEVEL, KEY_POLICY_LEVEL};
+use domain::level::{FURTHER_S3_LEVEL, KEY_POLICY_LEVEL, OPERATOR_LEVEL, WEBSITE_LEVEL};
 
 use super::*;
 use crate::iam::Identities;
@@ -78,4 +78,17 @@ fn policies_of_keys_keep_older_gateways_out() {
         &attach("IAMFullAccess"),
         &attach("ObjectReadAccess"),
     );
+}
+
+#[test]
+fn websites_and_expiring_keys_keep_older_gateways_out() {
+    let create = "POST / | Action=CreateAccessKey&UserName=ann";
+    only_the_second_requires(
+        OPERATOR_LEVEL,
+        create,
+        &format!("{create}&KvfsExpires=2200-01-01T00:00:00Z"),
+    );
+    let site = "PUT /docs?website | <WebsiteConfiguration><IndexDocument><Suffix>i</Suffix>\
+                </IndexDocument></WebsiteConfiguration>";
+    only_the_second_requires(WEBSITE_LEVEL, create, site);
 }

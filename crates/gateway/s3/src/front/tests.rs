@@ -11,7 +11,7 @@
 //! `name=<Element>` stores the text of an element, or `name=header` the value of a header. Later
 //! lines use it as `$name`. In bodies and words, `~` stands for a space, and `\n` for the end of a
 //! line. `wait 2` lets two days pass. In place of a user, `ID/SECRET/TOKEN` are temporary
-//! credentials.
+//! credentials. A request with `host:BUCKET.sites` goes to the listener for websites.
 
 mod ended_access;
 mod events;
@@ -25,6 +25,7 @@ mod quotas;
 mod summaries;
 mod targets;
 mod tokens;
+mod websites;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -236,8 +237,17 @@ impl Run {
         let (request, expected) = filled.split_once("->").expect(line);
         let (head, body) = request.split_once('|').unwrap_or((request, ""));
         let request = self.request(head, body.trim().replace('~', " ").replace("\\n", "\r\n"));
-        let response = self.router.clone().oneshot(request).await.unwrap();
+        let router = if head.contains(" host:") && head.contains(".sites") {
+            self.websites()
+        } else {
+            self.router.clone()
+        };
+        let response = router.oneshot(request).await.unwrap();
         self.check(line, response, expected).await;
+    }
+
+    fn websites(&self) -> Router {
+        crate::website::router(self.front.clone(), Some("sites".into()))
     }
 
     fn request(&self, head: &str, body: impl Into<Bytes>) -> Request<Body> {
@@ -359,6 +369,7 @@ scripts! {
     Run::simulated() =>
     access buckets changes checksums copies effects encryption errors expiry key_policies lists
     objects other_sites responses rights source_marks spellings temporary uploads users versions
+    website
 }
 
 scripts! { Run::dated(None) => former_names lifecycle lock_conditions locks source_times }

@@ -1,0 +1,122 @@
+//! Chooses the redirects of a website.
+//!
+//! A browser takes `//host` and `/\host` for another site. So the part of a URL that comes from the
+//! visitor is always percent-encoded, and no path begins with two slashes.
+
+use percent_encoding::{AsciiSet, CONTROLS, percent_encode, utf8_percent_encode};
+
+use crate::wire::query::ENCODED_PATH;
+use crate::wire::website::{Redirect, Website};
+
+/// What is encoded in a key from a rule. Its author can add a query or a fragment.
+const IN_RULES: &AsciiSet = &CONTROLS.add(b' ').add(b'\\').add(b'"').add(b'<').add(b'>');
+
+/// The URL that a visitor has asked for.
+#[derive(Clone, Copy)]
+pub struct Url<'a> {
+    pub scheme: &'a str,
+    pub host: &'a str,
+    /// The decoded path, without its first slash.
+    pub key: &'a [u8],
+    pub query: Option<&'a str>,
+}
+
+/// Returns the status and the location of the first rule that applies: before the object is read,
+/// or after that has failed with the status `error`.
+pub fn by_rule(site: &Website, url: Url<'_>, error: Option<u16>) -> Option<(u16, String)> {
+    let of_rules = || {
+        site.rules
+            .iter()
+            .filter(|it| it.error == error)
+            .find_map(|it| {
+                let prefix = it.prefix.as_deref().unwrap_or_default();
+                Some((&it.redirect, url.key.strip_prefix(prefix.as_bytes())?))
+            })
+    };
+    let (redirect, rest) = site
+        .redirect_all
+        .as_ref()
+        .map(|it| (it, url.key))
+        .or_else(of_rules)?;
+    let Redirect {
+        protocol,
+        host,
+        prefix,
+        key,
+        status,
+    } = redirect;
+
+    let path = match (key, prefix) {
+        (Some(key), _) => utf8_percent_encode(key, IN_RULES).to_string(),
+        (None, Some(prefix)) => format!(
+            "{}{}",
+            utf8_percent_encode(prefix, IN_RULES),
+            percent_encode(rest, ENCODED_PATH)
+        ),
+        (None, None) => percent_encode(url.key, ENCODED_PATH).to_string(),
+    };
+    let mut location = local(&path, url.query);
+    if protocol.is_some() || host.is_some() {
+        let scheme = protocol.as_deref().unwrap_or(url.scheme);
+        location = format!(
+            "{scheme}://{}{location}",
+            host.as_deref().unwrap_or(url.host)
+        );
+    }
+    Some((status.unwrap_or(301), location))
+}
+
+/// Returns the location of the folder with the name of the key.
+pub fn to_folder(url: Url<'_>) -> String {
+    local(
+        &format!("{}/", percent_encode(url.key, ENCODED_PATH)),
+        url.query,
+    )
+}
+
+/// Returns the location for the redirect of an object.
+pub fn of_object(target: &str) -> String {
+    match target.strip_prefix('/') {
+        Some(path) => local(&utf8_percent_encode(path, IN_RULES).to_string(), None),
+        None => target.into(),
+    }
+}
+
+fn local(path: &str, query: Option<&str>) -> String {
+    let path = path.trim_start_matches('/');
+    match query.filter(|_| !path.contains(['?', '#'])) {
+        Some(query) => format!("/{path}?{}", utf8_percent_encode(query, IN_RULES)),
+        None => format!("/{path}"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+    use crate::wire::website::Rule;
+
+    const TEXT: &str = "[/\\\\\t\n .:@a%?#]{0,8}";
+
+    proptest! {
+        #[test]
+        fn only_a_rule_names_another_host(key in TEXT, old in "[/a]{0,1}", new in TEXT) {
+            let url = Url { scheme: "http", host: "own", key: key.as_bytes(), query: Some(&key) };
+            let redirect = Redirect { prefix: Some(new), ..Redirect::default() };
+            let rule = Rule { prefix: Some(old), error: None, redirect };
+            let mut site = Website { rules: vec![rule], ..Website::default() };
+            let mut locations = vec![to_folder(url), of_object(&format!("/{key}"))];
+            locations.extend(by_rule(&site, url, None).map(|it| it.1));
+            for location in locations {
+                // This is how browsers read it.
+                let read = location.replace(['\t', '\n'], "").replace('\\', "/");
+                prop_assert!(read.starts_with('/') && !read.starts_with("//"), "{location}");
+            }
+
+            site.rules[0].redirect.host = Some("other".into());
+            let found = by_rule(&site, url, None);
+            prop_assert!(found.is_none_or(|it| it.1.starts_with("http://other/")));
+        }
+    }
+}

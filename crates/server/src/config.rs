@@ -75,6 +75,10 @@ pub struct GatewayConfig {
     pub public_url: Option<String>,
     /// The name and the addresses of the machine, if the listener is on all interfaces.
     pub hosts: Vec<String>,
+    /// The address of the listener for websites, if a server has one.
+    pub website_addr: Option<String>,
+    /// The domain whose subdomains are the buckets there.
+    pub website_domain: Option<String>,
     /// The history that new buckets get from now on. Zero means none.
     pub default_history: Option<Duration>,
     /// The proxies whose headers about the client count.
@@ -187,6 +191,20 @@ impl Config {
 }
 
 impl GatewayConfig {
+    /// Returns the URL that a bucket has as a website, if this server serves websites.
+    pub fn website_url(&self, bucket: &str) -> Option<String> {
+        let port = self.website_addr.as_ref()?.rsplit(':').next()?;
+        let authority = match self
+            .website_domain
+            .as_ref()
+            .filter(|_| !bucket.contains('.'))
+        {
+            Some(domain) => format!("{bucket}.{domain}:{port}"),
+            None => format!("{bucket}:{port}"),
+        };
+        Some(client::Endpoint::at(&authority, self.front.is_tls)?.url())
+    }
+
     /// Returns the URLs of a listener that this machine reaches at `address`.
     pub fn urls(&self, address: &str) -> Vec<String> {
         let scheme = if self.front.is_tls { "https" } else { "http" };
@@ -228,6 +246,8 @@ impl Default for GatewayConfig {
             root_key: None,
             public_url: None,
             hosts: Vec::new(),
+            website_addr: None,
+            website_domain: None,
             default_history: None,
             proxies: TrustedProxies::default(),
             idle_timeout: Duration::from_secs(75),

@@ -244,10 +244,15 @@ impl<'a> Gateway<'a> {
             others: with.others,
             admin,
             metrics: with.metrics,
-            public_url: self.settings.public_url.clone(),
+            settings: self.settings.clone(),
         };
         let front = admin::add(front, service.clone(), token.clone());
         signed(insight.add_to(front, token.clone()))
+    }
+
+    /// Returns the router of the listener for websites.
+    pub fn websites(&self) -> Router {
+        s3::website::router(self.front.clone(), self.settings.website_domain.clone())
     }
 
     /// Waits until the native API can check signatures.

@@ -73,6 +73,8 @@ pub struct Ready {
 pub enum Port {
     /// For clients. With fixed peers, for these too.
     Main(MetricsAccess),
+    /// For the visitors of websites.
+    Websites,
     /// For other servers.
     Cluster,
 }
@@ -131,7 +133,7 @@ impl Process {
         let verbosity = match (&port, &self.config.peers) {
             (Port::Cluster, _) => Verbosity::ForClients,
             (Port::Main(_), Peers::Gossip(_)) => Verbosity::NoHealthChecks,
-            (Port::Main(_), Peers::Fixed(_)) => Verbosity::All,
+            (Port::Main(_), Peers::Fixed(_)) | (Port::Websites, _) => Verbosity::All,
         };
         let router = access_log::log(
             router,
@@ -151,6 +153,7 @@ impl Process {
                 let router = metrics_route::serve(&self.metrics, router, &access, domain);
                 self.main_port.run(server, router, self.main_limits());
             }
+            Port::Websites => self.main_port.run(server, router, self.main_limits()),
             Port::Cluster => {
                 let limits = ServerOptions {
                     drain: STEP_TIMEOUT,

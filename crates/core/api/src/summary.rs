@@ -101,6 +101,8 @@ pub struct BucketBrief {
     pub is_encrypted: bool,
     /// Whether it has an object lock.
     pub is_locked: bool,
+    /// Whether it has the setting of a website.
+    pub is_website: bool,
     /// The rights of the caller.
     pub own: Holder,
 }
@@ -154,6 +156,8 @@ pub struct BucketSummary {
     pub encryption: Option<String>,
     /// Its object lock, in words.
     pub lock: Option<String>,
+    /// The URL that it has, or would have, as a website. `null` without `KVFS_WEBSITE_ADDR`.
+    pub website_url: Option<String>,
     /// Its quota.
     pub quota: Option<QuotaJson>,
     /// The redundancy of its new objects.

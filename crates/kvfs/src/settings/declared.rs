@@ -194,6 +194,11 @@ pub const SERVER: Role = Role {
         setting("ADDR", "addr", ":9000", "Where to listen for S3, the console and administration"),
         setting("UI_ADDR", "", "",
             "A second address that serves the same, for programs that expect the console there"),
+        setting("WEBSITE_ADDR", "", "",
+            "Address of a listener that serves buckets as static websites, and nothing else"),
+        setting("WEBSITE_DOMAIN", "", "",
+            "Domain whose subdomains are the buckets of websites. Any other host name is the name \
+            of its bucket"),
         setting("DATA_DIR", "data-dir", "./kvfs-data",
             "Directory for metadata and secrets. Without disks, it also holds the objects"),
         setting("DISKS", "", "",

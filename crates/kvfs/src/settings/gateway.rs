@@ -94,7 +94,7 @@ fn authorities(reader: &mut RoleReader, name: &str) -> Option<PathBuf> {
 
 /// Returns the domain in `s3.example.org`, and in spellings such as
 /// `https://*.s3.example.org:9000/`.
-fn domain_of(text: &str) -> Option<String> {
+pub(super) fn domain_of(text: &str) -> Option<String> {
     let host = text.split_once("://").map_or(text, |(_, rest)| rest);
     let host = host.trim_end_matches('/');
     let host = match host.rsplit_once(':') {

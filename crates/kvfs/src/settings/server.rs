@@ -80,6 +80,15 @@ fn read_all(reader: &mut RoleReader, root_names: [&str; 2], places: Places) -> S
 
     let addr = parts::listener(reader, "ADDR");
     let hosts = hosts_of(&addr);
+    let has_websites = !reader.text("WEBSITE_ADDR").is_empty();
+    let website_domain = reader.optional(
+        "WEBSITE_DOMAIN",
+        "one name such as sites.example.org",
+        super::gateway::domain_of,
+    );
+    if let Some(domain) = website_domain.as_ref().filter(|_| !has_websites) {
+        reader.problem("WEBSITE_DOMAIN", domain, "KVFS_WEBSITE_ADDR as well");
+    }
     let config = Config {
         addr,
         ignored: Vec::new(),
@@ -95,6 +104,8 @@ fn read_all(reader: &mut RoleReader, root_names: [&str; 2], places: Places) -> S
             root_key: root.as_ref().map(|it| it.id.clone()),
             default_history: reader.optional("DEFAULT_HISTORY", "off, or 1s to 36500d", history_of),
             hosts,
+            website_addr: has_websites.then(|| parts::listener(reader, "WEBSITE_ADDR")),
+            website_domain,
             ..gateway(reader, tls.is_some())
         }),
         peers: Peers::Gossip(Box::new(cluster(reader, root))),

@@ -106,6 +106,7 @@ error_codes! {
     NoSuchEntity,
     NoSuchKey,
     NoSuchLifecycleConfiguration,
+    NoSuchWebsiteConfiguration,
     NoSuchObjectLockConfiguration,
     NoSuchTagSet,
     NoSuchVersion,

@@ -1,4 +1,4 @@
-//! The two listeners of a server. Both answer from its first moment, and say what it waits for.
+//! The listeners of a server. They answer from its first moment, and say what it waits for.
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
@@ -62,6 +62,7 @@ pub struct Routers {
     /// The health checks that need writes.
     pub writable: DeferredRouter,
     pub coordinator: DeferredRouter,
+    pub websites: DeferredRouter,
 }
 
 impl Routers {
@@ -71,6 +72,8 @@ impl Routers {
             readable: waiting.router(),
             writable: waiting.router(),
             coordinator: waiting.router(),
+            // Visitors need not know what the server waits for.
+            websites: DeferredRouter::new(|| "the server starts".into()),
         }
     }
 

@@ -107,6 +107,7 @@ impl Serving {
 
         // With too few disks for writes, reads still work.
         gateway.serve();
+        self.routers.websites.set(gateway.websites());
         let part = Arc::new(Part::new(state.clone()));
         loops.spawn("part", part.clone().follow());
         let readable = read_checks(objects, part);

@@ -27,7 +27,7 @@ use super::state::State;
 use super::{
     admin, calls, check, keys, mounts, next_metadata, preflight, report, rollback, status,
 };
-use crate::config::{ClusterConfig, Member};
+use crate::config::{ClusterConfig, Config, Member};
 use crate::coordinator_mode::{self, CoordinatorMode};
 use crate::data_dir::DataDir;
 use crate::platform::Platform;
@@ -83,7 +83,7 @@ impl Listening {
         // This calls the addresses of --join, so it would wait for a port of its own that is bound.
         let mut checked = preflight::check(machine, config, &home, settings).await?;
         let is_alone = checked.layout.servers.is_empty();
-        let mut sockets = Sockets::bind(machine, &config.addr, settings, is_alone).await?;
+        let mut sockets = Sockets::bind(machine, config, settings, is_alone).await?;
 
         // The metadata of `kvfs up` and of `kvfs meta restore` belong to no group yet.
         let name = checked.layout.name.clone();
@@ -309,6 +309,7 @@ impl Listening {
 struct Sockets {
     public: Server,
     second: Option<Server>,
+    websites: Option<Server>,
     /// A certificate is rarely valid for 127.0.0.1, so commands get a port without TLS.
     plain: Option<Server>,
     cluster: Server,
@@ -317,12 +318,20 @@ struct Sockets {
 impl Sockets {
     async fn bind(
         machine: &Platform,
-        address: &str,
+        config: &Config,
         settings: &ClusterConfig,
         is_alone: bool,
     ) -> Result<Self> {
         let listeners = &machine.listeners;
-        let public = listeners.bind(address).await.context("KVFS_ADDR")?;
+        let public = listeners.bind(&config.addr).await.context("KVFS_ADDR")?;
+        let websites = match config
+            .gateway
+            .as_ref()
+            .and_then(|it| it.website_addr.as_ref())
+        {
+            Some(address) => Some(listeners.bind(address).await.context("KVFS_WEBSITE_ADDR")?),
+            None => None,
+        };
         let second = match &settings.second_addr {
             Some(address) => Some(listeners.bind(address).await.context("KVFS_UI_ADDR")?),
             None => None,
@@ -346,6 +355,7 @@ impl Sockets {
         Ok(Self {
             public: public.with_tls(machine.tls.clone()),
             second: second.map(|it| it.with_tls(machine.tls.clone())),
+            websites: websites.map(|it| it.with_tls(machine.tls.clone())),
             plain,
             cluster,
         })
@@ -387,6 +397,9 @@ impl Sockets {
                 server,
                 landing.into_router(),
             );
+        }
+        if let Some(server) = self.websites {
+            process.listen(platform, Port::Websites, server, routers.websites.router());
         }
         for server in [self.public].into_iter().chain(self.plain) {
             process.listen(platform, Port::Main(access.clone()), server, router.clone());

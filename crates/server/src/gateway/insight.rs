@@ -30,7 +30,7 @@ use serde::de::DeserializeOwned;
 pub use self::local::{Local, OtherServers, Topic};
 pub use self::requests::record_authors;
 use super::admin::admin_only;
-use crate::config::MetricsAccess;
+use crate::config::{GatewayConfig, MetricsAccess};
 use crate::routing::paths::PathRouter;
 
 /// The time in which another server must respond.
@@ -47,7 +47,7 @@ pub struct Insight {
     /// Reaches the coordinators with the admin token. A handler must check its caller first.
     pub admin: HttpAdmin,
     pub metrics: MetricsAccess,
-    pub public_url: Option<String>,
+    pub settings: GatewayConfig,
 }
 
 impl Insight {

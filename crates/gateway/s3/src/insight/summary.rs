@@ -86,6 +86,7 @@ impl<'a> Subject<'a> {
             restorable_since: None,
             encryption: may("s3:GetEncryptionConfiguration").then(|| self.encryption()),
             lock: may("s3:GetBucketObjectLockConfiguration").then(|| self.lock()),
+            website_url: None,
             quota: None,
             redundancy: None,
             lifecycle_rules: may("s3:GetLifecycleConfiguration").then_some(bucket.lifecycle.len()),
@@ -188,6 +189,7 @@ impl<'a> Subject<'a> {
             can_undo: has_history || bucket.versioning == Versioning::Enabled,
             is_encrypted: bucket.encryption.is_some(),
             is_locked: bucket.lock.is_some(),
+            is_website: bucket.website.is_some(),
             own,
         }
     }

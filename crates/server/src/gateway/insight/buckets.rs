@@ -79,6 +79,7 @@ pub async fn summary(
         .await
         .map_err(failed)?;
     summary.restorable_since = since;
+    summary.website_url = insight.settings.website_url(name.as_str());
 
     if who.right >= AdminRight::Monitor || summary.access.is_some() {
         let query = UsageQuery {

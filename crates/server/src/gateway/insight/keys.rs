@@ -29,7 +29,7 @@ pub async fn caller(insight: Arc<Insight>, who: AdminCaller, _: Nothing) -> Outc
         admin: who.right,
         may_create_buckets: who.caller.has_statement_for("s3:CreateBucket"),
         region: insight.front.settings.own_region().into(),
-        public_url: insight.public_url.clone(),
+        public_url: insight.settings.public_url.clone(),
         urls: urls.cloned().collect(),
     })
 }

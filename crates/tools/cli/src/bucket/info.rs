@@ -128,6 +128,10 @@ fn facts(it: &BucketSummary) -> Vec<(&'static str, Option<String>)> {
         ("undo", Some(undo)),
         ("encryption", it.encryption.clone()),
         ("lock", it.lock.clone()),
+        (
+            "website",
+            it.website_url.clone().filter(|_| brief.is_website),
+        ),
         ("quota", quota),
         ("redundancy", redundancy),
         ("rules", Some(rules.join(", "))),
@@ -141,6 +145,7 @@ fn badges(it: &BucketBrief) -> String {
         (it.has_history, "history"),
         (it.is_encrypted, "encrypted"),
         (it.is_locked, "locked"),
+        (it.is_website, "website"),
     ];
     let names: Vec<_> = all.iter().filter(|it| it.0).map(|it| it.1).collect();
     if names.is_empty() {

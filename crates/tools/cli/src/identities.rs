@@ -10,3 +10,5 @@ pub(crate) mod oidc;
 pub(crate) mod urlkey;
 pub(crate) mod user;
 pub(crate) mod users;
+pub(crate) mod vault;
+mod wrap;

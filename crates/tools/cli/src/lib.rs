@@ -29,6 +29,7 @@ use futures_util::future::LocalBoxFuture;
 
 pub use errors::{exit_code, hint};
 pub use identities::kms::read_master_keys;
+pub use identities::vault::{Vault, VaultOptions};
 pub use objects::target::RemotePath;
 pub use output::{Output, progress, terminal};
 pub use recovery::migrate;

@@ -75,6 +75,16 @@ impl MasterKeys {
         Ok(Self(keys))
     }
 
+    /// Returns the keys that a key service has decrypted.
+    pub fn unwrapped(keys: Vec<Vec<u8>>) -> Result<Self, String> {
+        if keys.is_empty() || keys.iter().any(|key| key.len() < MIN_MASTER_BYTES) {
+            return Err(format!(
+                "expected keys of at least {MIN_MASTER_BYTES} bytes"
+            ));
+        }
+        Ok(Self(keys))
+    }
+
     /// Fails if the first key must not encrypt anything. All keys still decrypt.
     pub fn check_first(&self) -> Result<(), String> {
         match self.all().next().filter(|it| !is_chosen(it)).and_then(flaw) {
@@ -307,7 +317,7 @@ impl Document {
 
 fn unwrap(wrapped: &str, masters: &MasterKeys) -> Result<[u8; 32], &'static str> {
     if masters.0.is_empty() {
-        return Err("it needs a master key, and no MASTER_KEY_FILE is set");
+        return Err("it needs a master key, and no MASTER_KEY_FILE is set, nor a WRAPPED_KEY_FILE");
     }
     let mut bytes = [0; 80];
     if !unhex(wrapped, &mut bytes) {

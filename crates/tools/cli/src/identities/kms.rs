@@ -49,6 +49,8 @@ pub enum Kms {
         /// The name of the key.
         name: String,
     },
+    /// Write a file with a master key that only Vault or OpenBao can decrypt.
+    Wrap(super::wrap::Wrap),
     /// Protect all keys with another root. No object is rewritten.
     #[command(
         after_help = "First give every gateway the MASTER_KEY_FILE, with the new key in its \
@@ -75,6 +77,7 @@ impl Kms {
     pub async fn run(self, session: &mut Session<'_>) -> Result<()> {
         let change = match self {
             Self::List => None,
+            Self::Wrap(wrap) => return wrap.run(session).await,
             Self::Usage { of } => {
                 let which = WhichKeyVersion { version: of };
                 let usage = session.admin()?.query(&KEY_USAGE, &which).await?;
@@ -119,7 +122,13 @@ pub(crate) async fn if_any(session: &Session<'_>) -> Option<NamedKeys> {
 /// Reads a file with master keys.
 pub fn read_master_keys(path: &Path) -> Result<MasterKeys> {
     let parsed = MasterKeys::parse(&read_key_file(path)?).map_err(|why| anyhow!(why));
-    parsed.with_context(|| format!("reading the keys in {}", path.display()))
+    let keys = parsed.with_context(|| format!("reading the keys in {}", path.display()))?;
+    anyhow::ensure!(
+        !keys.all().next().is_some_and(super::vault::is_ciphertext),
+        "{} has wrapped keys: name it in KVFS_WRAPPED_KEY_FILE",
+        path.display()
+    );
+    Ok(keys)
 }
 
 /// Reads a small file. Text is returned as UTF-8, and a raw key of 32 bytes as it is.

@@ -77,6 +77,8 @@ pub struct Recover {
     /// Decrypt objects of SSE-C with this key: 32 bytes, raw or in base64. Can be repeated.
     #[arg(long = "client-key-file", value_name = "FILE")]
     client_key_files: Vec<PathBuf>,
+    #[command(flatten)]
+    vault: crate::VaultOptions,
 }
 
 /// The opened files of a store. The directories of its nodes are locked.
@@ -208,13 +210,17 @@ fn show(out: &mut dyn Write, report: &Report) -> std::io::Result<()> {
 impl Recover {
     /// Runs the command.
     pub async fn run(self, session: &mut Session<'_>) -> Result<()> {
+        let vault = self
+            .vault
+            .check()
+            .map_err(|it| anyhow::anyhow!("expected {it}"))?;
+        let masters = match (&self.master_key_file, vault) {
+            (Some(path), _) => crate::read_master_keys(path)?,
+            (None, Some(vault)) => vault.master_keys().await?,
+            (None, None) => Default::default(),
+        };
         let store = self.store.open(session).await?;
-        let keys = RecoveryKeys::read(
-            session,
-            &store.records,
-            self.master_key_file.as_deref(),
-            &self.client_key_files,
-        )?;
+        let keys = RecoveryKeys::read(session, &store.records, &masters, &self.client_key_files)?;
         let recovered = fsck::recover(
             &store.records,
             &store.nodes,

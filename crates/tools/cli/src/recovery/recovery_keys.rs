@@ -10,9 +10,9 @@ use bootstrap::seal::{Purpose, Sealer};
 use domain::config::{Config, ConfigRow, Value};
 use domain::encryption::{ClientKey, Encryption, Envelope, Parent};
 use fsck::Records;
-use objects::encryption::{KeyError, Keyring};
+use objects::encryption::{KeyError, Keyring, MasterKeys};
 
-use crate::identities::kms::{read_key_file, read_master_keys};
+use crate::identities::kms::read_key_file;
 use crate::session::Session;
 
 /// The named keys of a backup, and keys of clients.
@@ -26,7 +26,7 @@ impl RecoveryKeys {
     pub fn read(
         session: &Session<'_>,
         records: &Records,
-        master_file: Option<&Path>,
+        masters: &MasterKeys,
         client_files: &[PathBuf],
     ) -> Result<Self> {
         let secrets = crate::recovery::node_backups::secrets(session)?;
@@ -44,9 +44,8 @@ impl RecoveryKeys {
             revision: 0,
             rows: records.config.iter().map(open).collect(),
         };
-        let masters = master_file.map(read_master_keys).transpose()?;
         Ok(Self {
-            named: Keyring::open(config, &masters.unwrap_or_default()),
+            named: Keyring::open(config, masters),
             of_clients: client_files
                 .iter()
                 .map(|it| read_client_key(it))
@@ -72,7 +71,9 @@ impl RecoveryKeys {
         let key = key.ok_or_else(|| KeyError::Unknown(name.clone()).to_string())?;
         key.bytes.map_err(|_| match key.root {
             api::kms::Root::Cluster => format!("the key {name:?} needs its KVFS_CLUSTER_SECRET"),
-            api::kms::Root::File => format!("the key {name:?} needs its --master-key-file"),
+            api::kms::Root::File => {
+                format!("the key {name:?} needs its --master-key-file or --wrapped-key-file")
+            }
         })
     }
 }

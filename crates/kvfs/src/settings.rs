@@ -14,6 +14,7 @@ mod role_reader;
 pub mod roles;
 pub mod server;
 pub mod tls;
+mod vault;
 
 use std::path::PathBuf;
 

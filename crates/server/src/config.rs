@@ -1,12 +1,14 @@
 //! Says which parts a process runs, and how it finds the others.
 
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::Duration;
 
 use api::keys::NewAccessKey;
 use bootstrap::Secret;
 use bootstrap::proxies::TrustedProxies;
 use http::HeaderValue;
+use objects::encryption::MasterKeys;
 
 /// The parts of a process.
 #[derive(Clone, Default)]
@@ -172,6 +174,15 @@ pub struct Secrets {
     pub is_admin_open: bool,
     /// The first URL key of a new cluster.
     pub url_key: Option<Secret>,
+    /// The source of a server's master keys, if they are in no file.
+    pub key_service: Option<Arc<dyn KeyService>>,
+}
+
+/// A service that decrypts the master keys, such as Vault.
+#[async_trait::async_trait]
+pub trait KeyService: Send + Sync {
+    /// Returns the keys. The start repeats the call until it succeeds.
+    async fn master_keys(&self) -> anyhow::Result<MasterKeys>;
 }
 
 /// Who may read `/metrics`.

@@ -149,7 +149,7 @@ impl<'a> Start<'a> {
         };
         let objects = self
             .process
-            .start_objects(metadata.clone(), self.disks.clone())?;
+            .start_objects(metadata.clone(), self.disks.clone(), None)?;
         Ok(config
             .gateway
             .as_ref()

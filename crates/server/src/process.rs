@@ -236,12 +236,20 @@ impl Process {
         &self,
         metadata: Arc<dyn Metadata>,
         disks: Arc<Disks>,
+        unwrapped: Option<objects::encryption::MasterKeys>,
     ) -> Result<&Objects> {
-        let settings = self
+        let mut settings = self
             .config
             .objects
             .clone()
             .context("this process has no object service")?;
+        if let Some(unwrapped) = unwrapped {
+            settings
+                .keys
+                .as_mut()
+                .context("it cannot encrypt")?
+                .master_keys = unwrapped;
+        }
         let objects = Objects::start(
             self.metadata.get_or_init(|| metadata).clone(),
             disks,

@@ -221,6 +221,14 @@ pub const SERVER: Role = Role {
         setting("VOTERS", "voters", "3", "Servers that vote on the metadata: 1, 3, 5 or 7"),
         setting("ROOT_USER", "", "",
             "Access key id of the administrator. MINIO_ROOT_USER and MINIO_ACCESS_KEY work too"),
+        setting("WRAPPED_KEY_FILE", "", "",
+            "File with master keys that Vault has encrypted, from `kvfs kms wrap`"),
+        setting("VAULT_KEY_URL", "", "",
+            "The transit key that decrypts them, such as https://vault:8200/v1/transit/keys/kvfs"),
+        setting("VAULT_TOKEN_FILE", "", "", "File with the token for Vault, read at each attempt"),
+        setting("VAULT_CA_FILE", "", "",
+            "PEM file with the authorities of Vault's certificate. Without it, those of the \
+            system"),
         setting("DEFAULT_HISTORY", "", "",
             "History of each new bucket, such as 7d. The store keeps the value until a server \
             starts with another one, or with off"),

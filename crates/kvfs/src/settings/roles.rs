@@ -301,6 +301,7 @@ fn common(reader: &mut RoleReader, risk: &str) -> Settings {
         metrics: parts::metrics_access(reader),
         warnings: Vec::from_iter(warning),
         secrets: Secrets {
+            key_service: None,
             cluster: cluster_secret,
             old: reader.reader.secret(OLD_SECRET),
             admin_token,

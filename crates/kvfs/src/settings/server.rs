@@ -113,6 +113,7 @@ fn read_all(reader: &mut RoleReader, root_names: [&str; 2], places: Places) -> S
             cluster: reader.reader.secret("KVFS_CLUSTER_SECRET"),
             old: reader.reader.secret(OLD_SECRET),
             admin_token: reader.reader.secret("KVFS_ADMIN_TOKEN"),
+            key_service: super::vault::read(reader),
             ..Secrets::default()
         },
         metrics: parts::metrics_access(reader),

@@ -75,9 +75,11 @@ impl Serving {
         // An open disk gets chunks, so it must have its failure domain first.
         self.open_disks(|_| true).await;
 
-        let objects = state
-            .process
-            .start_objects(state.meta(), state.disks.clone())?;
+        let objects = state.process.start_objects(
+            state.meta(),
+            state.disks.clone(),
+            self.unwrapped_keys().await,
+        )?;
         loops.spawn(
             "failure domains",
             state.clone().label_disks(objects.views()),
@@ -156,6 +158,18 @@ impl Serving {
             secret_advice: unconfirmed.or(report::weak_secret(state)),
         })?;
         Ok(())
+    }
+
+    /// Waits for the key service, if there is one. The disks and the vote of this server already
+    /// work meanwhile, so the other servers lose nothing.
+    async fn unwrapped_keys(&self) -> Option<objects::encryption::MasterKeys> {
+        let service = self.state.process.config.secrets.key_service.as_ref()?;
+        let keys = self
+            .repeat("opening the master key", || service.master_keys())
+            .await;
+        self.state.waiting.clear();
+        self.state.warnings.lock().extend(keys.warning());
+        Some(keys)
     }
 
     /// Opens the administration and the console. Objects are not served yet.

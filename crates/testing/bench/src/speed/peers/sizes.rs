@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, UNIX_EPOCH};
 
 use anyhow::{Context, Result};
-use prove::report::{at_most, number};
+use prove::report::{goal, number};
 use prove::speed::median;
 
 use super::limits::{compare, load, start};
@@ -108,7 +108,8 @@ pub async fn little_memory() -> Result<()> {
         run(Get, 0, 64).await?;
         tokio::try_join!(run(Get, 0, 32), run(Upload, 64, 32))?;
         let name = format!("peak memory of each of {servers} servers");
-        at_most(&name, store.peak_mib()?.round(), 256.0, "MiB")?;
+        let peak = store.peak_mib()?.round();
+        goal(&name, format!("{peak} MiB"), "at most 256", peak <= 256.0);
         store.stop().await?;
     }
     Ok(())

@@ -7,7 +7,7 @@ mod delivery;
 mod first_minute;
 mod lists;
 mod minio;
-mod programs;
+pub(crate) mod programs;
 mod upgrade;
 
 use std::path::PathBuf;

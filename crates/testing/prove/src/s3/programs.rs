@@ -226,7 +226,7 @@ pub(super) async fn python_with(home: &Path, packages: &[&str]) -> Result<PathBu
 }
 
 /// Returns an environment below `home` with these packages from conda-forge.
-async fn from_conda(home: &Path, packages: &[&str]) -> Result<PathBuf> {
+pub(crate) async fn from_conda(home: &Path, packages: &[&str]) -> Result<PathBuf> {
     let words = "create --yes --quiet --override-channels --channel conda-forge --prefix";
     let prefix = home.join("conda");
     let mut micromamba = Command::new("micromamba");

@@ -11,6 +11,8 @@ mod rolls;
 mod starts;
 mod table;
 mod upgrade;
+mod vault;
+mod websites;
 
 use std::path::PathBuf;
 
@@ -28,6 +30,10 @@ const OLD_BINARY: &[Need] = &[Need::Variable(
 
 /// Returns the sections of this suite.
 pub fn sections() -> Vec<Section> {
+    of_procedures().into_iter().chain(of_features()).collect()
+}
+
+fn of_procedures() -> Vec<Section> {
     vec![
         Section::long(
             "table",
@@ -153,6 +159,29 @@ pub fn sections() -> Vec<Section> {
             |_| run(upgrade::generated_secret(&old_binary())),
         )
         .needs(OLD_BINARY),
+    ]
+}
+
+fn of_features() -> Vec<Section> {
+    vec![
+        Section::test(
+            "website",
+            "aws publishes a site, Chromium reads it, and a restore takes a deploy back",
+            |_| run(websites::deploy()),
+        )
+        .needs(&[Need::Program("aws"), Need::Program("chromium")]),
+        Section::long(
+            "old_website",
+            "no older server drops the setting of a website",
+            |_| run(websites::upgrade(&old_binary())),
+        )
+        .needs(OLD_BINARY),
+        Section::long(
+            "vault",
+            "Vault is sealed, refuses the token, rotates its key, and is gone",
+            |_| run(vault::failures()),
+        )
+        .needs(&[Need::Conda("vault")]),
     ]
 }
 

@@ -132,7 +132,7 @@ pub async fn generated_secret(old: &Path) -> Result<()> {
 }
 
 /// Starts and fills a store with three disks in all. Without a `secret`, it generates one.
-async fn old_store(old: &Path, count: usize, secret: &str) -> Result<Servers> {
+pub(super) async fn old_store(old: &Path, count: usize, secret: &str) -> Result<Servers> {
     let mut servers = Servers::new(count, 3 / count)?;
     for machine in servers.iter_mut() {
         machine.binary = old.canonicalize().context("KVFS_OLD_BIN")?;
@@ -148,7 +148,7 @@ async fn old_store(old: &Path, count: usize, secret: &str) -> Result<Servers> {
 }
 
 /// Restarts a server with this version, and waits for the `kvfs ready` of this version.
-async fn upgrade(machine: &mut Machine) -> Result<()> {
+pub(super) async fn upgrade(machine: &mut Machine) -> Result<()> {
     machine.stop().await?;
     machine.binary = harness::binary()?;
     machine.start().await

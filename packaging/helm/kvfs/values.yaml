@@ -81,6 +81,11 @@ ingress:
   className: ""
   tlsSecret: ""
   annotations: {}
+# Serves buckets as static websites, on the port `website` of the Service.
+websites:
+  enabled: false
+  # Its subdomains are buckets. With an Ingress, `*.DOMAIN` leads to this port.
+  domain: ""
 # For the Prometheus operator. It needs KVFS_METRICS_TOKEN in the Secret.
 serviceMonitor:
   enabled: false

@@ -75,6 +75,10 @@ spec:
             {{- if $tls }}
             - { name: KVFS_TLS_DIR, value: /tls }
             {{- end }}
+            {{- if (.Values.websites).enabled }}
+            - { name: KVFS_WEBSITE_ADDR, value: ":8080" }
+            - { name: KVFS_WEBSITE_DOMAIN, value: {{ .Values.websites.domain | default "" | quote }} }
+            {{- end }}
             {{- if .Values.zones }}
             - name: KVFS_DOMAIN
               valueFrom:
@@ -87,6 +91,9 @@ spec:
           ports:
             - { name: s3, containerPort: 9000 }
             - { name: cluster, containerPort: 9002 }
+            {{- if (.Values.websites).enabled }}
+            - { name: website, containerPort: 8080 }
+            {{- end }}
           {{- if and $preStop (semverCompare ">=1.30-0" .Capabilities.KubeVersion.Version) }}
           lifecycle:
             preStop:

@@ -8,6 +8,9 @@ spec:
   selector: {{- include "kvfs.selector" . | nindent 4 }}
   ports:
     - { name: s3, port: {{ .Values.service.port }}, targetPort: s3 }
+    {{- if (.Values.websites).enabled }}
+    - { name: website, port: 8080, targetPort: website }
+    {{- end }}
 ---
 # The servers must find each other before they are ready.
 apiVersion: v1
@@ -21,6 +24,7 @@ spec:
   ports:
     - { name: cluster, port: 9002 }
 {{- if .Values.ingress.enabled }}
+{{- $sites := and (.Values.websites).enabled (.Values.websites).domain }}
 ---
 apiVersion: networking.k8s.io/v1
 kind: Ingress
@@ -38,7 +42,7 @@ spec:
   {{- end }}
   {{- with .Values.ingress.tlsSecret }}
   tls:
-    - hosts: [{{ $.Values.ingress.host | quote }}]
+    - hosts: [{{ $.Values.ingress.host | quote }}{{ if $sites }}, "*.{{ $sites }}"{{ end }}]
       secretName: {{ . | quote }}
   {{- end }}
   rules:
@@ -51,6 +55,17 @@ spec:
               service:
                 name: {{ .Release.Name }}
                 port: { name: s3 }
+    {{- if $sites }}
+    - host: "*.{{ $sites }}"
+      http:
+        paths:
+          - path: /
+            pathType: Prefix
+            backend:
+              service:
+                name: {{ .Release.Name }}
+                port: { name: website }
+    {{- end }}
 {{- end }}
 {{- if .Values.serviceMonitor.enabled }}
 ---

@@ -28,6 +28,8 @@ for values, version, counts in [
     (TLS, "1.35.0", {"scheme: HTTPS": 3, "KVFS_TLS_DIR": 1, "KVFS_TLS_CA": 3, "backend-protocol": 1, "tlsConfig": 1}),
     ({}, "1.35.0", {"KVFS_OIDC_TOKEN_FILE": 0, "AccountToken: true": 0}),
     ({"oidcSendsToken": True}, "1.35.0", {"KVFS_OIDC_TOKEN_FILE": 1, "AccountToken: true": 1}),
+    ({}, "1.35.0", {"website": 0}),
+    ({"websites": {"enabled": True, "domain": "sites.test"}}, "1.35.0", {"KVFS_WEBSITE_ADDR": 1, "name: website": 3, "*.sites.test": 1}),
     (MASTER_KEY, "1.35.0", {'"name":"master"': 2}),
     ({"zones": True}, "1.35.0", {"topologySpreadConstraints": 1, "KVFS_DOMAIN": 1}),
 ]:

@@ -30,6 +30,7 @@ pub fn store(to: &Path) {
         requests.extend(write_former_names(&store));
         requests.extend(write_further_rules(&store));
         requests.extend(write_imported(&store));
+        requests.extend(write_website_and_operator(&store));
         requests.extend(write_rewritten(&store));
         requests.extend(write_feeds(&store));
         requests.extend(write_safeguards(&store));
@@ -174,6 +175,39 @@ impl<'a> User<'a> {
         let document = format!("<CompleteMultipartUpload>{parts}</CompleteMultipartUpload>");
         (format!("{name}?uploadId={id}"), document)
     }
+}
+
+/// Writes a website with a redirect, an operator, and a key that expires.
+fn write_website_and_operator(store: &Cluster) -> Vec<Request> {
+    let owner = User::create(store, "publisher");
+    let site = "<WebsiteConfiguration><IndexDocument><Suffix>i.html</Suffix></IndexDocument>\
+        <RoutingRules><RoutingRule><Condition><KeyPrefixEquals>a</KeyPrefixEquals></Condition>\
+        <Redirect><HostName>b</HostName></Redirect></RoutingRule></RoutingRules>\
+        </WebsiteConfiguration>";
+    owner.send("PUT site", &[], "");
+    owner.send("PUT site?website", &[], site);
+    owner.send(
+        "PUT site/old",
+        &[("x-amz-website-redirect-location", "/new")],
+        "",
+    );
+    run(
+        &store.dir,
+        &[
+            "user",
+            "add",
+            "op",
+            "--policy",
+            "operator",
+            "--expires",
+            "36000d",
+        ],
+    );
+    vec![
+        owner.later("GET site?website"),
+        owner.later("GET site/old"),
+        command("user list"),
+    ]
 }
 
 /// Writes each kind of encryption, a rotated key, a default of a bucket, and parts.

@@ -11,14 +11,17 @@ type Groups = [(&'static str, &'static [&'static str])];
 /// The commands for daily tasks.
 #[rustfmt::skip]
 const COMMON: &Groups = &[
-    ("Run a store", &["server", "status", "ui", "cluster", "disk"]),
+    ("Run a store", &["server", "login", "ui", "cluster", "disk"]),
+    ("Find a problem", &["status", "doctor", "trace", "why"]),
     ("Objects", &["ls", "put", "get", "cp", "sync", "mv", "rm", "undo", "share"]),
     ("Buckets and users", &["bucket", "user", "restore", "import"]),
 ];
 
 #[rustfmt::skip]
 const GROUPS: &Groups = &[
-    ("Run a store", &["server", "cluster", "disk", "status", "ready", "ui", "events", "config"]),
+    ("Run a store", &["server", "cluster", "disk", "ready", "config"]),
+    ("Connect", &["login", "logout", "whoami", "ui"]),
+    ("Find a problem", &["status", "doctor", "trace", "why", "events", "metrics"]),
     ("Objects",
         &["put", "get", "cp", "sync", "mv", "ls", "du", "stat", "rm", "share", "sign", "import"]),
     ("Buckets and keys", &["mb", "rb", "bucket", "usage", "keys", "urlkey", "kms"]),

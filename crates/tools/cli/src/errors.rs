@@ -25,9 +25,7 @@ impl std::error::Error for NoKey {}
 
 /// There is no access key for the S3 API.
 #[derive(Debug, thiserror::Error)]
-#[error(
-    "no access key: set KVFS_SECRET_ACCESS_KEY, or run this where `kvfs server` keeps kvfs-data"
-)]
+#[error("no access key: run `kvfs login URL`, or set KVFS_SECRET_ACCESS_KEY")]
 pub(crate) struct NoAccessKey;
 
 /// No store was given, and there is none in this directory.
@@ -142,9 +140,9 @@ pub(crate) enum MustNotStop {
 pub fn hint(error: &anyhow::Error) -> Option<String> {
     if error.is::<NoStore>() {
         return Some(
-            "start one here with `kvfs server`, or name one with --endpoint HOST:PORT \
-             or --client FILE. If a new server waits for its cluster, `kvfs ready --endpoint \
-             127.0.0.1:9000` says why"
+            "sign in to one with `kvfs login URL`, start one here with `kvfs server`, or name one \
+             with --endpoint HOST:PORT or --client FILE. If a new server waits for its cluster, \
+             `kvfs ready --endpoint 127.0.0.1:9000` says why"
                 .into(),
         );
     }

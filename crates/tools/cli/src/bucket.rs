@@ -15,6 +15,7 @@ mod rewrite;
 pub(crate) mod settings;
 pub(crate) mod usage;
 mod versions;
+pub(crate) mod website;
 
 use anyhow::Result;
 use api::bucket_policy::PolicyJson;
@@ -56,6 +57,8 @@ pub enum Bucket {
     Cors(cors::Cors),
     /// Show which events a bucket sends to webhooks. With options, change it.
     Notify(notify::Notify),
+    /// Serve a bucket as a static website.
+    Website(website::Serve),
     /// Encrypt all new objects of a bucket.
     Encrypt(encrypt::Encrypt),
     /// Show how much a bucket may contain. With options, change it.
@@ -78,6 +81,7 @@ impl Bucket {
             Bucket::Encrypt(encrypt) => encrypt.run(session).await,
             Bucket::Quota(quota) => quota.run(session).await,
             Bucket::Limit(limit) => limit.run(session).await,
+            Bucket::Website(website) => website.run(session).await,
             Bucket::List => info::list(session).await,
             Bucket::Info(info) => info.run(session).await,
             Bucket::Access(access) => access.run(session).await,

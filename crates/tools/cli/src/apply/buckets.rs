@@ -56,6 +56,7 @@ pub(super) async fn apply(
             Change::Encryption(_) => "encryption",
             Change::Policy(_) => "policy",
             Change::Lifecycle(_) => "lifecycle rule",
+            Change::Website(_) => "website",
             Change::Lock(_) => "object lock",
             Change::Cors(_) => "CORS rules",
             Change::Notifications(_) => "notifications",
@@ -140,6 +141,11 @@ async fn differences(settings: &Settings<'_>, wanted: &Bucket) -> Result<Vec<Cha
             .is_none_or(|it| it != policy.text)
     {
         changes.push(Change::Policy(Some(policy.text.clone())));
+    }
+    if let Some(pages) = &wanted.website {
+        let old = settings.website().await?;
+        let new = Some(pages.applied_to(old.clone())?);
+        changes.extend((new != old).then_some(Change::Website(new)));
     }
     if wanted.expire_days.or(wanted.old_versions_days).is_some() {
         changes.extend(with_rule(settings.lifecycle().await?, wanted));

@@ -37,6 +37,7 @@ pub(super) struct Bucket {
     #[serde(skip)]
     pub quota_bytes: Option<u64>,
     pub max_objects: Option<u64>,
+    pub website: Option<crate::bucket::website::Pages>,
     pub policy: Option<Policy>,
 }
 
@@ -204,6 +205,9 @@ impl Bucket {
     fn complete(&mut self, name: &str, dir: &Path) -> Result<()> {
         if let Some(problem) = s3::wire::address::problem_with_name(name) {
             bail!("{problem}");
+        }
+        if let Some(pages) = &self.website {
+            pages.applied_to(None)?;
         }
         self.quota_bytes = match &self.quota {
             Some(toml::Value::String(text)) => Some(sizes::parse(text)?),

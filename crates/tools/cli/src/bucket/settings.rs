@@ -8,6 +8,7 @@ use domain::encryption::BucketEncryption;
 use http::{HeaderMap, Method, StatusCode};
 use s3::access::lock::BucketLock;
 use s3::wire::lifecycle::{self, Rule};
+use s3::wire::website::Website;
 use s3::wire::xml::{Element, NAMESPACE, XmlWriter};
 use s3::wire::{cors, encryption, notification};
 
@@ -24,6 +25,7 @@ pub enum Change {
     Versioning { is_enabled: bool },
     Encryption(Option<BucketEncryption>),
     Policy(Option<String>),
+    Website(Option<Website>),
     Lifecycle(Vec<Rule>),
     Lock(BucketLock),
     Cors(Vec<cors::Rule>),
@@ -89,6 +91,11 @@ impl<'a> Settings<'a> {
         Ok(rules.unwrap_or_default())
     }
 
+    pub async fn website(&self) -> Result<Option<Website>> {
+        let document = self.get("website").await?;
+        Ok(document.map(|it| Website::parse(&it)).transpose()?)
+    }
+
     /// Returns the document of a subresource such as `policy`, or `None` if the bucket has none.
     pub async fn get(&self, subresource: &str) -> Result<Option<Bytes>, NativeError> {
         if self.is_planned {
@@ -99,6 +106,7 @@ impl<'a> Settings<'a> {
                 code:
                     ErrorCode::NoSuchBucketPolicy
                     | ErrorCode::NoSuchLifecycleConfiguration
+                    | ErrorCode::NoSuchWebsiteConfiguration
                     | ErrorCode::ServerSideEncryptionConfigurationNotFoundError,
                 ..
             }) => Ok(None),
@@ -134,6 +142,7 @@ impl<'a> Settings<'a> {
                 ("cors", (!rules.is_empty()).then_some(document))
             }
             Change::Notifications(rules) => ("notification", Some(notification::document(&rules))),
+            Change::Website(site) => ("website", site.map(|it| it.document())),
             Change::Policy(text) => ("policy", text),
             Change::Lifecycle(rules) => {
                 let write = |xml: &mut XmlWriter| lifecycle::write(&rules, xml);

@@ -1,0 +1,110 @@
+//! `kvfs bucket website`.
+
+use anyhow::Result;
+use api::summary::{HolderKind, Reach};
+use clap::Args;
+use s3::wire::website::Website;
+use serde::Deserialize;
+use serde_json::json;
+
+use super::info;
+use super::settings::{Change, Settings};
+use crate::session::Session;
+
+/// The arguments.
+#[derive(Args)]
+#[command(after_help = "\
+Examples:
+  kvfs bucket website docs                     with index.html and 404.html, unless it is a website
+  kvfs bucket website app --error index.html   for a single-page application
+  kvfs bucket website docs --off
+
+Visitors get only what the public may read. `aws s3api put-bucket-website` sets redirects.")]
+pub struct Serve {
+    /// Name of the bucket.
+    bucket: String,
+    #[command(flatten)]
+    pages: Pages,
+    /// Stop serving it. A public bucket stays public through S3.
+    #[arg(long, conflicts_with_all = ["index", "error"])]
+    off: bool,
+}
+
+/// The documents of a website, in a command or in the file of `kvfs apply`.
+#[derive(Args, Default, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub(crate) struct Pages {
+    /// Serve the object with this name for its folder.
+    #[arg(long, value_name = "NAME")]
+    index: Option<String>,
+    /// Serve this object for a missing or forbidden one. An empty text means none.
+    #[arg(long, value_name = "KEY")]
+    error: Option<String>,
+}
+
+impl Pages {
+    /// Returns the setting with these documents. The rest stays as it is.
+    pub fn applied_to(&self, old: Option<Website>) -> Result<Website> {
+        let names_one = self.index.is_some() || self.error.is_some();
+        let usual = || Website {
+            index: "index.html".into(),
+            error: Some("404.html".into()),
+            ..Website::default()
+        };
+        let mut site = old
+            .filter(|it| it.redirect_all.is_none() || !names_one)
+            .unwrap_or_else(usual);
+        site.index = self.index.clone().unwrap_or(site.index);
+        site.error = self
+            .error
+            .clone()
+            .or(site.error)
+            .filter(|it| !it.is_empty());
+        Ok(Website::parse(site.document().as_bytes())?)
+    }
+}
+
+impl Serve {
+    /// Runs the command.
+    pub async fn run(self, session: &mut Session<'_>) -> Result<()> {
+        let bucket = &self.bucket;
+        let s3 = session.s3()?;
+        let settings = Settings::of(&s3, bucket);
+        let old = settings.website().await?;
+        let site = (!self.off)
+            .then(|| self.pages.applied_to(old.clone()))
+            .transpose()?;
+        if site != old {
+            settings.set(Change::Website(site.clone())).await?;
+        }
+
+        let summary = info::summary(session, bucket).await?;
+        let is_public = summary.access.map_or(summary.brief.is_public, |all| {
+            all.iter()
+                .any(|it| it.kind == HolderKind::Public && it.rights.read > Reach::None)
+        });
+        let url = summary.website_url;
+        let shown =
+            json!({ "bucket": bucket, "website": site, "url": url, "is_public": is_public });
+        session.show(&shown, |out, _| {
+            let Some(site) = &site else {
+                return writeln!(out, "{bucket} is no website");
+            };
+            let off = "not served: start the servers with KVFS_WEBSITE_ADDR";
+            writeln!(out, "website   {}", url.as_deref().unwrap_or(off))?;
+            if let Some(host) = site.redirect_all.as_ref().and_then(|it| it.host.as_ref()) {
+                return writeln!(out, "redirect  all requests go to {host}");
+            }
+            writeln!(out, "index     {}", site.index)?;
+            writeln!(out, "error     {}", site.error.as_deref().unwrap_or("none"))?;
+            writeln!(out, "rules     {}", site.rules.len())?;
+            if !is_public {
+                writeln!(
+                    out,
+                    "next      it is not public: `kvfs bucket access {bucket} --read public`"
+                )?;
+            }
+            Ok(())
+        })
+    }
+}

@@ -34,3 +34,4 @@ mod stripes;
 mod support;
 mod tls;
 mod traces;
+mod websites;

@@ -28,9 +28,9 @@ use crate::stamp;
 
 /// Headers of an object that are copied, besides `x-amz-meta-…`.
 #[rustfmt::skip]
-const COPIED: [&str; 6] = [
+const COPIED: [&str; 7] = [
     "cache-control", "content-disposition", "content-encoding", "content-language", "content-type",
-    "expires",
+    "expires", s3::wire::website::REDIRECT_LOCATION,
 ];
 
 /// A copy to make.

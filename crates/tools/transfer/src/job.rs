@@ -69,6 +69,8 @@ pub enum Skipped {
     Lifecycle,
     /// CORS rules.
     Cors,
+    /// The setting of a website.
+    Website,
     /// The encryption of objects, and the default of the bucket.
     Encryption,
     /// The public access block of the bucket.
@@ -83,7 +85,7 @@ pub enum Skipped {
 
 impl Skipped {
     /// The names that users write.
-    pub const NAMES: [(&str, Self); 12] = [
+    pub const NAMES: [(&str, Self); 13] = [
         ("archived", Self::Archived),
         ("versions", Self::Versions),
         ("tags", Self::Tags),
@@ -91,6 +93,7 @@ impl Skipped {
         ("policy", Self::Policy),
         ("lifecycle", Self::Lifecycle),
         ("cors", Self::Cors),
+        ("website", Self::Website),
         ("encryption", Self::Encryption),
         ("public-access-block", Self::PublicAccessBlock),
         ("settings", Self::Settings),

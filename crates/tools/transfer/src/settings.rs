@@ -45,6 +45,13 @@ const POLICY: Setting = Setting {
     meaning: policy,
 };
 
+const WEBSITE: Setting = Setting {
+    name: "website",
+    subresource: "website",
+    skipped: (Skipped::Website, "website"),
+    meaning: |text| Ok(s3::wire::website::Website::parse(text)?.document()),
+};
+
 /// These follow the objects, because a policy or a rule could stop their copy.
 #[rustfmt::skip]
 const LATER: [Setting; 4] = [
@@ -57,8 +64,9 @@ const LATER: [Setting; 4] = [
     POLICY,
 ];
 
-/// Features that are not copied: their names, subresources, and text in a document that uses them.
-const LEFT_BEHIND: [(&str, &str, &str); 5] = [
+/// Features that few buckets have: their names, subresources, and text in a document that uses
+/// them. An import also succeeds if it may not read them, and only a website is copied.
+const RARE: [(&str, &str, &str); 5] = [
     ("exceptions from versioning", "versioning", "<Exclude"),
     ("event notifications", "notification", "<Event"),
     ("replication", "replication", "<Rule"),
@@ -279,9 +287,15 @@ impl Job {
         for setting in &LATER {
             self.carry(setting, report).await?;
         }
-        for (name, subresource, sign) in LEFT_BEHIND {
+        for (name, subresource, sign) in RARE {
             let message = match self.setting(&self.transfer.source, subresource).await {
-                Ok(Some(text)) if String::from_utf8_lossy(&text).contains(sign) => name.into(),
+                Ok(Some(text)) if String::from_utf8_lossy(&text).contains(sign) => {
+                    if subresource == WEBSITE.subresource {
+                        self.carry(&WEBSITE, report).await?;
+                        continue;
+                    }
+                    name.into()
+                }
                 Err(error) if error.is_one_of(&[ErrorCode::AccessDenied]) => {
                     format!("{name}, if any: the key may not read that")
                 }

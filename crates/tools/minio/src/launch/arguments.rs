@@ -13,7 +13,7 @@ Usage: minio server [FLAGS] [DIRECTORY...]
   --json                     write the log as JSON
   --quiet, --anonymous       accepted, without effect
 
-`kvfs --help` lists all other commands.";
+`kvfs help --all` lists all other commands.";
 
 /// Flags that change nothing here.
 const WITHOUT_EFFECT: [&str; 5] = ["quiet", "q", "anonymous", "compat", "no-compat"];

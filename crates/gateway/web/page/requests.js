@@ -105,9 +105,9 @@ export function s3(method, target, options = {}) {
     if (progress) request.upload.onprogress = event => progress(event.loaded);
     request.onload = () => {
       // A long copy reports its error after the status 200.
-      const isError = /^\s*(<\?xml[^>]*>)?\s*<Error\b.*<\/Error>\s*$/s.test(request.responseText);
+      const isError = /^\s*(<\?xml[^>]*>)?\s*<(Error|ErrorResponse)\b.*<\/\2>\s*$/s.test(request.responseText);
       if (request.status < 300 && (method === 'GET' || !isError)) return done(request);
-      const error = isError && parseXml(request.responseText);
+      const error = isError && parseXml(request.responseText).parentNode.querySelector('Error');
       const status = error && text(error, 'Code') === 'PreconditionFailed' ? 412 : request.status;
       failed(new Failure(status, error ? text(error, 'Message') : problem(request.responseText)));
     };

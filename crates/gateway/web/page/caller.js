@@ -18,7 +18,7 @@ const KINDS = ['User', 'Group', 'Role'];
 const RIGHTS = ['none', 'monitor', 'operate', 'root'];
 
 /** @type {Caller} */
-const UNKNOWN = { name: '', account: '', admin: 'none', may_create_buckets: false, region: 'us-east-1', lists: [] };
+const UNKNOWN = { name: '', account: '', admin: 'none', may_create_buckets: false, region: 'us-east-1', urls: [], lists: [] };
 
 /** @type {{ session: string | null, caller: Caller } | undefined} */
 let known;
@@ -50,6 +50,7 @@ export async function load() {
   if (known?.session === asked) return;
   try {
     const [info] = await Promise.all([get('caller'), isSecureContext || provider.load()]);
+    if (isTemporary()) info.name = info.name.replace(/^(.+)\/(.+)$/, '$2 as $1');
     known = { session: asked, caller: { ...info, ...info.admin === 'root' ? { lists: KINDS } : await probe(info) } };
   } catch (error) {
     // The administrator needs the overview most when the store is broken.

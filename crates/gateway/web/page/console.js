@@ -78,7 +78,8 @@ function address() {
 function drawBar() {
   const { route } = address();
   render(html`<button class="skip" @click=${() => main.focus()}>Skip the navigation</button>
-    <a class="brand" href="#/">${mark(state.problem ? undefined : state.status)}<strong>kvfs</strong></a>
+    <a class="brand" href="#/">${monitors() ? mark(state.problem ? undefined : state.status)
+      : html`<img src="mark.svg" alt="" width="26" height="26">`}<strong>kvfs</strong></a>
     <nav aria-label="Pages">${ROUTES.filter(it => it.isShown()).map(it => html`<a href=${`#/${it.name}`}
       aria-current=${it === route ? 'page' : nothing}>${it.title}</a>`)}</nav>
     <div class="end"><span class="soft small who">${named(caller.caller().name)}</span>
@@ -125,8 +126,9 @@ function forget() {
   Object.assign(state, { status: undefined, problem: undefined });
 }
 
-/** @param {string} why */
+/** @param {string} why Empty if the reader has signed out. The next person then begins at the first page. */
 function leave(why) {
+  if (!why) history.replaceState(null, '', location.pathname);
   signOut();
   forget();
   reason = why;
@@ -214,6 +216,7 @@ async function navigate() {
 
 Object.assign(state, { draw, begin: load });
 addEventListener('hashchange', navigate);
+addEventListener('resize', drawPage);
 // Another tab has signed in or out.
 addEventListener('storage', ({ key }) => {
   if (key !== 'session' && key !== null) return;

@@ -74,7 +74,7 @@ export function section({ title, buttons, rows, empty, after }) {
   if (!rows) return nothing;
   return html`<section aria-label=${title}>
     <header><h2>${title}</h2><p class="several">${buttons}</p></header>
-    ${rows.length ? html`<table class="list names-first"><tbody>${rows}</tbody></table>` : html`<p class="soft">${empty}</p>`}
+    ${rows.length ? html`<table class="list names-first stacked"><tbody>${rows}</tbody></table>` : html`<p class="soft">${empty}</p>`}
     ${after}
   </section>`;
 }

@@ -12,7 +12,7 @@ import { areOnOneDisk, isAway } from './node.js';
 import * as overview from './overview.js';
 import * as repair from './repair.js';
 import { state } from './state.js';
-import { count, number, sentence, size } from './text.js';
+import { count, number, size } from './text.js';
 import { prose, step, when } from './widgets.js';
 
 /** Time between two requests for everything but the status, in ms. */
@@ -33,10 +33,14 @@ export async function open({ draw }) {
   /** @type {Admin.Verdict | null | undefined} The verdict of a server that reaches no leader. */
   let local;
   let askedAt = 0;
+  /** The findings must not lag behind the warnings of the status. */
+  const troubles = () => String(clusterStatus()?.warnings?.map(it => it.code));
+  let askedFor = '';
 
   // A part that fails is shown as unknown. It must not hide the verdict.
   function refresh() {
     askedAt = Date.now();
+    askedFor = troubles();
     const parts = {
       usage: readUsage(), traffic: get('traffic/cluster'), doctor: get('doctor'), events: get('events', { limit: 5 }),
       coordinators: get('members'), backups: get('snapshot/history'),
@@ -58,7 +62,7 @@ export async function open({ draw }) {
   }
   async function follow() {
     await readLocal();
-    if (!local && Date.now() - askedAt >= RARELY) refresh();
+    if (!local && (Date.now() - askedAt >= RARELY || troubles() !== askedFor)) refresh();
   }
 
   await readLocal();
@@ -70,7 +74,7 @@ export async function open({ draw }) {
     if (local) return html`<section class="verdict"><div>${overview.headline({ verdict: local })}${step(local.next)}</div></section>`;
     if (!status || state.problem) return html`<h1>The state of the store is not known${state.problem ? '' : ' yet'}.</h1>`;
     const isEmpty = known.usage?.buckets.length === 0;
-    return html`${repair.notice(status)}${overview.verdict(status)}
+    return html`${repair.notice(status)}${overview.verdict(status, isEmpty)}
       ${isEmpty && caller().may_create_buckets ? firstSteps() : figures(status, known.usage, known.traffic)}
       <div class="two">
         <div>${repair.view(status)}${findings(known.doctor)}${overview.evidence(status, known)}</div>
@@ -130,11 +134,11 @@ function findings(doctor) {
   const all = doctor?.findings.filter(it => it.code !== 'data') ?? [];
   return html`<section aria-labelledby="findings">
     <header><h2 id="findings">Findings</h2><code class="soft">kvfs doctor</code></header>
-    <ul class="findings">${all.slice(0, MOST_FINDINGS).map(it => html`<li class=${it.is_warning ? 'warning' : ''}>
+    <ul class="findings">${all.slice(0, MOST_FINDINGS).map(it => html`<li>
       <p>${when(it.is_warning, () => html`<span class="badge risk">warning</span>`)} ${prose(it.text)}</p>
       ${when(it.fix, () => html`<details><summary class="small">How to fix it</summary>${step(it.fix)}</details>`)}</li>`)}</ul>
     ${when(all.length > MOST_FINDINGS, () => html`<p class="soft small">The command lists all ${number(all.length)}.</p>`)}
-    ${when(all.length === 0, () => html`<p class="soft">${sentence(doctor ? 'there are none' : 'they are not known yet')}</p>`)}
+    ${when(all.length === 0, () => html`<p class="soft">${doctor ? 'There are none.' : 'They are not known yet.'}</p>`)}
   </section>`;
 }
 

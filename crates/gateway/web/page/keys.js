@@ -88,7 +88,7 @@ const removeUrlKey = ({ kid }) => askToChange({
   run: () => admin('DELETE', `urlkey?kid=${encodeURIComponent(kid)}`),
 });
 
-const table = (headings, rows) => html`<table class="list">
+const table = (headings, rows) => html`<table class="list stacked">
   <thead><tr>${headings.map(text => html`<th>${text}</th>`)}<th><span class="hidden">Actions</span></th></tr></thead>
   <tbody>${rows}</tbody>
 </table>`;
@@ -107,7 +107,7 @@ const row = (key, _, keys) => html`<tr>
     <span class="soft small note">${key.user ? `user of ${key.account}` : key.is_root ? 'root key' : 'account'}</span></td>
   <td><code>${key.id}</code> ${key.is_enabled ? expiry(key.expires_at) : html`<span class="risk small">disabled</span>`}
     <span class="soft small note">${named(key.description || `created ${moment(key.created_at)}`)}</span></td>
-  <td class="soft">${key.last_used_at ? moment(key.last_used_at) : '–'}</td>
+  <td class="soft small">${key.last_used_at ? `used ${moment(key.last_used_at)}` : 'no known use'}</td>
   <td class="actions">${may('root') ? [button(key.is_enabled ? 'Disable' : 'Enable', key.id, () => enable(key)),
     key.user ? nothing : button('Remove', key.id, () => remove(key, keys))] : nothing}</td>
 </tr>`;

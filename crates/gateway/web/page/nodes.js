@@ -226,7 +226,7 @@ function view(known, chosen) {
       <button class=${isRepair ? '' : 'main'} ?hidden=${!may('operate')} @click=${addMore}>${addName}</button>
     </header>
     ${repair.notice(state.status)}
-    <table class="list">
+    <table class="list stacked">
       <thead><tr>
         <th>Disk</th><th>State</th><th class="wide">Space</th><th class="number wide">Copies</th>
         <th class="wide">Class</th><th><span class="hidden">Actions</span></th>

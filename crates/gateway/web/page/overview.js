@@ -59,7 +59,7 @@ export function headline(status) {
   return html`<h1 id="answer" data-verdict=${status.verdict?.code}>${title}</h1><p class="headline">${prose(text)}</p>`;
 }
 
-export function verdict(status) {
+export function verdict(status, isEmpty) {
   const names = status.data.unreadable_names.slice(0, 10);
   return html`<section class="verdict" aria-labelledby="answer">
     <div>
@@ -68,7 +68,7 @@ export function verdict(status) {
       <div class="cause">${step(status.verdict?.next)}</div>
       ${names.length ? html`<ul class="names">${names.map(name => html`<li><code>${visible(name)}</code></li>`)}</ul>` : nothing}
     </div>
-    ${status.data.chunks + status.data.stripes ? ladder(status) : nothing}
+    ${isEmpty ? nothing : ladder(status)}
   </section>`;
 }
 
@@ -84,12 +84,12 @@ function ladder({ data, nodes, unreachable, verdict }) {
   const isSafe = data.state === 'safe' && data.disks_may_fail > 0;
   const rows = [
     [3, 'complete', present - away, isSafe ? 'nothing is lost' : ''],
-    [2, 'reduced', reduced + away, away ? '' : 'nothing is lost'],
+    [2, 'reduced', reduced + away, away || !data.disks_may_fail ? '' : 'nothing is lost'],
     [1, 'at risk', critical, 'data can be lost'],
     [0, 'unreadable', data.unreadable, 'cannot be read now'],
   ];
   // If all nodes share a disk, its failure affects all rows in the same way.
-  const hasForecast = !areOnOneDisk(nodes);
+  const hasForecast = !areOnOneDisk(nodes) && rows.some(([, , chunks, next]) => chunks && next);
   const kind = (filled, chunks) => (chunks === 0 ? 'empty' : filled < 3 ? 'risk' : '');
   return html`<table class="ladder"><caption class="hidden">Chunks by their copies</caption>
     <thead><tr><th>Copies</th><th class="number">Chunks</th>${

@@ -58,8 +58,8 @@ export async function open({ draw }) {
   const table = virtualTable({
     label: 'Recent requests',
     look: 'trace',
-    head: () => html`<th class="short wide">Time</th><th class="code">Status</th><th class="short">User</th>
-      <th class="amount wide">Operation</th><th>Object</th><th class="short number wide">Duration</th>
+    head: () => html`<th class="short wide">Time</th><th class="code">Status</th><th class="short wide">User</th>
+      <th class="operation wide">Operation</th><th>Object</th><th class="short number wide">Duration</th>
       <th class="code"><span class="hidden">Explanation</span></th>`,
     key: (/** @type {Admin.TracedRequest} */ it) => `${it.server} ${it.id}`,
     cells,
@@ -82,7 +82,7 @@ export const missingServers = (names = []) => when(names.length, () => html`<p c
   ${names.join(', ')}. The requests there are missing.</p>`);
 
 /** @param {string} id */
-export async function explain(id) {
+async function explain(id) {
   try {
     const { request, text, fix } = await get('why', { id });
     ask({
@@ -107,8 +107,9 @@ const objectOf = ({ bucket, key }) => (key ? `${bucket}/${key}` : bucket);
 
 /** @param {Admin.TracedRequest} it */
 const cells = it => html`<td class="soft wide">${clockTime(it.time_ms)}</td>
-  <td class=${it.status >= 400 ? 'risk' : ''}>${it.status}</td><td>${named(it.user || '–')}</td>
+  <td class=${it.status >= 400 ? 'risk' : ''}>${it.status}</td><td class="wide">${named(it.user || '–')}</td>
   <td class="wide">${it.operation}</td>
-  <td title=${visible(objectOf(it))}>${named(objectOf(it))} <span class="soft">${named(it.reason ?? it.error ?? '')}</span></td>
+  <td title=${visible(objectOf(it))}><span class="phone soft">${it.operation} ${named(it.user)}</span>
+    ${named(objectOf(it))} <span class="soft">${named(it.reason ?? it.error ?? '')}</span></td>
   <td class="soft number wide">${it.duration_ms.toFixed(it.duration_ms < 10 ? 1 : 0)} ms</td>
   <td class="act">${when(it.status >= 400, () => quiet('Why?', () => explain(it.id), `Why? ${it.operation} ${visible(objectOf(it))}`))}</td>`;

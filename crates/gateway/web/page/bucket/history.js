@@ -67,6 +67,8 @@ class History {
   depth = 0;
   isComplete = true;
   askedAt = 0;
+  /** The most that the clock of the store can be ahead of the browser's, in ms. */
+  clockAhead = 0;
 
   /**
    * @param {Visit} visit
@@ -115,6 +117,7 @@ class History {
   advance(page) {
     this.cursor = page.cursor;
     this.restorable = { from: Date.parse(page.restorable_since), to: Date.parse(page.now) };
+    this.clockAhead = this.restorable.to - this.askedAt;
     this.arrange();
   }
 
@@ -143,7 +146,7 @@ class History {
   enter(event) {
     const time = new Date(inputOf(event).value).getTime();
     if (Number.isNaN(time)) return;
-    const now = this.restorable.to + Date.now() - this.askedAt;
+    const now = Date.now() + this.clockAhead;
     const problem = (time > now && 'This time is in the future.')
       || (time < this.restorable.from && `The history begins ${exactly(this.restorable.from)}.`);
     this.preview.pick(momentAt(time), problem || undefined);

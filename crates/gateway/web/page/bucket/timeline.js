@@ -35,7 +35,9 @@ export function timelineView(timeline) {
   const { span, bars, stops, moment, pick } = timeline;
   /** @param {number} at */
   const x = at => Math.max(0, Math.min(100 * (at - span.from) / (span.to - span.from), 100));
-  const handle = moment ? x(moment.time) : 100;
+  const exact = moment ? x(moment.time) : 100;
+  // The moment before an event is drawn before the bar of that event.
+  const handle = moment?.start.after ? Math.floor(exact * BARS / 100) * 100 / BARS : exact;
   const snapshots = stops.filter(it => it.kind === 'snapshot');
   const label = moment ? describeMoment(moment) : 'now';
   const drag = (/** @type {PointerEvent} */ event) => point(timeline, event);
@@ -43,7 +45,7 @@ export function timelineView(timeline) {
   return html`<div class="flags">${snapshots.map((it, nth) => {
     const room = (snapshots[nth + 1] ? x(snapshots[nth + 1].time) : 100) - x(it.time);
     const isFlipped = room < 15 && x(it.time) - (nth ? x(snapshots[nth - 1].time) + 25 : 0) > 25;
-    const style = isFlipped ? `right:${100 - x(it.time)}%;max-width:25%` : `left:${x(it.time)}%;max-width:${Math.min(room, 25)}%`;
+    const style = isFlipped ? `right:${100 - x(it.time)}%;max-width:25%` : `left:${x(it.time)}%;max-width:${snapshots[nth + 1] ? Math.min(room, 25) : room}%`;
     // The list of moments has the same choices for the keyboard.
     return html`<span class=${isFlipped ? 'flipped' : ''} .style=${style} title=${visible(it.title)}
       @click=${() => pick(it)}>${named(it.title)}</span>`;
@@ -91,7 +93,7 @@ function barsView(bars, handle = 0) {
     const kinds = KINDS.filter(it => bar[it]);
     if (kinds.length === 0) return nothing;
     let top = LINE;
-    return svg`<g class=${(nth + 1) * width <= handle ? 'earlier' : ''}>
+    return svg`<g class=${(nth + 0.9) * width <= handle ? 'earlier' : ''}>
       <title>${kinds.map(it => `${number(bar[it])} ${it}`).join(', ')}</title>${kinds.map(kind => {
         const length = kind === 'deleted' ? height(bar.deleted) : height(writes(bar)) * bar[kind] / writes(bar);
         if (kind !== 'deleted') top -= length;

@@ -24,7 +24,7 @@ export async function load(place) {
       <div class="pair">${field('index', 'Index document', { value: index ?? 'index.html' })}
         ${field('error', 'Error document', { value: error, example: 'none', isOptional: true })}</div>`,
     action: 'Save',
-    command: it => command('kvfs bucket website', bucket, flag('--index', it.index), flag('--error', it.error)),
+    command: it => command('kvfs bucket website', bucket, flag('--index', it.index), it.error ? flag('--error', it.error) : '--error='),
     run: async it => {
       const routing = (await readSetting(bucket, '', 'website'))?.querySelector('RoutingRules');
       await writeSetting(bucket, '', 'website', tag('WebsiteConfiguration', [tag('IndexDocument', [tag('Suffix', it.index)]),

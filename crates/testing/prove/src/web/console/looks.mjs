@@ -64,9 +64,10 @@ export async function looks({ tab, store, step, isLong }) {
     await visit('empty', ['overview', 'buckets', 'users', 'charts', 'servers', 'activity']);
     await store.start(1);
     await store.start(2);
+    await store.reaches('safe');
   }
   const reader = await fill(store);
-  await visit('root', isLong ? Object.keys(VIEWS) : ['overview', 'buckets', 'object', 'history', 'settings', 'delete']);
+  await visit('root', isLong ? Object.keys(VIEWS) : ['overview', 'object', 'history', 'delete']);
 
   await step('the list of buckets has badges, a filter and an order', async () => {
     await tab.open('/buckets');
@@ -76,8 +77,22 @@ export async function looks({ tab, store, step, isLong }) {
     assert.equal(await tab.text('.buckets a'), 'uploads');
   });
 
+  if (isLong) {
+    await tab.open(`${FOLDER}raw/`);
+    await tab.dialog(['Select all', 'Delete the selection']);
+    await tab.ended(/Undo/);
+    await check('root-task');
+
+    await tab.signIn(await store.user('mona', '--policy KvfsMonitor'));
+    await visit('monitor', ['overview', 'charts', 'activity', 'servers']);
+    assert.doesNotMatch(await tab.text('main'), /Drain|Add a server/);
+    await tab.signIn(await store.user('otto', '--policy KvfsOperator'));
+    await visit('operator', ['buckets', 'settings', 'keys', 'trace', 'servers']);
+    assert.match(await tab.text('main'), /Drain/);
+  }
+
   await tab.signIn(reader);
-  await visit('reader', isLong ? ['buckets', 'top', 'files', 'object', 'history', 'rights', 'settings'] : ['top', 'files']);
+  await visit('reader', isLong ? ['buckets', 'top', 'files', 'object', 'history', 'rights', 'settings'] : ['files']);
   if (isLong) {
     await tab.signIn(ROOT);
     await store.kill(2);

@@ -1,6 +1,7 @@
 // Runs one scenario of the console: `node main.mjs SCENARIO short|long`, in a network namespace of its own.
 //
 // KVFS names the binary, and AXE the script of axe-core. With PICTURES, `console` saves each view in that directory.
+// DEADLINE shortens the wait before a check fails, in seconds.
 import assert from 'node:assert/strict';
 import { execFileSync } from 'node:child_process';
 import { mkdtempSync, rmSync } from 'node:fs';
@@ -10,7 +11,7 @@ import { files } from './files.mjs';
 import { large } from './large.mjs';
 import { looks } from './looks.mjs';
 import { servers, verdicts } from './servers.mjs';
-import { HOSTS, Store } from './store.mjs';
+import { HOST, Store } from './store.mjs';
 import { tasks } from './tasks.mjs';
 
 const SCENARIOS = { tasks: it => tasks(it, 1), 'tasks-three': it => tasks(it, 3), files, servers, console: looks, verdicts, large };
@@ -19,7 +20,7 @@ assert(SCENARIOS[name], `expected one of ${Object.keys(SCENARIOS)}`);
 
 assert.deepEqual(Object.keys(networkInterfaces()), [], 'expected an empty network namespace');
 execFileSync('ip', ['link', 'set', 'lo', 'up']);
-for (const host of HOSTS) execFileSync('ip', ['address', 'add', host, 'dev', 'lo']);
+execFileSync('ip', ['address', 'add', HOST, 'dev', 'lo']);
 
 const home = mkdtempSync(`${tmpdir()}/kvfs-console-`);
 process.chdir(home);

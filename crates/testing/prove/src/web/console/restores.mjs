@@ -41,6 +41,20 @@ export async function restores({ tab, store, step }) {
     await compare();
   });
 
+  await step('an entered time is one of the local zone, and must be in the history', async () => {
+    await tab.send('Emulation.setTimezoneOverride', { timezoneId: 'Asia/Seoul' });
+    const { now } = JSON.parse(await store.ok('GET', '/past?changes&history=true'));
+    const enter = value => tab.run(text =>
+      Object.assign(document.querySelector('[name=time]'), { value: text }).dispatchEvent(new Event('change')), value);
+    for (const [time, refusal] of [['2001-01-01T00:00', /history begins/], ['2999-01-01T00:00', /in the future/]]) {
+      await enter(time);
+      await tab.shows('.preview [role=alert]', refusal);
+    }
+    await enter(new Date(Date.parse(now) + 9 * 3600_000).toISOString().slice(0, -1));
+    assert.equal(Date.parse((await compare()).to), Date.parse(now));
+    await tab.press('Zoom in', 'Show all');
+  });
+
   await step('a full quota refuses the restore, unless deletes make room', async () => {
     await store.admin('PUT', 'bucket/quota?bucket=past', { objects: 3 });
     await tab.press('good');

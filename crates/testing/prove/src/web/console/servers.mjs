@@ -5,11 +5,11 @@ import { eventually, ROOT } from './store.mjs';
 
 const CHECKS = readFileSync(new URL('settings-in-page.js', import.meta.url), 'utf8');
 
-export async function servers({ tab, store, step }) {
+export async function servers({ tab, store, step, isLong }) {
   const disks = ['d1', 'd2'];
   await store.start(0, { disks });
   await tab.signIn(ROOT);
-  await step('one disk of each mount point, and a server that joins', async () => {
+  await step('disks by mount point, and a server that joins', async () => {
     await tab.open('/nodes');
     await tab.shows('h1', /^1 server and 2 disks are up$/);
     await tab.shows('tbody', /^alpha up 192\.0\.2\.1:9002.*metadata leader.*version \d.*alpha:\S*d1.*alpha:\S*d2/);
@@ -34,6 +34,31 @@ export async function servers({ tab, store, step }) {
     });
     assert.deepEqual(safe, ['safe']);
   });
+
+  if (isLong) {
+    await step('a disk is drained and a key disabled, also by the commands that the dialogs show', async () => {
+      const node = async () => (await store.admin('GET', 'status')).nodes.at(-1);
+      const { disk } = await node();
+      const { id } = await store.user('app', '--read rules');
+      const isEnabled = async () => (await store.admin('GET', 'keys/all')).keys.find(it => it.id === id).is_enabled;
+      for (const [page, off, on, isOn] of [
+        ['/servers', `Drain ${disk}`, `Use again ${disk}`, async () => (await node()).state === 'In'],
+        ['/keys', `Disable ${id}`, `Enable ${id}`, isEnabled],
+      ]) {
+        await tab.open(page);
+        const commands = [];
+        for (const control of [off, on]) {
+          await tab.dialog(control);
+          assert.equal(await isOn(), control === on);
+          commands.push(tab.command);
+        }
+        for (const line of commands) {
+          await store.shell(line);
+          assert.equal(await isOn(), line === commands[1]);
+        }
+      }
+    });
+  }
 
   await step('a dead server', async () => {
     await store.kill(1);

@@ -1,4 +1,4 @@
-// Real servers on addresses that are not loopback, and clients that have only an access key.
+// Real servers on an address that is not loopback, and clients that have only an access key.
 import assert from 'node:assert/strict';
 import { execFile, spawn } from 'node:child_process';
 import { once } from 'node:events';
@@ -7,8 +7,8 @@ import { Agent, request } from 'node:http';
 import { dirname } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 
-/** Addresses for documentation (RFC 5737). They exist only in the namespace of the test. */
-export const HOSTS = ['192.0.2.1', '192.0.2.2', '192.0.2.3'];
+/** An address for documentation (RFC 5737). It exists only in the namespace of the test. */
+export const HOST = '192.0.2.1';
 export const ROOT = { id: 'ROOTKEY', secret: 'the-root-secret-of-a-test' };
 
 const NAMES = ['alpha', 'beta', 'gamma'];
@@ -38,7 +38,7 @@ export function writeFiles(files) {
 export const pathOf = name => `/${name.split('/').map(encodeURIComponent).join('/')}`;
 
 export class Store {
-  url = `http://${HOSTS[0]}:9000`;
+  url = `http://${HOST}:9000`;
   servers = [];
 
   constructor(home) {
@@ -52,17 +52,22 @@ export class Store {
     const cwd = `${this.home}/${NAMES[nth]}`;
     for (const disk of disks) mkdirSync(`${cwd}/${disk}`, { recursive: true });
     const log = openSync(`${cwd}.log`, 'a');
-    const join = nth ? ['--join', `${HOSTS[0]}:9002`] : [];
+    const port = 9000 + 10 * nth;
+    const join = nth ? ['--join', `${HOST}:9002`] : [];
     const env = {
       KVFS_NAME: NAMES[nth], KVFS_ROOT_USER: ROOT.id, KVFS_ROOT_PASSWORD: ROOT.secret, KVFS_UI_PLAIN_HTTP: 'true',
       KVFS_CLUSTER_SECRET: 'the secret of a cluster under test', KVFS_ALLOW_SHARED_DISK: 'true', ...variables,
     };
-    const words = ['server', ...disks, '--addr', `${HOSTS[nth]}:9000`, '--cluster-addr', `${HOSTS[nth]}:9002`, ...join];
+    const words = ['server', ...disks, '--addr', `${HOST}:${port}`, '--cluster-addr', `${HOST}:${port + 2}`, ...join];
     this.servers[nth] = spawn(process.env.KVFS, words, { cwd, env, stdio: ['ignore', log, log] });
-    await eventually(async () => assert.equal((await this.send('GET', '/readyz', { host: HOSTS[nth], session: null })).status, 200), 120);
+    await eventually(async () => assert.equal((await this.send('GET', '/readyz', { port, session: null })).status, 200), 120);
     if (this.session) return;
     this.session = await this.signIn(ROOT);
     await this.shell(`SECRET=${ROOT.secret} kvfs login ${this.url} --id ${ROOT.id} --secret-env SECRET`);
+  }
+
+  reaches(code) {
+    return eventually(async () => assert.equal((await this.admin('GET', 'status')).verdict.code, code), 120);
   }
 
   async kill(nth) {
@@ -78,10 +83,10 @@ export class Store {
   }
 
   /** Sends a request as root, with another session, or with `null` for none. */
-  send(method, path, { body = '', headers = {}, session = this.session, host = HOSTS[0] } = {}) {
+  send(method, path, { body = '', headers = {}, session = this.session, port = 9000 } = {}) {
     const all = { ...headers, 'content-length': Buffer.byteLength(body), ...session ? { authorization: `Bearer ${session}` } : {} };
     return new Promise((done, failed) => {
-      request({ host, port: 9000, method, path, agent, headers: all }, response => response.toArray().then(parts =>
+      request({ host: HOST, port, method, path, agent, headers: all }, response => response.toArray().then(parts =>
         done({ status: response.statusCode, headers: response.headers, text: String(Buffer.concat(parts)) }), failed),
       ).on('error', failed).end(body);
     });
@@ -137,4 +142,4 @@ export class Store {
   }
 }
 
-export const keyIn = text => ({ id: /ACCESS_KEY_ID='?(\w+)/.exec(text)[1], secret: /SECRET_ACCESS_KEY='?([^\s']+)/.exec(text)[1] });
+export const keyIn = text => ({ id: /access key id:?\s+(\w+)/i.exec(text)[1], secret: /secret access key:?\s+(\S+)/i.exec(text)[1] });

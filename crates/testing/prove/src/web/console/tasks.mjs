@@ -8,8 +8,7 @@ import { eventually, keyIn, ROOT, writeFiles } from './store.mjs';
 
 export async function tasks({ tab, store, step }, servers) {
   for (let nth = 0; nth < servers; nth += 1) await store.start(nth);
-  const verdict = servers === 1 ? 'unprotected' : 'safe';
-  await eventually(async () => assert.equal((await store.admin('GET', 'status')).verdict.code, verdict));
+  await store.reaches(servers === 1 ? 'unprotected' : 'safe');
   writeFiles({ 'a.txt': 'one', 'site/index.html': 'home', 'site/css/main.css': 'style' });
   await tab.signIn(ROOT);
 
@@ -98,7 +97,7 @@ function table(tab, store, b, servers) {
       at: access, browser: () => tab.dialog('Make public'),
       check: () => gets(200, null, 'GET', 'a.txt') },
     { task: 'find risks', command: 'kvfs doctor || true',
-      at: '/', browser: () => tab.shows('.findings', /./),
+      at: '/', browser: () => tab.shows('.findings', /without a key|public/),
       check: says(new RegExp(b)) },
     { task: 'make it private', command: `kvfs bucket access ${b} --remove public`,
       at: access, browser: () => tab.dialog('Make private'),

@@ -6,7 +6,7 @@ use super::*;
 use crate::access::acl::{Acl, Permission};
 use crate::access::caller::{Identity, Member, NamedPolicy, Session};
 use crate::access::policy::{Kind, Policy};
-use crate::access::{AccessRequest, Caller, Case, MemberKind};
+use crate::access::{AccessRequest, Caller, MemberKind};
 use crate::iam::actions;
 use crate::store::Bucket;
 use crate::wire::operation::{Operation, examples};
@@ -391,7 +391,7 @@ impl Case {
                     action,
                     resource,
                     grant,
-                    case: Case::Exact,
+                    case: crate::access::Case::Exact,
                     budget: &Default::default(),
                     values,
                 },

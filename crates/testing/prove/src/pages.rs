@@ -8,6 +8,7 @@
 //! |---|---|
 //! | `<!-- in a new directory -->` | stops all processes, and starts a new directory |
 //! | `<!-- wait: COMMAND -->` | repeats the command until it succeeds, for up to two minutes |
+//! | `<!-- run: COMMAND -->` | runs a step that the text describes, such as stopping the server |
 
 use std::path::{Path, PathBuf};
 
@@ -121,8 +122,11 @@ fn scripts(page: &str) -> Vec<String> {
                 script += "\n";
             }
             (None, line) => {
-                if let Some(condition) = condition(line) {
+                if let Some(condition) = comment(line, "wait") {
                     script += &POLL.replace("CONDITION", condition);
+                } else if let Some(command) = comment(line, "run") {
+                    script += command;
+                    script += "\n";
                 }
             }
         }
@@ -133,9 +137,10 @@ fn scripts(page: &str) -> Vec<String> {
     all
 }
 
-/// Returns the command of a comment `<!-- wait: COMMAND -->`.
-fn condition(line: &str) -> Option<&str> {
-    line.strip_prefix("<!-- wait: ")?.strip_suffix(" -->")
+/// Returns the command of a comment `<!-- KIND: COMMAND -->`.
+fn comment<'a>(line: &'a str, kind: &str) -> Option<&'a str> {
+    let rest = line.strip_prefix("<!-- ")?.strip_prefix(kind)?;
+    rest.strip_prefix(": ")?.strip_suffix(" -->")
 }
 
 #[cfg(test)]
@@ -168,6 +173,11 @@ b
             ]
         );
         assert!(scripts("nothing").is_empty());
+    }
+
+    #[test]
+    fn run_comment_adds_its_command() {
+        assert_eq!(scripts("<!-- run: a -->\n```sh\nb\n```\n"), ["a\nb\n"]);
     }
 
     #[test]

@@ -71,7 +71,7 @@ groups:
         annotations:
           summary: A drain or a repair cannot go on
           description: No node can take the copies, or moves are stopped. `kvfs status` shows why.
-          runbook_url: docs/operations/repair.md#warnings
+          runbook_url: docs/operations/warnings.md
 
       # Garbage is kept for an hour by default (KVFS_GC_DELAY, COORD_GC_DELAY).
       - alert: KvfsDeletesStuck
@@ -98,7 +98,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} does not respond to Prometheus"
           description: The server, gateway, coordinator or data node is down, or it refuses the metrics token.
-          runbook_url: docs/operations/metrics-and-logs.md#a-process-is-down
+          runbook_url: docs/operations/failures.md#a-process-is-down
 
       # If the coordinators are down too, KvfsNoLeader fires instead.
       - alert: KvfsNoGateway
@@ -109,7 +109,7 @@ groups:
         annotations:
           summary: No gateway responds
           description: Objects can be neither read nor written until a gateway runs.
-          runbook_url: docs/operations/metrics-and-logs.md#a-process-is-down
+          runbook_url: docs/operations/failures.md#a-process-is-down
 
   # `kvfs server` and `kvfs up` report the space of their disk with the fewest free bytes.
   - name: kvfs-nodes
@@ -122,7 +122,7 @@ groups:
         annotations:
           summary: "{{ $value }} data nodes do not answer, or are not healthy"
           description: After 15 minutes, their copies are created again on other nodes.
-          runbook_url: docs/operations/repair.md#a-disk-or-a-node-died
+          runbook_url: docs/operations/failures.md
 
       - alert: KvfsDiskNearlyFull
         expr: kvfs_dn_free_bytes / kvfs_dn_total_bytes < 0.1
@@ -132,7 +132,7 @@ groups:
         annotations:
           summary: "{{ $value | humanizePercentage }} of the disk of {{ $labels.instance }} is free"
           description: Add nodes or remove objects before it is full.
-          runbook_url: docs/operations/repair.md#a-disk-is-nearly-full
+          runbook_url: docs/operations/troubleshooting.md#the-disk-is-full-507
 
       - alert: KvfsDiskFull
         expr: >-
@@ -144,7 +144,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} will soon refuse chunks"
           description: Less than twice its reserve is free, in bytes or inodes.
-          runbook_url: docs/operations/repair.md#a-disk-is-nearly-full
+          runbook_url: docs/operations/troubleshooting.md#the-disk-is-full-507
 
       - alert: KvfsDiskDead
         expr: kvfs_dn_disk_failed == 1
@@ -154,7 +154,7 @@ groups:
         annotations:
           summary: "The disk of {{ $labels.instance }} has failed"
           description: Reads or writes of its device fail. The node counts as down.
-          runbook_url: docs/operations/repair.md#a-disk-or-a-node-died
+          runbook_url: docs/operations/failures.md
 
       - alert: KvfsDiskFailed
         expr: kvfs_dn_poisoned == 1
@@ -175,7 +175,7 @@ groups:
         annotations:
           summary: No coordinator leads
           description: Objects can be neither read nor written until a majority of the coordinators runs.
-          runbook_url: docs/operations/repair.md#no-coordinator-leads
+          runbook_url: docs/operations/failures.md#unavailable
 
       - alert: KvfsGatewayNotReady
         expr: kvfs_ready == 0
@@ -205,7 +205,7 @@ groups:
         annotations:
           summary: A coordinator does not answer
           description: With one more, the store may stop. `kvfs status` names it.
-          runbook_url: docs/operations/repair.md#warnings
+          runbook_url: docs/operations/warnings.md
 
       - alert: KvfsServerNeedsAttention
         expr: max by (code) (kvfs_warnings{code=~"server-down|server-unready|disk-failed|disk-unused|clock-skew|scheme-misfit|changes-lost"}) > 0
@@ -215,7 +215,7 @@ groups:
         annotations:
           summary: "The status has the warning {{ $labels.code }}"
           description: "`kvfs status` names the server, and the next step."
-          runbook_url: docs/operations/repair.md#warnings
+          runbook_url: docs/operations/warnings.md
 
       - alert: KvfsCoordinatorFull
         expr: max(kvfs_warnings{code="coordinator-full"}) > 0
@@ -225,7 +225,7 @@ groups:
         annotations:
           summary: The disk of a coordinator is nearly full
           description: If it leads, puts are refused. `kvfs status` names it.
-          runbook_url: docs/operations/repair.md#warnings
+          runbook_url: docs/operations/warnings.md
 
       - alert: KvfsCoordinatorsDiffer
         expr: max(kvfs_warnings{code="coordinator-differs"}) > 0
@@ -235,7 +235,7 @@ groups:
         annotations:
           summary: Coordinators have different metadata
           description: No majority agrees, so it is unknown which of them is right.
-          runbook_url: docs/operations/repair.md#warnings
+          runbook_url: docs/operations/warnings.md
 
       - alert: KvfsBackupFails
         expr: max(kvfs_warnings{code="backup-fails"}) > 0
@@ -245,7 +245,7 @@ groups:
         annotations:
           summary: Backups of the metadata fail
           description: A restore would lose all changes since the last one. `kvfs status` shows the error.
-          runbook_url: docs/operations/repair.md#warnings
+          runbook_url: docs/operations/warnings.md
 
       - alert: KvfsBackupIsOld
         expr: min(kvfs_node_backup_age_seconds >= 0) > 7200
@@ -255,7 +255,7 @@ groups:
         annotations:
           summary: The newest backup of the metadata on the data nodes is more than two hours old
           description: A restore would lose all later changes, and garbage is not deleted.
-          runbook_url: docs/operations/backup-and-restore.md#on-the-data-nodes
+          runbook_url: docs/operations/backup-reference.md#backups-on-the-disks
 
       - alert: KvfsRestoreIsUnproven
         expr: max(kvfs_warnings{code="restore-fails"}) > 0 or max(kvfs_restore_rehearsal_age_seconds) > 172800
@@ -265,7 +265,7 @@ groups:
         annotations:
           summary: The rehearsal of a restore from the disks fails, or has not worked for two days
           description: The loss of the data directories could lose the store. `kvfs status` shows the cause.
-          runbook_url: docs/operations/recover.md#the-rehearsal
+          runbook_url: docs/operations/backup-reference.md#the-rehearsal
 
       - alert: KvfsCoordinatorRolledBack
         expr: max(kvfs_coord_rolled_back) > 0
@@ -284,7 +284,7 @@ groups:
         annotations:
           summary: A mirror or a webhook is behind, or has left out changes
           description: The copy is out of date, or events wait. `kvfs status` shows which, and why.
-          runbook_url: docs/operations/repair.md#warnings
+          runbook_url: docs/operations/warnings.md
 
       - alert: KvfsHistoryFull
         expr: max(kvfs_warnings{code="history-full"}) > 0
@@ -293,4 +293,4 @@ groups:
         annotations:
           summary: The history of a bucket is near its limit
           description: At the limit, it loses its oldest changes, or the bucket refuses writes.
-          runbook_url: docs/operations/restore.md#limits
+          runbook_url: docs/operations/history-reference.md#limits-of-a-history

@@ -9,6 +9,7 @@ mod docs;
 mod files;
 mod fuzz;
 mod lint;
+mod manual;
 mod markdown;
 mod needs;
 mod nightly;

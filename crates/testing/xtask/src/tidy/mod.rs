@@ -11,6 +11,7 @@ mod leftovers;
 mod lengths;
 mod links;
 mod machine;
+mod manual;
 mod purity;
 mod quotes;
 mod source;
@@ -54,6 +55,7 @@ const RULES: &[Rule] = &[
     lengths::check,
     links::check,
     machine::check,
+    manual::check,
     quotes::check,
 ];
 

@@ -1,0 +1,31 @@
+//! Reads the contents of the manual from its index, for tidy and for the site.
+
+use crate::markdown::resolve;
+
+/// The index. Each part is a heading with a list of links.
+pub const INDEX: &str = "docs/operations/README.md";
+
+/// A page that the index lists.
+pub struct Entry<'a> {
+    pub part: &'a str,
+    pub title: &'a str,
+    /// Path relative to the root.
+    pub path: String,
+}
+
+/// Returns the pages in the order of `index`.
+pub fn entries(index: &str) -> Vec<Entry<'_>> {
+    let mut part = "";
+    let mut entries = Vec::new();
+    for line in index.lines() {
+        part = line.strip_prefix("## ").unwrap_or(part);
+        entries.extend(entry(part, line));
+    }
+    entries
+}
+
+fn entry<'a>(part: &'a str, line: &'a str) -> Option<Entry<'a>> {
+    let (title, rest) = line.strip_prefix("- [")?.split_once("](")?;
+    let path = resolve(INDEX, rest.split_once(')')?.0)?;
+    Some(Entry { part, title, path })
+}

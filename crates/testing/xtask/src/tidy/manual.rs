@@ -1,0 +1,80 @@
+//! Checks that the index lists each page of the manual, and that the manual is about `kvfs server`.
+//!
+//! A server ignores the settings of other roles. So an example with `kvfs up` can pass its test,
+//! and still give a reader no TLS or no backup.
+
+use super::Finding;
+use super::tree::Tree;
+use crate::manual::{INDEX, entries};
+
+/// Pages outside of the manual's directory that operators follow too.
+const ALSO: [&str; 3] = ["README.md", "README.ko.md", "docs/s3.md"];
+
+/// The generated page with all commands, including those of other roles.
+const COMMANDS: &str = "docs/operations/command-reference.md";
+
+const PREFIXES: [&str; 4] = ["UP_", "EDGE_", "COORD_", "DN_"];
+
+/// Finds pages that the index lacks, and advice for other roles outside of the appendix.
+pub fn check(tree: &Tree) -> Vec<Finding> {
+    let listed = entries(tree.files.get(INDEX).map_or("", String::as_str));
+    let mut findings = Vec::new();
+    for (path, text) in &tree.files {
+        let is_manual = path.starts_with("docs/operations/") && path.ends_with(".md");
+        let entry = listed.iter().find(|it| it.path == *path);
+        if is_manual && entry.is_none() && path != INDEX {
+            let what = "the index of the manual lacks this page";
+            findings.push(Finding::error(path, 1, what, format!("Add it to {INDEX}.")));
+        }
+
+        let is_exempt = path == COMMANDS || entry.is_some_and(|it| it.part == "Appendix");
+        if is_exempt || !(is_manual || ALSO.contains(&path.as_str())) {
+            continue;
+        }
+        for (at, line) in text.lines().enumerate() {
+            if let Some(word) = of_another_role(line) {
+                let what = format!("`{word}` does not apply to `kvfs server`");
+                let remedy = "Use `kvfs server`, 9000 and `KVFS_…`, or move this to the appendix.";
+                findings.push(Finding::error(path, at + 1, what, remedy));
+            }
+        }
+    }
+    findings
+}
+
+/// Returns a command, port or variable in `line` that belongs to another role.
+fn of_another_role(line: &str) -> Option<&str> {
+    let is_separator = |it: char| !it.is_ascii_alphanumeric() && it != '_';
+    let words: Vec<&str> = line.split(is_separator).collect();
+    if words.windows(2).any(|pair| pair == ["kvfs", "up"]) {
+        return Some("kvfs up");
+    }
+    words
+        .into_iter()
+        .find(|word| *word == "8000" || PREFIXES.iter().any(|it| word.starts_with(*it)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::tidy::tree::planted;
+
+    #[test]
+    fn other_roles_belong_in_the_appendix() {
+        let index = "## Use\n- [A](a.md)\n## Appendix\n- [B](b.md)\n";
+        let table = [
+            ("docs/operations/a.md", "kvfs up &", 1),
+            ("docs/operations/a.md", "http://host:8000/", 1),
+            ("docs/operations/a.md", "set `EDGE_UI`", 1),
+            ("docs/operations/a.md", "kvfs uploads BACKUP_DIR 18000", 0),
+            ("docs/operations/b.md", "kvfs up", 0),
+            ("docs/operations/unlisted.md", "", 1),
+            ("docs/book/a.md", "kvfs up", 0),
+            ("README.md", "kvfs up", 1),
+        ];
+        for (path, text, findings) in table {
+            let tree = planted(&[], &[(INDEX, index), (path, text)]);
+            assert_eq!(check(&tree).len(), findings, "{path}: {text}");
+        }
+    }
+}

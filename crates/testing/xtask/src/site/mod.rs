@@ -1,4 +1,4 @@
-//! `cargo xtask docs --site`: makes a website of the book and of all other pages, with mdBook.
+//! `cargo xtask docs --site`: makes a website of the manual, the book and all other pages.
 //!
 //! | Module | Contents |
 //! |---|---|

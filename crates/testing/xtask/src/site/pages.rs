@@ -10,6 +10,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::docs::Origin;
+use crate::manual::{self, Entry};
 use crate::markdown::{replace_links, replace_prose, resolve};
 
 /// Texts of files by their paths.
@@ -73,8 +74,11 @@ pub fn convert(files: &Files) -> Files {
     site.insert(LIST.into(), list(files));
     // mdBook does not show its summary as a page, but other pages have links to it.
     let summary = &site[CONTENTS];
-    let summary = summary.replacen("\n# ", &format!("\n[Contents]({CONTENTS})\n\n# "), 1);
-    let summary = summary.replacen("\n---\n", &format!("{}\n---\n", reference(files)), 1);
+    let listed = manual::entries(files.get(manual::INDEX).map_or("", String::as_str));
+    let before = format!("\n[Contents]({CONTENTS})\n{}\n# ", manual_summary(&listed));
+    let after = format!("{}\n---\n", reference(files, &listed));
+    let summary = summary.replacen("\n# ", &before, 1);
+    let summary = summary.replacen("\n---\n", &after, 1);
     site.insert("SUMMARY.md".into(), summary);
     site
 }
@@ -165,11 +169,27 @@ fn link_files(files: &Files, up: &str, line: &str) -> String {
     parts.join("`")
 }
 
-/// Returns the part of the summary with the pages that are not in the book, by title.
-fn reference(files: &Files) -> String {
+/// Returns the parts of the summary with the manual, in the order of its index.
+fn manual_summary(listed: &[Entry<'_>]) -> String {
+    let mut summary = format!("\n[The manual]({})\n", place(manual::INDEX));
+    let mut part = "";
+    for entry in listed {
+        if entry.part != part {
+            part = entry.part;
+            summary += &format!("\n# Manual: {part}\n\n");
+        }
+        summary += &format!("- [{}]({})\n", entry.title, place(&entry.path));
+    }
+    summary
+}
+
+/// Returns the part of the summary with the pages that are in neither the book nor the manual.
+fn reference(files: &Files, listed: &[Entry<'_>]) -> String {
+    let is_manual = |path: &str| path == manual::INDEX || listed.iter().any(|it| it.path == path);
     let pages = files
         .iter()
-        .filter(|(path, _)| path.ends_with(".md") && !path.starts_with(BOOK));
+        .filter(|(path, _)| path.ends_with(".md") && !path.starts_with(BOOK))
+        .filter(|(path, _)| !is_manual(path.as_str()));
     let mut pages: Vec<_> = pages
         .map(|(path, text)| {
             let title = text.lines().find_map(|line| line.strip_prefix("# "));
@@ -178,7 +198,7 @@ fn reference(files: &Files) -> String {
         .collect();
     // The first page of a directory is `adr/` here, so it comes before the others.
     pages.sort();
-    let mut summary = "\n# Reference\n\n".to_string();
+    let mut summary = "\n# Design and development\n\n".to_string();
     for (path, title) in pages {
         let (indentation, path) = match path.split_once('/') {
             Some((_, "")) => ("", format!("{path}index.md")),
@@ -270,6 +290,16 @@ End.
         let files = files.into();
         assert_eq!(convert(&files)["page.md"], expected);
         assert_eq!(stories(&files).first().unwrap().name, "x");
+    }
+
+    #[test]
+    fn summary_has_each_page_of_the_manual_once() {
+        let site = convert(&tree::files(&crate::root().unwrap()).unwrap());
+        let summary = &site["SUMMARY.md"];
+        assert!(summary.contains("# Manual: Start\n\n- [Install](operations/install.md)\n"));
+        for page in ["(operations/index.md)", "(operations/tls.md)", "(s3.md)"] {
+            assert_eq!(summary.matches(page).count(), 1, "{page}");
+        }
     }
 
     #[test]

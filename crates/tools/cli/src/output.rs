@@ -1,5 +1,6 @@
 //! Output of commands: text for people, or one JSON value for programs.
 
+pub(crate) mod manual;
 pub mod progress;
 mod table;
 pub mod terminal;

@@ -117,6 +117,9 @@ fn warnings(out: &mut dyn Write, status: &ClusterStatus, verdict: &Verdict) -> i
         if !is_implied {
             let text = warning.text.strip_suffix(&next).unwrap_or(&warning.text);
             writeln!(out, "warning   {}", OneLine(text))?;
+            if let Some((_, code)) = WarningCode::ALL.into_iter().find(|it| it.0 == warning.code) {
+                crate::output::manual::link(out, code)?;
+            }
         }
     }
     servers::next(out, verdict)

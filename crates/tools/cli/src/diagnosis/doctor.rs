@@ -4,6 +4,7 @@ use anyhow::{Result, ensure};
 use api::endpoints::DOCTOR;
 use clap::Args;
 
+use crate::output::manual;
 use crate::output::terminal::OneLine;
 use crate::session::Session;
 
@@ -32,6 +33,7 @@ impl Doctor {
                 if let Some(fix) = &it.fix {
                     writeln!(out, "          {}", OneLine(&fix.text))?;
                 }
+                manual::link(out, &it.code)?;
             }
             Ok(())
         })?;

@@ -1,0 +1,37 @@
+//! Links from warnings and findings to their sections in the manual.
+
+use std::io::{self, Write};
+
+use super::terminal::OneLine;
+
+/// The page that has an anchor for each code, as a path in the repository.
+const WARNINGS: &str = "docs/operations/warnings.md";
+
+/// Writes the link for a code such as `disk-failed`, indented to the text of its warning.
+pub(crate) fn link(out: &mut dyn Write, code: &str) -> io::Result<()> {
+    writeln!(out, "          see {WARNINGS}#{}", OneLine(code))
+}
+
+#[cfg(test)]
+mod tests {
+    use api::warning::WarningCode;
+
+    use super::*;
+
+    #[test]
+    fn each_code_has_a_section() {
+        let page = std::fs::read_to_string(format!("../../../{WARNINGS}")).unwrap();
+        let of_doctor = [
+            "certificate-expires",
+            "key-expires",
+            "bucket-public",
+            "bucket-not-restorable",
+            "data",
+            "not-checked",
+        ];
+        for code in WarningCode::ALL.into_iter().map(|it| it.1).chain(of_doctor) {
+            let anchor = format!("<a id=\"{code}\"></a>\n\n## ");
+            assert!(page.contains(&anchor), "{WARNINGS} lacks {code}");
+        }
+    }
+}

@@ -6,6 +6,8 @@ mod commands;
 mod help;
 #[cfg(test)]
 mod interface;
+#[cfg(test)]
+mod reference;
 mod runtime;
 mod settings;
 mod variables;

@@ -12,6 +12,7 @@ use bootstrap::settings::{Problem, SettingsError, Sources};
 use clap::{Arg, ArgMatches, Args, Command, Error, FromArgMatches};
 
 /// A setting of a role.
+#[derive(PartialEq, Eq)]
 pub struct Setting {
     /// Its environment variable without the prefix of the role: `ADDR` for `DN_ADDR`.
     pub name: &'static str,
@@ -489,11 +490,17 @@ pub fn sources(config: Option<&Path>) -> Result<Sources> {
 mod tests {
     use super::*;
 
-    /// Page with the tables of all settings.
+    /// Page with the settings of a server.
     const PAGE: &str = "../../docs/operations/settings.md";
 
-    /// Returns the table of a role for the settings page.
+    /// Page with those of the other roles.
+    const ROLES_PAGE: &str = "../../docs/operations/role-settings.md";
+
+    /// Returns the table of a role for its page. It only names settings that equal a server's.
     fn table(role: &Role) -> String {
+        let (shared, own): (Vec<&Setting>, Vec<&Setting>) = role.all().partition(|setting| {
+            role.prefix != SERVER.prefix && SERVER.all().any(|it| it == *setting)
+        });
         let mut table = String::from(
             "| Flag | Environment | TOML | Default | Meaning |\n|---|---|---|---|---|\n",
         );
@@ -502,7 +509,7 @@ mod tests {
             flag,
             default,
             help,
-        } in role.all()
+        } in own
         {
             let code = |text: &str| match text {
                 "" => "–".to_string(),
@@ -517,6 +524,11 @@ mod tests {
             let (variable, default) = (role.variable(name), code(default));
             table += &format!("| {flag} | `{variable}` | `{toml}` | {default} | {help} |\n");
         }
+        if !shared.is_empty() {
+            let names: Vec<_> = shared.iter().map(|it| role.variable(it.name)).collect();
+            let names = names.join("`, `");
+            table += &format!("\nThe same as [in a server](settings.md#kvfs-server): `{names}`.\n");
+        }
         table
     }
 
@@ -524,20 +536,26 @@ mod tests {
     /// them.
     #[test]
     fn settings_page_contains_the_declared_settings() {
-        let before = std::fs::read_to_string(PAGE).unwrap();
+        check_page(PAGE, &[SERVER]);
+        check_page(ROLES_PAGE, &[UP, DN, COORD, EDGE]);
+    }
+
+    fn check_page(path: &str, roles: &[Role]) {
+        let before = std::fs::read_to_string(path).unwrap();
         let mut page = before.clone();
-        for role in [SERVER, UP, DN, COORD, EDGE] {
+        for role in roles {
             let begin = format!("<!-- settings of {} -->\n", role.prefix);
             let start = page.find(&begin).unwrap() + begin.len();
             let end = start + page[start..].find("<!-- end -->").unwrap();
-            page.replace_range(start..end, &format!("\n{}\n", table(&role)));
+            page.replace_range(start..end, &format!("\n{}\n", table(role)));
         }
         if std::env::var_os("KVFS_UPDATE").is_some() {
-            std::fs::write(PAGE, &page).unwrap();
+            std::fs::write(path, &page).unwrap();
+            return;
         }
         assert!(
             page == before,
-            "{PAGE} is outdated: run this test again with KVFS_UPDATE=1, and commit the page"
+            "{path} is outdated: run this test again with KVFS_UPDATE=1, and commit the page"
         );
     }
 

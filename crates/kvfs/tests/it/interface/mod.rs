@@ -32,8 +32,14 @@ fn json_fields_exit_codes_and_metrics_match_the_list() {
     let try_again = api::poison::EXIT_TRY_AGAIN;
     items.insert(format!("exit {try_again} disk of the metadata is full"));
 
+    // The help of metrics goes into the manual, and is no part of the interface.
+    let (help, items): (BTreeSet<String>, BTreeSet<String>) = items
+        .into_iter()
+        .partition(|it| it.starts_with(monitoring::HELP));
+
     // A step that has failed explains why its items are gone.
     eprintln!("{}", failures.join("\n"));
     list::check(&["json", "exit", "metric"], &items);
     assert!(failures.is_empty(), "steps of the script have failed");
+    monitoring::check_page(&help, &items);
 }

@@ -6,6 +6,7 @@ use harness::Deadline;
 use serde_json::Value;
 
 use super::cluster::Cluster;
+use super::monitoring::HELP;
 
 /// Runs all steps and adds what they show to `items`. Returns a message for each that has failed.
 pub fn run(script: &str, cluster: &mut Cluster, items: &mut BTreeSet<String>) -> Vec<String> {
@@ -51,6 +52,8 @@ fn step(line: &str, cluster: &mut Cluster, items: &mut BTreeSet<String>) -> Resu
             let text = String::from_utf8_lossy(&body);
             let metrics = text.lines().filter_map(|line| line.strip_prefix("# TYPE "));
             items.extend(metrics.map(|metric| format!("metric {rest} {metric}")));
+            let help = text.lines().filter(|line| line.starts_with(HELP));
+            items.extend(help.map(String::from));
         }
         "start" => {
             let (name, command) = split(rest, ": ");

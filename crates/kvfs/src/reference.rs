@@ -1,0 +1,79 @@
+//! Compares the manual's reference of commands with the command line. `KVFS_UPDATE=1` writes it.
+//!
+//! It does not copy the output of `--help`, which shows the values of this machine's variables.
+
+use clap::{Arg, Command, CommandFactory};
+
+use crate::args::Cli;
+
+const PAGE: &str = "../../docs/operations/command-reference.md";
+
+/// Everything after this line is generated.
+const MARKER: &str = "<!-- commands -->\n";
+
+#[test]
+fn command_page_contains_all_commands() {
+    let before = std::fs::read_to_string(PAGE).unwrap();
+    let (introduction, _) = before.split_once(MARKER).unwrap();
+    let page = format!("{introduction}{MARKER}{}", section("kvfs", &Cli::command()));
+    if std::env::var_os("KVFS_UPDATE").is_some() {
+        std::fs::write(PAGE, page).unwrap();
+    } else {
+        assert!(page == before, "{PAGE} is outdated: use KVFS_UPDATE=1");
+    }
+}
+
+/// Describes `command`, which users call as `path`, and its subcommands.
+fn section(path: &str, command: &Command) -> String {
+    let level = if path.matches(' ').count() > 1 {
+        "###"
+    } else {
+        "##"
+    };
+    let about = prose(command.get_long_about().or(command.get_about()));
+    let mut text = format!("\n{level} `{path}`\n\n{about}\n");
+
+    let arguments = command.get_arguments().filter(|it| !it.is_hide_set());
+    let rows: String = arguments.map(row).collect();
+    if !rows.is_empty() {
+        text += &format!("\n| Argument | Meaning |\n|---|---|\n{rows}");
+    }
+    if let Some(notes) = command.get_after_help() {
+        text += &format!("\n```text\n{notes}\n```\n");
+    }
+
+    for verb in command.get_subcommands().filter(|it| !it.is_hide_set()) {
+        text += &section(&format!("{path} {}", verb.get_name()), verb);
+    }
+    text
+}
+
+fn row(argument: &Arg) -> String {
+    let mut name: Vec<String> = Vec::new();
+    name.extend(argument.get_short().map(|it| format!("-{it}")));
+    name.extend(argument.get_long().map(|it| format!("--{it}")));
+    let mut meaning = prose(argument.get_help()).replace('\n', " ");
+
+    if argument.get_action().takes_values() {
+        name.push(argument.get_value_names().unwrap_or_default().join(" "));
+        let values = argument.get_possible_values();
+        let values: Vec<&str> = values.iter().map(|it| it.get_name()).collect();
+        if !values.is_empty() {
+            meaning += &format!(". One of: {}", values.join(", "));
+        }
+        let default = argument.get_default_values().first();
+        if let Some(default) = default.filter(|it| !it.is_empty()) {
+            meaning += &format!(". Default: `{}`", default.to_string_lossy());
+        }
+    }
+    if let Some(variable) = argument.get_env() {
+        meaning += &format!(". Variable: `{}`", variable.to_string_lossy());
+    }
+
+    let [name, meaning] = [name.join(" "), meaning].map(|it| it.replace('|', "\\|"));
+    format!("| `{name}` | {meaning} |\n")
+}
+
+fn prose(text: Option<&impl ToString>) -> String {
+    text.map(ToString::to_string).unwrap_or_default()
+}

@@ -66,12 +66,12 @@ const OBJECTS: &[Setting] = &[
     setting("CHUNK_MODE", "chunk-mode", "fixed",
         "Chunking of bodies: `fixed`, or `cdc` for content-defined chunks"),
     setting("PLACEMENT_PREFER", "placement-prefer-class", "",
-        "Storage class for new objects, if it has enough nodes"),
+        "Storage class for new objects, if it has enough disks"),
     setting("BODY_BUDGET", "", "268435456",
         "Memory for the bodies of all requests, in bytes: at least 32 MiB, of which 1/16 is kept \
         for small requests"),
     setting("MASTER_KEY_FILE", "", "",
-        "File with the root of the encryption keys, in place of the cluster secret. Its first key \
+        "File with the master key of the KMS keys, in place of the cluster secret. Its first key \
         encrypts, and all decrypt"),
     setting("ENCRYPT_NEW_BUCKETS", "", "false", "Whether each new bucket encrypts its objects"),
 ];
@@ -79,10 +79,10 @@ const OBJECTS: &[Setting] = &[
 #[rustfmt::skip]
 const COORDINATOR: &[Setting] = &[
     setting("REBALANCE_AFTER", "", "30s",
-        "Time without a change of the nodes after which chunks move to the nodes that placement \
+        "Time without a change of the disks after which chunks move to the disks that placement \
         wants"),
     setting("SCRUB_PERIOD", "", "336h",
-        "Time in which all files on the nodes are read and verified once; 0s switches that off"),
+        "Time in which all files on the disks are read and verified once; 0s switches that off"),
     setting("BUCKET_METRICS", "", "false",
         "Whether /metrics shows the name, the usage and the quota of each bucket"),
     setting("REPAIR_RATE", "", "134217728",
@@ -90,24 +90,24 @@ const COORDINATOR: &[Setting] = &[
         switches both off"),
     setting("REPAIR_CONCURRENCY", "", "8",
         "Files that repairs create on each disk at the same time, 1 to 32. Each needs up to \
-        32 MiB of memory on its new node"),
+        32 MiB of memory on its new server"),
     setting("REBALANCE_CONCURRENCY", "", "2",
         "Files that moves create on each disk at the same time, 1 to 32"),
     setting("GC_INTERVAL", "", "5s", "Interval between two garbage collections"),
     setting("SWEEP_INTERVAL", "", "10m",
-        "Interval between two comparisons of a node's files with the metadata"),
+        "Interval between two comparisons of a disk's files with the metadata"),
     setting("SWEEP_DELAY", "", "1h",
         "Time for which a chunk must have been without a record before it is deleted. No delay \
-        while a node is short of room"),
+        while a disk is short of room"),
     setting("SNAPSHOT_DIR", "snapshot-dir", "", "Directory for scheduled backups of the metadata"),
     setting("SNAPSHOT_INTERVAL", "", "1h", "Interval between two backups; 0 for none"),
     setting("SNAPSHOT_KEEP", "", "7", "Number of backups to keep"),
     setting("LOG_KEEP", "", "15m",
-        "Time for which log entries are kept for coordinators that lag, up to 2 GiB. One that \
+        "Time for which log entries are kept for servers that lag, up to 2 GiB. One that \
         lags further is sent a snapshot"),
     setting("TABLE_CACHE_BYTES", "", "33554432",
         "Memory for pages of the metadata, at least 1048576. The system caches further ones"),
-    setting("WAL_PATH", "wal-path", "", "File for the audit log: all changes as lines of JSON"),
+    setting("WAL_PATH", "wal-path", "", "File for the metadata change log, in lines of JSON"),
 ];
 
 /// Largest value of `REPAIR_CONCURRENCY` and `REBALANCE_CONCURRENCY`. It limits their memory to
@@ -119,7 +119,7 @@ pub const MAX_CONCURRENCY: usize = 32;
 pub const ELECTION: &[Setting] = &[
     setting("ELECTION_HB_INTERVAL", "", "100ms",
         "Interval between two heartbeats in a group, 10ms to 10s. Must be longer than a round trip \
-        between the coordinators"),
+        between the servers"),
     setting("ELECTION_TIMEOUT_MIN", "", "300ms",
         "Shortest election timeout, up to 1m. If it is unset, at least three heartbeat intervals"),
     setting("ELECTION_TIMEOUT_MAX", "", "600ms",
@@ -127,23 +127,23 @@ pub const ELECTION: &[Setting] = &[
 ];
 
 const REPAIR_AFTER: &str =
-    "Time without an answer after which the replicas of a node are created again on other nodes";
+    "Time without an answer after which the replicas of a disk are created again on other disks";
 const GC_DELAY: &str =
-    "Time for which garbage is kept for backups. No delay while a node is short of room";
+    "Time for which garbage is kept for backups. No delay while a disk is short of room";
 const NODE_BACKUPS: &str = "Shortest interval between two full backups of the metadata to the \
-                            data nodes; 0s for none. In between, the log goes there every 10 s";
+                            disks; 0s for none. In between, the log goes there every 10 s";
 const RESERVE: Setting = setting(
     "RESERVE_BYTES",
     "",
     "-1",
-    "Bytes that each data node keeps free; -1 means 1 GiB, but between 2 % and 10 % of the disk",
+    "Bytes that each disk keeps free; -1 means 1 GiB, but between 2 % and 10 % of the disk",
 );
 
 const SEGMENTS: Setting = setting(
     "SEGMENTS",
     "",
     "true",
-    "Whether data nodes write new chunks of up to 1 MiB into shared files, which is faster. \
+    "Whether servers write new chunks of up to 1 MiB into shared files, which is faster. \
     Existing chunks stay where they are",
 );
 
@@ -161,13 +161,13 @@ const S3: &[Setting] = &[
     setting("S3_AUDIT_REQUIRED", "", "false",
         "Whether requests are refused while the audit log cannot be written"),
     setting("OIDC_CA_FILE", "", "",
-        "PEM file with the authorities of the certificates of OIDC providers. Without it, those of \
+        "PEM file with the CAs of the certificates of OIDC providers. Without it, those of \
         the system"),
     setting("OIDC_TOKEN_FILE", "", "",
         "File with a token of the server's service account. Its issuer gets it if that refuses to \
         show its keys otherwise"),
     setting("WEBHOOK_CA_FILE", "", "",
-        "PEM file with the authorities of the certificates of webhooks. Without it, those of the \
+        "PEM file with the CAs of the certificates of webhooks. Without it, those of the \
         system"),
     setting("S3_DAY", "", "24h", "Length of a day in lifecycle rules. Shorter days are for tests"),
     setting("TRUSTED_PROXIES", "", "",
@@ -228,7 +228,7 @@ pub const SERVER: Role = Role {
             "The transit key that decrypts them, such as https://vault:8200/v1/transit/keys/kvfs"),
         setting("VAULT_TOKEN_FILE", "", "", "File with the token for Vault, read at each attempt"),
         setting("VAULT_CA_FILE", "", "",
-            "PEM file with the authorities of Vault's certificate. Without it, those of the \
+            "PEM file with the CAs of Vault's certificate. Without it, those of the \
             system"),
         setting("DEFAULT_HISTORY", "", "",
             "History of each new bucket, such as 7d. The store keeps the value until a server \

@@ -82,7 +82,10 @@ const IGNORED: &[(&str, &str)] = &[
         "EDGE_URLKEY_PRIMARY_KID",
         "only commands read it; `kvfs urlkey rotate` changes the primary key",
     ),
-    ("EDGE_WAL_DIR", "EDGE_WAL_PATH names the audit log"),
+    (
+        "EDGE_WAL_DIR",
+        "EDGE_WAL_PATH names the metadata change log",
+    ),
     (
         "COORD_DN_IO",
         "coordinators always read from and write to data nodes",

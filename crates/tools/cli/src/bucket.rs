@@ -39,7 +39,7 @@ pub enum Bucket {
     Redundancy(Policy),
     /// Give the existing objects of a bucket the redundancy of its policy, in the background.
     Rewrite(rewrite::Rewrite),
-    /// List the buckets, with their settings and your rights.
+    /// List the buckets, with their settings and your permissions.
     List,
     /// Show who has access to a bucket, and what protects its objects.
     Info(info::Info),
@@ -95,7 +95,7 @@ impl Bucket {
 /// Show how a bucket's objects are stored. With options, change it.
 #[derive(Args)]
 #[command(after_help = "\
-Requests can name other values. What neither the request nor the policy names is as each gateway \
+Requests can name other values. What neither the request nor the policy names is as each server \
 is configured. The policy applies to new objects; `kvfs bucket rewrite` applies it to the others.
 Examples:
   kvfs bucket redundancy photos                     show it
@@ -105,7 +105,7 @@ Examples:
 pub struct Policy {
     /// Name of the bucket.
     bucket: String,
-    /// Erasure coding with K data and M parity shards, as in `4+2`. M nodes may fail.
+    /// Erasure coding with K data and M parity shards, as in `4+2`. M disks may fail.
     #[arg(long, value_name = "K+M", conflicts_with = "copies")]
     ec: Option<String>,
     /// Number of copies of each chunk.

@@ -47,7 +47,7 @@ pub(crate) struct NowhereToKeep;
 impl std::fmt::Display for NowhereToKeep {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str(
-            "no client file keeps the new secret: name --secret-file FILE, which is drawn \
+            "no client file keeps the new secret: name --secret-file FILE, which is generated \
         if it is not there",
         )
     }

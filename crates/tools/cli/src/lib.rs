@@ -124,11 +124,11 @@ pub enum Command {
     Heartbeat,
     /// Show whether this gateway accepts changes, or which one does.
     Role,
-    /// Show an object's record: its chunks, and the nodes that have them.
+    /// Show an object's record: its chunks, and the disks that have them.
     Inspect(cluster::insight::Inspect),
     /// Show whether the data is safe, and the state of the cluster.
     Status(cluster::status::Status),
-    /// Show what has happened: lost nodes, elections, new keys and buckets.
+    /// Show what has happened: lost disks, elections, new keys and buckets.
     Events(cluster::insight::Events),
     /// Save the address of a store and an access key, for all other commands.
     Login(session::login::Login),
@@ -171,7 +171,7 @@ pub enum Command {
     /// Metadata: back up, verify, restore, count.
     #[command(subcommand)]
     Meta(recovery::meta::Meta),
-    /// Compare a backup of the metadata with the files of all nodes.
+    /// Compare a backup of the metadata with the files of all disks.
     Fsck(recovery::fsck::Fsck),
     /// Write all readable objects of a stopped store as files.
     Recover(recovery::fsck::Recover),

@@ -30,7 +30,7 @@ pub(crate) struct OtherStore {
     /// Name the bucket in the path, also at AWS.
     #[arg(long, conflicts_with = "virtual_host")]
     path_style: bool,
-    /// CA of the other store, as a PEM file. Default: the authorities that this system trusts.
+    /// CA of the other store, as a PEM file. Default: the CAs that this system trusts.
     #[arg(long, value_name = "FILE")]
     ca: Option<PathBuf>,
     /// Repeat a request to the other store if no byte arrives for this time.

@@ -51,7 +51,7 @@ pub struct Access {
     /// Let this user read and write.
     #[arg(long, value_name = "USER")]
     write: Vec<String>,
-    /// Remove the rights of this user, or of the `public`.
+    /// Remove the permissions of this user, or of the `public`.
     #[arg(long, value_name = "USER")]
     remove: Vec<String>,
 }
@@ -200,7 +200,7 @@ impl Access {
             .find_map(|it| find(it))
         {
             let fix = match it.kind {
-                HolderKind::User => "`kvfs user detach` takes the rights of a user away",
+                HolderKind::User => "`kvfs user detach` removes the permissions of a user",
                 _ => "Change that in the console, or with `aws s3api`",
             };
             let Holder { name, text, .. } = it;
@@ -253,7 +253,7 @@ impl Access {
             } else if user != PUBLIC && !exists && !user.starts_with(USER) {
                 eprintln!(
                     "warning: there is no user {user}. Whoever gets a key with this name gets \
-                     this right"
+                     this permission"
                 );
             }
         }

@@ -14,7 +14,7 @@ use crate::session::Session;
 /// Show which websites may use a bucket (CORS). With options, change it.
 #[derive(Args)]
 #[command(after_help = "\
-CORS grants no right. Each request still needs a signature, or a public bucket.
+CORS grants no permission. Each request still needs a signature, or a public bucket.
 Examples:
   kvfs bucket cors photos --allow https://app.example.org
   kvfs bucket cors photos --allow '*' --methods GET,HEAD

@@ -12,7 +12,7 @@ use crate::session::Session;
 /// Encrypt all new objects of a bucket.
 #[derive(Args)]
 #[command(after_help = "\
-Existing objects stay as they are; a copy onto itself encrypts one. If the root of the keys is \
+Existing objects stay as they are; a copy onto itself encrypts one. If the master key is \
 lost, so are the objects: `kvfs kms list` names it.
 Examples:
   kvfs bucket encrypt docs                  with the key `default`
@@ -21,7 +21,7 @@ Examples:
 pub struct Encrypt {
     /// Name of the bucket.
     bucket: String,
-    /// Use this named key (SSE-KMS).
+    /// Use this KMS key (SSE-KMS).
     #[arg(long, value_name = "NAME", group = "action")]
     key: Option<String>,
     /// Stop encrypting new objects whose requests do not ask for it.

@@ -51,7 +51,7 @@ pub(super) async fn list(session: &mut Session<'_>) -> Result<()> {
         }
     }
     session.show(&buckets, |out, buckets| {
-        let mut table = Table::new(&[Left("BUCKET"), Left("SETTINGS"), Left("YOUR RIGHTS")]);
+        let mut table = Table::new(&[Left("BUCKET"), Left("SETTINGS"), Left("YOUR PERMISSIONS")]);
         for it in buckets {
             table.row(&[&it.name, &badges(it), &it.own.text]);
         }

@@ -16,7 +16,7 @@ use crate::session::Session;
 /// Show the rules that delete objects of a bucket. With options, add or replace a rule.
 #[derive(Args)]
 #[command(after_help = "\
-Each prefix has one rule. Gateways apply the rules once an hour.
+Each prefix has one rule. Servers apply the rules once an hour.
 Examples:
   kvfs bucket lifecycle logs                            show the rules
   kvfs bucket lifecycle logs --expire 30                delete objects after 30 days

@@ -33,7 +33,7 @@ pub struct Lock {
 
 #[derive(Clone, Copy, ValueEnum)]
 enum LockMode {
-    /// Users with the right s3:BypassGovernanceRetention.
+    /// Users with the permission s3:BypassGovernanceRetention.
     Governance,
     /// Nobody, not even the root key.
     Compliance,

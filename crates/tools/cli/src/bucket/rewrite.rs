@@ -24,7 +24,7 @@ const NEW_BACKUP: &str = "earlier backup files cannot restore rewritten objects:
 /// Give the existing objects of a bucket the redundancy of its policy, in the background.
 #[derive(Args)]
 #[command(after_help = "\
-A gateway writes each object again, also old versions and those in the history, unless it has this \
+A server writes each object again, also old versions and those in the history, unless it has this \
 redundancy already. Objects \
 stay readable, and keep their entity tags, times, version ids, locks and encryption. The old \
 copies are deleted like those of deleted objects. Earlier backup files of the metadata know only \

@@ -64,7 +64,7 @@ pub async fn role(session: &mut Session<'_>) -> Result<()> {
     })
 }
 
-/// Show what has happened: lost nodes, elections, new keys and buckets.
+/// Show what has happened: lost disks, elections, new keys and buckets.
 #[derive(Args)]
 #[command(after_help = "\
 The store keeps the newest 10,000 events.
@@ -110,7 +110,7 @@ impl Events {
     }
 }
 
-/// Show an object's record: its chunks, and the nodes that have them.
+/// Show an object's record: its chunks, and the disks that have them.
 #[derive(Args)]
 #[command(after_help = "Example: kvfs inspect photos/cat.jpg")]
 pub struct Inspect {

@@ -27,7 +27,7 @@ pub enum Repair {
     #[command(after_help = "\
 Examples:
   kvfs repair plan                              what is left to do
-  kvfs repair plan --drain dn3:8080             what would move if this node had to go
+  kvfs repair plan --drain 3.a.kvfs:9002        what would move if this disk had to go
   kvfs repair plan --lose dn1:8080 --lose dn2:8080
   kvfs repair plan --add dn7:8080")]
     Plan(Plan),
@@ -57,20 +57,20 @@ Examples:
     },
     /// Compare and read all files now, repair what is missing, and say whether the data is safe.
     ///
-    /// Reads every byte on all nodes. Exit codes as for `kvfs status --check`.
+    /// Reads every byte on all disks. Exit codes as for `kvfs status --check`.
     Check,
 }
 
 /// Changes of the nodes to plan for.
 #[derive(Args, Default)]
 pub struct Plan {
-    /// A node that would be drained.
+    /// A disk that would be drained.
     #[arg(long, value_name = "HOST:PORT")]
     drain: Vec<String>,
-    /// A node that would be lost.
+    /// A disk that would be lost.
     #[arg(long, value_name = "HOST:PORT")]
     lose: Vec<String>,
-    /// A node that would be added.
+    /// A disk that would be added.
     #[arg(long, value_name = "HOST:PORT")]
     add: Vec<String>,
     /// Show each file, at most the first thousand.
@@ -244,6 +244,6 @@ fn check_state(report: &DataReport) -> String {
             human(check.all_bytes)
         ),
         CheckState::Repairing => format!("repairing: {} to copy", human(report.copy_bytes)),
-        _ => "comparing the files of all nodes with the metadata".into(),
+        _ => "comparing the files of all disks with the metadata".into(),
     }
 }

@@ -26,7 +26,7 @@ const SHOWN_READERS: usize = 10;
 #[derive(Args)]
 #[command(after_help = "\
 The first line answers the question \"is my data safe?\":
-  safe        every chunk has all its copies, and all nodes were compared with the metadata
+  safe        every chunk has all its copies, and all disks were compared with the metadata
   reduced     everything can be read, but copies are missing
   unprotected the store has one disk, so each chunk has one copy; --check calls this reduced
   unreadable  some objects cannot be read at present

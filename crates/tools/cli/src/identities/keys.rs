@@ -38,7 +38,7 @@ account read a bucket of another one.")]
         user: String,
         #[command(flatten)]
         existing: Existing,
-        /// Take over the users, roles, buckets and rights of an earlier account with this name.
+        /// Take over the users, roles, buckets and permissions of a former account of this name.
         #[arg(long)]
         inherit: bool,
     },
@@ -60,7 +60,7 @@ account read a bucket of another one.")]
         /// The access key id.
         id: String,
     },
-    /// Remove a key for good. The buckets, objects and rights of its account remain, and a later
+    /// Remove a key for good. The buckets, objects and permissions of its account stay. A later
     /// key with the same name gets them. `kvfs account remove` prevents that.
     Remove {
         /// The access key id.
@@ -243,7 +243,7 @@ async fn remove(session: &mut Session<'_>, id: &str) -> Result<()> {
     {
         eprintln!(
             "warning: this was the last key of {user}. A later key with this name gets the same \
-             buckets and rights. `kvfs account remove {user}` prevents that"
+             buckets and permissions. `kvfs account remove {user}` prevents that"
         );
     }
     session.show(&json!({ "removed": id, "keys": keys }), |out, _| {

@@ -21,7 +21,7 @@ const MAX_KEY_FILE_BYTES: u64 = 64 << 10;
 /// Keys for server-side encryption: create, rotate, list, usage, disable, enable, rewrap.
 #[derive(Subcommand)]
 pub enum Kms {
-    /// List the keys, their roots, and whether this gateway can open them.
+    /// List the keys, their master keys, and whether this server can open them.
     List,
     /// Count the objects that need each version of a key, also in histories. Reads all metadata.
     Usage {
@@ -51,13 +51,13 @@ pub enum Kms {
     },
     /// Write a file with a master key that only Vault or OpenBao can decrypt.
     Wrap(super::wrap::Wrap),
-    /// Protect all keys with another root. No object is rewritten.
+    /// Protect all keys with another master key. No object is rewritten.
     #[command(
-        after_help = "First give every gateway the MASTER_KEY_FILE, with the new key in its \
-        first line and any old one below. Older backups of the metadata still need the old root."
+        after_help = "First give each server KVFS_MASTER_KEY_FILE, with the new key in its \
+        first line and any old one below. Older backups of the metadata still need the old key."
     )]
     Rewrap {
-        /// The new root.
+        /// The new master key.
         #[arg(long)]
         root: NewRoot,
     },
@@ -68,7 +68,7 @@ pub enum Kms {
 pub enum NewRoot {
     /// The cluster secret.
     Cluster,
-    /// The first key in the gateway's MASTER_KEY_FILE.
+    /// The first key in the server's KVFS_MASTER_KEY_FILE.
     File,
 }
 
@@ -159,7 +159,8 @@ pub(crate) fn about_roots(keys: &NamedKeys) -> Option<String> {
         (false, true) => "a master key file",
         (true, true) => "the cluster secret, and a master key file",
     };
-    let mut text = format!("the root of the keys is {roots}; without it, the objects are lost");
+    let mut text =
+        format!("the KMS keys are encrypted with {roots}; without that, the objects are lost");
     if has(Root::Cluster) && keys.is_secret_with_data {
         text += "; the secret is in the data directory, so whoever has that can read them";
     }

@@ -35,12 +35,12 @@ const MAX_NAME: usize = 64;
 /// Providers for single sign-on and service accounts: add, list, remove.
 #[derive(Subcommand)]
 pub enum Oidc {
-    /// Let gateways contact a provider, and create roles for its groups or subjects.
+    /// Let servers contact a provider, and create roles for its groups or subjects.
     #[command(after_help = "\
-RIGHTS is a list with commas of: readonly, readwrite, admin, the name of a managed policy, \
+PERMISSIONS lists, with commas: readonly, readwrite, admin, the name of a managed policy, \
 read:BUCKET and write:BUCKET. The command can be repeated, and removes no role or right.
 In a GROUP or SUBJECT, * stands for any text, and \\* for the character itself.
-At the provider, allow the redirect URI https://YOUR-GATEWAY/ui/
+At the provider, allow the redirect URI https://YOUR-SERVER/ui/
 Examples:
   kvfs oidc add https://id.example.org --client-id kvfs --group storage-admins=admin
   kvfs oidc add https://kubernetes.example.org --client-id kvfs --no-console \\
@@ -48,7 +48,7 @@ Examples:
   kvfs oidc add https://token.actions.githubusercontent.com --client-id kvfs --no-console \\
       --subject 'repo:ORG/REPO:*=write:builds'")]
     Add(Add),
-    /// List the providers that gateways may contact.
+    /// List the providers that servers may contact.
     List,
     /// Remove a provider. All credentials that came from its tokens end. Its roles stay.
     Remove {
@@ -78,13 +78,13 @@ pub struct Add {
     #[arg(long)]
     no_console: bool,
     /// Create a role for the members of a group.
-    #[arg(long, value_name = "GROUP=RIGHTS")]
+    #[arg(long, value_name = "GROUP=PERMISSIONS")]
     group: Vec<String>,
     /// The claim that lists a person's groups. A nested one has dots: `realm_access.roles`.
     #[arg(long, value_name = "CLAIM", default_value = "groups")]
     groups_claim: String,
     /// Create a role for one subject, such as a service account.
-    #[arg(long, value_name = "SUBJECT=RIGHTS")]
+    #[arg(long, value_name = "SUBJECT=PERMISSIONS")]
     subject: Vec<String>,
 }
 
@@ -192,7 +192,7 @@ impl Add {
 
 impl<'a> Role<'a> {
     fn parse(claim: &'a str, text: &'a str, all: &[(String, String)]) -> Result<Self> {
-        let wrong = || format!("expected NAME=RIGHTS, such as staff=readonly, not {text:?}");
+        let wrong = || format!("expected NAME=PERMISSIONS, such as staff=readonly, not {text:?}");
         let (value, list) = text
             .rsplit_once('=')
             .filter(|it| !it.0.is_empty())
@@ -323,7 +323,7 @@ impl<'a> Role<'a> {
         if !others.is_empty() {
             let others = OneLine(others.join(", "));
             eprintln!(
-                "warning: the {role} also keeps these rights: {others}. Remove them in the \
+                "warning: the {role} also keeps these permissions: {others}. Remove them in the \
                  console, or with `aws iam`"
             );
         }

@@ -27,9 +27,9 @@ pub enum Urlkey {
     /// Add a key and sign new URLs with it. URLs that were signed with other keys stay valid.
     #[command(after_help = "\
 Examples:
-  kvfs urlkey rotate                        draws a secret and keeps it in the client file in use
+  kvfs urlkey rotate                        generates a secret, and keeps it in the client file
   kvfs urlkey rotate --kid v2 --secret-file v2.key
-                                            reads the secret there, or draws one and writes it there
+                                            reads the secret there, or generates the file
 
 The secret is shown nowhere. Remove the old key once the URLs that it signed have expired.")]
     Rotate {

@@ -24,7 +24,7 @@ use crate::session::Session;
 /// Users within your account: add, list, check, key, detach, revoke, remove.
 #[derive(Subcommand)]
 pub enum User {
-    /// Create a user and print its key, or add rights to an existing user.
+    /// Create a user and print its key, or add permissions to an existing user.
     #[command(after_help = "\
 Examples:
   kvfs user add loki --write logs --read assets
@@ -34,7 +34,7 @@ Examples:
   kvfs user add me --policy admin --policy operator            for all daily tasks
   kvfs user add app --write data --id ID --secret-file FILE    a key from another store")]
     Add(Add),
-    /// List the users with their groups, rights and keys.
+    /// List the users with their groups, permissions and keys.
     List,
     /// Show whether a user may do something, and which statement decides. The exit code is 0 if it
     /// may, and 1 if not.
@@ -61,12 +61,12 @@ Examples:
         #[command(flatten)]
         key: NewKey,
     },
-    /// Take rights away from a user.
+    /// Take permissions away from a user.
     #[command(group = clap::ArgGroup::new("what").required(true).multiple(true))]
     Detach {
         /// Name of the user.
         name: String,
-        /// Remove the right for this bucket or folder.
+        /// Remove the permission for this bucket or folder.
         #[arg(long, group = "what")]
         bucket: Vec<String>,
         /// Remove the user from this group.
@@ -375,7 +375,7 @@ async fn list(session: &mut Session<'_>, iam: &Iam) -> Result<()> {
 }
 
 fn table(out: &mut dyn Write, users: &[Shown]) -> io::Result<()> {
-    let mut table = Table::new(&[Left("USER"), Left("KEYS"), Left("RIGHTS")]);
+    let mut table = Table::new(&[Left("USER"), Left("KEYS"), Left("PERMISSIONS")]);
     for user in users {
         let buckets: BucketRights = user
             .buckets
@@ -454,7 +454,7 @@ async fn detach(
     let remove = |rights: &mut BucketRights| {
         for bucket in buckets {
             rights.remove(&rights::place(bucket)?).with_context(|| {
-                format!("the {user} has no right for {bucket}; `kvfs user list` shows its rights")
+                format!("the {user} has no permission for {bucket}; see `kvfs user list`")
             })?;
         }
         Ok(())
@@ -478,7 +478,7 @@ async fn detach(
         if user.inline(iam, name).await?.is_some() {
             user.set_inline(iam, name, None).await?;
         } else if found.is_empty() {
-            bail!("the {user} has no policy {name}; `kvfs user list` shows its rights");
+            bail!("the {user} has no policy {name}; `kvfs user list` shows its permissions");
         }
     }
     Ok(())

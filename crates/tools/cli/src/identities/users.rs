@@ -48,7 +48,7 @@ pub(crate) async fn warn_about_namesake(session: &Session<'_>, name: &str) {
         .any(|it| it.eq_ignore_ascii_case(name))
     {
         eprintln!(
-            "warning: this key is for a new account, and has none of the rights of the user \
+            "warning: this key is for a new account, and has no permission of the user \
              {name}. `kvfs user key {name}` creates one for that user"
         );
     }
@@ -67,7 +67,7 @@ pub(crate) async fn warn_about_earlier_rights(session: &Session<'_>, user: &str)
         shown += &format!(" and {} more", buckets.len() - MAX_SHOWN);
     }
     eprintln!(
-        "warning: this key gets the rights that the name {user} already has in these buckets: {}. \
+        "warning: this key gets the permissions that the name {user} has in these buckets: {}. \
          If it is for another person, remove it and choose another name",
         crate::output::terminal::OneLine(shown)
     );

@@ -36,7 +36,7 @@ pub struct VaultOptions {
     /// Read the token for Vault from this file.
     #[arg(long, env = "KVFS_VAULT_TOKEN_FILE", value_name = "FILE")]
     pub vault_token_file: Option<PathBuf>,
-    /// Trust the authorities in this PEM file, in place of those of the system.
+    /// Trust the CAs in this PEM file, in place of those of the system.
     #[arg(long, env = "KVFS_VAULT_CA_FILE", value_name = "FILE")]
     pub vault_ca_file: Option<PathBuf>,
     /// Use this file with wrapped master keys.

@@ -29,7 +29,7 @@ pub struct Sign {
     /// PATH, as an option. METHOD is GET by default.
     #[arg(long = "path", value_name = "PATH", conflicts_with = "path")]
     path_flag: Option<String>,
-    /// Text to print before the path, such as http://127.0.0.1:8000.
+    /// Text to print before the path, such as http://127.0.0.1:9000.
     #[arg(long, default_value = "")]
     base: String,
     /// Time for which the URL is valid.

@@ -28,20 +28,20 @@ struct Stopped {
     /// the metadata in TMPDIR.
     #[arg(long, value_name = "FILE")]
     meta: Option<PathBuf>,
-    /// The directories of all nodes. The nodes must not be running.
+    /// The directories `DISK/kvfs` of all disks. Their servers must not be running.
     #[arg(long = "node", value_name = "DIR", num_args = 1.., required = true)]
     nodes: Vec<PathBuf>,
 }
 
-/// Compare a backup of the metadata with the files of all nodes.
+/// Compare a backup of the metadata with the files of all disks.
 ///
 /// Reads every file and changes nothing. Exit codes: 0 if all replicas and shards are good, 10 if
 /// some are missing, 11 if objects or the newest changes in the backup cannot be read.
 #[derive(Args)]
 #[command(after_help = "\
 Examples:
-  kvfs fsck --meta backup.kvfs --node kvfs-data/nodes/*    for a stopped `kvfs up`
-  kvfs fsck --node /disk1/dn /disk2/dn                     with the newest backup on these disks
+  kvfs fsck --meta backup.kvfs --node /mnt/d*/kvfs         for a stopped server
+  kvfs fsck --node /d1/kvfs /d2/kvfs                       with the newest backup on these disks
 
 Objects that were written or deleted after the backup appear as files without a record, or as \
 missing. For an exact
@@ -59,10 +59,10 @@ pub struct Fsck {
 #[derive(Args)]
 #[command(after_help = "\
 Examples:
-  kvfs recover --meta backup.kvfs --node /disk1/dn /disk2/dn --to saved
-  kvfs recover --node /disk1/dn /disk2/dn --to saved       with the newest backup on these disks
+  kvfs recover --meta backup.kvfs --node /d1/kvfs /d2/kvfs --to saved
+  kvfs recover --node /d1/kvfs /d2/kvfs --to saved         with the newest backup on these disks
 
-Encrypted objects need the root of their keys: KVFS_CLUSTER_SECRET or --master-key-file.
+Encrypted objects need their master key: KVFS_CLUSTER_SECRET or --master-key-file.
 Exit code 11 means that some objects are lost, or locked because their key is missing. They are \
 listed. It also means that the newest backup is incomplete, so that later objects are missing.")]
 pub struct Recover {
@@ -71,7 +71,7 @@ pub struct Recover {
     /// An empty directory for the files.
     #[arg(long, value_name = "DIR")]
     to: PathBuf,
-    /// Decrypt objects whose keys have their root in this file.
+    /// Decrypt objects whose master key is in this file.
     #[arg(long, value_name = "FILE")]
     master_key_file: Option<PathBuf>,
     /// Decrypt objects of SSE-C with this key: 32 bytes, raw or in base64. Can be repeated.

@@ -60,18 +60,18 @@ pub enum Meta {
     },
     /// Show the scheduled backups.
     History,
-    /// Apply an audit log to empty tables or to a backup, and show the hash of the resulting state.
+    /// Apply a metadata change log to empty tables or to a backup, and show the resulting hash.
     Replay {
-        /// The audit log.
+        /// The file of `--wal-path`.
         file: PathBuf,
         /// A backup to start with. Entries that it contains already are skipped.
         #[arg(long, value_name = "BACKUP")]
         from: Option<PathBuf>,
     },
-    /// Compare all records with all nodes after a restore, show what is missing, and allow deletes
+    /// Compare all records with all disks after a restore, show what is missing, and allow deletes
     /// again.
     ///
-    /// If chunks are lost or nodes do not respond, they are listed and the hold stays. Once the
+    /// If chunks are lost or disks do not respond, they are listed and the hold stays. Once the
     /// hold ends, copies that no record refers to are deleted for good.
     ReleaseHold {
         /// End the hold even if something is missing or unknown. The listed objects stay
@@ -257,7 +257,7 @@ async fn release_hold(session: &mut Session<'_>, force: bool) -> Result<()> {
 fn show_audit(out: &mut dyn Write, audit: &HoldAudit) -> io::Result<()> {
     writeln!(
         out,
-        "compared   {} chunk records with all nodes",
+        "compared   {} chunk records with all disks",
         audit.chunks_done
     )?;
     writeln!(

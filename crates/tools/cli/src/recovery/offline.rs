@@ -133,7 +133,7 @@ pub fn hash(session: &mut Session<'_>, file: &Path) -> Result<()> {
     })
 }
 
-/// Applies an audit log to tables in a temporary directory.
+/// Applies a metadata change log to tables in a temporary directory.
 pub fn replay(session: &mut Session<'_>, file: &Path, from: Option<&Path>) -> Result<()> {
     let scratch = std::env::temp_dir().join(format!("kvfs-replay-{}", std::process::id()));
     std::fs::DirBuilder::new()

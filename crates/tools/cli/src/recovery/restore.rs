@@ -27,7 +27,7 @@ use crate::recovery::node_backups;
 use crate::recovery::offline::{host_port, keep_private};
 use crate::session::Session;
 
-/// Restore a backup into the directory of a coordinator. The coordinator must not be running.
+/// Restore a backup into a directory of metadata. Its server must not be running.
 ///
 /// Buckets, objects and keys are as they were when the backup was made. Later changes are lost.
 /// No chunk is deleted until `kvfs meta release-hold` has checked all copies. Data nodes stay
@@ -41,10 +41,10 @@ use crate::session::Session;
 #[command(after_help = "\
 Examples:
   kvfs meta restore --from backup.kvfs --data-dir coord-data
-  kvfs meta restore --from backup.kvfs --data-dir kvfs-data/meta --force    for `kvfs up`; the old \
+  kvfs meta restore --from backup.kvfs --data-dir kvfs-data/meta --force    for a server; the old \
 files are kept beside
   kvfs meta restore --from-nodes dn1:8080 dn2:8080 dn3:8080 --data-dir coord-data
-  kvfs meta restore --from-nodes /disk1/dn /disk2/dn --data-dir coord-data  for nodes that do not \
+  kvfs meta restore --from-nodes /d1/kvfs /d2/kvfs --data-dir coord-data  for nodes that do not \
 run")]
 pub struct Restore {
     /// The backup.
@@ -375,7 +375,7 @@ fn show_lost_keys(out: &mut dyn Write, lost: &[String]) -> io::Result<()> {
     )?;
     writeln!(
         out,
-        "the coordinator draws a new cluster.key at its start, and registers EDGE_URLKEY_SECRET as \
+        "the coordinator generates cluster.key at its start, and registers EDGE_URLKEY_SECRET as \
         the first URL key again"
     )
 }

@@ -74,7 +74,7 @@ pub struct Mirror {
     /// With --once: compare both buckets, and give up copies from before a restore of the source.
     #[arg(long, requires = "once")]
     overwrite: bool,
-    /// CA of the source, as a PEM file. Default: the authorities that this system trusts.
+    /// CA of the source, as a PEM file. Default: the CAs that this system trusts.
     #[arg(long, env = "KVFS_MIRROR_FROM_CA", value_name = "FILE")]
     from_ca: Option<PathBuf>,
     #[command(flatten)]

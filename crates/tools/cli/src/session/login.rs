@@ -31,7 +31,7 @@ pub struct Login {
     url: String,
     #[command(flatten)]
     key: Existing,
-    /// Trust the authorities in this PEM file, in place of those of the system.
+    /// Trust the CAs in this PEM file, in place of those of the system.
     #[arg(long, value_name = "FILE")]
     ca: Option<PathBuf>,
 }

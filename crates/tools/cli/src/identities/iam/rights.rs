@@ -204,7 +204,7 @@ impl<'a> Holder<'a> {
                 done => return done,
             }
         }
-        bail!("the rights of the {self} are being changed all the time; try again")
+        bail!("the permissions of the {self} are being changed all the time; try again")
     }
 
     /// Returns the ARNs of its attached policies, by their names.

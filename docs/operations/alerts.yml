@@ -71,7 +71,7 @@ groups:
         annotations:
           summary: A drain or a repair cannot go on
           description: No node can take the copies, or moves are stopped. `kvfs status` shows why.
-          runbook_url: docs/operations/warnings.md
+          runbook_url: docs/operations/warnings.md#repair-waits
 
       # Garbage is kept for an hour by default (KVFS_GC_DELAY, COORD_GC_DELAY).
       - alert: KvfsDeletesStuck
@@ -122,7 +122,7 @@ groups:
         annotations:
           summary: "{{ $value }} data nodes do not answer, or are not healthy"
           description: After 15 minutes, their copies are created again on other nodes.
-          runbook_url: docs/operations/failures.md
+          runbook_url: docs/operations/failures.md#server-does-not-answer
 
       - alert: KvfsDiskNearlyFull
         expr: kvfs_dn_free_bytes / kvfs_dn_total_bytes < 0.1
@@ -154,7 +154,7 @@ groups:
         annotations:
           summary: "The disk of {{ $labels.instance }} has failed"
           description: Reads or writes of its device fail. The node counts as down.
-          runbook_url: docs/operations/failures.md
+          runbook_url: docs/operations/failures.md#disk-has-failed
 
       - alert: KvfsDiskFailed
         expr: kvfs_dn_poisoned == 1
@@ -195,7 +195,7 @@ groups:
         annotations:
           summary: "The disk of coordinator {{ $labels.instance }} does not respond"
           description: Another coordinator leads, if there is one.
-          runbook_url: docs/operations/coordinators.md
+          runbook_url: docs/operations/cluster-reference.md#a-hanging-disk
 
       - alert: KvfsCoordinatorDown
         expr: max(kvfs_warnings{code="coordinator-down"}) > 0
@@ -205,7 +205,7 @@ groups:
         annotations:
           summary: A coordinator does not answer
           description: With one more, the store may stop. `kvfs status` names it.
-          runbook_url: docs/operations/warnings.md
+          runbook_url: docs/operations/warnings.md#coordinator-down
 
       - alert: KvfsServerNeedsAttention
         expr: max by (code) (kvfs_warnings{code=~"server-down|server-unready|disk-failed|disk-unused|clock-skew|scheme-misfit|changes-lost"}) > 0
@@ -215,7 +215,7 @@ groups:
         annotations:
           summary: "The status has the warning {{ $labels.code }}"
           description: "`kvfs status` names the server, and the next step."
-          runbook_url: docs/operations/warnings.md
+          runbook_url: "docs/operations/warnings.md#{{ $labels.code }}"
 
       - alert: KvfsCoordinatorFull
         expr: max(kvfs_warnings{code="coordinator-full"}) > 0
@@ -225,7 +225,7 @@ groups:
         annotations:
           summary: The disk of a coordinator is nearly full
           description: If it leads, puts are refused. `kvfs status` names it.
-          runbook_url: docs/operations/warnings.md
+          runbook_url: docs/operations/warnings.md#coordinator-full
 
       - alert: KvfsCoordinatorsDiffer
         expr: max(kvfs_warnings{code="coordinator-differs"}) > 0
@@ -235,7 +235,7 @@ groups:
         annotations:
           summary: Coordinators have different metadata
           description: No majority agrees, so it is unknown which of them is right.
-          runbook_url: docs/operations/warnings.md
+          runbook_url: docs/operations/warnings.md#coordinator-differs
 
       - alert: KvfsBackupFails
         expr: max(kvfs_warnings{code="backup-fails"}) > 0
@@ -245,7 +245,7 @@ groups:
         annotations:
           summary: Backups of the metadata fail
           description: A restore would lose all changes since the last one. `kvfs status` shows the error.
-          runbook_url: docs/operations/warnings.md
+          runbook_url: docs/operations/warnings.md#backup-fails
 
       - alert: KvfsBackupIsOld
         expr: min(kvfs_node_backup_age_seconds >= 0) > 7200
@@ -255,7 +255,7 @@ groups:
         annotations:
           summary: The newest backup of the metadata on the data nodes is more than two hours old
           description: A restore would lose all later changes, and garbage is not deleted.
-          runbook_url: docs/operations/backup-reference.md#backups-on-the-disks
+          runbook_url: docs/operations/warnings.md#backup-fails
 
       - alert: KvfsRestoreIsUnproven
         expr: max(kvfs_warnings{code="restore-fails"}) > 0 or max(kvfs_restore_rehearsal_age_seconds) > 172800
@@ -265,7 +265,7 @@ groups:
         annotations:
           summary: The rehearsal of a restore from the disks fails, or has not worked for two days
           description: The loss of the data directories could lose the store. `kvfs status` shows the cause.
-          runbook_url: docs/operations/backup-reference.md#the-rehearsal
+          runbook_url: docs/operations/warnings.md#restore-fails
 
       - alert: KvfsCoordinatorRolledBack
         expr: max(kvfs_coord_rolled_back) > 0
@@ -284,7 +284,7 @@ groups:
         annotations:
           summary: A mirror or a webhook is behind, or has left out changes
           description: The copy is out of date, or events wait. `kvfs status` shows which, and why.
-          runbook_url: docs/operations/warnings.md
+          runbook_url: docs/operations/warnings.md#reader-behind
 
       - alert: KvfsHistoryFull
         expr: max(kvfs_warnings{code="history-full"}) > 0
@@ -293,4 +293,4 @@ groups:
         annotations:
           summary: The history of a bucket is near its limit
           description: At the limit, it loses its oldest changes, or the bucket refuses writes.
-          runbook_url: docs/operations/history-reference.md#limits-of-a-history
+          runbook_url: docs/operations/warnings.md#history-full

@@ -73,7 +73,7 @@ class Browser:
             self.act(f'//*[@name="{name}"]', ("clear", {}), ("value", {"text": text}))
 
     def upload(self, path):
-        self.act('//input[@type="file"]', ("value", {"text": os.path.abspath(path)}))
+        self.act('//input[@name="files"]', ("value", {"text": os.path.abspath(path)}))
 
     def forget_cookies(self):
         self.tell("/goog/cdp/execute", {"cmd": "Network.clearBrowserCookies", "params": {}})

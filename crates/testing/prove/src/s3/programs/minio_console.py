@@ -10,11 +10,10 @@ with chromium() as browser:
             server.ready().s3.create_bucket(Bucket=f"docs{allowed}")
             browser.open(f"http://{address.replace('127.0.0.1', OTHER_HOST)}/")
             if allowed == "false":
-                browser.says(".risk", "it does not ask for secrets")
+                browser.says("main", "does not ask for your key")
                 assert not browser.texts("input")
                 continue
-            browser.says(".risk", "others on the network can read your secret")
-            browser.click("Use an access key")
+            browser.says(".banner", "others on the network can read your secret")
             browser.fill(id=ROOT[0], secret=ROOT[1])
             browser.click("Sign in")
             browser.click("Buckets")

@@ -49,7 +49,7 @@ def provider():
 def begin(issuer):
     """Signs out everywhere, and goes to the provider's page."""
     browser.open(f"{CONSOLE}mark.svg")
-    browser.value("sessionStorage.clear()")
+    browser.value("sessionStorage.clear(), localStorage.clear()")
     browser.forget_cookies()
     browser.open(CONSOLE)
     browser.click(f"Sign in with {issuer.removeprefix('http://')}")
@@ -65,33 +65,32 @@ def sign_in(issuer, person):
 def sign_in_with_key(key, secret):
     browser.click("Sign out")
     browser.open(CONSOLE)
-    browser.click("Use an access key")
     browser.fill(id=key, secret=secret)
     browser.click("Sign in")
 
 
 def assert_signed_out(message):
     browser.says(ALERT, message)
-    assert browser.value("[location.search, sessionStorage.length]") == ["", 0]
+    assert browser.value("[location.search, sessionStorage.length + localStorage.length]") == ["", 0]
 
 
 def people(issuer):
     sign_in(issuer, "ann")
     browser.shows(".choices button", "audit", "design")
-    assert browser.value("[location.search, sessionStorage.length]") == ["", 0]
+    assert browser.value("[location.search, sessionStorage.length + localStorage.length]") == ["", 0]
     browser.click("design")
-    browser.shows(".list a", "drawings")
+    browser.shows(".buckets a", "drawings")
     browser.shows(".who", "ann as design")
     browser.shows(".bar nav a", "Buckets")
     browser.click("drawings")
     pathlib.Path("plan.txt").write_text("a plan")
     browser.upload("plan.txt")
     browser.click("plan.txt")
-    browser.shows("aside pre", "a plan")
+    browser.shows(".details pre", "a plan")
     browser.shows(ALERT)
     assert s3.get_object(Bucket="drawings", Key="plan.txt")["Body"].read() == b"a plan"
     browser.open(f"{CONSOLE}#/buckets/ledger")
-    browser.shows("h1", "You may not list ledger")
+    browser.shows("h1", "This page cannot be shown")
     print("a person signs in, chooses one of two roles, sees only its bucket, and uploads a file")
 
     kvfs("user", "revoke", "--role", "design")
@@ -101,8 +100,7 @@ def people(issuer):
     sign_in(issuer, "bob")
     browser.shows(".who", "bob as interns")
     browser.click("shared")
-    browser.fill(place="interns")
-    browser.click("Open")
+    browser.click("interns/")
     browser.upload("plan.txt")
     browser.shows(".objects a", "plan.txt")
     browser.shows(ALERT)
@@ -141,7 +139,7 @@ def refusals(issuer):
     browser.open(f"{CONSOLE}#link={link}.{hmac.digest(issued['SecretAccessKey'].encode(), link.encode(), 'sha256').hex()}")
     assert "the person who made this link" in until(lambda: browser.tell("/alert/text", method="GET"))
     browser.tell("/alert/dismiss")
-    assert browser.value("sessionStorage.length") == 0
+    assert browser.value("sessionStorage.length + localStorage.length") == 0
 
 
 def confirm(*labels):
@@ -244,6 +242,7 @@ def administrator():
     browser.says(rows("Access keys"), "disabled")
     assert writable(loki) == []
     browser.click("Create a key")
+    browser.click("Create")
     second = shown_key()
     confirm(f"Remove {key}", "Remove the key")
     browser.shows(rows("Access keys"), second[0])
@@ -275,7 +274,7 @@ def administrator():
 def limited_users(issuer):
     nobody = kvfs("user", "add", "nobody")
     sign_in_with_key(nobody["id"], nobody["secret"])
-    browser.shows("h1", "There are no buckets that you may list.")
+    browser.shows("h1", "There are no buckets that you may use")
     browser.shows(".bar nav a", "Buckets")
     browser.shows(ALERT)
 
@@ -286,6 +285,7 @@ def limited_users(issuer):
     browser.click("Access")
     browser.shows("main h2", "Access keys")
     browser.click("Create a key")
+    browser.click("Create")
     shown_key()
 
     sign_in(issuer, "root")
@@ -366,7 +366,7 @@ def tokens(issuer, foreign):
     assert outcome(signed(foreign, iss=foreign, aud="confidential")) == "AccessDenied"
     sign_in(foreign, "ann")
     browser.shows(".who", "ann as ann")
-    browser.shows(".list a", "shared")
+    browser.shows(".buckets a", "shared")
     print("a second provider, with a client secret, opens only its own role")
 
 

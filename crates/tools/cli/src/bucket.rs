@@ -12,7 +12,6 @@ mod lock;
 mod notify;
 pub(crate) mod quota;
 mod rewrite;
-pub(crate) mod settings;
 pub(crate) mod usage;
 mod versions;
 pub(crate) mod website;

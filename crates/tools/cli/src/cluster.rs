@@ -177,7 +177,7 @@ fn secret(session: &Session<'_>) -> Result<String> {
 fn token(session: &mut Session<'_>, join: &str) -> Result<()> {
     let secret = secret(session)?;
     session.show(&json!({ "secret": secret, "join": join }), |out, _| {
-        let secret = crate::identities::keys::quoted(&secret);
+        let secret = crate::output::terminal::quoted(&secret);
         writeln!(
             out,
             "KVFS_CLUSTER_SECRET={secret} kvfs server --join {join} DISK..."

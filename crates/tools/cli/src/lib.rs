@@ -7,6 +7,7 @@
 mod apply;
 pub mod bench;
 mod bucket;
+mod bucket_settings;
 mod cluster;
 pub mod container;
 mod diagnosis;
@@ -19,6 +20,7 @@ pub mod output;
 mod recovery;
 mod remotes;
 mod replication;
+mod secrets;
 mod session;
 
 use std::path::PathBuf;
@@ -28,11 +30,11 @@ use clap::Subcommand;
 use futures_util::future::LocalBoxFuture;
 
 pub use errors::{exit_code, hint};
-pub use identities::kms::read_master_keys;
 pub use identities::vault::{Vault, VaultOptions};
 pub use objects::target::RemotePath;
 pub use output::{Output, progress, terminal};
 pub use recovery::migrate;
+pub use secrets::read_master_keys;
 pub use session::{ClientOptions, GivenAdmin, Session};
 
 /// The commands for a running store.

@@ -13,7 +13,7 @@ use s3::wire::lifecycle::{Expire, Rule};
 
 use super::file::Bucket;
 use crate::bucket::quota::usage_of;
-use crate::bucket::settings::{Change, Settings, rule_id};
+use crate::bucket_settings::{Change, Settings, rule_id};
 use crate::identities::iam::Iam;
 use crate::session::Session;
 

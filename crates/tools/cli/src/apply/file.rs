@@ -10,8 +10,8 @@ use serde::{Deserialize, Deserializer};
 
 use crate::bucket::lifecycle;
 use crate::identities::iam::rights;
-use crate::identities::keys::read_given_secret;
 use crate::identities::user::check_key;
+use crate::secrets::read_given_secret;
 
 #[derive(Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]

@@ -20,7 +20,7 @@ use serde::Serialize;
 use serde_json::{Value, json};
 
 use super::info;
-use super::settings::{Change, Settings};
+use crate::bucket_settings::{Change, Settings};
 use crate::identities::users;
 use crate::session::Session;
 

@@ -9,7 +9,7 @@ use client::{NativeError, S3};
 use http::{HeaderMap, HeaderValue, Method};
 use serde_json::json;
 
-use super::settings::{Change, Settings};
+use crate::bucket_settings::{Change, Settings};
 use crate::errors::WrongUsage;
 use crate::history::Keys;
 use crate::objects::api::client;

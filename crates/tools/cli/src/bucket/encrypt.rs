@@ -5,7 +5,7 @@ use clap::Args;
 use domain::encryption::{BucketEncryption, DEFAULT_KEY};
 use serde_json::json;
 
-use super::settings::{Change, Settings};
+use crate::bucket_settings::{Change, Settings};
 use crate::output::terminal::OneLine;
 use crate::session::Session;
 

@@ -9,7 +9,7 @@ use clap::Args;
 use s3::wire::lifecycle::{Expire, Filter, Rule};
 use serde::Serialize;
 
-use super::settings::{Change, Settings, rule_id};
+use crate::bucket_settings::{Change, Settings, rule_id};
 use crate::output::terminal::OneLine;
 use crate::session::Session;
 

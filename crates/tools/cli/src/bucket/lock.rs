@@ -5,7 +5,7 @@ use clap::{Args, ValueEnum};
 use s3::access::lock::{BucketLock, DefaultRetention, Mode};
 use serde_json::json;
 
-use super::settings::{Change, Settings};
+use crate::bucket_settings::{Change, Settings};
 use crate::session::Session;
 
 /// Show how long new versions cannot be deleted. With options, change it.

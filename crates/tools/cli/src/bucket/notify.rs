@@ -5,7 +5,7 @@ use clap::Args;
 use s3::wire::notification::Rule;
 use serde_json::json;
 
-use super::settings::{Change, Settings};
+use crate::bucket_settings::{Change, Settings};
 use crate::errors::NotFound;
 use crate::output::Column::Left;
 use crate::output::Table;

@@ -4,7 +4,7 @@ use anyhow::Result;
 use clap::{Args, ValueEnum};
 use serde_json::json;
 
-use super::settings::{Change, Settings};
+use crate::bucket_settings::{Change, Settings};
 use crate::session::Session;
 
 /// Show whether a bucket keeps old versions. With `on` or `off`, change it.

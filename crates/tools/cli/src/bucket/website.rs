@@ -8,7 +8,7 @@ use serde::Deserialize;
 use serde_json::json;
 
 use super::info;
-use super::settings::{Change, Settings};
+use crate::bucket_settings::{Change, Settings};
 use crate::session::Session;
 
 /// The arguments.

@@ -12,7 +12,8 @@ use crate::session::Session;
 #[derive(Args)]
 #[command(after_help = "\
 It looks for ignored settings, expiring certificates and keys, clock skew, public buckets, and \
-buckets that cannot be restored. A \"note\" may be what you intend. A \"warning\" needs attention.")]
+buckets that cannot be restored. A \"note\" may be what you intend. A \"warning\" needs \
+attention.")]
 pub struct Doctor {
     /// Exit with 1 if there is a warning.
     #[arg(long)]

@@ -23,8 +23,8 @@ Examples:
   kvfs trace --errors --since 10m
   kvfs trace --follow --bucket photos --slower 200ms
 
-Each server remembers its last 4,096 successes, 1,024 responses with 404, and 2,048 other failures, \
-until it restarts. JSON has one request in each line.")]
+Each server remembers its last 4,096 successes, 1,024 responses with 404, and 2,048 other \
+failures, until it restarts. JSON has one request in each line.")]
 pub struct Trace {
     /// Keep showing new requests.
     #[arg(short, long)]

@@ -12,8 +12,8 @@ use domain::BucketName;
 use serde_json::json;
 
 use crate::history::describe;
-use crate::identities::keys::read_given_secret;
 use crate::output::terminal::OneLine;
+use crate::secrets::read_given_secret;
 use crate::session::Session;
 
 /// Webhooks for event notifications: add, list, remove, skip.

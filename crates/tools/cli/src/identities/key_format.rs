@@ -11,7 +11,7 @@ use domain::sigv4::AccessKey;
 use serde_json::json;
 
 use super::iam::Iam;
-use super::keys::quoted;
+use crate::output::terminal::quoted;
 use crate::session::Session;
 
 /// The options of a new key.

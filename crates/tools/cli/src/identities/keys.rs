@@ -1,8 +1,6 @@
 //! `kvfs keys`: access keys for S3. Only `create` prints a secret, and only once.
 
-use std::path::{Path, PathBuf};
-
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result};
 use api::AdminError;
 use api::endpoints::requests::{AccessKeySwitch, WhichAccessKey};
 use api::endpoints::{
@@ -11,13 +9,14 @@ use api::endpoints::{
 };
 use api::keys::{AccessKeyInfo, NewAccessKey, access_key_id};
 use bootstrap::client_file::ClientFile;
-use bootstrap::{Secret, SystemEntropy, text};
-use clap::{Args, Subcommand};
+use bootstrap::{Secret, SystemEntropy};
+use clap::Subcommand;
 use domain::sigv4::AccessKey;
 use serde_json::json;
 
 use super::key_format::Format;
 use super::{key_list, users};
+use crate::secrets::Existing;
 use crate::session::Session;
 
 /// Access keys for S3: create, rotate, list, disable, enable, remove, env.
@@ -72,77 +71,6 @@ Example:
   eval \"$(kvfs keys env)\"
   aws s3 mb s3://photos")]
     Env,
-}
-
-/// A key that applications have already.
-#[derive(Args, Default)]
-pub struct Existing {
-    /// Use this access key id. It needs the secret that belongs to it.
-    #[arg(long, requires = "secret")]
-    id: Option<String>,
-    /// Read the secret from this file; `-` is standard input. It has at least 8 bytes.
-    #[arg(long, value_name = "FILE", group = "secret")]
-    secret_file: Option<PathBuf>,
-    /// Read the secret from the environment variable with this name.
-    #[arg(long, value_name = "NAME", group = "secret")]
-    secret_env: Option<String>,
-}
-
-impl Existing {
-    /// Returns the id and the secret, if they are given.
-    pub fn key(&self) -> Result<Option<(String, String)>> {
-        let secret = read_given_secret(self.secret_env.as_deref(), self.secret_file.as_deref())?;
-        let id = |secret: &str| self.id.clone().unwrap_or_else(|| access_key_id(secret));
-        Ok(secret.map(|secret| (id(&secret), secret)))
-    }
-}
-
-/// Does the same as [`read_secret`], and fails if the file is empty.
-pub(crate) fn read_given_secret(
-    variable: Option<&str>,
-    path: Option<&Path>,
-) -> Result<Option<String>> {
-    let secret = read_secret(variable, path)?;
-    if let (Some(""), Some(path)) = (secret.as_deref(), path) {
-        anyhow::bail!("{} is empty; expected a secret", path.display());
-    }
-    Ok(secret)
-}
-
-/// Returns the secret in a variable or a file, if one is named. `-` is standard input.
-pub(crate) fn read_secret(variable: Option<&str>, path: Option<&Path>) -> Result<Option<String>> {
-    if let Some(name) = variable {
-        return Ok(Some(
-            text::variable(name).with_context(|| format!("{name} is not set"))?,
-        ));
-    }
-    let Some(path) = path else {
-        return Ok(None);
-    };
-    let file = if path == Path::new("-") {
-        Path::new("/dev/stdin")
-    } else {
-        path
-    };
-    let content = text::read(file).with_context(|| format!("reading {}", path.display()))?;
-    let secret = text::trimmed(&content);
-    ensure!(
-        !secret.contains('\n'),
-        "{} must contain only the secret, in one line",
-        path.display()
-    );
-    refuse_public(secret.as_bytes(), path)?;
-    Ok(Some(secret.into()))
-}
-
-/// Fails if the file at `path` has a public key in place of a secret.
-pub(crate) fn refuse_public(secret: &[u8], path: &Path) -> Result<()> {
-    ensure!(
-        !bootstrap::secrets::is_public(secret),
-        "{} has a public key or a certificate; create a secret with `openssl rand -hex 32`",
-        path.display()
-    );
-    Ok(())
 }
 
 impl Keys {
@@ -293,19 +221,4 @@ async fn env(session: &mut Session<'_>) -> Result<()> {
         });
     }
     Format::Env.show(session, "kvfs", &key?).await
-}
-
-/// Returns a value as one word of a shell. The client file can come from anybody who has written
-/// to the current directory.
-pub(crate) fn quoted(value: &str) -> String {
-    let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"+,-./:_".contains(&byte);
-    if value.bytes().all(is_plain) {
-        return value.to_string();
-    }
-    // In fish, a backslash has a meaning between single quotes too.
-    let escaped = value.chars().map(|character| match character {
-        '\'' | '\\' => format!("'\\{character}'"),
-        _ => character.to_string(),
-    });
-    format!("'{}'", escaped.collect::<String>())
 }

@@ -1,22 +1,17 @@
 //! `kvfs kms`: the named keys of server-side encryption.
 
-use std::io::{self, Read, Write};
-use std::path::Path;
+use std::io::{self, Write};
 
-use anyhow::{Context, Result, anyhow};
+use anyhow::Result;
 use api::endpoints::requests::Nothing;
 use api::endpoints::{CHANGE_NAMED_KEYS, KEY_USAGE, NAMED_KEYS};
 use api::kms::{KeyChange, KeyUsage, NamedKeys, Root, WhichKeyVersion};
 use clap::{Subcommand, ValueEnum};
-use objects::encryption::MasterKeys;
 
 use crate::output::Column::{Left, Right};
 use crate::output::Table;
 use crate::output::terminal::OneLine;
 use crate::session::Session;
-
-/// The longest file with keys, in bytes. A device such as /dev/urandom has no end.
-const MAX_KEY_FILE_BYTES: u64 = 64 << 10;
 
 /// Keys for server-side encryption: create, rotate, list, usage, disable, enable, rewrap.
 #[derive(Subcommand)]
@@ -119,37 +114,6 @@ pub(crate) async fn if_any(session: &Session<'_>) -> Option<NamedKeys> {
         .ok()
 }
 
-/// Reads a file with master keys.
-pub fn read_master_keys(path: &Path) -> Result<MasterKeys> {
-    let parsed = MasterKeys::parse(&read_key_file(path)?).map_err(|why| anyhow!(why));
-    let keys = parsed.with_context(|| format!("reading the keys in {}", path.display()))?;
-    anyhow::ensure!(
-        !keys.all().next().is_some_and(super::vault::is_ciphertext),
-        "{} has wrapped keys: name it in KVFS_WRAPPED_KEY_FILE",
-        path.display()
-    );
-    Ok(keys)
-}
-
-/// Reads a small file. Text is returned as UTF-8, and a raw key of 32 bytes as it is.
-pub(crate) fn read_key_file(path: &Path) -> Result<Vec<u8>> {
-    let mut bytes = Vec::new();
-    let file = std::fs::File::open(path);
-    let read = file.and_then(|file| file.take(MAX_KEY_FILE_BYTES + 1).read_to_end(&mut bytes));
-    read.with_context(|| format!("reading {}", path.display()))?;
-    anyhow::ensure!(
-        bytes.len() as u64 <= MAX_KEY_FILE_BYTES,
-        "{} has more than 64 KiB, so it is no file with keys",
-        path.display()
-    );
-    // A raw key can begin with the bytes of a byte order mark.
-    if bytes.len() == 32 {
-        return Ok(bytes);
-    }
-    // The caller says what it expects in place of other bytes.
-    Ok(bootstrap::text::read(path).map_or(bytes, String::into_bytes))
-}
-
 /// Returns a sentence about the roots of the keys. `None` if there is no key.
 pub(crate) fn about_roots(keys: &NamedKeys) -> Option<String> {
     let has = |root| keys.keys.iter().any(|key| key.roots.contains(&root));
@@ -214,32 +178,4 @@ fn show_usage(out: &mut dyn Write, usage: &KeyUsage) -> io::Result<()> {
         out,
         "old versions, histories and uploads are counted; backups of the metadata are not"
     )
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn master_keys_are_read_as_windows_saves_them() {
-        let key = "9f86d081884c7d659a2feaa0c55ad015";
-        let text = format!("\u{feff}# new\r\n{key}\r\n");
-        let raw = [&[0xff, 0xfe][..], &[b'a'; 30]].concat();
-        let file = tempfile::NamedTempFile::new().unwrap();
-        for (bytes, expected) in [
-            (
-                text.encode_utf16().flat_map(u16::to_le_bytes).collect(),
-                key.as_bytes(),
-            ),
-            (
-                text.encode_utf16().flat_map(u16::to_be_bytes).collect(),
-                key.as_bytes(),
-            ),
-            (raw.clone(), &raw[..]),
-        ] {
-            std::fs::write(file.path(), bytes).unwrap();
-            let keys = read_master_keys(file.path()).unwrap();
-            assert_eq!(keys.all().collect::<Vec<_>>(), [expected]);
-        }
-    }
 }

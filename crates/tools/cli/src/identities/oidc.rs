@@ -15,11 +15,11 @@ use sha2::{Digest, Sha256};
 
 use crate::identities::iam::Iam;
 use crate::identities::iam::rights::{self, BucketRights, Holder};
-use crate::identities::keys::read_secret;
 use crate::identities::user::show_changes;
 use crate::output::Column::Left;
 use crate::output::Table;
 use crate::output::terminal::OneLine;
+use crate::secrets::read_secret;
 use crate::session::Session;
 
 /// The longest session of a role for people: a working day, in seconds.

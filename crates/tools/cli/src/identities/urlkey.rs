@@ -113,7 +113,7 @@ fn secret(given: Option<String>, file: Option<&Path>, kept: bool) -> Result<Stri
         (None, Some(path)) => {
             let secret = secrets::read_or_draw(path, &SystemEntropy);
             let secret = secret.with_context(|| format!("the secret in {}", path.display()))?;
-            crate::identities::keys::refuse_public(secret.expose(), path)?;
+            crate::secrets::refuse_public(secret.expose(), path)?;
             Ok(hex(secret.expose()))
         }
         (None, None) if kept => Ok(hex(Secret::draw(&SystemEntropy).expose())),

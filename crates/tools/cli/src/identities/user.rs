@@ -12,13 +12,13 @@ use serde::Serialize;
 use serde_json::json;
 
 use super::key_format::NewKey;
-use crate::bucket::settings::Settings;
+use crate::bucket_settings::Settings;
 use crate::identities::iam::Iam;
 use crate::identities::iam::rights::{self, BUCKETS, BucketRights, Holder};
-use crate::identities::keys::Existing;
 use crate::output::Column::Left;
 use crate::output::Table;
 use crate::output::terminal::OneLine;
+use crate::secrets::Existing;
 use crate::session::Session;
 
 /// Users within your account: add, list, check, key, detach, revoke, remove.

@@ -17,8 +17,8 @@ use http::{HeaderValue, Method, Request};
 use objects::encryption::MasterKeys;
 use serde_json::{Value, json};
 
-use super::kms::read_key_file;
 use crate::output::terminal::OneLine;
+use crate::secrets::{is_ciphertext, read_key_file};
 
 /// Binds each ciphertext to this use. It is part of the format of the file.
 const ASSOCIATED_DATA: &str = "kvfs master key";
@@ -194,11 +194,6 @@ impl Vault {
             status => bail!("Vault responds to {url} with {status}: {said}"),
         }
     }
-}
-
-/// Returns whether a line is from Vault.
-pub(super) fn is_ciphertext(line: &[u8]) -> bool {
-    line.starts_with(b"vault:v")
 }
 
 fn token(path: &Path) -> Result<HeaderValue> {

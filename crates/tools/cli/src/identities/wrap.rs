@@ -7,8 +7,8 @@ use bootstrap::{RealDisk, Secret, SystemEntropy};
 use clap::Args;
 use serde_json::json;
 
-use super::kms::read_master_keys;
 use super::vault::VaultOptions;
+use crate::secrets::read_master_keys;
 use crate::session::Session;
 
 /// The arguments.
@@ -58,12 +58,23 @@ impl Wrap {
         let written = api::disk::replace(&RealDisk, &path, text.as_bytes());
         written.with_context(|| format!("writing {}", path.display()))?;
 
-        session.show(&json!({ "file": path, "keys": keys.len(), "is_new": is_new }), |out, _| {
-            writeln!(out, "wrote {}: copy it to all servers, and to a safe place", path.display())?;
-            if is_new {
-                writeln!(out, "if the store has keys, restart all servers, and run `kvfs kms rewrap --root file`")?;
-            }
-            Ok(())
-        })
+        session.show(
+            &json!({ "file": path, "keys": keys.len(), "is_new": is_new }),
+            |out, _| {
+                writeln!(
+                    out,
+                    "wrote {}: copy it to all servers, and to a safe place",
+                    path.display()
+                )?;
+                if is_new {
+                    writeln!(
+                        out,
+                        "if the store has keys, restart all servers, and run \
+                         `kvfs kms rewrap --root file`"
+                    )?;
+                }
+                Ok(())
+            },
+        )
     }
 }

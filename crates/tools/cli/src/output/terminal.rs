@@ -66,6 +66,21 @@ impl Display for Escaped<'_> {
     }
 }
 
+/// Returns a value as one word of a shell. The client file can come from anybody who has written
+/// to the current directory.
+pub(crate) fn quoted(value: &str) -> String {
+    let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"+,-./:_".contains(&byte);
+    if value.bytes().all(is_plain) {
+        return value.to_string();
+    }
+    // In fish, a backslash has a meaning between single quotes too.
+    let escaped = value.chars().map(|character| match character {
+        '\'' | '\\' => format!("'\\{character}'"),
+        _ => character.to_string(),
+    });
+    format!("'{}'", escaped.collect::<String>())
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

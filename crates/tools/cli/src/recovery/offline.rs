@@ -16,10 +16,10 @@ use domain::timestamp;
 use objects::encryption::MasterKeys;
 use serde_json::json;
 
-use crate::identities::kms::read_master_keys;
 use crate::output::human;
 use crate::output::progress::Progress;
 use crate::recovery::encrypted_backup::{Decrypted, Writer};
+use crate::secrets::read_master_keys;
 use crate::session::Session;
 
 /// Number of bytes that are read at once.

@@ -12,7 +12,7 @@ use domain::encryption::{ClientKey, Encryption, Envelope, Parent};
 use fsck::Records;
 use objects::encryption::{KeyError, Keyring, MasterKeys};
 
-use crate::identities::kms::read_key_file;
+use crate::secrets::read_key_file;
 use crate::session::Session;
 
 /// The named keys of a backup, and keys of clients.

@@ -14,7 +14,7 @@ use serde_json::json;
 use super::profiles::{DEFAULT, Profile};
 use super::sources::Found;
 use super::{Session, admin_client};
-use crate::identities::keys::Existing;
+use crate::secrets::Existing;
 
 /// The arguments of `kvfs login`.
 #[derive(Args)]

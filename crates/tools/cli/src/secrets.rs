@@ -1,0 +1,148 @@
+//! Reads secrets and keys from files and variables. An argument would show in the process list.
+
+use std::io::Read;
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context, Result, anyhow, ensure};
+use api::keys::access_key_id;
+use bootstrap::text;
+use clap::Args;
+use objects::encryption::MasterKeys;
+
+/// The longest file with keys, in bytes. A device such as /dev/urandom has no end.
+const MAX_KEY_FILE_BYTES: u64 = 64 << 10;
+
+/// A key that applications have already.
+#[derive(Args, Default)]
+pub struct Existing {
+    /// Use this access key id. It needs the secret that belongs to it.
+    #[arg(long, requires = "secret")]
+    pub id: Option<String>,
+    /// Read the secret from this file; `-` is standard input. It has at least 8 bytes.
+    #[arg(long, value_name = "FILE", group = "secret")]
+    secret_file: Option<PathBuf>,
+    /// Read the secret from the environment variable with this name.
+    #[arg(long, value_name = "NAME", group = "secret")]
+    secret_env: Option<String>,
+}
+
+impl Existing {
+    /// Returns the id and the secret, if they are given.
+    pub fn key(&self) -> Result<Option<(String, String)>> {
+        let secret = read_given_secret(self.secret_env.as_deref(), self.secret_file.as_deref())?;
+        let id = |secret: &str| self.id.clone().unwrap_or_else(|| access_key_id(secret));
+        Ok(secret.map(|secret| (id(&secret), secret)))
+    }
+}
+
+/// Does the same as [`read_secret`], and fails if the file is empty.
+pub(crate) fn read_given_secret(
+    variable: Option<&str>,
+    path: Option<&Path>,
+) -> Result<Option<String>> {
+    let secret = read_secret(variable, path)?;
+    if let (Some(""), Some(path)) = (secret.as_deref(), path) {
+        anyhow::bail!("{} is empty; expected a secret", path.display());
+    }
+    Ok(secret)
+}
+
+/// Returns the secret in a variable or a file, if one is named. `-` is standard input.
+pub(crate) fn read_secret(variable: Option<&str>, path: Option<&Path>) -> Result<Option<String>> {
+    if let Some(name) = variable {
+        return Ok(Some(
+            text::variable(name).with_context(|| format!("{name} is not set"))?,
+        ));
+    }
+    let Some(path) = path else {
+        return Ok(None);
+    };
+    let file = if path == Path::new("-") {
+        Path::new("/dev/stdin")
+    } else {
+        path
+    };
+    let content = text::read(file).with_context(|| format!("reading {}", path.display()))?;
+    let secret = text::trimmed(&content);
+    ensure!(
+        !secret.contains('\n'),
+        "{} must contain only the secret, in one line",
+        path.display()
+    );
+    refuse_public(secret.as_bytes(), path)?;
+    Ok(Some(secret.into()))
+}
+
+/// Fails if the file at `path` has a public key in place of a secret.
+pub(crate) fn refuse_public(secret: &[u8], path: &Path) -> Result<()> {
+    ensure!(
+        !bootstrap::secrets::is_public(secret),
+        "{} has a public key or a certificate; create a secret with `openssl rand -hex 32`",
+        path.display()
+    );
+    Ok(())
+}
+
+/// Reads a file with master keys.
+pub fn read_master_keys(path: &Path) -> Result<MasterKeys> {
+    let parsed = MasterKeys::parse(&read_key_file(path)?).map_err(|why| anyhow!(why));
+    let keys = parsed.with_context(|| format!("reading the keys in {}", path.display()))?;
+    anyhow::ensure!(
+        !keys.all().next().is_some_and(is_ciphertext),
+        "{} has wrapped keys: name it in KVFS_WRAPPED_KEY_FILE",
+        path.display()
+    );
+    Ok(keys)
+}
+
+/// Reads a small file. Text is returned as UTF-8, and a raw key of 32 bytes as it is.
+pub(crate) fn read_key_file(path: &Path) -> Result<Vec<u8>> {
+    let mut bytes = Vec::new();
+    let file = std::fs::File::open(path);
+    let read = file.and_then(|file| file.take(MAX_KEY_FILE_BYTES + 1).read_to_end(&mut bytes));
+    read.with_context(|| format!("reading {}", path.display()))?;
+    anyhow::ensure!(
+        bytes.len() as u64 <= MAX_KEY_FILE_BYTES,
+        "{} has more than 64 KiB, so it is no file with keys",
+        path.display()
+    );
+    // A raw key can begin with the bytes of a byte order mark.
+    if bytes.len() == 32 {
+        return Ok(bytes);
+    }
+    // The caller says what it expects in place of other bytes.
+    Ok(bootstrap::text::read(path).map_or(bytes, String::into_bytes))
+}
+
+/// Returns whether a line is from Vault.
+pub(crate) fn is_ciphertext(line: &[u8]) -> bool {
+    line.starts_with(b"vault:v")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn master_keys_are_read_as_windows_saves_them() {
+        let key = "9f86d081884c7d659a2feaa0c55ad015";
+        let text = format!("\u{feff}# new\r\n{key}\r\n");
+        let raw = [&[0xff, 0xfe][..], &[b'a'; 30]].concat();
+        let file = tempfile::NamedTempFile::new().unwrap();
+        for (bytes, expected) in [
+            (
+                text.encode_utf16().flat_map(u16::to_le_bytes).collect(),
+                key.as_bytes(),
+            ),
+            (
+                text.encode_utf16().flat_map(u16::to_be_bytes).collect(),
+                key.as_bytes(),
+            ),
+            (raw.clone(), &raw[..]),
+        ] {
+            std::fs::write(file.path(), bytes).unwrap();
+            let keys = read_master_keys(file.path()).unwrap();
+            assert_eq!(keys.all().collect::<Vec<_>>(), [expected]);
+        }
+    }
+}

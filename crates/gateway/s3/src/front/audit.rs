@@ -2,6 +2,7 @@
 
 use std::sync::OnceLock;
 
+use api::trace::Denial;
 use axum::http::request::Parts;
 use axum::response::Response;
 use bootstrap::audit::{Action, NamedKey};
@@ -15,6 +16,14 @@ use crate::wire::address::{Address, parse_source};
 use crate::wire::error::Code;
 use crate::wire::operation::Operation;
 use crate::wire::query;
+
+/// The first right that a request has lacked.
+pub(super) struct Lack {
+    pub denial: Denial,
+    pub reason: String,
+    /// Whether it only decides between 403 and 404. Any other one replaces it.
+    pub is_minor: bool,
+}
 
 /// What was found out about a request while it was answered.
 #[derive(Default)]
@@ -35,7 +44,7 @@ pub(super) struct Seen {
     /// The keys of DeleteObjects.
     pub keys: Mutex<Vec<NamedKey>>,
     /// The right that it has lacked.
-    pub lack: Mutex<Option<super::traced::Lack>>,
+    pub lack: Mutex<Option<Lack>>,
     /// The text for its event, if it creates a bucket or changes an identity.
     pub changed: OnceLock<String>,
 }

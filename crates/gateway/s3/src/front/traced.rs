@@ -9,7 +9,7 @@ use axum::http::request::Parts;
 use axum::response::Response;
 
 use super::Front;
-use super::audit::Seen;
+use super::audit::{Lack, Seen};
 use super::origin::Origin;
 use crate::access::{AccessRequest, Caller, Verdict};
 use crate::iam::{ADMIN, Identities, user_keys};
@@ -20,14 +20,6 @@ use crate::wire::operation::Operation;
 /// The longest statement that is kept, in bytes, and the longest reason, in characters.
 const MAX_STATEMENT: usize = 2048;
 const MAX_REASON: usize = 400;
-
-/// The first right that a request has lacked.
-pub(super) struct Lack {
-    denial: Denial,
-    reason: String,
-    /// Whether it only decides between 403 and 404. Any other one replaces it.
-    is_minor: bool,
-}
 
 impl Seen {
     /// Notes a verdict, if it is the first refusal. `owner` has the resource.

@@ -50,7 +50,11 @@ fn only_root_appoints_and_changes_operators() {
             [AdminRight::Operate, AdminRight::None, AdminRight::None]
         );
 
-        run.line("ann POST / | Action=UpdateAccessKey&UserName=op&AccessKeyId=opk&Status=Inactive -> 200").await;
+        run.line(
+            "ann POST / | Action=UpdateAccessKey&UserName=op\
+             &AccessKeyId=opk&Status=Inactive -> 200",
+        )
+        .await;
         for form in [
             &format!("AttachUserPolicy&UserName=ann&{OPERATOR}"),
             "AddUserToGroup&GroupName=ops&UserName=ann",

@@ -85,7 +85,8 @@ impl Draw {
         statement[self.pick(&["Resource", "Resource", "NotResource"])] =
             json!([resource(), resource()]);
         if has_principal {
-            statement["Principal"] = json!({ "AWS": self.pick(&["*", "*", "bob", "alice", "arn:aws:iam::alice:user/ann"]) });
+            let who = self.pick(&["*", "*", "bob", "alice", "arn:aws:iam::alice:user/ann"]);
+            statement["Principal"] = json!({ "AWS": who });
         }
         if self.pick(&[false, false, true]) {
             statement["Condition"] = self.pick(&[

@@ -216,12 +216,14 @@ mod tests {
             Request::Flush,
             Request::Backlog(vec![NodeId(3)]),
             Request::Recover(plan),
+            Request::Local(Topic::Traffic),
             Request::Check(Question {
                 without: vec!["b".into()],
                 max_units: 9,
             }),
         ] {
             let expected = match request {
+                Request::Local(_) => json!({"Local": "Traffic"}),
                 Request::Flush => json!("Flush"),
                 Request::Check(_) => json!({"Check": {"without": ["b"], "max_units": 9}}),
                 Request::Backlog(_) => json!({"Backlog": [3]}),

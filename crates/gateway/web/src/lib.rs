@@ -25,3 +25,4 @@ mod session;
 
 pub use files::{PageFile, SHARED};
 pub use requests::{Console, LINK, SESSION, ZIP, in_front_of};
+pub use session::is_session;

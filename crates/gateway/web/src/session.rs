@@ -24,6 +24,13 @@ pub(crate) enum Kind {
     Link,
 }
 
+/// Returns whether a bearer token claims to be a session.
+pub fn is_session(token: impl AsRef<[u8]>) -> bool {
+    token
+        .as_ref()
+        .starts_with(Kind::Session.prefix().as_bytes())
+}
+
 impl Kind {
     /// Returns the beginning of its tokens.
     pub fn prefix(self) -> &'static str {

@@ -15,8 +15,8 @@ use serde_json::json;
 
 use crate::disks::Disks;
 use crate::routing::deferred::DeferredRouter;
-use crate::routing::minio_health;
 use crate::routing::paths::{PathRouter, forward};
+use crate::routing::{bearer, minio_health};
 
 /// The reason why a server is not ready yet. Clones share it.
 #[derive(Clone, Default)]
@@ -98,6 +98,9 @@ impl Routers {
             .map(|(path, _)| path)
             .into_iter()
             .chain([api::routes::SERVING]);
+        let early = Router::new()
+            .fallback(by_credential)
+            .with_state((early, self.gateway.router()));
         let front = PathRouter::gateway(self.gateway.clone(), domain)
             .with("/healthz", health.clone())
             .with("/readyz", health)
@@ -105,6 +108,16 @@ impl Routers {
             .with(LOCAL_STATUS.route.path, early);
         paths.fold(front, |front, path| front.with(path, checks.clone()))
     }
+}
+
+/// Only the gateway can verify a session of the console. It has the early endpoints too.
+async fn by_credential(
+    State((early, gateway)): State<(Router, Router)>,
+    request: Request,
+) -> Response {
+    let has_session = bearer::token(request.headers()).is_some_and(web::is_session);
+    let router = if has_session { gateway } else { early };
+    forward(&router, request).await
 }
 
 /// Returns the router of the cluster port. The host of a request chooses a disk, or else `rest`.

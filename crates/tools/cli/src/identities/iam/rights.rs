@@ -307,19 +307,27 @@ pub(crate) async fn all_policies(iam: &Iam) -> Result<Vec<(String, String)>> {
         .collect())
 }
 
-/// Returns those of `all` that names or aliases stand for. A policy of the account comes first.
+/// Returns those of `all` that names or aliases stand for.
+///
+/// A policy of the account with that very name comes first, because an import from MinIO can bring
+/// its own `readonly`. An alias never leads to a policy of the account, which users may write.
 pub(crate) fn resolve(all: &[(String, String)], names: &[String]) -> Result<Vec<(String, String)>> {
-    let find = |name: &str| {
-        let fitting = all.iter().filter(|it| it.0.eq_ignore_ascii_case(name));
+    let find = |name: &str, is_built_in: bool| {
+        let mut fitting = all.iter().filter(|it| it.0.eq_ignore_ascii_case(name));
         fitting
-            .min_by_key(|it| it.1.starts_with("arn:aws:iam::aws:"))
+            .find(|it| it.1.starts_with("arn:aws:iam::aws:") == is_built_in)
             .cloned()
     };
     let mut found = Vec::new();
     for name in names {
-        match (find(name), ALIASES.iter().find(|(alias, _)| alias == name)) {
+        let alias = ALIASES.iter().find(|(alias, _)| alias == name);
+        let (own, built_in) = (find(name, false), find(name, true));
+        if own.is_some() && (alias.is_some() || built_in.is_some()) {
+            eprintln!("warning: {name} is this account's own policy, and not the built-in one");
+        }
+        match (own.or(built_in), alias) {
             (Some(policy), _) => found.push(policy),
-            (None, Some((_, built_in))) => found.extend(built_in.iter().filter_map(|it| find(it))),
+            (None, Some((_, names))) => found.extend(names.iter().filter_map(|it| find(it, true))),
             (None, None) => bail!(
                 "there is no policy {name:?}; expected readonly, writeonly, readwrite, admin, \
                  or the name of a managed policy"
@@ -406,4 +414,26 @@ fn statements(place: &str, right: Right) -> Vec<Value> {
             "Condition": {"StringLikeIfExists": {"s3:prefix": pattern}},
         }),
     ]
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_alias_never_leads_to_a_policy_of_the_account() {
+        for (alias, names) in ALIASES {
+            let of = |account| {
+                let policy = |it: &&str| {
+                    (
+                        it.to_string(),
+                        format!("arn:aws:iam::{account}:policy/{it}"),
+                    )
+                };
+                names.iter().map(policy).collect::<Vec<_>>()
+            };
+            let all = [of("alice"), of("aws")].concat();
+            assert_eq!(resolve(&all, &[alias.into()]).unwrap(), of("aws"));
+        }
+    }
 }

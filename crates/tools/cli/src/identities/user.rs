@@ -177,7 +177,11 @@ impl User {
                 )
                 .await?;
             }
-            Self::Remove { name } => remove(&mut iam, Holder::user(&name)).await?,
+            Self::Remove { name } => {
+                if let Err(error) = remove(&mut iam, Holder::user(&name)).await {
+                    return Err(undo(&mut iam, &[], error).await);
+                }
+            }
         }
         show_changes(session, &iam)
     }
@@ -208,7 +212,7 @@ impl Add {
         if let Some((id, secret)) = &given {
             ensure!(
                 !wants_key,
-                "--format, --expires and --description are for a new key"
+                "--format, --expires and --description need a generated key"
             );
             check_key(id, secret)?;
         }
@@ -240,7 +244,10 @@ impl Add {
 
         warn_about_buckets(&iam, &new_rights).await;
         if wants_key || given.is_none() && key_ids(&iam, &self.name).await?.is_empty() {
-            return self.key.create(session, &iam, &self.name).await;
+            return match self.key.create(session, &iam, &self.name).await {
+                Err(error) => Err(undo(&mut iam, &created, error).await),
+                done => done,
+            };
         }
         show_changes(session, &iam)
     }

@@ -24,13 +24,14 @@ async fn an_import_brings_the_website_and_its_redirects() -> Result<()> {
     headers.insert("x-amz-website-redirect-location", "/new".parse()?);
     let path = S3Path {
         bucket: "a.example",
-        key: b"start",
+        key: b"draft",
         query: &[],
     };
     source[0]
         .s3()
         .send_request(Method::PUT, path, headers, "")
         .await?;
+    root.says("mv s3://a.example/draft s3://a.example/start", 0, "");
 
     let mut target = Servers::new(1, 1)?;
     let address = format!("127.0.0.1:{}", free_port()?);

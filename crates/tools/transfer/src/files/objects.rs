@@ -6,6 +6,7 @@ use std::time::Duration;
 use futures_util::future::BoxFuture;
 use http::{HeaderMap, Method};
 use s3::wire::query::{encode, pairs};
+use s3::wire::website::REDIRECT_LOCATION;
 
 use crate::encryption::Encryption;
 use crate::error::Result;
@@ -174,6 +175,13 @@ impl Remote {
             let found = self.head(bucket, object).await?;
             let mut request = Request::new(Method::PUT, to_bucket, to_key);
             request.work_time = Duration::from_secs(object.bytes / MIN_COPY_RATE);
+            // S3 does not copy a redirect.
+            if let Some(location) = found.get(REDIRECT_LOCATION) {
+                request = request.header(
+                    REDIRECT_LOCATION,
+                    &String::from_utf8_lossy(location.as_bytes()),
+                )?;
+            }
             let request = Encryption::of_object(&found).add_to(request)?;
             self.call(&object.copied_by(request, bucket)?, b"")
                 .await

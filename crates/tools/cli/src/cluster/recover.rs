@@ -104,7 +104,8 @@ async fn plan(
     progress.announce("asking the servers");
     let state = call(session, RecoveryRequest::Plan(options)).await;
     let mut state = state.context(
-        "no server was reached; start `kvfs server` with its disks, and leave it running",
+        "no server was reached; start `kvfs server` with its disks, leave it running, and \
+         name its client.toml with --client",
     )?;
     loop {
         if let Some(failure) = state.failure {
@@ -131,7 +132,11 @@ async fn call(session: &Session<'_>, request: RecoveryRequest) -> Result<Recover
 async fn complete(session: &Session<'_>, plan: &RecoveryPlan, force: bool) -> Result<()> {
     let progress = Progress::of_text();
     progress.announce("waiting for the servers to start again");
-    retry(async || accept_disks(session, plan).await).await?;
+    let accept = async || {
+        let accepted = accept_disks(session, plan).await;
+        accepted.inspect_err(|why| progress.show(format!("waiting for the servers: {why:#}")))
+    };
+    retry(accept).await?;
 
     // The audit records the copies that have moved since. It starts again after an election.
     let mut audit = retry(async || Ok(session.admin()?.fetch(&AUDIT_HOLD).await?)).await?;
@@ -273,6 +278,12 @@ fn show(out: &mut dyn Write, plan: &RecoveryPlan, server: &str, is_done: bool) -
         writeln!(out, "obstacle  {}", OneLine(obstacle))?;
     }
     if is_done {
+        if plan.source == RecoverySource::Backup {
+            writeln!(
+                out,
+                "note      if you revoked a key or a permission since then, repeat that"
+            )?;
+        }
         writeln!(out, "recovered; `kvfs status` shows the repair")?;
     }
     Ok(())

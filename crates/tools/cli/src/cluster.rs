@@ -169,7 +169,8 @@ fn secret(session: &Session<'_>) -> Result<String> {
     };
     let secret = stored().or(session.cluster_secret()?);
     let secret = secret.context(
-        "this data directory has no generated secret: use the value of KVFS_CLUSTER_SECRET",
+        "this data directory has no generated secret: run this on a server, or use the value of \
+         KVFS_CLUSTER_SECRET",
     )?;
     Ok(String::from_utf8_lossy(secret.expose()).into())
 }

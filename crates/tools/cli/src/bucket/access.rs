@@ -201,7 +201,7 @@ impl Access {
         {
             let fix = match it.kind {
                 HolderKind::User => "`kvfs user detach` removes the permissions of a user",
-                _ => "Change that in the console, or with `aws s3api`",
+                _ => "Use `aws s3api put-bucket-policy`, or `put-bucket-acl --acl private`",
             };
             let Holder { name, text, .. } = it;
             let because = it.because.join(", and ");

@@ -96,7 +96,7 @@ pub fn bare<'a>(address: &'a str, secure: bool, ca_name: &str) -> Result<&'a str
     match (scheme, secure) {
         ("", _) | ("http", false) | ("https", true) => Ok(rest.trim_end_matches('/')),
         ("https", false) => Err(format!(
-            "a CA to verify the server's certificate: set {ca_name} to the file of that CA"
+            "a CA to verify the server's certificate: set {ca_name} (or KVFS_TLS_CA) to its file"
         )),
         ("http", true) => Err(format!(
             "https://, or no {ca_name} and no KVFS_TLS_CA: a link with a CA is TLS throughout"

@@ -50,9 +50,14 @@ def iam_routes():
 
 
 def other_routes():
+    signed = json.loads(source("../docs/openapi.json"))["paths"]
     for method, path in re.findall(r"^route server (\w+) (\S+)$", source("kvfs/tests/interface.txt"), re.MULTILINE):
         if path.startswith(("/v1/admin/", "/v1/coord/admin/")) or path == "/metrics":
             yield Route("metrics" if path == "/metrics" else "admin", method, re.sub("{.*?}", "x", path))
+            if method.lower() in signed.get(path, {}):
+                yield Route("signed-admin", method, path)
+        elif path == "/v1/session/zip":
+            yield Route("zip", method, path)
         elif path == "/v1/session/link":
             yield Route("console", method, path, b'{"path": "/", "seconds": 60}')
         elif re.match("/v1/(b|o|list)(/|$)", path):
@@ -84,7 +89,7 @@ def is_ended(route, status, body):
 class Key:
     """An access key, or temporary credentials. Routes take turns in the forms of the signature."""
 
-    apis, probe = ("s3", "form", "iam"), PROBE
+    apis, probe = ("s3", "form", "iam", "signed-admin"), PROBE
 
     def __init__(self, *parts):
         self.parts = parts
@@ -119,10 +124,13 @@ class Bearer:
     def __init__(self, token):
         self.token = token
         is_session = token.startswith("kvfs-session.")
-        self.apis = ("s3", "form", "iam", "admin", "console", "native") if is_session else ("admin", "metrics")
+        self.apis = ("s3", "form", "iam", "admin", "console", "zip", "native") if is_session else ("admin", "metrics")
         self.probe = PROBE if is_session else Route("admin", "GET", "/v1/admin/keys")
 
     def send(self, address, route, _turn=0):
+        if route.api == "zip":
+            form = urllib.parse.urlencode({"session": self.token, "bucket": "data"}).encode()
+            return send(address, route.method, route.target, form, {"Content-Type": "application/x-www-form-urlencoded"})
         return send(address, route.method, route.target, route.body, {"Authorization": f"Bearer {self.token}"})
 
 

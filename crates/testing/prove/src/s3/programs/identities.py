@@ -101,11 +101,11 @@ def no_administration():
     assert status(f"{root.url}/private/app2/a", headers={"Authorization": f"Bearer {session}"}) == 200
     with open(f"{os.environ['MANUAL']}/openapi.json") as file:
         paths = json.load(file)["paths"]
-    routes = [(method.upper(), path) for path, methods in paths.items() for method in methods]
+    # These describe only the caller, its buckets and its requests.
+    own = {("GET", f"/v1/admin/{it}") for it in ("caller", "buckets", "bucket/summary", "why")}
+    routes = sorted({(method.upper(), path) for path, methods in paths.items() for method in methods} - own)
     for method, path in routes:
-        # These must work without the metadata, so they know no session.
-        refused = 401 if path.endswith(("/servers/recovery", "/servers/local")) else 403
-        assert status(root.url + path, method=method, headers={"Authorization": f"Bearer {session}"}) == refused, path
+        assert status(root.url + path, method=method, headers={"Authorization": f"Bearer {session}"}) == 403, path
         signature = base64.b64encode(hmac.digest(key["secret"].encode(), f"{method}\n\n\n4102444800\n{path}".encode(), hashlib.sha1))
         query = urllib.parse.urlencode(dict(AWSAccessKeyId=key["id"], Expires=4102444800, Signature=signature))
         assert status(f"{root.url}{path}?{query}", method=method) >= 400, path

@@ -12,6 +12,7 @@ use serde::{Deserialize, Serialize};
 #[serde(default)]
 pub struct Report {
     /// Its version and level.
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub version: Option<String>,
     /// The end of its log, if its coordinator runs.
     pub log: Option<LogEnd>,

@@ -218,7 +218,7 @@ async fn a_denial_on_one_server_is_explained_by_another() -> Result<()> {
         "PutUserPolicy ann, kvfs-buckets, by admin with the key root",
     )
     .await?;
-    let keys = root.json("keys list");
+    let keys = root.json("keys list --all");
     let of_ann = keys
         .as_array()
         .unwrap()

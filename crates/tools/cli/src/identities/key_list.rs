@@ -9,7 +9,7 @@ use crate::output::Table;
 use crate::session::Session;
 
 /// Shows the keys of accounts and of users.
-pub(super) async fn show(session: &mut Session<'_>) -> Result<()> {
+pub(super) async fn show(session: &mut Session<'_>, all: bool) -> Result<()> {
     let AllKeys { keys, used_since } = match of_gateway(session).await {
         Ok(all) => all,
         Err(error) => {
@@ -21,6 +21,8 @@ pub(super) async fn show(session: &mut Session<'_>) -> Result<()> {
             }
         }
     };
+    // Programs that were written before users were listed take each row for an account's key.
+    let in_json = keys.iter().filter(|it| all || it.user.is_none());
     // In this output, `user` has always been the name of the account.
     let with_holder = |it: KeyDetails| {
         let holder = it
@@ -32,10 +34,11 @@ pub(super) async fn show(session: &mut Session<'_>) -> Result<()> {
             ..it
         }
     };
+    let in_json: Vec<_> = in_json.cloned().map(with_holder).collect();
     let keys: Vec<_> = keys.into_iter().map(with_holder).collect();
     let unused = used_since.map_or("unknown".into(), |it| format!("not since {}", minute(&it)));
 
-    session.show(&keys, |out, keys| {
+    session.show(&in_json, |out, _| {
         let columns = [
             "KEY",
             "HOLDER",
@@ -47,7 +50,7 @@ pub(super) async fn show(session: &mut Session<'_>) -> Result<()> {
         ]
         .map(Left);
         let mut table = Table::new(&columns);
-        for key in keys {
+        for key in &keys {
             table.row_of([
                 &*key.id,
                 key.user.as_deref().unwrap_or_default(),

@@ -48,7 +48,11 @@ account read a bucket of another one.")]
         id: String,
     },
     /// List the keys of accounts and users, with their last use.
-    List,
+    List {
+        /// Put the keys of users into the JSON too. The table always has them.
+        #[arg(long)]
+        all: bool,
+    },
     /// Refuse requests that are signed with a key, until it is enabled again.
     Disable {
         /// The access key id.
@@ -94,7 +98,7 @@ impl Keys {
                 )
                 .await
             }
-            Self::List => key_list::show(session).await,
+            Self::List { all } => key_list::show(session, all).await,
             Self::Disable { id } => set_enabled(session, &id, false).await,
             Self::Enable { id } => set_enabled(session, &id, true).await,
             Self::Remove { id } => remove(session, &id).await,

@@ -262,7 +262,7 @@ def administrator():
     browser.click("audit")
     browser.shows(rows("Buckets and folders"), "ledger")
     browser.open(f"{CONSOLE}#/keys")
-    browser.shows("h1", f"{len(kvfs('keys', 'list'))} access keys")
+    browser.shows("h1", f"{len(kvfs('keys', 'list', '--all'))} access keys")
     for nth in range(100):
         iam.create_user(UserName=f"user-{nth:03}")
     browser.click("Users")

@@ -147,6 +147,11 @@ pub fn hint(error: &anyhow::Error) -> Option<String> {
         );
     }
 
+    // The clients pass on only the text of a failed handshake.
+    if format!("{error:#}").contains("another CA has signed it") {
+        return Some("name a private CA with `kvfs login --ca FILE`, or in KVFS_TLS_CA".into());
+    }
+
     let start = "is the store running? `kvfs server` starts one in this directory";
     let native = match error.downcast_ref() {
         Some(TransferError::Gateway(native)) => Some(&**native),

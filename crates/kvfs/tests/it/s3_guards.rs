@@ -261,14 +261,20 @@ fn only_create_bucket_gives_objects_to_their_writers() {
 fn bucket_access_shows_the_acl_and_warns() {
     let store = with_bucket();
     let admin = User::admin(&store);
-    assert_eq!(
-        run(&store, "bucket access docs").0,
-        "docs: only its owner\n"
-    );
+    let public = || {
+        let (shown, _) = run(&store, "bucket access docs");
+        shown
+            .lines()
+            .find(|it| it.starts_with("public"))
+            .map(String::from)
+    };
+    assert_eq!(public(), None);
     admin.send_request("PUT /docs?acl=", &[("x-amz-acl", "public-read-write")], "");
-    let (shown, _) = run(&store, "bucket access docs");
-    assert!(shown.contains("WRITE to everybody"), "{shown}");
-    assert!(!shown.contains("only its owner"), "{shown}");
+    let row = public().unwrap();
+    assert!(
+        row.contains("write") && row.contains("the ACL of the bucket"),
+        "{row}"
+    );
 
     assert_eq!(run(&store, "bucket access docs --write admin").1, "");
     let controls = "<OwnershipControls><Rule><ObjectOwnership>ObjectWriter</ObjectOwnership>\

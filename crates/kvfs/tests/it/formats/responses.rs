@@ -191,6 +191,7 @@ fn remove_volatile(value: &mut Value) {
             // It contains the port.
             fields.remove("Location");
             fields.remove("RequestId");
+            fields.remove("last_used_at");
             fields.values_mut().for_each(remove_volatile);
         }
         Value::Array(items) => items.iter_mut().for_each(remove_volatile),

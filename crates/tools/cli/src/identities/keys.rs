@@ -203,7 +203,7 @@ async fn set_enabled(session: &mut Session<'_>, id: &str, is_enabled: bool) -> R
     {
         return session.show(&json!([]), |out, _| writeln!(out, "disabled {id}"));
     }
-    key_list::show(session).await
+    key_list::show(session, false).await
 }
 
 /// Prints the access key of the client file or of the profile, as settings of the AWS tools.

@@ -54,7 +54,7 @@ def other_routes():
     for method, path in re.findall(r"^route server (\w+) (\S+)$", source("kvfs/tests/interface.txt"), re.MULTILINE):
         if path.startswith(("/v1/admin/", "/v1/coord/admin/")) or path == "/metrics":
             yield Route("metrics" if path == "/metrics" else "admin", method, re.sub("{.*?}", "x", path))
-            if method.lower() in signed.get(path, {}):
+            if path.startswith("/v1/admin/") and method.lower() in signed.get(path, {}):
                 yield Route("signed-admin", method, path)
         elif path == "/v1/session/zip":
             yield Route("zip", method, path)

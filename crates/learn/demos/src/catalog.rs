@@ -38,6 +38,8 @@ const SCRIPTS: &[(&str, &str)] = scripts![
     "nodes-come-and-go-by-command",
     "metadata-come-back-from-a-backup",
     "backups-are-taken-by-themselves",
+    "the-disks-are-enough",
+    "ask-before-a-server-stops",
     "coordinators-flap",
     "a-cut-network-makes-no-second-truth",
     "coordinators-know-where-everything-is",

@@ -6,6 +6,7 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
+use std::path::PathBuf;
 use std::str::FromStr;
 
 use api::AdminError;
@@ -228,6 +229,10 @@ pub trait Cluster: Send {
     fn hosts(&self) -> Vec<ProcessId>;
     /// Runs `kvfs` with these arguments, in the directory that contains the processes' directories.
     async fn kvfs(&self, arguments: &[&str]) -> Result<CommandOutput, DemoError>;
+    /// Returns the binary for demos of `kvfs server`. `None` if there are no real processes.
+    fn binary(&self) -> Option<PathBuf> {
+        None
+    }
     /// Flips all bits of the byte in the middle of `file`, a path relative to the demo's directory.
     fn spoil(&self, file: &str) -> Result<(), DemoError>;
     /// Returns the names of the files in `dir`, a path relative to the demo's directory.

@@ -46,6 +46,7 @@ mod report;
 mod requests;
 mod runner;
 pub mod script;
+mod servers;
 mod shards;
 mod shell;
 mod stage;

@@ -74,6 +74,13 @@ impl Stage {
             begun = Instant::now();
         };
 
+        // The other oracles need a file for each chunk, and servers keep small ones in segments.
+        if let Some(servers) = &mut self.servers {
+            note("bodies", servers.check_bodies().await);
+            note("logs", servers.check_logs());
+            return verdicts;
+        }
+
         note("bodies", self.bodies().await);
         note("placement", self.placement().await);
         note("disks", self.disks().await);

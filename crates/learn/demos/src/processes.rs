@@ -372,6 +372,10 @@ impl Cluster for Processes {
         })
     }
 
+    fn binary(&self) -> Option<PathBuf> {
+        Some(self.binary.clone())
+    }
+
     fn spoil(&self, file: &str) -> Result<(), DemoError> {
         let path = self.dir.path().join(file);
         let mut bytes = std::fs::read(&path).map_err(DemoError::io("reading a file to damage"))?;

@@ -11,6 +11,7 @@ use tokio::time::Instant;
 use crate::cluster::Cluster;
 use crate::report::{Audience, DemoReport, Done};
 use crate::script::{Line, Script, Step};
+use crate::servers::Servers;
 use crate::stage::Stage;
 
 /// Runs `script` on `cluster` until the first unexpected answer. If `sabotage` is set, also carries
@@ -112,7 +113,10 @@ async fn carry_out(stage: &mut Stage, line: &Line) -> Done {
                 Err(error) => found = Some(format!("error: {error}")),
             }
             // A process that was just started has its address and process id only now.
-            shell = stage.cluster.shell(&words);
+            shell = match stage.servers {
+                Some(_) => Servers::shell(&words),
+                None => stage.cluster.shell(&words),
+            };
         }
     }
 

@@ -17,6 +17,7 @@ use crate::cluster::{Cluster, Condition, DemoError, GatewaySettings, ProcessId};
 use crate::content::Content;
 use crate::hrw;
 use crate::load::Load;
+use crate::servers::Servers;
 use crate::webhook::Webhook;
 use crate::words::Variables;
 
@@ -82,6 +83,8 @@ pub struct ExpectedPlacement {
 pub struct Stage {
     /// The cluster.
     pub cluster: Box<dyn Cluster>,
+    /// The servers that take the place of the cluster after the line `servers`.
+    pub servers: Option<Servers>,
     /// Clock for the expiry of signatures.
     pub clock: Arc<dyn Clock>,
     /// Settings with which gateways and coordinators start.
@@ -124,6 +127,7 @@ impl Stage {
     pub fn new(cluster: Box<dyn Cluster>, clock: Arc<dyn Clock>) -> Self {
         Self {
             cluster,
+            servers: None,
             clock,
             gateway: GatewaySettings::new(),
             kid: "v1".into(),

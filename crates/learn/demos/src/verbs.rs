@@ -8,6 +8,7 @@ use tokio::time::Instant;
 
 use crate::cluster::{DemoError, Link, ProcessId, Shape, Signal};
 use crate::disks::{CONDITION_TIMEOUT, POLL_INTERVAL};
+use crate::servers::{self, Servers};
 use crate::stage::Stage;
 use crate::vocabulary;
 use crate::words::{Words, amount};
@@ -15,6 +16,14 @@ use crate::words::{Words, amount};
 impl Stage {
     /// Runs `words`. Returns `None` for verbs that do not answer.
     pub(crate) async fn perform(&mut self, words: &Words) -> Result<Option<String>, DemoError> {
+        if let Some(running) = &mut self.servers
+            && servers::VERBS.contains(&words.verb())
+        {
+            let response = running.perform(words, self.clock.wall_ms()).await;
+            self.notes.append(&mut running.notes);
+            return response.map(Some);
+        }
+
         let response = match words.verb() {
             "gateway" => {
                 self.gateway.extend(
@@ -41,6 +50,7 @@ impl Stage {
                 return Ok(None);
             }
             "cluster" => self.create_cluster(words).await?,
+            "servers" => self.create_servers().await?,
             "start" | "kill" | "stop" | "cont" => self.signal(words).await?,
             "cut" | "unplug" | "mend" => self.link(words)?,
             "add-node" | "remove-node" | "drain-node" | "replace-node" => {
@@ -185,6 +195,16 @@ impl Stage {
             (0, _) => format!("{nodes} data nodes, {gateways} gateways that coordinate"),
             _ => format!("{nodes} data nodes, {coordinators} coordinators, gateways: {gateways}"),
         })
+    }
+
+    async fn create_servers(&mut self) -> Result<String, DemoError> {
+        let Some(binary) = self.cluster.binary() else {
+            return Err(DemoError::usage(
+                "servers need real processes: run `kvfs demo` instead",
+            ));
+        };
+        self.servers = Some(Servers::create(binary).await?);
+        Ok("a, b and c are ready".into())
     }
 
     async fn signal(&mut self, words: &Words) -> Result<String, DemoError> {

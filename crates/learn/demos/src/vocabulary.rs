@@ -43,6 +43,11 @@ pub const VERBS: &[Verb] = verbs! {
     "drain-node" "NODE" &[], true;
     "replace-node" "NODE" &[], true;
     "relabel" "NODE" &["class", "domain", "weight"], true;
+    // Servers.
+    "servers" "" &[], true;
+    "kvfs" "ARGUMENT…" &["on", "until"], true;
+    "wipe-metadata" "SERVER" &[], true;
+    "wait-backup" "" &[], true;
     // Repairs.
     "repair" "ACTION" &["max"], true;
     "planned" "" &["add", "drain", "lose"], true;
@@ -237,6 +242,7 @@ pub fn check(words: &Words) -> Result<(), String> {
                 Err(format!("found `{query}`, which does not return a value"))
             }
         }
+        "kvfs" => words.word(1).map(drop),
         "plant" => check(&words.after(1)),
         _ => {
             let wanted = known.takes.split_whitespace().count();
@@ -324,6 +330,8 @@ mod tests {
             ("repeat many put x", "expected a number"),
             ("repeat 2 kill dn1", "which `repeat` does not support"),
             ("let x kill dn1", "does not return a value"),
+            ("kvfs", "needs at least 1 words"),
+            ("kvfs status at=b", "`kvfs` accepts: on, until"),
             ("plant explode", "found `explode`"),
         ];
         for (line, message) in table {

@@ -41,11 +41,13 @@ const PARTS = {
     'url-keys-rotate': 'Key rotation',
     'backups-are-taken-by-themselves': 'Scheduled backups',
     'metadata-come-back-from-a-backup': 'Backup and restore of the metadata',
+    'the-disks-are-enough': 'Disaster recovery from the disks',
     'replicas-follow-the-layout': 'Rebalancing',
     'stripes-move-one-shard': 'Rebalancing of stripes',
     'any-rack-may-be-lost': 'Failure domains',
     'nodes-come-and-go-by-command': 'Adding and removing nodes',
     'a-node-is-drained': 'Draining a node',
+    'ask-before-a-server-stops': 'When a server may stop',
     'memory-does-not-grow-with-object-size': 'Backpressure and memory budgets',
   },
   S3: {

@@ -366,7 +366,7 @@ impl fmt::Display for Story {
 
 /// Demos that need real processes: they measure memory, run commands, or use files and
 /// settings that the simulated processes do not have.
-pub const NOT_HERE: [&str; 10] = [
+pub const NOT_HERE: [&str; 12] = [
     "a-bucket-goes-back-in-time",
     "a-feed-never-skips",
     "a-mirror-continues-at-its-cursor",
@@ -377,6 +377,8 @@ pub const NOT_HERE: [&str; 10] = [
     "memory-does-not-grow-with-object-size",
     "metadata-come-back-from-a-backup",
     "nodes-come-and-go-by-command",
+    "the-disks-are-enough",
+    "ask-before-a-server-stops",
 ];
 
 /// A demo in the list of the lab.

@@ -21,6 +21,9 @@ const FIRST: &str = "replication-survives-a-dead-node";
 /// The demo that measures memory. That needs the release binary, so it is no test.
 const MEMORY: &str = "memory-does-not-grow-with-object-size";
 
+/// The demos of `kvfs server`. They wait for its default intervals, so they are no tests either.
+const OF_SERVERS: [&str; 2] = ["the-disks-are-enough", "ask-before-a-server-stops"];
+
 /// The demo that cuts links between network namespaces.
 const PARTITION: &str = "a-cut-network-makes-no-second-truth";
 
@@ -39,8 +42,8 @@ pub fn sections() -> Result<Vec<Section>> {
             }
             Ok(())
         });
-        let section =
-            section.test_if(name == FIRST || NOT_HERE.contains(&&*name) && name != MEMORY);
+        let is_long = name == MEMORY || OF_SERVERS.contains(&&*name);
+        let section = section.test_if(name == FIRST || NOT_HERE.contains(&&*name) && !is_long);
         sections.push(section.needs(if name == PARTITION {
             &[Need::Namespaces]
         } else {
@@ -68,10 +71,12 @@ fn passes(name: &str) -> Result<()> {
     let verdicts = report["oracles"].as_array().context("no oracles")?;
     let oracles = verdicts.iter().map(|it| &it["oracle"]);
     let always: Vec<_> = oracles.filter(|it| *it != "fsck").collect();
-    ensure!(
-        always == ["bodies", "placement", "disks", "logs"],
-        "{report:#}"
-    );
+    let expected: &[&str] = if OF_SERVERS.contains(&name) {
+        &["bodies", "logs"]
+    } else {
+        &["bodies", "placement", "disks", "logs"]
+    };
+    ensure!(always == expected, "{report:#}");
     Ok(())
 }
 

@@ -1,0 +1,331 @@
+//! Demos of `kvfs server`: three servers with their defaults, and the commands of an operator.
+//!
+//! Each server has a directory that stands for its machine, with `disk` and `kvfs-data` in it.
+//! Commands run in that directory, so they find the server as they do on a real machine.
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::process::{Output, Stdio};
+use std::time::Duration;
+
+use bootstrap::ports::free_port;
+use bootstrap::{Launch, Process};
+use serde_json::Value;
+use tempfile::TempDir;
+use tokio::time::Instant;
+
+use crate::cluster::DemoError;
+use crate::content::Content;
+use crate::words::Words;
+
+/// The verbs that [`Servers::perform`] carries out.
+pub const VERBS: [&str; 8] = [
+    "start",
+    "kill",
+    "wipe",
+    "wipe-metadata",
+    "put",
+    "get",
+    "kvfs",
+    "wait-backup",
+];
+
+/// The servers. Commands run on the first one, unless a line has `on=`.
+const NAMES: [&str; 3] = ["a", "b", "c"];
+
+/// A constant is enough on loopback. A phrase would add a warning to each status.
+const SECRET: &str = "3f9c1e7a5b2d48c6a0e4f8b17d3c9a52e6b0d4f8a1c5e9372b6d0f4a8c2e7b19";
+
+/// Time in which a repeated command must print what the script waits for, as for `wait-until`.
+const OUTPUT_WITHIN: Duration = Duration::from_secs(60);
+
+/// Pause between two attempts. Each one starts a process.
+const REPEAT_EVERY: Duration = Duration::from_millis(250);
+
+/// Running servers, and the objects that they have acknowledged.
+pub struct Servers {
+    // Fields are dropped in this order: the processes must end before their directory is deleted.
+    running: BTreeMap<String, Process>,
+    dir: TempDir,
+    binary: PathBuf,
+    /// The command line of each server. A restart keeps its ports.
+    lines: BTreeMap<&'static str, String>,
+    objects: BTreeMap<String, Content>,
+    /// The output of the commands in the current line.
+    pub notes: Vec<String>,
+}
+
+impl Servers {
+    /// Starts all servers, and waits until they are ready.
+    pub async fn create(binary: PathBuf) -> Result<Self, DemoError> {
+        let dir = tempfile::Builder::new().prefix("kvfs-demo-").tempdir();
+        let mut servers = Self {
+            running: BTreeMap::new(),
+            dir: dir.map_err(DemoError::io("making a temporary directory"))?,
+            binary,
+            lines: command_lines()?,
+            objects: BTreeMap::new(),
+            notes: Vec::new(),
+        };
+
+        for name in NAMES {
+            servers.start(name)?;
+        }
+        for process in servers.running.values_mut() {
+            process.until_ready().await?;
+        }
+        Ok(servers)
+    }
+
+    /// Runs a line with one of [`VERBS`], and returns its answer.
+    pub async fn perform(&mut self, words: &Words, now_ms: u64) -> Result<String, DemoError> {
+        let on = words.get("on").unwrap_or(NAMES[0]);
+        match words.verb() {
+            "kvfs" => self.command(on, words).await,
+            "put" => self.put(on, words).await,
+            "get" => self.get(on, words.word(1)?).await,
+            "wait-backup" => self.wait_for_backup(on, now_ms).await,
+            verb => {
+                for name in words.word(1)?.split(',') {
+                    match verb {
+                        "start" => self.start(name)?,
+                        "kill" => self.kill(name).await?,
+                        "wipe" => self.remove(name, "")?,
+                        _ => self.remove(name, "kvfs-data")?,
+                    }
+                }
+                Ok("done".into())
+            }
+        }
+    }
+
+    /// Returns a shell command that does the same as `words`, if the line is not one itself.
+    pub fn shell(words: &Words) -> Option<String> {
+        let first = words.word(1).unwrap_or("a,b,c");
+        let command = match words.verb() {
+            "put" => return Some(format!("kvfs put {first} demo/{first}")),
+            "get" => return Some(format!("kvfs get demo/{first} - | cmp - {first}")),
+            "wait-backup" => return Some("kvfs meta history".into()),
+            "servers" | "start" => "KVFS_CLUSTER_SECRET=… kvfs server --join a,b,c disk &",
+            "kill" => "kill -KILL $!",
+            "wipe" => "rm -r kvfs-data disk/kvfs",
+            "wipe-metadata" => "rm -r kvfs-data",
+            _ => return None,
+        };
+        Some(format!("{command}   # on {first}"))
+    }
+
+    /// Checks that each acknowledged object reads back through each running server.
+    pub async fn check_bodies(&mut self) -> Result<String, DemoError> {
+        let objects: Vec<_> = self.objects.keys().cloned().collect();
+        for server in Vec::from_iter(self.running.keys().cloned()) {
+            for object in &objects {
+                let found = self.get(&server, object).await?;
+                if !found.ends_with("equal") {
+                    return Err(DemoError::deviation(format!(
+                        "{object} on {server}: {found}"
+                    )));
+                }
+            }
+        }
+        Ok(format!(
+            "{} objects read back equal through {} servers",
+            objects.len(),
+            self.running.len()
+        ))
+    }
+
+    /// Checks that no running server has ended or logged an error, also before a restart.
+    pub fn check_logs(&mut self) -> Result<String, DemoError> {
+        for (name, process) in &mut self.running {
+            if process.status()?.is_some() {
+                return Err(DemoError::deviation(format!("{name} ended on its own")));
+            }
+            if let Some(line) = process.log().lines().find(|it| it.contains("ERROR")) {
+                return Err(DemoError::deviation(format!("{name} logged: {line}")));
+            }
+        }
+        Ok(format!(
+            "{} servers logged no error, and none ended on its own",
+            self.running.len()
+        ))
+    }
+
+    /// Starts a server without waiting, because it may need an operator to become ready.
+    fn start(&mut self, name: &str) -> Result<(), DemoError> {
+        let dir = self.stopped_machine(name)?;
+        std::fs::create_dir_all(dir.join("disk")).map_err(DemoError::io("making a disk"))?;
+        let launch = Launch {
+            name: name.into(),
+            binary: self.binary.clone(),
+            wrapper: Vec::new(),
+            arguments: self.lines[name].split(' ').map(String::from).collect(),
+            variables: vec![("KVFS_CLUSTER_SECRET".into(), SECRET.into())],
+            dir,
+            logs: self.dir.path().into(),
+        };
+        self.running.insert(name.into(), launch.spawn()?);
+        Ok(())
+    }
+
+    async fn kill(&mut self, name: &str) -> Result<(), DemoError> {
+        let process = self.running.remove(name);
+        let mut process = process.ok_or_else(|| format!("{name} does not run"))?;
+        Ok(process.kill().await?)
+    }
+
+    fn remove(&self, name: &str, directory: &str) -> Result<(), DemoError> {
+        std::fs::remove_dir_all(self.stopped_machine(name)?.join(directory))
+            .map_err(DemoError::io(format!("removing the files of {name}")))
+    }
+
+    /// `kvfs ARGUMENTS`: runs the command. With `until=`, repeats it until it prints that text.
+    async fn command(&mut self, on: &str, words: &Words) -> Result<String, DemoError> {
+        let arguments: Vec<_> = words.plain[1..].iter().map(String::as_str).collect();
+        let wanted = words.get("until").unwrap_or_default();
+        let output = self
+            .run_until(on, &arguments, |it| printed(it).contains(wanted))
+            .await?;
+
+        let text = printed(&output).replace(&self.dir.path().display().to_string(), "");
+        let shown = text
+            .lines()
+            .filter(|it| !it.is_empty() && it.contains(wanted));
+        self.notes.extend(shown.map(String::from));
+        Ok(exit_code(&output))
+    }
+
+    async fn put(&mut self, on: &str, words: &Words) -> Result<String, DemoError> {
+        let name = words.word(1)?;
+        let content = Content::of(words)?;
+        std::fs::write(
+            self.machine(on)?.join(name),
+            content.part(0, content.size()),
+        )
+        .map_err(DemoError::io("writing a file to upload"))?;
+
+        let output = self
+            .run(on, &["put", name, &format!("demo/{name}")])
+            .await?;
+        if !output.status.success() {
+            return Ok(self.failure(&output));
+        }
+        self.objects.insert(name.into(), content);
+        Ok("stored".into())
+    }
+
+    async fn get(&mut self, on: &str, name: &str) -> Result<String, DemoError> {
+        let output = self.run(on, &["get", &format!("demo/{name}"), "-"]).await?;
+        if !output.status.success() {
+            return Ok(self.failure(&output));
+        }
+        let content = self.objects.get(name);
+        let is_equal = content.is_some_and(|it| it.part(0, it.size()) == output.stdout);
+        let verdict = if is_equal { "equal" } else { "DIFFERENT" };
+        Ok(format!("{} bytes, {verdict}", output.stdout.len()))
+    }
+
+    /// Waits until the backup on the disks has all changes from before `now_ms`.
+    async fn wait_for_backup(&self, on: &str, now_ms: u64) -> Result<String, DemoError> {
+        // An idle store sends no log. After this change, it must send one with a later time.
+        self.run(on, &["bucket", "create", &format!("after-{now_ms}")])
+            .await?;
+        let now = domain::timestamp::rfc3339(now_ms);
+        let has_all = |output: &Output| {
+            let history: Value = serde_json::from_slice(&output.stdout).unwrap_or_default();
+            history["on_nodes"]["log_time"].as_str() > Some(&now)
+        };
+        self.run_until(on, &["meta", "history", "--output", "json"], has_all)
+            .await?;
+        Ok("the disks have all changes".into())
+    }
+
+    async fn run_until(
+        &self,
+        on: &str,
+        arguments: &[&str],
+        holds: impl Fn(&Output) -> bool,
+    ) -> Result<Output, DemoError> {
+        let deadline = Instant::now() + OUTPUT_WITHIN;
+        loop {
+            let output = self.run(on, arguments).await?;
+            if holds(&output) {
+                return Ok(output);
+            }
+            if Instant::now() > deadline {
+                let last = printed(&output);
+                return Err(DemoError::deviation(format!("timed out after: {last}")));
+            }
+            // waits: for the output, within a deadline
+            tokio::time::sleep(REPEAT_EVERY).await;
+        }
+    }
+
+    async fn run(&self, on: &str, arguments: &[&str]) -> Result<Output, DemoError> {
+        let mut command = tokio::process::Command::new(&self.binary);
+        command
+            .args(arguments)
+            .current_dir(self.machine(on)?)
+            .env_clear()
+            // While this file is missing, a command must not find another store on this machine.
+            .env("KVFS_CLIENT", "kvfs-data/client.toml")
+            .stdin(Stdio::null())
+            .kill_on_drop(true);
+        command
+            .output()
+            .await
+            .map_err(DemoError::io("running kvfs"))
+    }
+
+    fn failure(&mut self, output: &Output) -> String {
+        let error = String::from_utf8_lossy(&output.stderr);
+        self.notes.extend(error.lines().map(String::from));
+        exit_code(output)
+    }
+
+    fn machine(&self, name: &str) -> Result<PathBuf, DemoError> {
+        if !NAMES.contains(&name) {
+            return Err(format!("found `{name}`, expected a, b or c").into());
+        }
+        Ok(self.dir.path().join(name))
+    }
+
+    fn stopped_machine(&self, name: &str) -> Result<PathBuf, DemoError> {
+        if self.running.contains_key(name) {
+            return Err(format!("{name} is running: kill it first").into());
+        }
+        self.machine(name)
+    }
+}
+
+fn command_lines() -> Result<BTreeMap<&'static str, String>, DemoError> {
+    let peers = [free_address()?, free_address()?, free_address()?];
+    let join = peers.join(",");
+    let lines = NAMES.into_iter().zip(peers).map(|(name, peer)| {
+        let ports = format!("--addr {} --cluster-addr {peer}", free_address()?);
+        Ok((
+            name,
+            format!("server --name {name} {ports} --join {join} disk"),
+        ))
+    });
+    lines.collect()
+}
+
+fn free_address() -> Result<String, DemoError> {
+    let port = free_port().map_err(DemoError::io("finding free ports"))?;
+    Ok(format!("127.0.0.1:{port}"))
+}
+
+/// Returns the output of a command, and its error without the lines of progress before it.
+fn printed(output: &Output) -> String {
+    let stderr = String::from_utf8_lossy(&output.stderr);
+    let error = stderr.find("error: ").map_or("", |at| &stderr[at..]);
+    String::from_utf8_lossy(&output.stdout).into_owned() + error
+}
+
+fn exit_code(output: &Output) -> String {
+    match output.status.code() {
+        Some(code) => format!("exit code {code}"),
+        None => output.status.to_string(),
+    }
+}

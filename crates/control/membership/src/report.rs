@@ -16,6 +16,10 @@ pub struct Report {
     pub version: Option<String>,
     /// The end of its log, if its coordinator runs.
     pub log: Option<LogEnd>,
+    /// The generation that its start has found on the disk. Unlike `log`, it is known while the
+    /// metadata are being opened.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub generation: Option<u64>,
     /// Whether a majority follows its coordinator.
     pub leads: bool,
     /// Its `--voters`.

@@ -77,6 +77,13 @@ impl Roster {
         server.is_some_and(|it| it.member == Some(member.node))
     }
 
+    /// Returns a server that was started with metadata of a later generation.
+    pub fn restored_after(&self, generation: u64) -> Option<&str> {
+        let mut up = self.up.iter();
+        let (name, _) = up.find(|(_, it)| it.report.generation > Some(generation))?;
+        Some(name)
+    }
+
     /// Returns what is known about the disk with this address.
     pub fn mount(&self, address: &str) -> Option<&Mount> {
         let mounts = self.mounts.get(names::server(address)?)?;
@@ -110,5 +117,20 @@ impl Roster {
             },
             waits_for: report.and_then(|it| it.unready.clone().or(it.lacks.clone())),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn restore_is_known_before_its_log_is_open() {
+        let mut roster = Roster::default();
+        for (name, generation) in [("a", None), ("b", Some(1)), ("c", Some(7))] {
+            roster.up.entry(name.into()).or_default().report.generation = generation;
+        }
+        assert_eq!(roster.restored_after(1), Some("c"));
+        assert_eq!(roster.restored_after(7), None);
     }
 }

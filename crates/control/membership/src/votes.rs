@@ -57,6 +57,11 @@ pub fn registered<'a>(nodes: impl Iterator<Item = (&'a str, Option<&'a str>)>) -
     servers
 }
 
+/// Returns the largest odd number of voters that these servers and the setting `wanted` allow.
+pub fn possible(servers: usize, wanted: usize) -> usize {
+    servers.min(wanted).saturating_sub(1) | 1
+}
+
 impl Votes<'_> {
     /// Returns the next change, or `None`.
     pub fn next_change(&self) -> Option<CoordChange> {
@@ -111,8 +116,7 @@ impl Votes<'_> {
                 new: new.node,
             }),
             (Some(old), None) => Some(CoordChange::Remove { node: old.node }),
-            // The largest odd number of voters that is possible.
-            (None, Some(new)) if voters.len() < (usable.min(self.wanted) - 1) | 1 => {
+            (None, Some(new)) if voters.len() < possible(usable, self.wanted) => {
                 Some(CoordChange::Promote { node: new.node })
             }
             (None, _) => self
@@ -140,14 +144,20 @@ impl Votes<'_> {
             own_member = Some(member);
         }
 
-        let is_next = match self.next_change()? {
-            CoordChange::Add { .. } => own_member.is_none(),
-            CoordChange::Promote { .. } | CoordChange::Replace { .. } => {
-                own_member.is_none_or(|it| !it.voter)
-            }
-            CoordChange::Remove { .. } => false,
+        let has_no_vote = own_member.is_none_or(|it| !it.voter);
+        let is_next = match self.next_change() {
+            Some(CoordChange::Add { .. }) => own_member.is_none(),
+            Some(CoordChange::Promote { .. } | CoordChange::Replace { .. }) => has_no_vote,
+            Some(CoordChange::Remove { .. }) | None => false,
         };
-        is_next.then_some("it waits for its vote")
+        // Its promotion is not the next change while another server is added or catches up.
+        (is_next || has_no_vote && self.lacks_voters()).then_some("it waits for its vote")
+    }
+
+    fn lacks_voters(&self) -> bool {
+        let up = self.registered.keys().filter_map(|it| self.answer(it));
+        let voters = self.members.iter().filter(|it| it.voter);
+        voters.count() < possible(up.count(), self.wanted)
     }
 
     /// Takes one vote from an even number, unless a server that is down may get the next one.
@@ -242,20 +252,23 @@ fn add(server: &str) -> CoordChange {
 mod tests {
     use super::*;
 
-    /// Servers are words: a name, `V` or `L` for its member, then `?` if it is down, `!` if its
-    /// disks are lost, `0` if it has lost its metadata, `-` if it was removed, and `/` with its
-    /// rack. The first one leads. Returns the members after all changes.
-    fn settled(words: &str) -> String {
-        let (mut members, mut servers, mut registered) =
-            (Vec::new(), Vec::new(), Registered::new());
-        let member = |node, addr, voter| CoordInfo {
+    fn member(node: u64, addr: String, voter: bool) -> CoordInfo {
+        CoordInfo {
             node,
             addr,
             voter,
             leader: node == 1,
             lag: Some(0),
             rolled_back: None,
-        };
+        }
+    }
+
+    /// Servers are words: a name, `V` or `L` for its member, then `?` if it is down, `!` if its
+    /// disks are lost, `0` if it has lost its metadata, `-` if it was removed, and `/` with its
+    /// rack. The first one leads.
+    fn cluster(words: &str) -> (Vec<CoordInfo>, Vec<PeerStatus>, Registered<'_>) {
+        let (mut members, mut servers, mut registered) =
+            (Vec::new(), Vec::new(), Registered::new());
         for (node, word) in (1..).zip(words.split(' ')) {
             let (name, is_member) = (&word[..1], word.contains(['V', 'L']));
             members.extend(
@@ -275,6 +288,12 @@ mod tests {
             let domain = (!word.contains('!')).then(|| word.split('/').nth(1).unwrap_or(name));
             registered.extend((!word.contains('-')).then_some((name, domain)));
         }
+        (members, servers, registered)
+    }
+
+    /// Returns the members after all changes.
+    fn settled(words: &str) -> String {
+        let (mut members, mut servers, registered) = cluster(words);
         for fresh in 10..20 {
             let votes = Votes {
                 members: &members,
@@ -310,6 +329,28 @@ mod tests {
                 .for_each(|it| it.voter |= it.node == promoted);
         }
         panic!("{words} does not settle");
+    }
+
+    #[test]
+    fn learner_waits_while_the_third_server_joins() {
+        for (words, b_waits) in [
+            ("aV bL", false),
+            ("aV bL c?", false),
+            ("aV bL c", true),
+            ("aV bL cL", true),
+            ("aV bV cL", false),
+            ("aV bL cV dV", false),
+        ] {
+            let (members, mut servers, registered) = cluster(words);
+            servers.swap(0, 1);
+            let votes = Votes {
+                members: &members,
+                servers: &servers,
+                registered,
+                wanted: 3,
+            };
+            assert_eq!(votes.pending().is_some(), b_waits, "{words}");
+        }
     }
 
     #[test]

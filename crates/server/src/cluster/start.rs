@@ -89,7 +89,8 @@ impl Listening {
         let name = checked.layout.name.clone();
         let group = &process.coordinator_config()?.group;
         coordinator_mode::grow(machine, group, &names::of_server(&name)).await?;
-        if let Some(identity) = Identity::read(&*home.disk, &home.meta())? {
+        let identity = Identity::read(&*home.disk, &home.meta())?;
+        if let Some(identity) = &identity {
             checked.profile.member = Some(identity.node);
             checked.profile.cluster = Some(id_of(identity.key));
         }
@@ -105,6 +106,7 @@ impl Listening {
             &ports::local(cluster_address),
         )?;
         links.gossiper.report.lock().has_proven_secret = checked.is_proven;
+        links.gossiper.report.lock().generation = identity.map(|it| it.key.generation);
         sockets.cluster = sockets.cluster.with_tls(links.listener_tls);
 
         let book = links.gossiper.book.clone();

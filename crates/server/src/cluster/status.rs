@@ -13,7 +13,7 @@ use domain::Scheme;
 use domain::registry::NodeState;
 use membership::advice::Advice;
 use membership::losses::Losses;
-use membership::{Roster, gossip, leaderless, names};
+use membership::{Roster, gossip, leaderless, names, votes};
 
 use super::report;
 use super::state::State;
@@ -125,7 +125,19 @@ fn describe(state: &State, mut survey: Survey) -> ClusterStatus {
     if losses.pending.is_none() {
         status.losses = losses.each();
     }
-    status.verdict = Some(verdict(&status, &losses));
+    let mut verdict = verdict(&status, &losses);
+
+    // Complete chunks are not safe while the votes are still being given out, as in a new cluster.
+    let voters = members.iter().filter(|it| it.voter).count();
+    let up = losses.servers.difference(&losses.down).count();
+    let wanted = votes::possible(up, state.settings.voters);
+    if verdict.code == VerdictCode::Safe && voters < wanted {
+        status.data.state = DataState::Checking;
+        verdict.code = VerdictCode::Checking;
+        verdict.headline =
+            format!("all chunks are complete, but the metadata have {voters} of {wanted} voters");
+    }
+    status.verdict = Some(verdict);
     status
 }
 

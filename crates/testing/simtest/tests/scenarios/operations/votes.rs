@@ -3,6 +3,7 @@
 use sim::cluster::on_one_thread;
 use sim::configs::SERVER_DIR;
 use sim::process_id::ProcessId::Server;
+use simtest::site::Machine;
 
 use super::*;
 
@@ -30,6 +31,26 @@ fn each_rack_may_fail_after_a_join_rack_by_rack() {
             read(&site, other, 0..6).await;
             site.switch_all_on();
         }
+    })
+}
+
+#[test]
+fn new_servers_are_not_safe_before_they_vote() {
+    on_one_thread(async {
+        let mut site = Site::start(1, Shape::of(&[])).await.unwrap();
+        site.machines
+            .extend((0..3).map(|nth| (nth, Machine::new(1, None))));
+        site.switch_all_on();
+        until(&site, 0, |it| {
+            it.verdict
+                .as_ref()
+                .is_some_and(|it| it.headline.ends_with("1 of 3 voters"))
+        })
+        .await;
+        expect(&site, 0, "kvfs status --check", 12, "checking").await;
+
+        let status = until_verdict(&site, 0, VerdictCode::Safe).await;
+        assert_eq!(with_role(&status, ServerRole::Voter).len(), 2);
     })
 }
 

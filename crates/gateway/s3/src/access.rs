@@ -19,6 +19,8 @@ pub mod survey;
 
 use serde::{Deserialize, Serialize};
 
+use crate::wire::xml::{NAMESPACE, XmlWriter};
+
 use acl::{Acl, Permission};
 pub use authorization::{BucketRules, Scope, Verdict, authorize};
 pub use budget::Budget;
@@ -40,6 +42,26 @@ pub struct PublicAccess {
     pub block_policy: bool,
     /// If the policy is public, only the owner can use the bucket.
     pub restrict: bool,
+}
+
+impl PublicAccess {
+    /// The block of `kvfs bucket access --block-public`.
+    pub const BLOCKED: Self = Self {
+        block_acls: true,
+        ignore_acls: true,
+        block_policy: true,
+        restrict: true,
+    };
+
+    /// Returns its XML document.
+    pub fn document(self) -> String {
+        XmlWriter::document("PublicAccessBlockConfiguration", NAMESPACE, |xml| {
+            xml.text("BlockPublicAcls", self.block_acls);
+            xml.text("IgnorePublicAcls", self.ignore_acls);
+            xml.text("BlockPublicPolicy", self.block_policy);
+            xml.text("RestrictPublicBuckets", self.restrict);
+        })
+    }
 }
 
 /// Who owns the objects that other users write into a bucket.

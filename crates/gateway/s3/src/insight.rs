@@ -2,3 +2,11 @@
 
 pub mod summary;
 pub mod why;
+
+/// Returns whether a shell takes a text as one word, and no command takes it as a flag.
+pub fn is_word(text: &str) -> bool {
+    !text.starts_with('-')
+        && text
+            .bytes()
+            .all(|it| it.is_ascii_alphanumeric() || b"+,-./=@_".contains(&it))
+}

@@ -293,6 +293,54 @@ async fn access_is_shown_as_requests_find_it() -> Result<()> {
 }
 
 #[tokio::test]
+async fn printed_commands_end_each_kind_of_public_access() -> Result<()> {
+    let servers = Servers::started(1, 1).await?;
+    let server = &servers[0];
+    let root = Laptop::root(server);
+    let put = async |key: &str, query: &[(&str, &str)], acl: Option<&str>, body: String| {
+        let path = S3Path {
+            bucket: "pub",
+            key: key.as_bytes(),
+            query,
+        };
+        let headers = acl.map(|it| ("x-amz-acl".parse().unwrap(), it.parse().unwrap()));
+        server
+            .s3()
+            .send_request(Method::PUT, path, HeaderMap::from_iter(headers), body)
+            .await
+    };
+    let block = "bucket access pub --block-public";
+    let follow = async |adviser: &str, path: &str| {
+        root.says(adviser, 0, &format!("kvfs {block}"));
+        assert_eq!(server.probe(path).await?.0, 200);
+        root.says(block, 0, "--unblock-public");
+        assert_eq!(server.probe(path).await?.0, 403);
+        anyhow::Ok(root.says("bucket access pub --unblock-public", 0, ""))
+    };
+
+    root.says("put file pub/plain", 0, "");
+    put("open", &[], Some("public-read"), String::new()).await?;
+    follow("bucket access pub --remove public", "/pub/open").await?;
+    root.says(&format!("{block} --read public"), 2, "contradicts");
+
+    put("", &[("acl", "")], Some("public-read"), String::new()).await?;
+    follow("doctor", "/pub").await?;
+    put("", &[("acl", "")], Some("private"), String::new()).await?;
+
+    let mut policy = json!({ "Statement": {
+        "Effect": "Allow", "Principal": "*", "Action": "s3:Get*", "Resource": "arn:aws:s3:::pub/*",
+    }});
+    put("", &[("policy", "")], None, policy.to_string()).await?;
+    follow("doctor", "/pub/plain").await?;
+
+    // The block would not end this one.
+    policy["Statement"]["Condition"] = json!({ "IpAddress": { "aws:SourceIp": "127.0.0.1/32" } });
+    put("", &[("policy", "")], None, policy.to_string()).await?;
+    root.says("doctor", 0, "edit the bucket policy");
+    Ok(())
+}
+
+#[tokio::test]
 async fn doctor_warns_of_a_certificate_that_has_expired() -> Result<()> {
     let mut servers = Servers::new(1, 1)?;
     let server = &mut servers[0];

@@ -6,6 +6,7 @@ use client::s3::S3Path;
 use client::{ErrorCode, NativeError, S3};
 use domain::encryption::BucketEncryption;
 use http::{HeaderMap, Method, StatusCode};
+use s3::access::PublicAccess;
 use s3::access::lock::BucketLock;
 use s3::wire::lifecycle::{self, Rule};
 use s3::wire::website::Website;
@@ -25,6 +26,7 @@ pub enum Change {
     Versioning { is_enabled: bool },
     Encryption(Option<BucketEncryption>),
     Policy(Option<String>),
+    PublicAccess(Option<PublicAccess>),
     Website(Option<Website>),
     Lifecycle(Vec<Rule>),
     Lock(BucketLock),
@@ -143,6 +145,7 @@ impl<'a> Settings<'a> {
             }
             Change::Notifications(rules) => ("notification", Some(notification::document(&rules))),
             Change::Website(site) => ("website", site.map(|it| it.document())),
+            Change::PublicAccess(block) => ("publicAccessBlock", block.map(PublicAccess::document)),
             Change::Policy(text) => ("policy", text),
             Change::Lifecycle(rules) => {
                 let write = |xml: &mut XmlWriter| lifecycle::write(&rules, xml);

@@ -53,6 +53,16 @@ const MAX_SPECIAL: usize = 256;
 /// Beginning of the `Sid` of the statements that `kvfs bucket access` and the console write.
 pub const MANAGED_SID: &str = "kvfs-";
 
+/// Returns whether a statement is from `kvfs bucket access --read public`, or from
+/// `KVFS_BUCKETS=NAME:public`. `--remove public` removes only these.
+pub fn is_managed_public(statement: &serde_json::Value, bucket: &str) -> bool {
+    let of_setting = serde_json::json!({
+        "Effect": "Allow", "Principal": "*", "Action": "s3:GetObject",
+        "Resource": format!("arn:aws:s3:::{bucket}/*"),
+    });
+    statement["Sid"] == *format!("{MANAGED_SID}public") || *statement == of_setting
+}
+
 /// Separates the lines with members and bindings from the text of a stored bucket policy. JSON
 /// cannot contain it, so an older gateway finds such a policy invalid and denies everything.
 const AFTER_MEMBERS: char = '\0';

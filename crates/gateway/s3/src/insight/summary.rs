@@ -4,11 +4,15 @@ use std::collections::BTreeSet;
 
 use api::caller::AdminRight;
 use api::summary::{BucketBrief, BucketSummary, Holder, MAX_HOLDERS, ObjectRights};
+use api::warning::Step;
 use domain::encryption::Encryption;
 use domain::timestamp::rfc3339;
+use serde_json::Value;
 
+use super::is_word;
+use crate::access::policy::{Kind, Policy, is_managed_public};
 use crate::access::survey::{Survey, exceeds};
-use crate::access::{Budget, Caller, Ownership, Scope};
+use crate::access::{Budget, Caller, Ownership, PublicAccess, Scope};
 use crate::front::AdminCaller;
 use crate::iam::Identities;
 use crate::store::{Bucket, Versioning};
@@ -42,6 +46,29 @@ impl<'a> Subject<'a> {
     /// Returns the rights of callers without a key, if they have any.
     pub fn public(&self) -> Option<Holder> {
         Some(self.holder(&Caller::Anonymous)).filter(|it| !it.text.is_empty())
+    }
+
+    /// Returns the smallest step that ends the rights of callers without a key.
+    pub fn step_to_private(&self) -> Step {
+        let policy = self.policy_without_public();
+        let anonymous = Caller::Anonymous;
+        let mut survey = self.survey(&anonymous);
+        survey.rules.policy = policy.as_ref();
+        for (block, flag) in [
+            (survey.rules.public_access, "--remove public"),
+            (PublicAccess::BLOCKED, "--block-public"),
+        ] {
+            survey.rules.public_access = block;
+            if survey.holder().text.is_empty() {
+                return Step::run("unless that is intended, run", self.access_command(flag));
+            }
+        }
+
+        // The block does not apply to a statement for certain addresses, for example.
+        let because = self.holder(&anonymous).because.join(", and ");
+        Step::by_hand(format!(
+            "unless that is intended, edit the bucket policy: the cause is {because}"
+        ))
     }
 
     /// Returns its entry in the caller's list, if it has one.
@@ -148,16 +175,49 @@ impl<'a> Subject<'a> {
         Ok(holders)
     }
 
+    /// Returns the policy that `kvfs bucket access --remove public` would leave.
+    fn policy_without_public(&self) -> Option<Policy> {
+        let mut policy: Value = serde_json::from_str(self.bucket.rules().policy?.text()).ok()?;
+        let mut statements = match policy.get_mut("Statement")?.take() {
+            Value::Array(statements) => statements,
+            one => vec![one],
+        };
+        statements.retain(|it| !is_managed_public(it, self.name));
+        if statements.is_empty() {
+            return None;
+        }
+        policy["Statement"] = statements.into();
+        Some(Policy::stored(Kind::Bucket, &policy.to_string()))
+    }
+
+    fn access_command(&self, flag: &str) -> String {
+        let name = if is_word(self.name) {
+            self.name
+        } else {
+            "BUCKET"
+        };
+        format!("kvfs bucket access {name} {flag}")
+    }
+
     fn notes(&self, holders: &[Holder], sees_users: bool) -> Vec<String> {
         let has_acls = self.bucket.ownership != Some(Ownership::BucketOwnerEnforced);
         let ignores_public = self.bucket.public_access.is_some_and(|it| it.ignore_acls);
+        let of_acls = format!(
+            "An object with a public ACL is public even in a private bucket. `{}` ends that.",
+            self.access_command("--block-public")
+        );
+        let of_block = format!(
+            "Public access is blocked. `{}` allows it again.",
+            self.access_command("--unblock-public")
+        );
         #[rustfmt::skip]
         let notes = [
             (!sees_users, "Users and roles are left out, because you may not check their rights."),
             (holders.len() == MAX_HOLDERS, "The list is cut, and there can be more."),
             (self.budget.is_spent(), "The list is incomplete: the policies take too long."),
-            (has_acls && !ignores_public, "The ACL of an object can share it, or make it public."),
-            (has_acls && ignores_public, "The ACL of an object can share it with an account."),
+            (has_acls, "The ACL of an object can share it with an account."),
+            (has_acls && !ignores_public, &of_acls),
+            (self.bucket.public_access == Some(PublicAccess::BLOCKED), &of_block),
         ];
         notes
             .iter()

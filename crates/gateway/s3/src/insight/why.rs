@@ -5,6 +5,7 @@ use api::trace::{Denial, Explanation, TracedRequest};
 use api::warning::Step;
 use domain::BucketName;
 
+use super::is_word;
 use super::summary::Subject;
 use crate::access::Caller;
 use crate::access::policy::{READER_ACTIONS, WRITER_ACTIONS};
@@ -197,12 +198,4 @@ fn place(denial: &Denial) -> &str {
 
 fn bucket(denial: &Denial) -> &str {
     place(denial).split('/').next().unwrap_or_default()
-}
-
-/// Returns whether a shell takes a text as one word, and no command takes it as a flag.
-pub fn is_word(text: &str) -> bool {
-    !text.starts_with('-')
-        && text
-            .bytes()
-            .all(|it| it.is_ascii_alphanumeric() || b"+,-./=@_".contains(&it))
 }

@@ -40,11 +40,11 @@ export async function open(_, place) {
     <p>${named(sentence(holder.text || 'nothing'))}</p><p class="soft small">${named(holder.because.join('; '))}</p></li>`;
   const view = () => [
     setting('Public access',
-      summary.is_public ? html`<p class="risk">Public. Callers without a key have rights here.</p>`
-        : html`<p>Private. The policy and the ACL of the bucket allow nothing without a key.</p>`,
+      summary.is_public ? html`<p class="risk">Public. Callers without a key have rights here.</p>${aclWarning(summary)}`
+        : html`<p>Private. The policy and the ACL of the bucket allow nothing without a key.</p>${aclWarning(summary)}`,
       when(mayChange, () => (summary.is_public ? quiet('Make private', () => revoke(place, PUBLIC)) : quiet('Make public', () => publish(place))))),
     setting(summary.access ? 'Who has access' : 'Your rights', html`<ul class="rules">${holders.map(item)}</ul>
-      ${summary.access_notes.map(note => html`<p class="soft small">${prose(sentence(note))}</p>`)}`,
+      ${summary.access_notes.filter(note => !isAboutPublicAcls(note)).map(note => html`<p class="soft small">${prose(sentence(note))}</p>`)}`,
     when(mayChange, () => quiet('Give access', () => grant(place)))),
     when(policy !== undefined, () => setting('Bucket policy',
       policy ? html`<pre tabindex="0" role="group" aria-label="Policy in JSON">${indented(policy)}</pre>` : html`<p>There is none.</p>`,
@@ -53,6 +53,12 @@ export async function open(_, place) {
   ];
   return { view };
 }
+
+/** @param {string} note */
+const isAboutPublicAcls = note => note.includes(' --block-public');
+
+/** @param {Place['summary']} summary */
+const aclWarning = summary => summary.access_notes.filter(isAboutPublicAcls).map(note => html`<p>${prose(note)}</p>`);
 
 /** @param {string} bucket */
 const readPolicy = async bucket => (await ifFound(send('GET', bucket, '', { parameters: { policy: '' } })))?.responseText ?? '';
@@ -104,9 +110,10 @@ const publish = ({ bucket }) => askToChange({
 });
 
 /** @type {(place: Place, who: Who) => void} */
-const revoke = ({ bucket }, who) => askToChange({
+const revoke = ({ bucket, summary }, who) => askToChange({
   title: who === PUBLIC ? `Make ${bucket} private?` : `Take ${bucket} away from ${visible(who.name)}?`,
-  body: html`<p>${who === PUBLIC ? 'Reads without a key are refused. Shared links keep working.' : 'Its statement is removed from the bucket policy.'}</p>`,
+  body: who === PUBLIC ? html`<p>The bucket policy no longer allows reads without a key. Shared links keep working.</p>${aclWarning(summary)}`
+    : html`<p>Its statement is removed from the bucket policy.</p>`,
   action: who === PUBLIC ? 'Make private' : 'Remove the right',
   command: command('kvfs bucket access', bucket, '--remove', fullName(who)),
   run: async () => {

@@ -11,8 +11,8 @@ use api::warning::{Step, WarningCode};
 use domain::timestamp::rfc3339;
 use s3::front::AdminCaller;
 use s3::iam::{Identities, user_keys};
+use s3::insight::is_word;
 use s3::insight::summary::Subject;
-use s3::insight::why::is_word;
 use s3::store::Versioning;
 
 use super::local::Setup;
@@ -172,12 +172,10 @@ async fn of_buckets(insight: &Insight) -> Outcome<Vec<Finding>> {
         for (name, bucket) in &page {
             let name = name.as_str();
             let word = if is_word(name) { name } else { "BUCKET" };
-            if let Some(public) = Subject::new(name, bucket).public() {
+            let subject = Subject::new(name, bucket);
+            if let Some(public) = subject.public() {
                 let text = format!("bucket {name} is public: {}", public.text);
-                let fix = Step::run(
-                    "unless that is intended, run",
-                    format!("kvfs bucket access {word} --remove public"),
-                );
+                let fix = subject.step_to_private();
                 let is_warning = public.rights.write.max(public.rights.delete) > Reach::None;
                 found.push(Finding {
                     is_warning,

@@ -55,6 +55,7 @@ pub(super) async fn apply(
             Change::Versioning { .. } => "versioning",
             Change::Encryption(_) => "encryption",
             Change::Policy(_) => "policy",
+            Change::PublicAccess(_) => "public access block",
             Change::Lifecycle(_) => "lifecycle rule",
             Change::Website(_) => "website",
             Change::Lock(_) => "object lock",

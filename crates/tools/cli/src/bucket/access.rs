@@ -12,8 +12,9 @@ use api::summary::{BucketSummary, Holder, HolderKind, Reach};
 use clap::Args;
 use client::NativeError;
 use http::StatusCode;
+use s3::access::PublicAccess;
 use s3::access::acl::{Acl, Grantee};
-use s3::access::policy::{MANAGED_SID as SID, READER_ACTIONS, WRITER_ACTIONS};
+use s3::access::policy::{MANAGED_SID as SID, READER_ACTIONS, WRITER_ACTIONS, is_managed_public};
 use s3::iam::parameters::is_in_names;
 use s3::wire::xml::Element;
 use serde::Serialize;
@@ -21,6 +22,7 @@ use serde_json::{Value, json};
 
 use super::info;
 use crate::bucket_settings::{Change, Settings};
+use crate::errors::WrongUsage;
 use crate::identities::users;
 use crate::session::Session;
 
@@ -38,7 +40,8 @@ Examples:
   kvfs bucket access photos --read public     everybody can read objects, without a key
   kvfs bucket access photos --read bob        bob can list and read
   kvfs bucket access photos --write alice     alice can also store and delete
-  kvfs bucket access photos --remove public   the public cannot read any longer
+  kvfs bucket access photos --remove public   undo --read public
+  kvfs bucket access photos --block-public    also override public ACLs and policies
 
 A name is that of an account, or else of a user in the owner's account. `user/NAME` always means a \
 user. The command fails if another statement undoes its change, and names that.")]
@@ -54,6 +57,13 @@ pub struct Access {
     /// Remove the permissions of this user, or of the `public`.
     #[arg(long, value_name = "USER")]
     remove: Vec<String>,
+    /// Remove the public, and set the public access block, which also covers the ACLs of objects.
+    /// While the policy has a public statement of yours, the block refuses other accounts too.
+    #[arg(long)]
+    block_public: bool,
+    /// Remove the public access block, so that public ACLs and policies apply again.
+    #[arg(long, conflicts_with = "block_public")]
+    unblock_public: bool,
 }
 
 /// The rights of a user.
@@ -82,6 +92,15 @@ struct Rights {
 impl Access {
     /// Runs the command.
     pub async fn run(mut self, session: &mut Session<'_>) -> Result<()> {
+        if self.block_public {
+            if self.read.iter().any(|it| it == PUBLIC) {
+                bail!(WrongUsage(
+                    "--block-public contradicts --read public".into()
+                ));
+            }
+            self.remove.push(PUBLIC.into());
+        }
+
         let s3 = session.s3()?;
         let bucket = self.bucket.clone();
         let settings = Settings::of(&s3, &bucket);
@@ -97,10 +116,19 @@ impl Access {
         }
         self.edit(&mut statements, owner.as_deref().unwrap_or_default())?;
 
+        // The block refuses a public policy, so the policy changes while there is no block.
+        if self.unblock_public {
+            settings.set(Change::PublicAccess(None)).await?;
+        }
         if statements != before {
             let policy = json!({ "Version": "2012-10-17", "Statement": statements });
             let policy = (!statements.is_empty()).then(|| policy.to_string());
             settings.set(Change::Policy(policy)).await?;
+        }
+        if self.block_public {
+            settings
+                .set(Change::PublicAccess(Some(PublicAccess::BLOCKED)))
+                .await?;
         }
         self.warn_about_names(session).await;
         if !self.write.is_empty() {
@@ -149,11 +177,6 @@ impl Access {
     }
 
     fn edit(&self, statements: &mut Vec<Value>, owner: &str) -> Result<()> {
-        // `KVFS_BUCKETS=NAME:public` writes this one.
-        let of_setting = json!({
-            "Effect": "Allow", "Principal": "*", "Action": "s3:GetObject",
-            "Resource": format!("arn:aws:s3:::{}/*", self.bucket),
-        });
         for name in self.read.iter().chain(&self.write).chain(&self.remove) {
             let plain = name
                 .strip_prefix(USER)
@@ -163,7 +186,9 @@ impl Access {
                 bail!("{name:?} is not the name of a user");
             }
             let sid = format!("{SID}{name}");
-            statements.retain(|it| it["Sid"] != *sid && (name != PUBLIC || *it != of_setting));
+            statements.retain(|it| {
+                it["Sid"] != *sid && (name != PUBLIC || !is_managed_public(it, &self.bucket))
+            });
         }
         if self.write.iter().any(|it| it == PUBLIC) {
             bail!("the public can only read; name a user");
@@ -201,6 +226,7 @@ impl Access {
         {
             let fix = match it.kind {
                 HolderKind::User => "`kvfs user detach` removes the permissions of a user",
+                HolderKind::Public if !self.block_public => "Change that, or use --block-public",
                 _ => "Use `aws s3api put-bucket-policy`, or `put-bucket-acl --acl private`",
             };
             let Holder { name, text, .. } = it;

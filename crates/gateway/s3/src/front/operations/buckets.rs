@@ -446,13 +446,7 @@ pub(in crate::front) async fn public_access(call: &RequestContext<'_>) -> Result
             let block = bucket
                 .public_access
                 .ok_or(Code::NoSuchPublicAccessBlockConfiguration)?;
-            let text = XmlWriter::document("PublicAccessBlockConfiguration", NAMESPACE, |xml| {
-                xml.text("BlockPublicAcls", block.block_acls);
-                xml.text("IgnorePublicAcls", block.ignore_acls);
-                xml.text("BlockPublicPolicy", block.block_policy);
-                xml.text("RestrictPublicBuckets", block.restrict);
-            });
-            Ok(document(text))
+            Ok(document(block.document()))
         }
         Operation::DeletePublicAccessBlock => {
             let bucket = call.bucket("s3:PutBucketPublicAccessBlock", None).await?;

@@ -173,6 +173,7 @@ async function rights({ tab, store, step }) {
     await tab.open('/buckets/seeded/?access');
     await tab.dialog('Make private');
     assert.equal((await store.send('GET', '/seeded/a', { session: null })).status, 403);
+    await tab.shows('main', /Private\..*kvfs bucket access seeded --block-public/s);
 
     const Statement = { Sid: 'theirs', Effect: 'Allow', Principal: '*', Action: 's3:Get*', Resource: 'arn:aws:s3:::seeded/*' };
     const policy = JSON.stringify({ Version: '2012-10-17', Statement });

@@ -98,14 +98,17 @@ const button = (text, name, run) =>
 
 export function expiry(time) {
   if (!time) return nothing;
-  const isOver = Date.parse(time) < Date.now();
+  const isOver = hasExpired(time);
   return html`<span class=${isOver ? 'risk small' : 'soft small'}>${isOver ? 'expired' : 'expires'} ${moment(time)}</span>`;
 }
+
+/** @param {string | null} [time] */
+const hasExpired = time => Date.parse(time ?? '') < Date.now();
 
 const row = (key, _, keys) => html`<tr>
   <td><strong>${named(key.user ?? key.account)}</strong>
     <span class="soft small note">${key.user ? `user of ${key.account}` : key.is_root ? 'root key' : 'account'}</span></td>
-  <td><code>${key.id}</code> ${key.is_enabled ? expiry(key.expires_at) : html`<span class="risk small">disabled</span>`}
+  <td><code>${key.id}</code> ${key.is_enabled || hasExpired(key.expires_at) ? expiry(key.expires_at) : html`<span class="risk small">disabled</span>`}
     <span class="soft small note">${named(key.description || `created ${moment(key.created_at)}`)}</span></td>
   <td class="soft small">${key.last_used_at ? `used ${moment(key.last_used_at)}` : 'no known use'}</td>
   <td class="actions">${may('root') ? [button(key.is_enabled ? 'Disable' : 'Enable', key.id, () => enable(key)),

@@ -100,7 +100,8 @@ pub fn identify(
     let directory = store.directory();
     match token {
         None => {
-            let key = permanent(store, &directory, id).ok_or(Code::InvalidAccessKeyId)?;
+            let key = permanent(store, &directory, id)
+                .ok_or_else(|| unusable_key(&directory, id, store.now_ms()))?;
             let limit = directory.key_policies.get(id).map(|policy| Session {
                 name: id.into(),
                 policy: Some(policy.clone()),
@@ -175,6 +176,17 @@ fn permanent<'d>(
         account: key.account.clone(),
         user: Some(user),
     })
+}
+
+/// Returns the error for a key that does not work. S3 has no code for an expired key.
+fn unusable_key(directory: &Directory, id: &str, now_ms: u64) -> S3Error {
+    match directory.keys.get(id).and_then(|it| it.0.expires_ms) {
+        Some(end_ms) if end_ms <= now_ms => S3Error::new(
+            Code::InvalidAccessKeyId,
+            "The access key has expired. Create a new one.",
+        ),
+        _ => Code::InvalidAccessKeyId.into(),
+    }
 }
 
 /// Returns the key that has requested a grant, or no key for an OIDC token. `None` if it is gone,

@@ -46,7 +46,9 @@ impl Server {
             }
             Login::Link { .. } => "the link has expired: run `kvfs ui` again",
             Login::Admin { .. } => "the admin token is wrong",
-            Login::Key { .. } => "the access key does not exist, or its secret is wrong",
+            Login::Key { .. } => {
+                "the access key has expired or does not exist, or its secret is wrong"
+            }
         };
 
         // The admin token does not depend on the keys.

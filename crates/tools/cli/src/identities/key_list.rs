@@ -1,8 +1,11 @@
 //! `kvfs keys list`.
 
 use anyhow::Result;
+use api::Clock;
 use api::endpoints::{ACCESS_KEYS, ALL_KEYS};
 use api::keys::{AccessKeyInfo, AllKeys, KeyDetails};
+use bootstrap::SystemClock;
+use domain::timestamp::rfc3339;
 
 use crate::output::Column::Left;
 use crate::output::Table;
@@ -37,6 +40,7 @@ pub(super) async fn show(session: &mut Session<'_>, all: bool) -> Result<()> {
     let in_json: Vec<_> = in_json.cloned().map(with_holder).collect();
     let keys: Vec<_> = keys.into_iter().map(with_holder).collect();
     let unused = used_since.map_or("unknown".into(), |it| format!("not since {}", minute(&it)));
+    let now = rfc3339(SystemClock::new().wall_ms());
 
     session.show(&in_json, |out, _| {
         let columns = [
@@ -54,11 +58,7 @@ pub(super) async fn show(session: &mut Session<'_>, all: bool) -> Result<()> {
             table.row_of([
                 &*key.id,
                 key.user.as_deref().unwrap_or_default(),
-                if key.is_enabled {
-                    "enabled"
-                } else {
-                    "disabled"
-                },
+                state(key, &now),
                 &key.created_at,
                 &key.expires_at.as_deref().map_or("never".into(), minute),
                 &key.last_used_at.as_deref().map_or(unused.clone(), minute),
@@ -98,6 +98,31 @@ fn of_account(key: AccessKeyInfo) -> KeyDetails {
     }
 }
 
+fn state(key: &KeyDetails, now: &str) -> &'static str {
+    if key.is_enabled {
+        "enabled"
+    } else if key.expires_at.as_deref().is_some_and(|end| end <= now) {
+        "expired"
+    } else {
+        "disabled"
+    }
+}
+
 fn minute(time: &str) -> String {
     format!("{}Z", time.get(..16).unwrap_or(time))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn expired_key_is_not_called_disabled() {
+        let key = KeyDetails {
+            expires_at: Some(rfc3339(2000)),
+            ..KeyDetails::default()
+        };
+        assert_eq!(state(&key, &rfc3339(1999)), "disabled");
+        assert_eq!(state(&key, &rfc3339(2000)), "expired");
+    }
 }

@@ -102,7 +102,7 @@ fn a_key_ends_with_its_temporary_credentials() {
         run.pass_ms(60_000);
         lines(
             &mut run,
-            "ann GET / -> 403 InvalidAccessKeyId\n$i/$s/$t GET / -> 400 InvalidToken",
+            "ann GET / -> 403 InvalidAccessKeyId expired\n$i/$s/$t GET / -> 400 InvalidToken",
         )
         .await;
     });

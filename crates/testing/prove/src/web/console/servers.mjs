@@ -36,6 +36,13 @@ export async function servers({ tab, store, step, isLong }) {
   });
 
   if (isLong) {
+    await step('an expired key is not called disabled', async () => {
+      const { id } = await store.user('guest', '--expires 10s');
+      await eventually(async () => assert(!(await store.admin('GET', 'keys/all')).keys.find(it => it.id === id).is_enabled));
+      await tab.open('/keys');
+      await tab.shows('main', new RegExp(`${id}\\s*expired`));
+    });
+
     await step('a disk is drained and a key disabled, also by the commands that the dialogs show', async () => {
       const node = async () => (await store.admin('GET', 'status')).nodes.at(-1);
       const { disk } = await node();

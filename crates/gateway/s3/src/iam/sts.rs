@@ -61,6 +61,11 @@ pub(super) fn caller_identity(request: &Request<'_>, xml: &mut XmlWriter) -> Row
     }
     xml.text("UserId", request.caller.id().unwrap_or_default());
     xml.text("Account", number);
+    // A presigned URL ends with its key, and a user may lack the right to list its keys.
+    let key = request.key_id.and_then(|id| request.directory.keys.get(id));
+    if let Some(end_ms) = key.and_then(|it| it.0.expires_ms) {
+        xml.text("KvfsExpires", rfc3339(end_ms));
+    }
     Ok(Vec::new())
 }
 

@@ -28,6 +28,7 @@ fn an_access_key_is_enough_for_objects() {
         ann.says(line, 4, "AccessDenied");
     }
     assert_eq!(ann.run("ls"), "docs\npast\n");
+    link_ends_with_its_key(&site);
     removes_versions(&site.remote);
     shows_names_as_text(&site);
     has_the_fields_of_the_native_api(&site);
@@ -88,6 +89,20 @@ fn shares(shell: &Shell, object: &str) {
     assert!(download.contains("X-Amz-Expires=604800"), "{download}");
     assert_eq!(request("GET", &download, "").body, b"sent");
     shell.says(&format!("share {object} --for 8d"), 2, "1s to 7d");
+}
+
+fn link_ends_with_its_key(site: &Site) {
+    let guest = site.user("guest --read docs --expires 1d");
+    let keys = site.remote.json("keys list --all");
+    let end = keys
+        .as_array()
+        .unwrap()
+        .iter()
+        .find_map(|it| it["expires_at"].as_str());
+    let line = "share docs/root/u --for 7d";
+    guest.says(line, 0, "when your access key expires");
+    assert_eq!(guest.json(line)["expires_at"], end.unwrap());
+    assert!(guest.json("share docs/root/u --for 1h")["expires_at"].as_str() < end);
 }
 
 fn removes_versions(shell: &Shell) {

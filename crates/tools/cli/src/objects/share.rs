@@ -4,8 +4,9 @@ use anyhow::{Context, Result};
 use api::Clock;
 use bootstrap::{SystemClock, durations};
 use clap::Args;
+use client::NativeError;
 use domain::sigv4::Unsigned;
-use domain::timestamp::rfc3339;
+use domain::timestamp::{parse_rfc3339_ms, rfc3339};
 use s3::wire::query::encode;
 use serde_json::json;
 use transfer::files::Listed;
@@ -41,6 +42,7 @@ impl Share {
     /// Runs the command.
     pub async fn run(self, session: &mut Session<'_>) -> Result<()> {
         let target = RemotePath::object(&self.object)?;
+        let key_end_ms = key_end_ms(session).await?;
         self.check(session, &target).await?;
 
         let base = session.public_url().await?;
@@ -68,7 +70,12 @@ impl Share {
 
         let scheme = if endpoint.is_tls { "https" } else { "http" };
         let url = format!("{scheme}://{}{path}?{query}", request.host);
-        let expires_at = rfc3339((now_ms / 1000 + u64::from(self.seconds)) * 1000);
+        let asked_end_ms = (now_ms / 1000 + u64::from(self.seconds)) * 1000;
+        let early_end_ms = key_end_ms.filter(|it| *it < asked_end_ms);
+        let expires_at = rfc3339(early_end_ms.unwrap_or(asked_end_ms));
+        if early_end_ms.is_some() {
+            eprintln!("warning: the link ends at {expires_at}, when your access key expires");
+        }
         let json = json!({ "url": url, "method": method, "expires_at": expires_at });
         session.show(&json, |out, _| writeln!(out, "{url}"))
     }
@@ -91,6 +98,20 @@ impl Share {
             _ => Ok(()),
         }
     }
+}
+
+/// Returns when the access key expires. `None` if it does not, or if the store does not tell.
+async fn key_end_ms(session: &Session<'_>) -> Result<Option<u64>> {
+    match session.s3()?.iam("GetCallerIdentity", &[]).await {
+        Ok(caller) => Ok(parse_rfc3339_ms(caller.get("KvfsExpires")).map(i64::cast_unsigned)),
+        Err(error) if is_unusable_key(&error) => Err(error.into()),
+        // An older store lacks this action.
+        Err(_) => Ok(None),
+    }
+}
+
+fn is_unusable_key(error: &NativeError) -> bool {
+    matches!(error, NativeError::Refused { code, .. } if code.to_string() == "InvalidAccessKeyId")
 }
 
 fn seconds(text: &str) -> Result<u32, String> {

@@ -34,4 +34,5 @@ mod stripes;
 mod support;
 mod tls;
 mod traces;
+mod vault;
 mod websites;

@@ -31,6 +31,11 @@ impl UnreadyReason {
         }
     }
 
+    /// Sets a reason that is part of a normal start, and so is not logged.
+    pub fn set_quietly(&self, reason: &str) {
+        *self.0.lock() = reason.into();
+    }
+
     /// Forgets the reason.
     pub fn clear(&self) {
         self.0.lock().clear();

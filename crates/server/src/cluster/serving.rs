@@ -164,6 +164,10 @@ impl Serving {
     /// work meanwhile, so the other servers lose nothing.
     async fn unwrapped_keys(&self) -> Option<objects::encryption::MasterKeys> {
         let service = self.state.process.config.secrets.key_service.as_ref()?;
+        // The first error can take as long as the timeout of a request.
+        self.state
+            .waiting
+            .set_quietly("opening the master key: waiting for Vault");
         let keys = self
             .repeat("opening the master key", || service.master_keys())
             .await;

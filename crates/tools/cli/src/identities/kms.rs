@@ -120,8 +120,8 @@ pub(crate) fn about_roots(keys: &NamedKeys) -> Option<String> {
     let roots = match (has(Root::Cluster), has(Root::File)) {
         (false, false) => return None,
         (true, false) => "the cluster secret",
-        (false, true) => "a master key file",
-        (true, true) => "the cluster secret, and a master key file",
+        (false, true) => "the master key",
+        (true, true) => "the cluster secret, and the master key",
     };
     let mut text =
         format!("the KMS keys are encrypted with {roots}; without that, the objects are lost");

@@ -201,14 +201,14 @@ impl<'a> Check<'a> {
             self.false_records(*id, absent.collect());
 
             self.report.chunks += 1;
-            // As in the status, a copy on each of the two disks of servers is enough.
-            let is_pair = records.nodes.len() == 2
+            // Servers with one or two disks in all keep a copy on each, so no other one is missing.
+            let is_small = matches!(records.nodes.len(), 1 | 2)
                 && records
                     .nodes
                     .values()
                     .all(|it| it.addr.ends_with(".kvfs:9002"));
-            let wanted = if is_pair {
-                row.copies.min(2)
+            let wanted = if is_small {
+                row.copies.min(records.nodes.len() as u8)
             } else {
                 row.copies
             };

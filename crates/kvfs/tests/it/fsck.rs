@@ -215,3 +215,21 @@ fn chunks_of_removed_objects_are_not_missing() {
         "{report}"
     );
 }
+
+#[tokio::test]
+async fn intact_server_with_one_disk_is_complete() -> anyhow::Result<()> {
+    let mut servers = harness::Servers::started(1, 1).await?;
+    let server = &mut servers[0];
+    std::fs::write(server.dir.join("file"), "content")?;
+    server.kvfs(&["put", "file", "docs/a"]).await?;
+    server.kvfs(&["meta", "backup", "--out", "backup"]).await?;
+    server.stop().await?;
+
+    let node = server.disks[0].join("kvfs").display().to_string();
+    let report = server
+        .kvfs(&["fsck", "--meta", "backup", "--node", &node])
+        .await?;
+    assert_eq!(report["verdict"], "complete");
+    assert_ne!(report["chunks"], 0);
+    Ok(())
+}

@@ -11,6 +11,7 @@ fn copies_arrive_and_stay_in_their_directory() {
     syncs_in_all_directions(&site.remote);
     uses_multipart_uploads(&site);
     copies_and_moves_within_the_store(&site);
+    moves_folders_with_their_markers(&site);
     stays_in_its_directory(&site);
 }
 
@@ -107,6 +108,31 @@ fn copies_and_moves_within_the_store(site: &Site) {
     let user = site.user("mover --write other --read www");
     user.says("mv s3://other/z s3://www/z", 1, "AccessDenied");
     assert_eq!(shell.run("ls other"), "z\n");
+}
+
+fn moves_folders_with_their_markers(site: &Site) {
+    let shell = &site.remote;
+    shell.run("mb tree");
+    for marker in ["tree/a/", "tree/a/b/", "tree/a/b/empty/"] {
+        site.put(marker, &[], "");
+    }
+    site.put("tree/a/file", &[], "x");
+    shell.says("mv s3://tree/a s3://tree/c", 3, "move it with -r");
+    for line in [
+        "mv s3://tree/absent here",
+        "mv s3://tree/a/file s3://tree/a/",
+    ] {
+        let error = String::from_utf8(shell.command(line).output().unwrap().stderr).unwrap();
+        assert!(error.contains("error") && !error.contains("-r"), "{error}");
+    }
+
+    shell.run("cp -r s3://tree/a copied");
+    shell.says("mv -r s3://tree/a/b b --dry-run", 0, "would move 2");
+    shell.run("mv -r s3://tree/a/b b");
+    assert!(shell.has("b/empty"));
+    shell.run("mv -r s3://tree/a s3://top");
+    assert_eq!(shell.run("ls top"), "file\n");
+    assert_eq!(shell.run("ls tree"), "");
 }
 
 fn stays_in_its_directory(site: &Site) {

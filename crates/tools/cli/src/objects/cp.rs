@@ -11,7 +11,7 @@ use transfer::files::{CopyOptions, CopyReport, Plan, Step, Store};
 use super::api;
 use super::files::media_type;
 use super::removal::Consent;
-use super::sides::{Place, Sides};
+use super::sides::{Place, Sides, Verb};
 use crate::output::human;
 use crate::output::progress::Progress;
 use crate::output::terminal::OneLine;
@@ -105,7 +105,7 @@ impl Cp {
         } else {
             api::store(session)?
         };
-        let plan = sides.plan(&store, self.recursive).await?;
+        let plan = sides.plan(&store, Verb::Copy, self.recursive).await?;
         let options = CopyOptions {
             copies_equal: self.force,
             ..options(self.jobs)
@@ -142,7 +142,7 @@ impl Mv {
     pub async fn run(self, session: &mut Session<'_>) -> Result<()> {
         let sides = Sides::parse_marked(&self.source, &self.destination)?;
         let store = Store::S3(own_store(session)?);
-        let plan = sides.plan(&store, self.recursive).await?;
+        let plan = sides.plan(&store, Verb::Move, self.recursive).await?;
         let options = CopyOptions {
             // An object with the same bytes can have other tags and metadata.
             copies_equal: true,
@@ -176,7 +176,7 @@ async fn carry_out(
     let mut new_bucket = None;
     if let Place::Remote(path) = &sides.destination
         && !options.is_dry_run
-        && !plan.is_empty()
+        && (!plan.is_empty() || options.moves && plan.has_markers())
         && store.provide_bucket(&path.bucket).await?
     {
         new_bucket = Some(&path.bucket);

@@ -2,18 +2,25 @@
 
 use std::path::{Path, PathBuf};
 
-use anyhow::{Context, Result, bail, ensure};
+use anyhow::{Result, bail, ensure};
 use transfer::files::{Directory, Plan, Side, Store};
 
 use super::api::explain;
 use super::files::last_part;
 use super::target::{RemotePath, without_scheme};
-use crate::errors::WrongUsage;
+use crate::errors::{NotFound, WrongUsage};
 
 /// One argument.
 pub(super) enum Place {
     Local(PathBuf),
     Remote(RemotePath),
+}
+
+/// The purpose of a plan.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Verb {
+    Copy,
+    Move,
 }
 
 /// Both arguments. At least one is in the store.
@@ -71,29 +78,41 @@ impl Sides {
     }
 
     /// Plans the copy of a file, or with `is_recursive` also that of a folder.
-    pub async fn plan(&self, store: &Store, is_recursive: bool) -> Result<Plan> {
+    pub async fn plan(&self, store: &Store, verb: Verb, is_recursive: bool) -> Result<Plan> {
+        let advice = match verb {
+            Verb::Copy => "copy it with -r",
+            Verb::Move => "move it with -r",
+        };
         match &self.source {
             Place::Local(path) if path.is_dir() => {
-                ensure!(
-                    is_recursive,
-                    "{} is a directory; copy it with -r",
-                    path.display()
-                );
+                ensure!(is_recursive, "{} is a directory; {advice}", path.display());
                 self.plan_all(store, false).await
             }
             Place::Local(_) => self.plan_one(store).await,
             Place::Remote(path) if is_recursive => {
                 let plan = self.plan_all(store, false).await?;
-                ensure!(!plan.is_empty(), "found no objects below {path}");
+                let has_work = !plan.is_empty() || verb == Verb::Move && plan.has_markers();
+                ensure!(has_work, "found no objects below {path}");
                 Ok(plan)
             }
             Place::Remote(path) if path.key.is_empty() => {
-                bail!("{path} is a bucket; copy it with -r")
+                bail!("{path} is a bucket; {advice}")
             }
-            Place::Remote(_) => self
-                .plan_one(store)
-                .await
-                .context("cannot copy this object; to copy all objects below a prefix, use -r"),
+            Place::Remote(path) => {
+                let error = match self.plan_one(store).await {
+                    Err(error) if error.is::<NotFound>() || path.key.ends_with(b"/") => error,
+                    planned => return planned,
+                };
+                // Without the right to list, the error stays as it is.
+                if store
+                    .has_prefix(&path.bucket, &path.folder())
+                    .await
+                    .unwrap_or(false)
+                {
+                    return Err(error.context(format!("{path} is a folder; {advice}")));
+                }
+                Err(error)
+            }
         }
     }
 

@@ -74,6 +74,13 @@ impl Directory {
         })
     }
 
+    /// Creates the directory `folder`, which is empty or ends with a slash.
+    pub(super) fn create_folder(&self, folder: &[u8]) -> Result<()> {
+        // Any file in it has this directory as its parent.
+        self.parent(&[folder, b"file"].concat(), true)?;
+        Ok(())
+    }
+
     /// Returns the path of a file, for messages.
     pub(super) fn show(&self, name: &[u8]) -> String {
         self.path

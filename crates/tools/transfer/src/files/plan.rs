@@ -31,6 +31,8 @@ pub struct Plan {
     pub(super) obstacles: Vec<Item>,
     /// The other entries that only the destination has.
     pub(super) surplus: Vec<Item>,
+    /// Folder markers of the source that have no file or object at the destination.
+    pub(super) markers: Vec<Item>,
     pub(super) skipped: u64,
     pub(super) problems: Vec<String>,
 }
@@ -95,6 +97,7 @@ impl Plan {
             items: Vec::new(),
             obstacles: Vec::new(),
             surplus: Vec::new(),
+            markers: Vec::new(),
             skipped: 0,
             problems: Vec::new(),
         }
@@ -145,6 +148,11 @@ impl Plan {
         self.items.is_empty() && self.problems.is_empty()
     }
 
+    /// Returns whether the source has folder markers that only a move works on.
+    pub fn has_markers(&self) -> bool {
+        !self.markers.is_empty()
+    }
+
     /// Returns the size of each file in the source.
     pub fn sizes(&self) -> impl Iterator<Item = u64> {
         self.items.iter().map(|it| it.entry.bytes)
@@ -178,7 +186,13 @@ impl Plan {
             Side::Local(_) => is_file_name(name),
             Side::Folder { prefix, .. } => !prefix.is_empty() || !name.is_empty(),
         };
-        if !is_valid && !is_folder_marker(name, entry) {
+        if !is_valid && is_folder_marker(name, entry) {
+            self.markers.push(Item {
+                name: name.into(),
+                entry: entry.clone(),
+                ..Item::default()
+            });
+        } else if !is_valid {
             let name = self.source.show(name);
             self.problems
                 .push(format!("{name}: its key is not a valid file name"));

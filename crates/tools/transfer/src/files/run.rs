@@ -92,6 +92,7 @@ impl CopyReport {
 enum Action {
     Copy,
     Delete,
+    MoveMarker,
 }
 
 struct Worker {
@@ -114,6 +115,7 @@ impl Plan {
             let obstacles = take(&mut self.obstacles);
             let items = take(&mut self.items);
             let surplus = take(&mut self.surplus);
+            let markers = take(&mut self.markers);
 
             let observer = options.observer.clone();
             let on_sent = move |bytes| observer(Step::Moved(bytes));
@@ -131,6 +133,9 @@ impl Plan {
             worker.all(Action::Copy, items, &mut report).await;
             if report.failed == 0 {
                 worker.all(Action::Delete, surplus, &mut report).await;
+            }
+            if report.failed == 0 && worker.options.moves {
+                worker.all(Action::MoveMarker, markers, &mut report).await;
             }
             report.changes.sort();
             report
@@ -178,6 +183,7 @@ impl Worker {
         let (verb, side) = match action {
             Action::Copy if self.options.moves => ("move", &self.plan.source),
             Action::Copy => ("copy", &self.plan.source),
+            Action::MoveMarker => ("move", &self.plan.source),
             Action::Delete => ("delete", &self.plan.destination),
         };
         if report.is_dry_run && matches!(outcome, Ok(true)) && report.changes.len() < MAX_CHANGES {
@@ -189,7 +195,7 @@ impl Worker {
             (Err(error), _) => report.problem(format!("{}: {error}", side.show(&item.name))),
             (Ok(false), _) => report.equal += 1,
             (Ok(true), Action::Delete) => report.deleted += 1,
-            (Ok(true), Action::Copy) => {
+            (Ok(true), Action::Copy | Action::MoveMarker) => {
                 report.copied += 1;
                 report.bytes += item.entry.bytes;
             }
@@ -209,6 +215,7 @@ impl Worker {
         match action {
             _ if self.options.is_dry_run => {}
             Action::Copy => self.copy(item).await?,
+            Action::MoveMarker => self.move_marker(item).await?,
             Action::Delete => self.delete(&self.plan.destination, item).await?,
         }
         Ok(true)
@@ -266,6 +273,14 @@ impl Worker {
             self.delete(source, item).await?;
         }
         Ok(())
+    }
+
+    /// Replaces a folder marker by a directory. The top of a bucket needs nothing in its place.
+    async fn move_marker(&self, item: &Item) -> Result<()> {
+        if let Side::Local(directory) = &self.plan.destination {
+            with_file(directory, &item.name, Directory::create_folder).await?;
+        }
+        self.delete(&self.plan.source, item).await
     }
 
     async fn upload(&self, directory: &Directory, bucket: &str, item: &Item) -> Result<()> {

@@ -40,6 +40,26 @@ impl Store {
         })
     }
 
+    /// Returns whether any key begins with `prefix`.
+    pub fn has_prefix<'a>(
+        &'a self,
+        bucket: &'a str,
+        prefix: &'a str,
+    ) -> BoxFuture<'a, Result<bool>> {
+        Box::pin(async move {
+            Ok(match self {
+                Self::S3(store) => Objects::current(store, bucket, prefix)
+                    .read()
+                    .await?
+                    .is_some(),
+                Self::Native(native) => {
+                    let page = native.list(bucket, prefix.as_bytes(), None).await?;
+                    !page.objects.is_empty()
+                }
+            })
+        })
+    }
+
     pub(super) fn s3(&self) -> Result<&Remote> {
         match self {
             Self::S3(store) => Ok(store),

@@ -4,6 +4,7 @@
 
 mod check;
 pub(crate) mod disk;
+mod disk_name;
 pub(crate) mod go_commands;
 pub(crate) mod insight;
 pub(crate) mod members;

@@ -44,6 +44,11 @@ fn settings_and_disks_are_changed_by_name() {
     let path = site.servers[0].disks[1].clone();
     let disk = format!("a:{}", path.display());
     shell.says("disk list", 0, &disk);
+    shell.says(&format!("node relabel {disk} --weight 7"), 0, "2.a.kvfs");
+    for flag in ["--drain", "--lose"] {
+        shell.run(&format!("repair plan {flag} {disk}"));
+    }
+    shell.says("repair plan --lose a:/absent", 3, "kvfs disk list");
     shell.says("disk drain a:/absent", 3, "kvfs disk list");
     shell.says("disk drain d2", 2, "a:/mnt/d2");
     assert_eq!(

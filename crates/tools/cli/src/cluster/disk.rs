@@ -1,19 +1,16 @@
 //! `kvfs disk`: the disks of servers, by names such as `a:/mnt/d2`.
 
 use std::io::{self, Write};
-use std::path::Path;
 
-use anyhow::{Result, bail};
+use anyhow::Result;
 use api::admin::NodeInfo;
-use api::endpoints::responses::Server;
 use clap::Subcommand;
 use domain::registry::NodeState;
-use membership::names;
 
+use super::disk_name::DiskName;
 use super::replace::Replace;
 use super::servers::disk_name;
 use super::{list, named, node};
-use crate::errors::NotFound;
 use crate::output::Column::{Left, Right};
 use crate::output::{Table, human};
 use crate::session::Session;
@@ -46,13 +43,6 @@ pub enum Disk {
         #[arg(long)]
         force: bool,
     },
-}
-
-/// A server, and a mount point or a slot in it.
-#[derive(Clone)]
-pub struct DiskName {
-    server: String,
-    path: String,
 }
 
 impl Disk {
@@ -92,39 +82,6 @@ impl Disk {
                 .run(session)
                 .await
             }
-        }
-    }
-}
-
-impl DiskName {
-    fn parse(text: &str) -> Result<Self, &'static str> {
-        let (server, path) = text
-            .split_once(':')
-            .ok_or("expected a name such as a:/mnt/d2")?;
-        Ok(Self {
-            server: server.into(),
-            path: path.into(),
-        })
-    }
-
-    /// Returns the address of its data node.
-    fn address(&self, server: &Server) -> Result<String> {
-        let name = format!("{}:{}", self.server, self.path);
-        let is_named = |it: &&NodeInfo| {
-            Path::new(disk_name(it)) == Path::new(&name)
-                || names::slot(&it.addr).is_some_and(|slot| slot.to_string() == self.path)
-        };
-        // A new disk at the path of a removed one has no node yet.
-        let mount = server
-            .mounts
-            .iter()
-            .find(|it| Path::new(&it.path) == Path::new(&self.path));
-        match (server.disks.iter().find(is_named), mount) {
-            (Some(disk), _) => Ok(disk.addr.clone()),
-            (None, Some(mount)) => Ok(names::of_disk(&server.name, mount.slot)),
-            (None, None) => bail!(NotFound(format!(
-                "there is no disk {name:?}; see `kvfs disk list`"
-            ))),
         }
     }
 }

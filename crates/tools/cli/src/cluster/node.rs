@@ -51,7 +51,7 @@ Examples:
   kvfs node relabel dn1:8080 --class ssd --weight 2
   kvfs node relabel dn1:8080 --class ''            back to the default class")]
     Relabel {
-        /// host:port.
+        /// host:port, or a disk such as a:/mnt/d2.
         addr: String,
         /// Storage class; '' means the default class.
         #[arg(long)]
@@ -222,6 +222,7 @@ async fn node_replace(session: &mut Session<'_>, addr: &str) -> Result<()> {
 /// Changes a data node's class, failure domain or weight.
 async fn node_label(session: &mut Session<'_>, addr: &str, labels: &NodeLabels) -> Result<()> {
     let admin = session.admin()?;
+    let addr = &super::disk_name::address_of(&admin, addr).await?;
     let node = admin
         .call(&LABEL_NODE, &WhichNode::new(addr), labels)
         .await?;

@@ -11,7 +11,7 @@ use bootstrap::sizes;
 use clap::{Args, Subcommand};
 use domain::record::Paused;
 
-use crate::cluster::status;
+use crate::cluster::{disk_name, status};
 use crate::errors::NotSafe;
 use crate::output::progress::Progress;
 use crate::output::{human, span};
@@ -27,7 +27,7 @@ pub enum Repair {
     #[command(after_help = "\
 Examples:
   kvfs repair plan                              what is left to do
-  kvfs repair plan --drain 3.a.kvfs:9002        what would move if this disk had to go
+  kvfs repair plan --drain a:/mnt/d3            what would move if this disk had to go
   kvfs repair plan --lose dn1:8080 --lose dn2:8080
   kvfs repair plan --add dn7:8080")]
     Plan(Plan),
@@ -64,11 +64,11 @@ Examples:
 /// Changes of the nodes to plan for.
 #[derive(Args, Default)]
 pub struct Plan {
-    /// A disk that would be drained.
-    #[arg(long, value_name = "HOST:PORT")]
+    /// A disk that would be drained: SERVER:PATH, or the address of its node.
+    #[arg(long, value_name = "DISK")]
     drain: Vec<String>,
     /// A disk that would be lost.
-    #[arg(long, value_name = "HOST:PORT")]
+    #[arg(long, value_name = "DISK")]
     lose: Vec<String>,
     /// A disk that would be added.
     #[arg(long, value_name = "HOST:PORT")]
@@ -103,12 +103,15 @@ impl Repair {
 
 impl Plan {
     async fn run(self, session: &mut Session<'_>) -> Result<()> {
-        let what_if = WhatIf {
+        let mut what_if = WhatIf {
             drain: self.drain,
             lose: self.lose,
             add: self.add,
         };
         let admin = session.admin()?;
+        for name in what_if.drain.iter_mut().chain(&mut what_if.lose) {
+            *name = disk_name::address_of(&admin, name).await?;
+        }
         let plan = admin.send(&PLAN_REPAIRS, &Some(what_if)).await?;
         let rate = admin.fetch(&STATUS).await?.data.rate;
         session.show(&plan, |out, plan| show_plan(out, plan, rate, self.verbose))

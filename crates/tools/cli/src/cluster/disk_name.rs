@@ -1,0 +1,64 @@
+//! Finds the data node of a disk with a name such as `a:/mnt/d2`.
+
+use std::path::Path;
+
+use anyhow::{Result, bail};
+use api::admin::NodeInfo;
+use api::endpoints::responses::Server;
+use client::HttpAdmin;
+use membership::names;
+
+use super::servers::disk_name;
+use super::{list, named};
+use crate::errors::NotFound;
+
+/// A server, and a mount point or a slot in it.
+#[derive(Clone)]
+pub struct DiskName {
+    pub(super) server: String,
+    pub(super) path: String,
+}
+
+/// Returns the address of a node, which is given as `SERVER:PATH` or as that address.
+pub(super) async fn address_of(admin: &HttpAdmin, text: &str) -> Result<String> {
+    match DiskName::parse(text) {
+        // After the colon of an address comes a port, or the `//` of a URL.
+        Ok(disk) if disk.path.starts_with('/') && !disk.path.starts_with("//") => {
+            disk.address(&named(list(admin).await?, &disk.server)?)
+        }
+        _ => Ok(text.into()),
+    }
+}
+
+impl DiskName {
+    pub(super) fn parse(text: &str) -> Result<Self, &'static str> {
+        let (server, path) = text
+            .split_once(':')
+            .ok_or("expected a name such as a:/mnt/d2")?;
+        Ok(Self {
+            server: server.into(),
+            path: path.into(),
+        })
+    }
+
+    /// Returns the address of its data node.
+    pub(super) fn address(&self, server: &Server) -> Result<String> {
+        let name = format!("{}:{}", self.server, self.path);
+        let is_named = |it: &&NodeInfo| {
+            Path::new(disk_name(it)) == Path::new(&name)
+                || names::slot(&it.addr).is_some_and(|slot| slot.to_string() == self.path)
+        };
+        // A new disk at the path of a removed one has no node yet.
+        let mount = server
+            .mounts
+            .iter()
+            .find(|it| Path::new(&it.path) == Path::new(&self.path));
+        match (server.disks.iter().find(is_named), mount) {
+            (Some(disk), _) => Ok(disk.addr.clone()),
+            (None, Some(mount)) => Ok(names::of_disk(&server.name, mount.slot)),
+            (None, None) => bail!(NotFound(format!(
+                "there is no disk {name:?}; see `kvfs disk list`"
+            ))),
+        }
+    }
+}

@@ -32,6 +32,20 @@ fn an_access_key_is_enough_for_objects() {
     removes_versions(&site.remote);
     shows_names_as_text(&site);
     has_the_fields_of_the_native_api(&site);
+    stat_shows_encryption(&site);
+}
+
+fn stat_shows_encryption(site: &Site) {
+    site.remote.says("stat past/root/u", 0, "encrypted no");
+    for (algorithm, shown) in [("AES256", "SSE-S3"), ("aws:kms", "SSE-KMS with the key")] {
+        site.put(
+            "past/secret",
+            &[("x-amz-server-side-encryption", algorithm)],
+            "x",
+        );
+        site.remote.says("stat past/secret", 0, shown);
+        site.local.says("stat past/secret", 0, shown);
+    }
 }
 
 fn stores_and_removes(shell: &Shell, folder: &str) {

@@ -48,6 +48,8 @@ struct ObjectStat {
     content_type: String,
     last_modified: String,
     chunks: Option<u64>,
+    /// `none`, `SSE-S3`, or `SSE-KMS` with its key. `None` if no access key may read it.
+    encryption: Option<String>,
     /// User metadata, without `x-amz-meta-`. `None` if no access key may read it.
     metadata: Option<BTreeMap<String, String>>,
     tags: Option<BTreeMap<String, String>>,
@@ -88,6 +90,7 @@ async fn one(session: &mut Session<'_>, target: &RemotePath) -> Result<()> {
         content_type: text("content-type"),
         last_modified: text("last-modified"),
         chunks: text(api::routes::HEADER_CHUNKS).parse().ok(),
+        encryption: of_s3.as_ref().map(encryption),
         metadata: of_s3.as_ref().map(user_metadata),
         tags,
     };
@@ -113,6 +116,14 @@ async fn one(session: &mut Session<'_>, target: &RemotePath) -> Result<()> {
         if let Some(chunks) = stat.chunks {
             writeln!(out, "  chunks    {chunks}")?;
         }
+        if let Some(encryption) = &stat.encryption {
+            let shown = if encryption == "none" {
+                "no"
+            } else {
+                encryption
+            };
+            writeln!(out, "  encrypted {}", OneLine(shown))?;
+        }
         for (title, pairs) in [("metadata", &stat.metadata), ("tag", &stat.tags)] {
             for (name, value) in pairs.iter().flatten() {
                 writeln!(out, "  {title:<10}{}={}", OneLine(name), OneLine(value))?;
@@ -120,6 +131,19 @@ async fn one(session: &mut Session<'_>, target: &RemotePath) -> Result<()> {
         }
         Ok(())
     })
+}
+
+/// Describes the encryption in the words of `kvfs bucket info`.
+fn encryption(headers: &HeaderMap) -> String {
+    let text = |name: &str| headers.get(name)?.to_str().ok();
+    match (
+        text("x-amz-server-side-encryption"),
+        text("x-amz-server-side-encryption-aws-kms-key-id"),
+    ) {
+        (None, _) => "none".into(),
+        (Some(_), None) => "SSE-S3".into(),
+        (Some(_), Some(key)) => format!("SSE-KMS with the key {key}"),
+    }
 }
 
 fn user_metadata(headers: &HeaderMap) -> BTreeMap<String, String> {

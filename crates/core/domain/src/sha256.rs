@@ -1,9 +1,13 @@
 //! SHA-256 for bodies and chunks.
 //!
 //! It is the largest part of a large put. Without the SHA instructions, which Intel's servers lack
-//! before 2021, the assembly of AWS-LC is twice as fast as portable code.
+//! before 2021, the assembly of AWS-LC is twice as fast as portable code. Only tests of single
+//! crates and the course use the portable code, because it builds in seconds.
 
-use aws_lc_rs::digest::{Context, Digest, SHA256, digest};
+#[cfg(feature = "assembly")]
+use aws_lc_rs::digest::{Context, SHA256};
+#[cfg(not(feature = "assembly"))]
+use sha2::{Digest, Sha256 as Context};
 
 /// The hash of bytes that arrive in pieces.
 #[derive(Clone)]
@@ -12,12 +16,20 @@ pub struct Sha256(Context);
 impl Sha256 {
     /// Starts without any bytes.
     pub fn new() -> Self {
-        Self(Context::new(&SHA256))
+        #[cfg(feature = "assembly")]
+        let context = Context::new(&SHA256);
+        #[cfg(not(feature = "assembly"))]
+        let context = Context::new();
+        Self(context)
     }
 
     /// Returns the hash of `bytes`.
     pub fn digest(bytes: impl AsRef<[u8]>) -> [u8; 32] {
-        array(&digest(&SHA256, bytes.as_ref()))
+        #[cfg(feature = "assembly")]
+        let hash = aws_lc_rs::digest::digest(&SHA256, bytes.as_ref());
+        #[cfg(not(feature = "assembly"))]
+        let hash = Context::digest(bytes);
+        array(hash.as_ref())
     }
 
     /// Adds bytes.
@@ -27,7 +39,11 @@ impl Sha256 {
 
     /// Returns the hash of all bytes.
     pub fn finalize(self) -> [u8; 32] {
-        array(&self.0.finish())
+        #[cfg(feature = "assembly")]
+        let hash = self.0.finish();
+        #[cfg(not(feature = "assembly"))]
+        let hash = self.0.finalize();
+        array(hash.as_ref())
     }
 }
 
@@ -43,8 +59,8 @@ impl std::fmt::Debug for Sha256 {
     }
 }
 
-fn array(hash: &Digest) -> [u8; 32] {
-    std::array::from_fn(|at| hash.as_ref()[at])
+fn array(hash: &[u8]) -> [u8; 32] {
+    std::array::from_fn(|at| hash[at])
 }
 
 #[cfg(test)]

@@ -44,13 +44,14 @@ fn scorer(key: &str) -> impl Fn(&str) -> u64 {
 /// Returns the indexes of `names`, highest score first. The first `r` of them are the placement,
 /// and the next ones replace nodes that fail.
 ///
-/// A name that occurs twice is returned once. This is the plain algorithm, for explanations and
-/// tests. Writes use [`topology::place`], which also knows domains, classes and weights.
+/// A name that occurs twice is returned once. [`topology::place`] adds domains, classes and
+/// weights to this order.
 pub fn order<S: AsRef<str>>(key: &str, names: &[S]) -> Vec<usize> {
+    let score_of = scorer(key);
     let mut scored: Vec<_> = names
         .iter()
         .enumerate()
-        .map(|(i, name)| (score(key, name.as_ref()), i))
+        .map(|(i, name)| (score_of(name.as_ref()), i))
         .collect();
     scored.sort_by(|(a, i), (b, j)| {
         b.cmp(a)

@@ -68,15 +68,18 @@ pub struct Ranked {
 /// Returns the nodes in weighted rendezvous order for `key`, best first. A name that occurs twice
 /// is returned once.
 pub fn rank(key: &str, sites: &[Site]) -> Vec<usize> {
-    let equal = sites.iter().all(|site| site.weight == sites[0].weight);
+    if sites.iter().all(|site| site.weight == sites[0].weight) {
+        let names: Vec<_> = sites.iter().map(|site| site.name).collect();
+        return super::order(key, &names);
+    }
+
     let score_of = scorer(key);
     let standing = |(index, site): (usize, &Site<'_>)| {
         let score = score_of(site.name);
-        let weigh = if equal { 0 } else { distance(score) };
         (
             WeightedScore {
                 score,
-                distance: weigh,
+                distance: distance(score),
                 weight: site.weight.max(1),
                 name: sites[index].name,
             },
@@ -105,24 +108,28 @@ pub fn place(key: &str, request: PlacementRequest, sites: &[Site]) -> Vec<Ranked
 
     let mut order: Vec<_> = rank(key, sites).into_iter().map(ranked).collect();
     order.sort_by_key(|ranked| ranked.last_resort);
+    let domains: Vec<_> = order.iter().map(|it| sites[it.site].domain).collect();
+    let mut order: Vec<_> = spread(&domains).into_iter().map(|at| order[at]).collect();
+    // The rounds have mixed the two groups.
+    order.sort_by_key(|ranked| ranked.last_resort);
+    order
+}
+
+/// Orders nodes in rounds, each with at most one node of a failure domain. `domains` has the domain
+/// of each node, best node first. Returns the indexes of all nodes.
+pub fn spread(domains: &[&str]) -> Vec<usize> {
     // The round of a node is the number of better nodes in its domain.
     let mut better: BTreeMap<&str, usize> = BTreeMap::new();
-    let mut rounds: [Vec<Vec<Ranked>>; 2] = Default::default();
-    for ranked in order {
-        let round = match sites[ranked.site].domain {
-            "" => 0,
-            domain => {
-                let count = better.entry(domain).or_default();
-                std::mem::replace(count, *count + 1)
-            }
-        };
-        let rounds = &mut rounds[usize::from(ranked.last_resort)];
-        if rounds.len() <= round {
-            rounds.resize_with(round + 1, Vec::new);
-        }
-        rounds[round].push(ranked);
+    let mut rounds = Vec::with_capacity(domains.len());
+    for &domain in domains {
+        let count = better.entry(domain).or_default();
+        rounds.push(if domain.is_empty() { 0 } else { *count });
+        *count += 1;
     }
-    rounds.into_iter().flatten().flatten().collect()
+
+    let mut order: Vec<_> = (0..domains.len()).collect();
+    order.sort_by_key(|&node| (rounds[node], node));
+    order
 }
 
 /// Returns the next node to ask. `taken` are the domains of the nodes that have the chunk or are

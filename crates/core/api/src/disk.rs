@@ -4,10 +4,14 @@
 //! [`Disk::sync_dir`] of their directory. After a simulated crash, the simulated disk loses
 //! everything else.
 
+pub mod durable;
+
 use std::io;
 use std::path::{Path, PathBuf};
 
 use futures_channel::oneshot;
+
+use self::durable::DiskError;
 
 /// A file system. Paths are absolute, or relative to the working directory.
 pub trait Disk: Send + Sync + 'static {
@@ -167,8 +171,6 @@ pub async fn run<T: Send + 'static>(
 }
 
 /// Replaces the contents of `path`. After a crash the file has the old or the new contents.
-///
-/// This takes four steps: write a temporary file, sync it, rename it, and sync the directory.
 pub fn replace(disk: &dyn Disk, path: &Path, bytes: &[u8]) -> io::Result<()> {
     let temporary = PathBuf::from(format!("{}.new", path.display()));
     if let Err(error) = disk.remove(&temporary)
@@ -176,14 +178,8 @@ pub fn replace(disk: &dyn Disk, path: &Path, bytes: &[u8]) -> io::Result<()> {
     {
         return Err(error);
     }
-    let file = disk.create(&temporary)?;
-    file.write_at(bytes, 0)?;
-    file.sync_data()?;
-    disk.rename(&temporary, path)?;
-    let parent = path
-        .parent()
-        .filter(|parent| !parent.as_os_str().is_empty());
-    disk.sync_dir(parent.unwrap_or(Path::new(".")))
+    durable::write(disk, &temporary, path, bytes)
+        .map_err(|(DiskError::Io(error) | DiskError::Sync(error))| error)
 }
 
 /// Creates the directory `path` and its parents, and makes their names durable.

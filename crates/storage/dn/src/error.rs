@@ -3,6 +3,7 @@
 use std::io;
 use std::path::PathBuf;
 
+pub use api::disk::durable::DiskError;
 use domain::codec::CodecError;
 
 /// The reason why a directory could not be opened.
@@ -36,13 +37,4 @@ pub enum OpenError {
         /// The error.
         source: CodecError,
     },
-}
-
-/// An error of the disk.
-#[derive(Debug)]
-pub enum DiskError {
-    /// The operation failed. The store can be used further.
-    Io(io::Error),
-    /// A sync failed. The store must not be written any more (see [`crate::poison`]).
-    Sync(io::Error),
 }

@@ -11,10 +11,8 @@
 //!
 //! A chunk can be in a file or in a segment, so a directory can contain both.
 //!
-//! To store a chunk in its own file: write a temporary file, `fdatasync` it, rename it, and `fsync`
-//! the directory. The directory is opened before the rename. So a process with too many open files
-//! fails only this operation, and an error after the rename is always a failed sync. After a crash,
-//! the old or the new state remains, and perhaps a temporary file.
+//! [`disk::durable`] stores a chunk in its own file. After a crash, the old or the new state
+//! remains, and perhaps a temporary file.
 //!
 //! **A name exists only after its data was synced.** So at a start, the node only syncs the 256
 //! directories and can then trust all chunks in them. When a directory of the Go version is
@@ -222,21 +220,11 @@ impl Layout {
         let temporary = self
             .temporary_dir()
             .join(format!("{:016x}-{number}", self.start_id));
-        let placed = self.write_temporary(&temporary, bytes).and_then(|()| {
-            let names = self.disk.open_dir(dir).map_err(DiskError::Io)?;
-            self.disk
-                .rename(&temporary, &dir.join(name))
-                .map_err(DiskError::Io)?;
-            Ok(names)
-        });
-
-        match placed {
-            Ok(names) => names.sync().map_err(DiskError::Sync),
-            Err(trouble) => {
-                let _ = self.disk.remove(&temporary); // The next start removes it otherwise.
-                Err(trouble)
-            }
+        let written = disk::durable::write(&*self.disk, &temporary, &dir.join(name), bytes);
+        if written.is_err() {
+            let _ = self.disk.remove(&temporary); // The next start removes it otherwise.
         }
+        written
     }
 
     /// Replaces the list of backups durably.
@@ -367,16 +355,6 @@ impl Layout {
             Err(error) if error.kind() != ErrorKind::NotFound => Err(DiskError::Io(error)),
             _ => Ok(()),
         }
-    }
-
-    fn write_temporary(&self, path: &Path, bytes: &[u8]) -> Result<(), DiskError> {
-        let mut file = self.disk.create(path).map_err(DiskError::Io)?;
-        // The sync follows at once, so the page cache would only add a copy into fresh pages.
-        if bytes.len() >= api::pages::POOLED_FROM {
-            file = self.disk.open_for_blocks(path).map_err(DiskError::Io)?;
-        }
-        file.write_at(bytes, 0).map_err(DiskError::Io)?;
-        file.sync_data().map_err(DiskError::Sync)
     }
 
     fn sync_dir(&self, path: &Path) -> Result<(), DiskError> {

@@ -9,16 +9,16 @@
 //!   the device. If they differ, the id decides: a damaged copy is replaced, and wrong bytes in the
 //!   request are refused.
 //! - **A damaged copy stays damaged** until it is written again, whatever the page cache has.
-//! - **Each answer has a new token.** So a delete that was planned before a put or touch fails. A
-//!   chunk that was not used since the start has the token 0 of the present boot counter.
+//! - **Each answer has a new token** (see `tokens`).
 //! - **A failed sync ends the store** (see [`crate::poison`]). Other errors only fail their
 //!   operation.
 //!
-//! Each chunk needs about 60 bytes of memory, with its token. Small ones are in the index of the
+//! Each chunk needs about 100 bytes of memory, with its token. Small ones are in the index of the
 //! segments, and the others are listed here.
 
 mod identity;
 mod inventory;
+mod tokens;
 
 use std::io::{self, ErrorKind};
 use std::ops::Range;
@@ -31,7 +31,7 @@ use api::disk::Space;
 use api::{ChunkError, Clock, Disk, Entropy, NodeStatus};
 use bytes::Bytes;
 use domain::merkle::{self, Bucket};
-use domain::{ChunkId, Crc32c, Token};
+use domain::{ChunkId, Crc32c};
 use parking_lot::Mutex;
 
 use crate::blocks::Verified;
@@ -287,30 +287,6 @@ impl FilesStore {
             .begin_put(id, bytes, Box::new(written));
     }
 
-    /// Draws a new token for a chunk without reading it.
-    pub fn touch(&self, id: ChunkId) -> Result<Stored, ChunkError> {
-        let identity = self.identity()?;
-        self.poison.check()?;
-        if self.device.is_damaged(&id) {
-            return Err(ChunkError::Damaged { id });
-        }
-        if self.is_listed(&id)
-            && self
-                .layout
-                .length(id)
-                .map_err(|error| self.failed(error))?
-                .is_some()
-        {
-            Ok(Stored {
-                incarnation: identity.incarnation,
-                token: self.list_with_new_token(identity, id),
-                present: true,
-            })
-        } else {
-            Err(ChunkError::Missing { id })
-        }
-    }
-
     /// Returns the bytes of a chunk after comparing them with `crc`, or with the id if no `crc` is
     /// given.
     pub fn read(&self, id: ChunkId, crc: Option<Crc32c>) -> Result<Bytes, ChunkError> {
@@ -393,55 +369,9 @@ impl FilesStore {
         self.held(&listed)
     }
 
-    /// Removes the chunk if `token` is its present token.
-    pub fn delete(&self, id: ChunkId, token: Token) -> Result<(), ChunkError> {
-        self.check_token(id, token)?;
-        let removed = self.layout.remove(id);
-        self.end_delete(id, removed)
-    }
-
     /// Returns whether the chunk is in a segment. See [`Self::begin_delete`].
     pub fn is_in_segment(&self, id: &ChunkId) -> bool {
         self.layout.is_in_segment(id).unwrap_or(false)
-    }
-
-    /// Does the same as [`Self::delete`] for a chunk in a segment. Calls `done` when the
-    /// chunk is removed durably.
-    pub fn begin_delete(self: &Arc<Self>, id: ChunkId, token: Token, done: Callback<()>) {
-        if let Err(refused) = self.check_token(id, token) {
-            return done(Err(refused));
-        }
-        let store = self.clone();
-        let removed = move |removed| done(store.end_delete(id, removed));
-        self.layout.segments().begin_remove(id, Box::new(removed));
-    }
-
-    /// Fails if the node does not have the chunk, or if `token` is not its present token.
-    fn check_token(&self, id: ChunkId, token: Token) -> Result<(), ChunkError> {
-        let identity = self.identity()?;
-        self.poison.check()?;
-        if !self.is_listed(&id) {
-            return Err(ChunkError::Missing { id });
-        }
-        let present = self.token(identity, &id);
-        if present != token {
-            return Err(ChunkError::Touched {
-                id,
-                named: token,
-                present,
-            });
-        }
-        Ok(())
-    }
-
-    /// Removes a chunk from the inventory if its bytes were removed.
-    fn end_delete(&self, id: ChunkId, removed: Result<(), DiskError>) -> Result<(), ChunkError> {
-        removed.map_err(|trouble| self.poison_if_sync_failed(trouble))?;
-        self.device.forget(&id);
-        let mut state = self.state.lock();
-        state.files.remove(&id);
-        state.buckets[bucket_of(&id)] = None;
-        Ok(())
     }
 
     /// Reads a chunk and compares it with its id. With `from_disk`, it does not use the copy in
@@ -607,32 +537,6 @@ impl FilesStore {
                 id,
                 what: "id".into(),
             })
-        }
-    }
-
-    fn list_with_new_token(&self, identity: NodeIdentity, id: ChunkId) -> Token {
-        let mut state = self.state.lock();
-        state.draws += 1;
-        let draw = state.draws;
-        if self.layout.segments().set_draw(&id, draw) {
-            state.files.remove(&id);
-        } else {
-            state.files.insert(id, OwnFile { draw, length: None });
-        }
-        state.buckets[bucket_of(&id)] = None;
-        Token {
-            boot: identity.boot,
-            draw,
-        }
-    }
-
-    fn token(&self, identity: NodeIdentity, id: &ChunkId) -> Token {
-        // After a failed put, a chunk can be in both places.
-        let state = self.state.lock();
-        let of_file = state.files.get(id).map(|file| file.draw);
-        Token {
-            boot: identity.boot,
-            draw: of_file.max(self.layout.segments().draw(id)).unwrap_or(0),
         }
     }
 

@@ -1,0 +1,114 @@
+//! Tokens: the node's part of the delete protocol.
+//!
+//! Each put and touch draws a new token for its chunk, and a delete must present the last one. So a
+//! delete fails if anything has relied on the chunk since the delete was planned.
+//!
+//! A token consists of the boot counter and a number, so none occurs twice. The numbers are only in
+//! memory: a chunk that was not used since the start has the number 0.
+
+use std::sync::Arc;
+
+use api::ChunkError;
+use api::chunk_store::{NodeIdentity, Stored};
+use domain::{ChunkId, Token};
+
+use super::{Callback, FilesStore, OwnFile, bucket_of};
+use crate::error::DiskError;
+
+impl FilesStore {
+    /// Draws a new token for a chunk without reading it.
+    pub fn touch(&self, id: ChunkId) -> Result<Stored, ChunkError> {
+        let identity = self.identity()?;
+        self.poison.check()?;
+        if self.device.is_damaged(&id) {
+            return Err(ChunkError::Damaged { id });
+        }
+        if self.is_listed(&id)
+            && self
+                .layout
+                .length(id)
+                .map_err(|error| self.failed(error))?
+                .is_some()
+        {
+            Ok(Stored {
+                incarnation: identity.incarnation,
+                token: self.list_with_new_token(identity, id),
+                present: true,
+            })
+        } else {
+            Err(ChunkError::Missing { id })
+        }
+    }
+
+    /// Removes the chunk if `token` is its present token.
+    pub fn delete(&self, id: ChunkId, token: Token) -> Result<(), ChunkError> {
+        self.check_token(id, token)?;
+        let removed = self.layout.remove(id);
+        self.end_delete(id, removed)
+    }
+
+    /// Does the same as [`Self::delete`] for a chunk in a segment. Calls `done` when the
+    /// chunk is removed durably.
+    pub fn begin_delete(self: &Arc<Self>, id: ChunkId, token: Token, done: Callback<()>) {
+        if let Err(refused) = self.check_token(id, token) {
+            return done(Err(refused));
+        }
+        let store = self.clone();
+        let removed = move |removed| done(store.end_delete(id, removed));
+        self.layout.segments().begin_remove(id, Box::new(removed));
+    }
+
+    /// Fails if the node does not have the chunk, or if `token` is not its present token.
+    fn check_token(&self, id: ChunkId, token: Token) -> Result<(), ChunkError> {
+        let identity = self.identity()?;
+        self.poison.check()?;
+        if !self.is_listed(&id) {
+            return Err(ChunkError::Missing { id });
+        }
+        let present = self.token(identity, &id);
+        if present != token {
+            return Err(ChunkError::Touched {
+                id,
+                named: token,
+                present,
+            });
+        }
+        Ok(())
+    }
+
+    /// Removes a chunk from the inventory if its bytes were removed.
+    fn end_delete(&self, id: ChunkId, removed: Result<(), DiskError>) -> Result<(), ChunkError> {
+        removed.map_err(|trouble| self.poison_if_sync_failed(trouble))?;
+        self.device.forget(&id);
+        let mut state = self.state.lock();
+        state.files.remove(&id);
+        state.buckets[bucket_of(&id)] = None;
+        Ok(())
+    }
+
+    pub(super) fn list_with_new_token(&self, identity: NodeIdentity, id: ChunkId) -> Token {
+        let mut state = self.state.lock();
+        state.draws += 1;
+        let draw = state.draws;
+        if self.layout.segments().set_draw(&id, draw) {
+            state.files.remove(&id);
+        } else {
+            state.files.insert(id, OwnFile { draw, length: None });
+        }
+        state.buckets[bucket_of(&id)] = None;
+        Token {
+            boot: identity.boot,
+            draw,
+        }
+    }
+
+    pub(super) fn token(&self, identity: NodeIdentity, id: &ChunkId) -> Token {
+        // After a failed put, a chunk can be in both places.
+        let state = self.state.lock();
+        let of_file = state.files.get(id).map(|file| file.draw);
+        Token {
+            boot: identity.boot,
+            draw: of_file.max(self.layout.segments().draw(id)).unwrap_or(0),
+        }
+    }
+}

@@ -3,9 +3,10 @@
 
 use std::sync::Arc;
 
+use crate::cache::Cache;
 use crate::kernel::Kernel;
 use crate::matrix::Matrix;
-use crate::rebuild::{Cache, Rebuild};
+use crate::rebuild::Rebuild;
 use crate::rows::Rows;
 use crate::shards::{self, MAX_SHARDS};
 use crate::{Error, ShardSet};

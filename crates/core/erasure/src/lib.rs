@@ -40,6 +40,7 @@
 //! The vector kernels contain all `unsafe` code of the project. [`kernel`] explains why they are
 //! safe to call.
 
+mod cache;
 mod codec;
 mod error;
 pub mod gf;

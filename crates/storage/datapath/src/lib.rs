@@ -11,6 +11,7 @@ pub mod compute;
 mod fetch;
 mod hedges;
 mod nodes;
+mod put;
 mod read;
 mod stats;
 mod stripe;

@@ -32,9 +32,10 @@ use tokio::sync::mpsc;
 use tokio::time::{Instant, timeout_at};
 
 use crate::nodes::{Nodes, Peer, doubt};
+use crate::put::{WriteInterest, put};
 use crate::stripe::{self, Stripe};
 use crate::stripe_places::{domain_limit, domain_sizes};
-use crate::write::{KeepAlive, LateAck, WriteError, WriteInterest, failure, put, send_late};
+use crate::write::{KeepAlive, LateAck, WriteError, failure, send_late};
 
 /// If a shard is not durable after this time, it is also sent to another node.
 const ASK_MORE_AFTER: Duration = Duration::from_secs(1);

@@ -1,0 +1,92 @@
+//! Puts a chunk or shard on one node, with retries and measurements.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use api::chunk_store::CHUNK_TIMEOUT;
+use api::{ChunkError, Stored};
+use bytes::Bytes;
+use domain::{ChunkId, Crc32c, Incarnation};
+use tokio::time::{Instant, timeout_at};
+
+use crate::nodes::{Nodes, Peer};
+
+/// A node that needs this long for a put is slow.
+const SILENT_AFTER: Duration = Duration::from_secs(1);
+
+/// Time for which a write that lacks its quorum asks nodes again whose put has timed out. A put can
+/// need four syncs, and a slow disk takes two seconds for each.
+const SLOW_PUT_WITHIN: Duration = Duration::from_secs(12);
+
+/// Time for which a busy node is asked again, and the pause between two attempts.
+const BUSY_FOR: Duration = Duration::from_secs(5);
+const BUSY_RETRY: Duration = Duration::from_millis(10);
+
+/// Tells the puts of a write whether it still waits for them. It does until this is dropped.
+#[derive(Default)]
+pub(crate) struct WriteInterest(pub Arc<AtomicBool>);
+
+impl Drop for WriteInterest {
+    fn drop(&mut self) {
+        self.0.store(true, Ordering::Relaxed);
+    }
+}
+
+/// Puts a chunk on one node and records the duration. `is_over` says whether the write has ended.
+pub(crate) async fn put(
+    nodes: &Nodes,
+    peer: &Arc<Peer>,
+    chunk: (ChunkId, Crc32c),
+    bytes: &Bytes,
+    is_over: &AtomicBool,
+) -> Result<Incarnation, ChunkError> {
+    let begun = Instant::now();
+    let mut put = std::pin::pin!(put_with_retries(peer, chunk, bytes, is_over, begun));
+    let response = match timeout_at(begun + SILENT_AFTER, put.as_mut()).await {
+        Ok(response) => response,
+        Err(_) => {
+            nodes.mark_slow_and_probe(peer);
+            put.await
+        }
+    };
+
+    match response {
+        Ok(stored) => {
+            peer.stats.put_took(begun.elapsed());
+            Ok(stored.incarnation)
+        }
+        Err(error) => {
+            if matches!(error, ChunkError::Unreachable { .. }) {
+                nodes.mark_slow_and_probe(peer);
+            }
+            Err(error)
+        }
+    }
+}
+
+/// Puts a chunk. Repeats it for a while if the node is busy, so that short bursts cause no errors.
+///
+/// After a timeout, it is repeated only while its write waits. The node answers the second put when
+/// the first one is durable. Other puts end, so that a node that hangs holds no memory for long.
+async fn put_with_retries(
+    peer: &Peer,
+    (id, crc): (ChunkId, Crc32c),
+    bytes: &Bytes,
+    is_over: &AtomicBool,
+    begun: Instant,
+) -> Result<Stored, ChunkError> {
+    loop {
+        let sent = Instant::now();
+        match peer.store.put(id, crc, bytes.clone()).await {
+            Err(ChunkError::Busy) if begun.elapsed() < BUSY_FOR => {
+                tokio::time::sleep(BUSY_RETRY).await
+            }
+            Err(ChunkError::Unreachable { .. })
+                if sent.elapsed() >= CHUNK_TIMEOUT
+                    && begun.elapsed() < SLOW_PUT_WITHIN
+                    && !is_over.load(Ordering::Relaxed) => {}
+            response => return response,
+        }
+    }
+}

@@ -1,0 +1,325 @@
+//! The puts of one write: which nodes are asked, and what they have answered.
+//!
+//! Nodes that are known to be slow or down are only used if there are no others. A replacement is
+//! from the same failure domain if possible. After W durable answers, the others get three times
+//! their usual time, but at most 50 ms, to be part of the same commit. The write does not wait for
+//! nodes that usually need longer. Late answers go to the caller's channel and are confirmed
+//! together.
+//!
+//! **The quorum counts failure domains.** Two disks of one machine must not acknowledge a write
+//! while another machine is only slow. So the answers must come from W domains, or from all that
+//! have a node which is not down, if these are fewer. Only the coordinator's view says what is
+//! down. So if a domain fails that a write needs, the write waits some seconds for that verdict.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use api::{ChunkError, request_id};
+use domain::change::{LateReplica, ShardAt};
+use domain::placement::topology;
+use domain::stripe::Unit;
+use domain::view::{Health, NodeView};
+use domain::{Incarnation, NodeId};
+use tokio::sync::mpsc;
+use tokio::time::{Instant, timeout_at};
+
+use super::{Domain, LateAck, WriteError, WriteRequest, domain_of, failure, send_late};
+use crate::nodes::{Nodes, Peer, doubt};
+use crate::put::{WriteInterest, put};
+
+/// The longest time that a successful write waits for more answers.
+const MAX_EXTRA_WAIT: Duration = Duration::from_millis(50);
+
+/// If a put takes this long without a quorum, one more node is asked for each unanswered put.
+const ASK_MORE_AFTER: Duration = Duration::from_millis(500);
+
+/// Time for which a write waits until a failed domain returns or is down. That takes the
+/// coordinator about six seconds.
+const DOWN_WITHIN: Duration = Duration::from_secs(10);
+
+type ReplicaAck = (NodeId, Result<Incarnation, ChunkError>);
+
+/// The next thing that happens to a write.
+pub(super) enum Event {
+    /// A node has the chunk on its disk.
+    Durable,
+    /// A put has ended with an error.
+    Failed,
+    /// [`ASK_MORE_AFTER`] has passed once more. The pending puts go on.
+    Silence,
+}
+
+/// A node that was not asked yet.
+#[derive(Clone)]
+struct Candidate<'a> {
+    node: &'a NodeView,
+    peer: Arc<Peer>,
+    tier: u8,
+    is_last_resort: bool,
+}
+
+/// The state of a write.
+pub(super) struct Puts<'a> {
+    nodes: &'a Nodes,
+    request: &'a Arc<WriteRequest>,
+    candidates: Vec<Candidate<'a>>,
+    /// All nodes, if any of them has a failure domain.
+    labelled: Vec<Candidate<'a>>,
+    waiting: WriteInterest,
+    sender: mpsc::Sender<ReplicaAck>,
+    answers: mpsc::Receiver<ReplicaAck>,
+    pending: Vec<(NodeId, Arc<Peer>)>,
+    /// Failure domains of the nodes that have the chunk or were asked.
+    taken: Vec<(NodeId, &'a str)>,
+    good: Vec<(NodeId, Incarnation)>,
+    bad: Vec<(NodeId, ChunkError)>,
+    begun: Instant,
+    ask_more_at: Instant,
+}
+
+impl<'a> Puts<'a> {
+    pub fn new(
+        nodes: &'a Nodes,
+        request: &'a Arc<WriteRequest>,
+        order: Vec<(&'a NodeView, bool)>,
+    ) -> Self {
+        // A node of another class that responds is better than a node of the right class that does
+        // not.
+        let candidate = |(node, last_resort)| {
+            let peer = nodes.peer(node);
+            let tier = 2 * u8::from(doubt(&peer, node) >= 2) + u8::from(last_resort);
+            Candidate {
+                node,
+                peer,
+                tier,
+                is_last_resort: last_resort,
+            }
+        };
+
+        let candidates: Vec<_> = order.into_iter().map(candidate).collect();
+        let (sender, answers) = mpsc::channel(candidates.len().max(1));
+        let (pending, taken, good, bad) = (vec![], vec![], vec![], vec![]);
+        let begun = Instant::now();
+        let has_domains = candidates.iter().any(|one| !one.node.domain.is_empty());
+        Self {
+            nodes,
+            request,
+            labelled: if has_domains {
+                candidates.clone()
+            } else {
+                Vec::new()
+            },
+            waiting: WriteInterest::default(),
+            candidates,
+            sender,
+            answers,
+            pending,
+            taken,
+            good,
+            bad,
+            begun,
+            ask_more_at: begun + ASK_MORE_AFTER,
+        }
+    }
+
+    /// Sends the chunk to the next candidate. Returns `false` if there is none.
+    pub fn start_next(&mut self) -> bool {
+        let taken: Vec<_> = self.taken.iter().map(|(_, domain)| *domain).collect();
+        let candidates = self
+            .candidates
+            .iter()
+            .map(|one| (one.tier, one.node.domain.as_str()));
+        let Some(place) = topology::next(candidates, &taken) else {
+            return false;
+        };
+        let next = self.candidates.remove(place);
+        self.start(next);
+        true
+    }
+
+    fn start(&mut self, Candidate { node, peer, .. }: Candidate<'a>) {
+        let (id, is_over) = (node.id, self.waiting.0.clone());
+        self.pending.push((id, peer.clone()));
+        self.taken.push((id, &node.domain));
+        let (request, sender, nodes) = (
+            self.request.clone(),
+            self.sender.clone(),
+            self.nodes.clone(),
+        );
+        tokio::spawn(request_id::carry(async move {
+            let chunk = (request.chunk.id, request.chunk.crc);
+            let answer = put(&nodes, &peer, chunk, &request.bytes, &is_over).await;
+            // If the write has failed, the receiver is gone.
+            sender.send((id, answer)).await.ok();
+        }));
+    }
+
+    /// Returns the failure domains of these nodes.
+    fn domains(&self, of: impl Fn(&Candidate<'a>) -> bool) -> BTreeSet<Domain<'a>> {
+        let nodes = self.labelled.iter().filter(|one| of(one));
+        nodes.map(|one| domain_of(one.node)).collect()
+    }
+
+    /// Returns the number of domains that must answer, by the present view.
+    fn needed_domains(&self) -> usize {
+        if self.labelled.is_empty() {
+            return 0;
+        }
+        let view = self.nodes.view();
+        let is_down = |id| view.node(id).is_none_or(|it| it.health == Health::Down);
+        let up = self.domains(|one| !one.is_last_resort && !is_down(one.node.id));
+        up.len().min(self.request.quorum.into())
+    }
+
+    fn answered_domains(&self) -> BTreeSet<Domain<'a>> {
+        self.domains(|one| self.good.iter().any(|(id, _)| *id == one.node.id))
+    }
+
+    /// Asks nodes of further domains until enough domains were asked. With `again`, also asks nodes
+    /// that have failed, unless they are full.
+    fn start_missing_domains(&mut self, again: bool) {
+        loop {
+            let taken = self.domains(|one| self.taken.iter().any(|(id, _)| *id == one.node.id));
+            if taken.len() >= self.needed_domains() {
+                return;
+            }
+            let is_new = |one: &Candidate<'_>| !taken.contains(&domain_of(one.node));
+            let may_work = |(_, error): &(_, ChunkError)| !matches!(error, ChunkError::Full { .. });
+            let failed = |one: &Candidate<'_>| {
+                let mut bad = self.bad.iter().filter(|bad| again && may_work(bad));
+                bad.any(|(id, _)| *id == one.node.id)
+            };
+            if let Some(place) = self.candidates.iter().position(is_new) {
+                let next = self.candidates.remove(place);
+                self.start(next);
+            } else if let Some(next) = self.labelled.iter().find(|one| is_new(one) && failed(one)) {
+                let next = next.clone();
+                self.bad.retain(|(id, _)| *id != next.node.id);
+                self.start(next);
+            } else {
+                return;
+            }
+        }
+    }
+
+    fn note(&mut self, (id, response): ReplicaAck) {
+        self.pending.retain(|(node, _)| *node != id);
+        match response {
+            Ok(incarnation) => self.good.push((id, incarnation)),
+            Err(error) => {
+                tracing::debug!(node = %id, %error, "put failed");
+                self.taken.retain(|(node, _)| *node != id);
+                self.bad.push((id, error));
+            }
+        }
+    }
+
+    fn has_copies(&self) -> bool {
+        self.good.len() >= usize::from(self.request.quorum)
+    }
+
+    /// Returns the number of puts that have not answered.
+    pub fn pending(&self) -> usize {
+        self.pending.len()
+    }
+
+    /// Waits for the next answer, or until more nodes should be asked.
+    pub async fn next_event(&mut self) -> Event {
+        self.start_missing_domains(false);
+        // The channel stays open, because `self` has a sender.
+        let Ok(Some(response)) = timeout_at(self.ask_more_at, self.answers.recv()).await else {
+            self.ask_more_at = Instant::now() + ASK_MORE_AFTER;
+            return Event::Silence;
+        };
+        let event = match response.1 {
+            Ok(_) => Event::Durable,
+            Err(_) => Event::Failed,
+        };
+        self.note(response);
+        event
+    }
+
+    /// Continues a write with W copies until they are in enough failure domains.
+    pub async fn until_enough_domains(&mut self) -> Result<(), WriteError> {
+        let is_full = |(_, error): &(_, ChunkError)| matches!(error, ChunkError::Full { .. });
+        while self.answered_domains().len() < self.needed_domains() {
+            self.start_missing_domains(false);
+            let may_change = self.begun.elapsed() < DOWN_WITHIN && !self.bad.iter().all(is_full);
+            if self.pending.is_empty() && !may_change {
+                return Err(self.failure());
+            }
+            if let Event::Silence = self.next_event().await {
+                for _ in 0..self.pending.len() {
+                    self.start_next();
+                }
+                self.start_missing_domains(true);
+            }
+        }
+        Ok(())
+    }
+
+    /// Waits a moment for unfinished puts, and returns all durable copies.
+    pub async fn wait_for_the_rest(&mut self) -> Vec<(NodeId, Incarnation)> {
+        let begun = Instant::now();
+        while !self.pending.is_empty() {
+            let extra_wait = self
+                .pending
+                .iter()
+                .map(|(_, peer)| extra_wait_for(peer))
+                .max()
+                .unwrap_or_default();
+            match timeout_at(begun + extra_wait, self.answers.recv()).await {
+                Ok(Some(response)) => self.note(response),
+                Ok(None) | Err(_) => break,
+            }
+        }
+        self.good.clone()
+    }
+
+    pub fn leave_the_rest(self, late: mpsc::Sender<LateAck>) {
+        // Only the puts that are still running keep the channel open.
+        drop(self.sender);
+        if self.pending.is_empty() {
+            return;
+        }
+        let request = self.request.clone();
+        let shard = ShardAt {
+            class: request.class,
+            unit: Unit::Chunk(request.chunk.id),
+            index: 0,
+        };
+        send_late(
+            self.answers,
+            late,
+            request.hold.clone(),
+            move |(node, response)| {
+                Some(LateReplica {
+                    shard,
+                    node,
+                    incarnation: response.ok()?,
+                })
+            },
+        );
+    }
+
+    /// Returns the error for the client, with the errors of the nodes.
+    pub fn failure(&self) -> WriteError {
+        if self.has_copies() {
+            let (answered, needed) = (self.answered_domains().len(), self.needed_domains());
+            return failure(&self.bad, answered, needed as u8);
+        }
+        failure(&self.bad, self.good.len(), self.request.quorum)
+    }
+}
+
+/// Returns how long a successful write waits for this node.
+fn extra_wait_for(peer: &Peer) -> Duration {
+    match peer.stats.put_median() {
+        _ if peer.stats.is_slow() => Duration::ZERO,
+        // It would not answer in time.
+        Some(median) if median > MAX_EXTRA_WAIT => Duration::ZERO,
+        Some(median) => (median * 3).min(MAX_EXTRA_WAIT),
+        None => MAX_EXTRA_WAIT,
+    }
+}

@@ -22,6 +22,7 @@ pub mod frames;
 pub mod history;
 pub mod http_client;
 pub mod insight;
+pub mod inventory;
 pub mod keys;
 pub mod kms;
 pub mod meta_admin;

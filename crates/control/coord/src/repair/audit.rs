@@ -3,7 +3,7 @@
 //! A file can disappear without an error, and an interrupted upload leaves files that nobody needs.
 //! An audit finds both, without reading the files or all records. The metadata keep the number, the
 //! size and a sum of the files that each node should have, for each of the 256 parts of its
-//! directory (see `domain::record::HoldingRow`). The node computes the same from the names and
+//! directory (see [`api::inventory`]). The node computes the same from the names and
 //! lengths on its disk. If they are equal, the part is as it should be. Otherwise, the leader
 //! compares the files of this part one by one:
 //!
@@ -26,7 +26,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use api::chunk_store::Held;
+use api::inventory::{self, Inventories};
 use api::{ChunkStore, MetaError};
+use async_trait::async_trait;
 use domain::change::{BadCopy, Change, LateReplica, ShardAt};
 use domain::record::{ClusterRow, HoldingRow, RepairCause};
 use domain::stripe::ClassUnit;
@@ -217,27 +219,65 @@ async fn audit(
     let store = core.background_store(node);
     let store = store.ok_or_else(|| unavailable(format!("node {node} has no directory")))?;
     let seen = core.read().await?.index();
-    let (mut found, mut files) = (Differences::default(), Unrecorded::new());
-    let mut next = Some(0);
-    while let Some(first) = next {
-        let on_disk = store.tally(first).await.map_err(unavailable)?;
-        let differing = differing(core, node, of, first, &on_disk).await?;
-        for part in (first..=u8::MAX).take(on_disk.len()) {
-            if differing.contains(&part) {
-                let (part, due) = settle(core, node, &*store, part).await?;
-                found.missing += part.missing;
-                found.unrecorded += part.unrecorded;
-                files.extend(due);
-            } else {
-                forget_unrecorded(core, node, part);
-            }
-        }
-        next = u8::try_from(usize::from(first) + on_disk.len().max(1)).ok();
-    }
+    let mut sides = Sides {
+        core,
+        node,
+        of,
+        store: &*store,
+        found: Differences::default(),
+        files: Unrecorded::new(),
+    };
+    inventory::compare(&mut sides).await?;
+    let Sides { found, files, .. } = sides;
 
     let audit = NodeAudit { of, begun };
     core.audits.lock().nodes.insert(node, audit);
     Ok((found, Doomed { seen, files }))
+}
+
+/// A node and its records, and the results of their audit so far.
+struct Sides<'a> {
+    core: &'a Core,
+    node: NodeId,
+    of: NodeStart,
+    store: &'a dyn ChunkStore,
+    found: Differences,
+    /// Files that can be deleted.
+    files: Unrecorded,
+}
+
+#[async_trait]
+impl Inventories for Sides<'_> {
+    async fn sums_on_disk(&mut self, first: u8) -> Result<Vec<HoldingRow>, MetaError> {
+        let sums = self.store.tally(first).await.map_err(unavailable)?;
+        if sums.is_empty() {
+            return Err(unavailable(format!("node {} sent no sums", self.node)));
+        }
+        Ok(sums)
+    }
+
+    async fn recorded_sums(
+        &mut self,
+        first: u8,
+        count: usize,
+    ) -> Result<Vec<HoldingRow>, MetaError> {
+        let tables = self.core.read().await?;
+        let parts = (first..=u8::MAX).take(count);
+        let sums = parts.map(|part| query::holding(&tables, self.node, self.of.incarnation, part));
+        Ok(sums.collect::<Result<_, _>>()?)
+    }
+
+    async fn compare_files(&mut self, part: u8) -> Result<(), MetaError> {
+        let (found, due) = settle(self.core, self.node, self.store, part).await?;
+        self.found.missing += found.missing;
+        self.found.unrecorded += found.unrecorded;
+        self.files.extend(due);
+        Ok(())
+    }
+
+    fn note_equal(&mut self, part: u8) {
+        forget_unrecorded(self.core, self.node, part);
+    }
 }
 
 /// Compares the files of one part of a directory until nothing is missing that is not known.
@@ -261,24 +301,6 @@ async fn settle(
     }
     let reason = format!("the records of part {part} of node {node} change all the time");
     Err(MetaError::Unavailable { reason })
-}
-
-/// Returns the parts of a directory whose sums differ from those in the metadata, from `first` on.
-async fn differing(
-    core: &Core,
-    node: NodeId,
-    of: NodeStart,
-    first: u8,
-    on_disk: &[HoldingRow],
-) -> Result<Vec<u8>, MetaError> {
-    let tables = core.read().await?;
-    let mut differing = Vec::new();
-    for (part, on_disk) in (first..=u8::MAX).zip(on_disk) {
-        if query::holding(&tables, node, of.incarnation, part)? != *on_disk {
-            differing.push(part);
-        }
-    }
-    Ok(differing)
 }
 
 /// Compares the files of one part of a directory. Returns what was found, and the files that can be

@@ -1,24 +1,18 @@
 //! Applies a log entry to the tables. The function is pure: the same tables and entry always give
 //! the same tables and replies.
 
-use domain::change::{Change, MAX_NAMED_BODIES, Outcome, Refusal, Renewal, Session};
 use domain::event::{Event, EventKind};
-use domain::keys_version::KeysVersion;
-use domain::record::{ClusterRow, LeaseRow, RepairSettings, TotalsRow};
+use domain::record::{ClusterRow, RepairSettings, TotalsRow};
 use domain::{LogPosition, clock_history};
 
 use crate::command::{Batch, Command, Reply};
 use crate::keys;
-use crate::machine::{self, CommandError, Machine, contradiction};
+use crate::machine::{self, CommandError, Machine};
 use crate::tables::{StorageError, Table, TablesMut};
 use crate::totals;
 
 /// The most commands of an entry, because each needs its own position.
 pub const MAX_COMMANDS: usize = 1 << 16;
-
-/// The most old replies that one command removes. This is more than it adds, so they cannot
-/// accumulate.
-const FORGET_REPLIES: usize = 16;
 
 /// Ticks are written once they have grown by this much, in milliseconds.
 const TICK_GRAIN_MS: u64 = 1000;
@@ -273,139 +267,6 @@ impl Machine<'_> {
             self.cluster.cluster_id = cluster_id;
             self.put_cluster()?;
         }
-        Ok(Reply::Done)
-    }
-
-    /// Carries a change out once. If it is repeated, the recorded reply is returned.
-    fn once(
-        &mut self,
-        session: Session,
-        change: &Change,
-        checked_with: Option<KeysVersion>,
-    ) -> Result<Result<Outcome, Refusal>, CommandError> {
-        let mut lease = self.lease(session.lease)?.ok_or(Refusal::LeaseGone)?;
-        let key = keys::pair(session.lease, session.request);
-        if let Some(recorded) = self.get(Table::Sessions, &key)? {
-            return Ok(recorded);
-        }
-        if session.request < lease.lowest {
-            return Err(Refusal::Forgotten {
-                request: session.request,
-            }
-            .into());
-        }
-
-        let present = KeysVersion::from(&self.cluster);
-        if checked_with.is_some_and(|keys| keys < present) {
-            return Err(Refusal::OldKeys(present).into());
-        }
-
-        let outcome = match self.change(session.lease, change) {
-            Ok(outcome) => Ok(outcome),
-            Err(CommandError::Refused(refusal)) => Err(refusal),
-            Err(error) => return Err(error),
-        };
-        self.put(Table::Sessions, &key, &outcome)?;
-        if session.lowest > lease.lowest {
-            lease.lowest = session.lowest;
-            self.put(Table::Leases, &keys::position(session.lease), &lease)?;
-        }
-
-        self.forget_replies(session.lease, lease.lowest)?;
-        Ok(outcome)
-    }
-
-    fn forget_replies(&mut self, lease: LogPosition, lowest: u64) -> Result<(), CommandError> {
-        let known = self.first_replies.remove(&lease);
-        let from = known.unwrap_or_else(|| keys::pair(lease, 0));
-        let to = keys::pair(lease, lowest);
-        let old = self
-            .tables
-            .scan(Table::Sessions, &from, &to, FORGET_REPLIES)?;
-        for (key, _) in &old {
-            self.delete(Table::Sessions, key)?;
-        }
-
-        // No reply is ever added below `lowest`.
-        let last = old.into_iter().nth(FORGET_REPLIES - 1);
-        self.first_replies
-            .insert(lease, last.map_or(to, |(key, _)| key));
-        Ok(())
-    }
-
-    fn open_lease(&mut self, holder: &str, known: u64) -> Result<Reply, CommandError> {
-        if let Some(refusal) = self.refuse_old_gateway(holder)? {
-            return Ok(refusal);
-        }
-        let row = LeaseRow {
-            holder: holder.to_string(),
-            floor: known,
-            renewed_ticks: self.cluster.ticks_ms,
-            lowest: 0,
-            renewal: 0,
-        };
-        self.put(Table::Leases, &keys::position(self.at), &row)?;
-        Ok(Reply::Lease(self.at))
-    }
-
-    fn renew_lease(&mut self, id: LogPosition, renewal: &Renewal) -> Result<Reply, CommandError> {
-        let Some(mut lease) = self.lease(id)? else {
-            return Ok(Reply::LeaseGone);
-        };
-        if renewal.number <= lease.renewal {
-            return Ok(Reply::Done);
-        }
-        if renewal.bodies.len() > MAX_NAMED_BODIES {
-            return Ok(Reply::Refused(format!(
-                "{} bodies are named; at most {MAX_NAMED_BODIES} may be",
-                renewal.bodies.len()
-            )));
-        }
-        self.name_reads(id, &renewal.bodies)?;
-
-        lease.renewal = renewal.number;
-        lease.floor = lease.floor.max(renewal.floor);
-        lease.lowest = lease.lowest.max(renewal.lowest);
-        lease.renewed_ticks = self.cluster.ticks_ms;
-        self.put(Table::Leases, &keys::position(id), &lease)?;
-        self.forget_replies(id, lease.lowest)?;
-        Ok(Reply::Done)
-    }
-
-    fn expire_lease(&mut self, id: LogPosition, after_ms: u64) -> Result<Reply, CommandError> {
-        match self.lease(id)? {
-            Some(lease)
-                if self.cluster.ticks_ms.saturating_sub(lease.renewed_ticks) >= after_ms =>
-            {
-                self.close_lease(id)
-            }
-            _ => Ok(Reply::Done),
-        }
-    }
-
-    /// Removes a lease and its replies. Its bodies under construction go to the trash.
-    pub(crate) fn close_lease(&mut self, id: LogPosition) -> Result<Reply, CommandError> {
-        if self.lease(id)?.is_none() {
-            return Ok(Reply::LeaseGone);
-        }
-        let prefix = keys::position(id);
-        for (key, _) in machine::scan_prefix(&*self.tables, Table::Uploads, &prefix, usize::MAX)? {
-            let upload =
-                keys::parse_second(&key).ok_or_else(|| machine::damaged_key(Table::Uploads))?;
-            let upload = LogPosition(upload);
-            let body = self
-                .body(upload)?
-                .ok_or_else(|| contradiction(format!("upload {upload} has no body")))?;
-            self.discard_building(id, upload, body)?;
-        }
-
-        for table in [Table::Sessions, Table::Reads] {
-            for (key, _) in machine::scan_prefix(&*self.tables, table, &prefix, usize::MAX)? {
-                self.delete(table, &key)?;
-            }
-        }
-
-        self.delete(Table::Leases, &prefix)?;
         Ok(Reply::Done)
     }
 

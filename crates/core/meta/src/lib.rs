@@ -41,6 +41,7 @@ pub mod forecast;
 pub mod gc;
 pub mod holders;
 pub mod keys;
+mod leases;
 mod levels;
 mod limits;
 mod locks;

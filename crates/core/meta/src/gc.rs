@@ -2,7 +2,7 @@
 //!
 //! This happens one extent at a time, once no read needs the body (see [`crate::reads`]). A chunk
 //! or stripe whose count falls to 0 becomes garbage, dated by its position in the log. Its record
-//! is removed by [`Machine::release`](crate::replicas), when nothing can rely on it: all floors
+//! is removed by [`Machine::release`](crate::release), when nothing can rely on it: all floors
 //! have passed the barrier, and the count has stayed 0 since the plan was made.
 
 use domain::LogPosition;

@@ -54,6 +54,7 @@ mod reads;
 pub mod recorded_files;
 pub mod references;
 mod registry;
+mod release;
 mod replicas;
 mod restore;
 pub mod rewrites;

@@ -1,5 +1,5 @@
-//! Changes of replicas after their chunk or stripe was committed: more of them are confirmed, some
-//! are found bad, and those that are not needed are released.
+//! Changes of replicas after their chunk or stripe was committed: more of them are confirmed, and
+//! some are found bad. `release` removes those that are not needed.
 //!
 //! A replica that does not count stays in the record until there are enough others, because it may
 //! be the last one that can be read.
@@ -14,15 +14,11 @@ use domain::{ChunkId, Incarnation, NodeId, repair};
 
 use crate::command::Reply;
 use crate::keys;
-use crate::machine::{self, CommandError, Machine};
+use crate::machine::{CommandError, Machine};
 use crate::tables::Table;
-use crate::units::shards;
 
 /// The most chunks and stripes in one command that reviews or releases them.
 pub const MAX_UNITS: usize = 256;
-
-/// A command that has released this many files leaves the rest to the next one.
-const MAX_FILES: usize = 1024;
 
 impl Machine<'_> {
     /// Records replicas that were confirmed after their commit. Ignores those whose chunk, stripe
@@ -111,104 +107,6 @@ impl Machine<'_> {
         Ok(Reply::Done)
     }
 
-    /// Removes the records of garbage, and the replicas that are not needed from other records.
-    /// Returns the files that no record places on their nodes any more.
-    ///
-    /// A unit whose references or replicas have changed since log index `seen` stays as it is. No
-    /// lease may rely on anything before `barrier`.
-    pub fn release(
-        &mut self,
-        seen: u64,
-        barrier: u64,
-        units: &[ClassUnit],
-    ) -> Result<Reply, CommandError> {
-        if let Some(reason) = &self.cluster.hold_deletes {
-            return Ok(Reply::Refused(format!("deletes are on hold: {reason}")));
-        }
-        if let Some(refusal) = too_many(units.len()) {
-            return Ok(refusal);
-        }
-        if let Some(holder) = self.holder_below(barrier)? {
-            return Ok(Reply::Refused(format!(
-                "{holder} may still rely on something before log index {barrier}"
-            )));
-        }
-
-        let (mut done, mut changed, mut removed) = (0, 0, 0);
-        let mut files = Vec::new();
-        for &at in units {
-            if removed >= MAX_FILES {
-                break;
-            }
-            done += 1;
-            let Some(before) = self.unit(at)? else {
-                continue;
-            };
-            let after = if before.count > 0 {
-                self.without_surplus(at, seen, &before)?
-            } else {
-                None
-            };
-            match (before.zero_at, after) {
-                (Some(since), _) if since.index() <= seen => self.remove_unit(at, &before)?,
-                (None, Some(after)) => {
-                    self.put_unit(at, Some(&before), after, RepairCause::Nodes)?
-                }
-                _ => continue,
-            }
-            changed += 1;
-
-            let after = self.unit(at)?;
-            for (node, file) in shards(Some(&before)).difference(&shards(after.as_ref())) {
-                removed += 1;
-                if *node != keys::NOWHERE && !self.is_placed(*node, file)? {
-                    files.push((*node, *file));
-                }
-            }
-        }
-        Ok(Reply::Released {
-            done,
-            changed,
-            files,
-        })
-    }
-
-    /// Returns the record without the replicas that are not needed. `None` if all are needed, or if
-    /// the replicas or the nodes have changed since log index `seen`. Then the caller has verified
-    /// other replicas than those that would stay.
-    fn without_surplus(
-        &mut self,
-        (class, unit): ClassUnit,
-        seen: u64,
-        before: &UnitRow,
-    ) -> Result<Option<UnitRow>, CommandError> {
-        if before
-            .replicas_changed_at
-            .index()
-            .max(self.cluster.laid_out_at)
-            > seen
-        {
-            return Ok(None);
-        }
-        let surplus = repair::plan(class, &unit, before, self.layout()?).release;
-        if surplus.is_empty() {
-            return Ok(None);
-        }
-        let mut row = before.clone();
-        for (index, node) in surplus {
-            let replicas = &mut row.files[usize::from(index)].replicas;
-            replicas.retain(|replica| replica.node != node);
-        }
-        Ok(Some(row))
-    }
-
-    /// Returns the holder of a lease that may rely on something before log index `barrier`.
-    fn holder_below(&self, barrier: u64) -> Result<Option<String>, CommandError> {
-        let leases = machine::leases(&*self.tables)?;
-        let below = leases.into_iter().find(|(_, lease)| lease.floor < barrier);
-        Ok(below.map(|(_, lease)| lease.holder))
-    }
-
     /// Records the answers that count as replicas of a file.
     pub(crate) fn hold(
         &mut self,
@@ -247,7 +145,7 @@ fn held(node: NodeId, incarnation: Incarnation) -> Replica {
     }
 }
 
-fn too_many(units: usize) -> Option<Reply> {
+pub(crate) fn too_many(units: usize) -> Option<Reply> {
     (units > MAX_UNITS).then(|| {
         Reply::Refused(format!(
             "{units} chunks and stripes in one command; at most {MAX_UNITS} are allowed"

@@ -1,0 +1,148 @@
+//! Step 4 of the delete protocol: removes records, so that their files may leave the nodes.
+//!
+//! The leader plans a release from tables that are outdated when its command is applied. So the
+//! state machine checks the plan again, at the only moment at which no upload can commit.
+//! `coord::deletion::delete_protocol` explains all five steps.
+
+use std::collections::BTreeSet;
+
+use domain::record::{RepairCause, UnitRow};
+use domain::repair;
+use domain::stripe::ClassUnit;
+
+use crate::command::Reply;
+use crate::keys;
+use crate::machine::{self, CommandError, Machine};
+use crate::replicas::too_many;
+use crate::tables::{StorageError, Tables};
+use crate::units::shards;
+
+/// A command that has released this many files leaves the rest to the next one.
+const MAX_FILES: usize = 1024;
+
+impl Machine<'_> {
+    /// Removes the records of garbage, and the replicas that are not needed from other records.
+    /// Returns the files that no record places on their nodes any more.
+    ///
+    /// A unit whose references or replicas have changed since log index `seen` stays as it is. No
+    /// lease may rely on anything before `barrier`.
+    pub fn release(
+        &mut self,
+        seen: u64,
+        barrier: u64,
+        units: &[ClassUnit],
+    ) -> Result<Reply, CommandError> {
+        if let Some(reason) = &self.cluster.hold_deletes {
+            return Ok(Reply::Refused(format!("deletes are on hold: {reason}")));
+        }
+        if let Some(refusal) = too_many(units.len()) {
+            return Ok(refusal);
+        }
+        let garbage = match decide(&*self.tables, seen, barrier, units)? {
+            Decision::Remove(garbage) => garbage,
+            Decision::WaitFor { holder } => {
+                return Ok(Reply::Refused(format!(
+                    "{holder} may still rely on something before log index {barrier}"
+                )));
+            }
+        };
+
+        let (mut done, mut changed, mut removed) = (0, 0, 0);
+        let mut files = Vec::new();
+        for &at in units {
+            if removed >= MAX_FILES {
+                break;
+            }
+            done += 1;
+            let Some(before) = self.unit(at)? else {
+                continue;
+            };
+            if garbage.contains(&at) {
+                self.remove_unit(at, &before)?;
+            } else if before.count > 0
+                && before.zero_at.is_none()
+                && let Some(after) = self.without_surplus(at, seen, &before)?
+            {
+                self.put_unit(at, Some(&before), after, RepairCause::Nodes)?;
+            } else {
+                continue;
+            }
+            changed += 1;
+
+            let after = self.unit(at)?;
+            for (node, file) in shards(Some(&before)).difference(&shards(after.as_ref())) {
+                removed += 1;
+                if *node != keys::NOWHERE && !self.is_placed(*node, file)? {
+                    files.push((*node, *file));
+                }
+            }
+        }
+        Ok(Reply::Released {
+            done,
+            changed,
+            files,
+        })
+    }
+
+    /// Returns the record without the replicas that are not needed. `None` if all are needed, or if
+    /// the replicas or the nodes have changed since log index `seen`. Then the caller has verified
+    /// other replicas than those that would stay.
+    fn without_surplus(
+        &mut self,
+        (class, unit): ClassUnit,
+        seen: u64,
+        before: &UnitRow,
+    ) -> Result<Option<UnitRow>, CommandError> {
+        if before
+            .replicas_changed_at
+            .index()
+            .max(self.cluster.laid_out_at)
+            > seen
+        {
+            return Ok(None);
+        }
+        let surplus = repair::plan(class, &unit, before, self.layout()?).release;
+        if surplus.is_empty() {
+            return Ok(None);
+        }
+        let mut row = before.clone();
+        for (index, node) in surplus {
+            let replicas = &mut row.files[usize::from(index)].replicas;
+            replicas.retain(|replica| replica.node != node);
+        }
+        Ok(Some(row))
+    }
+}
+
+/// The result of checking a planned release.
+enum Decision {
+    /// Nothing may be released yet, because of a request of this lease's holder.
+    WaitFor { holder: String },
+    /// The records of these chunks and stripes may be removed.
+    Remove(BTreeSet<ClassUnit>),
+}
+
+/// Decides which of `units` may lose their records. The leader has chosen them at log index `seen`,
+/// and has then written a barrier at log index `barrier`.
+fn decide(
+    tables: &dyn Tables,
+    seen: u64,
+    barrier: u64,
+    units: &[ClassUnit],
+) -> Result<Decision, StorageError> {
+    for (_, lease) in machine::leases(tables)? {
+        if lease.floor < barrier {
+            let holder = lease.holder;
+            return Ok(Decision::WaitFor { holder });
+        }
+    }
+
+    let mut garbage = BTreeSet::new();
+    for &unit in units {
+        let zero_at = machine::unit(tables, unit)?.and_then(|row| row.zero_at);
+        if zero_at.is_some_and(|since| since.index() <= seen) {
+            garbage.insert(unit);
+        }
+    }
+    Ok(Decision::Remove(garbage))
+}

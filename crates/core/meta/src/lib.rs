@@ -47,6 +47,7 @@ mod limits;
 mod locks;
 pub mod lost_secrets;
 mod machine;
+pub mod mem_tables;
 pub mod objects;
 mod policies;
 pub mod query;

@@ -3,6 +3,6 @@
 pub mod chunk_suite;
 pub mod fuzz;
 pub mod mem_chunk_store;
-pub mod mem_tables;
 
+pub use meta::mem_tables;
 pub use simio::{clock, entropy, sim_disk};

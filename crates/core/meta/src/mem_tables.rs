@@ -1,8 +1,8 @@
-//! In-memory tables for the state machine.
+//! In-memory tables for the state machine, in tests and in the course.
 
 use std::collections::BTreeMap;
 
-use meta::{Row, StorageError, Table, Tables, TablesMut};
+use crate::tables::{Row, StorageError, Table, Tables, TablesMut};
 
 /// One ordered map per table.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -38,6 +38,7 @@ const TABLE: &[(&str, &[&str])] = &[
     ("kvfs", &["dn", "coord", "edge", "s3", "web", "cli", "demos", "lab"]),
     ("harness", &["demos", "s3", "membership"]),
     ("prove", &["kvfs", "harness", "needs", "testkit", "simtest"]),
+    ("course", &["datapath", "testkit"]),
     ("xtask", &["needs"]),
     ("testkit", &["simio", "meta"]),
     ("simtest", &["sim", "cli"]),

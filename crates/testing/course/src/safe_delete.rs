@@ -1,0 +1,220 @@
+//! The properties of a safe delete, in all orders of a removal and an upload of the same bytes.
+
+use domain::change::Precondition;
+use domain::stripe::Unit;
+use domain::{ChunkId, ClassId};
+use meta::{Command, Reply};
+
+use crate::metadata::{Metadata, unit};
+use crate::property::{Checked, Property, case, ensure, note, sequences};
+
+pub const PROPERTIES: &[Property] = &[
+    Property {
+        name: "garbage is removed when all floors have reached the barrier",
+        reason: "A store that never deletes is safe, and soon full.",
+        check: garbage_is_removed,
+    },
+    Property {
+        name: "an upload of the same bytes never loses its chunk",
+        reason: "The plan is outdated when its command is applied. An upload may have committed\n\
+            since, or may be about to.",
+        check: no_order_loses_the_chunk,
+    },
+    Property {
+        name: "the leader learns which gateway it must wait for",
+        reason: "The leader tries again later, and the operator sees what holds deletes back.",
+        check: slow_gateway_is_named,
+    },
+    Property {
+        name: "a chunk that became garbage after the plan stays",
+        reason: "Its delay has only begun. A backup from a minute ago still needs the chunk.",
+        check: new_garbage_stays,
+    },
+];
+
+type Step = fn(&mut World);
+
+const REMOVAL: [Step; 4] = [
+    World::plan,
+    World::barrier,
+    World::release,
+    World::delete_file,
+];
+const UPLOAD: [Step; 2] = [World::send, World::commit];
+
+/// A store in which the only chunk is garbage.
+#[derive(Clone, Default)]
+struct World {
+    metadata: Metadata,
+    has_file: bool,
+    token: u64,
+    /// The log index at which the running upload began.
+    upload: Option<u64>,
+    planned_token: u64,
+    seen: u64,
+    barrier: u64,
+    reply: Option<Reply>,
+}
+
+fn garbage_is_removed() -> Checked {
+    let world = World::new().play(&REMOVAL);
+    ensure!(!world.has_file, "Nothing needs the chunk, but it stays.");
+    Ok(())
+}
+
+fn no_order_loses_the_chunk() -> Checked {
+    let start = World::new();
+    let orders = sequences(&[true, false], UPLOAD.len() + REMOVAL.len());
+    // If the upload has committed first, the leader plans nothing.
+    for turns in orders.iter().filter(|it| !it.starts_with(&[true, true])) {
+        let mut actors = [REMOVAL.iter(), UPLOAD.iter()];
+        let steps = turns
+            .iter()
+            .map(|is_upload| actors[usize::from(*is_upload)].next().copied());
+        let Some(steps) = steps.collect::<Option<Vec<_>>>() else {
+            continue;
+        };
+        let world = start.play(&steps);
+        ensure!(
+            world.has_file,
+            "The upload has succeeded, but its chunk is on no disk."
+        );
+        ensure!(
+            world.metadata.has_record(),
+            "The upload has succeeded, but no record says where its chunk is."
+        );
+    }
+    Ok(())
+}
+
+fn slow_gateway_is_named() -> Checked {
+    let world = World::new().play(&[World::plan, World::send, World::barrier, World::release]);
+    let is_named = matches!(&world.reply, Some(Reply::Refused(why)) if why.starts_with("B "));
+    ensure!(is_named, "Expected `WaitFor` with the holder B.");
+    Ok(())
+}
+
+fn new_garbage_stays() -> Checked {
+    let world = World::new().play(&[
+        World::plan,
+        World::send,
+        World::commit,
+        World::delete_object,
+        World::barrier,
+        World::release,
+    ]);
+    ensure!(
+        world.metadata.has_record(),
+        "The chunk was in use after the plan, so its record must stay."
+    );
+    Ok(())
+}
+
+impl World {
+    fn new() -> Self {
+        let mut metadata = Metadata::new();
+        metadata.put("old", Precondition::default());
+        metadata.delete();
+        Self {
+            metadata,
+            has_file: true,
+            token: 1,
+            ..Self::default()
+        }
+    }
+
+    fn play(&self, steps: &[Step]) -> Self {
+        case(format!(
+            "The chunk of a deleted film is garbage since log index {}.",
+            self.metadata.index
+        ));
+        let mut world = self.clone();
+        steps.iter().for_each(|step| step(&mut world));
+        world
+    }
+
+    fn send(&mut self) {
+        self.upload = Some(self.metadata.index);
+        self.has_file = true;
+        self.token += 1;
+        note(format!(
+            "  gateway B  uploads the same film; the node draws token {}",
+            self.token
+        ));
+    }
+
+    fn commit(&mut self) {
+        assert!(
+            self.metadata.put("new", Precondition::default()),
+            "the upload was refused"
+        );
+        self.upload = None;
+        note(format!(
+            "  gateway B  commits its upload at index {}",
+            self.metadata.index
+        ));
+    }
+
+    fn delete_object(&mut self) {
+        self.metadata.delete();
+        note(format!(
+            "  gateway B  deletes the film; garbage since index {}",
+            self.metadata.index
+        ));
+    }
+
+    fn plan(&mut self) {
+        self.seen = self.metadata.index;
+        self.planned_token = self.token;
+        note(format!(
+            "  leader     plans the removal at index {}, with token {}",
+            self.seen, self.token
+        ));
+    }
+
+    fn barrier(&mut self) {
+        self.metadata.apply(Command::Barrier);
+        self.barrier = self.metadata.index;
+        note(format!(
+            "  leader     writes the barrier at index {}",
+            self.barrier
+        ));
+    }
+
+    fn release(&mut self) {
+        let now = self.metadata.index;
+        let floors = [now, self.upload.unwrap_or(now), now];
+        for (lease, floor) in self.metadata.leases.clone().into_iter().zip(floors) {
+            self.metadata.raise_floor(lease, floor);
+        }
+        note(format!(
+            "  gateways   A, B and C report the floors {floors:?}"
+        ));
+
+        note("  leader     asks to remove a record that is gone, and that of the chunk");
+        let gone = (ClassId::default(), Unit::Chunk(ChunkId::of(b"gone")));
+        let reply = self.metadata.apply(Command::Release {
+            seen: self.seen,
+            barrier: self.barrier,
+            units: vec![gone, unit()],
+        });
+        note(match &reply {
+            Reply::Refused(why) => format!("  your code  waits: {why}"),
+            _ if self.metadata.has_record() => "  your code  keeps the record".into(),
+            _ => "  your code  removes the record".into(),
+        });
+        self.reply = Some(reply);
+    }
+
+    fn delete_file(&mut self) {
+        if !matches!(&self.reply, Some(Reply::Released { files, .. }) if !files.is_empty()) {
+            return;
+        }
+        if self.planned_token == self.token {
+            self.has_file = false;
+            note("  node       deletes the file, because its token is the same");
+        } else {
+            note("  node       keeps the file, because its token has changed");
+        }
+    }
+}

@@ -12,6 +12,7 @@
 //! |---|---|---|
 //! | `source: FILE ITEM` | the item that begins with these words, with its comment | yes |
 //! | `source: FILE` | the whole file | yes |
+//! | `exercise: NAME` | the function of an exercise, without its body | yes |
 //! | `output: COMMAND` | what the command prints, which is the same on each machine | yes |
 //! | `example: COMMAND` | the same, with times and other values that change | no |
 //!
@@ -22,8 +23,11 @@ use std::cell::Cell;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use anyhow::{Context, Result, bail, ensure};
+use anyhow::{Context, Result, ensure};
 
+use crate::core_files;
+use crate::exercises::Exercise;
+use crate::items::item;
 use crate::prove::target;
 use crate::steps::{self, cargo};
 use crate::summary::Counts;
@@ -39,6 +43,7 @@ pub enum Origin<'a> {
         file: &'a str,
         item: &'a str,
     },
+    Exercise(&'a str),
     Output(&'a str),
     Example(&'a str),
 }
@@ -53,6 +58,7 @@ impl<'a> Origin<'a> {
                 let (file, item) = rest.split_once(' ').unwrap_or((rest, ""));
                 Some(Self::Source { file, item })
             }
+            "exercise" => Some(Self::Exercise(rest)),
             "output" => Some(Self::Output(rest)),
             "example" => Some(Self::Example(rest)),
             _ => None,
@@ -88,44 +94,25 @@ pub fn refresh(
     Ok(result)
 }
 
-/// Returns the item of a source file that begins with `words`, with its comment and without
-/// indentation. Without words, returns the whole file.
-pub fn item(text: &str, words: &str) -> Result<String> {
-    if words.is_empty() {
-        return Ok(text.trim_end().to_string());
+/// Returns the page at `path` with everything that comes from the source code up to date. `read`
+/// returns the text of a file.
+pub fn with_source(
+    path: &str,
+    page: &str,
+    read: &dyn Fn(&str) -> Result<String>,
+) -> Result<String> {
+    let page = refresh(page, &|origin| match origin {
+        Origin::Source { file, item: words } => item(&read(file)?, words).map(Some),
+        Origin::Exercise(name) => {
+            let exercise = Exercise::find(name)?;
+            item(&exercise.cut(&read(exercise.file)?)?, exercise.function).map(Some)
+        }
+        Origin::Output(_) | Origin::Example(_) => Ok(None),
+    })?;
+    if path == core_files::PAGE {
+        return core_files::refresh(&page, read);
     }
-    let lines: Vec<&str> = text.lines().collect();
-    let begins = |line: &str| {
-        let line = line.trim_start();
-        let private = ["pub(crate) ", "pub(super) ", "pub "]
-            .iter()
-            .find_map(|visible| line.strip_prefix(visible));
-        private.unwrap_or(line).starts_with(words)
-    };
-    let found: Vec<usize> = (0..lines.len()).filter(|at| begins(lines[*at])).collect();
-    let [at] = found[..] else {
-        bail!("expected one item `{words}`, found {}", found.len());
-    };
-
-    let indentation = lines[at].len() - lines[at].trim_start().len();
-    let belongs =
-        |line: &str| line.trim_start().starts_with("///") || line.trim_start().starts_with("#[");
-    let above = lines[..at]
-        .iter()
-        .rev()
-        .take_while(|line| belongs(line))
-        .count();
-    let ends = |line: &&str| {
-        let code = line.get(indentation..).unwrap_or_default();
-        !code.starts_with(' ') && code.ends_with(['}', ';'])
-    };
-    let length = lines[at..].iter().position(ends);
-    let end = at + length.with_context(|| format!("`{words}` does not end"))?;
-    let item = lines[at - above..=end].iter();
-    let item: Vec<_> = item
-        .map(|line| line.get(indentation..).unwrap_or_default())
-        .collect();
-    Ok(item.join("\n"))
+    Ok(page)
 }
 
 /// Returns the directory of `kvfs`. Builds it first, unless the variable `KVFS_BIN` names one.
@@ -138,20 +125,19 @@ pub fn binaries(root: &Path) -> Result<PathBuf> {
     Ok(target(root)?.join("release"))
 }
 
-/// Updates all pages.
-pub fn run(root: &Path) -> Result<bool> {
-    let binaries = binaries(root)?;
+/// Updates all pages. Without `binaries`, the output of commands stays as it is.
+pub fn run(root: &Path, binaries: Option<&Path>) -> Result<bool> {
+    let read = |file: &str| std::fs::read_to_string(root.join(file)).context(file.to_string());
+    let outputs = |origin: Origin<'_>| match (origin, binaries) {
+        (Origin::Output(command) | Origin::Example(command), Some(binaries)) => {
+            println!("   {command}");
+            output(binaries, command).map(Some)
+        }
+        _ => Ok(None),
+    };
     for (path, page) in pages(root)? {
-        let contents = |origin: Origin<'_>| match origin {
-            Origin::Source { file, item: words } => {
-                item(&std::fs::read_to_string(root.join(file))?, words).map(Some)
-            }
-            Origin::Output(command) | Origin::Example(command) => {
-                println!("   {command}");
-                output(&binaries, command).map(Some)
-            }
-        };
-        let new = refresh(&page, &contents).with_context(|| path.clone())?;
+        let new = with_source(&path, &page, &read).and_then(|new| refresh(&new, &outputs));
+        let new = new.with_context(|| path.clone())?;
         if new != page {
             std::fs::write(root.join(&path), new)?;
             println!("updated {path}");
@@ -229,45 +215,6 @@ fn output(binaries: &Path, command: &str) -> Result<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    const SOURCE: &str = "\
-use a;
-
-impl Line {
-    /// Returns the sum.
-    #[must_use]
-    pub(crate) fn sum(
-        &self,
-    ) -> u32 {
-        let all = [1, 2];
-        if all.is_empty() {
-            return 0;
-        }
-
-        3
-    }
-}
-
-/// Numbers.
-const ALL: [u32; 1] = [
-    7,
-];
-";
-
-    #[test]
-    fn items_are_copied_with_their_comment() {
-        let sum = item(SOURCE, "fn sum").unwrap();
-        assert!(
-            sum.starts_with("/// Returns the sum.\n#[must_use]\npub(crate) fn sum(\n    &self,\n")
-        );
-        assert!(sum.ends_with("\n\n    3\n}"));
-        assert_eq!(
-            item(SOURCE, "const ALL").unwrap(),
-            "/// Numbers.\nconst ALL: [u32; 1] = [\n    7,\n];"
-        );
-        assert!(item(SOURCE, "fn missing").is_err());
-        assert_eq!(item(SOURCE, "").unwrap(), SOURCE.trim_end());
-    }
 
     #[test]
     fn only_marked_blocks_change() {

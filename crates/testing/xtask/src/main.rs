@@ -3,11 +3,14 @@
 //! It depends on no crate of the product, so it builds in seconds and can check a tree that does
 //! not compile.
 
+mod core_files;
 mod deb;
 mod dist;
 mod docs;
+mod exercises;
 mod files;
 mod fuzz;
+mod items;
 mod lint;
 mod manual;
 mod markdown;
@@ -17,6 +20,7 @@ mod notices;
 mod platform;
 mod prove;
 mod site;
+mod source;
 mod steps;
 mod summary;
 mod test;
@@ -47,6 +51,7 @@ usage: cargo xtask COMMAND
                         is 300 seconds for each parser that reads a request before authentication
   fuzz --list           list the fuzz targets
   docs                  copy source code and the output of commands into the pages of docs
+  docs --source         copy only the source code and its counts of lines, which needs no build
   docs --check          check the copied code and output, and all links, as CI does
   docs --site           build a website of the book and all other pages in target/book
   dist                  pack the binary, manual pages and completions into target/dist, as an
@@ -97,7 +102,8 @@ fn run(words: &[&str]) -> Result<bool> {
         }
         ["bench", selection @ ..] => prove::bench(&root, selection),
         ["fuzz", rest @ ..] => fuzz::run(&root, rest),
-        ["docs"] => docs::run(&root),
+        ["docs"] => docs::run(&root, Some(&docs::binaries(&root)?)),
+        ["docs", "--source"] => docs::run(&root, None),
         ["docs", "--check"] => {
             let output = docs::check_output(&root, &docs::binaries(&root)?)?;
             Ok(tidy::run(&root)? && output.failed == 0)

@@ -6,8 +6,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::Finding;
-use super::source::Source;
 use super::tree::Tree;
+use crate::source::Source;
 
 /// Names of a module and of those that contain it, from the root of the crate.
 type Path = Vec<String>;

@@ -1,8 +1,8 @@
 //! Finds unfinished code, notes about later work, and disabled tests.
 
 use super::Finding;
-use super::source::{Source, has_word};
 use super::tree::Tree;
+use crate::source::{Source, has_word};
 
 /// Macros for missing code or for debugging.
 const MACROS: &[&str] = &["todo!", "unimplemented!", "dbg!"];

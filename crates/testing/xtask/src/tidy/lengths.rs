@@ -5,8 +5,8 @@
 //! string, and everything around them.
 
 use super::Finding;
-use super::source::Line;
 use super::tree::Tree;
+use crate::source::Line;
 
 /// Number of lines of code above which there is a warning.
 const LONG: usize = 500;

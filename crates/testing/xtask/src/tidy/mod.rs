@@ -14,7 +14,6 @@ mod machine;
 mod manual;
 mod purity;
 mod quotes;
-mod source;
 pub mod tree;
 mod waits;
 mod walls;

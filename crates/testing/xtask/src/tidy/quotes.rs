@@ -4,7 +4,7 @@ use anyhow::Context;
 
 use super::Finding;
 use super::tree::Tree;
-use crate::docs::{Origin, PAGES, item, refresh};
+use crate::docs::{PAGES, with_source};
 
 /// Finds pages with outdated quotes.
 pub fn check(tree: &Tree) -> Vec<Finding> {
@@ -16,18 +16,19 @@ pub fn check(tree: &Tree) -> Vec<Finding> {
 }
 
 fn finding(tree: &Tree, path: &str, page: &str) -> Option<Finding> {
-    let contents = |origin: Origin<'_>| {
-        let Origin::Source { file, item: words } = origin else {
-            return Ok(None);
-        };
-        let text = tree.files.get(file).context("there is no such file")?;
-        item(text, words).map(Some)
+    let read = |file: &str| {
+        let text = tree.files.get(file).cloned();
+        text.with_context(|| format!("there is no file {file}"))
     };
-    let (what, remedy) = match refresh(page, &contents) {
+    let (what, remedy) = match with_source(path, page, &read) {
         Ok(new) if new == page => return None,
         Ok(_) => (
-            "this page quotes an older version of the source".to_string(),
-            "Run `cargo xtask docs`, and read whether the text is still right.",
+            "this page shows an older version of the source".to_string(),
+            "Run `cargo xtask docs --source`, and read whether the text is still right.",
+        ),
+        Err(error) if path == crate::core_files::PAGE => (
+            format!("{error:#}"),
+            "List the files that hold the principles, and move tuning and features out of them.",
         ),
         Err(error) => (
             format!("{error:#}"),

@@ -6,7 +6,7 @@ use std::path::Path;
 use anyhow::{Context, Result, bail};
 use serde_json::Value;
 
-use super::source::{self, Source};
+use crate::source::{self, Source};
 use crate::steps::cargo;
 
 /// The workspace.

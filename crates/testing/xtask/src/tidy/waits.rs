@@ -1,8 +1,8 @@
 //! Finds tests whose result can depend on the speed of the machine.
 
 use super::Finding;
-use super::source::{Line, Source, has_word};
 use super::tree::Tree;
+use crate::source::{Line, Source, has_word};
 
 /// The tests with real processes.
 const PROCESS_TESTS: [&str; 2] = ["crates/testing/prove/", "crates/kvfs/tests/"];

@@ -4,6 +4,7 @@
 //! not compile.
 
 mod core_files;
+mod course;
 mod deb;
 mod dist;
 mod docs;
@@ -36,6 +37,7 @@ const USAGE: &str = "\
 usage: cargo xtask COMMAND
 
   test                  run all checks of CI: format, tidy, linters, clippy, tests
+  course                write ten functions of the core yourself; prints its own commands
   nightly [SUITE…]      run the tests and all long forms with a new seed, or only these suites
   tidy                  check rules that the compiler does not: dependencies between crates, module
                         comments, leftovers, links
@@ -102,6 +104,7 @@ fn run(words: &[&str]) -> Result<bool> {
         }
         ["bench", selection @ ..] => prove::bench(&root, selection),
         ["fuzz", rest @ ..] => fuzz::run(&root, rest),
+        ["course", rest @ ..] => course::run(&root, rest),
         ["docs"] => docs::run(&root, Some(&docs::binaries(&root)?)),
         ["docs", "--source"] => docs::run(&root, None),
         ["docs", "--check"] => {

@@ -7,7 +7,7 @@ use anyhow::{Context, Result};
 
 use crate::steps::{self, Steps};
 use crate::summary::{self, Counts};
-use crate::{needs, prove, test};
+use crate::{course, needs, prove, test};
 
 /// Programs of the model of S3. Each test has a time limit, so they cannot be many more.
 const MODEL_PROGRAMS: u64 = 100;
@@ -33,6 +33,7 @@ pub fn run(root: &Path, suites: &[&str]) -> Result<bool> {
     steps.step("tools", || needs::provide(root).map(|()| Counts::default()));
     if suites.is_empty() {
         steps.step("tests", || test::tests(root, &variables));
+        course::long_form::run(root, &[], &mut steps)?;
     }
     let built = prove::build_release(root, &["--package", "prove"])?;
     for suite in if suites.is_empty() {

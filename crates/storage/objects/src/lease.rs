@@ -75,6 +75,8 @@ pub struct LeaseKeeper {
 struct LeaseState {
     /// The present lease.
     lease: Option<LogPosition>,
+    /// Whether the process has given its lease back for good.
+    is_closed: bool,
     /// Time at which the coordinator last granted or renewed it.
     answered: Option<Instant>,
     /// The highest log index in any answer.
@@ -153,12 +155,17 @@ impl LeaseKeeper {
         loop {
             self.open(&*meta, &holder).await;
             self.renew_while_it_lives(&*meta).await;
+            // A stopping leader runs on for a while. A new lease would outlive it by a minute.
+            if self.state.lock().is_closed {
+                return std::future::pending().await;
+            }
             tracing::warn!("the lease is gone: what was begun under it fails, a new one is opened");
         }
     }
 
     /// Ends the lease, so that deletes do not wait for its floor.
     pub async fn close(&self, meta: &dyn Metadata) {
+        self.state.lock().is_closed = true;
         let lease = self.state.lock().lease.take();
         self.ready.send_replace(false);
         if let Some(lease) = lease
@@ -470,6 +477,20 @@ mod tests {
 
     fn floor(keeper: &LeaseKeeper) -> u64 {
         keeper.next_renewal().0.floor
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn closed_lease_is_not_opened_again() {
+        let meta = Arc::new(FakeMetadata::default());
+        let keeper = LeaseKeeper::new();
+        let mut keeping = std::pin::pin!(keeper.keep(meta.clone(), "test".into()));
+        for has_lease in [true, false] {
+            // waits: the clock is paused; several renewals are due.
+            let kept = tokio::time::timeout(3 * RENEW_EVERY, keeping.as_mut()).await;
+            assert!(kept.is_err());
+            assert_eq!(keeper.lease().is_some(), has_lease);
+            keeper.close(&*meta).await;
+        }
     }
 
     #[test]

@@ -7,7 +7,7 @@
 use std::collections::BTreeSet;
 
 use crate::Profile;
-use crate::gossip::{Answers, Gossip};
+use crate::gossip::Answers;
 
 /// The next step of a server.
 #[derive(Debug, PartialEq, Eq)]
@@ -26,11 +26,20 @@ pub enum Start {
 pub fn decide(own: &Profile, join: &[String], answers: &Answers) -> Start {
     let answered = || answers.values().flatten();
     let is_twin = |it: &Profile| it.is_twin_of(own);
-    let has_twin =
-        |it: &Gossip| is_twin(&it.profile) || it.others.iter().any(|it| is_twin(&it.profile));
-    if answered().any(has_twin) {
+    if answered().any(|it| is_twin(&it.profile)) {
         return Start::Wait(format!(
             "another server has the name {}; stop it, or set KVFS_NAME",
+            own.name
+        ));
+    }
+    // For some seconds after a restart, the others still list the earlier process.
+    if answered()
+        .flat_map(|it| &it.others)
+        .any(|it| is_twin(&it.profile))
+    {
+        return Start::Wait(format!(
+            "waiting until the other servers notice the restart of {}. If this lasts, two servers \
+            have this name: stop one, or set KVFS_NAME",
             own.name
         ));
     }
@@ -75,6 +84,7 @@ pub fn initial_members(own: &Profile, join: &[String], answers: &Answers) -> BTr
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::gossip::Gossip;
 
     /// A name, and `+` for a member, `*` for one with disks of a cluster, `'` for another process.
     fn profile(word: &str) -> Profile {
@@ -85,6 +95,22 @@ mod tests {
             has_cluster: word.ends_with(['+', '*']),
             cluster: word.ends_with('+').then(|| word.contains('x').to_string()),
         }
+    }
+
+    #[test]
+    fn restart_is_not_reported_as_a_second_server() {
+        let earlier = crate::PeerStatus {
+            profile: profile("a'"),
+            address: "a".into(),
+            is_up: true,
+        };
+        let answer = Gossip {
+            profile: profile("b+"),
+            others: vec![earlier],
+            ..Gossip::default()
+        };
+        let next = decide(&profile("a+"), &[], &[("b".into(), Ok(answer))].into());
+        assert!(matches!(next, Start::Wait(reason) if reason.contains("the restart of a")));
     }
 
     #[test]

@@ -50,6 +50,13 @@ pub struct Gossip {
 /// The answers of a round, or why there was none, by address.
 pub type Answers = BTreeMap<String, Result<Gossip, String>>;
 
+/// Returns the address at which another server reaches the server `name`.
+pub fn seen_at(answers: &Answers, name: &str) -> Option<String> {
+    let mut seen = answers.values().flatten().flat_map(|it| &it.others);
+    let found = seen.find(|it| it.profile.name == name)?;
+    Some(found.address.clone())
+}
+
 /// Greets other servers, and answers them.
 #[derive(Clone)]
 pub struct Gossiper {
@@ -169,4 +176,31 @@ async fn respond_to(
         gossiper.take_hints(&greeting);
     }
     Json(gossiper.greeting())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn server_learns_its_address_from_the_others() {
+        let peer = |(name, address): (&str, &str)| PeerStatus {
+            profile: Profile {
+                name: name.into(),
+                ..Profile::default()
+            },
+            address: address.into(),
+            is_up: true,
+        };
+        let others = [("c", "10.0.0.3:9002"), ("a", "10.0.0.1:9002")]
+            .map(peer)
+            .into();
+        let answer = Gossip {
+            others,
+            ..Gossip::default()
+        };
+        let answers = [("a".into(), Err("silent".into())), ("b".into(), Ok(answer))].into();
+        assert_eq!(seen_at(&answers, "a").unwrap(), "10.0.0.1:9002");
+        assert_eq!(seen_at(&answers, "d"), None);
+    }
 }

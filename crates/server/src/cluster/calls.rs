@@ -74,14 +74,13 @@ impl OtherServers for State {
     }
 
     fn host_of(&self, name: &str) -> Option<String> {
-        Some(
-            self.roster()
-                .addresses
-                .get(name)?
-                .rsplit_once(':')?
-                .0
-                .into(),
-        )
+        // Its own host name may be unknown to other machines, and missing in its certificate.
+        let own =
+            (name == self.name).then(|| membership::gossip::seen_at(&self.answers.borrow(), name));
+        let address = own
+            .flatten()
+            .or_else(|| self.roster().addresses.remove(name))?;
+        Some(address.rsplit_once(':')?.0.into())
     }
 
     async fn ask(&self, name: &str, topic: Topic) -> Result<serde_json::Value> {

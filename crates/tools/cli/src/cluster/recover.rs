@@ -103,6 +103,13 @@ async fn plan(
     let progress = Progress::of_text();
     progress.announce("asking the servers");
     let state = call(session, RecoveryRequest::Plan(options)).await;
+    if let Err(error) = &state
+        && let Some(AdminError::Refused(_)) = error.downcast_ref()
+    {
+        bail!(AdminError::Refused(format!(
+            "{error}. Run this on a server, because access keys need the metadata"
+        )));
+    }
     let mut state = state.context(
         "no server was reached; start `kvfs server` with its disks, leave it running, and \
          name its client.toml with --client",

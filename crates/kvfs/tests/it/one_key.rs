@@ -103,6 +103,23 @@ fn admin(server: &Machine, key: &Value) -> HttpAdmin {
 }
 
 #[tokio::test]
+async fn commands_on_a_server_outlive_a_remote_rotation_of_the_url_key() -> Result<()> {
+    let servers = Servers::started(1, 1).await?;
+    let server = &servers[0];
+    let root = Laptop::root(server);
+    root.says("mb photos", 0, "");
+    root.says("urlkey rotate --kid v2 --secret-file v2.key", 0, "");
+    root.says("urlkey remove v1", 0, "");
+    eventually("the server's commands use the new key", || async {
+        let file = std::fs::read_to_string(server.data_dir().join("client.toml"))?;
+        ensure!(file.contains("kid = \"v2\""));
+        ensure!(server.run(&["ls", "photos"]).await?.status.success());
+        Ok(())
+    })
+    .await
+}
+
+#[tokio::test]
 async fn each_key_has_only_its_own_right() -> Result<()> {
     let servers = Servers::started(1, 1).await?;
     let server = &servers[0];

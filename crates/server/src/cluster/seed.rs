@@ -3,19 +3,24 @@
 //! All servers do this, in any order, and some with outdated settings. So rows of the configuration
 //! record what the cluster has seen. They come back with a restore.
 
+use std::sync::Arc;
+use std::time::Duration;
+
 use anyhow::{Context, Result, ensure};
 use api::endpoints::requests::WhichAccessKey;
 use api::endpoints::{ACCESS_KEYS, PUT_ACCESS_KEY, REMOVE_ACCESS_KEY};
 use api::keys::{NewAccessKey, access_key_id};
 use api::reads::Credential;
 use api::{AdminError, Query};
-use bootstrap::client_file::secret_text;
+use bootstrap::client_file::{ClientFile, secret_text};
 use bootstrap::{BackupKey, Secret};
 use domain::config::{DEFAULT_HISTORY, ROOT_KEYS, UNCONFIRMED_SECRET, Value, root_key_hash};
 use domain::sigv4::AccessKey;
+use domain::view::ClusterView;
 use membership::secret::fingerprint;
 use membership::trust::derive;
 use s3::cluster::ADMIN;
+use tokio::sync::watch;
 
 use super::keys::{self, Origin};
 use super::state::State;
@@ -57,6 +62,41 @@ pub async fn register(state: &State) -> Result<()> {
         file.secret = secret_text(&url_key.secret);
         file.kid = url_key.kid;
         file.access_secret = command_key;
+    })
+}
+
+/// Keeps a valid URL key in the file for commands, when keys are rotated through another server.
+pub async fn follow_url_key(state: Arc<State>, mut views: watch::Receiver<Arc<ClusterView>>) {
+    let mut known = None;
+    let revision = |view: &ClusterView| Some((view.generation, view.keys_revision));
+    while views.wait_for(|view| revision(view) != known).await.is_ok() {
+        let present = revision(&views.borrow());
+        match replace_removed_url_key(&state).await {
+            Ok(()) => known = present,
+            Err(error) => tracing::debug!(%error, "failed to update client.toml, will retry"),
+        }
+        // Each change of an identity is a new revision, too.
+        tokio::time::sleep(Duration::from_secs(1)).await;
+    }
+}
+
+async fn replace_removed_url_key(state: &State) -> Result<()> {
+    let file = ClientFile::parse(&state.home.read(&state.home.client_file())?)?;
+    let keys = state.meta().url_keys().await?;
+    let secret = file.secret_bytes()?;
+    if keys
+        .iter()
+        .any(|key| key.kid == file.kid && key.secret == secret)
+    {
+        return Ok(());
+    }
+    let key = keys
+        .into_iter()
+        .find(|key| key.primary)
+        .context("there is no primary URL key")?;
+    state.write_client_file(|file| {
+        file.secret = secret_text(&key.secret);
+        file.kid = key.kid;
     })
 }
 

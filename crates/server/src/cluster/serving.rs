@@ -89,6 +89,10 @@ impl Serving {
         self.repeat("registering the keys", || seed::register(state))
             .await;
         loops.spawn("root key", gateway.buckets.clone().follow_root());
+        loops.spawn(
+            "URL key",
+            seed::follow_url_key(state.clone(), objects.views()),
+        );
         // The disks get the fingerprint of the secret only after that has opened the keys.
         loops.spawn("registry", state.clone().follow_registry(objects.views()));
         // A write before that would be acknowledged by the disks of a single server.

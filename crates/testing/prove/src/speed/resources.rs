@@ -27,7 +27,7 @@ const BEYOND_BUDGET_MIB: u64 = 48;
 const PROCESS_MIB: u64 = 128;
 
 /// Bytes of code in the release binary when a developer has last looked at its growth.
-const KNOWN_CODE_BYTES: f64 = 42_631_389.0;
+const KNOWN_CODE_BYTES: f64 = 48_978_825.0;
 
 /// Writes and reads large objects through a gateway with three data nodes.
 pub async fn streams(quick: bool) -> Result<()> {

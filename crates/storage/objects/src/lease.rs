@@ -69,14 +69,13 @@ pub struct LeaseKeeper {
     ready: watch::Sender<bool>,
     /// Number of the last renewal that was answered.
     renewed: watch::Sender<u64>,
+    closed: Arc<Notify>,
 }
 
 #[derive(Debug, Default)]
 struct LeaseState {
     /// The present lease.
     lease: Option<LogPosition>,
-    /// Whether the process has given its lease back for good.
-    is_closed: bool,
     /// Time at which the coordinator last granted or renewed it.
     answered: Option<Instant>,
     /// The highest log index in any answer.
@@ -136,6 +135,7 @@ impl LeaseKeeper {
             state: Arc::default(),
             ready: watch::Sender::new(false),
             renewed: watch::Sender::new(0),
+            closed: Arc::default(),
         }
     }
 
@@ -150,22 +150,29 @@ impl LeaseKeeper {
         self.renewed.subscribe()
     }
 
-    /// Opens a lease and renews it. Opens another one whenever it is lost. Never returns.
+    /// Opens a lease and renews it. Opens another one whenever it is lost, until [`Self::close`].
+    /// Never returns.
     pub async fn keep(&self, meta: Arc<dyn Metadata>, holder: String) {
+        // A stopping leader runs on for a while. A new lease would outlive it by a minute.
+        tokio::select! {
+            biased;
+            () = self.closed.notified() => {}
+            () = self.open_and_renew(&*meta, &holder) => {}
+        }
+        std::future::pending().await
+    }
+
+    async fn open_and_renew(&self, meta: &dyn Metadata, holder: &str) {
         loop {
-            self.open(&*meta, &holder).await;
-            self.renew_while_it_lives(&*meta).await;
-            // A stopping leader runs on for a while. A new lease would outlive it by a minute.
-            if self.state.lock().is_closed {
-                return std::future::pending().await;
-            }
+            self.open(meta, holder).await;
+            self.renew_while_it_lives(meta).await;
             tracing::warn!("the lease is gone: what was begun under it fails, a new one is opened");
         }
     }
 
     /// Ends the lease, so that deletes do not wait for its floor.
     pub async fn close(&self, meta: &dyn Metadata) {
-        self.state.lock().is_closed = true;
+        self.closed.notify_one();
         let lease = self.state.lock().lease.take();
         self.ready.send_replace(false);
         if let Some(lease) = lease
@@ -480,16 +487,20 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn closed_lease_is_not_opened_again() {
-        let meta = Arc::new(FakeMetadata::default());
-        let keeper = LeaseKeeper::new();
-        let mut keeping = std::pin::pin!(keeper.keep(meta.clone(), "test".into()));
-        for has_lease in [true, false] {
-            // waits: the clock is paused; several renewals are due.
-            let kept = tokio::time::timeout(3 * RENEW_EVERY, keeping.as_mut()).await;
-            assert!(kept.is_err());
-            assert_eq!(keeper.lease().is_some(), has_lease);
-            keeper.close(&*meta).await;
+    async fn no_lease_is_opened_after_the_close() {
+        for (fault, has_lease) in [(Fault::default(), true), (Fault::Unavailable, false)] {
+            let meta = Arc::new(FakeMetadata::default());
+            *meta.fault.lock() = fault;
+            let keeper = LeaseKeeper::new();
+            let mut keeping = std::pin::pin!(keeper.keep(meta.clone(), "test".into()));
+            for has_lease in [has_lease, false] {
+                // waits: the clock is paused; several renewals are due.
+                let kept = tokio::time::timeout(3 * RENEW_EVERY, keeping.as_mut()).await;
+                assert!(kept.is_err());
+                assert_eq!(keeper.lease().is_some(), has_lease);
+                *meta.fault.lock() = Fault::default();
+                keeper.close(&*meta).await;
+            }
         }
     }
 

@@ -319,8 +319,7 @@ impl Objects {
         self.inner.forged.load(Ordering::Relaxed)
     }
 
-    /// Ends the lease. Call this last, before the process ends: the background task opens another
-    /// lease after a few seconds.
+    /// Ends the lease for good. Call this after the last request.
     pub fn close(&self) -> BoxFuture<'_, ()> {
         Box::pin(async move {
             self.inner.keeper.close(&*self.inner.meta).await;

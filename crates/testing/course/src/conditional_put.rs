@@ -90,7 +90,7 @@ fn play(requests: &[Request]) -> Checked {
     for (number, &request) in (1..).zip(requests) {
         let (Accepted(if_match, if_none_match) | Refused(if_match, if_none_match)) = request else {
             note(format!("  {number}. DELETE"));
-            metadata.delete();
+            metadata.delete("job");
             continue;
         };
         let headers = show("If-Match", if_match) + &show("If-None-Match", if_none_match);
@@ -101,7 +101,7 @@ fn play(requests: &[Request]) -> Checked {
             if_match: if_match.map(owned),
             if_none_match: if_none_match.map(owned),
         };
-        if metadata.put(&format!("v{number}"), when) {
+        if metadata.put("job", &format!("v{number}"), when) {
             ensure!(
                 matches!(request, Accepted(..)),
                 "The last put succeeds, but it must be refused."

@@ -28,7 +28,14 @@ pub const PROPERTIES: &[Property] = &[
 ];
 
 fn each_order(labels: &[&str], check: fn(&[&str], &[usize]) -> Checked) -> Checked {
-    for domains in (0..=6).flat_map(|length| sequences(labels, length)) {
+    let small = (0..=6).flat_map(|length| sequences(labels, length));
+    // An unstable sort keeps the order of a short list, too.
+    let large = (7..=40).map(|length| {
+        (0..length)
+            .map(|it| labels[it * 2 / 3 % labels.len()])
+            .collect()
+    });
+    for domains in small.chain(large) {
         case(format!("domains: {domains:?}"));
         let order = spread(&domains);
         note(format!("order:   {order:?}"));

@@ -1,4 +1,5 @@
-//! The real state machine, with one node and one chunk, for the exercises that run in it.
+//! The real state machine, for the exercises that run in it. It has one node, and each object is
+//! one chunk that contains its key.
 
 use domain::change::{
     Change, NewBody, Precondition, PutObject, Renewal, Session, WrittenChunk, WrittenUnits,
@@ -9,7 +10,6 @@ use domain::{BucketName, ChunkId, ClassId, Crc32c, Incarnation, LogPosition, Nod
 use meta::mem_tables::MemTables;
 use meta::{Batch, Command, Reply, query};
 
-const BYTES: &[u8] = b"a film";
 const NODE: (NodeId, Incarnation) = (NodeId(1), Incarnation(1));
 const IN_MEMORY: &str = "tables in memory do not fail";
 
@@ -51,12 +51,12 @@ impl Metadata {
         replies.expect(IN_MEMORY).remove(0)
     }
 
-    /// Commits an upload of the object, which consists of the chunk. Returns whether it succeeds.
-    pub fn put(&mut self, etag: &str, when: Precondition) -> bool {
+    /// Commits an upload. Returns whether it succeeds.
+    pub fn put(&mut self, key: &str, etag: &str, when: Precondition) -> bool {
         let chunk = ChunkRef {
-            id: ChunkId::of(BYTES),
-            length: BYTES.len() as u32,
-            crc: Crc32c::of(BYTES),
+            id: ChunkId::of(key.as_bytes()),
+            length: key.len() as u32,
+            crc: Crc32c::of(key.as_bytes()),
         };
         let written = WrittenChunk {
             chunk,
@@ -69,7 +69,7 @@ impl Metadata {
             units: WrittenUnits::Chunks(vec![written]),
         };
         self.change(Change::PutObject(PutObject {
-            name: name(),
+            name: name(key),
             make_bucket: true,
             when,
             body,
@@ -81,9 +81,12 @@ impl Metadata {
     }
 
     /// Deletes the object and empties the trash, so that the chunk is garbage.
-    pub fn delete(&mut self) {
+    pub fn delete(&mut self, key: &str) {
         let when = Precondition::default();
-        let is_deleted = self.change(Change::DeleteObject { name: name(), when });
+        let is_deleted = self.change(Change::DeleteObject {
+            name: name(key),
+            when,
+        });
         assert!(is_deleted, "a delete without a condition was refused");
         self.raise_floors(self.index);
         for trashed in query::trash(&self.tables, 100).expect(IN_MEMORY) {
@@ -112,8 +115,8 @@ impl Metadata {
     }
 
     /// Returns whether the chunk has a record.
-    pub fn has_record(&self) -> bool {
-        query::unit(&self.tables, unit())
+    pub fn has_record(&self, key: &str) -> bool {
+        query::unit(&self.tables, unit(key))
             .expect(IN_MEMORY)
             .is_some()
     }
@@ -132,13 +135,13 @@ impl Metadata {
 }
 
 /// Returns the key of the chunk's record.
-pub fn unit() -> ClassUnit {
-    (ClassId::default(), Unit::Chunk(ChunkId::of(BYTES)))
+pub fn unit(key: &str) -> ClassUnit {
+    (ClassId::default(), Unit::Chunk(ChunkId::of(key.as_bytes())))
 }
 
-fn name() -> ObjectName {
+fn name(key: &str) -> ObjectName {
     ObjectName {
         bucket: BucketName::parse("films").expect("a valid name"),
-        key: ObjectKey::parse(b"film").expect("a valid key"),
+        key: ObjectKey::parse(key.as_bytes()).expect("a valid key"),
     }
 }

@@ -17,6 +17,11 @@ use crate::property::{Checked, Property, case, ensure, note, sequences};
 
 pub const PROPERTIES: &[Property] = &[
     Property {
+        name: "each write gets a response",
+        reason: "If no put is pending and no node is left, waiting cannot help.",
+        check: || each_write(|_| Ok(())),
+    },
+    Property {
         name: "a success means that W disks have the chunk",
         reason: "The client deletes its own copy, and relies on surviving the loss of W - 1 disks.",
         check: || each_write(is_durable),
@@ -35,6 +40,11 @@ pub const PROPERTIES: &[Property] = &[
         name: "a write does not wait for a slow node that it does not need",
         reason: "Otherwise each upload is as slow as the slowest disk.",
         check: || each_write(is_quick),
+    },
+    Property {
+        name: "each silent node gets one replacement",
+        reason: "Fewer cost another silence. More flood a cluster that is already slow.",
+        check: silence_adds_one_node_each,
     },
 ];
 
@@ -113,20 +123,35 @@ fn is_quick(write: &Write) -> Checked {
     Ok(())
 }
 
+fn silence_adds_one_node_each() -> Checked {
+    let write = simulate(&[&[Node::Slow; 2][..], &[Node::Fast; 4]].concat(), 2)?;
+    let asked = write.copies_at_last;
+    ensure!(
+        asked == COPIES + 2,
+        "In all, {asked} nodes were asked. Expected N, and 2 replacements."
+    );
+    Ok(())
+}
+
 fn each_write(check: fn(&Write) -> Checked) -> Checked {
     let kinds = [Node::Fast, Node::Broken, Node::Slow];
     for nodes in (3..=4).flat_map(|count| sequences(&kinds, count)) {
         for quorum in [2, 1, 3] {
-            case(format!(
-                "N = {COPIES} and W = {quorum}. The nodes, best first:"
-            ));
-            let mut runtime = tokio::runtime::Builder::new_current_thread();
-            let runtime = runtime.enable_time().start_paused(true).build();
-            let runtime = runtime.map_err(|error| error.to_string())?;
-            check(&runtime.block_on(Write::run(&nodes, quorum))?)?;
+            check(&simulate(&nodes, quorum)?)?;
         }
     }
     Ok(())
+}
+
+fn simulate(nodes: &[Node], quorum: u8) -> Checked<Write> {
+    case(format!(
+        "N = {COPIES} and W = {quorum}. The nodes, best first:"
+    ));
+    let mut runtime = tokio::runtime::Builder::new_current_thread();
+    let runtime = runtime.enable_time().start_paused(true).build();
+    runtime
+        .map_err(|error| error.to_string())?
+        .block_on(Write::run(nodes, quorum))
 }
 
 impl Write {

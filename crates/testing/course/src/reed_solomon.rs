@@ -26,14 +26,16 @@ pub const PROPERTIES: &[Property] = &[
 
 fn inverse_undoes() -> Checked {
     for matrix in small_matrices() {
-        // The last property judges the other errors.
+        // The last property judges the other errors, and singular matrices.
         let result = invert(&matrix);
         let is_identity = matrix == Matrix::identity(matrix.rows());
         ensure!(
             result.is_ok() || !is_identity,
             "The identity matrix is its own inverse."
         );
-        if let Ok(inverse) = result {
+        if let Ok(inverse) = result
+            && !is_singular(&matrix)
+        {
             let product = matrix.times(&inverse);
             ensure!(
                 product == Matrix::identity(matrix.rows()),
@@ -90,8 +92,11 @@ fn any_loss_is_decoded() -> Checked {
 fn singular_matrices_are_refused() -> Checked {
     for matrix in small_matrices() {
         let result = invert(&matrix);
-        if determinant(&matrix, &Vec::from_iter(0..matrix.columns())) == 0 {
-            ensure!(result == Err(Error::Singular), "Expected Singular.");
+        if is_singular(&matrix) {
+            ensure!(
+                result == Err(Error::Singular),
+                "These rows are dependent. Expected Singular."
+            );
         } else {
             ensure!(
                 result.is_ok(),
@@ -116,6 +121,10 @@ fn invert(matrix: &Matrix) -> Result<Matrix, Error> {
     let shown = result.as_ref().map_or_else(|it| format!("{it:?}"), show);
     note(format!("inverse: {shown}"));
     result
+}
+
+fn is_singular(matrix: &Matrix) -> bool {
+    determinant(matrix, &Vec::from_iter(0..matrix.columns())) == 0
 }
 
 /// Returns the determinant of these columns in the last rows. In GF(2⁸), its terms have no signs.

@@ -10,7 +10,7 @@ pub const PROPERTIES: &[Property] = &[
     Property {
         name: "the order has each node once",
         reason: "The first nodes store the chunk, and the others replace those that fail.",
-        check: || (0..=NODES.len()).try_for_each(|count| has_each_once(&NODES[..count])),
+        check: || (1..=NODES.len()).try_for_each(|count| has_each_once(&NODES[..count])),
     },
     Property {
         name: "a new node moves no chunk between old nodes",
@@ -80,7 +80,7 @@ fn keys() -> impl Iterator<Item = String> {
 }
 
 fn lists() -> impl Iterator<Item = Vec<&'static str>> {
-    (1..=4).flat_map(|length| sequences(&NODES[..4], length))
+    (0..=4).flat_map(|length| sequences(&NODES[..4], length))
 }
 
 fn placed<'a>(key: &str, names: &[&'a str]) -> Checked<Vec<&'a str>> {

@@ -1,8 +1,6 @@
 //! The properties of a safe delete, in all orders of a removal and an upload of the same bytes.
 
 use domain::change::Precondition;
-use domain::stripe::Unit;
-use domain::{ChunkId, ClassId};
 use meta::{Command, Reply};
 
 use crate::metadata::{Metadata, unit};
@@ -21,9 +19,15 @@ pub const PROPERTIES: &[Property] = &[
         check: no_order_loses_the_chunk,
     },
     Property {
-        name: "the leader learns which gateway it must wait for",
-        reason: "The leader tries again later, and the operator sees what holds deletes back.",
-        check: slow_gateway_is_named,
+        name: "the removal waits for the first gateway whose floor is below the barrier",
+        reason: "Any upload from before the barrier may have drawn the token that the leader has.\n\
+            A later one draws a new token, so it needs no wait.",
+        check: floors_decide,
+    },
+    Property {
+        name: "each unit of a plan is judged by its own record",
+        reason: "A plan has hundreds of units, and any of them may have changed.",
+        check: units_are_independent,
     },
     Property {
         name: "a chunk that became garbage after the plan stays",
@@ -31,6 +35,8 @@ pub const PROPERTIES: &[Property] = &[
         check: new_garbage_stays,
     },
 ];
+
+const FILM: &str = "film";
 
 type Step = fn(&mut World);
 
@@ -80,17 +86,66 @@ fn no_order_loses_the_chunk() -> Checked {
             "The upload has succeeded, but its chunk is on no disk."
         );
         ensure!(
-            world.metadata.has_record(),
+            world.metadata.has_record(FILM),
             "The upload has succeeded, but no record says where its chunk is."
         );
     }
     Ok(())
 }
 
-fn slow_gateway_is_named() -> Checked {
-    let world = World::new().play(&[World::plan, World::send, World::barrier, World::release]);
-    let is_named = matches!(&world.reply, Some(Reply::Refused(why)) if why.starts_with("B "));
-    ensure!(is_named, "Expected `WaitFor` with the holder B.");
+fn floors_decide() -> Checked {
+    let start = World::new();
+    let seen = start.metadata.index;
+    let barrier = seen + 2;
+    for floors in sequences(&[barrier, barrier + 1, barrier - 1, seen], 3) {
+        let mut world = start.play(&[World::plan, World::idle, World::barrier, World::idle]);
+        world.release_with(&floors);
+        let mut gateways = ["A", "B", "C"].into_iter().zip(floors);
+        match gateways.find(|(_, floor)| *floor < barrier) {
+            None => ensure!(!world.metadata.has_record(FILM), "Expected its removal."),
+            Some((holder, _)) => ensure!(
+                matches!(world.reply, Some(Reply::Refused(why)) if why.starts_with(holder)),
+                "Expected `WaitFor` with the holder {holder}."
+            ),
+        }
+    }
+    Ok(())
+}
+
+fn units_are_independent() -> Checked {
+    let kinds = ["garbage", "in use", "gone"];
+    for states in (1..=3).flat_map(|length| sequences(&kinds, length)) {
+        let chunks: Vec<_> = ["x", "y", "z"].into_iter().zip(states).collect();
+        case(format!(
+            "The floors have reached the barrier. The units are {chunks:?}."
+        ));
+        let mut metadata = Metadata::new();
+        for &(key, state) in chunks.iter().filter(|it| it.1 != "gone") {
+            metadata.put(key, "", Precondition::default());
+            if state == "garbage" {
+                metadata.delete(key);
+            }
+        }
+
+        let seen = metadata.index;
+        metadata.apply(Command::Barrier);
+        let barrier = metadata.index;
+        metadata.raise_floors(barrier);
+        let units = chunks.iter().map(|(key, _)| unit(key)).collect();
+        metadata.apply(Command::Release {
+            seen,
+            barrier,
+            units,
+        });
+        for (key, state) in chunks {
+            let stays = metadata.has_record(key);
+            let fate = if stays { "stays" } else { "is removed" };
+            ensure!(
+                stays == (state == "in use"),
+                "{key} is {state}, but its record {fate}."
+            );
+        }
+    }
     Ok(())
 }
 
@@ -104,7 +159,7 @@ fn new_garbage_stays() -> Checked {
         World::release,
     ]);
     ensure!(
-        world.metadata.has_record(),
+        world.metadata.has_record(FILM),
         "The chunk was in use after the plan, so its record must stay."
     );
     Ok(())
@@ -113,8 +168,8 @@ fn new_garbage_stays() -> Checked {
 impl World {
     fn new() -> Self {
         let mut metadata = Metadata::new();
-        metadata.put("old", Precondition::default());
-        metadata.delete();
+        metadata.put(FILM, "old", Precondition::default());
+        metadata.delete(FILM);
         Self {
             metadata,
             has_file: true,
@@ -145,7 +200,7 @@ impl World {
 
     fn commit(&mut self) {
         assert!(
-            self.metadata.put("new", Precondition::default()),
+            self.metadata.put(FILM, "new", Precondition::default()),
             "the upload was refused"
         );
         self.upload = None;
@@ -156,7 +211,7 @@ impl World {
     }
 
     fn delete_object(&mut self) {
-        self.metadata.delete();
+        self.metadata.delete(FILM);
         note(format!(
             "  gateway B  deletes the film; garbage since index {}",
             self.metadata.index
@@ -172,6 +227,11 @@ impl World {
         ));
     }
 
+    /// Adds a log entry that changes nothing.
+    fn idle(&mut self) {
+        self.metadata.apply(Command::Barrier);
+    }
+
     fn barrier(&mut self) {
         self.metadata.apply(Command::Barrier);
         self.barrier = self.metadata.index;
@@ -183,24 +243,26 @@ impl World {
 
     fn release(&mut self) {
         let now = self.metadata.index;
-        let floors = [now, self.upload.unwrap_or(now), now];
-        for (lease, floor) in self.metadata.leases.clone().into_iter().zip(floors) {
+        self.release_with(&[now, self.upload.unwrap_or(now), now]);
+    }
+
+    fn release_with(&mut self, floors: &[u64]) {
+        for (lease, &floor) in self.metadata.leases.clone().into_iter().zip(floors) {
             self.metadata.raise_floor(lease, floor);
         }
         note(format!(
             "  gateways   A, B and C report the floors {floors:?}"
         ));
 
-        note("  leader     asks to remove a record that is gone, and that of the chunk");
-        let gone = (ClassId::default(), Unit::Chunk(ChunkId::of(b"gone")));
+        note("  leader     asks to remove the record");
         let reply = self.metadata.apply(Command::Release {
             seen: self.seen,
             barrier: self.barrier,
-            units: vec![gone, unit()],
+            units: vec![unit(FILM)],
         });
         note(match &reply {
             Reply::Refused(why) => format!("  your code  waits: {why}"),
-            _ if self.metadata.has_record() => "  your code  keeps the record".into(),
+            _ if self.metadata.has_record(FILM) => "  your code  keeps the record".into(),
             _ => "  your code  removes the record".into(),
         });
         self.reply = Some(reply);

@@ -115,6 +115,34 @@ pub const MISTAKES: &[Mistake] = &[
         wrong: "false",
         property: "an upload of the same bytes",
     },
+    Mistake {
+        exercise: "safe-delete",
+        what: "a wait for the plan and not the barrier",
+        right: "lease.floor < barrier",
+        wrong: "lease.floor <= seen",
+        property: "the removal waits",
+    },
+    Mistake {
+        exercise: "safe-delete",
+        what: "one decision for all units",
+        right: "garbage.insert(unit)",
+        wrong: "garbage.extend(units)",
+        property: "each unit of a plan",
+    },
+    Mistake {
+        exercise: "failure-domains",
+        what: "an unstable sort",
+        right: "sort_by_key(|&node| (rounds[node], node))",
+        wrong: "sort_unstable_by_key(|&node| rounds[node])",
+        property: "better nodes come first",
+    },
+    Mistake {
+        exercise: "quorum-write",
+        what: "all nodes at a silence",
+        right: "0..puts.pending()",
+        wrong: "0..100",
+        property: "each silent node",
+    },
 ];
 
 impl Mistake {

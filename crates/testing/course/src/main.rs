@@ -68,16 +68,21 @@ fn main() -> ExitCode {
     };
 
     std::panic::set_hook(Box::new(|panic| property::note(format!("It {panic}"))));
+    let mut report = String::new();
     for (passed, property) in properties.iter().enumerate() {
         if let Err(story) = property.judge(TIMEOUT) {
-            println!("FAILED  {}\n", property.name);
+            // An endless loop may still print.
+            std::mem::forget((std::io::stdout().lock(), std::io::stderr().lock()));
+            println!("\n{report}FAILED  {}\n", property.name);
             story.lines().for_each(|line| println!("    {line}"));
             println!("\n{}\n", property.reason);
             println!("Passed {passed} of {} properties.", properties.len());
             return ExitCode::FAILURE;
         }
-        println!("ok      {}", property.name);
+        report += &format!("ok      {}\n", property.name);
     }
+    property::case("");
+    print!("\n{report}");
     ExitCode::SUCCESS
 }
 

@@ -61,6 +61,9 @@ impl Story {
 
 /// Begins the story of the next case.
 pub fn case(input: impl Into<String>) {
+    // `xtask` drops everything before the last form feed. So readers see what their code prints in
+    // the case that fails, and not in thousands of others.
+    println!("\x0c");
     STORY.with_borrow(|story| *story.lines() = vec![input.into()]);
 }
 

@@ -4,6 +4,7 @@
 //! so two copies with one target directory would get each other's code. So it always builds the
 //! same directory, which first gets the files of the copy.
 
+use std::collections::VecDeque;
 use std::fs;
 use std::io::{BufRead, BufReader};
 use std::path::PathBuf;
@@ -16,6 +17,9 @@ use crate::exercises::Exercise;
 use crate::files;
 use crate::steps::cargo;
 
+/// The most lines of a report, with what the reader's code prints.
+const MAX_LINES: usize = 300;
+
 /// The result of the checks or of a story.
 pub struct Verdict {
     pub is_passed: bool,
@@ -25,20 +29,42 @@ pub struct Verdict {
 /// Builds and runs the checks of an exercise.
 pub fn check(copies: &Copies, exercise: &Exercise) -> Result<Verdict> {
     let attempt = copies.attempt(exercise)?;
-    let output = Command::new(checks(copies, exercise)?)
+    let program = checks(copies, exercise)?;
+    let (output, input) = std::io::pipe()?;
+    let mut child = Command::new(program)
         .arg(exercise.name)
-        .stderr(Stdio::inherit())
-        .output()?;
-    let mut report = String::from_utf8_lossy(&output.stdout).into_owned();
-    if output.status.code().is_none() {
-        report += &format!("The next check has ended with {}.\n", output.status);
+        .stdout(input.try_clone()?)
+        .stderr(input)
+        .spawn()?;
+    let report = last_case(BufReader::new(output));
+    let status = child.wait()?;
+    let mut report = report?;
+    if status.code().is_none() {
+        report += &format!("The check has ended with {status}.\n");
     }
 
-    let is_passed = output.status.success();
+    let is_passed = status.success();
     if is_passed {
         copies.note_solved(exercise, &attempt)?;
     }
     Ok(Verdict { is_passed, report })
+}
+
+/// Returns the output after the last form feed, with which the checks begin each case.
+fn last_case(output: impl BufRead) -> Result<String> {
+    let mut lines = VecDeque::new();
+    for line in output.lines() {
+        let line = line?;
+        if line.ends_with('\x0c') {
+            lines.clear();
+            continue;
+        }
+        if lines.len() == MAX_LINES {
+            lines.pop_front();
+        }
+        lines.push_back(line + "\n");
+    }
+    Ok(lines.into_iter().collect())
 }
 
 /// Builds the checks of an exercise. Returns the path of the program.
@@ -87,4 +113,18 @@ pub fn program(
     fs::copy(target.join("debug").join(package), &unfinished)?;
     fs::rename(unfinished, &program)?;
     Ok(program)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn report_has_only_the_prints_of_the_last_case() {
+        let output = "\x0c\nfirst\nunfinished\x0c\nsecond\nFAILED\n";
+        assert_eq!(last_case(output.as_bytes()).unwrap(), "second\nFAILED\n");
+        let endless = "again\n".repeat(1000) + "FAILED\n";
+        let report = last_case(endless.as_bytes()).unwrap();
+        assert!(report.lines().count() == MAX_LINES && report.ends_with("FAILED\n"));
+    }
 }

@@ -131,7 +131,7 @@ fn start(copies: &Copies, exercise: &Exercise) -> Result<Output> {
 fn check(copies: &Copies, exercise: &Exercise) -> Result<Output> {
     let name = exercise.name;
     let verdict = build::check(copies, exercise)?;
-    let mut text = format!("\n{}\n", verdict.report);
+    let mut text = format!("{}\n", verdict.report);
     if verdict.is_passed {
         text += &format!("You have solved {name}. {}\n", next_step(copies));
         text += &format!("To compare it with the real code: cargo xtask course solution {name}\n");

@@ -91,7 +91,13 @@ impl Copies {
             self.path(exercise).exists(),
             "{name} was not started; run `cargo xtask course start {name}`"
         );
-        read(&self.path(exercise).join(exercise.file))
+        let copy = self.path(exercise);
+        read(&copy.join(exercise.file)).with_context(|| {
+            format!(
+                "put the file back, or remove {} to begin again",
+                copy.display()
+            )
+        })
     }
 
     /// Makes the exercise the current one. Creates its copy and returns `true`, unless it has one.

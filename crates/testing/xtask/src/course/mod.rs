@@ -40,18 +40,23 @@ struct Output {
 
 /// Runs a command. Returns whether it succeeded.
 pub fn run(root: &Path, words: &[&str]) -> Result<bool> {
-    let without_flag = words.strip_suffix(&["--output", "json"]);
+    let split = words.iter().flat_map(|word| word.splitn(2, '='));
+    let mut rest: Vec<_> = split.collect();
+    let is_json = take(&mut rest, &["--output", "json"]);
+    take(&mut rest, &["--output", "text"]);
+    let is_more = rest.first() == Some(&"hint") && take(&mut rest, &["--more"]);
+
     let copies = Copies::of(root, chosen_directory())?;
     let choose = |names: &[&str]| {
         ensure!(names.len() <= 1, "invalid arguments {words:?}\n{USAGE}");
         copies.choose(names.first().copied())
     };
-    let output = match without_flag.unwrap_or(words) {
+    let output = match rest.as_slice() {
         [] | ["help"] | [.., "--help" | "-h"] => {
             println!("{USAGE}");
             return Ok(true);
         }
-        ["prove", names @ ..] if without_flag.is_none() => {
+        ["prove", names @ ..] if !is_json => {
             let mut steps = Steps::default();
             long_form::run(&copies.checkout, names, &mut steps)?;
             return Ok(steps.finish());
@@ -59,19 +64,28 @@ pub fn run(root: &Path, words: &[&str]) -> Result<bool> {
         ["list"] => list(&copies),
         ["start", name] => start(&copies, Exercise::find(name)?)?,
         ["check", names @ ..] => check(&copies, choose(names)?)?,
-        ["hint", names @ .., "--more"] => hint(choose(names)?, 2),
+        ["hint", names @ ..] if is_more => hint(choose(names)?, 2),
         ["hint", names @ ..] => hint(choose(names)?, 1),
         ["solution", names @ ..] => solution(&copies, choose(names)?)?,
         ["play", names @ ..] => play(&copies, choose(names)?)?,
         _ => bail!("invalid arguments {words:?}\n{USAGE}"),
     };
 
-    if without_flag.is_some() {
+    if is_json {
         println!("{:#}", output.json);
     } else {
         println!("{}", output.text.trim_end());
     }
     Ok(output.json["passed"] != false)
+}
+
+/// Removes a flag with its value. Returns whether it was there.
+fn take(words: &mut Vec<&str>, flag: &[&str]) -> bool {
+    let found = words.windows(flag.len()).position(|it| it == flag);
+    if let Some(at) = found {
+        words.drain(at..at + flag.len());
+    }
+    found.is_some()
 }
 
 fn chosen_directory() -> Option<PathBuf> {
@@ -123,7 +137,10 @@ fn start(copies: &Copies, exercise: &Exercise) -> Result<Output> {
         .unwrap_or(0)
         + 1;
     text += &format!("Read   {chapter}, with the task in \"Build it\"\n");
-    text += &format!("Write  {file}:{line}\nRun    cargo xtask course check");
+    text += &format!(
+        "Write  {file}:{line}\nRun    cargo xtask course check {}",
+        exercise.name
+    );
     let json = json!({"created": is_new, "chapter": chapter, "file": file, "line": line});
     Ok(Output { text, json })
 }
@@ -140,7 +157,7 @@ fn check(copies: &Copies, exercise: &Exercise) -> Result<Output> {
         text += &format!("Your code is in {}\n", file.display());
         text += &format!("For a hint: cargo xtask course hint {name}\n");
     }
-    if !copies.attempt(exercise)?.contains(GAP) {
+    if !has_gap(&copies.attempt(exercise)?) {
         text += &format!("To see a whole store with your code: cargo xtask course play {name}\n");
     }
     let json = json!({"exercise": name, "passed": verdict.is_passed, "report": verdict.report});
@@ -169,7 +186,7 @@ fn solution(copies: &Copies, exercise: &Exercise) -> Result<Output> {
 }
 
 fn play(copies: &Copies, exercise: &Exercise) -> Result<Output> {
-    let is_empty = copies.attempt(exercise)?.contains(GAP);
+    let is_empty = has_gap(&copies.attempt(exercise)?);
     ensure!(
         !is_empty,
         "the function has no body yet; see `cargo xtask course check`"
@@ -198,6 +215,10 @@ fn play(copies: &Copies, exercise: &Exercise) -> Result<Output> {
     }
     text += &format!("To run a real store with your code, in an empty directory: {kvfs} server");
     Ok(Output { text, json })
+}
+
+fn has_gap(attempt: &str) -> bool {
+    attempt.lines().any(|line| line.trim() == GAP)
 }
 
 fn next_step(copies: &Copies) -> String {

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use demos::script::{Header, Script};
-use demos::{Audience, DemoReport, Heard};
+use demos::{Audience, DemoReport, Done, Heard};
 use serde::Serialize;
 use sim::cluster::{BEGIN_MS, Cluster, on_one_thread};
 use sim::injected_bug::InjectedBug;
@@ -248,10 +248,20 @@ fn hear(recorder: &Recorder, heard: Heard<'_>) {
         },
         Heard::Done(done) => What::Line {
             text: done.text.clone(),
-            answer: done.found.clone().unwrap_or_default(),
+            answer: answer(done),
             passed: done.passed(),
         },
     });
+}
+
+/// Returns the answer to a line, and for an unexpected one also what explains it.
+fn answer(done: &Done) -> String {
+    let mut parts = Vec::from_iter(done.found.clone());
+    if !done.passed() {
+        parts.extend(done.expected.iter().map(|it| format!("expected {it}")));
+        parts.extend(done.notes.iter().cloned());
+    }
+    parts.join("; ")
 }
 
 /// Joins the lines of each comment, and makes its first sentence the title of a step.

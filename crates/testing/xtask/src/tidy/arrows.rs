@@ -169,6 +169,8 @@ fn reached<'a>(tree: &'a Tree, name: &str) -> BTreeSet<&'a str> {
 
 #[cfg(test)]
 mod tests {
+    use std::path::Path;
+
     use super::*;
     use crate::tidy::tree::planted;
 
@@ -266,13 +268,14 @@ mod tests {
             );
             assert!(!allowed(name).unwrap().contains(name), "{name}");
         }
+    }
+
+    #[test]
+    fn binary_may_use_every_crate_but_those_for_testing() {
+        let testing = Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap();
         let kvfs = allowed("kvfs").unwrap();
-        assert!(TABLE.iter().all(|(row, _)| {
-            let proof = [
-                "testkit", "simtest", "kvfs", "needs", "harness", "prove", "bench", "xtask",
-            ]
-            .contains(row);
-            proof != kvfs.contains(row)
-        }));
+        for (name, _) in TABLE.iter().filter(|(name, _)| *name != "kvfs") {
+            assert_eq!(kvfs.contains(name), !testing.join(name).is_dir(), "{name}");
+        }
     }
 }

@@ -20,7 +20,7 @@ from operations import Fixture, call, leaves, supported
 # Patterns for differences, and the source that says that kvfs is right.
 EXPLAINED = {
     r": only kvfs$": "botocore's model has the member, or botocore would not have parsed it",
-    r"^\w+(Cors|OwnershipControls|PublicAccessBlock|Acl): kvfs succeeds": "botocore's model has the operation; MinIO lacks it",
+    r"^\w+(Cors|OwnershipControls|PublicAccessBlock|Acl|Website): kvfs succeeds": "botocore's model has the operation; MinIO lacks it",
     r"^\w+BucketEncryption: kvfs succeeds": "botocore's model has the operation; MinIO needs a key service for it",
     r"^UploadPartCopy: kvfs succeeds": "botocore's model: a copied part gets the checksum of its upload",
     r"\.Next\w+Marker: only MinIO$": "botocore's model: sent when the list is truncated",

@@ -41,7 +41,7 @@ ABSENT = {
     r"\.BlockedEncryptionTypes|\.(Topic|LambdaFunction|EventBridge)Configuration": "they are refused",
     r"\.Checksum(?!CRC32$|Type|Algorithm)\w+$": "the samples use CRC32",
     r"Transitions\.|\.Restore|\.ArchiveStatus$": "archived objects",
-    r"\.(ReplicationStatus|WebsiteRedirectLocation|MFADelete|MissingMeta)$|EventHold": "features that are refused",
+    r"\.(ReplicationStatus|MFADelete|MissingMeta)$|EventHold": "features that are refused",
     r"\.(BucketArn|BucketLocation\w+)$|PutObject\.Size$": "directory buckets",
     r"^(\w+Multipart\w+(\.Uploads)?|ListParts|UploadPart\w*)(?<!CompleteMultipartUpload)\.VersionId$": "a version gets its id at its completion",
     r"\.EmailAddress$": "users have no address",
@@ -57,6 +57,7 @@ SAMPLES = {
     "MaxKeys": 1, "MaxUploads": 1, "MaxParts": 1, "MaxBuckets": 1, "PartNumberMarker": 1, "PartNumber": 1,
     "TransitionDefaultMinimumObjectSize": "varies_by_storage_class", "ObjectOwnership": "BucketOwnerPreferred",
     "OptionalObjectAttributes": ["RestoreStatus"], "ObjectAttributes": ["ETag"], "BucketNamespace": "account-regional",
+    "WebsiteRedirectLocation": "/other",
 }
 BY_TYPE = {"string": "sample", "integer": 7, "long": 7, "boolean": True, "timestamp": PAST, "blob": b"sample"}
 
@@ -77,7 +78,7 @@ EFFECTS = {
     "LockConf": "GetObjectLockConfiguration", "Ownership": "GetBucketOwnershipControls", "Policy": "GetBucketPolicy",
     "PublicAccess": "GetPublicAccessBlock", "BucketTagging": "GetBucketTagging", "Versioning": "GetBucketVersioning",
     "DeleteObject": "ListObjectVersions", "Object": "HeadObject GetObjectAcl GetObjectTagging", "Part": "ListParts",
-    "Notification": "GetBucketNotificationConfiguration",
+    "Notification": "GetBucketNotificationConfiguration", "Website": "GetBucketWebsite",
     "CreateMultipart": "HeadObject GetObjectAcl GetObjectTagging",
 }
 
@@ -196,6 +197,9 @@ def show_rare_members():
     s3.put_object_acl(**it.key, ACL="public-read")
     s3.put_bucket_acl(**it.bucket, ACL="public-read")
     s3.put_object_lock_configuration(**it.bucket, ObjectLockConfiguration=lock(Years=1))
+    s3.put_bucket_website(**it.bucket, WebsiteConfiguration={"RedirectAllRequestsTo": {"HostName": "example.com", "Protocol": "https"}})
+    moved = dict(it.bucket, Key="moved")
+    s3.put_object(**moved, WebsiteRedirectLocation="/a")
     for operation, request in (
         ("DeleteObjects", dict(it.bucket, Delete={"Objects": named})),
         ("ListObjectsV2", dict(it.bucket, ContinuationToken=token)),
@@ -203,6 +207,9 @@ def show_rare_members():
         ("GetObjectAcl", it.key),
         ("GetBucketAcl", it.bucket),
         ("GetObjectLockConfiguration", it.bucket),
+        ("GetBucketWebsite", it.bucket),
+        ("GetObject", moved),
+        ("HeadObject", moved),
     ):
         seen.update(f"{operation}.{leaf}" for leaf in leaves(call(s3, operation, request)))
 

@@ -29,6 +29,11 @@ OWNERSHIP = {"Rules": [{"ObjectOwnership": "ObjectWriter"}]}
 HEADERS = dict(CacheControl="no-cache", ContentDisposition="inline", ContentEncoding="br", ContentLanguage="de", ContentType="a/b", Expires=FUTURE)
 ENCRYPTION = {"Rules": [{"ApplyServerSideEncryptionByDefault": {"SSEAlgorithm": "aws:kms", "KMSMasterKeyID": "default"}}]}
 QUEUE = dict(Id="a", QueueArn="arn:kvfs:sqs:::hook", Events=["s3:ObjectAcl:Put"], Filter={"Key": {"FilterRules": [{"Name": "prefix", "Value": "a"}]}})
+ROUTES = [
+    dict(Condition=dict(KeyPrefixEquals="old/", HttpErrorCodeReturnedEquals="404"), Redirect=dict(ReplaceKeyPrefixWith="new/")),
+    dict(Redirect=dict(HostName="example.com", Protocol="https", HttpRedirectCode="302", ReplaceKeyWith="moved")),
+]
+WEBSITE = dict(IndexDocument={"Suffix": "index.html"}, ErrorDocument={"Key": "404.html"}, RoutingRules=ROUTES)
 NUMBERS = itertools.count()
 
 
@@ -80,6 +85,7 @@ class Fixture:
             "PublicAccess": ("put_public_access_block", {"PublicAccessBlockConfiguration": BLOCK}),
             "Tagging": ("put_bucket_tagging", {"Tagging": TAGS}),
             "Versioning": ("put_bucket_versioning", {"VersioningConfiguration": {"Status": "Enabled"}}),
+            "Website": ("put_bucket_website", {"WebsiteConfiguration": WEBSITE}),
         }
         for word, (method, arguments) in settings.items():
             if word in operation and operation.startswith("Put"):

@@ -81,6 +81,7 @@ tests:
     interval: 1m
     input_series:
       - { series: kvfs_ready, values: 1x20 }
+      - { series: kvfs_data_safe, values: 1x20 }
       - { series: 'kvfs_warnings{code="reader-behind"}', values: 1x20 }
       - { series: 'kvfs_warnings{code="history-full"}', values: 0x10 1x9 }
     promql_expr_test:

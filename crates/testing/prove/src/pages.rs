@@ -11,6 +11,7 @@
 //! | `<!-- run: COMMAND -->` | runs a step that the text describes, such as stopping the server |
 
 use std::path::{Path, PathBuf};
+use std::process::Command;
 
 use anyhow::{Result, ensure};
 use needs::Need;
@@ -63,7 +64,26 @@ pub fn sections() -> Result<Vec<Section>> {
         let section = Section::long(&name.to_string_lossy(), "the commands of the page", work);
         sections.push(section.test_if(is_readme).needs(NEEDS));
     }
+
+    let alerts = Section::long("alerts", "the tests of the alert rules", move |_| {
+        test_alerts(root)
+    });
+    sections.push(alerts.needs(&[Need::Program("promtool")]));
     Ok(sections)
+}
+
+fn test_alerts(root: &Path) -> Result<()> {
+    let output = Command::new("promtool")
+        .args(["test", "rules", "alerts.test.yml"])
+        .current_dir(root.join("docs/operations"))
+        .output()?;
+    let text = [output.stdout, output.stderr].concat();
+    ensure!(
+        output.status.success(),
+        "{}",
+        String::from_utf8_lossy(&text)
+    );
+    Ok(())
 }
 
 async fn run(root: &Path, script: &str) -> Result<()> {

@@ -6,8 +6,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use anyhow::{Context, Result, bail, ensure};
-use api::endpoints::{BACKUP_HISTORY, STATE_HASH};
+use api::Clock;
+use api::endpoints::BACKUP_HISTORY;
 use api::meta_admin::NodeBackup;
+use bootstrap::SystemClock;
 use client::Native;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use harness::{Cluster, Role, Shape, Stopwatch, eventually, until_counted};
@@ -46,7 +48,7 @@ pub async fn run(quick: bool) -> Result<()> {
     delete_some(&group, objects).await?;
     let backup = until_backed_up(&group).await?;
     number("objects before the last awaited backup", objects);
-    number("bytes of metadata in it", backup.size_bytes);
+    number("bytes of the newest full backup", backup.size_bytes);
 
     let acknowledged = die_under_load(&mut group, objects).await?;
     std::fs::remove_dir_all(group.dir.join("coord0"))?;
@@ -86,16 +88,17 @@ async fn delete_some(group: &Cluster, objects: u64) -> Result<()> {
     Ok(())
 }
 
-/// Waits until nodes know a backup that contains everything up to now.
+/// Waits until a restore would have everything up to now, and returns the newest full backup. That
+/// can be older, because a large store sends only its log.
 async fn until_backed_up(group: &Cluster) -> Result<NodeBackup> {
-    let now = group.admin().fetch(&STATE_HASH).await?.index;
-    eventually(&format!("a backup has entry {now}"), || async {
+    let now = domain::timestamp::rfc3339(SystemClock::new().wall_ms());
+    eventually(&format!("the nodes have the state of {now}"), || async {
         let history = group.admin().fetch(&BACKUP_HISTORY).await?.on_nodes;
         let history = history.context("backups to the nodes are switched on")?;
         let newest = history
             .history
             .first()
-            .filter(|it| it.index >= now && it.nodes > 0);
+            .filter(|it| it.nodes > 0 && history.log_time.as_ref() > Some(&now));
         newest.cloned().with_context(|| format!("{history:?}"))
     })
     .await

@@ -90,14 +90,13 @@ impl Disks {
             mount_point,
             ..
         } = &slot.location;
-        let Platform {
-            disk,
-            clock,
-            entropy,
-            ..
-        } = self.platform.clone();
+        let Platform { clock, entropy, .. } = self.platform.clone();
+        let disk = (self.platform.disk_at)(directory);
         if let Some(path) = mount_point {
-            ensure!(disk.exists(path), "{} does not exist", path.display());
+            let files = disk.clone();
+            let wanted = path.clone();
+            let exists = api::disk::run(&*disk, move || Ok(files.exists(&wanted))).await?;
+            ensure!(exists, "{} does not exist", path.display());
         }
 
         let opened = dn::Node::open(

@@ -1,6 +1,7 @@
 //! All that a process needs from its machine. The simulator supplies its own of each.
 
 use std::io;
+use std::path::Path;
 use std::sync::Arc;
 
 use api::{ChunkStore, Clock, Disk, Entropy, Metadata};
@@ -19,6 +20,9 @@ use domain::view::NodeView;
 #[expect(missing_docs)]
 pub struct Platform {
     pub disk: Arc<dyn Disk>,
+    /// Returns the access for jobs that use only the file system at a path. A simulation needs this
+    /// to let one disk of a machine hang.
+    pub disk_at: Arc<DiskAt>,
     pub clock: Arc<dyn Clock>,
     pub entropy: Arc<dyn Entropy>,
     pub host_name: String,
@@ -32,6 +36,8 @@ pub struct Platform {
     /// Replaces the clients that would use these connectors.
     pub direct: Option<DirectCalls>,
 }
+
+type DiskAt = dyn Fn(&Path) -> Arc<dyn Disk> + Send + Sync;
 
 /// Opens listeners.
 #[async_trait]
@@ -55,6 +61,7 @@ impl Platform {
     pub fn real() -> Self {
         Self {
             disk: Arc::new(RealDisk),
+            disk_at: Arc::new(|_| Arc::new(RealDisk)),
             clock: Arc::new(SystemClock::new()),
             entropy: Arc::new(SystemEntropy),
             host_name: system::host_name(),

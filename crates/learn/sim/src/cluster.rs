@@ -399,8 +399,11 @@ impl Cluster {
             }),
         };
 
+        let power = parts.power.clone();
+        let process = process.clone();
         Platform {
             disk,
+            disk_at: Arc::new(move |place| power.access(who, &process, place)),
             clock: parts
                 .own_clocks
                 .lock()
@@ -493,6 +496,7 @@ impl Drop for Parts {
     fn drop(&mut self) {
         for who in self.power.all() {
             self.power.process(who).end();
+            self.power.mounts(who).mend();
             self.directory.remove(who);
         }
     }

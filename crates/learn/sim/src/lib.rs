@@ -8,11 +8,11 @@
 //! | Module | Contents |
 //! |---|---|
 //! | [`cluster`], [`configs`] | Starts, stops and kills processes |
-//! | [`power`], [`network`], [`directory`] | Faults of machines and messages |
+//! | [`power`], [`mounts`], [`network`], [`directory`] | Faults of machines, disks and messages |
 //! | [`recorder`] | Records events for people who want to watch |
 //! | [`injected_bug`] | Bugs that the tests in `simtest` must find |
 //!
-//! Limits: a machine has one device for all its directories. The scheduler of tokio is seeded only
+//! Limits: all file systems of a machine share one capacity. The scheduler of tokio is seeded only
 //! with the flag in `.cargo/config.toml`, so [`recorder`] also sorts the events of a moment.
 
 pub mod cluster;
@@ -20,6 +20,7 @@ pub mod configs;
 mod coordinator_links;
 pub mod directory;
 pub mod injected_bug;
+pub mod mounts;
 pub mod network;
 mod node_links;
 pub mod options;

@@ -58,6 +58,15 @@ pub enum Channel {
     Bulk,
 }
 
+/// A fault of the streams from one machine to another. The other direction is not affected.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum LinkFault {
+    /// A stream stalls at its first packet above this size, as with a wrong MTU.
+    DropsAbove(usize),
+    /// Only connections that the other machine opens work, as behind a firewall.
+    OnlyResponses,
+}
+
 /// The messages that a test holds back.
 struct Hold {
     filter: Box<dyn Fn(Message) -> bool + Send>,
@@ -121,6 +130,8 @@ pub struct Network {
     loss_per_mille: AtomicU64,
     /// Pairs of machines that cannot reach each other.
     cut: Mutex<BTreeSet<(ProcessId, ProcessId)>>,
+    /// The faults of links, by sender and receiver.
+    faults: Mutex<BTreeMap<(ProcessId, ProcessId), LinkFault>>,
     /// Processes that are paused. Their messages wait.
     paused: Mutex<BTreeSet<ProcessId>>,
     /// Wakes the messages of a process that continues, in the order in which they arrived. A
@@ -147,6 +158,7 @@ impl Network {
             jitter_ms: AtomicU64::new(0),
             loss_per_mille: AtomicU64::new(0),
             cut: Mutex::default(),
+            faults: Mutex::default(),
         })
     }
 
@@ -172,10 +184,16 @@ impl Network {
         self.opened.notify_waiters();
     }
 
+    /// Gives a link a fault, until [`Self::mend`].
+    pub fn fail_link(&self, from: ProcessId, to: ProcessId, fault: LinkFault) {
+        self.faults.lock().insert((from, to), fault);
+    }
+
     /// Removes all losses and blocks. Delays remain.
     pub fn mend(&self) {
         self.set_loss(0);
         self.cut.lock().clear();
+        self.faults.lock().clear();
         self.opened.notify_waiters();
     }
 
@@ -271,7 +289,7 @@ impl Network {
 
     /// Transports the next bytes of a stream. They wait for any time. A lost packet is sent again,
     /// and two losses in a row break the connection: then this returns false.
-    pub(crate) async fn flow(&self, message: Message) -> bool {
+    pub(crate) async fn flow(&self, message: Message, bytes: usize) -> bool {
         let Message { from, to, .. } = message;
         let (is_lost, mut delay) = self.fate(from, to);
         if is_lost {
@@ -285,7 +303,12 @@ impl Network {
         }
 
         let is_blocked = || self.is_cut(from, to) || self.is_paused(from) || self.is_paused(to);
-        self.wait_while(|| self.holds(message) || is_blocked())
+        let is_dropped = || match self.faults.lock().get(&(from, to)) {
+            Some(LinkFault::DropsAbove(limit)) => bytes > *limit,
+            Some(LinkFault::OnlyResponses) => !message.is_response,
+            None => false,
+        };
+        self.wait_while(|| self.holds(message) || is_blocked() || is_dropped())
             .await;
         true
     }

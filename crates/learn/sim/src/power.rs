@@ -19,6 +19,7 @@ use parking_lot::Mutex;
 use simio::sim_disk::SimDisk;
 use tokio::sync::watch;
 
+use crate::mounts::{MountFault, Mounts};
 use crate::process_id::ProcessId;
 use crate::recorder::Recorder;
 
@@ -74,6 +75,7 @@ impl Process {
 
 struct Machine {
     disk: SimDisk,
+    mounts: Mounts,
     process: Mutex<Arc<Process>>,
     /// Time that each job of the disk takes.
     disk_time: Mutex<Duration>,
@@ -102,6 +104,7 @@ impl Power {
         let machine = |(nth, who)| {
             let machine = Machine {
                 disk: SimDisk::new(seed.wrapping_mul(31).wrapping_add(nth)),
+                mounts: Mounts::default(),
                 process: Mutex::new(Process::new(true)),
                 disk_time: Mutex::new(disk_time),
             };
@@ -124,6 +127,11 @@ impl Power {
         &self.machines[&who].disk
     }
 
+    /// Returns the faults of the file systems of a machine.
+    pub fn mounts(&self, who: ProcessId) -> &Mounts {
+        &self.machines[&who].mounts
+    }
+
     /// Sets the time that each further job of a disk takes, however often it syncs.
     pub fn set_disk_time(&self, who: ProcessId, time: Duration) {
         *self.machines[&who].disk_time.lock() = time;
@@ -143,13 +151,24 @@ impl Power {
         }
         let process = Process::new(false);
         *machine.process.lock() = process.clone();
-        let disk = Fenced {
-            disk: machine.disk.clone(),
+        let disk = self.access(who, &process, Path::new("/"));
+        (process, disk)
+    }
+
+    /// Returns the access of a process to its disk, for jobs that use `place`.
+    pub(crate) fn access(
+        self: &Arc<Self>,
+        who: ProcessId,
+        process: &Arc<Process>,
+        place: &Path,
+    ) -> Arc<dyn Disk> {
+        Arc::new(Fenced {
+            disk: self.disk(who).clone(),
             process: process.clone(),
             power: self.clone(),
             who,
-        };
-        (process, Arc::new(disk))
+            place: place.into(),
+        })
     }
 
     /// Ends the process without changing the disk, like `kill -9`.
@@ -204,9 +223,15 @@ struct Fenced {
     process: Arc<Process>,
     power: Arc<Power>,
     who: ProcessId,
+    /// Its jobs wait while the file system at this path hangs.
+    place: Arc<Path>,
 }
 
 impl Fenced {
+    fn mounts(&self) -> &Mounts {
+        self.power.mounts(self.who)
+    }
+
     fn open_fence(&self) -> io::Result<()> {
         if self.process.is_over() {
             Err(io::Error::other("the process has ended"))
@@ -215,20 +240,29 @@ impl Fenced {
         }
     }
 
-    fn change(&self) -> io::Result<&SimDisk> {
+    fn change(&self, path: &Path) -> io::Result<&SimDisk> {
         self.open_fence()?;
-        self.power.before_change(self.who);
-        self.look()
+        self.mounts().change(path)?;
+        self.sync(path)
     }
 
-    fn look(&self) -> io::Result<&SimDisk> {
+    /// Unlike a change, a sync succeeds on a read-only file system.
+    fn sync(&self, path: &Path) -> io::Result<&SimDisk> {
         self.open_fence()?;
+        self.power.before_change(self.who);
+        self.look(path)
+    }
+
+    fn look(&self, path: &Path) -> io::Result<&SimDisk> {
+        self.open_fence()?;
+        self.mounts().read(path)?;
         Ok(&self.disk)
     }
 
-    fn fenced(&self, file: Box<dyn DiskFile>) -> Box<dyn DiskFile> {
+    fn fenced(&self, path: &Path, file: Box<dyn DiskFile>) -> Box<dyn DiskFile> {
         Box::new(FencedFile {
             file,
+            path: path.into(),
             fence: self.clone(),
         })
     }
@@ -236,61 +270,70 @@ impl Fenced {
 
 impl Disk for Fenced {
     fn open(&self, path: &Path) -> io::Result<Box<dyn DiskFile>> {
-        Ok(self.fenced(self.look()?.open(path)?))
+        Ok(self.fenced(path, self.look(path)?.open(path)?))
     }
 
     fn create(&self, path: &Path) -> io::Result<Box<dyn DiskFile>> {
-        Ok(self.fenced(self.change()?.create(path)?))
+        Ok(self.fenced(path, self.change(path)?.create(path)?))
     }
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
-        self.change()?.rename(from, to)?;
+        self.change(to)?.rename(from, to)?;
         self.power.recorder.renamed(self.who, to);
         Ok(())
     }
 
     fn remove(&self, path: &Path) -> io::Result<()> {
-        self.change()?.remove(path)?;
+        self.change(path)?.remove(path)?;
         self.power.recorder.removed(self.who, path);
         Ok(())
     }
 
     fn create_dir_all(&self, path: &Path) -> io::Result<()> {
-        self.change()?.create_dir_all(path)
+        if !self.look(path)?.exists(path) {
+            self.mounts().change(path)?;
+        }
+        self.sync(path)?.create_dir_all(path)
     }
 
     fn list(&self, path: &Path) -> io::Result<Vec<String>> {
-        self.look()?.list(path)
+        self.look(path)?.list(path)
     }
 
     fn len(&self, path: &Path) -> io::Result<u64> {
-        self.look()?.len(path)
+        self.look(path)?.len(path)
     }
 
     fn open_dir(&self, path: &Path) -> io::Result<Box<dyn DiskDir>> {
         Ok(Box::new(FencedDir {
-            dir: self.look()?.open_dir(path)?,
+            dir: self.look(path)?.open_dir(path)?,
             path: path.to_path_buf(),
             fence: self.clone(),
         }))
     }
 
     fn space(&self, path: &Path) -> io::Result<Space> {
-        self.look()?.space(path)
+        let mut space = self.look(path)?.space(path)?;
+        if let Some(MountFault::Full(free)) = self.mounts().fault(path) {
+            space.free = free;
+        }
+        Ok(space)
     }
 
     fn drop_cache(&self, path: &Path) -> io::Result<()> {
-        self.look()?.drop_cache(path)
+        self.look(path)?.drop_cache(path)
     }
 
     fn lock(&self, path: &Path) -> io::Result<Box<dyn Send + Sync>> {
-        let guard = Arc::new(Mutex::new(Some(self.look()?.lock(path)?)));
+        let guard = Arc::new(Mutex::new(Some(self.look(path)?.lock(path)?)));
         self.process.locks.lock().push(Arc::downgrade(&guard));
         Ok(Box::new(guard))
     }
 
     fn spawn(&self, job: Box<dyn FnOnce() + Send>) {
         let time = *self.power.machines[&self.who].disk_time.lock();
+        let fence = self.clone();
+        let job = move || fence.mounts().run(&fence.place, job);
         if time.is_zero() {
             return job();
         }
@@ -309,7 +352,7 @@ struct FencedDir {
 
 impl DiskDir for FencedDir {
     fn sync(&self) -> io::Result<()> {
-        self.fence.change()?;
+        self.fence.sync(&self.path)?;
         self.dir.sync()?;
         self.fence.power.recorder.synced(self.fence.who, &self.path);
         Ok(())
@@ -318,37 +361,42 @@ impl DiskDir for FencedDir {
 
 struct FencedFile {
     file: Box<dyn DiskFile>,
+    path: PathBuf,
     fence: Fenced,
 }
 
 impl DiskFile for FencedFile {
     fn read_at(&self, out: &mut [u8], offset: u64) -> io::Result<()> {
-        self.fence.look()?;
+        self.fence.look(&self.path)?;
         self.file.read_at(out, offset)
     }
 
     fn read_uncached_at(&self, out: &mut [u8], offset: u64) -> io::Result<()> {
-        self.fence.look()?;
+        self.fence.look(&self.path)?;
         self.file.read_uncached_at(out, offset)
     }
 
     fn write_at(&self, bytes: &[u8], offset: u64) -> io::Result<()> {
-        self.fence.change()?;
+        self.fence.change(&self.path)?;
+        let end = offset + bytes.len() as u64;
+        self.fence
+            .mounts()
+            .grow(&self.path, self.file.len()?, end)?;
         self.file.write_at(bytes, offset)
     }
 
     fn set_len(&self, bytes: u64) -> io::Result<()> {
-        self.fence.change()?;
+        self.fence.change(&self.path)?;
         self.file.set_len(bytes)
     }
 
     fn len(&self) -> io::Result<u64> {
-        self.fence.look()?;
+        self.fence.look(&self.path)?;
         self.file.len()
     }
 
     fn sync_data(&self) -> io::Result<()> {
-        self.fence.change()?;
+        self.fence.sync(&self.path)?;
         self.file.sync_data()
     }
 }

@@ -170,7 +170,7 @@ impl Link {
     ) -> io::Result<()> {
         let mut bytes = Vec::with_capacity(PIPE_BYTES);
         while let Ok(1..) = reader.read_buf(&mut bytes).await {
-            if !self.network.flow(message).await {
+            if !self.network.flow(message, bytes.len()).await {
                 return Err(ErrorKind::ConnectionReset.into());
             }
             if writer.write_all(&bytes).await.is_err() {

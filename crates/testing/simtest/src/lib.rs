@@ -19,6 +19,7 @@ pub mod checks;
 pub mod contents;
 pub mod disk_run;
 pub mod faults;
+pub mod key_service;
 pub mod metadata_restore;
 pub mod model;
 pub mod notes;

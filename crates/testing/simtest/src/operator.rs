@@ -7,10 +7,11 @@
 //! - a "can read" or "can write" is not true
 //! - a printed command is refused, or the advice does not lead to the best possible state
 //!
-//! Limits: disks are emptied, unmounted and rolled back only while their server is off, and the
-//! network has only delays. `server_story` has the faults of devices and links.
+//! Limits: disks are emptied, unmounted and rolled back only while their server is off.
+//! `server_story` has lost messages and failed syncs.
 
 mod advice;
+mod gray;
 mod load;
 mod tasks;
 
@@ -26,6 +27,7 @@ use sim::injected_bug::InjectedBug;
 use sim::random::Random;
 
 use self::load::Load;
+pub use self::tasks::Task;
 use crate::notes::Notes;
 use crate::site::{Shape, Site};
 
@@ -68,16 +70,18 @@ struct Operator<'a> {
     dead: BTreeSet<usize>,
     /// A machine with a disk that is not mounted, and where that is.
     unmounted: Option<(usize, PathBuf)>,
+    /// A machine with a disk that is read-only, dead or hanging, and its mount point.
+    failed: Option<(usize, PathBuf)>,
     /// The machine on which a clone runs.
     clone: Option<usize>,
     /// Whether the metadata of most voters are lost.
     needs_recovery: bool,
 }
 
-/// Runs a seed with this number of tasks. Returns a description of the first error.
+/// Runs a seed with these tasks, and draws one for each `None`. Describes the first error.
 pub(crate) async fn run(
     seed: u64,
-    tasks: u64,
+    tasks: &[Option<Task>],
     off: Option<SwitchedOff>,
     notes: &mut Notes,
 ) -> Result<(), String> {
@@ -88,6 +92,7 @@ pub(crate) async fn run(
     };
     let shape = Shape {
         flaw,
+        has_vault: seed as usize / SHAPES.len() % 2 == 1,
         ..SHAPES[seed as usize % SHAPES.len()]
     };
     notes.add(format!("{shape:?}"));
@@ -107,6 +112,7 @@ pub(crate) async fn run(
         notes,
         dead: BTreeSet::new(),
         unmounted: None,
+        failed: None,
         clone: None,
         needs_recovery: false,
     };
@@ -126,10 +132,10 @@ pub(crate) async fn run(
 }
 
 impl Operator<'_> {
-    async fn work(&mut self, tasks: u64) -> Result<(), String> {
+    async fn work(&mut self, tasks: &[Option<Task>]) -> Result<(), String> {
         self.follow_advice().await?;
-        for _ in 0..tasks {
-            self.do_task().await?;
+        for task in tasks {
+            self.do_task(*task).await?;
             // Sometimes the next server stops as soon as the check allows it.
             if !self.needs_recovery && self.random.chance(400) {
                 pass(self.random.below(8)).await;

@@ -4,7 +4,7 @@ use sim::cluster::on_one_thread;
 use sim::injected_bug::InjectedBug;
 
 use crate::notes::{Counts, Notes};
-use crate::operator::{self, SwitchedOff};
+use crate::operator::{self, SwitchedOff, Task};
 use crate::panics;
 use crate::server_story::ServerStory;
 use crate::story::Story;
@@ -70,7 +70,18 @@ pub fn run_operator(
     off: Option<SwitchedOff>,
 ) -> Result<RunSummary, Box<Finding>> {
     report(seed, async |notes| {
-        Box::pin(operator::run(seed, tasks, off, notes)).await
+        Box::pin(operator::run(seed, &vec![None; tasks as usize], off, notes)).await
+    })
+}
+
+/// Lets the simulated [`operator`] do one task, which the hardware of the seed must allow.
+pub fn run_task(
+    seed: u64,
+    task: Task,
+    off: Option<SwitchedOff>,
+) -> Result<RunSummary, Box<Finding>> {
+    report(seed, async |notes| {
+        Box::pin(operator::run(seed, &[Some(task)], off, notes)).await
     })
 }
 

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::Duration;
 
 use api::Disk;
@@ -9,14 +10,17 @@ use api::admin::ClusterStatus;
 use api::servers::Check;
 use clap::Parser;
 use domain::policy::Redundancy;
+use objects::encryption::{KeySettings, MasterKeys};
 use serde::de::DeserializeOwned;
 use server::Peers;
 use server::config::{ClusterConfig, Flaw};
 use sim::cluster::Cluster;
+use sim::mounts::Mounts;
 use sim::options::Options;
 use sim::process_id::ProcessId::Server;
 use simio::sim_disk::SimDisk;
 
+use crate::key_service::Vault;
 use crate::server_client::ServerClient;
 
 /// The number of machines, including those that are not in use.
@@ -24,6 +28,9 @@ pub const MACHINES: usize = 9;
 
 /// The repair delay. The default would cost a quarter of an hour of simulated gossip.
 pub const REPAIR_AFTER: Duration = Duration::from_secs(50);
+
+/// The bytes that puts leave free on each disk.
+pub const RESERVE_BYTES: u64 = 4 << 20;
 
 /// Time after which a command counts as hanging.
 const COMMAND_WITHIN: Duration = Duration::from_secs(400);
@@ -37,6 +44,8 @@ pub struct Shape {
     pub has_racks: bool,
     /// The value of `KVFS_REDUNDANCY`.
     pub scheme: Option<&'static str>,
+    /// Whether all objects are encrypted, with a master key from [`Site::vault`].
+    pub has_vault: bool,
     /// A protection that is switched off.
     pub flaw: Option<Flaw>,
 }
@@ -69,6 +78,8 @@ pub struct Site {
     pub machines: BTreeMap<usize, Machine>,
     /// A client for each machine.
     pub clients: Vec<ServerClient>,
+    /// The key service.
+    pub vault: Arc<Vault>,
 }
 
 #[derive(Parser)]
@@ -86,6 +97,7 @@ impl Shape {
             disks,
             has_racks: false,
             scheme: None,
+            has_vault: false,
             flaw: None,
         }
     }
@@ -126,9 +138,17 @@ impl Site {
             cluster,
             clients,
             machines: BTreeMap::new(),
+            vault: Arc::default(),
         };
         for nth in 0..MACHINES {
             site.configure(nth, |it| it.flaw = shape.flaw);
+            site.cluster.configure(Server(nth), |config| {
+                config.nodes.reserve_bytes = Some(RESERVE_BYTES);
+                key_settings(config).encrypts_new_buckets = shape.has_vault;
+            });
+            if shape.has_vault {
+                site.use_vault(nth);
+            }
         }
         for (nth, disks) in shape.disks.iter().enumerate() {
             let rack = shape.has_racks.then(|| format!("rack{}", nth / 2 + 1));
@@ -206,9 +226,56 @@ impl Site {
         self.cluster.power().disk(Server(nth))
     }
 
+    /// Returns the faults of the disks of a machine.
+    pub fn mounts(&self, nth: usize) -> &Mounts {
+        self.cluster.power().mounts(Server(nth))
+    }
+
+    /// Lets the next start of a machine get its master key from Vault.
+    pub fn use_vault(&self, nth: usize) {
+        self.use_key_file(nth, MasterKeys::default());
+        self.cluster.configure(Server(nth), |config| {
+            config.secrets.key_service = Some(self.vault.clone());
+        });
+    }
+
+    /// Gives the next start of a machine these master keys, in place of Vault.
+    pub fn use_key_file(&self, nth: usize, keys: MasterKeys) {
+        self.cluster.configure(Server(nth), |config| {
+            config.secrets.key_service = None;
+            key_settings(config).master_keys = keys;
+        });
+    }
+
+    /// Stops a server in order, and starts it again.
+    pub async fn restart(&self, nth: usize) {
+        self.cluster.stop(Server(nth)).await;
+        self.switch_on(nth);
+    }
+
+    /// Cuts a machine off from all others.
+    pub fn isolate(&self, nth: usize) {
+        for other in (0..MACHINES).filter(|other| *other != nth) {
+            self.cluster
+                .network()
+                .set_cut(Server(nth), Server(other), true);
+        }
+    }
+
+    /// Starts the machine `copy` with a copy of the disks of `original`, and without a network.
+    pub fn start_copy(&self, original: usize, copy: usize, has_data_dir: bool) {
+        self.isolate(copy);
+        self.files(copy).restore(self.files(original));
+        if !has_data_dir {
+            self.take_away(copy, sim::configs::SERVER_DIR.as_ref());
+        }
+        self.switch_on_with(copy, &self.machines[&original], |_| {});
+    }
+
     /// Exchanges a machine for an empty one, which is off.
     pub fn wipe(&self, nth: usize) {
         self.cluster.kill(Server(nth));
+        self.mounts(nth).mend();
         self.files(nth).wipe();
     }
 
@@ -308,4 +375,12 @@ impl Site {
             .and_then(|()| files.sync_dir(to.parent().unwrap_or(to)));
         renamed.expect("the directory exists");
     }
+}
+
+fn key_settings(config: &mut server::Config) -> &mut KeySettings {
+    let keys = config
+        .objects
+        .as_mut()
+        .and_then(|objects| objects.keys.as_mut());
+    keys.expect("a server can encrypt")
 }

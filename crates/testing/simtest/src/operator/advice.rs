@@ -41,11 +41,17 @@ impl Operator<'_> {
     pub(super) async fn take_step(&mut self) -> Result<Option<String>, String> {
         pass(2).await;
         for who in self.site.machines.keys().map(|it| Server(*it)) {
+            // A server with a disk that takes no writes says so in its exit code.
+            let has_bad_disk = self
+                .failed
+                .as_ref()
+                .is_some_and(|(nth, _)| Server(*nth) == who);
             if let Some(exit) = self
                 .site
                 .cluster
                 .exit(who)
                 .filter(|it| *it != Ok(Exit::Stopped))
+                .filter(|exit| *exit != Ok(Exit::Poisoned) || !has_bad_disk)
             {
                 return Err(format!("{who} has ended with the right settings: {exit:?}"));
             }
@@ -118,6 +124,7 @@ impl Operator<'_> {
         match (warning.code, subject) {
             (WarningCode::ServerConflict, _) => {
                 self.clone.take().inspect(|it| self.site.wipe(*it));
+                self.load.avoid(None);
             }
             (WarningCode::ServerDown, Some(down)) if self.dead.contains(&down) => {
                 if let Some(line) = command.filter(|_| self.random.chance(500)) {
@@ -154,8 +161,32 @@ impl Operator<'_> {
                     self.command(nth, line).await?;
                 }
             }
+            (WarningCode::DiskFailed, Some(_)) => self.retire_failed_disk(nth, command).await?,
             _ => {}
         }
+        Ok(())
+    }
+
+    /// Removes the disk with the printed command, or mounts a new one.
+    async fn retire_failed_disk(
+        &mut self,
+        nth: usize,
+        command: Option<&str>,
+    ) -> Result<(), String> {
+        let Some((owner, path)) = self.failed.clone() else {
+            return Ok(());
+        };
+        if let Some(line) = command.filter(|_| self.keeps_stripes(1) && self.random.chance(500)) {
+            if !self.command(nth, line).await? {
+                return Ok(());
+            }
+            self.disks_of(owner).retain(|disk| *disk != path);
+        }
+        self.note(format!("takes {} out of {}", path.display(), Server(owner)));
+        self.failed = None;
+        self.site.cluster.kill(Server(owner));
+        self.site.mounts(owner).mend();
+        self.restart_without(owner, &path);
         Ok(())
     }
 
@@ -202,6 +233,7 @@ impl Operator<'_> {
             (self.site.running().len() != status.servers.len(), "it has other servers".into()),
             (status.nodes.len() != disks, format!("it does not use {disks} disks")),
             (voters != if machines.len() < 3 { 1 } else { 3 }, format!("{voters} servers vote")),
+            (self.failed.is_some(), "a failed disk is unnoticed".into()),
             (self.clone.is_some(), "a clone runs unnoticed".into()),
             (status.data.unconverted > 0, "copies wait to become stripes".into()),
             (status.data.misplaced > 0, "chunks are on the wrong disks".into()),

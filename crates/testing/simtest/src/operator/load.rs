@@ -1,6 +1,6 @@
 //! S3 clients that write all the time, and remember what each key may contain.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -33,6 +33,8 @@ pub(super) struct Load {
     /// The writes of each key, in order. A key has one writer.
     writes: RefCell<BTreeMap<String, Vec<Write>>>,
     counts: RefCell<Counts>,
+    /// The machine of a drill, which has no clients.
+    avoided: Cell<Option<usize>>,
 }
 
 struct Write {
@@ -51,6 +53,7 @@ impl Load {
                 .collect(),
             writes: RefCell::default(),
             counts: RefCell::default(),
+            avoided: Cell::default(),
         };
         for nth in 0..KEYS {
             load.write(0, &format!("old/{nth}"), Some(SIZES[usize::from(nth < 2)]))
@@ -65,6 +68,7 @@ impl Load {
             sleep(Duration::from_millis(random.below(1500))).await;
             let running: Vec<_> = (0..MACHINES)
                 .filter(|it| self.cluster.handle(Server(*it)).is_some())
+                .filter(|nth| Some(*nth) != self.avoided.get())
                 .collect();
             let size = random
                 .chance(900)
@@ -86,6 +90,17 @@ impl Load {
             .await?;
         }
         Ok(())
+    }
+
+    /// Deletes an object that has not changed since the start.
+    pub async fn delete_old(&self, nth: usize) -> Result<(), String> {
+        let key = format!("old/{}", KEYS - 1);
+        retry(Instant::now(), async || self.write(nth, &key, None).await).await
+    }
+
+    /// Writes a small object, and does not repeat a failed request.
+    pub async fn write_once(&self, nth: usize) -> Result<(), String> {
+        self.write(nth, "probe/once", Some(SIZES[0])).await
     }
 
     /// Reads each key. A failed request is repeated for a while, and a wrong answer is not.
@@ -120,6 +135,10 @@ impl Load {
             self.counts.borrow_mut().verified += 1;
         }
         Ok(())
+    }
+
+    pub fn avoid(&self, machine: Option<usize>) {
+        self.avoided.set(machine);
     }
 
     pub fn counts(&self) -> Counts {

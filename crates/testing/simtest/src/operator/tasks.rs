@@ -13,8 +13,10 @@ use crate::site::{MACHINES, Machine, REPAIR_AFTER};
 /// The most steps of two seconds until something that a task waits for.
 const MAX_STEPS: usize = 150;
 
+/// A change or a failure that the operator deals with.
 #[derive(Clone, Copy, Debug)]
-enum Task {
+#[expect(missing_docs)]
+pub enum Task {
     Stop,
     StopRack,
     LongOutage,
@@ -33,9 +35,17 @@ enum Task {
     ChangeSecret,
     Mistype,
     LoseMetadata,
+    FailDisk,
+    RecoverWithBadDisk,
+    FillDisk,
+    FillStore,
+    FailLinks,
+    SealVault,
+    MistakeKey,
+    Drill,
 }
 
-const TASKS: [Task; 18] = {
+const TASKS: [Task; 26] = {
     use Task::*;
     [
         Stop,
@@ -56,14 +66,22 @@ const TASKS: [Task; 18] = {
         ChangeSecret,
         Mistype,
         LoseMetadata,
+        FailDisk,
+        RecoverWithBadDisk,
+        FillDisk,
+        FillStore,
+        FailLinks,
+        SealVault,
+        MistakeKey,
+        Drill,
     ]
 };
 
 impl Operator<'_> {
     /// Draws tasks until the store and the hardware allow one.
-    pub(super) async fn do_task(&mut self) -> Result<(), String> {
-        loop {
-            let task = *self.random.pick(&TASKS);
+    pub(super) async fn do_task(&mut self, wanted: Option<Task>) -> Result<(), String> {
+        for _ in 0..MAX_STEPS {
+            let task = wanted.unwrap_or(*self.random.pick(&TASKS));
             let nth = self.any_running()?;
             self.note(format!("{task:?} {}", Server(nth)));
             if Box::pin(self.attempt(task, nth)).await? {
@@ -71,6 +89,7 @@ impl Operator<'_> {
                 return Ok(());
             }
         }
+        Err("no task is possible".into())
     }
 
     /// Stops any server, if the check allows that in the present state.
@@ -128,8 +147,7 @@ impl Operator<'_> {
             Task::AddDisk => {
                 let path = format!("/mnt/new{}", self.notes.counts.faults);
                 self.disks_of(nth).push(path.into());
-                self.site.cluster.stop(Server(nth)).await;
-                self.site.switch_on(nth);
+                self.site.restart(nth).await;
             }
             Task::RemoveServer
                 if self.site.machines.len() > 1 && self.keeps_stripes(machine.disks.len()) =>
@@ -148,7 +166,7 @@ impl Operator<'_> {
             Task::ChangeSecret => self.change_secret().await?,
             Task::Mistype => self.mistype(nth, machine).await,
             Task::LoseMetadata => self.lose_metadata(nth).await,
-            _ => return Ok(false),
+            _ => return self.attempt_gray(task, nth, &disk).await,
         }
         Ok(true)
     }
@@ -181,7 +199,7 @@ impl Operator<'_> {
         Ok(true)
     }
 
-    async fn may_disk_fail(&self, nth: usize) -> bool {
+    pub(super) async fn may_disk_fail(&self, nth: usize) -> bool {
         self.site
             .status(nth)
             .await
@@ -189,7 +207,7 @@ impl Operator<'_> {
     }
 
     /// Returns whether stripes still have their disks if this many leave.
-    fn keeps_stripes(&self, leaving: usize) -> bool {
+    pub(super) fn keeps_stripes(&self, leaving: usize) -> bool {
         let disks: usize = self.site.machines.values().map(|it| it.disks.len()).sum();
         self.shape.scheme.is_none() || disks - leaving >= 6
     }
@@ -206,7 +224,7 @@ impl Operator<'_> {
             .map_or(Ok(()), Err)
     }
 
-    fn restart_without(&self, nth: usize, directory: &Path) {
+    pub(super) fn restart_without(&self, nth: usize, directory: &Path) {
         self.site.take_away(nth, directory);
         self.site.switch_on(nth);
     }
@@ -344,12 +362,11 @@ impl Operator<'_> {
         });
         swap_secret();
         pass(10).await;
-        self.site.cluster.stop(Server(nth)).await;
-        self.site.switch_on(nth);
+        self.site.restart(nth).await;
     }
 
     /// Moves the disks into new machines. Sometimes one of three or more keeps its data directory.
-    async fn lose_metadata(&mut self, nth: usize) {
+    pub(super) async fn lose_metadata(&mut self, nth: usize) {
         let mut machines = self.site.running();
         if machines.len() >= 3 && self.random.chance(500) {
             machines.retain(|it| *it != nth);
@@ -368,7 +385,7 @@ impl Operator<'_> {
         }
     }
 
-    fn disks_of(&mut self, nth: usize) -> &mut Vec<PathBuf> {
+    pub(super) fn disks_of(&mut self, nth: usize) -> &mut Vec<PathBuf> {
         &mut self
             .site
             .machines
@@ -377,7 +394,7 @@ impl Operator<'_> {
             .disks
     }
 
-    fn empty_machine(&self) -> usize {
+    pub(super) fn empty_machine(&self) -> usize {
         (0..MACHINES)
             .find(|it| !self.site.machines.contains_key(it))
             .expect("two machines stay free")

@@ -3,7 +3,6 @@
 
 mod leaders;
 mod one_thread;
-mod operator;
 mod planted;
 mod servers;
 mod several;

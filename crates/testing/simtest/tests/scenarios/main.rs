@@ -15,6 +15,7 @@ mod lost_coordinators;
 mod moves;
 mod old_keys;
 mod operations;
+mod operator;
 mod overheads;
 mod overwrites;
 mod races;

@@ -1,0 +1,96 @@
+//! Faults of single file systems of a machine. They last over restarts.
+
+use std::collections::BTreeMap;
+use std::io::{self, ErrorKind};
+use std::path::{Path, PathBuf};
+
+use parking_lot::Mutex;
+
+/// A fault of the file system at a mount point.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum MountFault {
+    /// All changes fail with `EROFS`.
+    ReadOnly,
+    /// All calls fail with `EIO`.
+    Dead,
+    /// No call returns.
+    Hanging,
+    /// It reports this many free bytes, and refuses to grow a file by more.
+    Full(u64),
+    /// Longer files fail with `EFBIG`.
+    LargestFile(u64),
+}
+
+type Job = Box<dyn FnOnce() + Send>;
+
+/// The faults of one machine.
+#[derive(Default)]
+pub struct Mounts {
+    faults: Mutex<BTreeMap<PathBuf, MountFault>>,
+    /// The jobs that wait for a hanging file system.
+    held: Mutex<Vec<(PathBuf, Job)>>,
+}
+
+impl Mounts {
+    /// Lets the file system at `path` fail.
+    pub fn fail(&self, path: &Path, fault: MountFault) {
+        self.faults.lock().insert(path.into(), fault);
+    }
+
+    /// Ends all faults.
+    pub fn mend(&self) {
+        self.faults.lock().clear();
+        let held = std::mem::take(&mut *self.held.lock());
+        for (path, job) in held {
+            self.run(&path, job);
+        }
+    }
+
+    /// Runs a job that uses `path`, as soon as that responds.
+    pub(crate) fn run(&self, path: &Path, job: Job) {
+        if self.fault(path) == Some(MountFault::Hanging) {
+            self.held.lock().push((path.into(), job));
+        } else {
+            job();
+        }
+    }
+
+    pub(crate) fn fault(&self, path: &Path) -> Option<MountFault> {
+        let faults = self.faults.lock();
+        let found = faults.iter().find(|(point, _)| path.starts_with(point));
+        found.map(|(_, fault)| *fault)
+    }
+
+    /// Returns the error of a read.
+    ///
+    /// # Panics
+    /// If the call would hang. Jobs for that disk are held, so the caller would block other work.
+    pub(crate) fn read(&self, path: &Path) -> io::Result<()> {
+        match self.fault(path) {
+            Some(MountFault::Dead) => Err(io::Error::other("Input/output error")),
+            Some(MountFault::Hanging) => panic!("the process hangs on {}", path.display()),
+            _ => Ok(()),
+        }
+    }
+
+    /// Returns the error of a change.
+    pub(crate) fn change(&self, path: &Path) -> io::Result<()> {
+        match self.fault(path) {
+            Some(MountFault::ReadOnly) => Err(ErrorKind::ReadOnlyFilesystem.into()),
+            _ => self.read(path),
+        }
+    }
+
+    /// Returns the error of a write that ends at byte `end` of a file with this `length`.
+    pub(crate) fn grow(&self, path: &Path, length: u64, end: u64) -> io::Result<()> {
+        match self.fault(path) {
+            Some(MountFault::Full(free)) if end > length + free => {
+                Err(ErrorKind::StorageFull.into())
+            }
+            Some(MountFault::LargestFile(limit)) if end > limit => {
+                Err(ErrorKind::FileTooLarge.into())
+            }
+            _ => Ok(()),
+        }
+    }
+}

@@ -1,0 +1,36 @@
+//! A key service that can be sealed, in the place of Vault.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use anyhow::{Result, ensure};
+use async_trait::async_trait;
+use objects::encryption::MasterKeys;
+use server::config::KeyService;
+use simio::entropy::random_bytes;
+
+/// The service. It has [`master_key`] 1.
+#[derive(Default)]
+pub struct Vault {
+    is_sealed: AtomicBool,
+}
+
+impl Vault {
+    /// Seals or unseals it.
+    pub fn set_sealed(&self, is_sealed: bool) {
+        self.is_sealed.store(is_sealed, Ordering::Relaxed);
+    }
+}
+
+#[async_trait]
+impl KeyService for Vault {
+    async fn master_keys(&self) -> Result<MasterKeys> {
+        ensure!(!self.is_sealed.load(Ordering::Relaxed), "Vault is sealed");
+        Ok(master_key(1))
+    }
+}
+
+/// Returns the same random key for the same seed.
+pub fn master_key(mut seed: u64) -> MasterKeys {
+    let text = domain::id::hex(&random_bytes(&mut seed, 32));
+    MasterKeys::parse(text.as_bytes()).expect("it has 64 digits")
+}

@@ -1,0 +1,96 @@
+//! The simulated operator passes, and finds faults whose fixes are switched off.
+
+use simio::entropy::first_seed;
+use simtest::operator::{SwitchedOff, Task};
+use simtest::run_seed::{run_operator, run_task};
+
+#[test]
+fn advice_leads_to_the_best_state() {
+    for seed in (first_seed()..).step_by(2).take(3) {
+        let summary = run_operator(seed, 2, None).unwrap_or_else(|it| panic!("{it}"));
+        assert!(
+            summary.counts.acknowledged > 16 && summary.counts.verified > 24,
+            "{summary:?}"
+        );
+    }
+}
+
+#[test]
+fn finds_a_roll_that_destroys_data() {
+    finds(
+        SwitchedOff::Readiness,
+        Task::ExchangeAll,
+        3,
+        "the roll has destroyed data",
+    );
+}
+
+#[test]
+fn finds_large_puts_that_fail_without_one_server() {
+    finds(
+        SwitchedOff::Fallback,
+        Task::Stop,
+        1,
+        "\"can write\" is not true",
+    );
+}
+
+#[test]
+fn finds_two_votes_in_one_rack() {
+    finds(SwitchedOff::Votes, Task::Stop, 2, "rack1 must not fail");
+}
+
+#[test]
+fn drill_does_not_disturb_the_store() {
+    passes(Task::Drill, 0);
+}
+
+#[test]
+fn full_store_keeps_its_backup() {
+    passes(Task::FillStore, 5);
+}
+
+#[test]
+fn full_disk_weakens_no_put() {
+    passes(Task::FillDisk, 1);
+}
+
+#[test]
+fn roll_stops_while_vault_is_sealed() {
+    passes(Task::SealVault, 8);
+}
+
+#[test]
+fn roll_of_a_wrong_master_key_stops() {
+    passes(Task::MistakeKey, 8);
+}
+
+#[test]
+fn recovery_completes_with_a_bad_disk() {
+    passes(Task::RecoverWithBadDisk, 3);
+}
+
+#[test]
+fn disk_fails_while_its_server_runs() {
+    passes(Task::FailDisk, 3);
+}
+
+#[test]
+fn server_with_bad_links_is_named() {
+    passes(Task::FailLinks, 0);
+}
+
+/// The seed chooses the hardware.
+fn passes(task: Task, seed: u64) {
+    run_task(seed, task, None).unwrap_or_else(|finding| panic!("{finding}"));
+}
+
+/// Tries the seeds that have the hardware of `first`, which is known to find it soon.
+fn finds(off: SwitchedOff, task: Task, first: u64, expected: &str) {
+    let mut seeds = (first..).step_by(8).take(50);
+    let finding = seeds
+        .find_map(|seed| run_task(seed, task, Some(off)).err())
+        .expect("nothing was found");
+    println!("{finding}");
+    assert!(finding.what.contains(expected));
+}

@@ -104,27 +104,6 @@ jobs:
             target/dist/*.deb
             target/dist/*.whl
 
-  # macOS is a platform for development. If this job fails, the release has no files for macOS.
-  macos:
-    needs: version
-    runs-on: macos-26
-    timeout-minutes: 180
-    continue-on-error: true
-    steps:
-      - uses: actions/checkout@v4
-        with:
-          persist-credentials: false
-      - uses: ./.github/actions/unit-tests
-      - run: cargo xtask dist
-      - run: KVFS=target/dist/kvfs MANUAL=docs python3 crates/testing/prove/src/s3/programs/installed_wheel.py target/dist
-      - uses: actions/upload-artifact@v4
-        with:
-          name: packages-macos
-          if-no-files-found: error
-          path: |
-            target/dist/*.tar.gz
-            target/dist/*.whl
-
   images:
     needs: version
     strategy:
@@ -171,7 +150,7 @@ jobs:
   # Only the jobs below can publish, and they compile nothing. `draft` and `pypi` follow this one.
   registry:
     if: github.event_name == 'push'
-    needs: [version, ci, unit-tests-arm64, packages, macos, images]
+    needs: [version, ci, unit-tests-arm64, packages, images]
     runs-on: ubuntu-24.04
     timeout-minutes: 30
     permissions:

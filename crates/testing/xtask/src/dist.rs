@@ -38,10 +38,7 @@ pub fn run(root: &Path) -> Result<bool> {
     };
     let version = version(&binary)?;
     let platform = Platform::of(&binary)?;
-    let name = match platform {
-        Platform::Linux { architecture, .. } => format!("kvfs-{version}-{architecture}"),
-        Platform::MacOs(_) => format!("kvfs-{version}-macos-arm64"),
-    };
+    let name = format!("kvfs-{version}-{}", platform.architecture);
 
     let dist = target.join("dist").join(&name);
     fs::remove_dir_all(&dist).ok();
@@ -69,11 +66,9 @@ pub fn run(root: &Path) -> Result<bool> {
     steps::run(tar)?;
     println!("packed {}", target.join("dist").join(archive).display());
 
-    if let Platform::Linux { glibc, .. } = platform {
-        match deb::pack(root, &dist, &version, glibc)? {
-            Some(package) => println!("packed {}", package.display()),
-            None => println!("made no Debian package, because dpkg-deb is not installed"),
-        }
+    match deb::pack(root, &dist, &version, platform.glibc)? {
+        Some(package) => println!("packed {}", package.display()),
+        None => println!("made no Debian package, because dpkg-deb is not installed"),
     }
 
     if is_there(root, &["python3", "--version"]) {

@@ -1,8 +1,7 @@
 //! Reads from a binary which systems can run it, so that packages declare what it really needs.
 //!
 //! A binary for Linux lists the symbol versions that it uses, such as `GLIBC_2.28`. It runs with
-//! the highest of them or a newer glibc, whichever machine has built or packed it. A binary for
-//! macOS names its oldest release.
+//! the highest of them or a newer glibc, whichever machine has built or packed it.
 //!
 //! Source: PEP 600, "Future 'manylinux' Platform Tags for Portable Linux Built Distributions".
 
@@ -16,22 +15,18 @@ use anyhow::{Context, Result, bail, ensure};
 
 /// The oldest system that can run a binary.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Platform {
-    /// Linux on `x86_64` or `aarch64`.
-    Linux {
-        architecture: &'static str,
-        glibc: Release,
-    },
-    /// macOS on arm64.
-    MacOs(Release),
+pub struct Platform {
+    /// `x86_64` or `aarch64`.
+    pub architecture: &'static str,
+    pub glibc: Release,
 }
 
-/// The major and the minor version of glibc or macOS.
+/// The major and the minor version of glibc.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Release(pub u32, pub u32);
 
 impl Platform {
-    /// Inspects a binary with `readelf` or `otool`, which come with the C compiler.
+    /// Inspects a binary with `readelf`, which comes with the C compiler.
     pub fn of(binary: &Path) -> Result<Self> {
         let mut header = [0; 20];
         File::open(binary)
@@ -42,17 +37,13 @@ impl Platform {
         let architecture = match header {
             [0x7f, b'E', b'L', b'F', .., 62, 0] => "x86_64",
             [0x7f, b'E', b'L', b'F', .., 183, 0] => "aarch64",
-            [0xcf, 0xfa, 0xed, 0xfe, 12, 0, 0, 1, ..] => {
-                return needed_macos(&inspect("otool", &["-l"], binary)?).map(Self::MacOs);
-            }
             _ => bail!(
-                "cannot pack {}: expected a binary for Linux on x86-64 or arm64, or for macOS on \
-                 arm64",
+                "cannot pack {}: expected a binary for Linux on x86-64 or arm64",
                 binary.display()
             ),
         };
         let listing = inspect("readelf", &["--dynamic", "--version-info"], binary)?;
-        Ok(Self::Linux {
+        Ok(Self {
             architecture,
             glibc: needed_glibc(&listing)?,
         })
@@ -60,16 +51,8 @@ impl Platform {
 
     /// Returns the platform tag of a wheel, such as `manylinux_2_28_x86_64`.
     pub fn wheel_tag(self) -> String {
-        match self {
-            Self::Linux {
-                architecture,
-                glibc: Release(major, minor),
-            } => format!("manylinux_{major}_{minor}_{architecture}"),
-            // Installers only know the tags of major releases, so this rounds up.
-            Self::MacOs(Release(major, minor)) => {
-                format!("macosx_{}_0_arm64", major + u32::from(minor > 0))
-            }
-        }
+        let Release(major, minor) = self.glibc;
+        format!("manylinux_{major}_{minor}_{}", self.architecture)
     }
 }
 
@@ -131,12 +114,6 @@ fn needed_glibc(listing: &str) -> Result<Release> {
     Ok(newest.max(OLDEST_GLIBC))
 }
 
-/// Returns the oldest release of macOS in the output of `otool`.
-fn needed_macos(listing: &str) -> Result<Release> {
-    let release = words_after(listing, " minos ").find_map(parse);
-    release.context("the binary names no oldest release of macOS")
-}
-
 fn words_after<'a>(text: &'a str, label: &'a str) -> impl Iterator<Item = &'a str> {
     let rests = text.split(label).skip(1);
     rests.filter_map(|rest| rest.split_whitespace().next())
@@ -177,17 +154,11 @@ mod tests {
 
     #[test]
     fn tag_never_names_an_older_system_than_the_binary_needs() {
-        let linux = Platform::Linux {
+        let linux = Platform {
             architecture: "aarch64",
             glibc: Release(2, 28),
         };
         assert_eq!(linux.wheel_tag(), "manylinux_2_28_aarch64");
-
-        for (minos, tag) in [("11.0", "macosx_11_0_arm64"), ("13.3", "macosx_14_0_arm64")] {
-            let listing = format!(" platform 1\n    minos {minos}\n      sdk 26.2\n");
-            let macos = Platform::MacOs(needed_macos(&listing).unwrap());
-            assert_eq!(macos.wheel_tag(), tag);
-        }
     }
 
     #[test]

@@ -58,7 +58,7 @@ pub fn pack(root: &Path, dist: &Path, version: &str, glibc: Release) -> Result<O
     let changelog = fs::read_to_string(packaging.join("debian/changelog"))?;
     fs::write(
         texts.join("changelog"),
-        changelog.replace("VERSION", version),
+        changelog.replace("VERSION", &debian_version(version)),
     )?;
     let packed = ["-9nr", "usr/share/man", "usr/share/doc/kvfs/changelog"];
     steps::run(command(&tree, "gzip", &packed))?;
@@ -81,7 +81,7 @@ pub fn pack(root: &Path, dist: &Path, version: &str, glibc: Release) -> Result<O
     }
     let architecture = output(root, "dpkg", &["--print-architecture"])?;
     let control = fs::read_to_string(packaging.join("debian/control"))?
-        .replace("VERSION", version)
+        .replace("VERSION", &debian_version(version))
         .replace("ARCHITECTURE", &architecture)
         .replace("GLIBC", &glibc.to_string());
     fs::write(scripts.join("control"), control)?;
@@ -102,6 +102,11 @@ pub fn pack(root: &Path, dist: &Path, version: &str, glibc: Release) -> Result<O
     steps::run(build)?;
     fs::remove_dir_all(&tree)?;
     Ok(Some(package))
+}
+
+/// Returns a version that sorts a prerelease before its release (Debian Policy, 5.6.12).
+fn debian_version(version: &str) -> String {
+    version.replace('-', "~")
 }
 
 fn copy(from: &Path, to: &Path) -> Result<()> {
@@ -146,7 +151,7 @@ mod tests {
             };
             copy(&root.join(fake), &dist.join(file)).unwrap();
         }
-        if let Some(package) = pack(&root, &dist, "0.1.0", Release(2, 28)).unwrap() {
+        if let Some(package) = pack(&root, &dist, "0.1.0-rc.1", Release(2, 28)).unwrap() {
             let package = package.to_string_lossy();
             let contents = output(&root, "dpkg-deb", &["--contents", &package]).unwrap();
             let has = |mode: &str, path: &str| {
@@ -165,6 +170,8 @@ mod tests {
             assert!(conffiles.contains("/etc/kvfs/dn.env"));
             let depends = output(&root, "dpkg-deb", &["--field", &package, "Depends"]).unwrap();
             assert!(depends.contains("libc6 (>= 2.28)"), "{depends}");
+            let version = output(&root, "dpkg-deb", &["--field", &package, "Version"]).unwrap();
+            assert_eq!(version, "0.1.0~rc.1");
         }
         fs::remove_dir_all(home).unwrap();
     }
@@ -186,5 +193,12 @@ mod tests {
                 );
             }
         }
+    }
+
+    #[test]
+    fn prerelease_sorts_before_its_release() {
+        assert_eq!(debian_version("1.2.0"), "1.2.0");
+        assert_eq!(debian_version("1.2.0-rc.1"), "1.2.0~rc.1");
+        assert_eq!(debian_version("2.0.0-pre-2"), "2.0.0~pre~2");
     }
 }

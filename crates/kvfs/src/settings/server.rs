@@ -5,7 +5,6 @@ use std::path::Path;
 use api::Disk;
 use api::keys::NewAccessKey;
 use bootstrap::settings::Sources;
-use bootstrap::tls::{Pair, ServerFiles};
 use bootstrap::{RealDisk, durations, text};
 use domain::policy::Redundancy;
 use domain::registry::NodeLabels;
@@ -20,7 +19,7 @@ use super::gateway::gateway;
 use super::parts::{self, OLD_SECRET, list};
 use super::places::{self, Places};
 use super::role_reader::RoleReader;
-use super::tls::TlsFiles;
+use super::tls::{TlsFiles, files_in};
 use super::{Read, Settings, declared, election, memory};
 
 const ROOT_PASSWORD: &str = "KVFS_ROOT_PASSWORD";
@@ -52,11 +51,13 @@ pub fn read(sources: Sources) -> Read {
 }
 
 fn read_all(reader: &mut RoleReader, root_names: [&str; 2], places: Places) -> Settings {
-    let tls = reader.optional(
-        "TLS_DIR",
-        "a directory with public.crt and private.key, or tls.crt and tls.key",
-        tls_files,
-    );
+    let tls = reader.path("TLS_DIR").and_then(|directory| {
+        files_in(&directory)
+            .inspect_err(|expected| {
+                reader.problem("TLS_DIR", &directory.to_string_lossy(), expected)
+            })
+            .ok()
+    });
     let root = root_key(reader, root_names);
     let scheme = reader.optional("REDUNDANCY", "data and parity shards, such as 4+2", |it| {
         it.parse().ok()
@@ -324,19 +325,6 @@ fn buckets(reader: &mut RoleReader) -> Vec<(String, bool)> {
         buckets.push((name.into(), ["public", "download"].contains(&access)));
     }
     buckets
-}
-
-fn tls_files(directory: &str) -> Option<ServerFiles> {
-    let pair = |(cert, key)| Pair {
-        cert: Path::new(directory).join(cert),
-        key: Path::new(directory).join(key),
-    };
-    let pairs = [("public.crt", "private.key"), ("tls.crt", "tls.key")].map(pair);
-    let pair = pairs.into_iter().find(|it| it.cert.exists())?;
-    Some(ServerFiles {
-        pair,
-        client_ca: None,
-    })
 }
 
 /// Returns `host:port`. The port can be left out.

@@ -4,13 +4,13 @@
 //! without one, none does. If the scheme of an address does not match, the process does not start
 //! ([`cli::link`]).
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
 use bootstrap::settings::Reader;
-use bootstrap::tls::{ClientFiles, ServerFiles, ServerTls};
+use bootstrap::tls::{ClientFiles, Pair, ServerFiles, ServerTls};
 use cli::link::{Link, pair};
 use server::Platform;
 use tokio::signal::unix::{SignalKind, signal};
@@ -144,5 +144,54 @@ pub fn server_files(reader: &mut Reader, role: &str) -> Option<ServerFiles> {
             reader.problem(&ca_name, &ca.display().to_string(), &remedy);
             None
         }
+    }
+}
+
+/// Finds the certificate and the key in the directory of a server. The error says what is expected.
+pub fn files_in(directory: &Path) -> Result<ServerFiles, String> {
+    let expected = "a directory with public.crt and private.key, or tls.crt and tls.key";
+    for (cert, key) in [("public.crt", "private.key"), ("tls.crt", "tls.key")] {
+        let pair = Pair {
+            cert: directory.join(cert),
+            key: directory.join(key),
+        };
+        match pair.cert.try_exists() {
+            Ok(true) => {
+                return Ok(ServerFiles {
+                    pair,
+                    client_ca: None,
+                });
+            }
+            Ok(false) => {}
+            Err(error) => return Err(format!("a directory that this user can read: {error}")),
+        }
+    }
+    Err(expected.into())
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fs;
+    use std::os::unix::fs::PermissionsExt;
+
+    use super::*;
+
+    #[test]
+    fn closed_directory_is_not_reported_as_empty() {
+        let home = tempfile::tempdir().unwrap();
+        assert!(files_in(home.path()).unwrap_err().contains("public.crt"));
+        let error = files_in(Path::new("/dev/null")).unwrap_err();
+        assert!(error.contains("Not a directory"), "{error}");
+
+        fs::set_permissions(home.path(), PermissionsExt::from_mode(0o600)).unwrap();
+        let directory = home.path().join("tls");
+        let reader = std::thread::spawn(move || {
+            // This fails for all but root, and the mode keeps those out anyway.
+            let user = rustix::process::Uid::from_raw(10001);
+            rustix::thread::set_thread_res_uid(user, user, user).ok();
+            files_in(&directory).unwrap_err()
+        });
+        let error = reader.join().unwrap();
+        assert!(error.contains("Permission denied"), "{error}");
     }
 }

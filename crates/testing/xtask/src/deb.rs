@@ -89,9 +89,12 @@ pub fn pack(root: &Path, dist: &Path, version: &str, glibc: Release) -> Result<O
     let conffiles = settings.iter().map(|name| format!("/etc/kvfs/{name}\n"));
     fs::write(scripts.join("conffiles"), conffiles.collect::<String>())?;
 
-    // Only root can read the settings, because they contain secrets.
+    // Only root can read the settings, because they contain secrets. The service reads
+    // certificates and keys from their directory.
     steps::run(command(&tree, "chmod", &["-R", "u=rwX,go=rX", "."]))?;
-    steps::run(command(&tree, "chmod", &["-R", "go=", "etc/kvfs"]))?;
+    let mut close = command(&tree.join("etc/kvfs"), "chmod", &["go="]);
+    close.args(&settings);
+    steps::run(close)?;
     let package = dist.with_file_name(format!("kvfs_{version}_{architecture}.deb"));
     let mut build = command(
         &tree,
@@ -164,6 +167,8 @@ mod tests {
                 "./usr/share/man/man1/kvfs.1.gz"
             ));
             assert!(has("-rw------- root/root", "./etc/kvfs/dn.env"));
+            assert!(has("-rw------- root/root", "./etc/kvfs/server.env"));
+            assert!(has("drwxr-xr-x root/root", "./etc/kvfs/"));
             assert!(has("-rw-r--r-- root/root", notices::FILE));
 
             let conffiles = output(&root, "dpkg-deb", &["--info", &package, "conffiles"]).unwrap();
@@ -200,5 +205,29 @@ mod tests {
         assert_eq!(debian_version("1.2.0"), "1.2.0");
         assert_eq!(debian_version("1.2.0-rc.1"), "1.2.0~rc.1");
         assert_eq!(debian_version("2.0.0-pre-2"), "2.0.0~pre~2");
+    }
+
+    #[test]
+    fn install_and_upgrade_let_the_service_into_its_directory() {
+        let script = "mkdir -p etc/kvfs && chmod $1 etc/kvfs
+            for name in adduser chgrp systemctl; do ln -sf /bin/true $name; done
+            ln -sf /bin/false dpkg-statoverride
+            DPKG_ROOT=$PWD PATH=$PWD:$PATH sh \"$0\" configure $2 && stat -c %a etc/kvfs";
+        let postinst = crate::root().unwrap().join("packaging/debian/postinst");
+        let home = crate::files::Scratch::with("postinst", &[]);
+        for (mode, former_version, expected) in [
+            ("755", "", "750"),
+            ("700", "0.1.0", "750"),
+            ("711", "0.1.0", "711"),
+        ] {
+            let arguments = [
+                "-c",
+                script,
+                postinst.to_str().unwrap(),
+                mode,
+                former_version,
+            ];
+            assert_eq!(output(&home.0, "sh", &arguments).unwrap(), expected);
+        }
     }
 }

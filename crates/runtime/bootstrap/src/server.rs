@@ -559,8 +559,18 @@ fn listen(address: SocketAddr) -> io::Result<TcpListener> {
         TcpSocket::new_v4()?
     };
     socket.set_reuseaddr(true)?;
-    socket.bind(address)?;
+    socket
+        .bind(address)
+        .map_err(|error| explain_bind(error, address.port()))?;
     socket.listen(4096)
+}
+
+fn explain_bind(error: io::Error, port: u16) -> io::Error {
+    if error.kind() != io::ErrorKind::PermissionDenied || port >= 1024 {
+        return error;
+    }
+    let text = format!("{error}; a port below 1024 needs the capability CAP_NET_BIND_SERVICE");
+    io::Error::new(error.kind(), text)
 }
 
 #[cfg(test)]
@@ -583,6 +593,14 @@ mod tests {
         here.read_to_string(&mut reply).await.unwrap();
         serving.await.unwrap();
         reply
+    }
+
+    #[test]
+    fn denied_low_port_names_the_capability() {
+        for (port, is_named) in [(80, true), (443, true), (9000, false)] {
+            let error = explain_bind(io::ErrorKind::PermissionDenied.into(), port);
+            assert_eq!(error.to_string().contains("CAP_NET_BIND"), is_named);
+        }
     }
 
     #[tokio::test]

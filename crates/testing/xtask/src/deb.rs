@@ -230,4 +230,13 @@ mod tests {
             assert_eq!(output(&home.0, "sh", &arguments).unwrap(), expected);
         }
     }
+
+    #[test]
+    fn service_may_use_low_ports() {
+        let unit =
+            fs::read_to_string(crate::root().unwrap().join("packaging/kvfs@.service")).unwrap();
+        for setting in ["CapabilityBoundingSet", "AmbientCapabilities"] {
+            assert!(unit.contains(&format!("\n{setting}=CAP_NET_BIND_SERVICE\n")));
+        }
+    }
 }

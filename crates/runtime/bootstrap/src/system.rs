@@ -104,7 +104,7 @@ fn memory_limit() -> Option<u64> {
 
 /// Returns the lowest limit of the cgroups in `groups` and of their parents, in version 1 or 2.
 fn lowest_limit(mount: &Path, groups: &str) -> Option<u64> {
-    let of_version = |(controller, file): (&str, &str)| {
+    let lowest_in = |(controller, file, label): (&str, &str, &str)| {
         let own = groups.lines().find_map(|line| {
             let (controllers, path) = line.split_once(':')?.1.split_once(":/")?;
             controllers
@@ -114,20 +114,23 @@ fn lowest_limit(mount: &Path, groups: &str) -> Option<u64> {
         });
         let read = |group: &Path| {
             let path = mount.join(controller).join(group).join(file);
-            std::fs::read_to_string(path)
-                .ok()?
-                .trim()
-                .parse::<u64>()
-                .ok()
+            let text = std::fs::read_to_string(path).ok()?;
+            let value = text.lines().find_map(|line| line.strip_prefix(label))?;
+            value.trim().parse::<u64>().ok()
         };
         Path::new(own.unwrap_or_default())
             .ancestors()
             .filter_map(read)
             .min()
     };
-    [("", "memory.max"), ("memory", "memory.limit_in_bytes")]
-        .into_iter()
-        .find_map(of_version)
+    let limits = [
+        ("", "memory.max", ""),
+        ("", "memory.high", ""),
+        ("memory", "memory.limit_in_bytes", ""),
+        // This includes the parents that a container cannot see.
+        ("memory", "memory.stat", "hierarchical_memory_limit"),
+    ];
+    limits.into_iter().filter_map(lowest_in).min()
 }
 
 /// Returns the name of this machine.
@@ -177,6 +180,11 @@ mod tests {
             ("0::/a/b",               "a/memory.max=max a/b/memory.max=5",  Some(5)),
             ("0::/a/b",               "a/memory.max=3 a/b/memory.max=5",    Some(3)),
             ("0::/a",                 "a/memory.max=max b/memory.max=5",    None),
+            ("0::/",                  "memory.max=max memory.high=4",       Some(4)),
+            ("0::/a/b",               "a/memory.high=3 a/b/memory.max=5",   Some(3)),
+            ("0::/",                  "memory.max=2 memory.high=4",         Some(2)),
+            ("4:memory:/a",           "memory/memory.limit_in_bytes=9 \
+                memory/memory.stat=rss\t1\nhierarchical_memory_limit\t6",   Some(6)),
             ("5:cpu:/b\n4:memory:/a", "memory/a/memory.limit_in_bytes=5",   Some(5)),
             ("4:memory:/docker/a",    "memory/memory.limit_in_bytes=5",     Some(5)),
         ];

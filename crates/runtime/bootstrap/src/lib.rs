@@ -21,6 +21,7 @@ mod fuzz;
 mod half_close;
 mod heads;
 mod interim;
+pub mod key_files;
 pub mod logging;
 pub mod metrics;
 pub mod mounts;

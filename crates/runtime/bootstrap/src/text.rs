@@ -28,7 +28,7 @@ pub fn read_from(disk: &dyn api::Disk, path: &Path) -> io::Result<String> {
 }
 
 /// Decodes UTF-8, or the UTF-16 with a byte order mark that Windows PowerShell writes.
-fn decode(bytes: Vec<u8>) -> io::Result<String> {
+pub fn decode(bytes: Vec<u8>) -> io::Result<String> {
     let invalid = |what: String| {
         let message = format!("{what}; save the file as UTF-8");
         io::Error::new(io::ErrorKind::InvalidData, message)

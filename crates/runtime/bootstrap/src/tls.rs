@@ -321,7 +321,7 @@ fn hash_of(paths: &[&PathBuf]) -> u64 {
     let mut hasher = DefaultHasher::new();
     for path in paths {
         // The load reports a file that cannot be read.
-        std::fs::read(path).ok().hash(&mut hasher);
+        crate::key_files::read(path).ok().hash(&mut hasher);
     }
     hasher.finish()
 }
@@ -341,14 +341,11 @@ fn roots(path: &Path) -> Result<RootCertStore, TlsError> {
 }
 
 fn pem_text(path: &Path, expected: &'static str) -> Result<String, TlsError> {
-    match crate::text::read(path) {
-        // The comments in a bundle can have any encoding.
-        Err(error) if error.kind() == io::ErrorKind::InvalidData => {
-            std::fs::read(path).map(|bytes| String::from_utf8_lossy(&bytes).into())
-        }
-        read => read,
-    }
-    .map_err(|error| file(path, expected, &pem::Error::Io(error)))
+    let bytes = crate::key_files::read(path)
+        .map_err(|error| file(path, expected, &pem::Error::Io(error)))?;
+    // The comments in a bundle can have any encoding.
+    let text = crate::text::decode(bytes.clone());
+    Ok(text.unwrap_or_else(|_| String::from_utf8_lossy(&bytes).into()))
 }
 
 /// Reads all certificates in a file. There must be at least one.

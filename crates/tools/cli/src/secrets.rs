@@ -1,11 +1,10 @@
 //! Reads secrets and keys from files and variables. An argument would show in the process list.
 
-use std::io::Read;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, anyhow, ensure};
 use api::keys::access_key_id;
-use bootstrap::text;
+use bootstrap::{key_files, text};
 use clap::Args;
 use objects::encryption::MasterKeys;
 
@@ -97,10 +96,7 @@ pub fn read_master_keys(path: &Path) -> Result<MasterKeys> {
 
 /// Reads a small file. Text is returned as UTF-8, and a raw key of 32 bytes as it is.
 pub(crate) fn read_key_file(path: &Path) -> Result<Vec<u8>> {
-    let mut bytes = Vec::new();
-    let file = std::fs::File::open(path);
-    let read = file.and_then(|file| file.take(MAX_KEY_FILE_BYTES + 1).read_to_end(&mut bytes));
-    read.with_context(|| format!("reading {}", path.display()))?;
+    let bytes = key_files::read(path).with_context(|| format!("reading {}", path.display()))?;
     anyhow::ensure!(
         bytes.len() as u64 <= MAX_KEY_FILE_BYTES,
         "{} has more than 64 KiB, so it is no file with keys",
@@ -111,7 +107,7 @@ pub(crate) fn read_key_file(path: &Path) -> Result<Vec<u8>> {
         return Ok(bytes);
     }
     // The caller says what it expects in place of other bytes.
-    Ok(bootstrap::text::read(path).map_or(bytes, String::into_bytes))
+    Ok(text::decode(bytes.clone()).map_or(bytes, String::into_bytes))
 }
 
 /// Returns whether a line is from Vault.
@@ -143,6 +139,29 @@ mod tests {
             std::fs::write(file.path(), bytes).unwrap();
             let keys = read_master_keys(file.path()).unwrap();
             assert_eq!(keys.all().collect::<Vec<_>>(), [expected]);
+        }
+    }
+
+    #[test]
+    fn key_from_a_pipe_can_be_read_twice() {
+        use std::io::Write;
+        use std::os::fd::AsRawFd;
+
+        let key = "9f86d081884c7d659a2feaa0c55ad015";
+        let windows = format!("\u{feff}{key}\r\n");
+        let contents: [Vec<u8>; 2] = [
+            format!("{key}\n").into_bytes(),
+            windows.encode_utf16().flat_map(u16::to_le_bytes).collect(),
+        ];
+        let pipes = contents.map(|bytes| {
+            let (reader, mut writer) = std::io::pipe().unwrap();
+            writer.write_all(&bytes).unwrap();
+            reader
+        });
+        for pipe in pipes.iter().chain(&pipes) {
+            let path = format!("/dev/fd/{}", pipe.as_raw_fd());
+            let keys = read_master_keys(Path::new(&path)).unwrap();
+            assert_eq!(keys.all().collect::<Vec<_>>(), [key.as_bytes()]);
         }
     }
 }

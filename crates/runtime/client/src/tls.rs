@@ -15,6 +15,10 @@ use crate::connect::{Connector, Stream, TcpConnector};
 /// Timeout for a handshake: two round trips and a signature, on a busy machine.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(2);
 
+/// The error does not show which kind of server has sent it, so the advice covers both.
+const CLIENT_CERTIFICATES: &str = "for Vault and other outside services, that is not supported; \
+    for a process of this store, set KVFS_TLS_CERT and KVFS_TLS_KEY";
+
 /// Creates TLS connections. The server's certificate must contain the host or IP address of the
 /// connection.
 #[derive(Clone)]
@@ -100,11 +104,11 @@ pub(crate) fn said(error: &io::Error) -> String {
             flaw(why)
         ),
         Some(Error::AlertReceived(AlertDescription::CertificateRequired)) => {
-            "it demands a client certificate: set KVFS_TLS_CERT and KVFS_TLS_KEY".into()
+            format!("it demands a client certificate: {CLIENT_CERTIFICATES}")
         }
         Some(Error::AlertReceived(alert)) => format!(
-            "it ended the TLS connection ({alert:?}); expected a client certificate \
-                 (KVFS_TLS_CERT) that its …_TLS_CLIENT_CA signed, in force now"
+            "it ended the TLS connection ({alert:?}), and may expect a client certificate that \
+             its CA has signed, in force now: {CLIENT_CERTIFICATES}"
         ),
         Some(other) => format!("TLS: {other}"),
     }
@@ -139,5 +143,17 @@ mod tests {
         }
         assert!(server_name("a b:1").is_err());
         assert!(server_name(":1").is_err());
+    }
+
+    #[test]
+    fn advice_on_client_certificates_excludes_outside_services() {
+        // TLS 1.3 has the first alert, and TLS 1.2 uses the second.
+        for alert in [
+            AlertDescription::CertificateRequired,
+            AlertDescription::HandshakeFailure,
+        ] {
+            let text = said(&io::Error::other(Error::AlertReceived(alert)));
+            assert!(text.contains("services, that is not supported"), "{text}");
+        }
     }
 }

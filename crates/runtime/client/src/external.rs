@@ -41,6 +41,7 @@ const DRAIN_BYTES: usize = 64 << 10;
 pub struct ExternalClient {
     ca: Option<PathBuf>,
     timeout: Duration,
+    returns_redirects: bool,
     /// By address, and whether it has TLS.
     transports: Mutex<BTreeMap<(String, bool), Transport>>,
 }
@@ -52,8 +53,15 @@ impl ExternalClient {
         Self {
             ca,
             timeout,
+            returns_redirects: false,
             transports: Mutex::default(),
         }
+    }
+
+    /// Makes a redirect that is not followed a response, in place of an error.
+    pub fn returning_redirects(mut self) -> Self {
+        self.returns_redirects = true;
+        self
     }
 
     /// Like [`Self::new`], as the interface.
@@ -114,6 +122,9 @@ impl ExternalClient {
 
             let next = redirect::resolve(&endpoint, &path, location);
             let next = next.filter(|_| redirect::repeats(&head.method, reply.status));
+            if next.is_none() && self.returns_redirects {
+                return Ok(reply);
+            }
             path = next.ok_or_else(|| redirect::refusal(reply.status, location))?;
         }
         Err(format!("it redirects more than {MAX_REDIRECTS} times").into())

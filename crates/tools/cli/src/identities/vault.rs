@@ -11,9 +11,10 @@ use api::http_client::HttpClient;
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use bootstrap::text;
+use bytes::Bytes;
 use clap::Args;
 use client::{Endpoint, ExternalClient};
-use http::{HeaderValue, Method, Request};
+use http::{HeaderValue, Method, Request, Response};
 use objects::encryption::MasterKeys;
 use serde_json::{Value, json};
 
@@ -48,6 +49,7 @@ pub struct VaultOptions {
 pub struct Vault {
     /// The URL of the mount.
     mount: String,
+    endpoint: Endpoint,
     name: String,
     token_file: PathBuf,
     ca: Option<PathBuf>,
@@ -76,19 +78,13 @@ impl VaultOptions {
             .split_once("/v1/")
             .and_then(|it| Endpoint::parse(it.0))
             .ok_or(wrong)?;
-        let address = endpoint
-            .host
-            .trim_matches(['[', ']'])
-            .parse::<std::net::IpAddr>();
-        if !(endpoint.is_tls
-            || endpoint.host == "localhost"
-            || address.is_ok_and(|it| it.is_loopback()))
-        {
+        if !is_private(&endpoint) {
             return Err("https:// for a Vault on another machine, because it sends the plain key");
         }
         let ca = self.vault_ca_file.or_else(bootstrap::tls::system_cas);
         Ok(Some(Vault {
             mount: mount.into(),
+            endpoint,
             name: name.into(),
             token_file,
             ca,
@@ -159,16 +155,7 @@ impl Vault {
         let bound = BASE64_STANDARD.encode(ASSOCIATED_DATA);
         let body =
             field.map(|(name, value)| json!({ name: value, "associated_data": bound }).to_string());
-        let request = Request::builder()
-            .method(field.map_or(Method::GET, |_| Method::POST))
-            .uri(&url)
-            .header("x-vault-token", token(&self.token_file)?)
-            .header("x-vault-request", "true")
-            .body(body.unwrap_or_default().into())?;
-        let response = ExternalClient::new(self.ca.clone(), WITHIN)
-            .send(request)
-            .await;
-        let response = response.map_err(|why| anyhow!("Vault does not respond: {why}"))?;
+        let response = self.send(&url, body).await?;
 
         // A proxy can send a page in place of JSON.
         let mut json: serde_json::Map<_, _> =
@@ -194,6 +181,55 @@ impl Vault {
             status => bail!("Vault responds to {url} with {status}: {said}"),
         }
     }
+
+    /// Sends a POST, or a GET if there is no body. Follows a standby's redirect to the active node.
+    async fn send(&self, url: &str, body: Option<String>) -> Result<Response<Bytes>> {
+        let token = token(&self.token_file)?;
+        let client = ExternalClient::new(self.ca.clone(), WITHIN).returning_redirects();
+        let mut url = url.to_string();
+        for _ in 0..2 {
+            let request = Request::builder()
+                .method(body.as_ref().map_or(Method::GET, |_| Method::POST))
+                .uri(&url)
+                .header("x-vault-token", token.clone())
+                .header("x-vault-request", "true")
+                .body(Bytes::from(body.clone().unwrap_or_default()))?;
+            let response = client.send(request).await;
+            let response = response.map_err(|why| anyhow!("Vault does not respond: {why}"))?;
+            let (307 | 308, Some(location)) = (
+                response.status().as_u16(),
+                response.headers().get("location"),
+            ) else {
+                return Ok(response);
+            };
+            url = String::from_utf8_lossy(location.as_bytes()).into_owned();
+            check_redirect(&self.endpoint, &url)?;
+        }
+        bail!("Vault redirects more than once: check the api_addr of its nodes")
+    }
+}
+
+/// Returns whether the network cannot read what is sent to an endpoint.
+fn is_private(endpoint: &Endpoint) -> bool {
+    let address = endpoint
+        .host
+        .trim_matches(['[', ']'])
+        .parse::<std::net::IpAddr>();
+    endpoint.is_tls || endpoint.host == "localhost" || address.is_ok_and(|ip| ip.is_loopback())
+}
+
+/// Fails if the token and the key would be less safe at `location` than at `origin`.
+fn check_redirect(origin: &Endpoint, location: &str) -> Result<()> {
+    let target = location
+        .split_once("/v1/")
+        .and_then(|(base, _)| Endpoint::parse(base));
+    let target = target.context("Vault redirects to an address outside of its API")?;
+    ensure!(
+        is_private(&target) && (target.is_tls || !origin.is_tls),
+        "Vault redirects to {}; expected https:// in the api_addr of its active node",
+        target.url()
+    );
+    Ok(())
 }
 
 fn token(path: &Path) -> Result<HeaderValue> {
@@ -205,4 +241,65 @@ fn token(path: &Path) -> Result<HeaderValue> {
         token.with_context(|| format!("{} must have a token, in one line", path.display()))?;
     token.set_sensitive(true);
     Ok(token)
+}
+
+#[cfg(test)]
+mod tests {
+    use axum::Router;
+    use http::{HeaderMap, StatusCode};
+
+    use super::*;
+
+    async fn serve(router: Router) -> String {
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let url = format!("http://{}/v1/transit", listener.local_addr().unwrap());
+        tokio::spawn(async move { axum::serve(listener, router).await });
+        url
+    }
+
+    async fn standby_of(active: &str, status: StatusCode) -> String {
+        let response = (status, [("location", format!("{active}/decrypt/kvfs"))]);
+        serve(Router::new().fallback(move || std::future::ready(response.clone()))).await
+    }
+
+    #[tokio::test]
+    async fn vault_follows_one_redirect() {
+        async fn decrypt(headers: HeaderMap, body: String) -> &'static str {
+            assert_eq!(headers["x-vault-token"], "token");
+            assert!(body.contains("vault:v1:abc"));
+            r#"{"data": {"plaintext": "a2V5"}}"#
+        }
+        let active = serve(Router::new().fallback(decrypt)).await;
+        let standby = standby_of(&active, StatusCode::TEMPORARY_REDIRECT).await;
+        let moved = standby_of(&active, StatusCode::PERMANENT_REDIRECT).await;
+        let second = standby_of(&standby, StatusCode::TEMPORARY_REDIRECT).await;
+        let file = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(file.path(), "token").unwrap();
+
+        for (mount, works) in [(standby, true), (moved, true), (second, false)] {
+            let options = VaultOptions {
+                vault_key_url: Some(format!("{mount}/keys/kvfs")),
+                vault_token_file: Some(file.path().into()),
+                vault_ca_file: None,
+                wrapped_key_file: Some("unused".into()),
+            };
+            let vault = options.check().unwrap().unwrap();
+            let key = vault.decrypt("vault:v1:abc").await;
+            assert_eq!(key.is_ok(), works, "{key:?}");
+        }
+    }
+
+    #[test]
+    fn vault_redirect_keeps_the_rule_about_tls() {
+        for (origin, location, is_allowed) in [
+            ("https://a.test", "https://b.test:8200/v1/x", true),
+            ("http://localhost", "http://[::1]:8200/v1/x", true),
+            ("http://localhost", "http://b.test/v1/x", false),
+            ("https://a.test", "http://localhost/v1/x", false),
+            ("https://a.test", "https://b.test/login", false),
+        ] {
+            let checked = check_redirect(&Endpoint::parse(origin).unwrap(), location);
+            assert_eq!(checked.is_ok(), is_allowed, "{location}");
+        }
+    }
 }

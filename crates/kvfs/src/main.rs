@@ -97,7 +97,7 @@ fn prepare_server(cli: &Cli) -> Option<Read> {
         for (name, value) in [("KVFS_DISKS", disks), ("KVFS_ADDR", address.clone())] {
             sources.flags.extend(value.map(|it| (name.to_string(), it)));
         }
-        server::prepare(sources)
+        server::prepare(sources, cli.config.as_deref())
     }))
 }
 

@@ -13,6 +13,7 @@ pub mod places;
 mod role_reader;
 pub mod roles;
 pub mod server;
+pub mod start_check;
 pub mod tls;
 mod vault;
 
@@ -29,6 +30,8 @@ use self::tls::TlsFiles;
 pub struct Settings {
     pub config: Config,
     pub tls: TlsFiles,
+    /// The files and services that the start of a server has used.
+    pub inputs: start_check::Inputs,
     /// A file to create with the address when the process is ready.
     pub ready_file: Option<PathBuf>,
     /// Whether root becomes the owner of the data directory.

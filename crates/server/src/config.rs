@@ -176,6 +176,8 @@ pub struct Secrets {
     pub url_key: Option<Secret>,
     /// The source of a server's master keys, if they are in no file.
     pub key_service: Option<Arc<dyn KeyService>>,
+    /// Tells whether the next start would get its secrets, keys and certificates.
+    pub start_check: Option<Arc<dyn StartCheck>>,
 }
 
 /// A service that decrypts the master keys, such as Vault.
@@ -183,6 +185,22 @@ pub struct Secrets {
 pub trait KeyService: Send + Sync {
     /// Returns the keys. The start repeats the call until it succeeds.
     async fn master_keys(&self) -> anyhow::Result<MasterKeys>;
+}
+
+/// Repeats the steps of a start that depend on files and services outside of the store.
+#[async_trait::async_trait]
+pub trait StartCheck: Send + Sync {
+    /// Returns what would go wrong at a start now, or soon.
+    async fn problems(&self) -> Vec<StartProblem>;
+}
+
+/// A finding of a [`StartCheck`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct StartProblem {
+    /// Names the file or the service, and the fault. It contains no secret.
+    pub text: String,
+    /// `false` if a start would still work today.
+    pub is_fatal: bool,
 }
 
 /// Who may read `/metrics`.

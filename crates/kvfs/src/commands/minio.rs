@@ -12,6 +12,7 @@ use objects::encryption::MasterKeys;
 
 use super::server::prepare;
 use crate::args::{Cli, LogFormat};
+use crate::settings::start_check::Content;
 use crate::settings::{Read, Settings, declared};
 
 /// A server in MinIO's place.
@@ -51,7 +52,8 @@ pub fn translate(words: &[String], cli: &mut Cli) -> Result<Option<Start>> {
     let variables = launch.variables.clone();
     let lookup = variables.clone();
     let env = Box::new(move |name: &str| lookup.get(name).cloned());
-    let prepared = prepare(Sources { env, ..sources }).and_then(|read| complete(read, launch));
+    let prepared = prepare(Sources { env, ..sources }, cli.config.as_deref())
+        .and_then(|read| complete(read, launch));
     Ok(Some(Start {
         prepared,
         variables,
@@ -63,6 +65,17 @@ fn complete((mut settings, resolved): (Settings, Vec<Resolved>), launch: Launch)
     settings.is_minio = true;
     settings.extension = launch.extension;
     settings.only_logs = launch.is_json;
+    if let Some(path) = &launch.variables_file {
+        settings
+            .inputs
+            .add("MINIO_CONFIG_ENV_FILE", path, Content::Text);
+    }
+    if let (Some(path), Some(key)) = (&launch.master_key_file, &launch.master_key) {
+        let content = Content::MinioKey(key.clone());
+        settings
+            .inputs
+            .add("MINIO_KMS_SECRET_KEY_FILE", path, content);
+    }
     let config = &mut settings.config;
     config.warnings.extend(launch.warnings);
     if let Some(gateway) = &mut config.gateway {

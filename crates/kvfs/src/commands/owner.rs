@@ -26,7 +26,10 @@ pub fn drop_root(settings: &mut Settings) -> Result<()> {
     }
     let mut given = Vec::new();
     match hand_over(settings, &mut given) {
-        Ok(user) => user.assume()?,
+        Ok(user) => {
+            user.assume()?;
+            settings.inputs.has_dropped_root = true;
+        }
         Err(reason) => {
             for (path, group) in given {
                 // If root can no longer use the directory, `check_access` says so.

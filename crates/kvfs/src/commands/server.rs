@@ -1,7 +1,9 @@
 //! `kvfs server`.
 
 use std::collections::BTreeSet;
+use std::path::Path;
 use std::process::ExitCode;
+use std::sync::Arc;
 use std::time::Instant;
 
 use anyhow::{Context, Result};
@@ -12,12 +14,16 @@ use server::{Config, Exit, Handle, Peers};
 
 use super::{owner, serve};
 use crate::runtime;
+use crate::settings::start_check::Content;
 use crate::settings::{self, Read, Settings};
 
 /// Reads the settings with their secrets, and then gives up root. Call it before any thread starts,
 /// because that thread would stay root.
-pub fn prepare(sources: Sources) -> Read {
+pub fn prepare(sources: Sources, settings_file: Option<&Path>) -> Read {
     let (mut settings, resolved) = settings::server::read(sources)?;
+    if let Some(path) = settings_file {
+        settings.inputs.add("--config", path, Content::Settings);
+    }
     if settings.drops_root {
         owner::drop_root(&mut settings)?;
     }
@@ -30,7 +36,8 @@ pub fn prepare(sources: Sources) -> Read {
 
 /// Runs with the result of [`prepare`] until a signal, or until the metadata fail.
 pub fn run(prepared: Read) -> Result<ExitCode> {
-    let (settings, resolved) = prepared?;
+    let (mut settings, resolved) = prepared?;
+    settings.config.secrets.start_check = Some(Arc::new(settings.inputs.clone()));
     settings.announce();
     if !settings.is_minio {
         warn_about_folders(&settings.config);

@@ -302,6 +302,7 @@ fn common(reader: &mut RoleReader, risk: &str) -> Settings {
         warnings: Vec::from_iter(warning),
         secrets: Secrets {
             key_service: None,
+            start_check: None,
             cluster: cluster_secret,
             old: reader.reader.secret(OLD_SECRET),
             admin_token,

@@ -1,6 +1,6 @@
 //! The settings of `kvfs server`, also under the names that MinIO gives them.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use api::Disk;
 use api::keys::NewAccessKey;
@@ -19,6 +19,7 @@ use super::gateway::gateway;
 use super::parts::{self, OLD_SECRET, list};
 use super::places::{self, Places};
 use super::role_reader::RoleReader;
+use super::start_check::{Content, Inputs};
 use super::tls::{TlsFiles, files_in};
 use super::{Read, Settings, declared, election, memory};
 
@@ -37,13 +38,20 @@ pub fn read(sources: Sources) -> Read {
     let is_file_only =
         !sources.flags.contains_key("KVFS_DATA_DIR") && (sources.env)("KVFS_DATA_DIR").is_none();
     let mut reader = RoleReader::new(declared::SERVER, sources);
-    read_files(&mut reader);
+    let mut inputs = Inputs::default();
+    read_files(&mut reader, &mut inputs);
     let mut notices = Vec::new();
     let names = read_aliases(&mut reader, &mut notices);
     notices.extend(move_cluster_port(&mut reader));
     let places = places::read(&mut reader, is_file_only);
     memory::divide(&mut reader, places.disks.len());
     let mut settings = read_all(&mut reader, names, places);
+    if let Some(vault) = super::vault::read(&mut reader) {
+        inputs.add_vault(vault.clone());
+        settings.config.secrets.key_service = Some(vault);
+    }
+    add_key_files(&mut reader, &settings.config, &mut inputs);
+    settings.inputs = inputs;
 
     settings.config.notices.extend(notices);
     settings.config.warnings.extend(public_secrets(&mut reader));
@@ -114,7 +122,6 @@ fn read_all(reader: &mut RoleReader, root_names: [&str; 2], places: Places) -> S
             cluster: reader.reader.secret("KVFS_CLUSTER_SECRET"),
             old: reader.reader.secret(OLD_SECRET),
             admin_token: reader.reader.secret("KVFS_ADMIN_TOKEN"),
-            key_service: super::vault::read(reader),
             ..Secrets::default()
         },
         metrics: parts::metrics_access(reader),
@@ -210,18 +217,48 @@ fn cluster(reader: &mut RoleReader, root: Option<NewAccessKey>) -> ClusterConfig
     }
 }
 
-fn read_files(RoleReader { reader, .. }: &mut RoleReader) {
+/// Notes the files with master keys and certificates, for the check of the next start.
+fn add_key_files(reader: &mut RoleReader, config: &Config, inputs: &mut Inputs) {
+    let mut given = |name: &str| {
+        let value = reader.given(name)?;
+        let path = text::trimmed(&value);
+        (!path.is_empty()).then(|| (reader.role.variable(name), PathBuf::from(path)))
+    };
+    if let Some((setting, path)) = given("MASTER_KEY_FILE")
+        && let Some(keys) = config
+            .objects
+            .as_ref()
+            .and_then(|objects| objects.keys.as_ref())
+    {
+        let content = Content::MasterKeys(keys.master_keys.clone());
+        inputs.add(&setting, &parts::secret_file(&path), content);
+    }
+    for (name, content) in [
+        ("TLS_DIR", Content::TlsDirectory),
+        ("OIDC_CA_FILE", Content::Authorities),
+        ("WEBHOOK_CA_FILE", Content::Authorities),
+    ] {
+        if let Some((setting, path)) = given(name) {
+            inputs.add(&setting, &path, content);
+        }
+    }
+}
+
+fn read_files(RoleReader { reader, .. }: &mut RoleReader, inputs: &mut Inputs) {
     for name in IN_FILES {
         let of_file = format!("{name}_FILE");
         let Some(path) = reader.optional_unlisted(&of_file) else {
             continue;
         };
-        match text::read(&parts::secret_file(Path::new(&path))) {
+        let file = parts::secret_file(Path::new(&path));
+        match text::read(&file) {
             _ if reader.optional_unlisted(name).is_some() => {
                 reader.problem(&of_file, &path, &format!("either this or {name}"))
             }
             Ok(value) if !text::trimmed(&value).is_empty() => {
-                reader.inherit(name, text::trimmed(&value).into(), &of_file)
+                let value = text::trimmed(&value);
+                inputs.add(&of_file, &file, Content::Secret(value.into()));
+                reader.inherit(name, value.into(), &of_file)
             }
             Ok(_) => reader.problem(&of_file, &path, "a file that is not empty"),
             Err(error) => reader.problem(

@@ -15,7 +15,7 @@ use super::role_reader::RoleReader;
 const PAUSE: Duration = Duration::from_secs(1);
 
 /// Reads the settings. Vault is not asked yet.
-pub fn read(reader: &mut RoleReader) -> Option<Arc<dyn KeyService>> {
+pub fn read(reader: &mut RoleReader) -> Option<Arc<VaultKeys>> {
     let url = reader.text("VAULT_KEY_URL");
     let options = VaultOptions {
         vault_key_url: Some(url.clone()).filter(|it| !it.is_empty()),
@@ -34,19 +34,30 @@ pub fn read(reader: &mut RoleReader) -> Option<Arc<dyn KeyService>> {
             "no KVFS_MASTER_KEY_FILE; `kvfs kms wrap --from FILE` takes over its keys".into()
         }
         Err(error) => format!("a file from `kvfs kms wrap`: {}", error.root_cause()),
-        Ok(_) => return Some(Arc::new(Once(vault, OnceCell::new()))),
+        Ok(_) => {
+            return Some(Arc::new(VaultKeys {
+                vault,
+                opened: OnceCell::new(),
+            }));
+        }
     };
     reader.problem("WRAPPED_KEY_FILE", &file.to_string_lossy(), &expected);
     None
 }
 
 /// Keeps the keys, because a recovery starts the server again within its process.
-struct Once(Vault, OnceCell<MasterKeys>);
+pub struct VaultKeys {
+    pub vault: Vault,
+    pub opened: OnceCell<MasterKeys>,
+}
 
 #[async_trait::async_trait]
-impl KeyService for Once {
+impl KeyService for VaultKeys {
     async fn master_keys(&self) -> anyhow::Result<MasterKeys> {
-        let keys = self.1.get_or_try_init(|| self.0.master_keys()).await;
+        let keys = self
+            .opened
+            .get_or_try_init(|| self.vault.master_keys())
+            .await;
         if keys.is_err() {
             tokio::time::sleep(PAUSE).await;
         }

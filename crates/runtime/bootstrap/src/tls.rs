@@ -163,13 +163,24 @@ impl<C, F: Files<C>> Reloadable<F, C> {
 impl ServerTls {
     /// Returns when the certificate in its file expires, in Unix seconds. Blocks.
     pub fn expires_s(&self) -> Option<u64> {
+        self.date_that_excludes(std::time::Duration::MAX)
+    }
+
+    /// Returns from when it is valid, in the same way. `None` also means 1970.
+    pub fn begins_s(&self) -> Option<u64> {
+        self.date_that_excludes(std::time::Duration::ZERO)
+    }
+
+    /// Returns the date because of which the certificate is invalid at a Unix time.
+    fn date_that_excludes(&self, time: std::time::Duration) -> Option<u64> {
         let chain = certificates(&self.files.as_ref()?.pair.cert).ok()?;
         let own = webpki::EndEntityCert::try_from(chain.first()?).ok()?;
-        // The library tells the date only in this error. It checks the dates before the issuer.
-        let never = UnixTime::since_unix_epoch(std::time::Duration::MAX);
+        // The library tells the dates only in these errors. It checks them before the issuer.
+        let time = UnixTime::since_unix_epoch(time);
         let usage = webpki::KeyUsage::server_auth();
-        match own.verify_for_usage(&[], &[], &[], never, usage, None, None) {
+        match own.verify_for_usage(&[], &[], &[], time, usage, None, None) {
             Err(webpki::Error::CertExpired { not_after, .. }) => Some(not_after.as_secs()),
+            Err(webpki::Error::CertNotValidYet { not_before, .. }) => Some(not_before.as_secs()),
             _ => None,
         }
     }

@@ -48,6 +48,10 @@ pub struct Launch {
     pub is_json: bool,
     /// A master key, as a line of the key file.
     pub master_key: Option<String>,
+    /// The file that has this key, unless a variable has it.
+    pub master_key_file: Option<PathBuf>,
+    /// The file that has given further variables.
+    pub variables_file: Option<PathBuf>,
     /// The id of the root key if no variable names one.
     pub default_root_key: &'static str,
     /// Problems for the log and the status.
@@ -68,7 +72,7 @@ pub fn translate(words: &[String], variables: BTreeMap<String, String>) -> Resul
         return Ok(Command::Print(text));
     }
     let mut variables = Variables(variables);
-    variables.read_file()?;
+    let variables_file = variables.read_file()?;
 
     let disks = variables.disks(&arguments)?;
     let volume = disks.named.iter().find(|it| Volume::is_in(it));
@@ -77,7 +81,8 @@ pub fn translate(words: &[String], variables: BTreeMap<String, String>) -> Resul
     variables.root_key(&disks, volume.is_some())?;
     variables.listeners(&arguments);
     let warnings = variables.certificates(&arguments);
-    let (named_key, master_key) = variables.encryption()?.unzip();
+    let master_key_file = variables.master_key_file();
+    let (named_key, master_key) = variables.encryption(master_key_file.as_deref())?.unzip();
     let in_place = InPlace {
         first_start: volume.map(|volume| FirstStart { volume, skipped }),
         folders: Folders::new(disks.named.clone()),
@@ -92,6 +97,8 @@ pub fn translate(words: &[String], variables: BTreeMap<String, String>) -> Resul
         variables: variables.0,
         is_json: arguments.is_json,
         master_key,
+        master_key_file,
+        variables_file,
         default_root_key: DEFAULT_KEY,
         warnings,
         extension: Arc::new(Compatibility::new(Some(in_place))),
@@ -124,9 +131,10 @@ impl Variables {
     }
 
     /// Adds the lines `NAME=VALUE` of `MINIO_CONFIG_ENV_FILE`. They replace other variables.
-    fn read_file(&mut self) -> Result<()> {
+    /// Returns its path.
+    fn read_file(&mut self) -> Result<Option<PathBuf>> {
         let Some(path) = self.take("MINIO_CONFIG_ENV_FILE") else {
-            return Ok(());
+            return Ok(None);
         };
         let about = || format!("MINIO_CONFIG_ENV_FILE: reading {path}");
         let content = text::read(Path::new(&path)).with_context(about)?;
@@ -138,7 +146,7 @@ impl Variables {
                 self.set(name.trim(), unquoted(value.trim()));
             }
         }
-        Ok(())
+        Ok(Some(path.into()))
     }
 
     fn disks(&mut self, arguments: &Arguments) -> Result<Disks> {
@@ -303,23 +311,34 @@ impl Variables {
             .collect()
     }
 
+    /// Returns the file with the master key, unless a variable has the key.
+    fn master_key_file(&mut self) -> Option<PathBuf> {
+        let named = self.take("MINIO_KMS_SECRET_KEY_FILE");
+        let key = self.0.get("MINIO_KMS_SECRET_KEY");
+        if key.is_some_and(|key| !unquoted(text::trimmed(key)).is_empty()) {
+            return None;
+        }
+        let name = named.as_deref().unwrap_or("kms_master_key");
+        let mounted = Path::new(SECRETS).join(name);
+        if mounted.exists() && !Path::new(name).exists() {
+            return Some(mounted);
+        }
+        (named.is_some() || mounted.exists()).then(|| PathBuf::from(name))
+    }
+
     /// Returns the name and the text of the master key.
-    fn encryption(&mut self) -> Result<Option<(String, String)>> {
+    fn encryption(&mut self, file: Option<&Path>) -> Result<Option<(String, String)>> {
         if self
             .take("MINIO_KMS_AUTO_ENCRYPTION")
             .is_some_and(|it| is_on(&it))
         {
             self.fill("KVFS_ENCRYPT_NEW_BUCKETS", "true");
         }
-        let usual =
-            Some("kms_master_key".to_string()).filter(|it| Path::new(SECRETS).join(it).exists());
-        let file = self.take("MINIO_KMS_SECRET_KEY_FILE").or(usual);
         let value = match (self.take("MINIO_KMS_SECRET_KEY"), file) {
             (Some(value), _) => value,
             (None, Some(file)) => {
-                let path = Some(PathBuf::from(&file)).filter(|it| it.exists());
-                let content = text::read(&path.unwrap_or_else(|| Path::new(SECRETS).join(&file)));
-                content.with_context(|| format!("MINIO_KMS_SECRET_KEY_FILE: reading {file}"))?
+                let about = || format!("MINIO_KMS_SECRET_KEY_FILE: reading {}", file.display());
+                text::read(file).with_context(about)?
             }
             (None, None) => return Ok(None),
         };

@@ -1,7 +1,9 @@
 //! Master keys that the transit engine of Vault or OpenBao has encrypted.
 //!
-//! The file on the disk has only ciphertexts. A server asks Vault once, at its start, and keeps the
-//! plain keys in its memory. So Vault is not on the path of any request.
+//! The file on the disk has only ciphertexts. A server asks Vault at its start, and keeps the plain
+//! keys in its memory. So Vault is not on the path of any request.
+
+mod renewal;
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -16,6 +18,7 @@ use clap::Args;
 use client::{Endpoint, ExternalClient};
 use http::{HeaderValue, Method, Request, Response};
 use objects::encryption::MasterKeys;
+use parking_lot::Mutex;
 use serde_json::{Value, json};
 
 use crate::output::terminal::OneLine;
@@ -54,6 +57,8 @@ pub struct Vault {
     token_file: PathBuf,
     ca: Option<PathBuf>,
     pub(super) file: PathBuf,
+    /// The last token that was found to have a limited number of uses.
+    limited_token: Mutex<Option<HeaderValue>>,
 }
 
 impl VaultOptions {
@@ -89,6 +94,7 @@ impl VaultOptions {
             token_file,
             ca,
             file,
+            limited_token: Mutex::default(),
         }))
     }
 
@@ -97,6 +103,12 @@ impl VaultOptions {
 }
 
 impl Vault {
+    /// Returns whether one of its files is a pipe or a device.
+    pub fn reads_stream(&self) -> bool {
+        let mut paths = [&self.file, &self.token_file].into_iter().chain(&self.ca);
+        paths.any(|path| bootstrap::key_files::is_stream(path))
+    }
+
     /// Returns the lines of the file.
     pub fn ciphertexts(&self) -> Result<Vec<String>> {
         let text = String::from_utf8_lossy(&read_key_file(&self.file)?).into_owned();

@@ -16,7 +16,7 @@ existingSecret: ""
 
 # Buckets to create. NAME:public allows anonymous reads.
 buckets: []
-# Further settings, such as KVFS_REDUNDANCY: 4+2.
+# Further settings, such as KVFS_REDUNDANCY: 4+2. They replace variables that the chart sets.
 env: {}
 
 # The text of a file for `kvfs apply`, which a Job runs after each install and upgrade. The Secret

@@ -78,3 +78,30 @@ volumeMounts:
   - { name: ca, mountPath: /ca, readOnly: true }
   {{- end }}
 {{- end }}
+
+{{/* The variables of a server, unless `env` has them. */}}
+{{- define "kvfs.serverEnv" -}}
+- { name: KVFS_DATA_DIR, value: /data }
+- name: KVFS_JOIN
+  value: {{ include "kvfs.join" . | quote }}
+- name: KVFS_BUCKETS
+  value: {{ join "," .Values.buckets | quote }}
+{{- if .Values.oidcCaConfigMap }}
+- { name: KVFS_OIDC_CA_FILE, value: /oidc/ca.crt }
+{{- end }}
+{{- if .Values.oidcSendsToken }}
+- { name: KVFS_OIDC_TOKEN_FILE, value: /var/run/secrets/kubernetes.io/serviceaccount/token }
+{{- end }}
+{{- if (.Values.tls).existingSecret }}
+- { name: KVFS_TLS_DIR, value: /tls }
+{{- end }}
+{{- if (.Values.websites).enabled }}
+- { name: KVFS_WEBSITE_ADDR, value: ":8080" }
+- { name: KVFS_WEBSITE_DOMAIN, value: {{ .Values.websites.domain | default "" | quote }} }
+{{- end }}
+{{- if .Values.zones }}
+- name: KVFS_DOMAIN
+  valueFrom:
+    fieldRef: { fieldPath: "metadata.labels['topology.kubernetes.io/zone']" }
+{{- end }}
+{{- end }}

@@ -59,30 +59,10 @@ spec:
             - secretRef:
                 name: {{ include "kvfs.secret" . }}
           env:
-            {{- if not (.Values.env).KVFS_DATA_DIR }}
-            - { name: KVFS_DATA_DIR, value: /data }
+            {{- range include "kvfs.serverEnv" . | fromYamlArray }}
+            {{- if not (hasKey ($.Values.env | default dict) .name) }}
+            - {{ toJson . }}
             {{- end }}
-            - name: KVFS_JOIN
-              value: {{ include "kvfs.join" . | quote }}
-            - name: KVFS_BUCKETS
-              value: {{ join "," .Values.buckets | quote }}
-            {{- if .Values.oidcCaConfigMap }}
-            - { name: KVFS_OIDC_CA_FILE, value: /oidc/ca.crt }
-            {{- end }}
-            {{- if .Values.oidcSendsToken }}
-            - { name: KVFS_OIDC_TOKEN_FILE, value: /var/run/secrets/kubernetes.io/serviceaccount/token }
-            {{- end }}
-            {{- if $tls }}
-            - { name: KVFS_TLS_DIR, value: /tls }
-            {{- end }}
-            {{- if (.Values.websites).enabled }}
-            - { name: KVFS_WEBSITE_ADDR, value: ":8080" }
-            - { name: KVFS_WEBSITE_DOMAIN, value: {{ .Values.websites.domain | default "" | quote }} }
-            {{- end }}
-            {{- if .Values.zones }}
-            - name: KVFS_DOMAIN
-              valueFrom:
-                fieldRef: { fieldPath: "metadata.labels['topology.kubernetes.io/zone']" }
             {{- end }}
             {{- range $name, $value := .Values.env }}
             - name: {{ $name }}

@@ -44,6 +44,7 @@ disks:
   size: 100Gi
   storageClass: ""
 
+# KVFS_MEMORY follows the requested memory.
 resources:
   requests:
     memory: 1Gi

@@ -105,3 +105,10 @@ volumeMounts:
     fieldRef: { fieldPath: "metadata.labels['topology.kubernetes.io/zone']" }
 {{- end }}
 {{- end }}
+
+{{/* The bytes in a quantity such as 1.5Gi, 500M or 1e9. */}}
+{{- define "kvfs.bytes" -}}
+{{- $units := dict "" 1 "m" 1e-3 "k" 1e3 "M" 1e6 "G" 1e9 "T" 1e12 "Ki" 0x400 "Mi" 0x100000 "Gi" 0x40000000 "Ti" 0x10000000000 }}
+{{- $unit := regexFind "[A-Za-z]*$" (toString .) }}
+{{- mulf (trimSuffix $unit (toString .)) (get $units $unit) | int64 }}
+{{- end }}

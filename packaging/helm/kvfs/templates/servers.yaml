@@ -56,6 +56,8 @@ spec:
             - /disks/{{ . }}
             {{- end }}
           envFrom:
+            - configMapRef:
+                name: {{ .Release.Name }}-defaults
             - secretRef:
                 name: {{ include "kvfs.secret" . }}
           env:

@@ -34,6 +34,12 @@ for values, version, counts in [
     ({"zones": True}, "1.35.0", {"topologySpreadConstraints": 1, "KVFS_DOMAIN": 1}),
     ({"buckets": ["lost"], "env": {"KVFS_BUCKETS": "a", "KVFS_JOIN": ""}}, "1.35.0", {"KVFS_BUCKETS": 1, "KVFS_JOIN": 1, "lost": 0}),
     (TLS | {"zones": True, "env": {"KVFS_TLS_DIR": "/a", "KVFS_DOMAIN": "a"}}, "1.35.0", {"KVFS_TLS_DIR": 1, "KVFS_DOMAIN": 1, "fieldRef": 0}),
+    ({}, "1.35.0", {"KVFS_MEMORY: 512MiB": 1}),
+    ({"resources": None}, "1.35.0", {"KVFS_MEMORY": 0}),
+    *(
+        ({"resources": {"requests": {"memory": request}}}, "1.35.0", {f"KVFS_MEMORY: {mib}MiB": 1})
+        for request, mib in [("16Gi", 2048), ("0.5Gi", 256), ("500M", 238), ("1e9", 476), (2**33, 1024), ("1Ti", 8192), ("100Mi", 64)]
+    ),
 ]:
     done = render(values, version)
     assert done.returncode == 0, done.stderr

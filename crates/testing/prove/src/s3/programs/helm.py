@@ -63,9 +63,13 @@ def prepare(pod, container):
         directory, name = os.path.split(text)
         return str(places[directory] / name) if directory in places else text
 
-    assert container["envFrom"] == [{"secretRef": {"name": "secret"}}], container
+    *maps, last = container["envFrom"]
+    assert last == {"secretRef": {"name": "secret"}}, container
+    defaults = {}
+    for source in maps:
+        defaults |= ask(f"{OWN}/configmaps/{source['configMapRef']['name']}")["data"]
     own = {it["name"]: SECRET[it["valueFrom"]["secretKeyRef"]["key"]] if "valueFrom" in it else moved(it.get("value", "")) for it in container["env"]}
-    return [moved(it) for it in container["args"]], SECRET | own
+    return [moved(it) for it in container["args"]], defaults | SECRET | own
 
 
 def start_servers():

@@ -1,0 +1,10 @@
+# Settings of the servers that both the Secret and `env` can replace.
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  name: {{ .Release.Name }}-defaults
+{{- with div (((.Values.resources).requests).memory | default 0 | include "kvfs.bytes") 0x100000 }}
+data:
+  # The share that a server takes of a machine with the requested memory.
+  KVFS_MEMORY: {{ div . 8 | max 512 | min 8192 (div . 2) | max 64 }}MiB
+{{- end }}

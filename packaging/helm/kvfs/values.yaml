@@ -64,6 +64,17 @@ podSecurityContext: {}
 # Further volumes of the servers, such as a Secret for KVFS_MASTER_KEY_FILE.
 extraVolumes: []
 extraVolumeMounts: []
+# For the pods of the servers, such as the annotations for the injector of Vault Agent.
+podAnnotations: {}
+podLabels: {}
+# The service account of the servers.
+serviceAccount:
+  create: false
+  # Default: the name of the release with `create`, and else the default account of the namespace.
+  name: ""
+  annotations: {}
+  # Whether the pods get its token, which Vault's Kubernetes login needs.
+  automount: false
 
 tls:
   # A Secret with tls.crt and tls.key. The S3 port then serves only HTTPS.

@@ -1,6 +1,8 @@
 {{- $tls := (.Values.tls).existingSecret }}
 {{- $scheme := empty $tls | ternary "HTTP" "HTTPS" }}
 {{- $preStop := hasKey .Values "preStopSeconds" | ternary .Values.preStopSeconds 5 | int }}
+{{- $account := .Values.serviceAccount | default dict }}
+{{- $accountName := $account.name | default (empty $account.create | ternary "" .Release.Name) }}
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -17,11 +19,20 @@ spec:
     matchLabels: {{- include "kvfs.selector" . | nindent 6 }}
   template:
     metadata:
-      labels: {{- include "kvfs.selector" . | nindent 8 }}
+      labels: {{ merge (include "kvfs.selector" . | fromYaml) (.Values.podLabels | default dict) | toJson }}
+      {{- with .Values.podAnnotations }}
+      annotations:
+        {{- range $name, $value := . }}
+        {{ quote $name }}: {{ include "kvfs.text" $value }}
+        {{- end }}
+      {{- end }}
     spec:
+      {{- with $accountName }}
+      serviceAccountName: {{ quote . }}
+      {{- end }}
       # A Service named kvfs would set variables that begin with KVFS_.
       enableServiceLinks: false
-      automountServiceAccountToken: {{ .Values.oidcSendsToken | default false }}
+      automountServiceAccountToken: {{ or .Values.oidcSendsToken $account.automount false }}
       securityContext: {{ include "kvfs.podSecurityContext" $ }}
       terminationGracePeriodSeconds: {{ add 30 $preStop }}
       imagePullSecrets: {{ toJson .Values.imagePullSecrets }}
@@ -142,3 +153,11 @@ spec:
   maxUnavailable: 1
   selector:
     matchLabels: {{- include "kvfs.selector" . | nindent 6 }}
+{{- if $account.create }}
+---
+apiVersion: v1
+kind: ServiceAccount
+metadata:
+  name: {{ quote $accountName }}
+  annotations: {{ $account.annotations | default dict | toJson }}
+{{- end }}

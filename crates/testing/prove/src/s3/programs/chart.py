@@ -40,6 +40,9 @@ for values, version, counts in [
         ({"resources": {"requests": {"memory": request}}}, "1.35.0", {f"KVFS_MEMORY: {mib}MiB": 1})
         for request, mib in [("16Gi", 2048), ("0.5Gi", 256), ("500M", 238), ("1e9", 476), (2**33, 1024), ("1Ti", 8192), ("100Mi", 64)]
     ),
+    ({"podAnnotations": {"a/inject": True}, "podLabels": {"a": "b", "app.kubernetes.io/name": "lost"}}, "1.35.0", {'"a/inject": "true"': 1, '"a":"b"': 1, "lost": 0}),
+    ({"serviceAccount": {"create": True, "automount": True}}, "1.35.0", {"kind: ServiceAccount": 1, 'AccountName: "kvfs"': 1, "AccountToken: true": 1}),
+    ({"serviceAccount": {"name": "own"}}, "1.35.0", {"kind: ServiceAccount": 0, 'AccountName: "own"': 1, "AccountToken: true": 0}),
 ]:
     done = render(values, version)
     assert done.returncode == 0, done.stderr

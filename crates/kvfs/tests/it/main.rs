@@ -20,6 +20,7 @@ mod native_api;
 mod node_backups;
 mod one_key;
 mod operators;
+mod pre_stop;
 mod processes;
 mod quotas;
 mod real_clients;

@@ -10,6 +10,7 @@ pub(crate) mod insight;
 pub(crate) mod members;
 pub(crate) mod node;
 pub(crate) mod placement_sim;
+mod pre_stop;
 pub(crate) mod ready;
 mod recover;
 mod remove;
@@ -44,6 +45,8 @@ pub enum Cluster {
     List,
     /// Say whether a server may stop now, without harm to reads and writes.
     Check(check::CheckArgs),
+    /// Wait while the store needs this server because another one is missing.
+    PreStop(pre_stop::PreStop),
     /// Print the command that lets another machine join. It contains the cluster secret.
     Token,
     /// Print the cluster secret, so that you can keep a copy on another machine.
@@ -72,6 +75,7 @@ impl Cluster {
                 session.show(&listing.servers, |out, it| table(out, it))
             }
             Self::Check(check) => check.run(session).await,
+            Self::PreStop(pre_stop) => pre_stop.run(session).await,
             Self::Token => token(session, &list(&session.admin()?).await?.join),
             Self::Secret { confirm: false } => {
                 let secret = secret(session)?;

@@ -1,7 +1,13 @@
 # Number of servers. Before you lower it, run `kvfs cluster remove` for the last ones.
 replicas: 3
-# Seconds for which a server must stay ready before an upgrade restarts the next one.
+# Seconds for which a server must stay ready before an upgrade restarts the next one. Kubernetes
+# 1.33.4 ignores it, and 1.34.3 does not.
 minReadySeconds: 30
+# Whether Helm refuses an upgrade that could stop a server while another one is not ready.
+checkUpgrade: true
+# The most seconds for which the server of a deleted pod keeps running because another one is
+# missing. 0 switches that off.
+holdSeconds: 3600
 
 image:
   repository: kvfs
@@ -54,8 +60,8 @@ nodeSelector: {}
 tolerations: []
 # Spreads the servers over zones, and makes each zone a failure domain. It needs Kubernetes 1.35.
 zones: false
-# Seconds for which a stopping server still serves, until the Service has dropped it. It needs
-# Kubernetes 1.30.
+# Seconds for which a stopping server still serves, until the Service has dropped it. With fewer
+# than three replicas or without holdSeconds, it needs Kubernetes 1.30.
 preStopSeconds: 5
 
 # Replaces the security context of all pods, which runs them as user and group 10001. OpenShift

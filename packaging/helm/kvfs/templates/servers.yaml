@@ -1,6 +1,9 @@
 {{- $tls := (.Values.tls).existingSecret }}
 {{- $scheme := empty $tls | ternary "HTTP" "HTTPS" }}
 {{- $preStop := hasKey .Values "preStopSeconds" | ternary .Values.preStopSeconds 5 | int }}
+{{- $hold := hasKey .Values "holdSeconds" | ternary .Values.holdSeconds 3600 | int }}
+{{- /* With fewer than three servers, each stop interrupts the store. */}}
+{{- if lt (int .Values.replicas) 3 }}{{ $hold = 0 }}{{ end }}
 {{- $account := .Values.serviceAccount | default dict }}
 {{- $accountName := $account.name | default (empty $account.create | ternary "" .Release.Name) }}
 apiVersion: apps/v1
@@ -34,7 +37,7 @@ spec:
       enableServiceLinks: false
       automountServiceAccountToken: {{ or .Values.oidcSendsToken $account.automount false }}
       securityContext: {{ include "kvfs.podSecurityContext" $ }}
-      terminationGracePeriodSeconds: {{ add 30 $preStop }}
+      terminationGracePeriodSeconds: {{ add 30 $preStop $hold }}
       imagePullSecrets: {{ toJson .Values.imagePullSecrets }}
       nodeSelector: {{ toJson .Values.nodeSelector }}
       tolerations: {{ toJson .Values.tolerations }}
@@ -87,7 +90,12 @@ spec:
             {{- if (.Values.websites).enabled }}
             - { name: website, containerPort: 8080 }
             {{- end }}
-          {{- if and $preStop (semverCompare ">=1.30-0" .Capabilities.KubeVersion.Version) }}
+          {{- if $hold }}
+          lifecycle:
+            preStop:
+              exec:
+                command: [kvfs, cluster, pre-stop, --wait, {{ $hold }}s, --pause, {{ $preStop }}s]
+          {{- else if and $preStop (semverCompare ">=1.30-0" .Capabilities.KubeVersion.Version) }}
           lifecycle:
             preStop:
               sleep: { seconds: {{ $preStop }} }
@@ -96,9 +104,12 @@ spec:
             httpGet: { path: /healthz, port: s3, scheme: {{ $scheme }} }
             periodSeconds: 2
             failureThreshold: 300
+            # A server that hangs is not held.
+            terminationGracePeriodSeconds: {{ add 30 $preStop }}
           livenessProbe:
             httpGet: { path: /healthz, port: s3, scheme: {{ $scheme }} }
             timeoutSeconds: 5
+            terminationGracePeriodSeconds: {{ add 30 $preStop }}
           readinessProbe:
             httpGet: { path: /v1/health/serving, port: s3, scheme: {{ $scheme }} }
             periodSeconds: 3

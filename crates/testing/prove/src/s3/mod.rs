@@ -354,6 +354,18 @@ pub fn sections() -> Vec<Section> {
             Need::Program("etcd"),
             Need::Program("kube-apiserver"),
         ]),
+        Section::long(
+            "rollout",
+            "upgrades of the chart while a server fails",
+            |_| run(programs::script("rollout.py")),
+        )
+        .needs(&[
+            Need::Python("boto3"),
+            Need::Program("helm"),
+            Need::Program("etcd"),
+            Need::Program("kube-apiserver"),
+            Need::Program("kube-controller-manager"),
+        ]),
         Section::long("races", "fifty conditional writers, one winner", |quick| {
             run(race::over_s3(quick))
         }),

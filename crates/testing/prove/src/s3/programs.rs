@@ -60,6 +60,7 @@ const WITH_OWN_STORES: &[&str] = &[
     "providers.py",
     "restores.py",
     "reports.py",
+    "rollout.py",
     "three_servers.py",
     "upgraded_access.py",
     "user_check.py",

@@ -22,7 +22,9 @@ def render(values, version):
 
 for values, version, counts in [
     ({}, "1.30.0", {"preStop": 1, "mountPath: /tmp": 1, 'proxy-body-size":"0"': 1, '"runAsUser":10001': 3, "HTTPS": 0}),
-    ({}, "1.29.0", {"preStop": 0}),
+    ({}, "1.29.0", {"pre-stop, --wait, 3600s, --pause, 5s": 1, "GracePeriodSeconds: 3635": 1}),
+    ({"holdSeconds": 0}, "1.29.0", {"preStop": 0}),
+    ({"replicas": 1}, "1.30.0", {"pre-stop": 0, "sleep:": 1, "GracePeriodSeconds: 35": 3}),
     ({"env": {"A": 134217728, "B": 0.5, "C": False, "D": "4+2"}}, "1.35.0", {'"134217728"': 1, '"0.5"': 1, '"false"': 1, '"4+2"': 1}),
     ({"podSecurityContext": {"runAsNonRoot": True}}, "1.35.0", {"10001": 0, "RuntimeDefault": 3}),
     (TLS, "1.35.0", {"scheme: HTTPS": 3, "KVFS_TLS_DIR": 1, "KVFS_TLS_CA": 3, "backend-protocol": 1, "tlsConfig": 1}),

@@ -96,6 +96,8 @@ pub struct LoadedBackup {
 pub struct Backups<'a> {
     /// The nodes that have answered.
     nodes: Vec<DataNode<'a>>,
+    /// The nodes whose lists cannot be read. Their chunks may be intact.
+    unlisted: Vec<DataNode<'a>>,
     /// The backups, newest first, and the number of nodes that know each.
     found: Vec<(BackupRef, usize)>,
     /// The errors of the other nodes.
@@ -106,6 +108,7 @@ impl<'a> Backups<'a> {
     /// Asks all nodes for their lists.
     pub async fn find(nodes: Vec<DataNode<'a>>) -> Result<Self> {
         let (mut known, mut found, mut problems) = (Vec::new(), Vec::new(), Vec::new());
+        let mut unlisted = Vec::new();
         let lists = join_all(nodes.iter().map(DataNode::list).collect::<Vec<_>>()).await;
         for (node, list) in nodes.into_iter().zip(lists) {
             match list {
@@ -118,7 +121,10 @@ impl<'a> Backups<'a> {
                     }
                     known.push(node);
                 }
-                Err(error) => problems.push(format!("{}: {error:#}", node.name())),
+                Err(error) => {
+                    problems.push(format!("{}: {error:#}", node.name()));
+                    unlisted.push(node);
+                }
             }
         }
 
@@ -127,6 +133,7 @@ impl<'a> Backups<'a> {
         });
         Ok(Self {
             nodes: known,
+            unlisted,
             found,
             problems,
         })
@@ -289,7 +296,7 @@ impl<'a> Backups<'a> {
     /// Reads a chunk from the first node that has it intact.
     async fn get(&self, chunk: &ChunkRef) -> Result<Bytes> {
         let mut problem = "no node has answered".to_string();
-        for node in &self.nodes {
+        for node in self.nodes.iter().chain(&self.unlisted) {
             match node.get(chunk).await {
                 Ok(bytes) => return Ok(bytes),
                 Err(error) => problem = format!("{}: {error}", node.name()),

@@ -147,4 +147,8 @@ impl Connect for HttpNodes {
     fn connect_in_background(&self, node: &NodeView) -> Arc<dyn ChunkStore> {
         Arc::new(self.store(node).in_background())
     }
+
+    fn connect_for_backups(&self, node: &NodeView) -> Arc<dyn ChunkStore> {
+        Arc::new(self.store(node).for_backups())
+    }
 }

@@ -148,6 +148,10 @@ impl NodeStatus {
     }
 }
 
+/// A node whose oldest disk job is older than this has a disk that hangs. A job can need
+/// several syncs, and a slow disk takes two seconds for each.
+pub const HUNG_DISK: Duration = Duration::from_secs(8);
+
 /// The reason why an operation on a chunk failed. Each variant tells the caller what to do.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum ChunkError {

@@ -59,6 +59,8 @@ pub const QUERY_INCARNATION: &str = "incarnation";
 pub const QUERY_BOOT: &str = "boot";
 /// In a query: `1` if the request should not delay those of clients.
 pub const QUERY_BACKGROUND: &str = "background";
+/// In a query: `1` for a put of a backup, which may use the reserve of the disk.
+pub const QUERY_BACKUP: &str = "backup";
 /// A chunk's token.
 pub const HEADER_TOKEN: &str = "x-kvfs-token";
 /// The incarnation of the node's directory.

@@ -19,7 +19,7 @@ use api::chunk_store::{
 use api::frames::{self, Operation, Outcome};
 use api::routes::{
     HEADER_CRC, HEADER_CRC_AROUND, HEADER_INCARNATION, HEADER_TOKEN, MEDIA_RECORD,
-    QUERY_BACKGROUND, QUERY_BOOT, QUERY_GENERATION, QUERY_INCARNATION,
+    QUERY_BACKGROUND, QUERY_BACKUP, QUERY_BOOT, QUERY_GENERATION, QUERY_INCARNATION,
 };
 use api::{ChunkError, ChunkStore, NodeStatus};
 use async_trait::async_trait;
@@ -97,11 +97,20 @@ impl HttpChunkStore {
     }
 
     /// Marks each request as one that should not delay those of clients.
-    pub fn in_background(mut self) -> Self {
+    pub fn in_background(self) -> Self {
+        self.with_flag(QUERY_BACKGROUND)
+    }
+
+    /// Marks each put as that of a backup, which may use the reserve of the disk.
+    pub fn for_backups(self) -> Self {
+        self.with_flag(QUERY_BACKUP)
+    }
+
+    fn with_flag(mut self, name: &str) -> Self {
         if !self.caller.is_empty() {
             self.caller.push('&');
         }
-        self.caller += &format!("{QUERY_BACKGROUND}=1");
+        self.caller += &format!("{name}=1");
         self
     }
 

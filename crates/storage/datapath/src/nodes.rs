@@ -27,6 +27,11 @@ pub trait Connect: Send + Sync + 'static {
     fn connect_in_background(&self, node: &NodeView) -> Arc<dyn ChunkStore> {
         self.connect(node)
     }
+
+    /// Returns a store for the backups of the metadata, which may use the reserve of a full disk.
+    fn connect_for_backups(&self, node: &NodeView) -> Arc<dyn ChunkStore> {
+        self.connect(node)
+    }
 }
 
 /// Time between two probes of a slow node.

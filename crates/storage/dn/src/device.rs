@@ -4,8 +4,8 @@
 //! cached bytes. So only I/O with the device counts. Once a second by default, while a caller asks
 //! for its status, the node reads its stamp past the page cache.
 //!
-//! If that fails, or any other operation has
-//! failed since, it writes the stamp again. If this fails too, the disk has failed: the status is
+//! If that fails, or any other operation has failed since, it writes the stamp again, and a file
+//! like the last one that it could not write. If this fails too, the disk has failed: the status is
 //! an error until a later check succeeds, and the coordinator counts the node as down.
 //!
 //! A single bad sector passes this check, so it only costs the chunks in it.

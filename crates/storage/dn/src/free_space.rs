@@ -1,5 +1,5 @@
 //! Free space on the disk. Puts stop while there is still enough space for deletes, logs and
-//! repairs.
+//! the backups of the metadata.
 //!
 //! While there is plenty, the system is asked once a second. In between, the bytes of admitted puts
 //! are subtracted. So a thousand small puts cost one `statvfs`. If little space is left, every put
@@ -30,6 +30,19 @@ const NEAR_INODES: u64 = 100_000;
 
 /// Space that a file needs in addition to its bytes: a block of most file systems.
 const BLOCK_BYTES: u64 = 4096;
+
+/// The longest piece of a backup that counts as short. Pieces of the log are usually far shorter.
+const SHORT_PIECE_BYTES: u64 = 1 << 20;
+
+/// The purpose of a put.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Purpose {
+    /// It leaves the reserve free.
+    Objects,
+    /// It may use half of the reserve. Short pieces get another quarter, so that the log goes on
+    /// beside a full backup that does not fit.
+    Backups,
+}
 
 /// Decides whether there is space for a put.
 #[derive(Debug)]
@@ -114,6 +127,7 @@ impl FreeSpace {
     pub fn admit(
         &self,
         bytes: u64,
+        purpose: Purpose,
         now: Duration,
         request: impl Fn() -> std::io::Result<Space>,
     ) -> Result<Admission<'_>, ChunkError> {
@@ -124,7 +138,21 @@ impl FreeSpace {
             None => gauge.send_request(now, request)?,
         };
 
-        if !self.fits(space, gauge.promised.and(cost)) {
+        let quarters = match purpose {
+            Purpose::Objects => 0,
+            Purpose::Backups if bytes > SHORT_PIECE_BYTES => 2,
+            Purpose::Backups => 3,
+        };
+        let usable = Space {
+            free: space
+                .free
+                .saturating_add(self.reserve(space) / 4 * quarters),
+            free_inodes: space
+                .free_inodes
+                .saturating_add(space.reserved_inodes() / 4 * quarters),
+            ..space
+        };
+        if !self.fits(usable, gauge.promised.and(cost)) {
             self.refused_bytes.store(cost.bytes, Ordering::Relaxed);
             let free = space.free.saturating_sub(gauge.promised.bytes);
             let free_inodes = space.free_inodes.saturating_sub(gauge.promised.inodes);
@@ -226,7 +254,8 @@ mod tests {
             Ok(space(free.get(), 1 << 40))
         };
 
-        let admit = |now_ms| room.admit(1, Duration::from_millis(now_ms), request);
+        let admit =
+            |now_ms| room.admit(1, Purpose::Objects, Duration::from_millis(now_ms), request);
         let _held: Vec<_> = (0..4).map(|_| admit(0).unwrap()).collect();
         assert_eq!(questions.get(), 1, "one question serves four puts");
         admit(1).unwrap();
@@ -252,7 +281,8 @@ mod tests {
             assert!(!room.admit_now(1, Duration::ZERO));
             Ok(space(10_000 + NEAR_BYTES + 2 * 8192, 1 << 40))
         };
-        room.admit(1, Duration::ZERO, request).unwrap();
+        room.admit(1, Purpose::Objects, Duration::ZERO, request)
+            .unwrap();
 
         assert!(!room.admit_now(1, FRESH), "the answer is too old");
         assert!(room.admit_now(1, Duration::ZERO));
@@ -264,7 +294,7 @@ mod tests {
         let room = FreeSpace::new(Some(10_000));
         let free = Cell::new(10_000 + 4 * 8192);
         let admit = |now_ms| {
-            room.admit(1, Duration::from_millis(now_ms), || {
+            room.admit(1, Purpose::Objects, Duration::from_millis(now_ms), || {
                 Ok(space(free.get(), 1 << 30))
             })
         };
@@ -295,7 +325,7 @@ mod tests {
                     ..space(1 << 40, 1 << 40)
                 })
             };
-            room.admit(1, Duration::ZERO, request)
+            room.admit(1, Purpose::Objects, Duration::ZERO, request)
         };
 
         let _held = [admit().expect("the 22nd inode"), admit().expect("the 21st")];

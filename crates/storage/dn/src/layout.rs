@@ -30,6 +30,7 @@ use api::{Disk, DiskFile, disk, pages};
 use bytes::Bytes;
 use domain::ChunkId;
 use domain::chunking::MAX_CHUNK_BYTES;
+use parking_lot::Mutex;
 
 use crate::blocks::BLOCK_BYTES;
 use crate::error::DiskError;
@@ -37,6 +38,12 @@ use crate::segments::{SegmentSizes, Segments};
 
 /// Name of the file with the list of backups.
 const BACKUPS: &str = "backups";
+
+/// Name of the directory with the segments.
+const SEGMENTS: &str = "segments";
+
+/// Name of the file of [`Layout::repeat_failed_write`]. It is no name of a chunk or a segment.
+const PROBE: &str = "probe";
 
 /// The result of reading the file of a chunk.
 #[derive(Debug)]
@@ -58,6 +65,10 @@ pub struct Layout {
     segments: Arc<Segments>,
     /// Whether new small chunks go to segments.
     is_packing: bool,
+    /// Held while removed directories are created again.
+    creating: Mutex<()>,
+    /// The directory and the length of the last file that could not be written.
+    failed_write: Mutex<Option<(PathBuf, usize)>>,
 }
 
 impl Layout {
@@ -70,7 +81,7 @@ impl Layout {
         segments: Option<SegmentSizes>,
     ) -> Self {
         let is_packing = segments.is_some();
-        let (dir, sizes) = (root.join("segments"), segments.unwrap_or_default());
+        let (dir, sizes) = (root.join(SEGMENTS), segments.unwrap_or_default());
         let segments = Segments::new(disk.clone(), dir, start_id, sizes);
         Self {
             disk,
@@ -79,6 +90,8 @@ impl Layout {
             temporaries: AtomicU64::new(0),
             segments: Arc::new(segments),
             is_packing,
+            creating: Mutex::default(),
+            failed_write: Mutex::default(),
         }
     }
 
@@ -175,7 +188,9 @@ impl Layout {
     /// Stores `bytes` durably under `id`. With `replaces`, there may be an earlier copy.
     pub fn write(&self, id: ChunkId, bytes: &Bytes, replaces: bool) -> Result<(), DiskError> {
         if self.goes_to_segment(bytes.len()) {
-            self.segments.put(id, bytes)?;
+            self.segments
+                .put(id, bytes)
+                .map_err(|trouble| self.segment_failed(trouble))?;
             return if replaces {
                 self.remove_file(id)
             } else {
@@ -216,14 +231,73 @@ impl Layout {
     /// Stores `bytes` durably as the file `name` in `dir`, replacing an existing file. After an
     /// error other than `Sync`, nothing has changed.
     pub fn replace(&self, dir: &Path, name: &str, bytes: &[u8]) -> Result<(), DiskError> {
+        let path = dir.join(name);
+        let mut written = self.write_file(&path, bytes);
+        // Cleaners remove empty directories. Without the stamp, the disk is no longer mounted.
+        if matches!(&written, Err(DiskError::Io(error)) if error.kind() == ErrorKind::NotFound)
+            && self.disk.exists(&self.root.join(crate::stamp::NAME))
+        {
+            written = self
+                .create_again(dir)
+                .and_then(|()| self.write_file(&path, bytes));
+        }
+        written.map_err(|trouble| self.note_failure(dir, bytes.len(), trouble))
+    }
+
+    /// Writes a file with the length and in the directory of the last one that has failed. A disk
+    /// can accept its stamp, and still refuse every chunk.
+    pub fn repeat_failed_write(&self) -> Result<(), DiskError> {
+        let Some((dir, length)) = self.failed_write.lock().take() else {
+            return Ok(());
+        };
+        match self.replace(&dir, PROBE, &vec![0; length]) {
+            Ok(()) => self.disk.remove(&dir.join(PROBE)).map_err(DiskError::Io),
+            Err(DiskError::Io(error)) if disk::is_full(&error) => Ok(()),
+            failed => failed,
+        }
+    }
+
+    /// Records a failed put into a segment for [`Self::repeat_failed_write`].
+    pub fn segment_failed(&self, trouble: DiskError) -> DiskError {
+        self.note_failure(
+            &self.root.join(SEGMENTS),
+            self.segments.max_chunk_bytes(),
+            trouble,
+        )
+    }
+
+    /// Returns the error with the path.
+    fn note_failure(&self, dir: &Path, length: usize, trouble: DiskError) -> DiskError {
+        match trouble {
+            DiskError::Io(error) if !disk::is_full(&error) && !disk::is_shortage(&error) => {
+                *self.failed_write.lock() = Some((dir.into(), length));
+                let text = format!("writing to {}: {error}", dir.display());
+                DiskError::Io(io::Error::new(error.kind(), text))
+            }
+            other => other,
+        }
+    }
+
+    fn create_again(&self, dir: &Path) -> Result<(), DiskError> {
+        let _alone = self.creating.lock();
+        for path in [dir, &self.chunks(), &self.temporary_dir()] {
+            self.disk.create_dir_all(path).map_err(DiskError::Io)?;
+        }
+        self.sync_dir(&self.chunks())?;
+        self.sync_dir(&self.root)
+    }
+
+    fn write_file(&self, path: &Path, bytes: &[u8]) -> Result<(), DiskError> {
         let number = self.temporaries.fetch_add(1, Ordering::Relaxed);
         let temporary = self
             .temporary_dir()
             .join(format!("{:016x}-{number}", self.start_id));
-        let written = disk::durable::write(&*self.disk, &temporary, &dir.join(name), bytes);
+        let written = disk::durable::write(&*self.disk, &temporary, path, bytes);
         if written.is_err() {
             let _ = self.disk.remove(&temporary); // The next start removes it otherwise.
         }
+        // Another put may have just created the directory, whose name is not durable yet.
+        drop(self.creating.lock());
         written
     }
 

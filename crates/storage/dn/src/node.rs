@@ -36,6 +36,7 @@ use tokio::sync::{Mutex, OwnedMutexGuard, OwnedSemaphorePermit, Semaphore, onesh
 use crate::blocks::{BLOCK_BYTES, Blocks, Verified, VerifiedPart};
 use crate::budget::{Budget, Share};
 use crate::error::OpenError;
+use crate::free_space::Purpose;
 use crate::segments::SegmentSizes;
 use crate::store::{Callback, FilesStore};
 
@@ -100,6 +101,7 @@ pub struct Node {
     shared: Arc<Shared>,
     /// Whether the caller's requests should not delay those of others.
     is_background: bool,
+    purpose: Purpose,
     /// The generation of the caller's metadata, if it is known.
     generation: Option<u64>,
     /// The directory that the caller expects, if it is known.
@@ -175,6 +177,7 @@ impl Node {
             Ok(Self {
                 shared: Arc::new(shared),
                 is_background: false,
+                purpose: Purpose::Objects,
                 generation: None,
                 directory: None,
                 peers: None,
@@ -210,6 +213,14 @@ impl Node {
     pub fn in_background(self) -> Self {
         Self {
             is_background: true,
+            ..self
+        }
+    }
+
+    /// Returns the same node, for a caller whose puts may use the reserve of the disk.
+    pub fn for_backups(self) -> Self {
+        Self {
+            purpose: Purpose::Backups,
             ..self
         }
     }
@@ -252,6 +263,16 @@ impl Node {
     /// Returns the error of the last check of the device, if it failed (see [`crate::device`]).
     pub fn disk_failure(&self) -> Option<String> {
         self.shared.store.device().failure()
+    }
+
+    /// Returns whether the node takes no writes.
+    pub fn is_read_only(&self) -> bool {
+        self.shared.store.poison().reason().is_some()
+    }
+
+    /// Returns the age of the oldest operation on the disk that has not ended.
+    pub fn disk_wait(&self) -> Duration {
+        self.shared.jobs.oldest()
     }
 
     /// Starts a check of the device if one is due. Does not wait for it, because the disk may be
@@ -301,10 +322,11 @@ impl Node {
         }
 
         let blocks = self.shared.blocks.get(id, crc);
+        let purpose = self.purpose;
         self.job(move |store| {
             let _until_done = (turn, share);
             store.obey(generation)?;
-            let stored = store.put(id, &bytes)?;
+            let stored = store.put(id, &bytes, purpose)?;
             blocks.inspect(|known| store.save_blocks(id, known));
             Ok(stored)
         })

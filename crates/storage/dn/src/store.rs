@@ -37,7 +37,7 @@ use parking_lot::Mutex;
 use crate::blocks::Verified;
 use crate::device::Device;
 use crate::error::{DiskError, OpenError};
-use crate::free_space::FreeSpace;
+use crate::free_space::{FreeSpace, Purpose};
 use crate::id_map::IdMap;
 use crate::layout::{ChunkRead, Layout};
 use crate::poison::Poison;
@@ -176,6 +176,7 @@ impl FilesStore {
             match self.identity() {
                 Ok(identity) if is_writable => self
                     .write_stamp(&identity)
+                    .and_then(|()| self.layout.repeat_failed_write())
                     .or_else(|trouble| self.poison_or(trouble)),
                 _ => Ok(()),
             }
@@ -232,17 +233,17 @@ impl FilesStore {
     }
 
     /// Stores `bytes` durably under `id`. The caller has compared them with their CRC-32C.
-    pub fn put(&self, id: ChunkId, bytes: &Bytes) -> Result<Stored, ChunkError> {
+    pub fn put(&self, id: ChunkId, bytes: &Bytes, purpose: Purpose) -> Result<Stored, ChunkError> {
         let identity = self.identity()?;
         self.poison.check()?;
         let is_listed = self.is_listed(&id);
         let present = is_listed && self.compare(id, bytes)?;
         if !present {
-            let _room = self
-                .room
-                .admit(bytes.len() as u64, self.clock.monotonic(), || {
-                    self.disk.space(self.layout.root())
-                })?;
+            let _room =
+                self.room
+                    .admit(bytes.len() as u64, purpose, self.clock.monotonic(), || {
+                        self.disk.space(self.layout.root())
+                    })?;
             self.layout
                 .write(id, bytes, is_listed)
                 .map_err(|trouble| self.poison_if_sync_failed(trouble))?;
@@ -271,6 +272,7 @@ impl FilesStore {
     pub fn begin_put(self: &Arc<Self>, id: ChunkId, bytes: &Bytes, done: Callback<Stored>) {
         let store = self.clone();
         let written = move |written: Result<(), DiskError>| {
+            let written = written.map_err(|trouble| store.layout.segment_failed(trouble));
             let written = written.map_err(|trouble| store.poison_if_sync_failed(trouble));
             done(written.and_then(|()| {
                 store.device.forget(&id);

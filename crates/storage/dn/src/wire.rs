@@ -13,8 +13,8 @@ use api::ChunkError;
 use api::chunk_store::CHUNK_TIMEOUT;
 use api::pages::Gathered;
 use api::routes::{
-    HEADER_CRC, HEADER_ERROR, MEDIA_RECORD, QUERY_BACKGROUND, QUERY_BOOT, QUERY_GENERATION,
-    QUERY_INCARNATION,
+    HEADER_CRC, HEADER_ERROR, MEDIA_RECORD, QUERY_BACKGROUND, QUERY_BACKUP, QUERY_BOOT,
+    QUERY_GENERATION, QUERY_INCARNATION,
 };
 use axum::Json;
 use axum::body::Body;
@@ -225,7 +225,10 @@ impl FromRequestParts<Node> for NodeForCaller {
             .get(QUERY_BOOT, "a number: how often the directory was opened")?
             .unwrap_or(0);
         let directory = incarnation.map(|incarnation| Directory { incarnation, boot });
-        let node = node.for_caller(generation, directory);
+        let mut node = node.for_caller(generation, directory);
+        if let Some(1..) = query.get::<u8>(QUERY_BACKUP, "1 for a put of a backup")? {
+            node = node.for_backups();
+        }
         let is_background = query.get::<u8>(QUERY_BACKGROUND, "1 for a request that can wait")?;
         Ok(Self(match is_background {
             Some(1..) => node.in_background(),

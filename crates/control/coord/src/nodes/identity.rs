@@ -14,10 +14,9 @@
 //! Stamps and witnesses are written by a task for each node, because its disk may hang.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use api::admin::WrongDirectory;
-use api::chunk_store::{NodeIdentity, Restamp};
+use api::chunk_store::{HUNG_DISK, NodeIdentity, Restamp};
 use api::{ChunkStore, NodeStatus};
 use domain::record::ClusterRow;
 use domain::registry::{self, LossCause, NodeRow, Recognition, Witness};
@@ -26,10 +25,6 @@ use meta::{Command, Reply};
 
 use crate::core::Core;
 use crate::core::probes::PROBE_TIMEOUT;
-
-/// A node whose oldest disk job is older than this has a disk that hangs. A job can need
-/// several syncs, and a slow disk takes two seconds for each.
-const HUNG_DISK: Duration = Duration::from_secs(8);
 
 /// A node as the registry has it, and its cluster.
 #[derive(Clone, Debug)]

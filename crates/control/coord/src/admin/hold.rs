@@ -66,6 +66,7 @@ pub(crate) async fn release(core: &Core, force: bool) -> Result<HoldAudit, Admin
     if let Some(why) = objection(&report, hold, force) {
         return Err(AdminError::Conflict(why));
     }
+    core.audits.lock().hold_ended = core.clock.monotonic();
     let released = core
         .propose_in_term(Command::HoldDeletes { reason: None })
         .await;

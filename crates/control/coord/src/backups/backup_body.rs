@@ -23,12 +23,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use api::{MetaError, disk};
+use api::{ChunkStore, MetaError, disk};
 use bootstrap::BackupKey;
 use bootstrap::backup_key::{OVERHEAD_BYTES, PieceId};
 use bytes::{Bytes, BytesMut};
 use consensus::snapshot::Stream;
-use datapath::{LateAck, Nodes, WriteRequest};
+use datapath::{Connect, LateAck, Nodes, WriteRequest};
 use domain::backup::BackupInfo;
 use domain::change::{
     Change, NewBody, Outcome, PutBackup, Renewal, Session, WrittenChunk, WrittenUnits,
@@ -36,7 +36,7 @@ use domain::change::{
 use domain::level::SCALE_LEVEL;
 use domain::record::{BodyKind, ChunkRef};
 use domain::registry::{NodeRow, NodeState};
-use domain::view::ClusterView;
+use domain::view::{ClusterView, NodeView};
 use domain::{ChunkId, ClassId, Crc32c, LogPosition, NodeId, codec, quorum};
 use meta::{Command, Reply, query};
 use tokio::sync::{mpsc, watch};
@@ -132,6 +132,15 @@ impl Pieces {
     }
 }
 
+/// Lets all puts use the reserves of the disks.
+struct ForBackups(Arc<dyn Connect>);
+
+impl Connect for ForBackups {
+    fn connect(&self, node: &NodeView) -> Arc<dyn ChunkStore> {
+        self.0.connect_for_backups(node)
+    }
+}
+
 /// A backup, or pieces of the log, that are being written.
 pub(super) struct Upload<'a> {
     core: &'a Core,
@@ -155,7 +164,7 @@ impl<'a> Upload<'a> {
         Ok(Self {
             core,
             copies,
-            nodes: Nodes::new(views, core.connect.clone()),
+            nodes: Nodes::new(views, Arc::new(ForBackups(core.connect.clone()))),
             view,
             lease: open_lease(core).await?,
             request: 0,

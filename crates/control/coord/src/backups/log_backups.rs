@@ -66,7 +66,7 @@ pub(super) fn next_entry(core: &Core, tables: &dyn Tables) -> Result<Option<u64>
 }
 
 /// Sends the changes that the nodes lack now.
-pub(super) async fn flush(core: &Core) -> Result<(), MetaError> {
+pub(crate) async fn flush(core: &Core) -> Result<(), MetaError> {
     round(core, &core.group.hold_log(), true).await
 }
 

@@ -16,7 +16,8 @@
 //!
 //! **Guarantee:** the chunks of the newest backup on the nodes exist, and so do those of all
 //! objects in it. For the latter, garbage is kept until a later backup is complete
-//! ([`limit_garbage`]). While a node is short of room, deletes come first.
+//! ([`limit_garbage`]). Backups may use the reserve of a full disk. Deletes come first only if the
+//! backup fails even so.
 //!
 //! **Cost:** up to four backups, with three copies each: two that are listed, one that is garbage,
 //! and one that is being written. The log since the older one is about as long as one more. A full
@@ -33,7 +34,7 @@
 //! backups replace both listed ones.
 //!
 //! **Limits:** changes since the last piece of the log are lost. If fewer than half of the copies
-//! can be written, there is no new backup, and garbage accumulates until a node is short of room.
+//! can be written, there is no new backup, and garbage accumulates until a node is full.
 //!
 //! **After a restore**, the nodes may list backups with later changes than the restored one. They
 //! stay in the lists while deletes are on hold, so that the operator can still choose them.

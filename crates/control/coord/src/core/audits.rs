@@ -15,6 +15,8 @@ pub(crate) struct Audits {
     pub attempts: BTreeMap<NodeId, Attempt>,
     /// Files without a record.
     pub first_seen: FirstSeen,
+    /// Monotonic time at which this coordinator has last released a hold on deletes.
+    pub hold_ended: Duration,
 }
 
 impl Audits {

@@ -424,15 +424,20 @@ impl Core {
         self.view.borrow().nodes.len().div_ceil(4).max(1)
     }
 
-    /// Returns whether a node that is up has less than twice its reserve left. Then no garbage is
-    /// kept for later.
+    /// Returns whether a node that is up has less than twice its reserve left. Then garbage is kept
+    /// only until the next backup.
     pub fn is_short_of_room(&self) -> bool {
+        self.any_node(api::NodeStatus::is_short_of_room)
+    }
+
+    /// Returns whether a node that is up has such a status.
+    pub fn any_node(&self, holds: fn(&api::NodeStatus) -> bool) -> bool {
         let probes = self.probes.lock();
         let up = probes
             .values()
             .filter(|probe| probe.health == Some(Health::Up));
         let mut statuses = up.filter_map(|probe| probe.status.as_ref());
-        statuses.any(api::NodeStatus::is_short_of_room)
+        statuses.any(holds)
     }
 
     /// Returns whether a member would accept puts as the leader, as far as that is known.

@@ -17,7 +17,7 @@ use meta::query::{self, TrashedBody};
 use meta::{Command, Reply, keys};
 use tokio::task::JoinSet;
 
-use crate::backups::node_backups;
+use crate::backups::{log_backups, node_backups};
 use crate::core::Core;
 use crate::deletion::delete_protocol::pass_barrier;
 use crate::deletion::references::References;
@@ -35,18 +35,14 @@ const PASS_BODIES: usize = 4096;
 /// The most references that are given back in one log entry, roughly.
 const ENTRY_REFERENCES: u64 = 4096;
 
+/// The largest log index: a `LogPosition` has 48 bits for it.
+const END_OF_LOG: u64 = u64::MAX >> 16;
+
 /// Collects garbage until it is dropped.
 pub(crate) async fn run(core: Arc<Core>) {
     let mut collector = Collector::default();
     loop {
-        // The largest log index: a `LogPosition` has 48 bits for it.
-        let until = if core.is_short_of_room() {
-            u64::MAX >> 16
-        } else {
-            let old = core.old_entry();
-            old.map_or(0, |old| node_backups::limit_garbage(&core, old) + 1)
-        };
-        let more = collector.step(&core, until).await;
+        let more = collector.step(&core, deletable_before(&core)).await;
         if !matches!(more, Ok(true)) {
             tokio::time::sleep(core.settings.gc_every).await;
         }
@@ -54,12 +50,36 @@ pub(crate) async fn run(core: Arc<Core>) {
     }
 }
 
+/// Returns the log index before which garbage may be deleted now.
+fn deletable_before(core: &Core) -> u64 {
+    // Then the backup may be waiting for the room that only deletes can free.
+    if core.any_node(api::NodeStatus::is_full) && core.backups.error_on_nodes().is_some() {
+        return END_OF_LOG;
+    }
+    let old = if core.is_short_of_room() {
+        Some(END_OF_LOG - 1)
+    } else {
+        core.old_entry()
+    };
+    old.map_or(0, |old| node_backups::limit_garbage(core, old) + 1)
+}
+
 /// Collects all garbage of any age, and returns when it is deleted.
 pub(crate) async fn all(core: &Arc<Core>) -> Result<(), MetaError> {
     // Bodies that were removed before this call can be emptied once all floors have passed it.
     pass_barrier(core).await?;
+    let mut until = END_OF_LOG;
+    if !core.settings.node_backups.is_zero() {
+        // Until the backup has a rewrite, a restore needs the old copies.
+        while empty_trash(core).await? {}
+        until = core.read().await?.index() + 1;
+        if let Err(error) = log_backups::flush(core).await {
+            tracing::warn!(%error, "deleting garbage although the log could not be backed up");
+        }
+    }
+
     let mut collector = Collector::default();
-    while collector.step(core, u64::MAX >> 16).await? {
+    while collector.step(core, until).await? {
         collector.finish().await?;
     }
     collector.finish().await

@@ -391,15 +391,26 @@ async fn compare(
         forget_unrecorded(core, node, first);
         return Ok((found, Unrecorded::new()));
     }
-    let delay = if core.is_short_of_room() {
-        Duration::ZERO
-    } else {
-        core.settings.sweep_delay
-    };
+    let delay = sweep_delay(core);
     let now = core.clock.monotonic();
     let mut audits = core.audits.lock();
     let due = audits.first_seen.due((node, first), unrecorded, now, delay);
     Ok((found, due))
+}
+
+/// Returns how long a file must have been without a record before it is deleted.
+fn sweep_delay(core: &Core) -> Duration {
+    // After a recovery, such files can be objects that an old data directory would bring back. A
+    // new leader does not know when the hold has ended.
+    let usual = core.settings.sweep_delay;
+    let hold_ended = core.audits.lock().hold_ended;
+    let since = hold_ended.max(*core.leads_since.lock());
+    let is_recent = core.view.borrow().generation > 1 && core.clock.monotonic() < since + usual;
+    if core.is_short_of_room() && !is_recent {
+        Duration::ZERO
+    } else {
+        usual
+    }
 }
 
 /// Returns the chunks and shards with these bytes that an object or a backup needs.

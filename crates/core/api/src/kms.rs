@@ -73,6 +73,9 @@ pub enum KeyChange {
         /// The root.
         root: Root,
     },
+    /// Continues without the versions of keys whose master key is lost.
+    #[serde(rename = "give-up")]
+    GiveUp {},
 }
 
 /// The version of a key whose objects are listed.

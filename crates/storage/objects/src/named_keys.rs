@@ -13,13 +13,13 @@ use domain::BucketName;
 use domain::change::{Change, Refusal};
 use domain::config::{MAX_CHANGED_ROWS, Value};
 use domain::encryption::{
-    BucketEncryption, Cipher, ClientKey, DEFAULT_KEY, Encryption, Envelope, Parent,
+    BucketEncryption, Cipher, ClientKey, DEFAULT_KEY, Encryption, Envelope, Parent, key_path,
 };
 use domain::secret::is_key_name;
 use domain::version::Versioning;
 use futures_util::future::BoxFuture;
 
-use crate::encryption::{KeyError, KeySettings, Keyring, KnownKeys};
+use crate::encryption::{KeyError, KeySettings, Keyring, KnownKeys, PeerKeys, is_wrapped};
 use crate::error::ObjectError;
 use crate::service::Objects;
 
@@ -53,6 +53,16 @@ impl Objects {
         })
     }
 
+    /// Returns the named keys as they were last read.
+    pub fn known_keyring(&self) -> Option<Arc<Keyring>> {
+        Some(self.inner.keys.lock().as_ref()?.keyring.clone())
+    }
+
+    /// Sets what is known about the master keys of the other servers.
+    pub fn set_peer_keys(&self, peers: PeerKeys) {
+        *self.inner.peer_keys.lock() = peers;
+    }
+
     /// Keeps the keys up to date for [`Self::not_ready`], until it is dropped.
     pub fn follow_named_keys(&self) -> BoxFuture<'static, ()> {
         let objects = self.clone();
@@ -76,6 +86,14 @@ impl Objects {
         change: &'a KeyChange,
     ) -> BoxFuture<'a, Result<Arc<Keyring>, ObjectError>> {
         Box::pin(async move {
+            let has_more = self.inner.peer_keys.lock().has_more.clone();
+            if let (KeyChange::GiveUp {}, Some(server)) = (change, has_more) {
+                let text = format!(
+                    "{server} has a master key that this server lacks; give all servers the \
+                     same keys first"
+                );
+                return Err(KeyError::Refused(text).into());
+            }
             self.change_rows(&|keyring, settings| rows_of(change, keyring, settings))
                 .await
         })
@@ -85,10 +103,16 @@ impl Objects {
         let settings = self.key_settings()?;
         for _ in 0..ATTEMPTS {
             let keyring = self.keyring(true).await?;
-            if self
-                .write_rows(keyring.revision, &plan(&keyring, settings)?)
-                .await?
+            let rows = plan(&keyring, settings)?;
+            let lacks_first = self.inner.peer_keys.lock().lacks_first.clone();
+            if let Some(server) = lacks_first
+                && rows.iter().any(|(_, value)| is_wrapped(value))
             {
+                return Err(ObjectError::NotReady(format!(
+                    "{server} lacks the master key of this server; give all servers the same keys"
+                )));
+            }
+            if self.write_rows(keyring.revision, &rows).await? {
                 return self.keyring(true).await;
             }
         }
@@ -275,7 +299,8 @@ fn rows_of(
         }
         // A new key has the root of the newest one, until an operator changes that for all.
         let versions = keyring.keys.values().flat_map(|key| key.versions.values());
-        let newest = versions.max_by_key(|version| version.created_ms);
+        let usable = versions.filter(|version| !version.is_given_up());
+        let newest = usable.max_by_key(|version| version.created_ms);
         let root = newest.map_or(settings.root(), |version| version.root);
         Ok(vec![settings.version_row(
             (name, number),
@@ -301,6 +326,7 @@ fn rows_of(
                 matches!(change, KeyChange::Disable { .. }),
             )])
         }
+        KeyChange::GiveUp {} => rows_without_master_key(keyring, settings),
         KeyChange::Rewrap { root } => {
             let mut rows = Vec::new();
             for (name, key) in &keyring.keys {
@@ -318,4 +344,30 @@ fn rows_of(
             Ok(rows)
         }
     }
+}
+
+/// Marks the versions whose master key is missing, and adds versions for new objects.
+fn rows_without_master_key(
+    keyring: &Keyring,
+    settings: &KeySettings,
+) -> Result<Vec<(String, Value)>, KeyError> {
+    let mut rows = Vec::new();
+    for (name, key) in &keyring.keys {
+        // This row comes first, so that a change that is interrupted can be repeated.
+        if let Some((number, newest)) = key.versions.last_key_value()
+            && newest.lacks_master_key()
+        {
+            rows.push(settings.version_row(
+                (name, number + 1),
+                settings.draw(),
+                settings.root(),
+            )?);
+        }
+        let lost = key
+            .versions
+            .iter()
+            .filter(|(_, version)| version.lacks_master_key());
+        rows.extend(lost.map(|(number, version)| (key_path(name, *number), version.given_up())));
+    }
+    Ok(rows)
 }

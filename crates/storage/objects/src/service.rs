@@ -21,7 +21,7 @@ use futures_util::future::BoxFuture;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 
-use crate::encryption::{KeySettings, KnownKeys};
+use crate::encryption::{KeySettings, KnownKeys, PeerKeys};
 use crate::error::ObjectError;
 use crate::follow;
 use crate::full_buckets::FullBuckets;
@@ -134,6 +134,7 @@ pub(crate) struct Inner {
     /// The level that the metadata is known to have.
     level: AtomicU32,
     pub keys: parking_lot::Mutex<Option<KnownKeys>>,
+    pub peer_keys: parking_lot::Mutex<PeerKeys>,
     /// The newest version of the keys in a reply. The view can be older.
     pub newest_keys: parking_lot::Mutex<KeysVersion>,
     view: watch::Receiver<Arc<ClusterView>>,
@@ -193,6 +194,7 @@ impl Objects {
             forged: AtomicU64::new(0),
             level: AtomicU32::new(0),
             keys: parking_lot::Mutex::default(),
+            peer_keys: parking_lot::Mutex::default(),
             newest_keys: parking_lot::Mutex::default(),
             view,
             _background: background,

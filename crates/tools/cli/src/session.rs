@@ -285,6 +285,9 @@ impl Session<'_> {
 
     /// Returns a client for the endpoints of the admin API that gateways serve.
     pub(crate) fn gateway_admin(&self) -> Result<HttpAdmin> {
+        if self.store.admin.is_some() {
+            return self.admin();
+        }
         admin_client(Found {
             admin: None,
             ..self.found()?

@@ -24,6 +24,10 @@ const MIN_MASTER_BYTES: usize = 32;
 const GIVEN_UP: &str = "the store was recovered without its cluster secret; if you find that, set \
     KVFS_OLD_CLUSTER_SECRET";
 
+/// The reason for a version that `kvfs kms give-up` has given up.
+const MASTER_GIVEN_UP: &str =
+    "its master key was given up; if you find that, add it to the MASTER_KEY_FILE";
+
 /// What a gateway needs to encrypt.
 #[derive(Clone)]
 pub struct KeySettings {
@@ -112,6 +116,15 @@ impl MasterKeys {
     }
 }
 
+/// How the master keys of the other servers differ from those of this one.
+#[derive(Clone, Debug, Default)]
+pub struct PeerKeys {
+    /// A server that lacks the first key of this one.
+    pub lacks_first: Option<String>,
+    /// A server with a key that this one lacks.
+    pub has_more: Option<String>,
+}
+
 /// Why a key cannot be used.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum KeyError {
@@ -163,12 +176,36 @@ pub struct Version {
     pub root: Root,
     /// Its bytes, or why they cannot be opened.
     pub bytes: Result<[u8; 32], &'static str>,
+    /// See [`Document::wrapped`].
+    wrapped: Option<String>,
 }
 
 impl Version {
     /// Returns why it cannot be opened, unless an operator has accepted that.
     pub fn problem(&self) -> Option<&'static str> {
-        self.bytes.err().filter(|why| *why != GIVEN_UP)
+        self.bytes
+            .err()
+            .filter(|why| ![GIVEN_UP, MASTER_GIVEN_UP].contains(why))
+    }
+
+    /// Returns whether its master key is missing, and no operator has accepted that.
+    pub fn lacks_master_key(&self) -> bool {
+        self.root == Root::File && self.problem().is_some()
+    }
+
+    /// Returns whether its master key is missing, and an operator has accepted that.
+    pub fn is_given_up(&self) -> bool {
+        self.bytes == Err(MASTER_GIVEN_UP)
+    }
+
+    /// Returns its row with the mark of a lost master key. That key would still open it.
+    pub(crate) fn given_up(&self) -> Value {
+        let document = Document {
+            lost: true,
+            wrapped: self.wrapped.clone(),
+            ..Document::default()
+        };
+        document.into_value(None)
     }
 }
 
@@ -178,6 +215,9 @@ impl Version {
 struct Document {
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     disabled: bool,
+    /// Whether an operator has accepted the loss of its root.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    lost: bool,
     /// With a master key as the root: a salt, and the key as a body of one packet, in hex.
     #[serde(skip_serializing_if = "Option::is_none")]
     wrapped: Option<String>,
@@ -200,8 +240,12 @@ impl Keyring {
                 key.is_disabled = document.disabled;
                 continue;
             };
-            let (root, bytes) = match document.wrapped {
-                Some(wrapped) => (Root::File, unwrap(&wrapped, masters)),
+            let (root, bytes) = match &document.wrapped {
+                Some(wrapped) if document.lost => (
+                    Root::File,
+                    unwrap(wrapped, masters).or(Err(MASTER_GIVEN_UP)),
+                ),
+                Some(wrapped) => (Root::File, unwrap(wrapped, masters)),
                 None => {
                     let bytes = value.secret.and_then(|it| it.try_into().ok());
                     let why = if value.document == domain::config::LOST_KEY {
@@ -218,6 +262,7 @@ impl Keyring {
                     created_ms,
                     root,
                     bytes,
+                    wrapped: document.wrapped,
                 },
             );
         }
@@ -244,6 +289,19 @@ impl Keyring {
             .bytes
             .map_err(|why| KeyError::Locked(name.into(), why))?;
         Ok((*number, bytes))
+    }
+
+    /// Returns the versions of enabled keys for which `holds` is true, such as `default/1`.
+    pub fn versions_where(&self, holds: fn(&Version) -> bool) -> Vec<String> {
+        let enabled = self.keys.iter().filter(|(_, key)| !key.is_disabled);
+        let found = enabled.flat_map(|(name, key)| {
+            let versions = key
+                .versions
+                .iter()
+                .filter(move |(_, version)| holds(version));
+            versions.map(move |(number, _)| format!("{name}/{number}"))
+        });
+        found.collect()
     }
 
     /// Returns the error of the first enabled key that cannot be opened.
@@ -302,10 +360,16 @@ impl KeySettings {
     pub(crate) fn state_row(name: &str, disabled: bool) -> (String, Value) {
         let document = Document {
             disabled,
-            wrapped: None,
+            ..Document::default()
         };
         (format!("kms/{name}"), document.into_value(None))
     }
+}
+
+/// Returns whether a master key has encrypted this row.
+pub(crate) fn is_wrapped(value: &Value) -> bool {
+    let document = serde_json::from_slice::<Document>(&value.document);
+    document.is_ok_and(|document| document.wrapped.is_some())
 }
 
 impl Document {

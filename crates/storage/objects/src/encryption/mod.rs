@@ -17,6 +17,7 @@ mod known;
 mod streams;
 
 pub use cipher::BodyKey;
-pub use keyring::{KeyError, KeySettings, Keyring, MasterKeys, NamedKey, Version};
+pub(crate) use keyring::is_wrapped;
+pub use keyring::{KeyError, KeySettings, Keyring, MasterKeys, NamedKey, PeerKeys, Version};
 pub(crate) use known::KnownKeys;
 pub(crate) use streams::{decrypt, encrypt, plan};

@@ -56,6 +56,8 @@ pub enum Kms {
         #[arg(long)]
         root: NewRoot,
     },
+    /// Continue without a lost master key. Its objects stay unreadable until you find it.
+    GiveUp,
 }
 
 /// A root in an argument.
@@ -78,6 +80,7 @@ impl Kms {
                 let usage = session.admin()?.query(&KEY_USAGE, &which).await?;
                 return session.show(&usage, |out, usage| show_usage(out, usage));
             }
+            Self::GiveUp => Some(KeyChange::GiveUp {}),
             Self::Create { name } => Some(KeyChange::Create { name }),
             Self::Rotate { name } => Some(KeyChange::Rotate { name }),
             Self::Disable { name } => Some(KeyChange::Disable { name }),

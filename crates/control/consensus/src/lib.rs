@@ -88,7 +88,7 @@ pub use log::holds::LogHold;
 pub use raft::{Alone, LOST_CHANGES, Leadership, Transport, Unreachable};
 pub use recovery::{
     Merge, Replayed, Restore, RestoreError, Restored, recover, replay, restore, restore_with,
-    temporary_backup,
+    restored_at_ms, temporary_backup,
 };
 pub use runtime::seed_elections;
 pub use settings::{Settings, Timers};

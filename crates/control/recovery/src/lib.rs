@@ -7,6 +7,7 @@
 
 mod backups;
 mod candidate;
+pub mod changes;
 pub mod losses;
 
 pub use backups::{Backups, DataNode, LoadedBackup, describe};

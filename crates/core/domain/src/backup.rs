@@ -19,7 +19,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::codec::{self, CodecError};
 use crate::record::ChunkRef;
-use crate::{Crc32c, LogPosition};
+use crate::{Crc32c, Incarnation, LogPosition};
 
 /// Number of backups that are kept.
 pub const KEPT_BACKUPS: usize = 2;
@@ -179,6 +179,15 @@ impl LogHead {
                 && (self.since..=newest.last).contains(&(backup.index + 1))
         })
     }
+}
+
+/// The record of a recovery, for the servers of the generation that it has replaced.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Succession {
+    /// The recovery has kept or given up the changes until this wall clock, in milliseconds.
+    pub cutoff_ms: u64,
+    /// The disks of the server that has recovered.
+    pub disks: Vec<Incarnation>,
 }
 
 /// Encodes the list that nodes store.

@@ -450,6 +450,36 @@ impl Command {
         }
     }
 
+    /// Returns whether it changes objects, buckets or rights, so that a user would miss it.
+    pub fn is_user_change(&self) -> bool {
+        match self.change() {
+            Some(change) => !matches!(
+                change,
+                Change::BeginBody { .. }
+                    | Change::Append { .. }
+                    | Change::Abort { .. }
+                    | Change::Confirm { .. }
+                    | Change::Report { .. }
+                    | Change::PutBackup(_)
+                    | Change::PutBackupLog { .. }
+                    | Change::Rewrite(_)
+                    | Change::Convert { .. }
+            ),
+            None => matches!(
+                self,
+                Self::PutUrlKey { .. }
+                    | Self::RemoveUrlKey { .. }
+                    | Self::PutCredential { .. }
+                    | Self::RemoveCredential { .. }
+                    | Self::SetBucketPolicy { .. }
+                    | Self::SetConfig { .. }
+                    | Self::SetQuota { .. }
+                    | Self::SetBucketLimit { .. }
+                    | Self::SetFeed { .. }
+            ),
+        }
+    }
+
     /// Returns the change, if a gateway has requested this command.
     pub fn change(&self) -> Option<&Change> {
         match self {

@@ -45,6 +45,9 @@ pub const BACKUPS: &[u8] = b"backups";
 /// Key of the backups from which the tables were restored.
 pub const ANCESTORS: &[u8] = b"ancestors";
 
+/// Key of the recoveries that have led to the tables.
+pub const SUCCESSIONS: &[u8] = b"successions";
+
 /// The key of the end of the log in the backups, in the same table.
 pub const LOG_HEAD: &[u8] = b"backup-log";
 /// The prefix of the pieces of that log.

@@ -7,8 +7,12 @@
 
 use std::collections::BTreeMap;
 
+use domain::backup::Succession;
 use domain::record::ClusterRow;
 use domain::{LogPosition, codec};
+
+use serde::Serialize;
+use serde::de::DeserializeOwned;
 
 use crate::keys;
 use crate::machine::{self, CommandError, Machine};
@@ -54,13 +58,37 @@ pub fn add_ancestor(
     generation: u64,
     index: u64,
 ) -> Result<(), StorageError> {
-    let mut all = ancestors(&*tables)?;
-    all.insert(generation, index);
+    remember(tables, keys::ANCESTORS, generation, index)
+}
+
+/// Returns the recoveries that have led to these tables, by the generation that each has replaced.
+pub fn successions(tables: &dyn Tables) -> Result<BTreeMap<u64, Succession>, StorageError> {
+    Ok(machine::get(tables, Table::Cluster, keys::SUCCESSIONS)?.unwrap_or_default())
+}
+
+/// Records a recovery. No command reads this row either.
+pub fn add_succession(
+    tables: &mut dyn TablesMut,
+    generation: u64,
+    succession: Succession,
+) -> Result<(), StorageError> {
+    remember(tables, keys::SUCCESSIONS, generation, succession)
+}
+
+fn remember<T: Serialize + DeserializeOwned>(
+    tables: &mut dyn TablesMut,
+    key: &[u8],
+    generation: u64,
+    value: T,
+) -> Result<(), StorageError> {
+    let mut all: BTreeMap<u64, T> =
+        machine::get(&*tables, Table::Cluster, key)?.unwrap_or_default();
+    all.insert(generation, value);
     if all.len() > MAX_ANCESTORS {
         all.pop_first();
     }
     tables
-        .put(Table::Cluster, keys::ANCESTORS, &codec::encode(&all))
+        .put(Table::Cluster, key, &codec::encode(&all))
         .map(drop)
 }
 

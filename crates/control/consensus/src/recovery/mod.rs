@@ -9,4 +9,6 @@ mod restore;
 pub use merge::Merge;
 pub use recover::recover;
 pub use replay::{Replayed, replay};
-pub use restore::{Restore, RestoreError, Restored, restore, restore_with, temporary_backup};
+pub use restore::{
+    Restore, RestoreError, Restored, restore, restore_with, restored_at_ms, temporary_backup,
+};

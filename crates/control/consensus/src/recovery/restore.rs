@@ -175,6 +175,11 @@ pub fn temporary_backup(dir: &Path) -> PathBuf {
     dir.join(format!("{NEW_FILE}.backup"))
 }
 
+/// Returns the wall clock at which a restore has begun `generation`, up to 1,024 ms too late.
+pub fn restored_at_ms(generation: u64) -> u64 {
+    YEAR_2020_MS + (generation.saturating_add(1) << 16) / INDEXES_PER_MS
+}
+
 /// Creates and locks the directory.
 fn prepare(dir: &Path, disk: &dyn Disk) -> io::Result<Box<dyn Send + Sync>> {
     disk.create_dir_all(dir)?;

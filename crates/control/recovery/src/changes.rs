@@ -1,0 +1,72 @@
+//! Looks in the log for changes that a backup or a recovery lacks.
+
+use std::io;
+use std::ops::RangeInclusive;
+
+use consensus::Group;
+use meta::{Batch, Command};
+
+/// Entries that are read at once.
+const PAGE: u64 = 256;
+
+/// A log entry.
+#[derive(Clone, Copy, Debug)]
+pub struct Moment {
+    /// Its index.
+    pub index: u64,
+    /// The wall clock of its leader, in milliseconds.
+    pub wall_ms: u64,
+}
+
+/// Returns the last entry in `range` with a change that a user would miss, if the log still has it.
+pub async fn last_change(group: &Group, range: RangeInclusive<u64>) -> io::Result<Option<Moment>> {
+    last_where(group, range, has_change).await
+}
+
+/// Returns the last entry with any command.
+pub async fn last_entry(group: &Group) -> io::Result<Option<Moment>> {
+    last_where(group, 0..=group.end_of_log().1, |_| true).await
+}
+
+/// Returns `false` if the log proves that no user has changed anything after `cutoff_ms`.
+pub async fn has_changed_after(group: &Group, cutoff_ms: u64) -> io::Result<bool> {
+    let decides = |batch: &Batch| batch.now_ms <= cutoff_ms || has_change(batch);
+    let found = last_where(group, 0..=group.end_of_log().1, decides).await?;
+    Ok(found.is_none_or(|entry| entry.wall_ms > cutoff_ms))
+}
+
+fn has_change(batch: &Batch) -> bool {
+    batch.commands.iter().any(Command::is_user_change)
+}
+
+async fn last_where(
+    group: &Group,
+    range: RangeInclusive<u64>,
+    holds: impl Fn(&Batch) -> bool,
+) -> io::Result<Option<Moment>> {
+    let first = group.first_entry().max(*range.start()).max(1);
+    let mut end = *range.end();
+    let mut found = None;
+    while found.is_none() && end >= first {
+        let start = end.saturating_sub(PAGE).max(first);
+        let mut next = start;
+        // Long entries fill a read before the end of the page.
+        while next <= end {
+            for entry in group.entries(next..=end).await? {
+                next = entry.index + 1;
+                if entry.commands.is_empty() {
+                    continue;
+                }
+                let batch = Batch::decode(&entry.commands).map_err(io::Error::other)?;
+                if holds(&batch) {
+                    found = Some(Moment {
+                        index: entry.index,
+                        wall_ms: batch.now_ms,
+                    });
+                }
+            }
+        }
+        end = start - 1;
+    }
+    Ok(found)
+}

@@ -7,6 +7,7 @@ pub mod declared;
 mod election;
 mod gateway;
 mod go_settings;
+mod hanging;
 mod memory;
 mod parts;
 pub mod places;
@@ -36,6 +37,8 @@ pub struct Settings {
     pub ready_file: Option<PathBuf>,
     /// Whether root becomes the owner of the data directory.
     pub drops_root: bool,
+    /// The disks of a server, without those that hang.
+    pub responding_disks: Vec<PathBuf>,
     /// Whether the binary runs under the name `minio`.
     pub is_minio: bool,
     /// The extension for MinIO's clients.

@@ -63,9 +63,9 @@ pub fn check_access(settings: &Settings) -> Result<()> {
     let home = DataDir::real(settings.config.data_dir.clone());
     // Later, a disk that fails takes only its own node down.
     let is_new =
-        !home.server_file().exists() && !settings.config.disks.iter().any(|it| has_label(it));
+        !home.server_file().exists() && !settings.responding_disks.iter().any(|it| has_label(it));
     let mut paths = vec![home.secrets(), home.meta()];
-    paths.extend(settings.config.disks.iter().filter(|_| is_new).cloned());
+    paths.extend(settings.responding_disks.iter().filter(|_| is_new).cloned());
     // A missing disk has an error of its own.
     if !is_on_missing_disk(settings) {
         paths.insert(0, nearest_existing(&home.path).into());
@@ -154,8 +154,7 @@ fn hand_over<'a>(settings: &'a Settings, given: &mut Vec<(&'a Path, u32)>) -> Re
     let home = &settings.config.data_dir;
     // On a disk, the new user creates it, once the start has accepted the disks.
     if !settings
-        .config
-        .disks
+        .responding_disks
         .iter()
         .any(|it| home.parent() == Some(it))
     {
@@ -173,7 +172,7 @@ fn hand_over<'a>(settings: &'a Settings, given: &mut Vec<(&'a Path, u32)>) -> Re
     // It is no reason to stay root if root cannot open a path either.
     let mut needs = needs(settings);
     needs.retain(|(path, access)| !is_denied(path, *access));
-    for path in settings.config.disks.iter().chain([home]) {
+    for path in settings.responding_disks.iter().chain([home]) {
         if is_empty_of_root(path) {
             let former = User::of(path)?;
             chown(path, Some(user.id), Some(user.group))
@@ -201,7 +200,7 @@ fn needs(settings: &Settings) -> Vec<(PathBuf, Access)> {
         .as_ref()
         .and_then(|it| it.group.audit_log.clone());
     let mut written = vec![home.secrets(), home.meta(), home.path.join("nodes")];
-    written.extend(settings.config.disks.iter().map(|it| it.join("kvfs")));
+    written.extend(settings.responding_disks.iter().map(|it| it.join("kvfs")));
 
     // A start as root leaves files here that only root can read.
     let entries = written.iter().flat_map(fs::read_dir).flatten().flatten();
@@ -221,8 +220,7 @@ fn needs(settings: &Settings) -> Vec<(PathBuf, Access)> {
 
     written.extend(
         settings
-            .config
-            .disks
+            .responding_disks
             .iter()
             .filter(|it| !has_label(it))
             .cloned(),
@@ -238,7 +236,7 @@ fn needs(settings: &Settings) -> Vec<(PathBuf, Access)> {
 }
 
 fn is_on_missing_disk(settings: &Settings) -> bool {
-    let mut disks = settings.config.disks.iter();
+    let mut disks = settings.responding_disks.iter();
     disks.any(|it| settings.config.data_dir.parent() == Some(it) && !it.exists())
 }
 

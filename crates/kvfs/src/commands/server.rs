@@ -10,7 +10,7 @@ use anyhow::{Context, Result};
 use bootstrap::settings::Sources;
 use bootstrap::shutdown;
 use server::data_dir::DataDir;
-use server::{Config, Exit, Handle, Peers};
+use server::{Exit, Handle, Peers};
 
 use super::{owner, serve};
 use crate::runtime;
@@ -40,7 +40,7 @@ pub fn run(prepared: Read) -> Result<ExitCode> {
     settings.config.secrets.start_check = Some(Arc::new(settings.inputs.clone()));
     settings.announce();
     if !settings.is_minio {
-        warn_about_folders(&settings.config);
+        warn_about_folders(&settings);
     }
     serve::log_quietly(&resolved);
 
@@ -115,14 +115,19 @@ async fn say_ready(settings: &Settings, handle: &Handle) -> Result<()> {
 }
 
 /// Names the directories that MinIO would have taken for buckets, when a new store finds some.
-fn warn_about_folders(config: &Config) {
+fn warn_about_folders(settings: &Settings) {
+    let config = &settings.config;
     let Peers::Gossip(cluster) = &config.peers else {
         return;
     };
     if DataDir::real(&config.data_dir).server_file().exists() {
         return;
     }
-    let disks: BTreeSet<_> = config.disks.iter().chain([&config.data_dir]).collect();
+    let disks: BTreeSet<_> = settings
+        .responding_disks
+        .iter()
+        .chain([&config.data_dir])
+        .collect();
     for folder in disks.into_iter().flat_map(|it| minio::folders::find(it)) {
         if folder.obstacle.is_none() && cluster.buckets.iter().all(|it| it.0 != folder.name) {
             tracing::warn!(

@@ -15,14 +15,16 @@ use consensus::Identity;
 use minio::launch::{BITNAMI, MINIO_DISKS, ON_DISK};
 use server::data_dir::DataDir;
 
-use crate::settings::parts;
 use crate::settings::role_reader::RoleReader;
+use crate::settings::{hanging, parts};
 
 /// The directories of a server.
 #[derive(Default)]
 pub struct Places {
     pub data_dir: PathBuf,
     pub disks: Vec<PathBuf>,
+    /// Those of the disks that do not hang.
+    pub responding: Vec<PathBuf>,
     /// Facts about them for the status.
     pub notices: Vec<String>,
 }
@@ -132,18 +134,41 @@ impl Given {
         if disks.is_empty() && self.mounts.is_some() && is_used {
             disks.push(self.usual.clone());
         }
+        let hanging = hanging::among(&disks);
+        let responding = |disks: &[PathBuf]| -> Vec<_> {
+            disks
+                .iter()
+                .filter(|disk| !hanging.contains(disk))
+                .cloned()
+                .collect()
+        };
         let data_dir = match &self.data_dir {
             Some(named) => named.clone(),
-            None => self
-                .existing(&disks)?
-                .unwrap_or_else(|| self.new_home(&disks)),
+            None => match self.existing(&responding(&disks))? {
+                Some(existing) => existing,
+                None if hanging.is_empty() => self.new_home(&disks),
+                None => {
+                    return Err(Problem {
+                        name: DATA_DIR.into(),
+                        value: String::new(),
+                        expected: format!(
+                            "a data directory for a start without {}, which hangs and may have \
+                             the metadata",
+                            show(&hanging)
+                        ),
+                    });
+                }
+            },
         };
 
         // MinIO's settings add no disk to a store that was made without them.
         if self.disks.is_empty() {
             if Contents::of(&data_dir) == Contents::Nothing {
                 self.of_minio.clone()?;
-            } else if !disks.iter().any(|it| belongs_to(it, &data_dir)) {
+            } else if !responding(&disks)
+                .iter()
+                .any(|it| belongs_to(it, &data_dir))
+            {
                 disks.clear();
             }
         }
@@ -158,7 +183,8 @@ impl Given {
             }
         }
         Ok(Places {
-            notices: self.notices(&data_dir, &disks),
+            notices: self.notices(&data_dir, &disks, &hanging),
+            responding: responding(&disks),
             data_dir,
             disks,
         })
@@ -216,7 +242,7 @@ impl Given {
         }
     }
 
-    fn notices(&self, data_dir: &Path, disks: &[PathBuf]) -> Vec<String> {
+    fn notices(&self, data_dir: &Path, disks: &[PathBuf], hanging: &[PathBuf]) -> Vec<String> {
         let mut notices = Vec::new();
         let home = data_dir.display();
         for disk in disks {
@@ -226,7 +252,7 @@ impl Given {
                     "the disk {} holds the keys and the metadata, in {home}",
                     disk.display()
                 ));
-            } else if Contents::of(&own) == Contents::Metadata {
+            } else if !hanging.contains(disk) && Contents::of(&own) == Contents::Metadata {
                 notices.push(format!(
                     "the metadata in {} is not used, because {DATA_DIR} is {home}",
                     own.display()

@@ -143,6 +143,7 @@ fn read_all(reader: &mut RoleReader, root_names: [&str; 2], places: Places) -> S
         },
         ready_file: reader.path("READY_FILE"),
         drops_root: reader.switch("DROP_ROOT"),
+        responding_disks: places.responding,
         ..Settings::default()
     }
 }

@@ -1,0 +1,36 @@
+//! Finds the disks that hang, before the settings look at any of them.
+
+use std::path::PathBuf;
+use std::sync::mpsc;
+use std::time::{Duration, Instant};
+
+use minio::launch::ON_DISK;
+
+/// Time in which a disk must respond. A hard disk needs about this long to spin up.
+const RESPONDS_WITHIN: Duration = Duration::from_secs(15);
+
+/// Returns the disks that do not respond. The thread for such a disk ends when its call returns.
+pub fn among(disks: &[PathBuf]) -> Vec<PathBuf> {
+    let (sender, responses) = mpsc::channel();
+    for disk in disks {
+        let sender = sender.clone();
+        let disk = disk.clone();
+        std::thread::spawn(move || {
+            // An error is a response too, and the receiver may have given up.
+            std::fs::read(disk.join("kvfs.label")).ok();
+            for directory in [disk.join("kvfs"), disk.join(ON_DISK), disk.clone()] {
+                directory.read_dir().map(|mut names| names.next()).ok();
+            }
+            sender.send(disk).ok();
+        });
+    }
+
+    let begun = Instant::now();
+    let mut silent = disks.to_vec();
+    while !silent.is_empty()
+        && let Ok(disk) = responses.recv_timeout(RESPONDS_WITHIN.saturating_sub(begun.elapsed()))
+    {
+        silent.retain(|other| *other != disk);
+    }
+    silent
+}

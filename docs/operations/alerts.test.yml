@@ -93,3 +93,18 @@ tests:
         exp_samples:
           - { labels: '{alertname="KvfsFeedReaderBehind"}', value: 1 }
           - { labels: '{alertname="KvfsHistoryFull"}', value: 1 }
+
+  - name: Vault stays sealed
+    interval: 1m
+    input_series:
+      - { series: kvfs_ready, values: 1x20 }
+      - { series: kvfs_data_safe, values: 1x20 }
+      - { series: 'kvfs_warnings{code="start-would-fail"}', values: 1x20 }
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 5m
+        exp_samples: []
+      - expr: *firing
+        eval_time: 15m
+        exp_samples:
+          - { labels: '{alertname="KvfsStartWouldFail"}', value: 1 }

@@ -208,7 +208,7 @@ groups:
           runbook_url: docs/operations/warnings.md#coordinator-down
 
       - alert: KvfsServerNeedsAttention
-        expr: max by (code) (kvfs_warnings{code=~"server-down|server-unready|disk-failed|disk-unused|clock-skew|scheme-misfit|changes-lost"}) > 0
+        expr: max by (code) (kvfs_warnings{code=~"server-down|server-unready|disk-failed|disk-unused|clock-skew|scheme-misfit|changes-lost|master-key-differs|server-conflict"}) > 0
         for: 10m
         labels:
           severity: warning
@@ -216,6 +216,16 @@ groups:
           summary: "The status has the warning {{ $labels.code }}"
           description: "`kvfs status` names the server, and the next step."
           runbook_url: "docs/operations/warnings.md#{{ $labels.code }}"
+
+      - alert: KvfsStartWouldFail
+        expr: max(kvfs_warnings{code="start-would-fail"}) > 0
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: A server could not start again, now or soon
+          description: A key, a secret or a certificate would fail. `kvfs status` names it.
+          runbook_url: docs/operations/warnings.md#start-would-fail
 
       - alert: KvfsCoordinatorFull
         expr: max(kvfs_warnings{code="coordinator-full"}) > 0

@@ -8,7 +8,8 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use api::ChunkStore;
-use api::chunk_store::NodeIdentity;
+use api::chunk_store::{HUNG_DISK, NodeIdentity};
+use api::endpoints::responses::DiskCondition;
 use axum::Router;
 use bootstrap::Secret;
 use client::HttpChunkStore;
@@ -48,8 +49,8 @@ struct Slot {
     node: OnceLock<dn::Node>,
     is_opening: AtomicBool,
     router: DeferredRouter,
-    /// Why it is not open.
-    problem: Arc<Mutex<String>>,
+    /// Why the last attempt to open it has failed.
+    problem: Arc<Mutex<Option<String>>>,
 }
 
 impl Disks {
@@ -61,13 +62,17 @@ impl Disks {
         secret: Option<&Secret>,
     ) -> Self {
         let own = locations.into_iter().map(|location| {
-            let problem = Arc::new(Mutex::new("its disk is being opened".to_string()));
+            let problem = Arc::new(Mutex::new(None::<String>));
             let why = problem.clone();
             let slot = Slot {
                 location,
                 node: OnceLock::new(),
                 is_opening: AtomicBool::new(false),
-                router: DeferredRouter::new(move || why.lock().clone()),
+                router: DeferredRouter::new(move || {
+                    why.lock()
+                        .clone()
+                        .unwrap_or("its disk is being opened".into())
+                }),
                 problem,
             };
             (slot.location.address.clone(), slot)
@@ -128,7 +133,7 @@ impl Disks {
 
         while let Err(error) = self.open(address).await {
             let problem = format!("{error:#}");
-            if std::mem::replace(&mut *slot.problem.lock(), problem.clone()) != problem {
+            if slot.problem.lock().replace(problem.clone()).as_ref() != Some(&problem) {
                 tracing::error!(address, problem, "a disk cannot be opened, will retry");
             }
             tokio::time::sleep(RETRY).await;
@@ -151,6 +156,21 @@ impl Disks {
     /// Returns the stamp of the open disk with this address.
     pub fn stamp(&self, address: &str) -> Option<NodeIdentity> {
         self.own.get(address)?.node.get()?.identity()
+    }
+
+    /// Returns what is wrong with the disk at this address. Does not wait for it.
+    pub fn fault(&self, address: &str) -> Option<DiskCondition> {
+        let slot = self.own.get(address)?;
+        let Some(node) = slot.node.get() else {
+            return slot.problem.lock().is_some().then_some(DiskCondition::Dead);
+        };
+        if node.disk_wait() >= HUNG_DISK {
+            Some(DiskCondition::Hanging)
+        } else if node.disk_failure().is_some() {
+            Some(DiskCondition::Dead)
+        } else {
+            node.is_read_only().then_some(DiskCondition::ReadOnly)
+        }
     }
 
     /// Returns a disk of any server for reads, without the metadata.
@@ -179,6 +199,13 @@ impl Connect for Disks {
         match self.local(node) {
             Some(local) => Arc::new(local.in_background()),
             None => self.others.connect_in_background(node),
+        }
+    }
+
+    fn connect_for_backups(&self, node: &NodeView) -> Arc<dyn ChunkStore> {
+        match self.local(node) {
+            Some(local) => Arc::new(local.for_backups()),
+            None => self.others.connect_for_backups(node),
         }
     }
 }

@@ -7,6 +7,7 @@
 use std::collections::BTreeMap;
 
 use api::admin::{NodeInfo, WrongDirectory};
+use api::endpoints::responses::DiskCondition;
 use api::warning::{Step, Warning, WarningCode as Code};
 use domain::registry::NodeState;
 use domain::view::Health;
@@ -53,8 +54,10 @@ impl Advice<'_> {
             .iter()
             .map(|it| self.server_down(it))
             .collect();
+        all.extend(up().flat_map(|(name, report)| unmounted_disks(name, report)));
         all.extend(self.nodes.iter().filter_map(|it| self.changed_disk(it)));
         all.extend(self.nodes.iter().filter_map(|it| self.failed_disk(it)));
+        all.extend(up().flat_map(|(name, report)| unreadable_disks(name, report)));
         all.extend(up().filter_map(|(name, report)| unready(name, report)));
         all.extend(up().flat_map(|(name, report)| self.unregistered_disks(name, report)));
         all.extend(clocks(
@@ -78,12 +81,11 @@ impl Advice<'_> {
                 "start {name}. If it is dead, start a new machine with its name"
             ))
         };
-        Warning::new(
-            Code::ServerDown,
-            name,
-            format!("server {name} does not answer"),
-        )
-        .then(step)
+        let mut problem = format!("server {name} does not answer");
+        if self.roster.timed_out.contains(name) {
+            problem += " in time (if it runs, check the network and its MTU)";
+        }
+        Warning::new(Code::ServerDown, name, problem).then(step)
     }
 
     /// Warns of a disk that is not the one that the cluster knows.
@@ -128,8 +130,10 @@ impl Advice<'_> {
 
         let disk = self.roster.disk_name(&node.addr)?;
         let (problem, remedy) = if report.slots.contains(&slot) {
+            let condition = self.roster.mount(&node.addr).map(|mount| mount.condition);
+            let condition = condition.filter(|condition| condition.is_faulty());
             (
-                "has failed",
+                condition.unwrap_or(DiskCondition::Dead).phrase(),
                 format!("mount a new disk at its path, and restart {name}"),
             )
         } else {
@@ -252,15 +256,43 @@ impl Advice<'_> {
     }
 }
 
+/// Warns of the directories that a start has left out, because they seem to lack their disks.
+fn unmounted_disks(name: &str, report: &Report) -> impl Iterator<Item = Warning> {
+    let left_out = report.mounts.iter().filter(|mount| mount.slot == 0);
+    left_out.filter_map(move |mount| {
+        let step = Step::by_hand(format!(
+            "mount its disk, and restart {name}. To use the system disk, set \
+             KVFS_ALLOW_SHARED_DISK=true"
+        ));
+        let problem = format!("{name}:{}", mount.doubt.as_ref()?);
+        Some(Warning::new(Code::DiskUnused, name, problem).then(step))
+    })
+}
+
+/// Warns of the disks that a start has left out, because it could not read their labels.
+fn unreadable_disks(name: &str, report: &Report) -> impl Iterator<Item = Warning> {
+    let left_out = report
+        .mounts
+        .iter()
+        .filter(|mount| mount.slot == 0 && mount.condition.is_faulty());
+    left_out.map(move |mount| {
+        let problem = format!("disk {name}:{} {}", mount.path, mount.condition.phrase());
+        let step = Step::by_hand(format!(
+            "restart {name} with a working disk at its path, or without it"
+        ));
+        Warning::new(Code::DiskFailed, name, problem).then(step)
+    })
+}
+
 fn unready(name: &str, report: &Report) -> Option<Warning> {
     let why = report
         .unready
         .as_ref()
         .filter(|_| report.uptime_seconds >= STARTS_WITHIN_SECONDS)?;
     let problem = format!("server {name} is not ready for clients ({why})");
-    let step = Step::by_hand(format!(
+    let step = report.remedy.clone().unwrap_or(Step::by_hand(format!(
         "check that {name} reaches the other servers, and read its log"
-    ));
+    )));
     Some(Warning::new(Code::ServerUnready, name, problem).then(step))
 }
 

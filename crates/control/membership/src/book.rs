@@ -1,6 +1,8 @@
 //! The address book: which server has last answered at which address.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -12,6 +14,12 @@ pub const MAX_SERVERS: usize = 256;
 
 /// A server that has not answered for this time is down, and another process can take its name.
 pub(crate) const DOWN_AFTER: Duration = Duration::from_secs(4);
+
+/// Interval between two long greetings of a server that answers.
+const LONG_EVERY: Duration = Duration::from_secs(5);
+
+/// Greetings in a row that must time out before a link is closed.
+const MAX_TIMEOUTS: u32 = 3;
 
 /// The description that a server gives of itself.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -51,7 +59,30 @@ pub struct PeerStatus {
     pub is_up: bool,
 }
 
+/// The outcome of a greeting.
+#[derive(Clone, Copy)]
+pub(crate) enum Greeted {
+    Answered { is_long: bool },
+    TimedOut,
+    Refused,
+}
+
+/// Counts the greetings of a server that have timed out in a row. Clones share the number.
+#[derive(Clone, Default)]
+pub(crate) struct Link(Arc<AtomicU32>);
+
+impl Link {
+    /// Returns whether nothing but greetings may be sent.
+    pub fn is_closed(&self) -> bool {
+        self.0.load(Ordering::Relaxed) >= MAX_TIMEOUTS
+    }
+}
+
+#[derive(Default)]
 struct Entry {
+    link: Link,
+    /// When a long greeting was last answered. `None` after any failure.
+    proven: Option<Instant>,
     profile: Profile,
     address: String,
     /// `None` if only an earlier process has seen it.
@@ -87,7 +118,7 @@ impl AddressBook {
                 Entry {
                     profile,
                     address,
-                    seen: None,
+                    ..Entry::default()
                 },
             )
         };
@@ -158,21 +189,65 @@ impl AddressBook {
             Some(known) if known.is_up() => return,
             _ => tracing::info!(name = profile.name, address, "found a server"),
         }
-        let (address, seen) = (address.into(), Some(Instant::now()));
-        others.insert(
-            profile.name.clone(),
-            Entry {
-                profile,
-                address,
-                seen,
-            },
-        );
+        let entry = others.entry(profile.name.clone()).or_default();
+        entry.profile = profile;
+        entry.address = address.into();
+        entry.seen = Some(Instant::now());
         let silent = others.iter().min_by_key(|(_, entry)| entry.seen);
         if let Some(name) = silent
             .map(|it| it.0.clone())
             .filter(|_| others.len() > MAX_SERVERS)
         {
             others.remove(&name);
+        }
+    }
+
+    /// Returns the names of the servers whose greetings keep timing out.
+    pub fn timed_out(&self) -> BTreeSet<String> {
+        let others = self.others.lock();
+        let closed = others.iter().filter(|(_, entry)| entry.link.is_closed());
+        closed.map(|(name, _)| name.clone()).collect()
+    }
+
+    /// Returns the link to another server.
+    pub(crate) fn link(&self, name: &str) -> Option<Link> {
+        Some(self.others.lock().get(name)?.link.clone())
+    }
+
+    pub(crate) fn needs_long_greeting(&self, address: &str) -> bool {
+        let others = self.others.lock();
+        match others.values().find(|entry| entry.address == address) {
+            Some(entry) => entry.proven.is_none_or(|at| at.elapsed() >= LONG_EVERY),
+            // It can be a second address of a server whose link fails.
+            None => others.values().any(|entry| entry.proven.is_none()),
+        }
+    }
+
+    pub(crate) fn note_outcome(&self, address: &str, outcome: Greeted) {
+        let mut others = self.others.lock();
+        for (name, entry) in others
+            .iter_mut()
+            .filter(|(_, entry)| entry.address == address)
+        {
+            let timeouts = &entry.link.0;
+            match outcome {
+                Greeted::Answered { is_long: false } => {}
+                Greeted::Answered { is_long: true } => {
+                    entry.proven = Some(Instant::now());
+                    timeouts.store(0, Ordering::Relaxed);
+                }
+                Greeted::Refused => entry.proven = None,
+                Greeted::TimedOut => {
+                    entry.proven = None;
+                    if timeouts.fetch_add(1, Ordering::Relaxed) == MAX_TIMEOUTS - 1 {
+                        tracing::warn!(
+                            name,
+                            address,
+                            "a server times out; if it runs, check the network and its MTU"
+                        );
+                    }
+                }
+            }
         }
     }
 

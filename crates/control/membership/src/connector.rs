@@ -1,12 +1,19 @@
 //! Connects to servers by their names.
+//!
+//! While the greetings of a server time out, all connections by its name fail. So a link that half
+//! works becomes a partition, which elections, leases and repairs already deal with.
 
 use std::io;
+use std::pin::Pin;
 use std::sync::Arc;
+use std::task::{Context, Poll};
 use std::time::Duration;
 
 use async_trait::async_trait;
 use client::{Connector, Stream, TlsConnector};
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
+use crate::book::Link;
 use crate::{AddressBook, names};
 
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(2);
@@ -36,7 +43,12 @@ impl Connector for ByName {
                 )
             }
         };
-        let stream = self.network.connect(&place).await?;
+        let link = names::server(address).and_then(|name| self.book.link(name));
+        link.iter().try_for_each(check)?;
+        let mut stream = self.network.connect(&place).await?;
+        if let Some(link) = link {
+            stream = Box::new(OnLink { stream, link });
+        }
         let Some(tls) = &self.tls else {
             return Ok(stream);
         };
@@ -49,5 +61,61 @@ impl Connector for ByName {
             tracing::debug!(%error, "{message}");
             io::Error::new(error.kind(), message)
         })
+    }
+}
+
+fn check(link: &Link) -> io::Result<()> {
+    if link.is_closed() {
+        let text = "the server times out; if it runs, check the network and its MTU";
+        return Err(io::Error::new(io::ErrorKind::HostUnreachable, text));
+    }
+    Ok(())
+}
+
+/// A connection that fails when its link is closed.
+struct OnLink {
+    stream: Box<dyn Stream>,
+    link: Link,
+}
+
+impl AsyncRead for OnLink {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        out: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.stream).poll_read(context, out)
+    }
+}
+
+impl AsyncWrite for OnLink {
+    fn poll_write(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
+        check(&self.link)?;
+        Pin::new(&mut self.stream).poll_write(context, bytes)
+    }
+
+    fn poll_write_vectored(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        slices: &[io::IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        check(&self.link)?;
+        Pin::new(&mut self.stream).poll_write_vectored(context, slices)
+    }
+
+    fn is_write_vectored(&self) -> bool {
+        self.stream.is_write_vectored()
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.stream).poll_flush(context)
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.stream).poll_shutdown(context)
     }
 }

@@ -3,6 +3,9 @@
 //! A greeting and its answer both contain the sender, and the servers that it has seen. Those are
 //! only hints. A book gets an address when its own server has had an answer there. So one address
 //! of one running server is enough to find all others, and for all others to find the caller.
+//!
+//! A link with a wrong MTU carries heartbeats, but no chunks. So some greetings are longer than any
+//! packet, and after a failure all are. A server counts as up only while these get through.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -10,16 +13,18 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::extract::{ConnectInfo, State};
+use axum::response::IntoResponse;
 use axum::routing::post;
 use axum::{Json, Router};
 use client::{Http, HttpRequest};
 use futures_util::future::join_all;
-use http::Method;
+use http::{HeaderMap, Method};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
-use crate::book::DOWN_AFTER;
+use crate::book::{DOWN_AFTER, Greeted};
+use crate::generations::Lineage;
 use crate::{AddressBook, MAX_SERVERS, PeerStatus, Profile, Report, names};
 
 /// The path on the cluster port.
@@ -30,6 +35,12 @@ pub const EVERY: Duration = Duration::from_secs(1);
 
 /// Time in which a server must answer.
 const TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The length of a long greeting and of its answer: more than a jumbo frame.
+const PADDED_BYTES: usize = 10_000;
+
+/// The header that asks for a long answer.
+const PADDED: &str = "x-kvfs-padded";
 
 /// A greeting, or its answer.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -45,6 +56,16 @@ pub struct Gossip {
     /// Its state. Older versions send none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub report: Option<Report>,
+}
+
+impl Gossip {
+    fn to_json(&self, is_padded: bool) -> Vec<u8> {
+        let mut json = serde_json::to_vec(self).unwrap_or_default();
+        if is_padded {
+            json.resize(json.len().max(PADDED_BYTES), b' ');
+        }
+        json
+    }
 }
 
 /// The answers of a round, or why there was none, by address.
@@ -72,7 +93,7 @@ pub struct Gossiper {
     pub advertised: Option<String>,
     /// The state of this server.
     pub report: Arc<Mutex<Report>>,
-    /// Clones and servers of other clusters by their addresses, and when they were last met.
+    /// Clones, and servers of other clusters or generations, by address. With their last contact.
     pub strangers: Arc<Mutex<BTreeMap<String, (Instant, Gossip)>>>,
 }
 
@@ -88,16 +109,29 @@ impl Gossiper {
     pub async fn round(&self) -> Answers {
         let mut addresses = self.book.take_addresses();
         addresses.extend(self.join.iter().cloned());
-        let body = serde_json::to_vec(&self.greeting()).unwrap_or_default();
-        let request = HttpRequest::new(Method::POST, PATH)
-            .header("content-type", "application/json")
-            .body(body);
-        let answers = join_all(
-            addresses
-                .iter()
-                .map(|address| self.greet(address, &request)),
-        )
-        .await;
+        let greeting = self.greeting();
+        let request = |is_padded| {
+            HttpRequest::new(Method::POST, PATH)
+                .header("content-type", "application/json")
+                .body(greeting.to_json(is_padded))
+        };
+        let short = &request(false);
+        let long = &request(true).header(PADDED, "1");
+        let greetings = addresses.iter().map(|address| async move {
+            let begun = Instant::now();
+            let is_long = self.book.needs_long_greeting(address);
+            let answer = self
+                .greet(address, if is_long { long } else { short })
+                .await;
+            let outcome = match &answer {
+                Ok(_) => Greeted::Answered { is_long },
+                Err(_) if begun.elapsed() >= TIMEOUT => Greeted::TimedOut,
+                Err(_) => Greeted::Refused,
+            };
+            self.book.note_outcome(address, outcome);
+            answer
+        });
+        let answers = join_all(greetings).await;
         addresses.into_iter().zip(answers).collect()
     }
 
@@ -114,7 +148,7 @@ impl Gossiper {
         Ok(response)
     }
 
-    /// Returns the clones and the servers of other clusters that still run, by their addresses.
+    /// Returns the strangers that still run, by their addresses.
     pub fn strangers(&self) -> Vec<(String, Gossip)> {
         let mut strangers = self.strangers.lock();
         strangers.retain(|_, (met, _)| met.elapsed() < DOWN_AFTER);
@@ -130,7 +164,10 @@ impl Gossiper {
             format!("{address} belongs to another cluster with the same secret")
         } else if greeting.report.as_ref().is_some_and(|it| it.is_clone) {
             format!("{address} has the name of another server")
+        } else if self.lineage().is_apart_from(&Lineage::of(greeting)) {
+            format!("{address} has another generation of the metadata")
         } else {
+            self.strangers.lock().remove(address);
             return Ok(());
         };
         let mut strangers = self.strangers.lock();
@@ -142,6 +179,11 @@ impl Gossiper {
             tracing::warn!(name = greeting.profile.name, problem, "ignoring a server");
         }
         Err(problem)
+    }
+
+    /// Returns the lineage of this server.
+    pub fn lineage(&self) -> Lineage {
+        self.report.lock().lineage.clone().unwrap_or_default()
     }
 
     /// Returns the greeting of this server.
@@ -167,15 +209,17 @@ impl Gossiper {
 async fn respond_to(
     State(gossiper): State<Gossiper>,
     ConnectInfo(caller): ConnectInfo<SocketAddr>,
+    headers: HeaderMap,
     Json(greeting): Json<Gossip>,
-) -> Json<Gossip> {
+) -> impl IntoResponse {
     let seen = SocketAddr::new(caller.ip().to_canonical(), greeting.port).to_string();
     let address = greeting.advertised.as_ref().unwrap_or(&seen);
     if gossiper.refuse_stranger(&greeting, address).is_ok() {
         gossiper.book.hint(&greeting.profile, address);
         gossiper.take_hints(&greeting);
     }
-    Json(gossiper.greeting())
+    let json = gossiper.greeting().to_json(headers.contains_key(PADDED));
+    ([("content-type", "application/json")], json)
 }
 
 #[cfg(test)]

@@ -30,10 +30,19 @@ pub fn status(roster: &Roster, has_cluster: bool) -> LocalStatus {
         .up
         .values()
         .any(|it| it.member.is_some() && it.report.log.is_none());
-    let problem = if leader.is_some() || may_lead || !has_cluster {
-        own.unready
-            .as_ref()
-            .map(|why| (format!("{} is not ready: {why}", roster.own), None))
+    let is_stopped = own
+        .lineage
+        .as_ref()
+        .is_some_and(|lineage| lineage.rival.is_some());
+    let problem = if leader.is_some() || may_lead || !has_cluster || is_stopped {
+        own.unready.as_ref().map(|why| {
+            (
+                format!("{} is not ready: {why}", roster.own),
+                own.remedy
+                    .clone()
+                    .filter(|_| is_stopped || leader.is_some()),
+            )
+        })
     } else {
         Some(without_leader(roster, newest))
     };

@@ -11,13 +11,14 @@
 //! A [`Roster`] is the result of one round. The status follows from it: [`losses`] and [`advice`]
 //! on the leader, and [`leaderless`] on any server.
 //!
-//! Cost: each server sends each other one a small request per second. A book has room for
-//! [`MAX_SERVERS`].
+//! Cost: each server sends each other one a small request per second, and one of 10 kB every five
+//! seconds. A book has room for [`MAX_SERVERS`].
 
 pub mod advice;
 mod book;
 pub mod conflicts;
 mod connector;
+pub mod generations;
 pub mod gossip;
 pub mod leaderless;
 pub mod listing;

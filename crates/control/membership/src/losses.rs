@@ -8,7 +8,7 @@ use api::servers::{Check, Loss};
 use domain::outlook::{Outlook, Store};
 use serde::{Deserialize, Serialize};
 
-use crate::{Roster, names};
+use crate::{Report, Roster, names};
 
 /// The store with the names of its servers, and without those that are down.
 pub struct Losses {
@@ -17,6 +17,10 @@ pub struct Losses {
     pub servers: BTreeSet<String>,
     /// Those of them that are down.
     pub down: BTreeSet<String>,
+    /// Those that are up and serve no clients, each with the reason.
+    unready: BTreeMap<String, String>,
+    /// Those that could not start again, each with the reason.
+    cannot_start: BTreeMap<String, String>,
     /// The servers in each failure domain.
     domains: BTreeMap<String, BTreeSet<String>>,
     /// Why the records may promise more copies than there are.
@@ -67,7 +71,14 @@ impl Losses {
             )
         };
         let doubt = status.data.reason_codes.iter().position(is_doubt);
+        let reasons = |of: fn(&Report) -> &Option<String>| {
+            let reason =
+                |name: &String| Some((name.clone(), of(&roster.up.get(name)?.report).clone()?));
+            servers.iter().filter_map(reason).collect()
+        };
         Self {
+            unready: reasons(|report| &report.unready),
+            cannot_start: reasons(|report| &report.cannot_start),
             down: servers
                 .iter()
                 .filter(|it| !roster.up.contains_key(*it))
@@ -129,8 +140,18 @@ impl Losses {
         };
         let goes_on =
             outlook.goes_on() && losses.iter().all(|it| it.is_domain || it.outlook.goes_on());
+        let obstacles = if names.is_empty() {
+            let each = self
+                .servers
+                .iter()
+                .map(|name| self.obstacles(&[name.clone()].into()));
+            each.flatten().collect()
+        } else {
+            self.obstacles(&without)
+        };
         Ok(Check {
-            may_stop: goes_on && self.pending.is_none(),
+            may_stop: goes_on && self.pending.is_none() && obstacles.is_empty(),
+            obstacles: obstacles.into_iter().collect(),
             without: without.into_iter().collect(),
             down: self.down.into_iter().collect(),
             pending: self.pending,
@@ -139,17 +160,54 @@ impl Losses {
         })
     }
 
+    /// Returns the reasons against a stop that the outlook does not show.
+    fn obstacles(&self, stopping: &BTreeSet<String>) -> BTreeSet<String> {
+        let stuck = self
+            .cannot_start
+            .iter()
+            .filter(|(name, _)| stopping.contains(*name));
+        let mut found: BTreeSet<_> = stuck
+            .map(|(name, why)| format!("{name} could not start again: {why}"))
+            .collect();
+
+        // A server that has not come back as ready counts as stopped, so that a roll ends there.
+        let all = stopping
+            .iter()
+            .chain(self.unready.keys())
+            .cloned()
+            .collect();
+        if stopping.iter().any(|name| self.is_ready(name)) && !self.without(&all).goes_on() {
+            found.extend(
+                self.unready
+                    .iter()
+                    .map(|(name, why)| format!("{name} is not ready: {why}")),
+            );
+        }
+        found
+    }
+
+    fn is_ready(&self, name: &str) -> bool {
+        !self.down.contains(name) && !self.unready.contains_key(name)
+    }
+
     fn without(&self, servers: &BTreeSet<String>) -> Outlook {
         let mut outlook = self
             .store
             .without(|it| servers.contains(it) || self.down.contains(it));
-        if self.is_outdated {
-            outlook.can_read = false;
-            outlook.can_write = false;
-            outlook
-                .reasons
-                .push("the disks have seen newer metadata".into());
-        }
+        let has_gateway = self
+            .servers
+            .difference(servers)
+            .any(|name| self.is_ready(name));
+        let reason = if self.is_outdated {
+            "the disks have seen newer metadata"
+        } else if outlook.can_read && !has_gateway {
+            "no remaining server is ready for clients"
+        } else {
+            return outlook;
+        };
+        outlook.can_read = false;
+        outlook.can_write = false;
+        outlook.reasons.push(reason.into());
         outlook
     }
 }

@@ -4,8 +4,10 @@ use std::collections::BTreeSet;
 
 use api::admin::CoordInfo;
 use api::endpoints::responses::Mount;
-use api::warning::Notices;
+use api::warning::{Notices, Step};
 use serde::{Deserialize, Serialize};
+
+use crate::generations::Lineage;
 
 /// The state of a server. Unlike its profile, it is not passed on to third servers.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -20,6 +22,16 @@ pub struct Report {
     /// metadata are being opened.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub generation: Option<u64>,
+    /// Its place among the generations of the store. Older versions send none.
+    pub lineage: Option<Lineage>,
+    /// The log index of a change whose backup has failed, from the marks on its disks.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub unsaved: Option<u64>,
+    /// The fingerprints of its master keys, once it has them. The first key encrypts.
+    pub master_keys: Option<Vec<String>>,
+    /// Why its next start would fail, if so.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub cannot_start: Option<String>,
     /// Whether a majority follows its coordinator.
     pub leads: bool,
     /// Its `--voters`.
@@ -48,6 +60,9 @@ pub struct Report {
     pub uptime_seconds: u64,
     /// Why it serves no clients, if so.
     pub unready: Option<String>,
+    /// The step that would end `unready`, if it knows one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub remedy: Option<Step>,
     /// Why it does not do its part, if so.
     pub lacks: Option<String>,
     /// Whether the server was told to stop.

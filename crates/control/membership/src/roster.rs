@@ -18,6 +18,8 @@ pub struct Roster {
     pub up: BTreeMap<String, Peer>,
     /// The last addresses of all servers.
     pub addresses: BTreeMap<String, String>,
+    /// The servers whose greetings keep timing out.
+    pub timed_out: BTreeSet<String>,
     /// Their last disks, also if they are down.
     pub mounts: BTreeMap<String, Vec<Mount>>,
 }
@@ -55,7 +57,7 @@ impl Roster {
             own: own.profile.name.clone(),
             up: peers.filter(|(_, it)| !it.report.is_stopping).collect(),
             addresses,
-            mounts: BTreeMap::new(),
+            ..Self::default()
         }
     }
 
@@ -75,13 +77,6 @@ impl Roster {
     pub fn has(&self, member: &CoordInfo) -> bool {
         let server = names::server(&member.addr).and_then(|it| self.up.get(it));
         server.is_some_and(|it| it.member == Some(member.node))
-    }
-
-    /// Returns a server that was started with metadata of a later generation.
-    pub fn restored_after(&self, generation: u64) -> Option<&str> {
-        let mut up = self.up.iter();
-        let (name, _) = up.find(|(_, it)| it.report.generation > Some(generation))?;
-        Some(name)
     }
 
     /// Returns what is known about the disk with this address.
@@ -117,20 +112,5 @@ impl Roster {
             },
             waits_for: report.and_then(|it| it.unready.clone().or(it.lacks.clone())),
         }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn restore_is_known_before_its_log_is_open() {
-        let mut roster = Roster::default();
-        for (name, generation) in [("a", None), ("b", Some(1)), ("c", Some(7))] {
-            roster.up.entry(name.into()).or_default().report.generation = generation;
-        }
-        assert_eq!(roster.restored_after(1), Some("c"));
-        assert_eq!(roster.restored_after(7), None);
     }
 }

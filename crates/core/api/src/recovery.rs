@@ -13,6 +13,11 @@ pub enum RecoveryRequest {
     Show(RecoveryJob),
     /// Replaces the metadata by those of the job's plan. The server then starts again.
     Apply(RecoveryJob),
+    /// Decides between two generations of the metadata that have both accepted changes.
+    Choose {
+        /// The one with which the stopped servers continue.
+        generation: u64,
+    },
 }
 
 /// The decisions of the operator.
@@ -78,6 +83,10 @@ pub struct RecoveryPlan {
     pub new_disks: Vec<String>,
     /// Registered disks that have not answered. Their copies will be created again.
     pub missing_disks: Vec<String>,
+    /// A sentence about each disk that is read-only, has failed or hangs.
+    pub faulty_disks: Vec<String>,
+    /// Whether `lost_keys` has some whose master key is missing. `kvfs kms give-up` must follow.
+    pub lacks_master_key: bool,
     /// Number of objects and versions that lack chunks.
     pub unreadable_objects: u64,
     /// The first hundred of them.

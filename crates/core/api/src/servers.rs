@@ -87,6 +87,9 @@ pub struct Check {
     pub down: Vec<String>,
     /// Why a good outlook is not certain yet, if so. Then no server may stop.
     pub pending: Option<String>,
+    /// Reasons against the stop in spite of a good outlook, such as a start that would fail.
+    #[serde(default)]
+    pub obstacles: Vec<String>,
     /// If no server was named, the outlook for each server and failure domain that is up.
     pub losses: Vec<Loss>,
 }

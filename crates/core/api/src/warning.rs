@@ -140,6 +140,10 @@ pub enum WarningCode {
     SchemeMisfit,
     /// A server has a backup with acknowledged changes that the cluster has lost in a rollback.
     ChangesLost,
+    /// A server could not start again, now or soon: a key, a secret or a certificate would fail.
+    StartWouldFail,
+    /// A server lacks the master key with which another one would encrypt new keys.
+    MasterKeyDiffers,
     /// A kind that only a later version knows.
     #[serde(other)]
     Unknown,
@@ -147,7 +151,7 @@ pub enum WarningCode {
 
 impl WarningCode {
     /// All kinds that this version reports, with their names in JSON and metrics.
-    pub const ALL: [(Self, &str); 25] = [
+    pub const ALL: [(Self, &str); 27] = [
         (Self::CoordinatorDown, "coordinator-down"),
         (Self::CoordinatorFull, "coordinator-full"),
         (Self::CoordinatorDiffers, "coordinator-differs"),
@@ -173,5 +177,7 @@ impl WarningCode {
         (Self::ClockSkew, "clock-skew"),
         (Self::SchemeMisfit, "scheme-misfit"),
         (Self::ChangesLost, "changes-lost"),
+        (Self::StartWouldFail, "start-would-fail"),
+        (Self::MasterKeyDiffers, "master-key-differs"),
     ];
 }

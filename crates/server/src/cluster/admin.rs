@@ -22,7 +22,7 @@ use serde_json::{Value, json};
 use super::calls::{self, Call, Question};
 use super::recovery::Recovery;
 use super::state::State;
-use super::{check, seed, status};
+use super::{check, generation, next_start, seed, status};
 use crate::gateway::admin::{admin_only, refusal, wrong_body};
 use crate::routing::paths::forward;
 
@@ -107,6 +107,7 @@ async fn check(state: Shared<State>, RawQuery(query): RawQuery) -> Response {
         max_units: check::MAX_UNITS,
     };
     let response = async {
+        next_start::try_everywhere(&state).await;
         match check::ask(&state, question).await {
             Ok(Ok(check)) => Json(check).into_response(),
             Ok(Err(UnknownName(name))) => refusal(
@@ -167,6 +168,8 @@ async fn respond_to(recovery: &Arc<Recovery>, call: Call) -> Result<Value> {
         calls::Request::Backlog(nodes) => json!(leader()?.backlog(&nodes).await?),
         calls::Request::Check(question) => json!(check::answer(state, leader()?, question).await?),
         calls::Request::Local(topic) => state.local.get().context("it starts")?.answer(&topic),
+        calls::Request::Choose(chosen) => json!(generation::choose(state, chosen)?),
+        calls::Request::TryStart => json!(next_start::try_here(state).await),
         calls::Request::Recover(request) => json!(recovery.step(request).await?),
     })
 }

@@ -1,10 +1,12 @@
 //! Requests from one server to another, on the cluster port.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow, bail, ensure};
 use api::admin::CoordInfo;
 use api::recovery::RecoveryRequest;
+use api::warning::Warning;
 use client::HttpRequest;
 use domain::NodeId;
 use http::Method;
@@ -20,6 +22,9 @@ pub const PATH: &str = "/v1/servers/call";
 
 /// A backlog can need a pass over all queued repairs.
 const TIMEOUT: Duration = Duration::from_secs(300);
+
+/// Time for a call that writes a small file, or asks the key service.
+pub const SHORT_TIMEOUT: Duration = Duration::from_secs(6);
 
 /// Time for the last changes to reach the disks. Docker kills a container after ten seconds.
 const FLUSH_WITHIN: Duration = Duration::from_secs(7);
@@ -57,6 +62,10 @@ pub enum Request {
     Check(Question),
     /// The server tells what only its gateway knows.
     Local(Topic),
+    /// The server joins or keeps this generation, and says whether that concerns it.
+    Choose(u64),
+    /// The server tries whether it could start again, and returns its warnings.
+    TryStart,
 }
 
 #[async_trait::async_trait]
@@ -83,6 +92,10 @@ impl OtherServers for State {
         Some(address.rsplit_once(':')?.0.into())
     }
 
+    async fn try_starts(&self) -> BTreeMap<String, Vec<Warning>> {
+        super::next_start::try_everywhere(self).await
+    }
+
     async fn ask(&self, name: &str, topic: Topic) -> Result<serde_json::Value> {
         send(self, name, Request::Local(topic)).await
     }
@@ -99,23 +112,31 @@ pub async fn send<T: DeserializeOwned>(state: &State, server: &str, request: Req
         .with_context(|| format!("there is no server {server:?}"))?
         .profile
         .run;
+    send_to(state, &names::of_server(server), run, request).await
+}
+
+/// Sends a request to the process `run` at an address.
+pub async fn send_to<T: DeserializeOwned>(
+    state: &State,
+    address: &str,
+    run: u64,
+    request: Request,
+) -> Result<T> {
+    let server = names::server(address).unwrap_or(address);
     let ask = HttpRequest::new(Method::POST, PATH)
         .header("content-type", "application/json")
         .body(serde_json::to_vec(&Call { run, request })?)
         .timeout(TIMEOUT);
-    let reply = state
-        .gossiper
-        .http
-        .send(&names::of_server(server), &ask)
-        .await?;
+    let reply = state.gossiper.http.send(address, &ask).await?;
     ensure!(reply.status.is_success(), "{server}: {}", reply.text());
     serde_json::from_slice::<Result<T, String>>(&reply.body)?.map_err(|it| anyhow!(it))
 }
 
 /// Lets the leader write the last changes to the disks, so that they are enough after this stop.
 ///
-/// Each server asks, because the leader needs a majority, and may be the last one to stop.
-pub async fn flush_backups(state: &State) -> Result<()> {
+/// Each server asks, because the leader needs a majority, and may be the last one to stop. Returns
+/// `false` if too few servers or disks are left.
+pub async fn flush_backups(state: &State) -> Result<bool> {
     let flush = async {
         // Another attempt follows a change of the leader.
         while flush_once(state).await.is_err() {
@@ -123,8 +144,8 @@ pub async fn flush_backups(state: &State) -> Result<()> {
         }
     };
     tokio::select! {
-        () = flush => Ok(()),
-        () = until_writes_end(state) => Ok(()),
+        () = flush => Ok(true),
+        () = until_writes_end(state) => Ok(false),
         () = tokio::time::sleep(FLUSH_WITHIN) => bail!("that took more than {FLUSH_WITHIN:?}"),
     }
 }
@@ -215,6 +236,8 @@ mod tests {
             Request::Flush,
             Request::Backlog(vec![NodeId(3)]),
             Request::Recover(plan),
+            Request::Choose(5),
+            Request::TryStart,
             Request::Local(Topic::Traffic),
             Request::Check(Question {
                 without: vec!["b".into()],
@@ -224,6 +247,8 @@ mod tests {
             let expected = match request {
                 Request::Local(_) => json!({"Local": "Traffic"}),
                 Request::Flush => json!("Flush"),
+                Request::Choose(_) => json!({"Choose": 5}),
+                Request::TryStart => json!("TryStart"),
                 Request::Check(_) => json!({"Check": {"without": ["b"], "max_units": 9}}),
                 Request::Backlog(_) => json!({"Backlog": [3]}),
                 Request::Recover(_) => json!({"Recover": {

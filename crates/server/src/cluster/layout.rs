@@ -14,12 +14,11 @@ use anyhow::{Context, Result, bail, ensure};
 use membership::names;
 use serde::{Deserialize, Serialize};
 
+use super::inspection::{Inspections, NODE_DIR};
+use super::marks::LABEL;
 use crate::config::ClusterConfig;
 use crate::data_dir::{DataDir, node_name};
 use crate::disks::Location;
-
-/// The file on a disk that contains `SERVER/SLOT`.
-pub const LABEL: &str = "kvfs.label";
 
 /// The contents of `server.toml`.
 #[derive(Clone, Default, Serialize, Deserialize)]
@@ -41,6 +40,26 @@ pub struct Layout {
     /// The last addresses of the other servers.
     pub servers: BTreeMap<String, String>,
     pub disks: Vec<Disk>,
+    /// Directories that seemed to lack their disks when this file was lost. They stay unused.
+    pub unmounted: BTreeSet<PathBuf>,
+    pub generations: Generations,
+    /// The disks whose slots are unknown, because this start cannot read them.
+    #[serde(skip)]
+    pub unreadable: BTreeSet<PathBuf>,
+}
+
+/// The decisions about later generations of the store; see `membership::generations`.
+#[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Generations {
+    /// Those that the server ignores.
+    pub refused: BTreeSet<u64>,
+    /// The one that it joins.
+    pub chosen: Option<u64>,
+    /// The one for which it has stopped.
+    pub rival: Option<u64>,
+    /// The incarnations of the disks from which that one was recovered.
+    pub rival_disks: BTreeSet<String>,
 }
 
 /// A disk that the server has, or had.
@@ -70,28 +89,37 @@ impl Disk {
         let own = || home.node(&node_name(self.slot));
         self.path
             .as_ref()
-            .map_or_else(own, |path| path.join("kvfs"))
+            .map_or_else(own, |path| path.join(NODE_DIR))
     }
 }
 
 impl Layout {
-    /// Reads the file, and adds the disks of the settings. Changes nothing.
-    pub fn find(
+    /// Reads the file, if there is one.
+    pub fn read(home: &DataDir) -> Result<Self> {
+        let path = home.server_file();
+        match home.read(&path) {
+            Err(error) if error.kind() == ErrorKind::NotFound => Ok(Self::default()),
+            read => toml::from_str(&read?).with_context(|| format!("reading {}", path.display())),
+        }
+    }
+
+    /// Adds the `disks` of the settings. `found` has these, and the known ones. Changes nothing.
+    pub fn with_disks(
+        self,
         home: &DataDir,
         disks: &[PathBuf],
+        found: &Inspections,
         settings: &ClusterConfig,
-        host_name: &str,
     ) -> Result<Self> {
-        let path = home.server_file();
-        let mut layout: Self = match home.read(&path) {
-            Err(error) if error.kind() == ErrorKind::NotFound => Self::default(),
-            read => {
-                toml::from_str(&read?).with_context(|| format!("reading {}", path.display()))?
-            }
+        let mut layout = self;
+        let label_on = |path: &PathBuf| found[path].label.as_ref();
+        let has_minio = |path: &PathBuf| match found.get(path) {
+            Some(disk) => disk.has_minio,
+            None => home.disk.exists(&path.join(".minio.sys")),
         };
         for path in disks.iter().chain([&home.path]) {
             ensure!(
-                !home.disk.exists(&path.join(".minio.sys")),
+                !has_minio(path),
                 "{0} has the data of MinIO. Start the image kvfs:minio on it; `kvfs server` works \
                  once that has copied it, and you have removed MinIO's directories. Or use an \
                  empty directory, and copy the buckets: kvfs import --from-dir {0} s3://, or from \
@@ -108,11 +136,11 @@ impl Layout {
         let given = disks.iter().filter(|path| **path != home.path);
         let known = layout.disks.iter().filter_map(|it| it.path.clone());
         let mut paths: Vec<PathBuf> = given.cloned().collect();
-        let labels: Vec<_> = paths.iter().filter_map(|it| label_on(home, it)).collect();
-        paths.extend(known.filter(|it| label_on(home, it).is_some_and(|it| !labels.contains(&it))));
+        let labels: Vec<_> = paths.iter().filter_map(label_on).collect();
+        paths.extend(known.filter(|it| label_on(it).is_some_and(|it| !labels.contains(&it))));
         let mut seen = BTreeSet::new();
         paths.retain(|it| seen.insert(it.clone()));
-        layout.add(home, paths, settings)?;
+        layout.add(found, paths, settings)?;
 
         let is_in_home = |it: &Disk| it.path.is_none();
         if (layout.disks.is_empty() || disks.contains(&home.path))
@@ -125,13 +153,12 @@ impl Layout {
             .iter_mut()
             .for_each(|it| it.is_used |= is_in_home(it));
         for disk in layout.disks.iter_mut().filter(|it| it.is_used) {
-            let is_there = |path: &&PathBuf| !disk.is_registered || label_on(home, path).is_some();
+            let is_there = |path: &&PathBuf| !disk.is_registered || label_on(path).is_some();
             if let Some(path) = disk.path.as_ref().filter(is_there) {
-                disk.is_mounted = is_mount_point(home, path);
+                disk.is_mounted = found[path].is_mount_point;
             }
         }
 
-        layout.name_itself(settings, host_name)?;
         Ok(layout)
     }
 
@@ -150,31 +177,13 @@ impl Layout {
         self.used().map(locate).collect()
     }
 
-    /// Writes the file, and then the missing labels.
+    /// Writes the file, and then the labels of new disks. The others get theirs once they are up.
     pub fn save_with_labels(&self, home: &DataDir) -> Result<()> {
         self.save(home)?;
-        for disk in self.used() {
-            let Some(path) = disk
-                .path
-                .as_ref()
-                .map(|it| it.join(LABEL))
-                .filter(|it| !home.disk.exists(it))
-            else {
-                continue;
-            };
-            // An empty directory can be the mount point of a disk that is not mounted.
-            if disk.is_registered
-                && !home
-                    .disk
-                    .exists(&disk.directory(home).join(dn::stamp::NAME))
-            {
-                continue;
-            }
-            let label = disk.label(&self.name);
-            let written = home.write(&path, label.as_bytes());
-            // A known disk that fails takes only its own node down.
-            if !disk.is_registered {
-                written?;
+        for disk in self.used().filter(|disk| !disk.is_registered) {
+            let label = disk.path.as_ref().map(|path| path.join(LABEL));
+            if let Some(label) = label.filter(|label| !home.disk.exists(label)) {
+                home.write(&label, disk.label(&self.name).as_bytes())?;
             }
         }
         Ok(())
@@ -185,10 +194,25 @@ impl Layout {
         home.write(&home.server_file(), toml::to_string(self)?.as_bytes())
     }
 
-    fn add(&mut self, home: &DataDir, paths: Vec<PathBuf>, settings: &ClusterConfig) -> Result<()> {
+    fn add(
+        &mut self,
+        found: &Inspections,
+        paths: Vec<PathBuf>,
+        settings: &ClusterConfig,
+    ) -> Result<()> {
+        // Without the file, only the other disks show that a directory should be a mount point.
+        let mut labelled = found
+            .values()
+            .filter(|disk| disk.label.is_some())
+            .peekable();
+        let expects_mounts = self.name.is_empty()
+            && labelled.peek().is_some()
+            && labelled.all(|disk| !disk.is_on_system_disk);
+        let unmounted = std::mem::take(&mut self.unmounted);
+
         let mut unlabelled = Vec::new();
         for path in paths {
-            let Some((name, slot)) = label_on(home, &path) else {
+            let Some((name, slot)) = found[&path].label.clone() else {
                 unlabelled.push(path);
                 continue;
             };
@@ -217,19 +241,38 @@ impl Layout {
                 .disks
                 .iter()
                 .find(|it| !it.is_used && it.path.as_ref() == Some(&path));
-            let slot = match known {
-                Some(disk) => disk.slot,
-                None => self.new_slot(home, &path, settings.allows_shared_disk)?,
-            };
-            self.slot(slot, Some(path), false);
+            let disk = &found[&path];
+            let is_bare =
+                disk.is_on_system_disk && disk.marks.is_none() && !settings.allows_shared_disk;
+            match (known, disk.fault) {
+                (Some(known), fault) if known.is_registered || fault.is_none() => {
+                    self.slot(known.slot, Some(path), false)
+                }
+                (_, Some(fault)) => {
+                    ensure!(
+                        !self.name.is_empty(),
+                        "the disk {} {}, and may belong to a store: repair it, or start without \
+                         it. Nothing was changed",
+                        path.display(),
+                        fault.phrase()
+                    );
+                    self.unreadable.insert(path);
+                }
+                _ if is_bare && (expects_mounts || unmounted.contains(&path)) => {
+                    self.unmounted.insert(path);
+                }
+                _ => {
+                    let slot = self.new_slot(found, &path, settings.allows_shared_disk)?;
+                    self.slot(slot, Some(path), false);
+                }
+            }
         }
         Ok(())
     }
 
     /// Returns the slot for a new disk, unless it cannot be used.
-    fn new_slot(&self, home: &DataDir, path: &Path, allows_shared: bool) -> Result<u32> {
-        let found = home.disk.file_system(path);
-        let device = found.with_context(|| {
+    fn new_slot(&self, found: &Inspections, path: &Path, allows_shared: bool) -> Result<u32> {
+        let device = found[path].file_system.with_context(|| {
             format!("the disk {} must be an existing directory", path.display())
         })?;
         let mut used = self
@@ -237,7 +280,7 @@ impl Layout {
             .iter()
             .filter(|it| it.is_used)
             .filter_map(|it| it.path.as_ref());
-        match used.find(|it| home.disk.file_system(it).is_ok_and(|it| it == device)) {
+        match used.find(|other| found[*other].file_system == Some(device)) {
             Some(other) if !allows_shared => bail!(
                 "{} and {} are on the same file system, so their copies would be lost together: \
                  mount both disks, or set KVFS_ALLOW_SHARED_DISK=true",
@@ -267,7 +310,8 @@ impl Layout {
         }
     }
 
-    fn name_itself(&mut self, settings: &ClusterConfig, host_name: &str) -> Result<()> {
+    /// Gives a new server its name. Fails if the settings have another one than a known server.
+    pub fn name_itself(&mut self, settings: &ClusterConfig, host_name: &str) -> Result<()> {
         if self.name.is_empty() {
             let host = host_name.to_ascii_lowercase().replace('_', "-");
             let first = || host.split('.').next().unwrap_or_default().to_string();
@@ -286,25 +330,13 @@ impl Layout {
     }
 }
 
-/// Returns whether a directory is on another file system than its parent.
-pub fn is_mount_point(home: &DataDir, path: &Path) -> bool {
-    let file_system = |path: &Path| home.disk.file_system(path).ok();
-    path.parent().and_then(file_system) != file_system(path)
-}
-
-fn label_on(home: &DataDir, path: &Path) -> Option<(String, u32)> {
-    let text = home.read(&path.join(LABEL)).ok()?;
-    let (name, slot) = text.trim().split_once('/')?;
-    Some((name.into(), slot.parse().ok()?))
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
 
     /// These texts never change, because later versions must read them.
     #[test]
-    fn the_first_format_of_the_file_and_the_label_is_read() {
+    fn the_first_format_of_the_file_is_read() {
         let file = r#"
             name = "a"
             cluster = "0123"
@@ -324,12 +356,5 @@ mod tests {
             .iter()
             .map(|it| (it.slot, it.path.as_deref(), it.is_registered));
         assert!(disks.eq([(1, None, true), (4, Some(Path::new("/mnt/d")), false)]));
-
-        let disk = tempfile::tempdir().unwrap();
-        std::fs::write(disk.path().join("kvfs.label"), "a/4\n").unwrap();
-        assert_eq!(
-            label_on(&DataDir::real(""), disk.path()),
-            Some(("a".into(), 4))
-        );
     }
 }

@@ -6,6 +6,7 @@
 //! | `kvfs.fingerprint` | identifies the cluster secret, and whether it is stretched |
 //! | `kvfs.removed` | exists if an operator has removed the disk, so that a restore leaves it out |
 //! | `kvfs/stamp` | the cluster; written by the node |
+//! | `kvfs/unsaved-N` | exists if the backup has failed for the change in log entry N |
 
 use std::io;
 use std::path::Path;
@@ -14,15 +15,19 @@ use api::chunk_store::NodeIdentity;
 
 use domain::backup::{BackupInfo, decode_list};
 
-use super::layout::{Disk, LABEL};
 use crate::data_dir::DataDir;
 
+/// The file on a disk that contains `SERVER/SLOT`.
+pub const LABEL: &str = "kvfs.label";
+
+const UNSAVED: &str = "unsaved-";
 const FINGERPRINT: &str = "fingerprint";
 const REMOVED: &str = "removed";
 
 /// The marks of a stamped disk.
+#[derive(Clone)]
 pub struct Marks {
-    pub disk: Disk,
+    pub unsaved: Option<u64>,
     pub stamp: NodeIdentity,
     pub fingerprint: Option<String>,
     pub is_removed: bool,
@@ -31,25 +36,27 @@ pub struct Marks {
 }
 
 impl Marks {
-    /// Returns `None` for a disk that is new or cannot be read. Its node reports why.
-    pub fn read(home: &DataDir, disk: &Disk) -> Option<Self> {
-        let path = disk.directory(home);
-        let directory = dn::directory::open(home.disk.clone(), &path).ok()?;
+    /// Reads those of the node in `path`. Returns `None` for a new disk. Blocks.
+    pub fn read(files: &DataDir, path: &Path) -> io::Result<Option<Self>> {
+        let directory = dn::directory::open(files.disk.clone(), path).map_err(io::Error::other)?;
+        let Some(stamp) = directory.identity() else {
+            return Ok(None);
+        };
         let list = directory.backups().ok().flatten();
         let list = list
             .and_then(|it| decode_list(&it).ok())
             .unwrap_or_default();
-        let fingerprint = home.read(&path.with_extension(FINGERPRINT)).ok();
-        Some(Self {
-            disk: disk.clone(),
-            stamp: directory.identity()?,
+        let fingerprint = files.read(&path.with_extension(FINGERPRINT)).ok();
+        Ok(Some(Self {
+            unsaved: unsaved(files, path)?.into_iter().max(),
+            stamp,
             fingerprint: fingerprint.map(|it| it.trim().into()),
-            is_removed: home.disk.exists(&path.with_extension(REMOVED)),
+            is_removed: files.disk.exists(&path.with_extension(REMOVED)),
             backup: list
                 .into_iter()
                 .map(|it| it.info)
                 .max_by_key(BackupInfo::age),
-        })
+        }))
     }
 
     /// Returns the id of its cluster.
@@ -58,39 +65,51 @@ impl Marks {
     }
 }
 
-/// Brings the marks of a disk up to date. Those in a data directory need none. Blocks.
-pub fn write(
-    home: &DataDir,
-    disk: &Disk,
-    server: &str,
-    fingerprint: &str,
-    is_removed: bool,
-) -> io::Result<()> {
-    let Some(mount_point) = &disk.path else {
-        return Ok(());
-    };
-    let path = disk.directory(home);
+/// Records in the directory of a node that the backup lacks the change at `index`. The file is
+/// empty, so that a full disk takes it. Blocks.
+pub fn write_unsaved(files: &DataDir, index: u64) -> io::Result<()> {
+    let earlier = unsaved(files, &files.path)?;
+    let path = |index| files.path.join(format!("{UNSAVED}{index}"));
+    match earlier.first() {
+        Some(earlier) if *earlier >= index => return Ok(()),
+        Some(earlier) => files.disk.rename(&path(*earlier), &path(index))?,
+        None => files.disk.create(&path(index))?.sync_data()?,
+    }
+    files.disk.sync_dir(&files.path)
+}
+
+/// Brings the marks beside the directory of a node up to date. Blocks.
+pub fn write(files: &DataDir, label: &str, fingerprint: &str, is_removed: bool) -> io::Result<()> {
+    let path = &files.path;
     // An empty directory can be the mount point of a disk that is no longer mounted.
-    home.disk.len(&path.join(dn::stamp::NAME))?;
-    update(home, &mount_point.join(LABEL), &disk.label(server))?;
+    files.disk.len(&path.join(dn::stamp::NAME))?;
+    update(files, &path.with_file_name(LABEL), label)?;
     update(
-        home,
+        files,
         &path.with_extension(FINGERPRINT),
         &format!("{fingerprint}\n"),
     )?;
 
     let removed = path.with_extension(REMOVED);
     if is_removed {
-        update(home, &removed, "")?;
-    } else if home.disk.exists(&removed) {
-        home.disk.remove(&removed)?;
+        update(files, &removed, "")?;
+    } else if files.disk.exists(&removed) {
+        files.disk.remove(&removed)?;
     }
     Ok(())
 }
 
-fn update(home: &DataDir, path: &Path, content: &str) -> io::Result<()> {
-    if home.read(path).is_ok_and(|it| it == content) {
+fn unsaved(files: &DataDir, path: &Path) -> io::Result<Vec<u64>> {
+    let names = files.disk.list(path)?;
+    let indexes = names
+        .iter()
+        .filter_map(|name| name.strip_prefix(UNSAVED)?.parse().ok());
+    Ok(indexes.collect())
+}
+
+fn update(files: &DataDir, path: &Path, content: &str) -> io::Result<()> {
+    if files.read(path).is_ok_and(|it| it == content) {
         return Ok(());
     }
-    api::disk::replace(&*home.disk, path, content.as_bytes())
+    api::disk::replace(&*files.disk, path, content.as_bytes())
 }

@@ -1,62 +1,96 @@
-//! Describes the disks of a start. An empty directory can be a new disk, or an unmounted one.
+//! Gives each disk its condition. An empty directory can be a new disk, or an unmounted one.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
-use api::endpoints::responses::Mount;
+use api::chunk_store::NodeIdentity;
+use api::endpoints::responses::{DiskCondition, Mount};
 use domain::registry::MAX_WEIGHT;
+use membership::names;
 
-use super::layout::{Disk, Layout, is_mount_point};
-use super::marks::Marks;
+use super::inspection::{self, Inspections};
+use super::layout::{Disk, Layout};
+use super::state::State;
 use crate::data_dir::DataDir;
 
-/// Returns the disks that the start uses. `marks` are those of the disks with a stamp.
+/// Describes the disks of a start as if none had a stamp. [`current`] adds the stamps.
 pub fn describe(
     home: &DataDir,
     layout: &Layout,
-    marks: &[Marks],
+    found: &Inspections,
     allows_shared: bool,
 ) -> Vec<Mount> {
-    let describe = |disk: &Disk| {
-        let is_replaced = disk.is_registered && marks.iter().all(|it| it.disk.slot != disk.slot);
+    let mount = |path: &PathBuf, doubt: Option<String>| {
+        let inspection = found.get(path);
+        let fault = inspection.and_then(|disk| disk.fault);
+        let unmounted = doubt.is_some().then_some(DiskCondition::NotMounted);
         Mount {
-            slot: disk.slot,
-            path: disk
-                .path
-                .as_ref()
-                .unwrap_or(&home.path)
-                .display()
-                .to_string(),
-            is_replaced,
-            doubt: is_replaced
-                .then(|| doubt(home, layout, disk, allows_shared))
-                .flatten(),
+            path: path.display().to_string(),
+            condition: fault.or(unmounted).unwrap_or(DiskCondition::Empty),
+            doubt: doubt.filter(|_| fault.is_none()),
+            is_on_system_disk: inspection.is_some_and(|disk| disk.is_on_system_disk),
+            ..Mount::default()
         }
     };
-    layout.used().map(describe).collect()
+    let used = layout.used().map(|disk| {
+        let path = disk.path.as_ref().unwrap_or(&home.path);
+        let mount = mount(path, doubt(layout, found, disk, allows_shared));
+        Mount {
+            slot: disk.slot,
+            is_replaced: disk.is_registered && !mount.condition.is_faulty(),
+            ..mount
+        }
+    });
+    let unmounted = layout
+        .unmounted
+        .iter()
+        .map(|path| mount(path, Some(format!("{} is not mounted", path.display()))));
+    let unreadable = layout.unreadable.iter().map(|path| mount(path, None));
+    used.chain(unmounted).chain(unreadable).collect()
+}
+
+/// Returns the disks in their present conditions.
+pub fn current(state: &State) -> Vec<Mount> {
+    let mut mounts = state.mounts.clone();
+    for mount in &mut mounts {
+        if stamp(state, mount.slot).is_some() {
+            mount.is_replaced = false;
+            mount.doubt = None;
+            mount.condition = DiskCondition::Good;
+        }
+        let fault = state.disks.fault(&names::of_disk(&state.name, mount.slot));
+        if let Some(fault) = fault.filter(|_| mount.doubt.is_none()) {
+            mount.condition = fault;
+        }
+    }
+    mounts
+}
+
+/// Returns the stamp of a disk, which need not be open.
+pub fn stamp(state: &State, slot: u32) -> Option<NodeIdentity> {
+    let open = state.disks.stamp(&names::of_disk(&state.name, slot));
+    open.or(state.marks.get(&slot).map(|marks| marks.stamp))
 }
 
 /// Returns the size of a disk in GiB. The nodes in the data directory share theirs.
-pub fn weight(home: &DataDir, layout: &Layout, disk: &Disk) -> Option<u32> {
+pub async fn weight(state: &State, layout: &Layout, disk: &Disk) -> Option<u32> {
     let sharing = layout.used().filter(|it| it.path == disk.path).count() as u64;
-    let space = home
-        .disk
-        .space(disk.path.as_ref().unwrap_or(&home.path))
-        .ok()?;
-    Some(((space.total >> 30) / sharing).clamp(1, MAX_WEIGHT.into()) as u32)
+    let path = disk.path.as_ref().unwrap_or(&state.home.path);
+    let space = inspection::on_disk(&state.machine, path, |mount| mount.disk.space(&mount.path));
+    Some(((space.await.ok()?.total >> 30) / sharing).clamp(1, MAX_WEIGHT.into()) as u32)
 }
 
-fn doubt(home: &DataDir, layout: &Layout, disk: &Disk, allows_shared: bool) -> Option<String> {
-    let path = disk.path.as_deref()?;
+fn doubt(layout: &Layout, found: &Inspections, disk: &Disk, allows_shared: bool) -> Option<String> {
+    let path = disk.path.as_deref().filter(|_| disk.is_registered)?;
     let shown = path.display();
-    let Ok(own) = home.disk.file_system(path) else {
+    let own = &found[path];
+    if own.file_system.is_none() {
         return Some(format!("{shown} cannot be read"));
-    };
-    if disk.is_mounted && !is_mount_point(home, path) {
+    }
+    if disk.is_mounted && !own.is_mount_point {
         return Some(format!("{shown} is no longer a mount point"));
     }
 
-    let shares =
-        |other: &&Path| *other != path && home.disk.file_system(other).is_ok_and(|it| it == own);
+    let shares = |other: &&Path| *other != path && found[*other].file_system == own.file_system;
     let other = layout
         .used()
         .filter_map(|it| it.path.as_deref())

@@ -104,13 +104,6 @@ async fn catch_up(state: &State) -> Result<Vec<NodeView>> {
         return Ok(disks);
     }
 
-    // The others can elect a leader of their old metadata while a restored server opens its own.
-    if let Some(own) = state.leader.own()
-        && let Some(name) = state.roster().restored_after(own.group().key().generation)
-    {
-        bail!("{name} has restored metadata, which this server does not have yet");
-    }
-
     let (leader, members) = &calls::find_leader(state).await?;
     // The setting of the leader decides, also while it is being changed.
     let voters = state

@@ -4,12 +4,13 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 
 use api::endpoints::{LOCAL_STATUS, RECOVER};
+use api::routes::QUERY_GENERATION;
 use axum::extract::{Request, State};
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use axum::{Json, Router};
-use membership::names;
+use membership::{Report, names};
 use parking_lot::Mutex;
 use serde_json::json;
 
@@ -126,26 +127,51 @@ async fn by_credential(
 }
 
 /// Returns the router of the cluster port. The host of a request chooses a disk, or else `rest`.
-pub fn cluster(disks: Arc<Disks>, rest: Router) -> Router {
-    Router::new().fallback(by_host).with_state((disks, rest))
+pub fn cluster(disks: Arc<Disks>, report: Arc<Mutex<Report>>, rest: Router) -> Router {
+    Router::new()
+        .fallback(by_host)
+        .with_state(Arc::new(ClusterPort {
+            disks,
+            report,
+            rest,
+        }))
 }
 
-async fn by_host(State((disks, rest)): State<(Arc<Disks>, Router)>, request: Request) -> Response {
+struct ClusterPort {
+    disks: Arc<Disks>,
+    report: Arc<Mutex<Report>>,
+    rest: Router,
+}
+
+impl ClusterPort {
+    /// A disk obeys each later generation that reaches it, so its server must accept that first.
+    fn admits(&self, request: &Request) -> bool {
+        let pairs = request.uri().query().unwrap_or_default().split('&');
+        let mut pairs = pairs.filter_map(|pair| pair.split_once('='));
+        let named = pairs.find(|(name, _)| *name == QUERY_GENERATION);
+        let caller = named.and_then(|(_, value)| value.parse().ok()).unwrap_or(0);
+        self.report
+            .lock()
+            .lineage
+            .as_ref()
+            .is_some_and(|own| own.admits(caller))
+    }
+}
+
+async fn by_host(port: State<Arc<ClusterPort>>, request: Request) -> Response {
+    let unavailable = |why| (StatusCode::SERVICE_UNAVAILABLE, why).into_response();
     let host = request
         .headers()
         .get(header::HOST)
         .and_then(|it| it.to_str().ok());
     match host
         .filter(|it| names::slot(it).is_some())
-        .map(|it| disks.router(it))
+        .map(|it| port.disks.router(it))
     {
-        None => forward(&rest, request).await,
-        Some(Some(disk)) => forward(&disk, request).await,
-        Some(None) => (
-            StatusCode::SERVICE_UNAVAILABLE,
-            "its server was started without this disk",
-        )
-            .into_response(),
+        None => forward(&port.rest, request).await,
+        Some(Some(disk)) if port.admits(&request) => forward(&disk, request).await,
+        Some(Some(_)) => unavailable("its server has another generation of the metadata"),
+        Some(None) => unavailable("its server was started without this disk"),
     }
 }
 

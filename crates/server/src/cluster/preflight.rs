@@ -4,12 +4,13 @@
 //! missing disk or a silent server proves nothing, and a secret that opens the stored keys is
 //! right.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::time::Duration;
 
 use anyhow::{Result, bail, ensure};
 
+use api::endpoints::responses::Mount;
 use bootstrap::Secret;
 use bootstrap::seal::Sealer;
 use consensus::Identity;
@@ -24,6 +25,7 @@ use super::keys::{Given, Keys, Origin};
 use super::layout::Layout;
 use super::links::{self, Links};
 use super::marks::Marks;
+use super::{inspection, mounts};
 use crate::config::{ClusterConfig, Config};
 use crate::data_dir::DataDir;
 use crate::platform::Platform;
@@ -34,7 +36,9 @@ const GREETED_WITHIN: Duration = Duration::from_secs(4);
 /// A start that has passed the checks.
 pub struct Checked {
     pub layout: Layout,
-    pub marks: Vec<Marks>,
+    /// The marks of the stamped disks, by slot.
+    pub marks: BTreeMap<u32, Marks>,
+    pub mounts: Vec<Mount>,
     pub profile: Profile,
     pub keys: Keys,
     /// Whether this server's own files show that the secret is that of the store.
@@ -50,17 +54,28 @@ pub async fn check(
     home: &DataDir,
     settings: &ClusterConfig,
 ) -> Result<Checked> {
-    let layout = Layout::find(home, &config.disks, settings, &platform.host_name)?;
+    let layout = Layout::read(home)?;
+    let known = layout.disks.iter().filter_map(|disk| disk.path.as_ref());
+    let given = config.disks.iter().filter(|path| **path != home.path);
+    let paths = known.chain(given).cloned().collect();
+    let found = inspection::all(platform, home, paths).await;
+    let mut layout = layout.with_disks(home, &config.disks, &found, settings)?;
+    layout.name_itself(settings, &platform.host_name)?;
     home.refuse_first_format()?;
     ensure!(
         !home.disk.exists(&home.ports_file()),
         "{} was made by `kvfs up --processes`; move its buckets with `kvfs import`",
         home.path.display()
     );
-    let marks: Vec<_> = layout
-        .used()
-        .filter_map(|it| Marks::read(home, it))
-        .collect();
+    let mut marks = BTreeMap::new();
+    for disk in layout.used() {
+        let of_disk = match &disk.path {
+            Some(path) => found[path].marks.clone(),
+            // Its node reports the error.
+            None => Marks::read(home, &disk.directory(home)).unwrap_or_default(),
+        };
+        marks.extend(of_disk.map(|of_disk| (disk.slot, of_disk)));
+    }
     let profile = profile(platform, home, &layout, &marks)?;
     let given = Given::read(home, settings, &config.secrets, &*platform.entropy)?;
 
@@ -98,6 +113,7 @@ pub async fn check(
     }
     Ok(Checked {
         keys: Keys::new(given, form, &config.secrets),
+        mounts: mounts::describe(home, &layout, &found, settings.allows_shared_disk),
         layout,
         marks,
         profile,
@@ -128,7 +144,7 @@ fn profile(
     platform: &Platform,
     home: &DataDir,
     layout: &Layout,
-    marks: &[Marks],
+    marks: &BTreeMap<u32, Marks>,
 ) -> Result<Profile> {
     let identity = Identity::read(&*home.disk, &home.meta())?;
     let of_metadata = identity
@@ -137,9 +153,9 @@ fn profile(
     let of_home = of_metadata
         .or(layout.cluster.clone())
         .map(|it| (it, home.path.clone()));
-    let of_disks = marks
-        .iter()
-        .map(|it| (it.cluster(), it.disk.directory(home)));
+    let of_disks = layout
+        .used()
+        .filter_map(|disk| Some((marks.get(&disk.slot)?.cluster(), disk.directory(home))));
     let mut all = of_home.into_iter().chain(of_disks);
     let first = all.next();
     if let Some((cluster, path)) = &first
@@ -177,7 +193,7 @@ struct Start<'a> {
     home: &'a DataDir,
     settings: &'a ClusterConfig,
     layout: &'a Layout,
-    marks: &'a [Marks],
+    marks: &'a BTreeMap<u32, Marks>,
     profile: &'a Profile,
     given: &'a Given,
     /// Further addresses to greet.
@@ -218,7 +234,7 @@ impl Start<'_> {
             .any(|it| evidence.accepts(it) || Some(fingerprint(it)) == *recorded);
         let newest = self
             .marks
-            .iter()
+            .values()
             .filter_map(|it| it.backup.as_ref())
             .max_by_key(|it| it.age());
         let is_encrypted = newest.is_some_and(|it| it.encrypted);
@@ -262,7 +278,7 @@ impl Start<'_> {
             .collect();
         let on_disks: Vec<_> = self
             .marks
-            .iter()
+            .values()
             .filter_map(|it| it.fingerprint.clone())
             .collect();
         match recorded {

@@ -5,7 +5,7 @@
 //! 2. That server asks all disks ([`survey`]), reads the newest metadata ([`source`]), and finds
 //!    what they lack ([`plan`]). It restores them into a second directory.
 //! 3. When the operator applies the plan, it starts again with them, as the only voter of a new
-//!    generation. The others see that generation, put their metadata aside, and join it.
+//!    generation. It has told the others that number, so they put their metadata aside and join.
 
 mod lost_keys;
 mod plan;
@@ -21,6 +21,7 @@ use ::recovery::{Candidate, Progress, Workspace};
 use anyhow::{Context, Result, ensure};
 use api::recovery::{RecoveryJob, RecoveryOptions, RecoveryPlan, RecoveryRequest, RecoveryState};
 use async_trait::async_trait;
+use domain::backup::Succession;
 use membership::names;
 use parking_lot::Mutex;
 use tokio::time::Instant;
@@ -28,11 +29,15 @@ use tokio::time::Instant;
 use self::source::Source;
 use self::survey::Survey;
 use super::calls::{self, Request};
-use super::next_metadata;
 use super::state::State;
+use super::{generation, next_metadata};
 
 /// Time in which a plan can be applied. Later, servers and disks may have returned.
 const VALID_FOR: Duration = Duration::from_secs(60);
+
+/// A recovery accepts the loss of changes for this long after the newest metadata that it finds:
+/// the time in which a change reaches the backup.
+const LAST_CHANGES_MS: u64 = 30_000;
 
 /// The recoveries of this server, one at a time.
 pub struct Recovery {
@@ -47,6 +52,8 @@ struct Job {
     is_running: bool,
     /// When the restored directory became complete.
     staged_at: Option<Instant>,
+    /// The generation of that directory.
+    generation: u64,
 }
 
 impl Recovery {
@@ -61,6 +68,7 @@ impl Recovery {
     pub async fn route(&self, request: RecoveryRequest) -> Result<RecoveryState> {
         let server = match &request {
             RecoveryRequest::Show(job) | RecoveryRequest::Apply(job) => job.server.clone(),
+            RecoveryRequest::Choose { generation } => return Ok(self.choose(*generation).await),
             RecoveryRequest::Plan(_) => {
                 survey::until_all_are_known(&self.state).await;
                 let best = self.state.reports().into_iter().max_by_key(|(name, it)| {
@@ -84,8 +92,25 @@ impl Recovery {
             RecoveryRequest::Plan(options) => self.begin(options)?,
             RecoveryRequest::Show(id) => self.job.lock().check(&id)?,
             RecoveryRequest::Apply(id) => self.apply(&id).await?,
+            RecoveryRequest::Choose { generation } => return Ok(self.choose(generation).await),
         }
         Ok(self.job.lock().shown.clone())
+    }
+
+    async fn choose(&self, chosen: u64) -> RecoveryState {
+        let servers = generation::choose_everywhere(&self.state, chosen).await;
+        let unknown = || format!("this server has met no generation {chosen}; see `kvfs status`");
+        RecoveryState {
+            failure: servers.is_none().then(unknown),
+            step: match Vec::from_iter(servers.unwrap_or_default())
+                .join(", ")
+                .as_str()
+            {
+                "" => "no server that answers waits for this choice".into(),
+                names => format!("chose generation {chosen} for {names}"),
+            },
+            ..RecoveryState::default()
+        }
     }
 
     fn begin(self: &Arc<Self>, options: RecoveryOptions) -> Result<()> {
@@ -110,7 +135,7 @@ impl Recovery {
             },
             options: options.clone(),
             is_running: true,
-            staged_at: None,
+            ..Job::default()
         };
 
         let recovery = self.clone();
@@ -133,6 +158,10 @@ impl Recovery {
 
     async fn plan(&self, options: &RecoveryOptions) -> Result<RecoveryPlan> {
         let state = &self.state;
+        ensure!(
+            state.gossiper.lineage().rival.is_none(),
+            "the store was already recovered on another server; `kvfs status` has the next step"
+        );
         let working = source::working_tables(state).await;
         let is_on_hold = |tables| {
             meta::query::cluster(tables).map(|it| it.is_some_and(|it| it.hold_deletes.is_some()))
@@ -155,11 +184,14 @@ impl Recovery {
         };
 
         self.say("looking for the chunks of all objects");
+        let succession = self
+            .succession(replaced.as_ref().unwrap_or(&source))
+            .await?;
         let mut plan = plan::make(state, &survey, &source, replaced, options).await?;
         let may_apply = !options.dry_run && (options.force || plan.obstacles.is_empty());
         if let Some(candidate) = source.into_candidate().filter(|_| may_apply) {
             self.say("writing the metadata");
-            plan.first_index = self.stage(candidate).await?;
+            plan.first_index = self.stage(candidate, succession).await?;
         }
         Ok(plan)
     }
@@ -185,8 +217,29 @@ impl Recovery {
         Source::choose(&self.state, survey, &workspace, working, entry).await
     }
 
+    /// Returns the generation of the `newest` metadata, and the record for its absent servers.
+    async fn succession(&self, newest: &Source) -> Result<(u64, Succession)> {
+        let state = &self.state;
+        let end_ms = match (newest.written_ms, state.process.group()) {
+            (None, Some(group)) => ::recovery::changes::last_entry(&group)
+                .await?
+                .map(|entry| entry.wall_ms),
+            (written_ms, _) => written_ms,
+        };
+        let succession = Succession {
+            cutoff_ms: (end_ms.unwrap_or(0) + LAST_CHANGES_MS).min(state.platform.clock.wall_ms()),
+            disks: state.gossiper.lineage().disks,
+        };
+        let cluster = meta::query::cluster(&newest.tables)?;
+        Ok((cluster.map_or(0, |row| row.generation), succession))
+    }
+
     /// Restores into the scratch directory. Returns the first log index of the new generation.
-    async fn stage(&self, candidate: Candidate) -> Result<u64> {
+    async fn stage(
+        &self,
+        candidate: Candidate,
+        (replaced, succession): (u64, Succession),
+    ) -> Result<u64> {
         let state = self.state.clone();
         let now_ms = state.platform.clock.wall_ms();
         let how = consensus::Restore {
@@ -206,6 +259,8 @@ impl Recovery {
             consensus::restore_with(&settings, &state.platform.disk, &how, |_, tables| {
                 lost_keys::give_up(tables, &state.keys.sealer(), &*state.platform.entropy)
                     .map_err(std::io::Error::other)?;
+                meta::add_succession(tables, replaced, succession)
+                    .map_err(std::io::Error::other)?;
                 let time = domain::timestamp::rfc3339(now_ms);
                 Ok(format!(
                     "recovered {time}: `kvfs cluster recover` looks for every copy, and then \
@@ -213,37 +268,24 @@ impl Recovery {
                 ))
             })
         };
-        Ok(
-            api::disk::run(&*self.state.home.disk, move || Ok(restore()))
-                .await??
-                .index,
-        )
+        let restored = api::disk::run(&*self.state.home.disk, move || Ok(restore())).await??;
+        self.job.lock().generation = restored.tables.cluster.generation;
+        Ok(restored.index)
     }
 
     async fn apply(&self, id: &RecoveryJob) -> Result<()> {
         let state = &self.state;
         let works = source::working_tables(state).await.is_some();
-        let mut job = self.job.lock();
-        job.check(id)?;
-        let is_fresh = job
-            .staged_at
-            .take()
-            .is_some_and(|at| at.elapsed() < VALID_FOR);
-        ensure!(
-            is_fresh,
-            "this plan cannot be applied, or no longer; make a new one"
-        );
-        ensure!(
-            !works || job.options.entry.is_some(),
-            "the store works again, so nothing was changed"
-        );
-
-        tracing::warn!(options = ?job.options, "recovering the metadata; starting again");
+        let generation = self.job.lock().take(id, works)?;
         // The next start needs a generated secret, which has sealed keys in these metadata.
         state.settle()?;
         next_metadata::prepare(&state.home, Some(&self.scratch().join("meta")))?;
         self.clear();
-        state.restart.cancel();
+
+        // The restart must follow even if the caller hangs up.
+        let _restart = state.restart.clone().drop_guard();
+        generation::tell(state, Vec::new(), generation).await;
+
         Ok(())
     }
 
@@ -262,6 +304,25 @@ impl Recovery {
 }
 
 impl Job {
+    /// Uses up the plan, and returns its generation. `works` says whether the store has a leader.
+    fn take(&mut self, id: &RecoveryJob, works: bool) -> Result<u64> {
+        self.check(id)?;
+        let is_fresh = self
+            .staged_at
+            .take()
+            .is_some_and(|at| at.elapsed() < VALID_FOR);
+        ensure!(
+            is_fresh,
+            "this plan cannot be applied, or no longer; make a new one"
+        );
+        ensure!(
+            !works || self.options.entry.is_some(),
+            "the store works again, so nothing was changed"
+        );
+        tracing::warn!(options = ?self.options, "recovering the metadata; starting again");
+        Ok(self.generation)
+    }
+
     fn check(&self, id: &RecoveryJob) -> Result<()> {
         ensure!(
             self.shown.job == *id,

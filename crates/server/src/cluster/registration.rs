@@ -19,8 +19,8 @@ use tokio::time::Instant;
 
 use super::layout::Disk;
 use super::state::State;
-use super::{marks, mounts};
-use crate::data_dir::node_name;
+use super::{inspection, marks, mounts};
+use crate::data_dir::{DataDir, node_name};
 
 /// The failure domain of the nodes in the data directory of a single server. No server has this
 /// name.
@@ -47,9 +47,12 @@ impl State {
                 names::of_disk(&layout.name, disk.slot),
                 node_name(disk.slot),
             );
+            if disk.is_registered && disk.path.is_some() {
+                continue;
+            }
             let labels = NodeLabels {
                 domain: domain.clone(),
-                weight: mounts::weight(&self.home, &layout, disk),
+                weight: mounts::weight(self, &layout, disk).await,
                 class: None,
             };
             if disk.path.is_none() && disk.is_registered && nodes.iter().any(|it| it.addr == former)
@@ -158,12 +161,15 @@ impl State {
                 continue;
             };
             let node = view.nodes.iter().find(|it| it.addr == address);
-            if node.is_some_and(|it| it.health != Health::Up) {
+            // A faulty disk cannot record its removal, so it would be registered again.
+            if node.is_some_and(|it| it.health != Health::Up)
+                || self.disks.fault(&address).is_some()
+            {
                 continue;
             }
             let weigh = async || {
                 let labels = NodeLabels {
-                    weight: mounts::weight(&self.home, &layout, disk),
+                    weight: mounts::weight(self, &layout, disk).await,
                     ..NodeLabels::default()
                 };
                 label(&admin, &address, &labels).await
@@ -171,8 +177,8 @@ impl State {
             let is_absent = node.is_none();
             let was_removed = marked.get(&disk.slot).copied().unwrap_or_else(|| {
                 self.marks
-                    .iter()
-                    .any(|it| it.disk.slot == disk.slot && it.is_removed)
+                    .get(&disk.slot)
+                    .is_some_and(|marks| marks.is_removed)
             });
             if is_absent && !was_removed && stamp.generation < view.generation {
                 tracing::warn!(
@@ -184,6 +190,7 @@ impl State {
             } else if marked.get(&disk.slot) != Some(&is_absent) {
                 // A disk that has replaced another one can have another size.
                 if !is_absent
+                    && !self.marks.contains_key(&disk.slot)
                     && self
                         .mounts
                         .iter()
@@ -192,7 +199,7 @@ impl State {
                     weigh().await?;
                 }
                 marked.insert(disk.slot, is_absent);
-                self.mark(disk.clone(), is_absent).await;
+                self.mark(disk, is_absent).await;
             }
         }
 
@@ -217,16 +224,16 @@ impl State {
         Ok(())
     }
 
-    async fn mark(self: &Arc<Self>, disk: Disk, is_removed: bool) {
-        let slot = disk.slot;
-        let state = self.clone();
-        let written = api::disk::run(&*self.platform.disk, move || {
-            let secret = fingerprint(&state.keys.cluster);
-            marks::write(&state.home, &disk, &state.name, &secret, is_removed)
-        });
-        // A disk that hangs must not hold up the others.
-        if let Ok(Err(error)) = tokio::time::timeout(gossip::EVERY, written).await {
-            tracing::warn!(slot, %error, "a disk could not be labelled");
+    /// The nodes in the data directory need no marks.
+    async fn mark(&self, disk: &Disk, is_removed: bool) {
+        let label = disk.label(&self.name);
+        let secret = fingerprint(&self.keys.cluster);
+        let write = move |node: &DataDir| marks::write(node, &label, &secret, is_removed);
+        if disk.path.is_some()
+            && let Err(error) =
+                inspection::on_disk(&self.machine, &disk.directory(&self.home), write).await
+        {
+            tracing::warn!(slot = disk.slot, %error, "a disk could not be labelled");
         }
     }
 }

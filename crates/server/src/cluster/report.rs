@@ -3,7 +3,6 @@
 use std::sync::Arc;
 
 use anyhow::{Result, bail};
-use api::endpoints::responses::Mount;
 use api::warning::{Notices, Step, Warning, WarningCode};
 use coord::Coordinator;
 use membership::gossip::{self, Answers};
@@ -12,7 +11,7 @@ use tokio::time::MissedTickBehavior;
 
 use super::links::{self, Links};
 use super::state::State;
-use super::{next_metadata, preflight, rollback};
+use super::{generation, master_keys, mounts, preflight, rollback};
 
 /// Greets the other servers every second. Returns when the server must start again, and fails if it
 /// must not serve.
@@ -33,9 +32,8 @@ pub async fn greet(state: Arc<State>) -> Result<()> {
             }
             bail!(problem);
         }
-        if is_superseded(&state, &answers) {
-            tracing::warn!("the store was recovered on another server; joining it again");
-            return next_metadata::prepare(&state.home, None);
+        if generation::judge(&state, &answers).await? {
+            return Ok(());
         }
         if has_other_form(&state, &answers).await? {
             tracing::info!("the other servers use another form of the secret; starting again");
@@ -51,6 +49,7 @@ pub async fn greet(state: Arc<State>) -> Result<()> {
             tracing::warn!("the addresses of the other servers were not saved: {error:#}");
         }
         remember_mounts(&state);
+        master_keys::compare(&state);
         if let Some(coordinator) = state.leader.own() {
             let warnings = all_notices(&state).warnings;
             coordinator.set_lost_changes(
@@ -66,12 +65,8 @@ pub async fn greet(state: Arc<State>) -> Result<()> {
 pub fn refresh(state: &State) {
     let slots: Vec<_> = state.layout.lock().used().map(|it| it.slot).collect();
     let stamp = |slot: &u32| {
-        let marks = state.marks.iter().find(|it| it.disk.slot == *slot);
-        let stamp = state
-            .disks
-            .stamp(&names::of_disk(&state.name, *slot))
-            .or(marks.map(|it| it.stamp));
-        stamp.filter(|_| marks.is_none_or(|it| !it.is_removed))
+        let is_removed = state.marks.get(slot).is_some_and(|marks| marks.is_removed);
+        mounts::stamp(state, *slot).filter(|_| !is_removed)
     };
     let group = state.leader.own().map(|it| it.group());
 
@@ -80,6 +75,12 @@ pub fn refresh(state: &State) {
         _ => Some(state.waiting.get()),
     };
     let nodes = node_addresses(state);
+    generation::refresh(state);
+    let remedy = state
+        .gossiper
+        .lineage()
+        .choice()
+        .or_else(|| master_keys::remedy(state));
 
     let mut report = state.gossiper.report.lock();
     report.log = group.map(|group| {
@@ -107,21 +108,10 @@ pub fn refresh(state: &State) {
         .max()
         .unwrap_or(0);
     report.slots = slots;
-    report.mounts = state
-        .mounts
-        .iter()
-        .map(|it| {
-            if stamp(&it.slot).is_some() {
-                Mount {
-                    is_replaced: false,
-                    doubt: None,
-                    ..it.clone()
-                }
-            } else {
-                it.clone()
-            }
-        })
-        .collect();
+    report.mounts = mounts::current(state);
+    report.unsaved = state.marks.values().filter_map(|marks| marks.unsaved).max();
+    report.master_keys = master_keys::fingerprints(state);
+    report.remedy = remedy;
     report.members = state
         .leader
         .own()
@@ -183,24 +173,6 @@ pub fn weak_secret(state: &State) -> Option<&'static str> {
         "the cluster secret is easy to guess, and gives all rights: change it to the output of \
         `openssl rand -hex 32`, with the present one in KVFS_OLD_CLUSTER_SECRET",
     )
-}
-
-/// Returns whether this server has metadata of an earlier generation than another one.
-fn is_superseded(state: &State, answers: &Answers) -> bool {
-    // The file is there before the coordinator runs, so old objects are never served.
-    let generation = match state.leader.own() {
-        Some(own) => Some(own.group().key().generation),
-        None => consensus::Identity::read(&*state.platform.disk, &state.home.meta())
-            .ok()
-            .flatten()
-            .map(|it| it.key.generation),
-    };
-    let others = answers
-        .values()
-        .flatten()
-        .filter(|it| it.profile.name != state.name);
-    let mut logs = others.filter_map(|it| it.report.as_ref()?.log);
-    generation.is_some_and(|own| logs.any(|it| it.generation > own))
 }
 
 /// Returns whether the start would now choose the other form of the secret. Servers that were
@@ -277,6 +249,8 @@ fn own_notices(state: &State, has_peers: bool) -> Notices {
             .into_iter()
             .map(warning)
             .chain(rollback::warnings(state))
+            .chain(master_keys::warnings(state))
+            .chain(state.start_warnings.lock().clone())
             .collect(),
         notes: state
             .notices
@@ -295,14 +269,19 @@ pub fn all_notices(state: &State) -> Notices {
     }
     all.warnings
         .extend(weak_secret(state).map(|text| Warning::new(WarningCode::ServerSettings, "", text)));
+    let lineage = state.gossiper.lineage();
     for (address, other) in state.gossiper.strangers() {
         let name = &other.profile.name;
         let text = if other.profile.is_foreign_to(&state.book.own()) {
             format!(
                 "the server {name} at {address} has this secret, but belongs to another cluster"
             )
-        } else {
+        } else if other.report.as_ref().is_some_and(|report| report.is_clone) {
             format!("the machine at {address} is a clone of the server {name}, or has its name")
+        } else {
+            all.warnings
+                .extend(generation::warning(&lineage, &address, &other));
+            continue;
         };
         let step = Step::by_hand(format!("stop the server at {address}"));
         all.warnings

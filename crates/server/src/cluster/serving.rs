@@ -25,7 +25,7 @@ use super::part::Part;
 use super::ports::{CAN_READ, Routers};
 use super::state::State;
 use super::store::Store;
-use super::{admin, buckets, report, seed};
+use super::{admin, buckets, master_keys, next_start, report, seed};
 use crate::gateway::admin::refusal;
 use crate::gateway::{Administration, Gateway};
 use crate::process::{Ready, STEP_TIMEOUT};
@@ -80,6 +80,8 @@ impl Serving {
             state.disks.clone(),
             self.unwrapped_keys().await,
         )?;
+        master_keys::compare(state);
+        loops.spawn("next start", next_start::watch(state.clone()));
         loops.spawn(
             "failure domains",
             state.clone().label_disks(objects.views()),
@@ -161,6 +163,8 @@ impl Serving {
             name: state.name.clone(),
             secret_advice: unconfirmed.or(report::weak_secret(state)),
         })?;
+        // A check that follows the first "ready" must count this server.
+        report::refresh(state);
         Ok(())
     }
 

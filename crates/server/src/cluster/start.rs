@@ -25,7 +25,8 @@ use super::recovery::Recovery;
 use super::serving::Serving;
 use super::state::State;
 use super::{
-    admin, calls, check, keys, mounts, next_metadata, preflight, report, rollback, status,
+    admin, calls, check, generation, keys, next_metadata, preflight, report, rollback, status,
+    unsaved,
 };
 use crate::config::{ClusterConfig, Config, Member};
 use crate::coordinator_mode::{self, CoordinatorMode};
@@ -123,13 +124,10 @@ impl Listening {
             command_address: ports::local(
                 sockets.plain.as_ref().unwrap_or(&sockets.public).address(),
             ),
-            mounts: mounts::describe(
-                &home,
-                &checked.layout,
-                &checked.marks,
-                settings.allows_shared_disk,
-            ),
+            mounts: checked.mounts,
             known_mounts: Mutex::default(),
+            known_master_keys: Mutex::default(),
+            start_warnings: Mutex::default(),
             local: OnceLock::new(),
             started: Instant::now(),
             waiting: UnreadyReason::default(),
@@ -176,6 +174,9 @@ impl Listening {
     async fn start(&self) -> Result<Exit> {
         let state = &self.state;
         let (start, initial_members) = self.find_cluster().await?;
+        if state.gossiper.lineage().rival.is_some() {
+            return generation::stay_stopped(state).await;
+        }
         state.waiting.clear();
         // The secret must be durable before the metadata seal a key with it.
         state.settle()?;
@@ -236,9 +237,7 @@ impl Listening {
                         state.home.create()?;
                         state.write_client_file(|_| {})?;
                         self.serving
-                            .open_disks(|disk| {
-                                state.marks.iter().any(|it| it.disk.slot == disk.slot)
-                            })
+                            .open_disks(|disk| state.marks.contains_key(&disk.slot))
                             .await;
                     }
                     state.waiting.set(reason);
@@ -303,6 +302,9 @@ impl Listening {
         );
         let rejoin = rollback::rejoin(state.clone(), coordinator.group().clone());
         process.loops.spawn("rollback", rejoin);
+        process
+            .loops
+            .spawn("unsaved changes", unsaved::watch(state.clone()));
         Ok(process.until_failed().await)
     }
 }
@@ -412,7 +414,11 @@ impl Sockets {
         let rest = PathRouter::new(routers.coordinator.clone())
             .with(gossip::PATH, guard(state.gossiper.router()))
             .with(calls::PATH, guard(admin::calls_router(recovery)));
-        let router = ports::cluster(state.disks.clone(), rest.router());
+        let router = ports::cluster(
+            state.disks.clone(),
+            state.gossiper.report.clone(),
+            rest.router(),
+        );
         process.listen(platform, Port::Cluster, self.cluster, router);
         Ok(())
     }

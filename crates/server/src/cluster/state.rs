@@ -7,6 +7,7 @@ use anyhow::Result;
 use api::Metadata;
 use api::endpoints::responses::Mount;
 use api::rpc::Remote;
+use api::warning::Warning;
 use bootstrap::client_file::secret_text;
 use bootstrap::client_file::{ClientFile, FIRST_KID};
 use tokio::time::Instant;
@@ -43,12 +44,16 @@ pub struct State {
     pub keys: Keys,
     pub home: DataDir,
     pub layout: Mutex<Layout>,
-    /// The marks of the disks, as the start has found them.
-    pub marks: Vec<Marks>,
+    /// The marks of the stamped disks by slot, as the start has found them.
+    pub marks: BTreeMap<u32, Marks>,
     /// The disks, as the start has found them.
     pub mounts: Vec<Mount>,
     /// The last disks of each server that has answered since.
     pub known_mounts: Mutex<BTreeMap<String, Vec<Mount>>>,
+    /// The fingerprints of the master keys that each other server has last reported.
+    pub known_master_keys: Mutex<BTreeMap<String, Vec<String>>>,
+    /// The result of the last trial of the next start.
+    pub start_warnings: Mutex<Vec<Warning>>,
     pub started: Instant,
     /// The step in which the start waits.
     pub waiting: UnreadyReason,
@@ -148,6 +153,7 @@ impl State {
         roster
             .addresses
             .insert(self.name.clone(), self.join_address.clone());
+        roster.timed_out = self.book.timed_out();
         roster.mounts = self.known_mounts.lock().clone();
         roster
     }

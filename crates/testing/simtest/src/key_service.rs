@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use anyhow::{Result, ensure};
 use async_trait::async_trait;
 use objects::encryption::MasterKeys;
-use server::config::KeyService;
+use server::config::{KeyService, StartCheck, StartProblem};
 use simio::entropy::random_bytes;
 
 /// The service. It has [`master_key`] 1.
@@ -26,6 +26,17 @@ impl KeyService for Vault {
     async fn master_keys(&self) -> Result<MasterKeys> {
         ensure!(!self.is_sealed.load(Ordering::Relaxed), "Vault is sealed");
         Ok(master_key(1))
+    }
+}
+
+#[async_trait]
+impl StartCheck for Vault {
+    async fn problems(&self) -> Vec<StartProblem> {
+        let error = self.master_keys().await.err();
+        Vec::from_iter(error.map(|error| StartProblem {
+            text: error.to_string(),
+            is_fatal: true,
+        }))
     }
 }
 

@@ -212,6 +212,15 @@ impl Site {
         self.cluster.handle(Server(nth)).is_some()
     }
 
+    /// Returns whether the server of a machine is the leader.
+    pub fn leads(&self, nth: usize) -> bool {
+        let group = self
+            .cluster
+            .handle(Server(nth))
+            .and_then(|handle| handle.group());
+        group.is_some_and(|group| group.leads_a_majority())
+    }
+
     /// Returns the machines in use that have a process.
     pub fn running(&self) -> Vec<usize> {
         self.machines
@@ -236,6 +245,7 @@ impl Site {
         self.use_key_file(nth, MasterKeys::default());
         self.cluster.configure(Server(nth), |config| {
             config.secrets.key_service = Some(self.vault.clone());
+            config.secrets.start_check = Some(self.vault.clone());
         });
     }
 
@@ -243,6 +253,7 @@ impl Site {
     pub fn use_key_file(&self, nth: usize, keys: MasterKeys) {
         self.cluster.configure(Server(nth), |config| {
             config.secrets.key_service = None;
+            config.secrets.start_check = None;
             key_settings(config).master_keys = keys;
         });
     }

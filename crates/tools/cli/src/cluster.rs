@@ -3,6 +3,7 @@
 //! The other commands for a running cluster are below this module: nodes, repairs and the status.
 
 mod check;
+mod choose;
 pub(crate) mod disk;
 mod disk_name;
 pub(crate) mod go_commands;
@@ -57,6 +58,8 @@ pub enum Cluster {
     },
     /// Bring the store back after the loss of its data directories, or of most servers.
     Recover(recover::Recover),
+    /// Decide between a recovered store and servers that have accepted changes without it.
+    Choose(choose::Choose),
     /// Accept the empty disks of a server, and give up those that it lacks. Their copies are
     /// created again.
     Replace(replace::Replace),
@@ -97,6 +100,7 @@ impl Cluster {
                 })
             }
             Self::Recover(recover) => recover.run(session).await,
+            Self::Choose(choose) => choose.run(session).await,
             Self::Replace(replace) => replace.run(session).await,
             Self::Remove(remove) => remove.run(session).await,
         }

@@ -194,12 +194,12 @@ pub struct Server {
     pub version: Option<String>,
 }
 
-/// A disk, as its server has found it at the start.
+/// A disk, as its server sees it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct Mount {
-    /// Its number in the server.
+    /// Its number in the server. 0 if the server runs without it, and cannot tell which disk it is.
     pub slot: u32,
     /// Its mount point, or the data directory.
     pub path: String,
@@ -207,6 +207,50 @@ pub struct Mount {
     pub is_replaced: bool,
     /// Why it does not seem to be mounted, if so.
     pub doubt: Option<String>,
+    /// Whether it works. Older versions always say `good`.
+    pub condition: DiskCondition,
+    /// Whether it is on the root file system, or on that of the data directory.
+    pub is_on_system_disk: bool,
+}
+
+/// The condition of a disk. The start, the status, a replacement and a recovery all act on it.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
+#[serde(rename_all = "kebab-case")]
+pub enum DiskCondition {
+    /// It has a stamp of the cluster, and works.
+    #[default]
+    Good,
+    /// It serves reads, and takes no writes.
+    ReadOnly,
+    /// Its calls do not return.
+    Hanging,
+    /// It has no stamp.
+    Empty,
+    /// It has no stamp, and seems to be the directory below a mount point.
+    NotMounted,
+    /// Its calls fail.
+    #[serde(other)]
+    Dead,
+}
+
+impl DiskCondition {
+    /// Returns whether the disk must be repaired or exchanged.
+    pub fn is_faulty(self) -> bool {
+        matches!(self, Self::ReadOnly | Self::Hanging | Self::Dead)
+    }
+
+    /// Returns the end of a sentence about the disk, such as "is read-only".
+    pub fn phrase(self) -> &'static str {
+        match self {
+            Self::Good => "works",
+            Self::ReadOnly => "is read-only",
+            Self::Hanging => "hangs",
+            Self::Empty => "is empty",
+            Self::NotMounted => "is not mounted",
+            Self::Dead => "has failed",
+        }
+    }
 }
 
 /// The result of a confirmation of the cluster secret.

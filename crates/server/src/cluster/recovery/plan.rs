@@ -6,6 +6,7 @@
 use std::collections::BTreeSet;
 
 use anyhow::{Result, ensure};
+use api::endpoints::responses::DiskCondition;
 use api::recovery::{RecoveryOptions, RecoveryPlan, RecoverySource};
 use api::warning::WarningCode;
 use domain::registry::{NodeRow, Witness};
@@ -15,8 +16,8 @@ use recovery::losses;
 
 use super::source::Source;
 use super::survey::Survey;
-use crate::cluster::seed;
 use crate::cluster::state::State;
+use crate::cluster::{master_keys, seed};
 
 /// Returns the plan for these metadata. `replaced` are the newest, if the operator has chosen
 /// others.
@@ -48,8 +49,6 @@ pub async fn make(
         losses::unreadable_objects(tables, &stores).await?;
     let unknown_chunks =
         losses::unknown_chunks(tables, &stores, &backups.files(&survey.keys).await).await?;
-    let mut lost_keys = losses::locked_secrets(tables, &state.keys.sealer())?;
-    lost_keys.retain(|it| !it.starts_with(seed::ROWS) && source.kind != RecoverySource::Restored);
 
     let absent = nodes
         .iter()
@@ -60,17 +59,18 @@ pub async fn make(
         source: source.kind,
         time: source.written_ms.map(domain::timestamp::rfc3339),
         entry: tables.index(),
-        first_index: 0,
         objects: tables.count(Table::Objects)?,
         disks: survey.disks.keys().cloned().collect(),
-        lost_keys: lost_keys.into_iter().collect(),
+        faulty_disks: faulty_disks(survey),
         obstacles: of_servers(state, survey, source, &nodes, options),
         new_disks,
         missing_disks,
         unreadable_objects,
         unreadable_names,
         unknown_chunks,
+        ..RecoveryPlan::default()
     };
+    add_lost_keys(state, source, &mut plan).await?;
 
     let obstacles = &mut plan.obstacles;
     if unreadable_objects > 0 {
@@ -78,13 +78,9 @@ pub async fn make(
             "{unreadable_objects} objects lack chunks: mount all disks, and start all servers"
         ));
     }
-    if !plan.lost_keys.is_empty() {
-        obstacles.push(
-            "the secret does not open all keys, so their clients and encrypted objects would be \
-            locked out. If you have it, start the servers with it in KVFS_CLUSTER_SECRET, or in \
-            KVFS_OLD_CLUSTER_SECRET after a change"
-                .into(),
-        );
+    obstacles.extend(of_disks(survey));
+    if options.entry.is_none() && source.kind != RecoverySource::Restored {
+        obstacles.extend(of_later_changes(state, survey, source).await?);
     }
     obstacles.extend(
         source
@@ -120,6 +116,96 @@ pub async fn make(
     Ok(plan)
 }
 
+/// Adds the keys that neither the secret nor a master key opens.
+async fn add_lost_keys(state: &State, source: &Source, plan: &mut RecoveryPlan) -> Result<()> {
+    let mut locked = losses::locked_secrets(&source.tables, &state.keys.sealer())?;
+    locked.retain(|name| !name.starts_with(seed::ROWS) && source.kind != RecoverySource::Restored);
+    if !locked.is_empty() {
+        plan.obstacles.push(
+            "the secret does not open all keys, so their clients and encrypted objects would be \
+            locked out. If you have it, start the servers with it in KVFS_CLUSTER_SECRET, or in \
+            KVFS_OLD_CLUSTER_SECRET after a change"
+                .into(),
+        );
+    }
+
+    let wrapped = master_keys::missing_in(state, &source.tables).await?;
+    plan.lacks_master_key = !wrapped.is_empty();
+    if plan.lacks_master_key {
+        plan.obstacles.push(format!(
+            "{} lacks a master key, so encrypted objects would be unreadable. If you have it, \
+            start all servers with it in KVFS_MASTER_KEY_FILE or KVFS_WRAPPED_KEY_FILE",
+            state.name
+        ));
+    }
+    plan.lost_keys.extend(locked);
+    plan.lost_keys
+        .extend(wrapped.iter().map(|name| format!("encryption key {name}")));
+    Ok(())
+}
+
+fn faulty_disks(survey: &Survey) -> Vec<String> {
+    let faulty = survey
+        .mounts()
+        .filter(|(_, mount)| mount.condition.is_faulty());
+    faulty
+        .map(|(name, mount)| format!("{name}:{} {}", mount.path, mount.condition.phrase()))
+        .collect()
+}
+
+/// Returns the obstacles for disks that may only be slow to open, or unmounted.
+fn of_disks(survey: &Survey) -> impl Iterator<Item = String> {
+    let is_unexplained = |address: &&String| {
+        !survey
+            .condition(address)
+            .is_some_and(DiskCondition::is_faulty)
+    };
+    let silent = survey.silent_disks.iter().filter(is_unexplained);
+    let silent =
+        silent.map(|disk| format!("the disk {disk} does not answer; see the log of its server"));
+    let unmounted = survey
+        .mounts()
+        .filter(|(_, mount)| mount.condition == DiskCondition::NotMounted);
+    silent.chain(unmounted.map(|(name, mount)| {
+        format!(
+            "{name}:{} is not mounted: mount its disk, and restart {name}",
+            mount.path
+        )
+    }))
+}
+
+/// Returns the obstacles for changes that the newest metadata are known to lack.
+async fn of_later_changes(state: &State, survey: &Survey, source: &Source) -> Result<Vec<String>> {
+    let mut obstacles = Vec::new();
+    let marks = survey
+        .servers
+        .values()
+        .filter_map(|(_, report)| report.as_ref()?.unsaved);
+    if let Some(entry) = marks.max().filter(|entry| *entry > source.tables.index()) {
+        obstacles.push(format!(
+            "changes up to entry {entry} could not be backed up, and would be undone, including \
+            deletes and the removal of keys: look for the newest data directory"
+        ));
+    }
+
+    // The disks can have the backup of another history, such as that of a copy.
+    if let Some(group) = state
+        .process
+        .group()
+        .filter(|_| source.kind == RecoverySource::Backup)
+    {
+        let (count, names) = losses::later_objects(&source.tables, &group.stale_read()?).await?;
+        obstacles.extend(names.first().map(|first| {
+            format!(
+                "the newest backup lacks {count} objects that {} has, such as {first}: stop any \
+                copy of this store, and copy these objects first",
+                state.name
+            )
+        }));
+    }
+    Ok(obstacles)
+}
+
 /// Returns the obstacles to a backup that the operator prefers to the newest metadata.
 async fn of_older_backup(source: &Source, replaced: &Source) -> Result<Vec<String>> {
     let tables = &source.tables;
@@ -151,12 +237,6 @@ fn of_servers(
     options: &RecoveryOptions,
 ) -> Vec<String> {
     let mut obstacles = Vec::from_iter(of_absent_disks(state, survey, source, nodes, options));
-    obstacles.extend(
-        survey
-            .silent_disks
-            .iter()
-            .map(|it| format!("the disk {it} does not answer; see the log of its server")),
-    );
 
     let reports = survey
         .servers
@@ -259,9 +339,15 @@ fn of_absent_disks(
 /// Returns whether a server runs with an empty directory in the place of this disk.
 fn is_empty(survey: &Survey, address: &str) -> bool {
     let report = names::server(address).and_then(|it| survey.servers.get(it)?.1.as_ref());
-    report
-        .zip(names::slot(address))
-        .is_some_and(|(it, slot)| it.slots.contains(&slot) && !it.stamped.contains(&slot))
+    // Older versions call each disk good.
+    let is_usable = matches!(
+        survey.condition(address),
+        None | Some(DiskCondition::Empty | DiskCondition::Good)
+    );
+    is_usable
+        && report
+            .zip(names::slot(address))
+            .is_some_and(|(it, slot)| it.slots.contains(&slot) && !it.stamped.contains(&slot))
 }
 
 /// Returns whether an interrupted recovery has put deletes on hold. Its plan was accepted already.

@@ -7,6 +7,7 @@ use std::time::Duration;
 use anyhow::Result;
 use api::ChunkStore;
 use api::chunk_store::NodeIdentity;
+use api::endpoints::responses::{DiskCondition, Mount};
 use bootstrap::BackupKey;
 use futures_util::future::join_all;
 use membership::{Profile, Report, gossip, names};
@@ -16,6 +17,9 @@ use crate::cluster::state::State;
 
 /// Time in which a disk must open and answer. Its server may have just started.
 const ANSWER_WITHIN: Duration = Duration::from_secs(20);
+
+/// A disk with an older operation answers from memory, and may hang.
+const SLOW_DISK_MS: u64 = 500;
 
 /// The most rounds of gossip that a recovery waits for.
 const MAX_ROUNDS: usize = 10;
@@ -35,19 +39,15 @@ pub struct Survey {
 impl Survey {
     pub async fn take(state: &State) -> Self {
         until_all_are_known(state).await;
-        let mut greetings: Vec<_> = state.answers.borrow().values().flatten().cloned().collect();
-        greetings.push(state.gossiper.greeting());
+
         let mut addresses = BTreeSet::new();
-        for greeting in &greetings {
+        for greeting in greetings(state) {
             let slots = greeting.report.iter().flat_map(|it| &it.stamped);
             addresses.extend(slots.map(|slot| names::of_disk(&greeting.profile.name, *slot)));
         }
 
         let mut survey = Self {
-            servers: greetings
-                .into_iter()
-                .map(|it| (it.profile.name.clone(), (it.profile, it.report)))
-                .collect(),
+            servers: BTreeMap::new(),
             disks: BTreeMap::new(),
             silent_disks: Vec::new(),
             keys: state.keys.all().map(BackupKey::derive).collect(),
@@ -62,7 +62,53 @@ impl Survey {
                 Err(_) => survey.silent_disks.push(address),
             }
         }
+        // These greetings have the faults that the requests have uncovered.
+        for server in greetings(state) {
+            survey
+                .servers
+                .insert(server.profile.name.clone(), (server.profile, server.report));
+        }
+        if !state.settings.allows_shared_disk {
+            survey.find_unmounted();
+        }
         survey
+    }
+
+    /// Returns the disks of all servers, each with the name of its server.
+    pub fn mounts(&self) -> impl Iterator<Item = (&String, &Mount)> {
+        self.servers.iter().flat_map(|(name, (_, report))| {
+            let mounts = report.iter().flat_map(|report| &report.mounts);
+            mounts.map(move |mount| (name, mount))
+        })
+    }
+
+    /// Returns the condition of the disk with this address, if its server runs with it.
+    pub fn condition(&self, address: &str) -> Option<DiskCondition> {
+        let found = self
+            .mounts()
+            .find(|(name, mount)| names::of_disk(name, mount.slot) == address);
+        found.map(|(_, mount)| mount.condition)
+    }
+
+    /// Finds the empty directories that seem to lack their disks. A server that has lost its data
+    /// directory and has no other disk cannot know this, but the disks of the others show it.
+    fn find_unmounted(&mut self) {
+        let is_usual = self
+            .mounts()
+            .any(|(_, mount)| mount.is_on_system_disk && mount.condition == DiskCondition::Good);
+        let reports = self
+            .servers
+            .values_mut()
+            .filter_map(|(_, report)| report.as_mut());
+        for mount in reports.flat_map(|report| &mut report.mounts) {
+            if !is_usual
+                && mount.is_on_system_disk
+                && mount.condition == DiskCondition::Empty
+                && !mount.is_replaced
+            {
+                mount.condition = DiskCondition::NotMounted;
+            }
+        }
     }
 
     /// Returns the backups on the disks.
@@ -91,11 +137,26 @@ pub async fn until_all_are_known(state: &State) {
     }
 }
 
+fn greetings(state: &State) -> Vec<gossip::Gossip> {
+    let mut all: Vec<_> = state.answers.borrow().values().flatten().cloned().collect();
+    all.push(state.gossiper.greeting());
+    all
+}
+
+/// Waits for two good answers in a row. The first request only starts a check of the device.
 async fn until_open(store: Arc<dyn ChunkStore>) -> (Arc<dyn ChunkStore>, NodeIdentity) {
+    let mut last = None;
     loop {
-        if let Ok(Some(stamp)) = store.status().await.map(|it| it.identity) {
+        let status = store
+            .status()
+            .await
+            .ok()
+            .filter(|status| status.disk_wait_ms < SLOW_DISK_MS);
+        let stamp = status.and_then(|status| status.identity);
+        if let Some(stamp) = last.and(stamp) {
             return (store, stamp);
         }
-        tokio::time::sleep(gossip::EVERY / 4).await;
+        last = stamp;
+        tokio::time::sleep(gossip::EVERY).await;
     }
 }

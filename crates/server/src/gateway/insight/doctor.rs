@@ -55,7 +55,14 @@ pub async fn findings(insight: Arc<Insight>, _: AdminCaller, _: Nothing) -> Outc
 }
 
 async fn of_status(insight: &Insight) -> Outcome<Vec<Finding>> {
-    let status = insight.admin.fetch(&STATUS).await?;
+    let mut status = insight.admin.fetch(&STATUS).await?;
+    if let Some(servers) = &insight.others {
+        let tried = servers.try_starts().await;
+        status.warnings.retain(|old| {
+            old.code != WarningCode::StartWouldFail || !tried.contains_key(&old.subject)
+        });
+        status.warnings.extend(tried.into_values().flatten());
+    }
     let mut found = Vec::new();
     let verdict = status.verdict.unwrap_or_default();
     let text = format!("{}: {}", verdict.code.name(), verdict.headline);

@@ -1,10 +1,11 @@
 //! What each gateway knows only itself, and how another server asks for it.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
 use api::Clock;
 use api::trace::TraceQuery;
+use api::warning::Warning;
 use async_trait::async_trait;
 use bootstrap::tls::ServerTls;
 use s3::front::requests::Requests;
@@ -20,6 +21,8 @@ pub trait OtherServers: Send + Sync {
     fn names(&self) -> (String, Vec<String>);
     /// Returns the host at which this server reaches one of them.
     fn host_of(&self, name: &str) -> Option<String>;
+    /// Lets all servers try whether they could start again. Returns their warnings by name.
+    async fn try_starts(&self) -> BTreeMap<String, Vec<Warning>>;
     /// Returns the result of [`Local::answer`] on one of them.
     async fn ask(&self, name: &str, topic: Topic) -> anyhow::Result<Value>;
 }

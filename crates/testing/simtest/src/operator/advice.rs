@@ -156,7 +156,9 @@ impl Operator<'_> {
                 }
                 (None, _) => {}
             },
-            (WarningCode::DiskFailed, Some(_)) if warning.text.contains("is missing") => {
+            (WarningCode::DiskFailed, Some(_))
+                if warning.text.contains("is missing") && self.failed.is_none() =>
+            {
                 if let Some(line) = command {
                     self.command(nth, line).await?;
                 }

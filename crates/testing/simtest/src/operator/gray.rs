@@ -152,7 +152,10 @@ impl Operator<'_> {
     /// Restarts each server that may stop, and returns these. One must still serve afterwards.
     async fn roll(&mut self) -> Result<Vec<usize>, String> {
         let mut restarted = Vec::new();
-        for nth in self.site.running() {
+        let mut all = self.site.running();
+        // The leader comes last, which spares an election.
+        all.sort_by_key(|nth| self.site.leads(*nth));
+        for nth in all {
             if self.may_stop(nth, &[nth]).await {
                 self.note(format!("restarts {}", Server(nth)));
                 self.site.restart(nth).await;

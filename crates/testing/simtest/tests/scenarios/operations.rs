@@ -1,6 +1,11 @@
 //! The status and the real commands, while servers and disks fail.
 
 mod advice;
+mod bad_disks;
+mod full_disks;
+mod generations;
+mod links;
+mod master_keys;
 mod status;
 mod votes;
 
@@ -11,6 +16,8 @@ use api::servers::ServerRole;
 use api::verdict::VerdictCode;
 use api::warning::{Warning, WarningCode};
 use http::Method;
+use sim::configs::SERVER_DIR;
+use sim::process_id::ProcessId::Server;
 use simtest::site::{Shape, Site};
 
 use crate::support::{SECOND, content, pass};
@@ -96,6 +103,28 @@ async fn expect(site: &Site, server: usize, line: &str, code: u8, part: &str) {
         "`{line}` has ended with {}, and should print {part:?}:\n{printed}",
         output.code
     );
+}
+
+/// Waits until `kvfs status` prints `part`, with or without a leader. Returns all of its output.
+async fn until_printed(site: &Site, server: usize, part: &str) -> String {
+    let mut printed = String::new();
+    for _ in 0..90 {
+        pass(SECOND).await;
+        let output = site.run(server, "kvfs status").await;
+        printed = output.text + &output.error;
+        if printed.contains(part) {
+            return printed;
+        }
+    }
+    panic!("the status should print {part:?}:\n{printed}");
+}
+
+/// Stops all servers in order, and empties their data directories.
+async fn lose_data_dirs(site: &Site) {
+    for nth in site.machines.keys() {
+        site.cluster.stop(Server(*nth)).await;
+        site.take_away(*nth, SERVER_DIR.as_ref());
+    }
 }
 
 /// Returns the positions of the servers with a role.

@@ -31,7 +31,8 @@ const ASK_EVERY: Duration = Duration::from_secs(1);
 Example: kvfs cluster check --without b --wait 10m && ssh b systemctl restart kvfs@server
 
 The exit code is 0 if reads and writes go on, 10 if writes would fail, 11 if reads would, and 12 \
-if that is not known yet. Without --without, it says whether any one server may stop.")]
+if that is not known yet, or a server could not start again or is not ready. \
+Without --without, it says whether any one server may stop.")]
 pub struct CheckArgs {
     /// The servers or failure domains that would stop together.
     #[arg(long, value_name = "NAME,…", value_delimiter = ',')]
@@ -60,7 +61,11 @@ impl CheckArgs {
         loop {
             let check = admin.query(&CHECK_SERVERS, &query).await;
             let reason = match &check {
-                Ok(check) => objection(check).map(|it| it.to_string()),
+                Ok(check) => check
+                    .obstacles
+                    .first()
+                    .cloned()
+                    .or(objection(check).map(|it| it.to_string())),
                 Err(AdminError::Unavailable(reason)) => Some(reason.clone()),
                 // This tells an unknown name from a store without servers.
                 Err(_) => list(admin).await.map(|_| None)?,
@@ -113,6 +118,9 @@ fn show(out: &mut dyn Write, check: &Check) -> io::Result<()> {
     }
     if let Some(reason) = &check.pending {
         writeln!(out, "not certain yet: {}", OneLine(reason))?;
+    }
+    for obstacle in &check.obstacles {
+        writeln!(out, "{}", OneLine(obstacle))?;
     }
     writeln!(out)?;
 

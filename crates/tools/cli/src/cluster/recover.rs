@@ -7,13 +7,17 @@ use std::time::Duration;
 use anyhow::{Context, Result, bail, ensure};
 use api::AdminError;
 use api::endpoints::requests::{Force, NodeLoss, Nothing, WhichNode};
-use api::endpoints::{AUDIT_HOLD, HOLD, LOSE_NODE, RECOVER, RELEASE_HOLD, REPLACE_NODE, STATUS};
+use api::endpoints::{
+    AUDIT_HOLD, CHANGE_NAMED_KEYS, HOLD, LOSE_NODE, RECOVER, RELEASE_HOLD, REPLACE_NODE, STATUS,
+};
+use api::kms::KeyChange;
 use api::meta_admin::AuditState;
 use api::recovery::{
     RecoveryJob, RecoveryOptions, RecoveryPlan, RecoveryRequest, RecoverySource, RecoveryState,
 };
 use clap::Args;
 use domain::view::Health;
+use membership::names;
 use serde_json::json;
 
 use crate::output::human;
@@ -127,7 +131,7 @@ async fn plan(
     }
 }
 
-async fn call(session: &Session<'_>, request: RecoveryRequest) -> Result<RecoveryState> {
+pub(super) async fn call(session: &Session<'_>, request: RecoveryRequest) -> Result<RecoveryState> {
     Ok(session
         .admin()?
         .call(&RECOVER, &Nothing {}, &request)
@@ -143,7 +147,13 @@ async fn complete(session: &Session<'_>, plan: &RecoveryPlan, force: bool) -> Re
         let accepted = accept_disks(session, plan).await;
         accepted.inspect_err(|why| progress.show(format!("waiting for the servers: {why:#}")))
     };
-    retry(accept).await?;
+    let working = retry(accept).await?;
+    if plan.lacks_master_key {
+        session
+            .admin()?
+            .send(&CHANGE_NAMED_KEYS, &KeyChange::GiveUp {})
+            .await?;
+    }
 
     // The audit records the copies that have moved since. It starts again after an election.
     let mut audit = retry(async || Ok(session.admin()?.fetch(&AUDIT_HOLD).await?)).await?;
@@ -151,7 +161,7 @@ async fn complete(session: &Session<'_>, plan: &RecoveryPlan, force: bool) -> Re
     loop {
         let is_silent = |disk: &String| audit.silent_nodes.iter().any(|it| it.starts_with(disk));
         let is_complete =
-            !plan.disks.iter().any(is_silent) && audit.objects_hurt <= plan.unreadable_objects;
+            !working.iter().any(is_silent) && audit.objects_hurt <= plan.unreadable_objects;
         match audit.state {
             AuditState::Running => {}
             AuditState::Done if is_complete || (force && attempts > 0) => break,
@@ -181,8 +191,9 @@ async fn complete(session: &Session<'_>, plan: &RecoveryPlan, force: bool) -> Re
     Ok(())
 }
 
-/// Succeeds when the new generation uses all disks of the plan. Can be repeated.
-async fn accept_disks(session: &Session<'_>, plan: &RecoveryPlan) -> Result<()> {
+/// Succeeds when the new generation uses all disks of the plan that work, and returns these. Can be
+/// repeated.
+async fn accept_disks(session: &Session<'_>, plan: &RecoveryPlan) -> Result<Vec<String>> {
     // The restart can change the port in the client file.
     let admin = session.admin()?;
     let status = admin.fetch(&STATUS).await?;
@@ -191,7 +202,19 @@ async fn accept_disks(session: &Session<'_>, plan: &RecoveryPlan) -> Result<()> 
         "the servers have not started again"
     );
     let find = |address: &String| status.nodes.iter().find(|it| it.addr == *address);
-    for address in &plan.disks {
+
+    // A disk can also fail after the plan. The status has the next step for it.
+    let mut faulty = Vec::new();
+    for server in super::list(&admin).await?.servers {
+        let mounts = server
+            .mounts
+            .iter()
+            .filter(|mount| mount.condition.is_faulty());
+        faulty.extend(mounts.map(|mount| names::of_disk(&server.name, mount.slot)));
+    }
+    let works = |address: &&String| !faulty.contains(address);
+    let working: Vec<_> = plan.disks.iter().filter(works).cloned().collect();
+    for address in &working {
         let node = find(address).with_context(|| format!("{address} is not registered"))?;
         if node.lost && node.directory.is_some() {
             // It was rolled back. Its files are verified and used again.
@@ -206,6 +229,7 @@ async fn accept_disks(session: &Session<'_>, plan: &RecoveryPlan) -> Result<()> 
     for node in plan
         .new_disks
         .iter()
+        .filter(works)
         .filter_map(find)
         .filter(|it| it.health != Health::Up)
     {
@@ -223,7 +247,7 @@ async fn accept_disks(session: &Session<'_>, plan: &RecoveryPlan) -> Result<()> 
             .send(&LOSE_NODE, &NodeLoss::new(&node.addr, false))
             .await?;
     }
-    Ok(())
+    Ok(working)
 }
 
 async fn retry<T>(attempt: impl AsyncFn() -> Result<T>) -> Result<T> {
@@ -257,6 +281,11 @@ fn show(out: &mut dyn Write, plan: &RecoveryPlan, server: &str, is_done: bool) -
         "found     {} objects on {} disks",
         plan.objects,
         plan.disks.len()
+    )?;
+    list(
+        out,
+        "disks     faulty, to be replaced afterwards:",
+        &plan.faulty_disks,
     )?;
     list(out, "disks     empty, to be filled again:", &plan.new_disks)?;
     list(

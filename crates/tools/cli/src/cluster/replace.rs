@@ -13,6 +13,7 @@ use serde_json::json;
 
 use super::check::has_all_data;
 use super::{list, named};
+use crate::output::terminal::OneLine;
 use crate::session::Session;
 
 /// The arguments.
@@ -68,6 +69,8 @@ fn obstacle(server: &Server, has_all_data: bool) -> Option<String> {
             .find(|it| Some(it.slot) == names::slot(&disk.addr));
         mount?.doubt.clone()
     });
+    let mut left_out = server.mounts.iter().filter(|mount| mount.slot == 0);
+    let doubt = doubt.or(left_out.find_map(|mount| mount.doubt.clone()));
 
     // The files of a disk that was rolled back are used again.
     let drops_copies =
@@ -76,12 +79,30 @@ fn obstacle(server: &Server, has_all_data: bool) -> Option<String> {
         .then(|| "the old disks may have the last copies of some objects".into()))
 }
 
+/// Returns the next step for each disk that is read-only, has failed or hangs.
+fn faults(server: &Server) -> Vec<String> {
+    let name = &server.name;
+    let faulty = server
+        .mounts
+        .iter()
+        .filter(|mount| mount.condition.is_faulty());
+    let steps = faulty.map(|mount| {
+        format!(
+            "{name}:{} {}: mount a new disk at its path, restart {name}, and run this again",
+            mount.path,
+            mount.condition.phrase()
+        )
+    });
+    steps.collect()
+}
+
 async fn replace(
     session: &mut Session<'_>,
     admin: &HttpAdmin,
     server: Server,
     is_one_disk: bool,
 ) -> Result<()> {
+    let faults = faults(&server);
     let mut replaced = Vec::new();
     let has_new_disk = server.disks.iter().any(|it| it.directory.is_some());
     let is_missing = |disk: &&NodeInfo| {
@@ -96,6 +117,9 @@ async fn replace(
             Err(AdminError::Conflict(_)) if disk.directory.is_none() && !disk.lost => {}
             // A second disk has failed, and the status says so.
             Err(AdminError::Unavailable(_)) if disk.directory.is_none() && has_new_disk => {}
+            Err(AdminError::Unavailable(_)) if !faults.is_empty() => {
+                bail!(AdminError::Unavailable(faults.join("; ")))
+            }
             Err(error) => return Err(error.into()),
         }
     }
@@ -118,10 +142,13 @@ async fn replace(
         give_up(admin, address).await?;
     }
     session.show(
-        &json!({ "replaced": replaced, "given_up": given_up }),
+        &json!({ "replaced": replaced, "given_up": given_up, "faults": faults }),
         |out, _| {
             for address in &given_up {
                 writeln!(out, "gave up {address}, because the server runs without it")?;
+            }
+            for fault in &faults {
+                writeln!(out, "{}", OneLine(fault))?;
             }
             match replaced.len() {
                 0 if is_one_disk => writeln!(out, "{} has no new disk at this path", server.name),

@@ -1,0 +1,148 @@
+//! Decides what a server does when it meets a later generation of its store.
+//!
+//! A recovery begins a new generation. That is usually the successor of the store, but it can also
+//! be a drill on a copied disk, or one side of a partition. So servers of two generations exchange
+//! only greetings, until the earlier one has decided:
+//!
+//! | It finds | It does |
+//! |---|---|
+//! | a disk that is in both generations | refuses the later one for good: that is a copy |
+//! | no change that the recovery lacks | joins the later one |
+//! | such a change | stops, until an operator chooses |
+//!
+//! Example: a copy of the disk of `c` is recovered, and gets a network. `a` sees that the real `c`
+//! still answers with this disk, and goes on. If `c` is down, `a` stops until it returns.
+//!
+//! **Guarantee:** only an operator gives up changes that were acknowledged after a recovery.
+//! **Limit:** both generations accept changes until they meet.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use api::warning::Step;
+use domain::Incarnation;
+use domain::backup::Succession;
+use serde::{Deserialize, Serialize};
+
+use crate::gossip::Gossip;
+
+/// The most refused generations that a server remembers. It can prove an older copy again.
+pub const MAX_REFUSED: usize = 64;
+
+/// The place of a server among the generations.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Lineage {
+    /// The generation of its metadata, or without any, of its disks. 0 for an empty server.
+    pub generation: u64,
+    /// Whether it has metadata.
+    pub has_metadata: bool,
+    /// Its disks, apart from those that a later generation has stamped.
+    pub disks: Vec<Incarnation>,
+    /// The recoveries that have led to it, once its tables are open.
+    pub successions: Option<BTreeMap<u64, Succession>>,
+    /// The generations that it ignores.
+    pub refused: BTreeSet<u64>,
+    /// The later generation for which it has stopped.
+    pub rival: Option<u64>,
+    /// Whether it has changes that `rival` lacks, so that an operator must choose.
+    pub needs_choice: bool,
+}
+
+impl Lineage {
+    /// Returns that of a greeting. Older versions send only the generation of their metadata.
+    pub fn of(greeting: &Gossip) -> Self {
+        let Some(report) = &greeting.report else {
+            return Self::default();
+        };
+        report.lineage.clone().unwrap_or_else(|| {
+            let generation = report.log.map(|log| log.generation).or(report.generation);
+            Self {
+                generation: generation.unwrap_or(0),
+                has_metadata: generation.is_some(),
+                successions: Some(BTreeMap::new()),
+                ..Self::default()
+            }
+        })
+    }
+
+    /// Returns whether it has metadata of a later generation than `other`.
+    pub fn is_after(&self, other: &Self) -> bool {
+        self.has_metadata && (1..self.generation).contains(&other.generation)
+    }
+
+    /// Returns whether two servers must exchange nothing but greetings.
+    pub fn is_apart_from(&self, other: &Self) -> bool {
+        let shuns = |one: &Self, other: &Self| {
+            one.is_after(other) || one.refused.contains(&other.generation)
+        };
+        shuns(self, other) || shuns(other, self)
+    }
+
+    /// Returns whether its disks serve a caller of this generation, which is 0 for none.
+    pub fn admits(&self, caller: u64) -> bool {
+        // Outdated metadata learn from the disks of a server without any that they are outdated.
+        let is_open = !self.has_metadata && (self.generation == 0 || caller < self.generation);
+        !self.refused.contains(&caller) && (caller == 0 || caller == self.generation || is_open)
+    }
+
+    /// Returns the disks that it has, or was recovered from. None of them can still answer with the
+    /// generation `earlier`, unless it was copied.
+    pub fn sources(&self, earlier: u64) -> impl Iterator<Item = Incarnation> {
+        let recorded = self
+            .successions
+            .iter()
+            .filter_map(move |all| all.get(&earlier));
+        recorded
+            .flat_map(|succession| &succession.disks)
+            .chain(&self.disks)
+            .copied()
+    }
+
+    /// Returns the step for a server that waits for the operator.
+    pub fn choice(&self) -> Option<Step> {
+        let rival = self.rival.filter(|_| self.needs_choice)?;
+        Some(Step::by_hand(format!(
+            "to join the recovered store and give those changes up, run `kvfs cluster choose \
+             {rival}`. To keep them and ignore the recovered store, as after a drill, run `kvfs \
+             cluster choose {}`",
+            self.generation
+        )))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A generation, then `+` with metadata, and `!` if it refuses generation 7.
+    fn server(word: &str) -> Lineage {
+        Lineage {
+            generation: word[..1].parse().unwrap(),
+            has_metadata: word.contains('+'),
+            refused: word.contains('!').then_some(7).into_iter().collect(),
+            ..Lineage::default()
+        }
+    }
+
+    #[test]
+    fn generations_exchange_only_greetings() {
+        #[rustfmt::skip]
+        let table = [
+            // case                              own    other apart  admits
+            ("one generation",                   "1+",  "1+", false, true),
+            ("a recovered server",               "1+",  "7+", true,  false),
+            ("a returning server",               "7+",  "1+", true,  false),
+            ("disks before they have joined",    "1",   "7+", true,  false),
+            ("disks beside outdated metadata",   "7",   "1+", false, true),
+            ("an empty server",                  "0",   "7+", false, true),
+            ("an empty server that knows a copy", "0!", "7+", true,  false),
+            ("a copy without metadata",          "1+!", "7",  true,  false),
+        ];
+        for (case, own, other, is_apart, admits) in table {
+            let [own, other] = [own, other].map(server);
+            assert_eq!(own.is_apart_from(&other), is_apart, "{case}");
+            assert_eq!(other.is_apart_from(&own), is_apart, "{case}");
+            assert_eq!(own.admits(other.generation), admits, "{case}");
+        }
+    }
+}

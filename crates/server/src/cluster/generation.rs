@@ -1,0 +1,334 @@
+//! Carries out the rules of `membership::generations`, after each round of gossip.
+//!
+//! A server that meets a later generation stops before it looks for changes in its log, so that it
+//! acknowledges none after that look. Its decisions are in `server.toml`, and need no majority.
+
+use std::collections::BTreeSet;
+
+use anyhow::Result;
+use api::warning::{Step, Warning, WarningCode};
+use futures_util::future::join_all;
+use membership::generations::{Lineage, MAX_REFUSED};
+use membership::gossip::{Answers, Gossip};
+use membership::names;
+
+use super::calls::{self, Request};
+use super::layout::Generations;
+use super::state::State;
+use super::{mounts, next_metadata};
+use crate::config::Member;
+use crate::process::Exit;
+
+/// Brings the lineage in the report up to date.
+pub fn refresh(state: &State) {
+    let decided = state.layout.lock().generations.clone();
+    let slots = state.mounts.iter().map(|mount| mount.slot);
+    let stamps: Vec<_> = slots
+        .filter_map(|slot| mounts::stamp(state, slot))
+        .collect();
+    let group = state.process.group();
+    let successions = state.gossiper.lineage().successions.or_else(|| {
+        // The tables of a new member are empty until it has a snapshot.
+        let tables = group.as_ref()?.stale_read().ok()?;
+        meta::query::cluster(&tables)
+            .ok()?
+            .filter(|row| row.cluster_id != 0)?;
+        meta::successions(&tables).ok()
+    });
+
+    let mut report = state.gossiper.report.lock();
+    let of_metadata = group
+        .map(|group| group.key().generation)
+        .or(report.generation);
+    let of_disks = stamps.iter().map(|stamp| stamp.generation).max();
+    let generation = of_metadata.or(of_disks.max(decided.chosen)).unwrap_or(0);
+    let disks = stamps.iter().filter(|stamp| stamp.generation <= generation);
+    let rival = decided
+        .rival
+        .filter(|rival| of_metadata.is_some_and(|own| own < *rival));
+    report.lineage = Some(Lineage {
+        generation,
+        has_metadata: of_metadata.is_some(),
+        disks: disks.map(|stamp| stamp.incarnation).collect(),
+        successions,
+        refused: decided.refused,
+        rival,
+        needs_choice: rival.is_some()
+            && report.lineage.as_ref().is_some_and(|own| own.needs_choice),
+    });
+}
+
+/// Decides about the later generations that this server has met. Returns whether it must restart.
+pub async fn judge(state: &State, answers: &Answers) -> Result<bool> {
+    let own = state.gossiper.lineage();
+    let known = peers(state, answers)
+        .into_iter()
+        .flat_map(|peer| peer.refused);
+    refuse(state, known.filter(|refused| *refused > own.generation))?;
+
+    let own = state.gossiper.lineage();
+    let decided = state.layout.lock().generations.clone();
+    let mut later: Vec<_> = relatives(state)
+        .iter()
+        .map(|(_, other)| Lineage::of(other))
+        .collect();
+    later.retain(|other| other.is_after(&own) && !own.refused.contains(&other.generation));
+    let met = || later.iter().map(|other| other.generation);
+    if let Some(chosen) = met().find(|generation| decided.chosen == Some(*generation)) {
+        return join(state, chosen);
+    }
+    let Some(rival) = met().max().or(own.rival) else {
+        return Ok(false);
+    };
+    later.retain(|other| other.generation == rival);
+    let sources = later.iter().flat_map(|other| other.sources(own.generation));
+    let mut sources: BTreeSet<_> = sources.map(|disk| disk.to_string()).collect();
+    if own.rival == Some(rival) {
+        sources.extend(decided.rival_disks);
+    }
+
+    // An answer from before the contact could be that of the recovered server itself.
+    let peers = peers(state, &state.gossiper.round().await);
+    let mut disks = peers.iter().chain([&own]).flat_map(|peer| &peer.disks);
+    if disks.any(|disk| sources.contains(&disk.to_string())) {
+        refuse(state, [rival])?;
+        return Ok(false);
+    }
+    if !own.has_metadata {
+        let is_alone = peers.iter().all(|peer| !peer.has_metadata);
+        return if is_alone {
+            join(state, rival)
+        } else {
+            Ok(false)
+        };
+    }
+
+    decide(state, |decided| {
+        // The operator may have refused it during the round.
+        if !decided.refused.contains(&rival) {
+            decided.rival = Some(rival);
+            decided.rival_disks = sources;
+        }
+    })?;
+    if state.gossiper.report.lock().has_started {
+        tracing::warn!(
+            rival,
+            "the store was recovered on another server; stopping all changes"
+        );
+        return Ok(true);
+    }
+    join_or_ask(state, &later, &peers).await
+}
+
+/// Opens only the log, for [`judge`]. Returns if the metadata fail.
+pub async fn stay_stopped(state: &State) -> Result<Exit> {
+    state
+        .waiting
+        .set("the store was recovered on another server, and may lack changes of this one");
+    let member = Member {
+        own: names::of_server(&state.name),
+        peers: Vec::new(),
+    };
+    let secret = Some(&state.keys.cluster);
+    state
+        .process
+        .open_metadata(&state.platform, Some(&member), secret)
+        .await?;
+    state.write_client_file(|_| {})?;
+    Ok(state.process.until_failed().await)
+}
+
+/// Sends the choice of an operator to this server, its peers, and all that wait for one. Returns
+/// those that have acted on it, or `None` for a generation that none of them knows.
+pub async fn choose_everywhere(state: &State, generation: u64) -> Option<BTreeSet<String>> {
+    let mut servers = relatives(state);
+    let is_met = servers
+        .iter()
+        .any(|(_, other)| Lineage::of(other).generation == generation);
+    // A command on a copy must not reach the real store.
+    servers.retain(|(_, other)| Lineage::of(other).rival.is_some());
+    let own = state.gossiper.lineage();
+    if !is_met && own.generation != generation && own.rival != Some(generation) {
+        return None;
+    }
+    servers.push((names::of_server(&state.name), state.gossiper.greeting()));
+    Some(tell(state, servers, generation).await)
+}
+
+/// Lets the peers and these further servers join or keep a generation. Returns those that have
+/// acted on it. One that misses this asks the operator, if it has changes to lose.
+pub async fn tell(
+    state: &State,
+    mut servers: Vec<(String, Gossip)>,
+    generation: u64,
+) -> BTreeSet<String> {
+    for (address, answer) in state.answers.borrow().clone() {
+        let peer = answer.ok().filter(|peer| peer.profile.name != state.name);
+        servers.extend(peer.map(|peer| (address, peer)));
+    }
+    let told = servers.into_iter().map(|(address, server)| async move {
+        let call = calls::send_to(
+            state,
+            &address,
+            server.profile.run,
+            Request::Choose(generation),
+        );
+        let answer = tokio::time::timeout(calls::SHORT_TIMEOUT, call).await;
+        matches!(answer, Ok(Ok(true))).then_some(server.profile.name)
+    });
+    join_all(told).await.into_iter().flatten().collect()
+}
+
+/// Records the choice of an operator. Returns whether it concerns this server.
+pub fn choose(state: &State, generation: u64) -> Result<bool> {
+    let own = state.gossiper.lineage();
+    if generation > own.generation {
+        decide(state, |decided| {
+            decided.refused.remove(&generation);
+            decided.chosen = Some(generation);
+        })?;
+        return Ok(true);
+    }
+    let Some(rival) = own.rival.filter(|_| generation == own.generation) else {
+        return Ok(false);
+    };
+    decide(state, |decided| decided.chosen = None)?;
+    refuse(state, [rival])?;
+    Ok(true)
+}
+
+/// Returns the warning about a server of another generation. `None` while it is about to join.
+pub fn warning(own: &Lineage, address: &str, other: &Gossip) -> Option<Warning> {
+    let server = format!("the server {} at {address}", other.profile.name);
+    let other = Lineage::of(other);
+    let (problem, step) = if own.refused.contains(&other.generation) {
+        (
+            format!("{server} has recovered a copy of this store, and is ignored"),
+            Step::by_hand(format!("stop the server at {address}")),
+        )
+    } else if other.refused.contains(&own.generation) {
+        (
+            format!("{server} continues the store from before the recovery, and ignores this one"),
+            Step::by_hand(format!(
+                "after a drill, stop this store. Otherwise run `kvfs cluster choose {}` on that \
+                 server, which gives up its changes",
+                own.generation
+            )),
+        )
+    } else {
+        (
+            format!("{server} has stopped with changes that the recovery lacks"),
+            other.choice()?,
+        )
+    };
+    Some(Warning::new(WarningCode::ServerConflict, address, problem).then(step))
+}
+
+/// Continues [`judge`] on a server that has stopped for the generation of the `later` servers.
+async fn join_or_ask(state: &State, later: &[Lineage], peers: &[Lineage]) -> Result<bool> {
+    let own = state.gossiper.lineage();
+    let (Some(group), Some(rival)) = (state.process.group(), own.rival) else {
+        return Ok(false);
+    };
+    match later.iter().find_map(|other| other.successions.as_ref()) {
+        // The log of this server may be behind theirs.
+        _ if peers.iter().any(|peer| peer.needs_choice) => {}
+        Some(successions) => {
+            // `kvfs meta restore` and older versions leave no record.
+            let recorded = successions
+                .get(&own.generation)
+                .map(|found| found.cutoff_ms);
+            let cutoff_ms = recorded.unwrap_or(consensus::restored_at_ms(rival));
+            // A log that cannot be read proves nothing.
+            if let Ok(false) = recovery::changes::has_changed_after(&group, cutoff_ms).await {
+                return join(state, rival);
+            }
+        }
+        None if later.is_empty() => {}
+        None => return Ok(false),
+    }
+    state
+        .gossiper
+        .report
+        .lock()
+        .lineage
+        .get_or_insert_default()
+        .needs_choice = true;
+    Ok(false)
+}
+
+/// Returns whether the server must restart, to put its metadata aside.
+fn join(state: &State, generation: u64) -> Result<bool> {
+    tracing::warn!(
+        generation,
+        "the store was recovered on another server; joining it again"
+    );
+    decide(state, |decided| decided.chosen = Some(generation))?;
+    let has_metadata = state.gossiper.lineage().has_metadata;
+    if has_metadata {
+        next_metadata::prepare(&state.home, None)?;
+    }
+    Ok(has_metadata)
+}
+
+fn refuse(state: &State, generations: impl IntoIterator<Item = u64>) -> Result<()> {
+    let was_stopped = state.gossiper.lineage().rival.is_some();
+    decide(state, |decided| {
+        let chosen = decided.chosen;
+        decided.refused.extend(
+            generations
+                .into_iter()
+                .filter(|other| Some(*other) != chosen),
+        );
+        while decided.refused.len() > MAX_REFUSED {
+            decided.refused.pop_first();
+        }
+        decided
+            .rival
+            .take_if(|rival| decided.refused.contains(rival));
+    })?;
+    if was_stopped && state.gossiper.lineage().rival.is_none() {
+        state.restart.cancel();
+    }
+    Ok(())
+}
+
+/// Changes the decisions durably. A new server saves them when it has found its cluster.
+fn decide(state: &State, change: impl FnOnce(&mut Generations)) -> Result<()> {
+    let mut layout = state.layout.lock();
+    let before = layout.generations.clone();
+    change(&mut layout.generations);
+    if layout.generations == before {
+        return Ok(());
+    }
+    if layout.generations.refused != before.refused {
+        tracing::warn!(generations = ?layout.generations.refused, "ignoring recovered copies");
+    }
+    if state.home.disk.exists(&state.home.server_file()) {
+        layout.save(&state.home)?;
+    }
+    drop(layout);
+    refresh(state);
+    Ok(())
+}
+
+/// Returns the strangers that belong to this cluster.
+fn relatives(state: &State) -> Vec<(String, Gossip)> {
+    let own = state.book.own();
+    let mut strangers = state.gossiper.strangers();
+    strangers.retain(|(_, other)| !other.profile.is_foreign_to(&own));
+    strangers
+}
+
+/// Returns the other servers of this generation that have answered. For an empty server, all.
+fn peers(state: &State, answers: &Answers) -> Vec<Lineage> {
+    let own = state.gossiper.lineage().generation;
+    let others = answers
+        .values()
+        .flatten()
+        .filter(|other| other.profile.name != state.name);
+    others
+        .map(Lineage::of)
+        .filter(|other| own == 0 || other.generation == own)
+        .collect()
+}

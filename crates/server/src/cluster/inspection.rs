@@ -1,0 +1,129 @@
+//! Reads all that a start needs from its disks: from all of them at once, and with a deadline.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io::{self, ErrorKind};
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use api::endpoints::responses::DiskCondition;
+use futures_util::future::join_all;
+
+use super::marks::{LABEL, Marks};
+use crate::data_dir::DataDir;
+use crate::platform::Platform;
+
+/// Time after which a server goes on without a disk. It uses a known disk as soon as that responds.
+const RESPONDS_WITHIN: Duration = Duration::from_secs(5);
+
+/// The directory of a node on its disk.
+pub const NODE_DIR: &str = "kvfs";
+
+/// The facts about each mount point.
+pub type Inspections = BTreeMap<PathBuf, Inspection>;
+
+/// The facts about a mount point.
+#[derive(Default)]
+pub struct Inspection {
+    /// Whether it has failed or hangs. Then the other fields may be empty.
+    pub fault: Option<DiskCondition>,
+    /// The server and the slot.
+    pub label: Option<(String, u32)>,
+    pub marks: Option<Marks>,
+    /// `None` if the directory does not exist.
+    pub file_system: Option<u64>,
+    pub is_mount_point: bool,
+    pub is_on_system_disk: bool,
+    pub has_minio: bool,
+}
+
+/// Inspects these mount points.
+pub async fn all(platform: &Platform, home: &DataDir, paths: BTreeSet<PathBuf>) -> Inspections {
+    let file_system = |path: &Path| home.disk.file_system(path).ok();
+    let system = [
+        file_system("/".as_ref()),
+        home.path.ancestors().find_map(file_system),
+    ];
+    let inspections = paths.into_iter().map(|path| async move {
+        let found = on_disk(platform, &path, move |disk| Inspection::read(disk, &system)).await;
+        let found = found.unwrap_or_else(|error| Inspection {
+            fault: Some(fault_of(&path, &error)),
+            ..Inspection::default()
+        });
+        (path, found)
+    });
+    join_all(inspections).await.into_iter().collect()
+}
+
+/// Runs a job in the directory `path`. Fails with `TimedOut` if its disk hangs.
+pub async fn on_disk<T: Send + 'static>(
+    platform: &Platform,
+    path: &Path,
+    job: impl FnOnce(&DataDir) -> io::Result<T> + Send + 'static,
+) -> io::Result<T> {
+    let disk = (platform.disk_at)(path);
+    let directory = DataDir {
+        disk: disk.clone(),
+        path: path.into(),
+    };
+    let done = api::disk::run(&*disk, move || job(&directory));
+    tokio::time::timeout(RESPONDS_WITHIN, done).await?
+}
+
+impl Inspection {
+    /// Blocks. `system` has the file systems of `/` and of the data directory.
+    fn read(mount: &DataDir, system: &[Option<u64>]) -> io::Result<Self> {
+        let DataDir { disk, path } = mount;
+        let file_system = if_present(disk.file_system(path))?;
+        let of_parent = path
+            .parent()
+            .and_then(|parent| disk.file_system(parent).ok());
+        let label = if_present(api::disk::read(&**disk, &path.join(LABEL)))?;
+        let marks = Marks::read(mount, &path.join(NODE_DIR));
+        Ok(Self {
+            fault: marks.as_ref().err().map(|error| fault_of(path, error)),
+            label: label.and_then(|bytes| parse_label(&String::from_utf8_lossy(&bytes))),
+            marks: marks.unwrap_or_default(),
+            file_system,
+            is_mount_point: of_parent != file_system,
+            is_on_system_disk: file_system.is_some()
+                && of_parent == file_system
+                && system.contains(&file_system),
+            has_minio: disk.exists(&path.join(".minio.sys")),
+        })
+    }
+}
+
+fn fault_of(path: &Path, error: &io::Error) -> DiskCondition {
+    tracing::error!(path = %path.display(), %error, "a disk cannot be read; starting without it");
+    if error.kind() == ErrorKind::TimedOut {
+        DiskCondition::Hanging
+    } else {
+        DiskCondition::Dead
+    }
+}
+
+fn if_present<T>(read: io::Result<T>) -> io::Result<Option<T>> {
+    match read {
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
+        read => read.map(Some),
+    }
+}
+
+fn parse_label(text: &str) -> Option<(String, u32)> {
+    let (name, slot) = text.trim().split_once('/')?;
+    Some((name.into(), slot.parse().ok()?))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// This text never changes, because later versions must read it.
+    #[test]
+    fn the_first_format_of_the_label_is_read() {
+        let disk = tempfile::tempdir().unwrap();
+        std::fs::write(disk.path().join("kvfs.label"), "a/4\n").unwrap();
+        let found = Inspection::read(&DataDir::real(disk.path()), &[]).unwrap();
+        assert_eq!(found.label, Some(("a".into(), 4)));
+    }
+}

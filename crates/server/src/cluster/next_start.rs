@@ -1,0 +1,66 @@
+//! Tries regularly whether this server could start again, and whenever an operator asks.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use api::warning::{Step, Warning, WarningCode};
+use futures_util::future::join_all;
+
+use super::calls::{self, Request};
+use super::state::State;
+
+/// Time between two trials. Each is a few requests to the key service.
+const TRY_EVERY: Duration = Duration::from_secs(60);
+
+/// Keeps the report up to date, until it is dropped.
+pub async fn watch(state: Arc<State>) {
+    loop {
+        try_here(&state).await;
+        tokio::time::sleep(TRY_EVERY).await;
+    }
+}
+
+/// Lets all servers that are up try now. Returns the warnings of each one that has done so.
+pub async fn try_everywhere(state: &State) -> BTreeMap<String, Vec<Warning>> {
+    let trials = state.roster().up.into_keys().map(|name| async move {
+        let call = calls::send(state, &name, Request::TryStart);
+        // An older version does not know the call. For a slow server, its last trial counts.
+        let warnings = tokio::time::timeout(calls::SHORT_TIMEOUT, call)
+            .await
+            .ok()?
+            .ok()?;
+        Some((name, warnings))
+    });
+    join_all(trials).await.into_iter().flatten().collect()
+}
+
+/// Tries now, and returns the warnings.
+pub async fn try_here(state: &State) -> Vec<Warning> {
+    let Some(check) = &state.process.config.secrets.start_check else {
+        return Vec::new();
+    };
+    let problems = check.problems().await;
+    let name = &state.name;
+    let warnings = problems.iter().map(|problem| {
+        let (verdict, remedy) = if problem.is_fatal {
+            (
+                "could not start again",
+                format!("correct this before {name} stops"),
+            )
+        } else {
+            ("needs attention", "correct this in time".into())
+        };
+        let text = format!("server {name} {verdict} ({})", problem.text);
+        Warning::new(WarningCode::StartWouldFail, name, text).then(Step::by_hand(remedy))
+    });
+    let warnings: Vec<_> = warnings.collect();
+
+    let before = std::mem::replace(&mut *state.start_warnings.lock(), warnings.clone());
+    for warning in warnings.iter().filter(|warning| !before.contains(warning)) {
+        tracing::warn!("{}", warning.text);
+    }
+    let fatal = problems.into_iter().find(|problem| problem.is_fatal);
+    state.gossiper.report.lock().cannot_start = fatal.map(|problem| problem.text);
+    warnings
+}

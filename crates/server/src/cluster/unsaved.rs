@@ -1,0 +1,87 @@
+//! Marks the disks when a change does not reach the backup, so that a recovery knows of its loss.
+//!
+//! A mark names the log entry of the change. So it needs no removal: a later backup makes it void.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::Result;
+use futures_util::future::join_all;
+use membership::names;
+
+use super::state::State;
+use super::{calls, inspection, marks};
+use crate::process::STEP_TIMEOUT;
+
+/// A change is marked after one to two of these. Its backup usually follows within ten seconds.
+const LOOK_EVERY: Duration = Duration::from_secs(20);
+
+/// Marks the changes that stay without a backup, until it is dropped.
+pub async fn watch(state: Arc<State>) {
+    let mut first = 0;
+    loop {
+        let last = applied(&state);
+        tokio::time::sleep(LOOK_EVERY).await;
+        match mark(&state, first, last).await {
+            Ok(()) => first = last + 1,
+            Err(error) => tracing::debug!(%error, "the log was not searched, will retry"),
+        }
+    }
+}
+
+/// Backs up the last changes before a stop, and marks the disks if that fails.
+pub async fn flush_backups(state: &State) -> Result<()> {
+    let last = applied(state);
+    let flushed = calls::flush_backups(state).await;
+    if !matches!(flushed, Ok(true)) {
+        tokio::time::timeout(STEP_TIMEOUT, mark(state, 0, last)).await??;
+    }
+    flushed.map(drop)
+}
+
+fn applied(state: &State) -> u64 {
+    state
+        .process
+        .group()
+        .map_or(0, |group| group.status().applied)
+}
+
+/// Marks the last change among these log entries that the backup lacks.
+async fn mark(state: &State, first: u64, last: u64) -> Result<()> {
+    let is_off = state
+        .process
+        .coordinator_config()?
+        .loops
+        .node_backups
+        .is_zero();
+    // Outdated metadata refuse the changes in their log.
+    let Some(own) = state
+        .leader
+        .own()
+        .filter(|own| !is_off && own.outdated().is_none())
+    else {
+        return Ok(());
+    };
+    let saved = meta::backups::newest_state(&own.group().stale_read()?)?;
+    let first = first.max(saved.map_or(0, |backup| backup.index + 1));
+    let Some(change) = recovery::changes::last_change(own.group(), first..=last).await? else {
+        return Ok(());
+    };
+
+    let mut disks: Vec<_> = state.layout.lock().used().cloned().collect();
+    disks.retain(|disk| {
+        let address = names::of_disk(&state.name, disk.slot);
+        state.disks.stamp(&address).is_some() && state.disks.fault(&address).is_none()
+    });
+    join_all(disks.into_iter().map(|disk| async move {
+        let path = disk.directory(&state.home);
+        let written = inspection::on_disk(&state.machine, &path, move |node| {
+            marks::write_unsaved(node, change.index)
+        });
+        if let Err(error) = written.await {
+            tracing::warn!(slot = disk.slot, %error, "a failed backup could not be recorded");
+        }
+    }))
+    .await;
+    Ok(())
+}

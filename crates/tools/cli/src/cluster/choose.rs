@@ -1,0 +1,33 @@
+//! `kvfs cluster choose`.
+
+use anyhow::{Result, bail};
+use api::AdminError;
+use api::recovery::RecoveryRequest;
+use clap::Args;
+use serde_json::json;
+
+use super::recover;
+use crate::session::Session;
+
+/// The arguments.
+#[derive(Args)]
+#[command(after_help = "\
+With the number of the recovered store, the other servers join it, and give up their later \
+changes. With their own number, they continue, and ignore the recovered store.")]
+pub struct Choose {
+    /// The generation of the metadata to keep, as `kvfs status` prints it.
+    generation: u64,
+}
+
+impl Choose {
+    /// Runs the command.
+    pub async fn run(self, session: &mut Session<'_>) -> Result<()> {
+        let Self { generation } = self;
+        let state = recover::call(session, RecoveryRequest::Choose { generation }).await?;
+        if let Some(failure) = state.failure {
+            bail!(AdminError::Conflict(failure));
+        }
+        let value = json!({ "generation": generation, "result": state.step });
+        session.show(&value, |out, _| writeln!(out, "{}", state.step))
+    }
+}

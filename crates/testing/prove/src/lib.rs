@@ -64,6 +64,8 @@ pub fn main_with(usual: impl FnOnce(&[&str]) -> Result<ExitCode>) -> ExitCode {
         ["inside", "predictions", rest @ ..] => done(report::run(servers::predictions::inside(
             rest == ["--quick"],
         ))),
+        ["inside", "drill", ..] => done(report::run(servers::gray::drill())),
+        ["inside", "hanging_at_start", ..] => done(report::run(servers::gray::hanging_disk())),
         ["inside", name, rest @ ..] => done(coordinators::inside(name, rest == ["--quick"])),
         words => usual(words),
     };

@@ -4,6 +4,7 @@
 //! changes nothing, and a roll stops before it destroys data.
 
 mod contents;
+pub mod gray;
 pub mod predictions;
 mod recoveries;
 mod reporting;
@@ -164,6 +165,18 @@ fn of_procedures() -> Vec<Section> {
 
 fn of_features() -> Vec<Section> {
     vec![
+        Section::long(
+            "drill",
+            "a recovered copy of a disk gets a network, and the real store fails no request",
+            |quick| run_inside("drill", quick),
+        )
+        .needs(&[Need::Namespaces]),
+        Section::test(
+            "hanging_at_start",
+            "a server starts without a disk that hangs, and uses it later",
+            |quick| run_inside("hanging_at_start", quick),
+        )
+        .needs(&[Need::Namespaces, Need::Fuse]),
         Section::test(
             "website",
             "aws publishes a site, Chromium reads it, and a restore takes a deploy back",

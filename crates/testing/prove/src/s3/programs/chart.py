@@ -34,8 +34,8 @@ for values, version, counts in [
     ({"websites": {"enabled": True, "domain": "sites.test"}}, "1.35.0", {"KVFS_WEBSITE_ADDR": 1, "name: website": 3, "*.sites.test": 1}),
     (MASTER_KEY, "1.35.0", {'"name":"master"': 2}),
     ({"zones": True}, "1.35.0", {"topologySpreadConstraints": 1, "KVFS_DOMAIN": 1}),
-    ({"buckets": ["lost"], "env": {"KVFS_BUCKETS": "a", "KVFS_JOIN": ""}}, "1.35.0", {"KVFS_BUCKETS": 1, "KVFS_JOIN": 1, "lost": 0}),
-    (TLS | {"zones": True, "env": {"KVFS_TLS_DIR": "/a", "KVFS_DOMAIN": "a"}}, "1.35.0", {"KVFS_TLS_DIR": 1, "KVFS_DOMAIN": 1, "fieldRef": 0}),
+    ({"buckets": ["lost"], "env": {"KVFS_BUCKETS": "a", "KVFS_JOIN": ""}}, "1.35.0", {"KVFS_BUCKETS": 2, 'KVFS_BUCKETS: "a"': 1, "KVFS_JOIN": 2, 'KVFS_JOIN: ""': 1, "lost": 0}),
+    (TLS | {"zones": True, "env": {"KVFS_TLS_DIR": "/a", "KVFS_DOMAIN": "a"}}, "1.35.0", {"KVFS_TLS_DIR": 2, 'KVFS_TLS_DIR: "/a"': 1, "name: KVFS_DOMAIN": 1, "fieldRef": 0}),
     ({}, "1.35.0", {"KVFS_MEMORY: 512MiB": 1}),
     ({"resources": None}, "1.35.0", {"KVFS_MEMORY": 0}),
     *(

@@ -1,6 +1,6 @@
 //! Raft's data in the log and in the tables: our own records instead of openraft's.
 //!
-//! The version of openraft is a pre-release, and its types may change. Files must not depend on
+//! The types of openraft can change from one of its versions to the next. Files must not depend on
 //! that. So each value is converted to a record of this module and back. A log id is a term and an
 //! index, a vote is a [`StoredVote`], a membership is a list of ids and addresses, and the payload
 //! of an entry is a kind and bytes.

@@ -4,8 +4,6 @@
 //! once. A simulation must get the same times whenever it runs with the same seed.
 
 use std::cell::Cell;
-use std::pin::{Pin, pin};
-use std::task::{Context, Poll};
 use std::time::Duration;
 
 use openraft::OptionalSend;
@@ -17,8 +15,6 @@ use rand::{Rng, SeedableRng};
 thread_local! {
     /// Seed of the next generator on this thread. `None` outside of simulations.
     static SEED: Cell<Option<u64>> = const { Cell::new(None) };
-/// Set by [`without_timeout`] while a [`Timeout`] polls it.
-static IS_EXEMPT: Cell<bool> = const { Cell::new(false) };
 }
 
 /// Determines the random times of all elections on this thread.
@@ -31,35 +27,6 @@ pub(crate) fn random() -> u64 {
     Runtime::thread_rng().next_u64()
 }
 
-/// Exempts `request` from the timeout that openraft has put around it. It must have its own.
-///
-/// Openraft has no setting for the timeout of a vote, apart from the election timeout itself.
-pub(crate) async fn without_timeout<T>(request: impl Future<Output = T>) -> T {
-    let mut request = pin!(request);
-    std::future::poll_fn(|context| {
-        let polled = request.as_mut().poll(context);
-        IS_EXEMPT.set(polled.is_pending());
-        polled
-    })
-    .await
-}
-
-/// A timeout that does not expire while its future waits in [`without_timeout`].
-pub(crate) struct Timeout<F>(Pin<Box<tokio::time::Timeout<F>>>);
-
-impl<F: Future> Future for Timeout<F> {
-    type Output = Result<F::Output, tokio::time::error::Elapsed>;
-
-    fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
-        IS_EXEMPT.set(false);
-        // Tokio polls the future first, also after the deadline.
-        match self.0.as_mut().poll(context) {
-            Poll::Ready(Err(_)) if IS_EXEMPT.get() => Poll::Pending,
-            polled => polled,
-        }
-    }
-}
-
 /// Tokio, but random numbers come from [`seed_elections`] if it was called.
 #[derive(Debug)]
 pub(crate) struct Runtime(TokioRuntime);
@@ -70,7 +37,8 @@ impl AsyncRuntime for Runtime {
     type Sleep = <TokioRuntime as AsyncRuntime>::Sleep;
     type Instant = <TokioRuntime as AsyncRuntime>::Instant;
     type TimeoutError = <TokioRuntime as AsyncRuntime>::TimeoutError;
-    type Timeout<R, T: Future<Output = R> + OptionalSend> = Timeout<T>;
+    type Timeout<R, T: Future<Output = R> + OptionalSend> =
+        <TokioRuntime as AsyncRuntime>::Timeout<R, T>;
     type ThreadLocalRng = StdRng;
     type Mpsc = <TokioRuntime as AsyncRuntime>::Mpsc;
     type Watch = <TokioRuntime as AsyncRuntime>::Watch;
@@ -105,14 +73,14 @@ impl AsyncRuntime for Runtime {
         duration: Duration,
         future: F,
     ) -> Self::Timeout<R, F> {
-        Timeout(Box::pin(TokioRuntime::timeout(duration, future)))
+        TokioRuntime::timeout(duration, future)
     }
 
     fn timeout_at<R, F: Future<Output = R> + OptionalSend>(
         deadline: Self::Instant,
         future: F,
     ) -> Self::Timeout<R, F> {
-        Timeout(Box::pin(TokioRuntime::timeout_at(deadline, future)))
+        TokioRuntime::timeout_at(deadline, future)
     }
 
     fn is_panic(error: &Self::JoinError) -> bool {

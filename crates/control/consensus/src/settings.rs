@@ -43,9 +43,6 @@ pub struct Settings {
     /// The highest level of commands that this member knows, as it tells the others. Tests lower it
     /// to simulate an older version.
     pub level: u32,
-    /// Lets a restarted leader continue without an election. **Unsafe**: its term then uses log ids
-    /// a second time. A test shows this.
-    pub leader_restore: bool,
     /// Heartbeat interval and election timeouts.
     pub timers: Timers,
 }
@@ -94,7 +91,6 @@ impl Settings {
             reserve_bytes: 256 << 20,
             ballast_bytes: 64 << 20,
             level: meta::LEVEL,
-            leader_restore: false,
             timers: Timers::default(),
         }
     }

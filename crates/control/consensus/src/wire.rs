@@ -5,9 +5,10 @@
 
 use bytes::Bytes;
 use domain::codec;
-use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, VoteRequest, VoteResponse};
+use openraft::raft::{AppendEntriesRequest, AppendError, AppendResult, VoteRequest, VoteResponse};
 use serde::{Deserialize, Serialize};
 use std::io;
+use std::ops::RangeInclusive;
 
 use crate::record::{EntryId, Kind, LogEntry, StoredVote};
 use crate::types::TypeConfig;
@@ -236,37 +237,54 @@ impl VoteMessage {
         Self {
             ballot: StoredVote::of(&request.vote),
             last: request.last_log_id.as_ref().map(EntryId::of),
-            transfer: request.leadership_transfer,
+            transfer: request.leadership_transfer_from.is_some(),
         }
     }
 
-    pub(crate) fn to_raft(&self) -> VoteRequest<TypeConfig> {
+    /// Returns the request for a member whose last vote is `own`.
+    ///
+    /// The message does not name the leader that has handed over. That can only be the leader of
+    /// the term before the candidate's.
+    pub(crate) fn to_raft(&self, own: Option<StoredVote>) -> VoteRequest<TypeConfig> {
+        let has_handed_over = |leader: &StoredVote| {
+            self.transfer && leader.granted && self.ballot.term.checked_sub(1) == Some(leader.term)
+        };
         VoteRequest {
-            leadership_transfer: self.transfer,
+            leadership_transfer_from: own.filter(has_handed_over).map(StoredVote::to_raft),
             ..VoteRequest::new(self.ballot.to_raft(), self.last.map(EntryId::to_raft))
         }
     }
 }
 
 impl Appended {
-    pub(crate) fn of(response: &AppendEntriesResponse<TypeConfig>) -> Self {
+    /// Converts the response to a request that ends with the entry `last`.
+    pub(crate) fn of(response: &AppendResult<TypeConfig>, last: Option<EntryId>) -> Self {
         match response {
-            AppendEntriesResponse::Success => Self::All,
-            AppendEntriesResponse::PartialSuccess(upto) => {
-                Self::Upto(upto.as_ref().map(EntryId::of))
-            }
-            AppendEntriesResponse::Conflict => Self::Conflict,
-            AppendEntriesResponse::HigherVote(vote) => Self::HigherVote(StoredVote::of(vote)),
+            Ok(upto) => match upto.as_ref().map(EntryId::of) {
+                upto if upto == last => Self::All,
+                upto => Self::Upto(upto),
+            },
+            Err(AppendError::Conflict { .. }) => Self::Conflict,
+            Err(AppendError::HigherVote(vote)) => Self::HigherVote(StoredVote::of(vote)),
         }
     }
 
-    pub(crate) fn into_raft(self) -> AppendEntriesResponse<TypeConfig> {
-        match self {
-            Self::All => AppendEntriesResponse::Success,
-            Self::Upto(upto) => AppendEntriesResponse::PartialSuccess(upto.map(EntryId::to_raft)),
-            Self::Conflict => AppendEntriesResponse::Conflict,
-            Self::HigherVote(ballot) => AppendEntriesResponse::HigherVote(ballot.to_raft()),
-        }
+    /// Returns `None` if this cannot be the response to a request with the entries `sent`, which
+    /// begin with its previous one.
+    pub(crate) fn to_raft(
+        &self,
+        sent: RangeInclusive<Option<EntryId>>,
+    ) -> Option<AppendResult<TypeConfig>> {
+        Some(match self {
+            Self::All => Ok(sent.end().map(EntryId::to_raft)),
+            Self::Upto(upto) if sent.contains(upto) => Ok(upto.map(EntryId::to_raft)),
+            Self::Upto(_) => return None,
+            Self::Conflict => Err(AppendError::Conflict {
+                log_id: sent.start().map(EntryId::to_raft)?,
+                hint: None,
+            }),
+            Self::HigherVote(ballot) => Err(AppendError::HigherVote(ballot.to_raft())),
+        })
     }
 }
 

@@ -46,7 +46,6 @@ use crate::log::{Commits, Log};
 use crate::raft::leadership::{Leadership, quorum_timeout};
 use crate::raft::machine::Raft;
 use crate::raft::rollback::{Followers, RolledBack};
-use crate::raft::running::stop;
 use crate::raft::stall::{HANGS, successor};
 use crate::raft::transfer::Receiver;
 use crate::raft::transport::{Alone, Transport};
@@ -377,7 +376,8 @@ impl Group {
         })
     }
 
-    /// Asks this voter to take over the leadership. If it does not, there is an election.
+    /// Asks this voter to take over the leadership. If it does not within an election timeout,
+    /// there is an election, which this member can win again.
     pub fn hand_over_to(&self, node: u64) -> BoxFuture<'_, ()> {
         Box::pin(async move {
             // This fails only while the group shuts down.
@@ -392,7 +392,9 @@ impl Group {
                 task.abort();
             }
             self.inner.sole_voter.close();
-            stop(&self.inner.raft)
+            self.inner
+                .raft
+                .shutdown()
                 .await
                 .map_err(ConsensusError::raft("shutting down"))?;
             let last = match self.inner.failure.get() {

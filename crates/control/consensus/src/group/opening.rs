@@ -186,7 +186,8 @@ pub(crate) fn config(settings: &Settings, elects: bool) -> Result<Config, Consen
         election_timeout_max: settings.timers.election_max.as_millis() as u64,
         enable_elect: elects,
         enable_pre_vote: Some(true),
-        enable_leader_restore: Some(settings.leader_restore),
+        // It would begin an election at the start, even on a member that must not lead.
+        enable_leader_restore: Some(false),
         snapshot_policy: SnapshotPolicy::Never,
         max_in_snapshot_log_to_keep: u64::MAX,
         install_snapshot_timeout: 10 * 60 * 1000,

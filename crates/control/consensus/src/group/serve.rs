@@ -24,7 +24,7 @@ impl Group {
             return PeerResponse::Refused(HANGS.into());
         }
         let group = self.clone();
-        // Runs in its own task: see `spawn_uncancellable`.
+        // A sender that disconnects must not interrupt the installation of a snapshot.
         let answered =
             crate::raft::running::spawn_uncancellable(
                 async move { group.take_up(from, request).await },
@@ -64,11 +64,14 @@ impl Group {
                     Err(why) => PeerResponse::Refused(why),
                 }
             }
-            MemberRequest::Vote(candidacy) => match raft.vote(candidacy.to_raft()).await {
-                Ok(response) => PeerResponse::vote(&response),
-                Err(error) => refused(&error),
-            },
-            MemberRequest::PreVote(candidacy) => match raft.pre_vote(candidacy.to_raft()).await {
+            MemberRequest::Vote(candidacy) => {
+                match raft.vote(candidacy.to_raft(self.inner.log.vote())).await {
+                    Ok(response) => PeerResponse::vote(&response),
+                    Err(error) => refused(&error),
+                }
+            }
+            MemberRequest::PreVote(candidacy) => match raft.pre_vote(candidacy.to_raft(None)).await
+            {
                 Ok(_) if awaits_election(&self.inner.log) => refused(&ELECTING),
                 Ok(response) => PeerResponse::vote(&response),
                 Err(error) => refused(&error),

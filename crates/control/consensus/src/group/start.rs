@@ -81,7 +81,7 @@ impl Group {
 
         let rolled_back = RolledBack::read(disk.clone(), clock.clone(), &settings.dir);
         let config = opening::config(&settings, rolled_back.why().is_none())?;
-        let raft = Raft::new(node, Arc::new(config), network, log_store.clone(), machine).await;
+        let raft = Raft::new(node, Arc::new(config), network, log_store, machine).await;
         let raft = raft.map_err(ConsensusError::raft("starting"))?;
         let (proposals, queue) = mpsc::channel(proposals::QUEUE);
         let (seen, leadership) = watch::channel(Leadership::default());
@@ -94,7 +94,7 @@ impl Group {
             reports: Mutex::default(),
         });
         let inner = Inner {
-            receiver: Receiver::new(&settings.dir, disk.clone(), failure.clone(), key, log_store),
+            receiver: Receiver::new(&settings.dir, disk.clone(), failure.clone(), key),
             ballast: Ballast::new(
                 &settings.dir,
                 settings.ballast_bytes,

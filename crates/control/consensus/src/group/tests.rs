@@ -2,26 +2,17 @@
 
 mod messages;
 
-use std::sync::atomic::AtomicU32;
 use std::time::Duration;
 
-use async_trait::async_trait;
-use bytes::Bytes;
-use openraft::network::RPCOption;
 use openraft::raft::AppendEntriesRequest;
-use openraft::{EntryPayload, LogId, RaftNetworkFactory, RaftNetworkV2};
+use openraft::{EntryPayload, LogId};
 use testkit::clock::SimClock;
 use testkit::sim_disk::SimDisk;
 
 use super::*;
-use crate::log::durably;
-use crate::raft::divergence::Evidence;
-use crate::raft::network::Network;
-use crate::raft::transfer::Sender;
-use crate::raft::transport::Unreachable;
 use crate::record::{Members, StoredVote};
-use crate::types::{Entry, Node, TypeConfig};
-use crate::wire::{self, Append, Appended, MemberRequest, PeerResponse};
+use crate::types::{Entry, TypeConfig};
+use crate::wire::{Append, MemberRequest, PeerResponse};
 
 const KEY: ClusterKey = ClusterKey {
     cluster: 7,
@@ -34,21 +25,6 @@ const LEADER: StoredVote = StoredVote {
     granted: true,
     node: 1,
 };
-
-/// Counts requests, and accepts all of them.
-#[derive(Default)]
-struct Follower(AtomicU32);
-
-#[async_trait]
-impl Transport for Follower {
-    async fn call(&self, _: &str, _: Bytes, _: Duration) -> Result<Bytes, Unreachable> {
-        self.0.fetch_add(1, Ordering::Relaxed);
-        Ok(wire::encode(&PeerResponse::Append {
-            appended: Appended::All,
-            level: meta::LEVEL,
-        }))
-    }
-}
 
 /// Opens an empty member, which has the id 2.
 async fn empty_member() -> Group {
@@ -65,8 +41,8 @@ async fn empty_member() -> Group {
     opened.await.unwrap()
 }
 
-/// Returns the first two entries of [`LEADER`], with the commit index of an entry of `term`.
-fn first_entries(term: u64) -> AppendEntriesRequest<TypeConfig> {
+/// Returns the first two entries of [`LEADER`], which are committed.
+fn first_entries() -> AppendEntriesRequest<TypeConfig> {
     let members = Members::alone(1, "leader:1").to_raft().unwrap();
     let payloads = [EntryPayload::Membership(members), EntryPayload::Blank];
     let entry = |(index, payload)| Entry {
@@ -77,35 +53,7 @@ fn first_entries(term: u64) -> AppendEntriesRequest<TypeConfig> {
         vote: LEADER.to_raft(),
         prev_log_id: None,
         entries: (0..).zip(payloads).map(entry).collect(),
-        leader_commit: Some(LogId::new_term_index(term, 1)),
-    }
-}
-
-#[tokio::test(start_paused = true)]
-async fn entries_of_an_earlier_term_are_not_sent_with_a_later_commit() {
-    let group = empty_member().await;
-    let (inner, follower) = (&group.inner, Arc::new(Follower::default()));
-    let mut network = Network {
-        transport: follower.clone(),
-        sender: Arc::new(Sender::new(
-            inner.store.clone(),
-            inner.log.clone(),
-            inner.disk.clone(),
-            Arc::new(Evidence::new(group.dir(), group.key())),
-        )),
-        log: inner.log.clone(),
-        followers: Arc::default(),
-        key: KEY,
-        me: 1,
-    };
-    let mut connection = network.new_client(3, &Node::new("follower:1")).await;
-
-    for (term, is_sent) in [(1, true), (3, false)] {
-        durably(|done| inner.log.save_vote(StoredVote { term, ..LEADER }, done)).unwrap();
-        let option = RPCOption::new(Duration::from_secs(1));
-        let sent = connection.append_entries(first_entries(term), option).await;
-        assert_eq!(sent.is_ok(), is_sent, "in term {term}");
-        assert_eq!(follower.0.swap(0, Ordering::Relaxed), u32::from(is_sent));
+        leader_commit: Some(LogId::new_term_index(1, 1)),
     }
 }
 
@@ -115,7 +63,7 @@ async fn a_skipped_snapshot_is_acknowledged_when_its_entries_are_durable() {
     let heartbeat = AppendEntriesRequest {
         entries: Vec::new(),
         leader_commit: None,
-        ..first_entries(1)
+        ..first_entries()
     };
     group
         .respond_to(1, MemberRequest::Append(Append::of(heartbeat)))
@@ -123,7 +71,7 @@ async fn a_skipped_snapshot_is_acknowledged_when_its_entries_are_durable() {
 
     // The entries are committed by others, and applied here before the log is synced.
     group.inner.log.pause();
-    let (follower, append) = (group.clone(), Append::of(first_entries(1)));
+    let (follower, append) = (group.clone(), Append::of(first_entries()));
     tokio::spawn(async move { follower.respond_to(1, MemberRequest::Append(append)).await });
     group.applied().wait_for(|at| *at == 1).await.unwrap();
 

@@ -33,12 +33,6 @@ impl LogStore {
         Self { log, failure }
     }
 
-    /// Waits until all earlier writes are durable.
-    pub(crate) async fn sync(&self) -> io::Result<()> {
-        self.durable("syncing the log", |log, done| log.append(Vec::new(), done))
-            .await
-    }
-
     /// Starts a write and waits until it is durable.
     async fn durable(&self, doing: &str, start: impl FnOnce(&Arc<Log>, Done)) -> io::Result<()> {
         let (tell, told) = oneshot::channel();

@@ -7,7 +7,7 @@ use std::time::Duration;
 use openraft::errors::{RPCError, ReplicationClosed, StreamingError};
 use openraft::network::{Backoff, RPCOption};
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, TransferLeaderRequest,
+    AppendEntriesRequest, AppendResult, SnapshotResponse, TransferLeaderRequest,
     TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use openraft::{RaftNetworkFactory, RaftNetworkV2};
@@ -21,7 +21,6 @@ use crate::raft::slow_syncs;
 use crate::raft::transfer::{self, Sender};
 use crate::raft::transport::{Transport, Unreachable};
 use crate::record::{EntryId, StoredVote};
-use crate::runtime::without_timeout;
 use crate::types::{Node, TypeConfig, Vote};
 use crate::wire::{Append, ClusterKey, MemberRequest, PeerResponse, VoteMessage};
 
@@ -70,25 +69,6 @@ impl RaftNetworkFactory<TypeConfig> for Network {
 }
 
 impl Connection {
-    /// Fails if this member has seen a later term than that of `append`.
-    ///
-    /// openraft 0.10.0-alpha.37 checks its leadership first, and reads the commit index afterwards.
-    /// If the task pauses between them, it sends entries of the old term with the commit index of a
-    /// later one. A follower would then apply an entry that was never committed. A member saves its
-    /// vote before it commits anything in a term, so this later check finds every such request.
-    fn check_term(&self, append: &Append) -> Result<(), Unreachable> {
-        match self.log.vote() {
-            Some(vote) if vote.term > append.ballot.term => Err(Unreachable {
-                to: self.peer.address.clone(),
-                why: format!(
-                    "the request is of term {}, which is over",
-                    append.ballot.term
-                ),
-            }),
-            _ => Ok(()),
-        }
-    }
-
     /// Sends entries or a heartbeat, and waits for at least `ttl`.
     async fn send(&mut self, append: Append, ttl: Duration) -> Result<PeerResponse, Unreachable> {
         self.peer.followers.note_commit(append.commit);
@@ -153,9 +133,9 @@ impl RaftNetworkV2<TypeConfig> for Connection {
         &mut self,
         request: AppendEntriesRequest<TypeConfig>,
         option: RPCOption,
-    ) -> Result<AppendEntriesResponse<TypeConfig>, RPCError<TypeConfig>> {
+    ) -> Result<AppendResult<TypeConfig>, RPCError<TypeConfig>> {
         let append = Append::of(request);
-        self.check_term(&append).map_err(unreachable)?;
+        let sent = append.previous..=append.last();
         let asked = Asked::of(&append);
         // The answer may be old, so it is only compared with entries that were acknowledged before
         // the request.
@@ -180,7 +160,12 @@ impl RaftNetworkV2<TypeConfig> for Connection {
                     asked.ballot(),
                     asked.acknowledged(&appended),
                 );
-                Ok(appended.into_raft())
+                appended.to_raft(sent).ok_or_else(|| {
+                    unreachable(
+                        self.peer
+                            .confused(&PeerResponse::Append { appended, level }),
+                    )
+                })
             }
             other => Err(unreachable(self.peer.confused(&other))),
         }
@@ -214,7 +199,7 @@ impl RaftNetworkV2<TypeConfig> for Connection {
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
         let request = MemberRequest::Vote(VoteMessage::of(&request));
         let timeout = option.hard_ttl().max(slow_syncs::MAX_TIMEOUT);
-        without_timeout(self.candidacy(request, timeout)).await
+        self.candidacy(request, timeout).await
     }
 
     /// Asks the member. Openraft's default grants every pre-vote.

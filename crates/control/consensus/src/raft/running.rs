@@ -23,21 +23,12 @@ pub(crate) async fn stop_on_failure(raft: Raft, failure: Failure) {
         },
     }
 
-    if let Err(error) = stop(&raft).await {
+    if let Err(error) = raft.shutdown().await {
         tracing::warn!(%error, "consensus did not stop in order");
     }
 }
 
-/// Stops openraft's tasks and waits for them.
-pub(crate) async fn stop(raft: &Raft) -> Result<(), JoinError> {
-    let raft = raft.clone();
-    spawn_uncancellable(async move { raft.shutdown().await }).await?
-}
-
-/// Runs a request to openraft in its own task, so that it completes even if its caller is dropped.
-///
-/// If openraft's core has ended, a request takes the core's handle and awaits it. If that await
-/// were cancelled, all later requests would panic.
+/// Runs a request in its own task, so that it completes even if its caller is dropped.
 pub(crate) async fn spawn_uncancellable<T: Send + 'static>(
     request: impl Future<Output = T> + Send + 'static,
 ) -> Result<T, JoinError> {

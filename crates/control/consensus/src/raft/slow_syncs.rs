@@ -46,6 +46,7 @@ impl Follower<'_> {
     pub(crate) async fn append(&self, append: Append) -> Result<Appended, String> {
         let (asked, is_heartbeat) = (Asked::of(&append), append.is_empty());
         let (ballot, previous) = (append.ballot, append.previous);
+        let last = append.last();
         let request = append.into_raft().map_err(|error| error.to_string())?;
         let raft = self.raft.clone();
         // Openraft must see each request, which restarts its election timer.
@@ -62,7 +63,7 @@ impl Follower<'_> {
             true = is_known, if is_heartbeat => return Ok(Appended::All),
         };
 
-        let appended = Appended::of(&response.map_err(|error| error.to_string())?);
+        let appended = Appended::of(&response.map_err(|error| error.to_string())?, last);
         let upto = asked.acknowledged(&appended);
         self.followers.note(self.me, ballot, upto);
         Ok(appended)

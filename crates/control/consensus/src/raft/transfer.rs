@@ -25,7 +25,6 @@ use tokio::time::Instant;
 use crate::failure::Failure;
 use crate::log::Log;
 use crate::log::holds::LogHold;
-use crate::log::store::LogStore;
 use crate::raft::divergence::Evidence;
 use crate::raft::machine::{Raft, Snapshot, SnapshotSource};
 use crate::raft::peer::Peer;
@@ -228,7 +227,6 @@ pub(crate) struct Receiver {
     disk: Arc<dyn Disk>,
     failure: Failure,
     key: ClusterKey,
-    log: LogStore,
     /// Locked until a snapshot is installed, so that a repeated one is not acknowledged earlier.
     incoming: tokio::sync::Mutex<Option<Incoming>>,
 }
@@ -242,19 +240,12 @@ struct Incoming {
 }
 
 impl Receiver {
-    pub(crate) fn new(
-        dir: &Path,
-        disk: Arc<dyn Disk>,
-        failure: Failure,
-        key: ClusterKey,
-        log: LogStore,
-    ) -> Self {
+    pub(crate) fn new(dir: &Path, disk: Arc<dyn Disk>, failure: Failure, key: ClusterKey) -> Self {
         Self {
             dir: dir.to_owned(),
             disk,
             failure,
             key,
-            log,
             incoming: tokio::sync::Mutex::default(),
         }
     }
@@ -381,9 +372,6 @@ impl Receiver {
 
         let installed = raft.install_full_snapshot(ballot.to_raft(), snapshot).await;
         let response = installed.map_err(|error| error.to_string())?;
-        // openraft 0.10.0-alpha.37 skips a snapshot whose entries are in the log, even if they are
-        // not synced yet. The leader takes the response as proof that they are durable.
-        self.log.sync().await.map_err(|error| error.to_string())?;
         tracing::info!(at = last.index, "snapshot installed");
         Ok(StoredVote::of(&response.vote))
     }

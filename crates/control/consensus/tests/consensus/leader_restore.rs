@@ -1,14 +1,11 @@
 //! Why a restarted leader must stand for election again.
 //!
-//! By default, openraft lets a restarted leader continue at once in the *same term*. A leader must
+//! A restarted leader must not continue in the *same term*, because a leader must
 //! use each (term, index) only once, and its log tells it which ones it has used. But a power
 //! failure can remove the end of the log that was not synced yet. Followers receive an entry before
 //! the leader has synced it. In a group of three, the other two may have made it durable, and so
 //! committed it. The restarted leader has lost the entry and uses its log id for the next command.
 //! Then two different entries are committed with the same id.
-//!
-//! This test uses a group of one. The id is still used twice with openraft's default, and not with
-//! ours.
 
 use consensus::Settings;
 use testkit::sim_disk::SimDisk;
@@ -17,10 +14,9 @@ use crate::common::*;
 
 /// Cuts the power between the append of an entry and its sync. Whether the next life, in which that
 /// entry is lost, gives its log id to another.
-fn reuses_a_log_id(seed: u64, leader_restore: bool) -> bool {
+fn reuses_a_log_id(seed: u64) -> bool {
     let disk = SimDisk::new(seed);
     let settings = Settings {
-        leader_restore,
         log_file_bytes: 1 << 20,
         ..sim_settings()
     };
@@ -45,13 +41,6 @@ fn reuses_a_log_id(seed: u64, leader_restore: bool) -> bool {
 }
 
 #[test]
-fn restored_leader_reuses_a_log_id() {
-    assert!(
-        (0..20).any(|seed| reuses_a_log_id(seed, true)),
-        "the danger is there"
-    );
-    assert!(
-        !(0..20).any(|seed| reuses_a_log_id(seed, false)),
-        "and our default avoids it"
-    );
+fn restarted_leader_reuses_no_log_id() {
+    assert!(!(0..20).any(reuses_a_log_id));
 }

@@ -9,6 +9,7 @@ mod disk_full;
 mod divergence;
 mod faults;
 mod group_commit;
+mod hand_overs;
 mod hangs;
 mod large_tables;
 mod leader_restore;

@@ -36,6 +36,8 @@ struct Inner {
     hasty: BTreeSet<String>,
     /// Messages to and from these members are lost, and their senders notice nothing.
     silent: BTreeSet<String>,
+    /// The requests of these members are lost for good. Their responses arrive.
+    muted: BTreeSet<String>,
     /// Time that a request and its response spend on the network.
     round_trip: Duration,
     /// Number of sent messages, by kind.
@@ -68,7 +70,7 @@ impl Transport for Links {
         let (formation, hasty, silent) = {
             let mut inner = self.cluster.inner.lock();
             *inner.sent.entry(consensus::name_of(&request)).or_default() += 1;
-            if inner.cut.contains(&there) {
+            if inner.cut.contains(&there) || inner.muted.contains(&self.own) {
                 return Err(lost("cut"));
             }
             (
@@ -234,6 +236,11 @@ impl TestCluster {
     /// Loses all messages to and from member `nth`. Their senders wait for an answer.
     pub fn silence(&self, nth: u32) {
         self.inner.lock().silent.insert(address(nth));
+    }
+
+    /// Loses all further requests of member `nth`, also after [`Self::mend`].
+    pub fn mute(&self, nth: u32) {
+        self.inner.lock().muted.insert(address(nth));
     }
 
     /// Returns how many messages of this kind were sent (see [`consensus::name_of`]).

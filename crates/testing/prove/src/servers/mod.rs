@@ -5,6 +5,7 @@
 
 mod contents;
 pub mod gray;
+mod install;
 pub mod predictions;
 mod recoveries;
 mod reporting;
@@ -177,6 +178,11 @@ fn of_features() -> Vec<Section> {
             |quick| run_inside("hanging_at_start", quick),
         )
         .needs(&[Need::Namespaces, Need::Fuse]),
+        Section::long(
+            "install",
+            "`cargo install --git` with fresh dependencies gives a server that works",
+            |_| run(install::from_git()),
+        ),
         Section::test(
             "website",
             "aws publishes a site, Chromium reads it, and a restore takes a deploy back",

@@ -26,5 +26,5 @@ pub use nodes::{Connect, Nodes};
 pub use read::{Part, ReadError};
 pub use stripe::Stripe;
 pub use stripe_read::{StripeBytes, StripePart};
-pub use stripe_write::StripeWrite;
+pub use stripe_write::{Spread, StripeWrite};
 pub use write::{KeepAlive, LateAck, WriteError, WriteRequest};

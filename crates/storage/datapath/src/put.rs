@@ -57,8 +57,10 @@ pub(crate) async fn put(
             Ok(stored.incarnation)
         }
         Err(error) => {
-            if matches!(error, ChunkError::Unreachable { .. }) {
-                nodes.mark_slow_and_probe(peer);
+            match error {
+                ChunkError::Unreachable { .. } => nodes.mark_slow_and_probe(peer),
+                ChunkError::Full { .. } => peer.stats.note_full(),
+                _ => {}
             }
             Err(error)
         }

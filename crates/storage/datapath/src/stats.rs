@@ -19,6 +19,9 @@ const WINDOW: usize = 64;
 /// Longer reads are large: their time depends on their length and not on the node's latency.
 pub(crate) const LARGE_READ_BYTES: usize = 64 << 10;
 
+/// Time for which a node counts as full after it has said so. A guess.
+const FULL_FOR: Duration = Duration::from_secs(5);
+
 /// Recent measurements of one node.
 #[derive(Debug, Default)]
 pub(crate) struct NodeStats(Mutex<Past>);
@@ -29,6 +32,7 @@ struct Past {
     small_gets: Window,
     large_gets: Window,
     slow: bool,
+    full_at: Option<Instant>,
     answered: Option<Instant>,
     /// Number of unfinished reads.
     asked: usize,
@@ -72,6 +76,19 @@ impl Window {
 }
 
 impl NodeStats {
+    /// Records that the node had no room for a put.
+    pub fn note_full(&self) {
+        self.0.lock().full_at = Some(Instant::now());
+    }
+
+    /// Returns whether the node had no room for a recent put.
+    pub fn is_full(&self) -> bool {
+        self.0
+            .lock()
+            .full_at
+            .is_some_and(|at| at.elapsed() < FULL_FOR)
+    }
+
     /// Records the duration of a put.
     pub fn put_took(&self, took: Duration) {
         let mut past = self.0.lock();

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use domain::placement::topology::PlacementRequest;
 use domain::view::{Health, NodeView};
-use domain::{ClassId, Scheme, StripeId};
+use domain::{ClassId, NodeId, Scheme, StripeId};
 use futures_util::future::{BoxFuture, join_all};
 use tokio::time::{sleep, timeout};
 
@@ -15,6 +15,14 @@ use crate::write::domain_of;
 
 /// A node that is only busy reports its status within this time. A guess.
 const STATUS_WITHIN: Duration = Duration::from_secs(1);
+
+/// The shards that some nodes can take.
+#[derive(Default)]
+struct Places {
+    all: usize,
+    /// The most in one failure domain. 0 if placement does not protect against the loss of one.
+    in_one_domain: usize,
+}
 
 impl Nodes {
     /// Returns how many shards of a stripe the `usable` nodes can take. Returns 0 if the cluster
@@ -25,6 +33,10 @@ impl Nodes {
         class: ClassId,
         usable: impl Fn(&NodeView) -> bool,
     ) -> usize {
+        self.places(scheme, class, usable).all
+    }
+
+    fn places(&self, scheme: Scheme, class: ClassId, usable: impl Fn(&NodeView) -> bool) -> Places {
         let view = self.view();
         let copies = scheme.shards();
         // The id decides which nodes come first, and not how evenly the domains are used.
@@ -33,17 +45,33 @@ impl Nodes {
             PlacementRequest { class, copies },
         );
         if order.len() < copies {
-            return 0;
+            return Places::default();
         }
 
-        let most = domain_limit(&order, scheme).unwrap_or(copies);
+        let limit = domain_limit(&order, scheme);
+        let most = limit.unwrap_or(copies);
         let nodes = order.iter().map(|(node, _)| *node).filter(|it| usable(it));
-        domain_sizes(nodes).map(|size| size.min(most)).sum()
+        let sizes: Vec<_> = domain_sizes(nodes).map(|size| size.min(most)).collect();
+        Places {
+            all: sizes.iter().sum(),
+            in_one_domain: limit.and(sizes.into_iter().max()).unwrap_or(0),
+        }
     }
 
-    /// Returns whether the nodes that are not down can acknowledge a stripe.
+    /// Returns whether the nodes that are neither down nor full can acknowledge a stripe with
+    /// [`Spread::Required`](crate::Spread::Required).
     pub fn has_stripe_quorum(&self, scheme: Scheme, class: ClassId) -> bool {
-        self.stripe_places(scheme, class, |it| it.health != Health::Down) >= scheme.min_ack()
+        self.has_stripe_quorum_without(scheme, class, &[])
+    }
+
+    fn has_stripe_quorum_without(&self, scheme: Scheme, class: ClassId, silent: &[NodeId]) -> bool {
+        let has_room = |node: &NodeView| !self.peer(node).stats.is_full();
+        let places = self.places(scheme, class, |node| {
+            node.health != Health::Down && !silent.contains(&node.id) && has_room(node)
+        });
+        places.all >= scheme.shards()
+            || places.all >= scheme.min_ack().max(scheme.data() + places.in_one_domain)
+                && self.stripe_places(scheme, class, has_room) >= scheme.shards()
     }
 
     /// Waits until too few nodes respond for a stripe. It asks the slow ones itself, because the
@@ -59,11 +87,8 @@ impl Nodes {
                         || matches!(timeout(STATUS_WITHIN, peer.store.status()).await, Ok(Ok(_)));
                     (!responds).then_some(node.id)
                 });
-                let silent = join_all(probes).await;
-
-                let usable =
-                    |it: &NodeView| it.health != Health::Down && !silent.contains(&Some(it.id));
-                if self.stripe_places(scheme, class, usable) < scheme.min_ack() {
+                let silent: Vec<_> = join_all(probes).await.into_iter().flatten().collect();
+                if !self.has_stripe_quorum_without(scheme, class, &silent) {
                     return;
                 }
             }

@@ -11,8 +11,8 @@
 //! not failed allow that. Then no domain gets more than M shards, and the write waits for slow
 //! nodes.
 //!
-//! If they do not, [`StripeWrite::limits_domains`] decides between a failure and a stripe that the
-//! loss of one domain destroys.
+//! If they do not, [`Spread`] decides between a failure and a stripe that the loss of one domain
+//! destroys.
 //!
 //! Each node is asked at most once for a stripe, so that all shards are on different nodes. Late
 //! answers go to the caller's channel.
@@ -46,13 +46,29 @@ pub struct StripeWrite {
     pub stripe: Stripe,
     /// Storage class, for late answers.
     pub class: ClassId,
-    /// Whether the write rather fails than gives a failure domain more than M shards. It has no
-    /// effect if placement does that even while all nodes are up.
-    pub limits_domains: bool,
+    /// The protection that the write must reach while nodes are missing.
+    pub spread: Spread,
     /// Kept until the last put of this stripe has ended. It reserves the memory of the bytes.
     pub room: KeepAlive,
     /// Kept until each late answer is confirmed.
     pub hold: KeepAlive,
+}
+
+/// How a write treats failure domains while nodes are missing. The rules about domains have no
+/// effect if placement gives one more than M shards even while all nodes are up.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Spread {
+    /// Any node may take a shard.
+    #[default]
+    IfPossible,
+    /// No domain gets more than M shards.
+    Limited,
+    /// In addition, K shards are outside of any one domain, and no shard is left out for which a
+    /// repair would find no room. With 4+2 in three domains, this takes all six.
+    Required {
+        /// The longest wait for that, once K + ⌈M/2⌉ shards are durable.
+        within: Duration,
+    },
 }
 
 type ShardAck = (u8, NodeId, Result<Incarnation, ChunkError>);
@@ -171,8 +187,8 @@ impl<'a> Writing<'a> {
         };
 
         let order = view.place_stripe(&request.stripe.stripe.id, placement);
-        let domain_limit =
-            domain_limit(&order, request.stripe.scheme).filter(|_| request.limits_domains);
+        let domain_limit = domain_limit(&order, request.stripe.scheme)
+            .filter(|_| request.spread != Spread::IfPossible);
         let has_domains = order.iter().any(|(node, _)| !node.domain.is_empty());
         let preferred = order.iter().filter(|(_, last)| has_domains && !last);
         let labelled = preferred.map(|(node, _)| node.id).collect();
@@ -219,6 +235,32 @@ impl<'a> Writing<'a> {
         };
         let mut labels = self.taken.iter().filter(|(_, domain)| !domain.is_empty());
         labels.all(|(_, domain)| outside(domain) >= self.request.stripe.scheme.data())
+    }
+
+    /// Returns whether the write may succeed without the shards that are not durable.
+    fn has_enough(&self) -> bool {
+        let scheme = self.request.stripe.scheme;
+        if self.durable() < scheme.min_ack() {
+            return false;
+        }
+
+        let is_required = matches!(self.request.spread, Spread::Required { .. });
+        let must_spread = self.can_spread() || is_required && self.domain_limit.is_some();
+        (!must_spread || self.is_spread()) && !(is_required && self.lacks_room())
+    }
+
+    /// Returns whether the nodes that have refused a shard as full are needed for the whole stripe.
+    fn lacks_room(&self) -> bool {
+        let scheme = self.request.stripe.scheme;
+        let has_room = |node: &NodeView| {
+            let mut errors = self.bad.iter().filter(|(id, _)| *id == node.id);
+            !errors.any(|(_, error)| matches!(error, ChunkError::Full { .. }))
+        };
+        !self.bad.is_empty()
+            && self
+                .nodes
+                .stripe_places(scheme, self.request.class, has_room)
+                < scheme.shards()
     }
 
     /// Returns the best node for shard `index`, of those that are `worth` it. Slow nodes do not
@@ -303,10 +345,15 @@ impl<'a> Writing<'a> {
     }
 
     async fn until_written(&mut self) -> Result<(), WriteError> {
+        let mut deadline = None;
         loop {
             let (open, now) = (self.open(), Instant::now());
-            let enough = self.durable() >= self.request.stripe.scheme.min_ack()
-                && (!self.can_spread() || self.is_spread());
+            let enough = self.has_enough();
+            if let Spread::Required { within } = self.request.spread
+                && self.durable() >= self.request.stripe.scheme.min_ack()
+            {
+                deadline.get_or_insert(now + within);
+            }
             for &index in open
                 .iter()
                 .filter(|index| self.places[**index].is_late(now))
@@ -330,15 +377,18 @@ impl<'a> Writing<'a> {
                 }
                 return Ok(());
             }
-            if open
-                .iter()
-                .all(|index| self.places[*index].pending.is_empty())
+            let is_over = !enough && deadline.is_some_and(|at| at <= now);
+            if is_over
+                || open
+                    .iter()
+                    .all(|index| self.places[*index].pending.is_empty())
             {
                 return Err(self.failure());
             }
             let pending = open.iter().flat_map(|index| &self.places[*index].pending);
             let wake = pending
                 .map(|(_, _, since)| *since + ASK_MORE_AFTER)
+                .chain(deadline)
                 .filter(|at| *at > now)
                 .min();
             // The view may say meanwhile that a node is down.
@@ -393,10 +443,7 @@ impl<'a> Writing<'a> {
     }
 
     fn failure(&self) -> WriteError {
-        failure(
-            &self.bad,
-            self.durable(),
-            self.request.stripe.scheme.min_ack() as u8,
-        )
+        let needed = self.request.stripe.scheme.min_ack().max(self.durable() + 1);
+        failure(&self.bad, self.durable(), needed as u8)
     }
 }

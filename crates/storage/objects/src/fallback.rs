@@ -3,7 +3,7 @@
 //! The stripe is computed in both cases. So the entity tag does not depend on which nodes were up.
 //! The shards of a failed attempt have no record. An audit deletes them.
 
-use datapath::{LateAck, Nodes, StripeWrite, WriteError, WriteRequest, compute};
+use datapath::{LateAck, Nodes, Spread, StripeWrite, WriteError, WriteRequest, compute};
 use domain::Scheme;
 use domain::change::{WrittenChunk, WrittenStripe};
 use domain::chunking::MAX_CHUNK_BYTES;
@@ -21,8 +21,7 @@ pub(crate) enum WrittenUnit {
 /// The rules for writing a body of stripes while nodes are missing.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct Fallback {
-    /// See [`StripeWrite::limits_domains`].
-    pub limits_domains: bool,
+    pub spread: Spread,
     /// The write quorum of copies. `None` if the body must not have any.
     pub quorum: Option<u8>,
     /// Whether a stripe of the body has fallen back. The later ones do not wait for the same nodes.

@@ -10,7 +10,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use api::pages::Gathered;
-use datapath::{Reservation, StripeWrite};
+use datapath::{Reservation, Spread, StripeWrite};
 use domain::cdc::Profile;
 use domain::chunking::{ChunkMode, MAX_CHUNK_BYTES};
 use domain::level::FALLBACK_LEVEL;
@@ -29,6 +29,10 @@ use crate::service::Objects;
 
 /// The time in which a new node gets its stamp: two probes of the leader.
 const STAMPED_WITHIN: Duration = Duration::from_secs(2);
+
+/// Time for which a put waits for its last shards before it writes copies. A slow node has one
+/// second, and its substitute another.
+const LAST_SHARDS_WITHIN: Duration = Duration::from_secs(2);
 
 /// The sizes of a body's stripes.
 #[derive(Clone, Copy)]
@@ -143,9 +147,19 @@ impl Objects {
                 KVFS_BODY_BUDGET) or shorter shards (KVFS_CHUNK_SIZE, or EDGE_CHUNK_SIZE)"
             )));
         }
-        Ok(Fallback {
+
+        let spread = if falls_back {
+            Spread::Required {
+                within: LAST_SHARDS_WITHIN,
+            }
+        } else if has_level {
+            Spread::Limited
+        } else {
             // The limit would stop puts during the rolling upgrade that brings the fallback.
-            limits_domains: has_level,
+            Spread::IfPossible
+        };
+        Ok(Fallback {
+            spread,
             quorum: falls_back.then_some(quorum.min(scheme.small_copies())),
             has_begun: false,
         })
@@ -236,7 +250,7 @@ impl Upload<'_> {
             let request = StripeWrite {
                 stripe,
                 class,
-                limits_domains: fallback.limits_domains,
+                spread: fallback.spread,
                 room,
                 hold,
             };

@@ -12,12 +12,12 @@ use std::time::Duration;
 
 use api::pages::Gathered;
 use api::{ChunkStore, MetaError};
-use datapath::{Connect, Nodes, Part, StripeWrite};
+use datapath::{Connect, Nodes, Part, Spread, StripeWrite};
 use domain::change::{Change, Renewal, WrittenStripe};
 use domain::level::FALLBACK_LEVEL;
 use domain::located::{LocatedChunk, LocatedExtent};
 use domain::record::{BodyKind, Paused};
-use domain::view::{Health, NodeView};
+use domain::view::NodeView;
 use domain::{ClassId, LogPosition, Scheme};
 use futures_util::future::join_all;
 use meta::conversions::{self, Mark};
@@ -32,7 +32,7 @@ use crate::lease::{change_and_close, open_lease};
 /// Time between two passes over the marks.
 const LOOK_EVERY: Duration = Duration::from_secs(2);
 
-/// The pause after failures doubles up to this. A full disk makes each attempt fail.
+/// The pause after failures doubles up to this.
 const LONGEST_PAUSE: Duration = Duration::from_secs(30);
 
 /// Marks that are read at once.
@@ -141,18 +141,18 @@ struct Job<'a> {
 }
 
 impl<'a> Job<'a> {
-    /// Returns `None` if the body is not in use, or if too few nodes are up.
+    /// Returns `None` if the body is not in use, or if too few nodes are up and have room.
     fn plan(
         core: &'a Core,
         nodes: &'a Nodes,
         tables: &dyn Tables,
         mark: Mark,
     ) -> Result<Option<Self>, MetaError> {
-        let is_up = |node: &NodeView| node.health == Health::Up;
+        let can_take = |node: &NodeView| core.obstacle(node.id, false).is_none();
         if let Some(body) = query::body(tables, mark.body)?
             && let BodyKind::Stripes(scheme) = body.kind
             && body.uses > 0
-            && nodes.stripe_places(scheme, body.class, is_up) >= scheme.shards()
+            && nodes.stripe_places(scheme, body.class, can_take) >= scheme.shards()
             && let Some(LocatedExtent::Chunks(chunks)) =
                 query::extent(tables, &*core.layout(tables)?, mark.body, mark.extent)?
         {
@@ -221,7 +221,7 @@ impl<'a> Job<'a> {
         let request = StripeWrite {
             stripe: stripe.await.map_err(unavailable)?,
             class: self.class,
-            limits_domains: true,
+            spread: Spread::Limited,
             room: Arc::new(()),
             hold: Arc::new(()),
         };

@@ -6,7 +6,9 @@ use std::time::Duration;
 
 use api::pages::Gathered;
 use api::{ChunkError, ChunkStore};
-use datapath::{LateAck, Nodes, ReadError, StripeBytes, StripePart, StripeWrite, WriteError};
+use datapath::{
+    LateAck, Nodes, ReadError, Spread, StripeBytes, StripePart, StripeWrite, WriteError,
+};
 use domain::change::{BadCopy, WrittenStripe};
 use domain::located::{LocatedShard, LocatedStripe};
 use domain::placement::topology::PlacementRequest;
@@ -100,6 +102,10 @@ impl Cluster {
     }
 
     async fn write(&self) -> Result<WrittenStripe, WriteError> {
+        self.write_with(Spread::IfPossible).await
+    }
+
+    async fn write_with(&self, spread: Spread) -> Result<WrittenStripe, WriteError> {
         let stripe = self
             .nodes
             .cut_stripe(scheme(), gathered(&payload()), SHARD)
@@ -107,7 +113,7 @@ impl Cluster {
         let request = StripeWrite {
             stripe,
             class: ClassId(0),
-            limits_domains: false,
+            spread,
             room: Arc::new(()),
             hold: Arc::new(()),
         };
@@ -535,7 +541,7 @@ async fn when_all_nodes_seem_slow_no_stripe_is_written_twice() {
     let request = StripeWrite {
         stripe,
         class: ClassId(0),
-        limits_domains: false,
+        spread: Spread::IfPossible,
         room: Arc::new(()),
         hold: Arc::new(()),
     };
@@ -593,5 +599,31 @@ async fn four_shards_are_outside_of_any_domain_although_one_is_slow() {
             let left = left.filter(|shard| shard.answers.iter().any(is_left));
             assert!(left.count() >= 4, "without {failed}: {written:?}");
         }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn required_spread_waits_a_bounded_time_for_the_last_shard() {
+    let within = Duration::from_secs(2);
+    let three = ["a", "a", "b", "b", "c", "c"];
+    #[rustfmt::skip]
+    let cases = [
+        // domains                       delay   shards   ms
+        (three,                          1_500,  Some(6), 1_500),
+        (three,                          20_000, None,    2_000),
+        (["a", "b", "c", "d", "e", "f"], 20_000, Some(5), 1_000),
+        (["a"; 6],                       20_000, Some(5), 1_000),
+    ];
+    for (domains, delay_ms, shards, ms) in cases {
+        let cluster = Cluster::new(&domains).await;
+        cluster.fault(0, Fault::Slow(Duration::from_millis(delay_ms)));
+        let begun = Instant::now();
+        let written = cluster.write_with(Spread::Required { within }).await.ok();
+        let found = written.map(|stripe| holders(&stripe).iter().flatten().count());
+        assert_eq!(
+            (found, begun.elapsed().as_millis()),
+            (shards, ms),
+            "{domains:?}"
+        );
     }
 }

@@ -20,6 +20,7 @@ use sim::injected_bug::InjectedBug;
 use sim::options::Options;
 use sim::process_id::ProcessId::Server;
 use simtest::server_client::ServerClient;
+use simtest::site::{Shape, Site};
 
 use crate::support::{SECOND, content, pass, put_as, stripes, timed, until};
 
@@ -213,6 +214,56 @@ fn no_stripe_is_acknowledged_that_one_server_can_destroy() {
                 .unwrap_err();
         })
     }
+}
+
+#[test]
+fn puts_beside_a_full_disk_get_copies_until_it_has_room() {
+    for (servers, disks) in [(3, 2), (1, 6)] {
+        on_one_thread(async {
+            let (cluster, client) = start(servers, disks).await;
+            put(&client, "before", 0).await;
+            let files = cluster.power().disk(Server(servers - 1));
+            files.mount("/mnt/d2".as_ref(), Some(1));
+            pass(3 * SECOND).await;
+
+            for seed in 1..3 {
+                put(&client, "k", seed).await;
+                assert_eq!(shape(&cluster, "k"), "cccc");
+            }
+            let bytes = content(9, LENGTH);
+            put_as(&objects(&cluster), b"named", &bytes, stripes("4+2"))
+                .await
+                .unwrap();
+            pass(40 * SECOND).await;
+            assert_eq!(shape(&cluster, "k"), "cccc");
+
+            files.mount("/mnt/d2".as_ref(), None);
+            // No attempt has failed, so the conversion does not back off.
+            assert!(timed(until_converted(&cluster, &client)).await < 8 * SECOND);
+            assert_eq!(shape(&cluster, "k"), "SSSS");
+            check(&client, "k", 2).await;
+        })
+    }
+}
+
+#[test]
+fn put_beside_a_missing_disk_survives_another_server() {
+    on_one_thread(async {
+        let shape = Shape {
+            scheme: Some("4+2"),
+            ..Shape::of(&[2, 2, 2])
+        };
+        let site = Site::start(1, shape).await.unwrap();
+        pass(10 * SECOND).await;
+        site.take_away(2, "/mnt/d2".as_ref());
+        site.switch_on(2);
+        pass(10 * SECOND).await;
+
+        put(&site.clients[0], "k", 1).await;
+        site.cluster.kill(Server(1));
+        pass(3 * SECOND).await;
+        check(&site.clients[0], "k", 1).await;
+    })
 }
 
 /// Starts servers with 4+2, and returns a client of the first.

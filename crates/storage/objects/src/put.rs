@@ -16,7 +16,7 @@ use std::time::Duration;
 
 use api::request_id;
 use bytes::Bytes;
-use datapath::{KeepAlive, Reservation, WriteError, WriteRequest, compute};
+use datapath::{KeepAlive, Reservation, Spread, WriteError, WriteRequest, compute};
 use domain::cdc::{Cutter, Profile};
 use domain::change::{Change, NewBody, Outcome, Precondition, PutObject, WrittenUnits};
 use domain::chunking::{ChunkMode, MAX_CHUNK_BYTES};
@@ -200,13 +200,16 @@ impl Objects {
     {
         // The end of the stream is read more than once, which some streams do not support.
         let mut body = body.map(|frame| frame.map_err(Into::into)).fuse();
-        self.upload(request, &mut body, Box::new(change)).await
+        self.upload(request, None, &mut body, Box::new(change))
+            .await
     }
 
     /// Does the work of [`Self::put_body`]. It is not generic, so that it is compiled only once.
-    fn upload<'a>(
+    /// `spread` replaces the rule that the request would get.
+    pub(crate) fn upload<'a>(
         &'a self,
         mut request: BodyRequest,
+        spread: Option<Spread>,
         body: Frames<'a>,
         change: Box<dyn FnOnce(&StoredBody) -> Change + Send + 'a>,
     ) -> BoxFuture<'a, Result<(Outcome, StoredBody), ObjectError>> {
@@ -232,13 +235,14 @@ impl Objects {
             // All that can refuse the put comes before the first byte is read.
             let policy =
                 self.resolve_policy(&request.bucket, request.keep, request.write_quorum)?;
-            let fallback = match policy.scheme {
+            let mut fallback = match policy.scheme {
                 Some(scheme) => {
                     self.prepare_stripes(&request, scheme, policy.quorum)
                         .await?
                 }
                 None => Fallback::default(),
             };
+            fallback.spread = spread.unwrap_or(fallback.spread);
 
             let mut upload = Upload::begin(self, &request, policy, fallback)?;
             match envelope {

@@ -18,6 +18,9 @@ use domain::version::{Entry, ListRequest, Listed};
 use domain::{BucketName, LogPosition, ObjectKey};
 use futures_util::future::BoxFuture;
 use futures_util::{StreamExt, stream};
+use parking_lot::Mutex;
+use tokio::sync::Semaphore;
+use tokio::time::Instant;
 
 use self::version::{Holder, Task};
 use crate::error::ObjectError;
@@ -31,6 +34,11 @@ const PAGE: usize = 64;
 const AT_A_TIME: usize = 4;
 /// Time between two looks at rewrites that are not done.
 const LOOK_EVERY: Duration = Duration::from_secs(2);
+/// The pause after a failed write doubles up to this, because each attempt can leave garbage.
+const LONGEST_PAUSE: Duration = Duration::from_secs(30);
+/// If no version could be written for this long, those that fail no longer hold up the others. It
+/// is twice the default time between two backups, for which deletes can wait.
+const WRITABLE_WITHIN: Duration = Duration::from_secs(600);
 
 impl Objects {
     /// Works on the rewrites of buckets whenever there are any. Never returns.
@@ -68,6 +76,8 @@ impl Objects {
                         bucket,
                         row,
                         policy,
+                        written_at: Mutex::new(Instant::now()),
+                        retries: Semaphore::new(1),
                     };
                     match job.run().await {
                         Ok(()) | Err(ObjectError::Refused(Refusal::Changed)) => {}
@@ -104,6 +114,10 @@ struct Job<'a> {
     bucket: &'a BucketName,
     row: &'a RewriteRow,
     policy: ResolvedPolicy,
+    /// When the last version was written, or the job began.
+    written_at: Mutex<Instant>,
+    /// Versions that wait for room take turns, so that they do not take it from each other.
+    retries: Semaphore,
 }
 
 /// A version to check, with its size.
@@ -115,12 +129,8 @@ impl Job<'_> {
         let mut progress = self.row.progress.clone();
         let mut last_change = None;
         loop {
-            let save = Rewrite {
-                bucket: self.bucket.clone(),
-                id: self.row.id,
-                step: RewriteStep::Save(progress.clone()),
-            };
-            self.objects.commit(Change::Rewrite(save)).await?;
+            let saved = progress.clone();
+            self.save(saved.clone()).await?;
             if progress.is_done {
                 let (bucket, versions, failed) = (self.bucket, progress.rewritten, progress.failed);
                 tracing::info!(%bucket, versions, failed, "rewrote the objects of a bucket");
@@ -135,8 +145,17 @@ impl Job<'_> {
                 }
                 _ => self.next_versions(&mut progress).await?,
             };
-            self.check(page, &mut progress).await?;
+            self.check(page, &saved, &mut progress).await?;
         }
+    }
+
+    async fn save(&self, progress: RewriteProgress) -> Result<(), ObjectError> {
+        let save = Rewrite {
+            bucket: self.bucket.clone(),
+            id: self.row.id,
+            step: RewriteStep::Save(progress),
+        };
+        self.objects.commit(Change::Rewrite(save)).await.map(drop)
     }
 
     async fn next_versions(
@@ -221,6 +240,7 @@ impl Job<'_> {
     async fn check(
         &self,
         page: Vec<Found>,
+        saved: &RewriteProgress,
         progress: &mut RewriteProgress,
     ) -> Result<(), ObjectError> {
         let rewrite = |(key, holder, size): Found| async move {
@@ -234,7 +254,7 @@ impl Job<'_> {
                 holder,
                 policy: self.policy,
             };
-            (task.run().await, task.name, size)
+            (self.until_written(&task, saved).await, task.name, size)
         };
         let mut results = stream::iter(page).map(rewrite).buffer_unordered(AT_A_TIME);
         while let Some((result, name, size)) = results.next().await {
@@ -256,5 +276,36 @@ impl Job<'_> {
             }
         }
         Ok(())
+    }
+
+    /// Repeats a task while disks are full or missing. The room that earlier tasks have freed comes
+    /// back some seconds later. `saved` is the progress before the present page.
+    async fn until_written(
+        &self,
+        task: &Task<'_>,
+        saved: &RewriteProgress,
+    ) -> Result<bool, ObjectError> {
+        let mut pause = LOOK_EVERY;
+        let mut outcome = task.run().await;
+        while let Err(ObjectError::Write(error)) = &outcome
+            && self.written_at.lock().elapsed() < WRITABLE_WITHIN
+        {
+            // This also fails if the rewrite was stopped meanwhile.
+            let last_error = Some(format!("{} waits: {error}", task.name));
+            self.save(RewriteProgress {
+                last_error,
+                ..saved.clone()
+            })
+            .await?;
+            tokio::time::sleep(pause).await;
+            pause = LONGEST_PAUSE.min(2 * pause);
+
+            let _turn = self.retries.acquire().await;
+            outcome = task.run().await;
+        }
+        if outcome == Ok(true) {
+            *self.written_at.lock() = Instant::now();
+        }
+        outcome
     }
 }

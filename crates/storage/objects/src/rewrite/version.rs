@@ -1,6 +1,9 @@
 //! Gives one version another redundancy, for the rewrite of a bucket or for a restore.
 
+use std::time::Duration;
+
 use api::{MetaError, Query};
+use datapath::{Spread, WriteError};
 use domain::LogPosition;
 use domain::change::rewrite::{MAX_SWAPPED, Rewrite, RewriteStep, RewrittenVersion};
 use domain::change::{Change, FeedChange, Outcome, Refusal};
@@ -8,7 +11,7 @@ use domain::feed::Cursor;
 use domain::policy::Redundancy;
 use domain::record::ObjectName;
 use domain::version::{PartRef, VersionId};
-use futures_util::TryStreamExt;
+use futures_util::{StreamExt, TryStreamExt};
 
 use crate::error::ObjectError;
 use crate::get::ObjectReader;
@@ -18,6 +21,11 @@ use crate::service::Objects;
 
 /// Attempts for one version.
 const ATTEMPTS: usize = 3;
+
+/// New stripes must be as safe as those of a put. No client waits, so slow disks get more time.
+const SPREAD: Spread = Spread::Required {
+    within: Duration::from_secs(15),
+};
 
 /// The row that has a version.
 #[derive(Clone, Copy)]
@@ -47,7 +55,12 @@ impl Task<'_> {
                 // If this fails, the body ends with the lease.
                 let _ = self.objects.commit(Change::Abort { body }).await;
             }
-            if let Ok(_) | Err(ObjectError::Refused(Refusal::Changed)) = outcome {
+            if let Ok(_)
+            | Err(
+                ObjectError::Refused(Refusal::Changed)
+                | ObjectError::Write(WriteError::Full { .. }),
+            ) = outcome
+            {
                 break;
             }
         }
@@ -105,7 +118,7 @@ impl Task<'_> {
         old: &PartRef,
     ) -> Result<LogPosition, ObjectError> {
         let bytes = reader.read_stored(vec![old.clone()], 0..old.size).await?;
-        let bytes = bytes.map_err(|error| error.to_string());
+        let mut bytes = bytes.map_err(|error| error.to_string().into()).fuse();
         let request = BodyRequest {
             hash: None,
             bucket: self.name.bucket.clone(),
@@ -125,7 +138,10 @@ impl Task<'_> {
             let (body, size) = (new.body.clone(), new.size);
             self.change(RewriteStep::Stage { body, size })
         };
-        body_of(self.objects.put_body(request, bytes, stage).await?.0)
+        let staged = self
+            .objects
+            .upload(request, Some(SPREAD), &mut bytes, Box::new(stage));
+        body_of(staged.await?.0)
     }
 
     async fn lower(

@@ -25,6 +25,10 @@ use crate::session::Session;
 /// Time between two looks at a server that is being removed.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 
+/// Part of the refusal if stripes have more shards than disks would be left. It is a result of the
+/// state machine, so it never changes (ADR 121).
+const TOO_WIDE: &str = "stripes have";
+
 /// The arguments.
 #[derive(Args)]
 #[command(
@@ -59,7 +63,14 @@ impl Remove {
             )));
         }
 
-        drain(&admin, &disks).await?;
+        match drain(&admin, &disks).await {
+            // The refusal also counts stripes that no object uses any more.
+            Err(AdminError::Conflict(reason)) if reason.contains(TOO_WIDE) => {
+                admin.fetch(&COLLECT_GARBAGE).await?;
+                drain(&admin, &disks).await?;
+            }
+            drained => drained?,
+        }
         self.wait(&admin, &disks).await?;
 
         let (removed, advice) = match self.disk {

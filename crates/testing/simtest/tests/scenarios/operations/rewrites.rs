@@ -50,3 +50,25 @@ fn rewrite_does_not_exchange_copies_for_five_shards() {
         expect(&site, 0, REWRITE, 0, "").await;
     })
 }
+
+#[test]
+fn only_stripes_in_use_block_a_removal() {
+    on_one_thread(async {
+        let site = start(Shape {
+            scheme: Some("4+2"),
+            ..Shape::of(&[2, 2, 2])
+        })
+        .await;
+        let remove = "kvfs cluster remove server3";
+        let refused = site.run(0, remove).await;
+        assert!(
+            refused.error.contains("stripes have 6 shards"),
+            "{refused:?}"
+        );
+
+        expect(&site, 0, "kvfs bucket redundancy data --copies 3", 0, "").await;
+        expect(&site, 0, REWRITE, 0, "").await;
+        expect(&site, 0, remove, 0, "removed").await;
+        read(&site, 0, 0..5).await;
+    })
+}

@@ -25,6 +25,9 @@ use crate::session::Session;
 /// Time between two looks at a server that is being removed.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 
+/// Looks in which the votes must settle. The leader needs two rounds of gossip for a change.
+const LOOKS_AT_VOTES: usize = 30;
+
 /// Part of the refusal if stripes have more shards than disks would be left. It is a result of the
 /// state machine, so it never changes (ADR 121).
 const TOO_WIDE: &str = "stripes have";
@@ -72,6 +75,7 @@ impl Remove {
             drained => drained?,
         }
         self.wait(&admin, &disks).await?;
+        until_votes_are_odd(&admin).await;
 
         let (removed, advice) = match self.disk {
             Some(_) => (disk_name(&disks[0]), "leave it out at the next start"),
@@ -132,6 +136,25 @@ impl Remove {
         }
         progress.finish("draining  done");
         Ok(())
+    }
+}
+
+/// Waits until the leader has taken one vote from an even number. With two voters, either one would
+/// stop the store. The leader does not do so while a server is down.
+async fn until_votes_are_odd(admin: &HttpAdmin) {
+    for _ in 0..LOOKS_AT_VOTES {
+        // The list fails while the leadership moves.
+        if let Ok(listing) = list(admin).await {
+            let members = listing
+                .servers
+                .iter()
+                .flat_map(|server| &server.coordinator);
+            let voters = members.filter(|member| member.voter).count();
+            if voters % 2 == 1 || listing.servers.iter().any(|server| !server.is_up) {
+                return;
+            }
+        }
+        tokio::time::sleep(LOOK_EVERY).await;
     }
 }
 

@@ -95,6 +95,25 @@ fn two_remaining_servers_have_one_voter() {
 }
 
 #[test]
+fn five_servers_that_shrink_to_two_have_one_voter() {
+    on_one_thread(async {
+        let site = start(Shape::of(&[1; 5])).await;
+        for nth in 0..3 {
+            let remove = format!("kvfs cluster remove {}", Server(nth));
+            expect(&site, 3, &remove, 0, "").await;
+        }
+
+        // The operator may stop a server as soon as the command has ended.
+        let status = site.status(3).await.unwrap();
+        until(&site, 3, |status| {
+            with_role(status, ServerRole::Learner).len() == 1
+        })
+        .await;
+        assert_eq!(with_role(&status, ServerRole::Voter).len(), 0);
+    })
+}
+
+#[test]
 fn leader_with_a_full_system_disk_hands_over() {
     on_one_thread(async {
         let site = start(THREE).await;

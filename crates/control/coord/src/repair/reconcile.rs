@@ -125,6 +125,8 @@ enum Step {
 pub(crate) struct Reconciler {
     core: Arc<Core>,
     postponed: BTreeMap<ClassUnit, Postponed>,
+    /// The nodes that have answered before the last pass, each with its boot counter.
+    present: BTreeSet<(NodeId, u64)>,
     releases: JoinSet<Released>,
     /// Units that are being released.
     releasing: BTreeSet<ClassUnit>,
@@ -145,6 +147,7 @@ impl Reconciler {
         Self {
             core: core.clone(),
             postponed: BTreeMap::new(),
+            present: present_nodes(core),
             releases: JoinSet::new(),
             releasing: BTreeSet::new(),
             layout: (0, core.clock.monotonic()),
@@ -180,6 +183,7 @@ impl Reconciler {
     /// until they are done.
     pub async fn pass(&mut self, limit: Option<usize>) -> Result<usize, MetaError> {
         self.collect_releases();
+        self.note_returns();
         let core = self.core.clone();
         if limit.is_some() {
             tokio::time::sleep(self.paced_for()).await;
@@ -402,6 +406,16 @@ impl Reconciler {
         }
     }
 
+    /// Ends all delays if a node has returned, because any unit may have waited for it.
+    fn note_returns(&mut self) {
+        let present = present_nodes(&self.core);
+        for (node, _) in present.difference(&self.present) {
+            self.core.repair.lock().refused.remove(node);
+            self.postponed.clear();
+        }
+        self.present = present;
+    }
+
     /// Lets a unit wait twice as long as the last time.
     fn postpone(&mut self, at: ClassUnit) {
         let last = self.postponed.get(&at).map(|postponed| postponed.delay);
@@ -439,6 +453,14 @@ impl Reconciler {
             }
         }
     }
+}
+
+/// Returns the nodes whose last probe was good. Their boot counters show a restart between two.
+fn present_nodes(core: &Core) -> BTreeSet<(NodeId, u64)> {
+    let probes = core.probes.lock();
+    let good = probes.iter().filter(|(_, probe)| probe.misses == 0);
+    good.filter_map(|(node, probe)| Some((*node, probe.status.as_ref()?.identity.as_ref()?.boot)))
+        .collect()
 }
 
 /// Returns whether the next failure can destroy a unit of this rank, or it cannot be read already.

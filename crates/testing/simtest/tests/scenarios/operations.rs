@@ -6,6 +6,7 @@ mod full_disks;
 mod generations;
 mod links;
 mod master_keys;
+mod repairs;
 mod rewrites;
 mod status;
 mod votes;

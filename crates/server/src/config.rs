@@ -87,6 +87,8 @@ pub struct GatewayConfig {
     pub proxies: TrustedProxies,
     /// Time after which an idle connection is closed.
     pub idle_timeout: Duration,
+    /// Time for which a client may pause a download.
+    pub send_timeout: Duration,
     /// Whether native requests need no signature.
     pub skips_auth: bool,
     /// The URL of the gateway that accepts writes, if this one refuses them.
@@ -280,6 +282,7 @@ impl Default for GatewayConfig {
             default_history: None,
             proxies: TrustedProxies::default(),
             idle_timeout: Duration::from_secs(75),
+            send_timeout: Duration::from_secs(600),
             skips_auth: false,
             writes_go_to: None,
         }

@@ -379,6 +379,7 @@ impl Process {
             slowest,
             max_connections: max_connections(files_per_client),
             idle_timeout: gateway.idle_timeout,
+            send_timeout: gateway.send_timeout,
             proxies: gateway.proxies.clone(),
             is_public: true,
             ..ServerOptions::default()

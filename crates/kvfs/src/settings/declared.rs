@@ -176,6 +176,9 @@ const S3: &[Setting] = &[
     setting("IDLE_TIMEOUT", "", "75s",
         "Time after which an idle connection is closed, 1s to 24h. Keep it above that of a load \
         balancer"),
+    setting("SEND_TIMEOUT", "", "10m",
+        "Time for which a client may pause a download, 30s to 24h. It is 30s while other downloads \
+        wait for memory"),
     setting("CORS_ORIGINS", "", "",
         "Sites whose pages can use buckets without CORS rules, separated by commas; * for all"),
     setting("IGNORE_ACL_HEADERS", "", "false",

@@ -23,11 +23,16 @@ pub fn gateway(reader: &mut RoleReader, is_tls: bool) -> GatewayConfig {
     if is_audit_required && audit_log.is_none() {
         reader.problem("S3_AUDIT_REQUIRED", "true", "S3_AUDIT_LOG as well");
     }
-    let idle_timeout = reader.duration("IDLE_TIMEOUT");
-    if !(1..=24 * 3600).contains(&idle_timeout.as_secs()) {
-        let value = bootstrap::durations::show(idle_timeout);
-        reader.problem("IDLE_TIMEOUT", &value, "1s to 24h");
-    }
+    let mut timeout = |name, least_s| {
+        let timeout = reader.duration(name);
+        if !(least_s..=24 * 3600).contains(&timeout.as_secs()) {
+            let value = bootstrap::durations::show(timeout);
+            reader.problem(name, &value, &format!("{least_s}s to 24h"));
+        }
+        timeout
+    };
+    let idle_timeout = timeout("IDLE_TIMEOUT", 1);
+    let send_timeout = timeout("SEND_TIMEOUT", 30);
     let region = reader.optional("S3_REGION", "a name such as eu-west-1", |text| {
         is_region(text).then(|| text.to_string())
     });
@@ -70,6 +75,7 @@ pub fn gateway(reader: &mut RoleReader, is_tls: bool) -> GatewayConfig {
         allows_plain_sign_in: reader.switch("UI_PLAIN_HTTP"),
         proxies: proxies.unwrap_or_default(),
         idle_timeout,
+        send_timeout,
         ..GatewayConfig::default()
     }
 }

@@ -5,6 +5,9 @@
 //! measures the reader of a response: it counts the time in which the socket accepts no data,
 //! because the other side does not read. Both close connections that are too slow, which releases
 //! the resources of the request, such as its part of the byte budget.
+//!
+//! A reader may stay too slow for minutes, unless others need memory. Proxies and video players
+//! read nothing while their own buffers are full.
 
 use std::io;
 use std::pin::Pin;
@@ -22,6 +25,7 @@ use tokio::time::{Instant, Sleep};
 use crate::closing::{Linger, Unread};
 use crate::heads::HeadWatch;
 use crate::interim::Interim;
+use crate::server::ServerOptions;
 
 /// Returns the current minimum speed in bytes per second.
 #[derive(Clone)]
@@ -49,15 +53,23 @@ impl std::fmt::Debug for Slowest {
 /// Measures the time spent waiting for the other side.
 struct Watch {
     pace: Pace,
+    window: Duration,
     slowest: Slowest,
+    /// Time for which the other side may be too slow while `slowest` is not raised.
+    timeout: Duration,
+    /// Length of the last windows that were all too slow.
+    slow_for: Duration,
     /// Start of the current wait, and a timer for the end of the measurement.
     waiting: Option<(Instant, Pin<Box<Sleep>>)>,
 }
 
 impl Watch {
-    fn over(window: Duration, slowest: Slowest) -> Self {
+    fn over(window: Duration, slowest: Slowest, timeout: Duration) -> Self {
         Self {
             pace: Pace::over(window),
+            window,
+            timeout,
+            slow_for: Duration::ZERO,
             slowest,
             waiting: None,
         }
@@ -69,7 +81,23 @@ impl Watch {
             .waiting
             .take()
             .map_or(Duration::ZERO, |(since, _)| since.elapsed());
-        self.pace.step(waited, bytes as u64, (self.slowest.0)())
+        self.step(waited, bytes as u64)
+    }
+
+    fn step(&mut self, waited: Duration, bytes: u64) -> Result<(), TooSlow> {
+        let ends_window = waited >= self.pace.left();
+        match self.pace.step(waited, bytes, (self.slowest.0)()) {
+            Ok(()) if ends_window => self.slow_for = Duration::ZERO,
+            Ok(()) => {}
+            Err(slow) => {
+                self.slow_for += slow.window;
+                if self.slow_for >= self.timeout || slow.slowest > SLOWEST {
+                    return Err(slow);
+                }
+                self.pace = Pace::over(self.window);
+            }
+        }
+        Ok(())
     }
 
     /// Records that no data can be transferred now. Is ready when this has lasted too long.
@@ -82,7 +110,7 @@ impl Watch {
             ready!(alarm.as_mut().poll(context));
             let waited = since.elapsed();
             self.waiting = None;
-            if let Err(slow) = self.pace.step(waited, 0, (self.slowest.0)()) {
+            if let Err(slow) = self.step(waited, 0) {
                 return Poll::Ready(slow);
             }
         }
@@ -99,17 +127,12 @@ pub(crate) struct PacedBody {
 }
 
 impl PacedBody {
-    /// Wraps `inner`. At least `slowest` bytes per second must arrive in each `window` of waiting.
-    pub(crate) fn body(
-        inner: hyper::body::Incoming,
-        window: Duration,
-        slowest: Slowest,
-        unread: Unread,
-    ) -> Body {
+    /// Wraps `inner`. [`SLOWEST`] bytes per second must arrive in each `window` of waiting.
+    pub(crate) fn body(inner: hyper::body::Incoming, window: Duration, unread: Unread) -> Body {
         unread.set(false);
         Body::new(Self {
             inner,
-            watch: Watch::over(window, slowest),
+            watch: Watch::over(window, Slowest::default(), window),
             is_over: false,
             unread,
         })
@@ -167,10 +190,14 @@ pub(crate) struct PacedStream<S> {
 }
 
 impl<S> PacedStream<S> {
-    pub(crate) fn new(inner: S, window: Duration, slowest: Slowest, heads: HeadWatch) -> Self {
+    pub(crate) fn new(inner: S, options: &ServerOptions, heads: HeadWatch) -> Self {
         Self {
             inner,
-            watch: Watch::over(window, slowest),
+            watch: Watch::over(
+                options.pace_window,
+                options.slowest.clone(),
+                options.send_timeout,
+            ),
             heads,
             interim: Interim::default(),
             unread: Unread::default(),
@@ -204,10 +231,18 @@ impl<S: AsyncWrite + Unpin> PacedStream<S> {
 }
 
 fn late(slow: TooSlow) -> io::Error {
-    io::Error::new(
-        io::ErrorKind::TimedOut,
-        format!("the client reads too slowly: {slow}"),
-    )
+    io::Error::new(io::ErrorKind::TimedOut, slow)
+}
+
+/// Returns why a [`PacedStream`] has ended a connection, if `error` comes from that.
+pub(crate) fn reason_of_cut(error: &hyper::Error) -> Option<&'static str> {
+    let cause: &io::Error = std::error::Error::source(error)?.downcast_ref()?;
+    let slow: &TooSlow = cause.get_ref()?.downcast_ref()?;
+    Some(if slow.slowest > SLOWEST {
+        "other downloads wait for memory"
+    } else {
+        "the send timeout has passed"
+    })
 }
 
 impl<S: AsyncRead + Unpin> AsyncRead for PacedStream<S> {
@@ -280,7 +315,7 @@ mod tests {
     use tokio_util::sync::CancellationToken;
 
     use super::*;
-    use crate::server::{ServerOptions, serve_stream};
+    use crate::server::serve_stream;
 
     const S: Duration = Duration::from_secs(1);
 
@@ -419,6 +454,26 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
+    async fn reader_may_pause_until_the_send_timeout() {
+        let (router, held) = endless();
+        let options = ServerOptions {
+            send_timeout: 300 * S,
+            ..ServerOptions::default()
+        };
+        let mut client = connect_with(router, options);
+        client
+            .write_all(b"GET / HTTP/1.1\r\nhost: x\r\n\r\n")
+            .await
+            .unwrap();
+        for _ in 0..3 {
+            client.read_exact(&mut vec![0; 1 << 20]).await.unwrap();
+            sleep(290 * S).await; // waits: a pause, on a paused clock
+        }
+        let took = until_released(&held).await;
+        assert!((10..=41).contains(&took.as_secs()), "{took:?}");
+    }
+
+    #[tokio::test(start_paused = true)]
     async fn slow_reader_is_disconnected_when_others_wait() {
         let (router, held) = endless();
         let waiting = Arc::new(AtomicUsize::new(0));
@@ -435,6 +490,7 @@ mod tests {
             router,
             ServerOptions {
                 slowest,
+                send_timeout: 300 * S,
                 ..ServerOptions::default()
             },
         );

@@ -15,6 +15,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use api::routes::HEADER_REQUEST_ID;
 use axum::Router;
 use axum::body::Body;
 use axum::extract::ConnectInfo;
@@ -37,7 +38,7 @@ use tower::ServiceExt;
 
 use crate::half_close::HalfClose;
 use crate::heads::{HeadWatch, Turns};
-use crate::paced::{PacedBody, PacedStream, Slowest};
+use crate::paced::{PacedBody, PacedStream, Slowest, reason_of_cut};
 use crate::proxies::TrustedProxies;
 use crate::tls::ServerTls;
 
@@ -61,8 +62,10 @@ pub struct ServerOptions {
     pub idle_timeout: Duration,
     /// Time of waiting over which the speed of a connection is measured ([`api::pace`]).
     pub pace_window: Duration,
-    /// Minimum speed of a connection.
+    /// Minimum speed of a reader.
     pub slowest: Slowest,
+    /// Time for which a reader may be slower than that, unless `slowest` is raised.
+    pub send_timeout: Duration,
     /// Time for running requests to finish after the start of a shutdown.
     pub drain: Duration,
     /// Maximum number of bytes to read before a handler needs them. This also limits the header:
@@ -99,6 +102,7 @@ impl Default for ServerOptions {
             idle_timeout: Duration::from_secs(75),
             pace_window: Duration::from_secs(30),
             slowest: Slowest::default(),
+            send_timeout: Duration::from_secs(30),
             drain: Duration::from_secs(10),
             // Large enough to read a chunk with few system calls. Small enough that 16,384 endless
             // headers take only 1 GiB, for 10 s.
@@ -367,10 +371,9 @@ async fn serve_with(
     shutdown: CancellationToken,
 ) {
     let window = options.pace_window;
-    let slowest = options.slowest.clone();
     let turns = Turns::default();
     let heads = HeadWatch::new(turns.clone(), options.header_timeout);
-    let reader = PacedStream::new(stream, window, slowest.clone(), heads);
+    let reader = PacedStream::new(stream, &options, heads);
     let takeover = Takeover {
         shutdown: shutdown.clone(),
         next: Arc::default(),
@@ -379,6 +382,8 @@ async fn serve_with(
     let (interim, unread) = (reader.interim.clone(), reader.unread.clone());
     let is_handling = Arc::new(AtomicBool::new(false));
     let handling = is_handling.clone();
+    let last_id = Arc::new(Mutex::new(None));
+    let request_id = last_id.clone();
     let service = service_fn(move |mut request: Request<hyper::body::Incoming>| {
         request.extensions_mut().extend(facts.clone());
         if request.headers().contains_key(header::UPGRADE) {
@@ -387,14 +392,15 @@ async fn serve_with(
         let (turns, unread) = (turns.clone(), unread.clone());
         turns.step();
         let lacks_interim = expects_continue_without_body(&request) && !interim.queue();
-        let request =
-            request.map(|body| PacedBody::body(body, window, slowest.clone(), unread.clone()));
+        let request = request.map(|body| PacedBody::body(body, window, unread.clone()));
         let may_half_close = options.is_public && request.method().is_safe();
         let answering = respond_to(router.clone(), request, options.is_public);
         let handling = handling.clone();
+        let request_id = request_id.clone();
         handling.store(may_half_close, Ordering::Relaxed);
         async move {
             let mut response = answering.await?;
+            *request_id.lock() = response.headers().get(HEADER_REQUEST_ID).cloned();
             handling.store(false, Ordering::Relaxed);
             if lacks_interim || unread.get() && response.status().as_u16() >= 400 {
                 let close = HeaderValue::from_static("close");
@@ -429,11 +435,21 @@ async fn serve_with(
     };
 
     if let Err(error) = ended {
-        tracing::debug!(%error, "connection failed");
+        log_failure(&error, last_id.lock().as_ref());
     }
     let next = next.lock().take();
     if let Some(next) = next {
         next.await;
+    }
+}
+
+/// Logs why a connection has ended. `id` is that of its last request.
+fn log_failure(error: &hyper::Error, id: Option<&HeaderValue>) {
+    if let Some(reason) = reason_of_cut(error) {
+        let id = id.and_then(|id| id.to_str().ok());
+        tracing::warn!(id, reason, "cut a download whose client reads too slowly");
+    } else {
+        tracing::debug!(%error, "connection failed");
     }
 }
 

@@ -42,6 +42,7 @@ use crate::key_check::KeyCheck;
 use crate::lease::FloorGuard;
 use crate::memory::{FAST_READ_WITHIN, PIECE_BYTES, SHORT_PIECE_BYTES, SMALL_BYTES};
 use crate::parts::{BodySpan, Wanted, WantedPart, parts_of, spans_of};
+use crate::paused::{Parked, Piece};
 use crate::service::Objects;
 use crate::source::{Buffers, Source};
 use crate::window::Window;
@@ -412,7 +413,8 @@ impl ObjectReader {
             first: None,
             ahead: VecDeque::new(),
             window: Window::default(),
-            buffers: VecDeque::new(),
+            piece: None,
+            skip: 0,
             pace: ReaderPace::default(),
             is_crowded: false,
         };
@@ -440,8 +442,12 @@ impl ObjectReader {
             state.first = Some(state.fetch(part).await?);
         }
 
+        let mut parked = Parked::new(state);
+        if !is_small {
+            parked.watch(self.objects.inner.memory.clone(), Streaming::release);
+        }
         Ok(ObjectBody {
-            inner: Box::pin(stream::try_unfold(state, Streaming::step)),
+            inner: Box::pin(stream::try_unfold(parked, Streaming::step)),
         })
     }
 }
@@ -464,7 +470,7 @@ impl Stream for ObjectBody {
 
 /// A part that is read in advance.
 struct Prefetch {
-    bytes: usize,
+    part: WantedPart,
     /// Ends with the bytes, and the time that they took.
     read: JoinHandle<(Result<Buffers, ObjectError>, Duration)>,
 }
@@ -478,11 +484,12 @@ struct Streaming {
     /// The bodies after the present one. Empty unless the object was uploaded in parts.
     spans: VecDeque<BodySpan>,
     /// The first part, until the client asks for it.
-    first: Option<Buffers>,
+    first: Option<Piece>,
     ahead: VecDeque<Prefetch>,
     window: Window,
-    /// Bytes that were read and not sent yet.
-    buffers: Buffers,
+    piece: Option<Piece>,
+    /// Number of the next bytes that were sent before their piece was released.
+    skip: usize,
     pace: ReaderPace,
     /// Whether there was too little memory for the last read.
     is_crowded: bool,
@@ -545,34 +552,59 @@ impl ReaderPace {
 }
 
 impl Streaming {
-    async fn step(mut self) -> Result<Option<(Bytes, Self)>, ObjectError> {
-        self.pace.taken();
-        if self.buffers.is_empty() && !self.refill().await.inspect_err(|it| self.source.log(it))? {
-            return Ok(None);
-        }
-        let Some(frame) = self.buffers.pop_front() else {
+    async fn step(parked: Parked<Self>) -> Result<Option<(Bytes, Parked<Self>)>, ObjectError> {
+        let Some(mut state) = parked.take() else {
             return Ok(None);
         };
-        self.pace.give(&frame);
-        Ok(Some((frame, self)))
+        state.pace.taken();
+        loop {
+            if let Some(piece) = &mut state.piece
+                && let Some(frame) = piece.next_frame(&mut state.skip)
+            {
+                state.pace.give(&frame);
+                parked.put(state);
+                return Ok(Some((frame, parked)));
+            }
+            if !state
+                .refill()
+                .await
+                .inspect_err(|error| state.source.log(error))?
+            {
+                return Ok(None);
+            }
+        }
+    }
+
+    /// Drops the bytes that were read and not sent, and puts their parts back.
+    fn release(&mut self) {
+        while let Some(Prefetch { part, .. }) = self.ahead.pop_back() {
+            self.parts.push_front(part);
+        }
+        let piece = self.first.take().or(self.piece.take());
+        if let Some(piece) = piece.filter(|piece| !piece.is_empty()) {
+            self.skip += piece.sent;
+            self.parts.push_front(piece.part);
+        }
+        self.window = Window::default();
     }
 
     /// Gets the frames of the next part. Returns `false` at the end.
     async fn refill(&mut self) -> Result<bool, ObjectError> {
-        self.buffers = if let Some(first) = self.first.take() {
+        let piece = if let Some(first) = self.first.take() {
             first
-        } else if let Some(Prefetch { read, .. }) = self.ahead.pop_front() {
+        } else if let Some(Prefetch { part, read }) = self.ahead.pop_front() {
             let asked = Instant::now();
             let (buffers, took) = read
                 .await
                 .map_err(|error| ObjectError::NotReady(format!("a read was cut short: {error}")))?;
             self.window.adjust(asked.elapsed(), took);
-            buffers?
+            self.piece_of(part, buffers?)
         } else if let Some(part) = self.next_part().await? {
             self.fetch(part).await?
         } else {
             return Ok(false);
         };
+        self.piece = Some(piece);
         if !self.pace.is_slow() {
             self.read_ahead().await?;
         }
@@ -581,7 +613,7 @@ impl Streaming {
 
     /// Reads `part`, or only a short piece of it if the client is slow or there is too little
     /// memory.
-    async fn fetch(&mut self, mut part: WantedPart) -> Result<Buffers, ObjectError> {
+    async fn fetch(&mut self, mut part: WantedPart) -> Result<Piece, ObjectError> {
         let memory = self.source.objects.inner.memory.clone();
         let is_long = !self.source.is_small && part.bytes() > SHORT_PIECE_BYTES as usize;
         let must_be_whole = is_long && self.source.read_quorum > 1;
@@ -596,7 +628,8 @@ impl Streaming {
                 let room = timeout(stall_timeout, memory.fast_read(part.bytes())).await;
                 self.is_crowded = room.is_err();
                 if let Ok(room) = room {
-                    return self.source.clone().fetch(part, room).await;
+                    let buffers = self.source.clone().fetch(part.clone(), room).await?;
+                    return Ok(self.piece_of(part, buffers));
                 }
             }
             part = self.first_piece(part, SHORT_PIECE_BYTES);
@@ -613,20 +646,26 @@ impl Streaming {
         };
 
         let stall_timeout = self.source.objects.settings().stall_timeout;
-        let room = timeout(stall_timeout, room)
+        let room = timeout(stall_timeout, memory.needed_for_read(room))
             .await
             .map_err(|_| ObjectError::Busy {
                 waited_s: stall_timeout.as_secs(),
             })?;
-        self.source.clone().fetch(part, room).await
+        let buffers = self.source.clone().fetch(part.clone(), room).await?;
+        Ok(self.piece_of(part, buffers))
+    }
+
+    fn piece_of(&self, part: WantedPart, buffers: Buffers) -> Piece {
+        let memory = &self.source.objects.inner.memory;
+        Piece::new(part, buffers, (!self.source.is_small).then_some(memory))
     }
 
     /// Starts to read the next parts, while the window has room and there is free memory.
     async fn read_ahead(&mut self) -> Result<(), ObjectError> {
-        while self
-            .window
-            .has_room(self.ahead.iter().map(|it| it.bytes).sum(), self.ahead.len())
-        {
+        while self.window.has_room(
+            self.ahead.iter().map(|read| read.part.bytes()).sum(),
+            self.ahead.len(),
+        ) {
             let Some(part) = self.next_part().await? else {
                 break;
             };
@@ -640,9 +679,12 @@ impl Streaming {
                 self.parts.push_front(part);
                 break;
             };
-            let (fetch, begun) = (self.source.clone().fetch(part, room), Instant::now());
+            let (fetch, begun) = (
+                self.source.clone().fetch(part.clone(), room),
+                Instant::now(),
+            );
             let read = tokio::spawn(async move { (fetch.await, begun.elapsed()) });
-            self.ahead.push_back(Prefetch { bytes, read });
+            self.ahead.push_back(Prefetch { part, read });
         }
         Ok(())
     }

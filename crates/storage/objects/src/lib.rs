@@ -26,6 +26,7 @@ mod lookups;
 mod memory;
 mod named_keys;
 mod parts;
+mod paused;
 mod policy;
 mod put;
 mod put_stripes;

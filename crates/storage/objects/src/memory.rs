@@ -18,6 +18,10 @@
 //! the share free, so there is always memory for short pieces. Wider windows leave two thirds free,
 //! so a client that stops reading does not slow down the others.
 //!
+//! **Paused reads.** A download that waits for its client [gives its pieces back](crate::paused).
+//! It cannot do so with a piece that its connection refers to. So such pieces take at most a third
+//! of the share. Beyond that, connections get copies of 64 KiB, which are not part of the budget.
+//!
 //! **Uploads.** Memory for a chunk is reserved in quarters, as its bytes arrive. There must never
 //! be only incomplete uploads and no free memory. So each quarter must leave some memory for later
 //! ones: the first 4/8 of the share, the second 3/8, the third 2/8 and the last 1/8. An upload with
@@ -46,6 +50,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use datapath::{ByteBudget, Reservation};
+use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
 
 /// Largest number of bytes in a small request. A connection may use the same amount for its
@@ -78,6 +83,9 @@ pub(crate) const SHORT_PIECE_BYTES: u32 = 256 << 10;
 /// within milliseconds.
 pub(crate) const FAST_READ_WITHIN: Duration = Duration::from_secs(1);
 
+/// If a read waits this long, slow clients hold the memory. Paused ones give it back within 2 s.
+const STARVED_AFTER: Duration = Duration::from_secs(5);
+
 const QUARTERS: usize = 4;
 
 /// The shares of the budget.
@@ -85,9 +93,13 @@ const QUARTERS: usize = 4;
 pub(crate) struct Memory {
     small: ByteBudget,
     reads: ByteBudget,
+    /// Counts the part of `reads` that connections refer to.
+    lent: ByteBudget,
     uploads: ByteBudget,
     /// Number of pieces that have got the memory of a fast upload.
     fast_pieces: Arc<AtomicU64>,
+    /// Each read that has waited for [`STARVED_AFTER`] holds a receiver.
+    starved: watch::Sender<()>,
 }
 
 impl Memory {
@@ -97,8 +109,10 @@ impl Memory {
         Self {
             small: ByteBudget::new(sixteenth),
             reads: ByteBudget::new(sixteenth * 6),
+            lent: ByteBudget::new(sixteenth * 2),
             uploads: ByteBudget::new(sixteenth * 9),
             fast_pieces: Arc::default(),
+            starved: watch::Sender::new(()),
         }
     }
 
@@ -139,6 +153,34 @@ impl Memory {
     /// Waits for the memory of a short piece.
     pub async fn short_read(&self, bytes: usize) -> Reservation {
         self.reads.reserve(bytes, 0).await
+    }
+
+    /// Returns the right to give a piece to a connection without a copy, if few others have it.
+    pub fn lend(&self, bytes: usize) -> Option<Reservation> {
+        if bytes > self.lent.capacity() {
+            return None;
+        }
+        self.lent.try_reserve(bytes, 0)
+    }
+
+    /// Waits for `room`, without which a read cannot continue.
+    pub async fn needed_for_read(&self, room: impl Future<Output = Reservation>) -> Reservation {
+        let mut room = pin!(room);
+        if let Ok(reservation) = timeout(STARVED_AFTER, &mut room).await {
+            return reservation;
+        }
+        let _starved = self.starved.subscribe();
+        room.await
+    }
+
+    /// Returns whether a read has waited for longer than paused ones need to give memory back.
+    pub fn has_starved_reads(&self) -> bool {
+        self.starved.receiver_count() > 0
+    }
+
+    /// Returns whether reads wait, or have no memory to read far ahead.
+    pub fn is_short_for_reads(&self) -> bool {
+        self.reads.free() < 2 * self.for_short_pieces() || self.reads.waiting() > 0
     }
 
     fn for_short_pieces(&self) -> usize {

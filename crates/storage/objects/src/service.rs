@@ -284,10 +284,10 @@ impl Objects {
         &self.inner.settings
     }
 
-    /// Returns the lowest permitted speed of a client, in bytes per second. It is higher while
-    /// other requests wait for memory.
+    /// Returns the lowest permitted speed of a download, in bytes per second. It is higher while
+    /// other downloads wait for memory.
     pub fn slowest(&self) -> u64 {
-        if self.inner.memory.waiting() > 0 {
+        if self.inner.memory.has_starved_reads() {
             SLOWEST_WHEN_SHORT
         } else {
             pace::SLOWEST

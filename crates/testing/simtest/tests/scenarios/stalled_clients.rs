@@ -8,11 +8,13 @@ use objects::ObjectError;
 use sim::cluster::on_one_thread;
 use sim::options::Options;
 use simtest::requests::get_bytes;
-use tokio::io::AsyncWriteExt;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::{Instant, timeout};
 
 use crate::front::{FIRST_KEY, Front, head, read_status, with_apis};
-use crate::support::{SECOND, get_all, pass, put_all, start, timed};
+use crate::support::{
+    SECOND, assert_stored, content, get_all, pass, put_all, put_as, start, stripes, timed,
+};
 
 #[test]
 fn stalled_requests_end_in_time_and_store_nothing() {
@@ -66,4 +68,45 @@ fn stalled_requests_end_in_time_and_store_nothing() {
         );
         assert_eq!(objects.budget_use(), (0, 0));
     });
+}
+
+#[test]
+fn paused_downloads_stop_no_others_and_continue_later() {
+    for keep in [Default::default(), stripes("2+1")] {
+        on_one_thread(async {
+            let mut options = with_apis();
+            options.objects = objects::Settings {
+                budget_bytes: 32 << 20,
+                ..Default::default()
+            };
+            let cluster = start(options).await;
+            let front = Front::start_all(&cluster).await.remove(0);
+            let objects = cluster.objects().unwrap();
+            let large = content(1, 6_000_000);
+            let other = content(2, 300_000);
+            put_as(&objects, b"large", &large, keep).await.unwrap();
+            put_as(&objects, b"other", &other, keep).await.unwrap();
+
+            // Each one pauses at another place.
+            let request = head(FIRST_KEY, "GET", "large", "connection: close\r\n");
+            let mut paused = Vec::new();
+            for nth in 1..=40 {
+                let begun = Instant::now();
+                let mut connection = front.send(&request).await;
+                let mut received = vec![0; nth * 100_003];
+                connection.read_exact(&mut received).await.unwrap();
+                assert!(begun.elapsed() < 5 * SECOND, "download {nth} has waited");
+                paused.push((connection, received));
+            }
+            pass(2 * SECOND).await;
+            assert!(timed(assert_stored(&objects, b"other", &other)).await < SECOND / 2);
+
+            pass(100 * SECOND).await;
+            for (mut connection, mut received) in paused {
+                connection.read_to_end(&mut received).await.unwrap();
+                assert!(received.ends_with(&large), "a download has other bytes");
+            }
+            assert_eq!(objects.budget_use(), (0, 0));
+        });
+    }
 }

@@ -17,6 +17,7 @@ use std::io::Write;
 use std::path::Path;
 use std::process::ExitCode;
 
+use bootstrap::log_queue;
 use clap::FromArgMatches;
 use cli::terminal::Filter;
 
@@ -31,7 +32,9 @@ use crate::variables::ignored;
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> ExitCode {
-    start().unwrap_or_else(|error| report(&error))
+    let code = start().unwrap_or_else(|error| report(&error));
+    log_queue::flush();
+    code
 }
 
 fn start() -> anyhow::Result<ExitCode> {
@@ -126,6 +129,7 @@ async fn run(
             name,
             "a background loop has panicked, which is a bug; stopping"
         );
+        log_queue::flush();
         std::process::exit(api::poison::EXIT_TRY_AGAIN.into());
     });
     let outcome = match cli.verb {
@@ -239,7 +243,7 @@ fn report(error: &anyhow::Error) -> ExitCode {
         text += &format!("hint:  {hint}\n");
     }
     // If this fails, the exit code still reports the error.
-    Filter(std::io::stderr()).write_all(text.as_bytes()).ok();
+    Filter(log_queue::Stderr).write_all(text.as_bytes()).ok();
     if processes::is_poisoned(error) {
         return ExitCode::from(api::poison::EXIT_POISONED);
     }

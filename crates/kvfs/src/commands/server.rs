@@ -109,7 +109,8 @@ async fn say_ready(settings: &Settings, handle: &Handle) -> Result<()> {
         println!("secret:   {advice}");
     }
     if settings.is_minio {
-        eprintln!("{}", minio::launch::ready_line(&url));
+        let line = format!("{}\n", minio::launch::ready_line(&url));
+        std::io::Write::write_all(&mut bootstrap::log_queue::Stderr, line.as_bytes())?;
     }
     Ok(())
 }

@@ -16,6 +16,7 @@ mod formats;
 mod fsck;
 mod group;
 mod interface;
+mod log_queue;
 mod native_api;
 mod node_backups;
 mod one_key;

@@ -22,6 +22,7 @@ mod half_close;
 mod heads;
 mod interim;
 pub mod key_files;
+pub mod log_queue;
 pub mod logging;
 pub mod metrics;
 pub mod mounts;

@@ -11,6 +11,8 @@ use tracing_subscriber::layer::SubscriberExt;
 use tracing_subscriber::util::SubscriberInitExt;
 use tracing_subscriber::{EnvFilter, Layer};
 
+use crate::log_queue;
+
 /// Target of the spans of requests. They are used for traces, and add the request id to log lines.
 pub const REQUESTS: &str = "request";
 
@@ -52,11 +54,12 @@ pub fn start(
              expected one such as \"info\" or \"info,dn=debug\": {error}"
         )
     })?;
+    log_queue::start().map_err(|error| format!("failed to start the log: {error}"))?;
     // Use colours only on terminals, and not if NO_COLOR is set.
     let colours = std::io::stderr().is_terminal()
         && std::env::var_os("NO_COLOR").is_none_or(|set| set.is_empty());
     let lines = tracing_subscriber::fmt::layer()
-        .with_writer(std::io::stderr)
+        .with_writer(|| log_queue::Stderr)
         .with_ansi(colours)
         .with_target(true);
     let lines = if json {

@@ -38,6 +38,8 @@ const PROCESS: &[Row<()>] = &[
         Value::Gauge(|()| system::resident_bytes())),
     ("process_open_fds", "Open files and sockets",
         Value::Gauge(|()| system::open_files())),
+    ("kvfs_log_dropped_lines", "Log lines that were dropped because stderr was too slow",
+        Value::Counter(|()| crate::log_queue::dropped())),
 ];
 
 type Labels = Vec<(&'static str, String)>;

@@ -26,6 +26,7 @@ pub fn on_signals() -> io::Result<CancellationToken> {
                 _ = terminate.recv() => {}
             }
             if again {
+                crate::log_queue::flush();
                 std::process::exit(130);
             }
             tracing::info!("shutting down; send a second signal to end the process at once");

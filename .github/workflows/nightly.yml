@@ -28,14 +28,19 @@ jobs:
           git clone https://github.com/ceph/s3-tests "$RUNNER_TEMP/s3-tests"
           git -C "$RUNNER_TEMP/s3-tests" checkout --detach 8f0ae7b
           echo "S3_TESTS=$RUNNER_TEMP/s3-tests" >> "$GITHUB_ENV"
-      - name: Build the previous release
+      - name: Build the previous releases
         run: |
-          git worktree add --detach "$RUNNER_TEMP/old" 9fb3279
-          cd "$RUNNER_TEMP/old"
-          cargo build --release --locked
-          mv target/release/kvfs kvfs
-          cargo clean
-          echo "KVFS_OLD_BIN=$PWD/kvfs" >> "$GITHUB_ENV"
+          for pair in KVFS_OLD_BIN=9fb3279 KVFS_LAST_RELEASE_BIN=1db3519; do
+            commit="${pair#*=}"
+            git worktree add --detach "$RUNNER_TEMP/$commit" "$commit"
+            (
+              cd "$RUNNER_TEMP/$commit"
+              cargo build --release --locked
+              mv target/release/kvfs kvfs
+              cargo clean
+              echo "${pair%=*}=$PWD/kvfs" >> "$GITHUB_ENV"
+            )
+          done
       # Some long forms need programs that Debian lacks, such as MinIO and OpenTofu. Without `CI`,
       # they are listed as skipped.
       - run: env -u CI cargo xtask nightly

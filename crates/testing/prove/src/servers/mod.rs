@@ -6,6 +6,7 @@
 mod contents;
 pub mod gray;
 mod install;
+mod mixed_versions;
 pub mod predictions;
 mod recoveries;
 mod reporting;
@@ -183,6 +184,15 @@ fn of_features() -> Vec<Section> {
             "`cargo install --git` with fresh dependencies gives a server that works",
             |_| run(install::from_git()),
         ),
+        Section::long(
+            "mixed_versions",
+            "old and new servers hand over and send snapshots to each other, under load",
+            |_| run(mixed_versions::roll()),
+        )
+        .needs(&[Need::Variable(
+            mixed_versions::BINARY,
+            "a kvfs of the release 1db3519",
+        )]),
         Section::test(
             "website",
             "aws publishes a site, Chromium reads it, and a restore takes a deploy back",

@@ -211,7 +211,11 @@ async fn check_keys(machine: &Machine, derived: &S3) -> Result<()> {
 }
 
 /// Writes and reads objects with the retries of an SDK. Returns their keys.
-async fn work(gateways: &Gateways, writer: usize, is_over: &Cell<bool>) -> Result<Vec<String>> {
+pub(super) async fn work(
+    gateways: &Gateways,
+    writer: usize,
+    is_over: &Cell<bool>,
+) -> Result<Vec<String>> {
     let mut keys = Vec::new();
     while !is_over.get() {
         let key = format!("load/{writer}/{}", keys.len());
@@ -222,7 +226,7 @@ async fn work(gateways: &Gateways, writer: usize, is_over: &Cell<bool>) -> Resul
     Ok(keys)
 }
 
-async fn read(gateways: &Gateways, key: &str) -> Result<()> {
+pub(super) async fn read(gateways: &Gateways, key: &str) -> Result<()> {
     let found = send(gateways, Method::GET, key, "").await?;
     ensure!(found == content(key), "{key} has other bytes");
     Ok(())

@@ -7,8 +7,9 @@
 //! | It finds | It does |
 //! |---|---|
 //! | a disk that is in both generations | refuses the later one for good: that is a copy |
-//! | no change that the recovery lacks | joins the later one |
-//! | such a change | stops, until an operator chooses |
+//! | that it still serves clients | stops, until an operator chooses |
+//! | a change that the recovery lacks | the same |
+//! | none of these | joins the later one |
 //!
 //! Example: a copy of the disk of `c` is recovered, and gets a network. `a` sees that the real `c`
 //! still answers with this disk, and goes on. If `c` is down, `a` stops until it returns.
@@ -22,8 +23,6 @@ use api::warning::Step;
 use domain::Incarnation;
 use domain::backup::Succession;
 use serde::{Deserialize, Serialize};
-
-use crate::gossip::Gossip;
 
 /// The most refused generations that a server remembers. It can prove an older copy again.
 pub const MAX_REFUSED: usize = 64;
@@ -42,29 +41,16 @@ pub struct Lineage {
     pub successions: Option<BTreeMap<u64, Succession>>,
     /// The generations that it ignores.
     pub refused: BTreeSet<u64>,
+    /// The generations that ignore it.
+    #[serde(skip)]
+    pub refused_by: BTreeSet<u64>,
     /// The later generation for which it has stopped.
     pub rival: Option<u64>,
-    /// Whether it has changes that `rival` lacks, so that an operator must choose.
+    /// Whether it may have changes that `rival` lacks, so that an operator must choose.
     pub needs_choice: bool,
 }
 
 impl Lineage {
-    /// Returns that of a greeting. Older versions send only the generation of their metadata.
-    pub fn of(greeting: &Gossip) -> Self {
-        let Some(report) = &greeting.report else {
-            return Self::default();
-        };
-        report.lineage.clone().unwrap_or_else(|| {
-            let generation = report.log.map(|log| log.generation).or(report.generation);
-            Self {
-                generation: generation.unwrap_or(0),
-                has_metadata: generation.is_some(),
-                successions: Some(BTreeMap::new()),
-                ..Self::default()
-            }
-        })
-    }
-
     /// Returns whether it has metadata of a later generation than `other`.
     pub fn is_after(&self, other: &Self) -> bool {
         self.has_metadata && (1..self.generation).contains(&other.generation)
@@ -81,8 +67,19 @@ impl Lineage {
     /// Returns whether its disks serve a caller of this generation, which is 0 for none.
     pub fn admits(&self, caller: u64) -> bool {
         // Outdated metadata learn from the disks of a server without any that they are outdated.
-        let is_open = !self.has_metadata && (self.generation == 0 || caller < self.generation);
+        let is_outdated = caller < self.generation && !self.refused_by.contains(&caller);
+        let is_open = !self.has_metadata && (self.generation == 0 || is_outdated);
         !self.refused.contains(&caller) && (caller == 0 || caller == self.generation || is_open)
+    }
+
+    /// Returns whether the `recoveries` of a later generation have bypassed this one. Then no time
+    /// says which changes they lack.
+    pub fn is_on_another_branch(&self, recoveries: &BTreeMap<u64, Succession>) -> bool {
+        let is_shared = |(replaced, theirs): (&u64, &Succession)| {
+            let own = self.successions.as_ref().and_then(|all| all.get(replaced));
+            own.is_some_and(|own| own.cutoff_ms == theirs.cutoff_ms && own.disks == theirs.disks)
+        };
+        !recoveries.contains_key(&self.generation) && !recoveries.iter().all(is_shared)
     }
 
     /// Returns the disks that it has, or was recovered from. None of them can still answer with the
@@ -102,9 +99,9 @@ impl Lineage {
     pub fn choice(&self) -> Option<Step> {
         let rival = self.rival.filter(|_| self.needs_choice)?;
         Some(Step::by_hand(format!(
-            "to join the recovered store and give those changes up, run `kvfs cluster choose \
-             {rival}`. To keep them and ignore the recovered store, as after a drill, run `kvfs \
-             cluster choose {}`",
+            "to keep this history and ignore the recovered store, as after a drill, run `kvfs \
+             cluster choose {}`. To join the recovered store and give up what it lacks, run `kvfs \
+             cluster choose {rival}`",
             self.generation
         )))
     }

@@ -68,6 +68,24 @@ impl Gossip {
     }
 }
 
+impl Lineage {
+    /// Returns that of a greeting. Older versions send only the generation of their metadata.
+    pub fn of(greeting: &Gossip) -> Self {
+        let Some(report) = &greeting.report else {
+            return Self::default();
+        };
+        report.lineage.clone().unwrap_or_else(|| {
+            let generation = report.log.map(|log| log.generation).or(report.generation);
+            Self {
+                generation: generation.unwrap_or(0),
+                has_metadata: generation.is_some(),
+                successions: Some(BTreeMap::new()),
+                ..Self::default()
+            }
+        })
+    }
+}
+
 /// The answers of a round, or why there was none, by address.
 pub type Answers = BTreeMap<String, Result<Gossip, String>>;
 

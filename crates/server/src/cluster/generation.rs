@@ -19,6 +19,9 @@ use super::{mounts, next_metadata};
 use crate::config::Member;
 use crate::process::Exit;
 
+/// Servers that return after a recovery can form a majority before they meet the recovered one.
+const RETURN_SECONDS: u64 = 20;
+
 /// Brings the lineage in the report up to date.
 pub fn refresh(state: &State) {
     let decided = state.layout.lock().generations.clone();
@@ -36,7 +39,9 @@ pub fn refresh(state: &State) {
         meta::successions(&tables).ok()
     });
 
+    let relatives = relatives(state);
     let mut report = state.gossiper.report.lock();
+    let before = report.lineage.take().unwrap_or_default();
     let of_metadata = group
         .map(|group| group.key().generation)
         .or(report.generation);
@@ -46,20 +51,26 @@ pub fn refresh(state: &State) {
     let rival = decided
         .rival
         .filter(|rival| of_metadata.is_some_and(|own| own < *rival));
+    let others = relatives.iter().map(|(_, other)| Lineage::of(other));
+    let refusing = others.filter(|other| other.refused.contains(&generation));
     report.lineage = Some(Lineage {
+        refused_by: refusing
+            .map(|other| other.generation)
+            .chain(before.refused_by)
+            .collect(),
         generation,
         has_metadata: of_metadata.is_some(),
         disks: disks.map(|stamp| stamp.incarnation).collect(),
         successions,
         refused: decided.refused,
         rival,
-        needs_choice: rival.is_some()
-            && report.lineage.as_ref().is_some_and(|own| own.needs_choice),
+        needs_choice: rival.is_some() && (decided.was_serving || before.needs_choice),
     });
 }
 
 /// Decides about the later generations that this server has met. Returns whether it must restart.
 pub async fn judge(state: &State, answers: &Answers) -> Result<bool> {
+    refresh(state);
     let own = state.gossiper.lineage();
     let known = peers(state, answers)
         .into_iter()
@@ -103,11 +114,13 @@ pub async fn judge(state: &State, answers: &Answers) -> Result<bool> {
         };
     }
 
+    let was_serving = is_serving(state, answers) || (own.rival.is_some() && decided.was_serving);
     decide(state, |decided| {
         // The operator may have refused it during the round.
         if !decided.refused.contains(&rival) {
             decided.rival = Some(rival);
             decided.rival_disks = sources;
+            decided.was_serving = was_serving;
         }
     })?;
     if state.gossiper.report.lock().has_started {
@@ -204,7 +217,10 @@ pub fn warning(own: &Lineage, address: &str, other: &Gossip) -> Option<Warning> 
     let (problem, step) = if own.refused.contains(&other.generation) {
         (
             format!("{server} has recovered a copy of this store, and is ignored"),
-            Step::by_hand(format!("stop the server at {address}")),
+            Step::by_hand(format!(
+                "stop the server at {address}. To use that machine in this store, first erase its \
+                 data directory and its disks"
+            )),
         )
     } else if other.refused.contains(&own.generation) {
         (
@@ -217,7 +233,7 @@ pub fn warning(own: &Lineage, address: &str, other: &Gossip) -> Option<Warning> 
         )
     } else {
         (
-            format!("{server} has stopped with changes that the recovery lacks"),
+            format!("{server} has stopped, and may have changes that the recovery lacks"),
             other.choice()?,
         )
     };
@@ -226,6 +242,7 @@ pub fn warning(own: &Lineage, address: &str, other: &Gossip) -> Option<Warning> 
 
 /// Continues [`judge`] on a server that has stopped for the generation of the `later` servers.
 async fn join_or_ask(state: &State, later: &[Lineage], peers: &[Lineage]) -> Result<bool> {
+    refresh(state);
     let own = state.gossiper.lineage();
     let (Some(group), Some(rival)) = (state.process.group(), own.rival) else {
         return Ok(false);
@@ -233,6 +250,8 @@ async fn join_or_ask(state: &State, later: &[Lineage], peers: &[Lineage]) -> Res
     match later.iter().find_map(|other| other.successions.as_ref()) {
         // The log of this server may be behind theirs.
         _ if peers.iter().any(|peer| peer.needs_choice) => {}
+        _ if state.layout.lock().generations.was_serving => {}
+        Some(successions) if own.is_on_another_branch(successions) => {}
         Some(successions) => {
             // `kvfs meta restore` and older versions leave no record.
             let recorded = successions
@@ -310,6 +329,18 @@ fn decide(state: &State, change: impl FnOnce(&mut Generations)) -> Result<()> {
     drop(layout);
     refresh(state);
     Ok(())
+}
+
+/// Returns whether this generation has clients, which a store that needs a recovery does not.
+fn is_serving(state: &State, answers: &Answers) -> bool {
+    let own = state.gossiper.greeting();
+    let generation = Lineage::of(&own).generation;
+    let all = answers.values().flatten().chain([&own]);
+    all.filter(|server| Lineage::of(server).generation == generation)
+        .filter_map(|server| server.report.as_ref())
+        .any(|report| {
+            report.leads && report.unready.is_none() && report.uptime_seconds >= RETURN_SECONDS
+        })
 }
 
 /// Returns the strangers that belong to this cluster.

@@ -60,6 +60,8 @@ pub struct Generations {
     pub rival: Option<u64>,
     /// The incarnations of the disks from which that one was recovered.
     pub rival_disks: BTreeSet<String>,
+    /// Whether the store was serving clients when it met that one.
+    pub was_serving: bool,
 }
 
 /// A disk that the server has, or had.

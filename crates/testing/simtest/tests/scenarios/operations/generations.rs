@@ -51,10 +51,73 @@ fn store_waits_beside_a_copy_until_the_copied_disk_returns() {
 }
 
 #[test]
+fn idle_store_does_not_join_a_copy_while_the_copied_server_restarts() {
+    on_one_thread(async {
+        let site = idle_drill().await;
+        site.clients[COPY].until_serving().await.unwrap();
+        site.clients[COPY]
+            .send(Method::DELETE, b"1", "".into())
+            .await
+            .unwrap();
+        site.cluster.kill(Server(2));
+        pass(10 * SECOND).await;
+        site.cluster.network().mend();
+        pass(20 * SECOND).await;
+
+        site.switch_on(2);
+        until_printed(&site, 0, "a copy of this store").await;
+        site.clients[0].until_serving().await.unwrap();
+        read(&site, 0, 0..5).await;
+    })
+}
+
+#[test]
+fn recovered_store_does_not_join_a_later_recovery_of_older_disks() {
+    on_one_thread(async {
+        let site = start(Shape::of(&[2, 2])).await;
+        pass(15 * SECOND).await;
+        site.cluster.kill(Server(0));
+        pass(15 * SECOND).await;
+        expect(
+            &site,
+            1,
+            "kvfs cluster recover --lost server1",
+            0,
+            "recovered;",
+        )
+        .await;
+        site.clients[1].until_serving().await.unwrap();
+        put(&site, 1, 5..6).await;
+
+        site.cluster.kill(Server(1));
+        site.start_copy(0, COPY, false);
+        pass(15 * SECOND).await;
+        expect(
+            &site,
+            COPY,
+            "kvfs cluster recover --lost server2",
+            0,
+            "recovered;",
+        )
+        .await;
+        site.cluster.network().mend();
+        site.switch_on(1);
+
+        let printed = until_printed(&site, 1, "kvfs cluster choose").await;
+        let keep = printed
+            .split('`')
+            .find(|part| part.starts_with("kvfs cluster choose"));
+        expect(&site, 1, keep.unwrap(), 0, "").await;
+        pass(20 * SECOND).await;
+        read(&site, 1, 0..6).await;
+    })
+}
+
+#[test]
 fn operator_keeps_the_recovered_store() {
     on_one_thread(async {
         let (site, commands) = sole_voter_goes_on().await;
-        expect(&site, 1, &commands[0], 0, "").await;
+        expect(&site, 1, &commands[1], 0, "").await;
         site.clients[0].until_serving().await.unwrap();
         read(&site, 0, 0..5).await;
         read(&site, 0, 20..21).await;
@@ -67,11 +130,18 @@ fn operator_keeps_the_old_store() {
     on_one_thread(async {
         let (site, commands) = sole_voter_goes_on().await;
         expect(&site, 0, "kvfs cluster choose 77", 4, "no generation 77").await;
-        expect(&site, 0, &commands[1], 0, "").await;
+        expect(&site, 0, &commands[0], 0, "").await;
         pass(20 * SECOND).await;
         read(&site, 0, 0..6).await;
         put(&site, 0, 6..7).await;
         read(&site, 1, 20..21).await;
+
+        // The disks of the refused generation do not make the chosen one outdated.
+        site.take_away(1, sim::configs::SERVER_DIR.as_ref());
+        site.switch_on(1);
+        pass(30 * SECOND).await;
+        put(&site, 0, 7..8).await;
+        until_printed(&site, 0, "first erase").await;
     })
 }
 
@@ -108,15 +178,21 @@ fn all_servers_follow_a_recovery_of_an_entry_under_load() {
     })
 }
 
-/// Recovers a copy of the third disk without a network. The store then gets the objects 5 to 9.
+/// After [`idle_drill`], the store gets the objects 5 to 9.
 async fn drill() -> Site {
+    let site = idle_drill().await;
+    put(&site, 0, 5..10).await;
+    site
+}
+
+/// Recovers a copy of the third disk without a network.
+async fn idle_drill() -> Site {
     let site = start(THREE).await;
     pass(15 * SECOND).await;
     site.start_copy(2, COPY, false);
     pass(15 * SECOND).await;
     let line = "kvfs cluster recover --lost server1,server2";
     expect(&site, COPY, line, 0, "recovered;").await;
-    put(&site, 0, 5..10).await;
     site
 }
 

@@ -54,6 +54,11 @@ impl Advice<'_> {
             .iter()
             .map(|it| self.server_down(it))
             .collect();
+        all.extend(self.roster.broken_links().into_iter().map(|[one, other]| {
+            let problem = format!("the servers {one} and {other} do not answer each other in time");
+            let step = Step::by_hand("check the network between them, and its MTU");
+            Warning::new(Code::ServerDown, format!("{one},{other}"), problem).then(step)
+        }));
         all.extend(up().flat_map(|(name, report)| unmounted_disks(name, report)));
         all.extend(self.nodes.iter().filter_map(|it| self.changed_disk(it)));
         all.extend(self.nodes.iter().filter_map(|it| self.failed_disk(it)));

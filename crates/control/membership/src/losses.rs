@@ -21,6 +21,8 @@ pub struct Losses {
     unready: BTreeMap<String, String>,
     /// Those that could not start again, each with the reason.
     cannot_start: BTreeMap<String, String>,
+    /// See [`Roster::broken_links`].
+    broken_links: BTreeSet<[String; 2]>,
     /// The servers in each failure domain.
     domains: BTreeMap<String, BTreeSet<String>>,
     /// Why the records may promise more copies than there are.
@@ -77,6 +79,7 @@ impl Losses {
             servers.iter().filter_map(reason).collect()
         };
         Self {
+            broken_links: roster.broken_links(),
             unready: reasons(|report| &report.unready),
             cannot_start: reasons(|report| &report.cannot_start),
             down: servers
@@ -191,9 +194,25 @@ impl Losses {
     }
 
     fn without(&self, servers: &BTreeSet<String>) -> Outlook {
-        let mut outlook = self
-            .store
-            .without(|it| servers.contains(it) || self.down.contains(it));
+        let is_lost = |name: &str| servers.contains(name) || self.down.contains(name);
+        let mut outlook = self.store.without(is_lost);
+        // Each end of a broken link has to do without the other one too.
+        for link @ [one, other] in self.broken_links.iter().filter(|_| !servers.is_empty()) {
+            if !outlook.goes_on() || is_lost(one) || is_lost(other) {
+                continue;
+            }
+            for end in link {
+                let seen = self.store.without(|name| is_lost(name) || name == end);
+                outlook.can_read &= seen.can_read;
+                outlook.can_write &= seen.can_write;
+            }
+            if !outlook.goes_on() {
+                outlook
+                    .reasons
+                    .push(format!("{one} and {other} do not reach each other"));
+            }
+        }
+
         let has_gateway = self
             .servers
             .difference(servers)

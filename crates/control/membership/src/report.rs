@@ -32,6 +32,9 @@ pub struct Report {
     /// Why its next start would fail, if so.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub cannot_start: Option<String>,
+    /// The servers whose greetings keep timing out.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub timed_out: BTreeSet<String>,
     /// Whether a majority follows its coordinator.
     pub leads: bool,
     /// Its `--voters`.

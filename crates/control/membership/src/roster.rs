@@ -73,6 +73,19 @@ impl Roster {
             .count()
     }
 
+    /// Returns the pairs of servers that are up, but do not answer each other in time.
+    pub fn broken_links(&self) -> BTreeSet<[String; 2]> {
+        let links = self.up.iter().flat_map(|(name, peer)| {
+            let silent = peer
+                .report
+                .timed_out
+                .iter()
+                .filter(|other| self.up.contains_key(*other));
+            silent.map(move |other| [name.min(other).clone(), name.max(other).clone()])
+        });
+        links.collect()
+    }
+
     /// Returns whether the server of a member answers, and still has that member's metadata.
     pub fn has(&self, member: &CoordInfo) -> bool {
         let server = names::server(&member.addr).and_then(|it| self.up.get(it));

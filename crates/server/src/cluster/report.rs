@@ -75,6 +75,7 @@ pub fn refresh(state: &State) {
         _ => Some(state.waiting.get()),
     };
     let nodes = node_addresses(state);
+    let timed_out = state.book.timed_out();
     generation::refresh(state);
     let remedy = state
         .gossiper
@@ -112,6 +113,7 @@ pub fn refresh(state: &State) {
     report.unsaved = state.marks.values().filter_map(|marks| marks.unsaved).max();
     report.master_keys = master_keys::fingerprints(state);
     report.remedy = remedy;
+    report.timed_out = timed_out;
     report.members = state
         .leader
         .own()

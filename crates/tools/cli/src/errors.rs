@@ -132,7 +132,7 @@ pub(crate) enum MustNotStop {
     Writes = 10,
     #[error("reads would fail")]
     Reads = 11,
-    #[error("not everything was compared yet")]
+    #[error("a stop is not known to be safe")]
     Unknown = 12,
 }
 

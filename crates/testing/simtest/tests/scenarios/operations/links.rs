@@ -32,3 +32,25 @@ fn leader_with_a_wrong_mtu_becomes_unready_and_is_named() {
         })
     }
 }
+
+#[test]
+fn third_server_may_not_stop_beside_a_broken_link() {
+    for [from, to, third] in [[1, 0, 2], [1, 2, 0]] {
+        on_one_thread(async {
+            let site = start(THREE).await;
+            let network = site.cluster.network();
+            network.fail_link(Server(from), Server(to), LinkFault::DropsAbove(1400));
+            pass(120 * SECOND).await;
+
+            let line = format!("kvfs cluster check --without {}", Server(third));
+            for _ in 0..10 {
+                expect(&site, third, &line, 11, "").await;
+                pass(SECOND).await;
+            }
+            until_printed(&site, third, "MTU").await;
+
+            network.mend();
+            expect(&site, third, &format!("{line} --wait 2m"), 0, "may stop").await;
+        })
+    }
+}

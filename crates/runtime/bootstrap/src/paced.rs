@@ -25,7 +25,6 @@ use tokio::time::{Instant, Sleep};
 use crate::closing::{Linger, Unread};
 use crate::heads::HeadWatch;
 use crate::interim::Interim;
-use crate::server::ServerOptions;
 
 /// Returns the current minimum speed in bytes per second.
 #[derive(Clone)]
@@ -190,14 +189,16 @@ pub(crate) struct PacedStream<S> {
 }
 
 impl<S> PacedStream<S> {
-    pub(crate) fn new(inner: S, options: &ServerOptions, heads: HeadWatch) -> Self {
+    pub(crate) fn new(
+        inner: S,
+        window: Duration,
+        slowest: Slowest,
+        send_timeout: Duration,
+        heads: HeadWatch,
+    ) -> Self {
         Self {
             inner,
-            watch: Watch::over(
-                options.pace_window,
-                options.slowest.clone(),
-                options.send_timeout,
-            ),
+            watch: Watch::over(window, slowest, send_timeout),
             heads,
             interim: Interim::default(),
             unread: Unread::default(),
@@ -315,7 +316,7 @@ mod tests {
     use tokio_util::sync::CancellationToken;
 
     use super::*;
-    use crate::server::serve_stream;
+    use crate::server::{ServerOptions, serve_stream};
 
     const S: Duration = Duration::from_secs(1);
 

@@ -373,7 +373,13 @@ async fn serve_with(
     let window = options.pace_window;
     let turns = Turns::default();
     let heads = HeadWatch::new(turns.clone(), options.header_timeout);
-    let reader = PacedStream::new(stream, &options, heads);
+    let reader = PacedStream::new(
+        stream,
+        options.pace_window,
+        options.slowest.clone(),
+        options.send_timeout,
+        heads,
+    );
     let takeover = Takeover {
         shutdown: shutdown.clone(),
         next: Arc::default(),

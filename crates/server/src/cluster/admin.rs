@@ -107,7 +107,7 @@ async fn check(state: Shared<State>, RawQuery(query): RawQuery) -> Response {
         max_units: check::MAX_UNITS,
     };
     let response = async {
-        next_start::try_everywhere(&state).await;
+        calls::try_all_starts(&state).await;
         match check::ask(&state, question).await {
             Ok(Ok(check)) => Json(check).into_response(),
             Ok(Err(UnknownName(name))) => refusal(

@@ -9,6 +9,7 @@ use api::recovery::RecoveryRequest;
 use api::warning::Warning;
 use client::HttpRequest;
 use domain::NodeId;
+use futures_util::future::join_all;
 use http::Method;
 use membership::names;
 use serde::de::DeserializeOwned;
@@ -93,7 +94,7 @@ impl OtherServers for State {
     }
 
     async fn try_starts(&self) -> BTreeMap<String, Vec<Warning>> {
-        super::next_start::try_everywhere(self).await
+        try_all_starts(self).await
     }
 
     async fn ask(&self, name: &str, topic: Topic) -> Result<serde_json::Value> {
@@ -219,6 +220,17 @@ async fn until_writes_end(state: &State) {
             return;
         }
     }
+}
+
+/// Lets all servers that are up try their next start. Returns the warnings of those that did.
+pub async fn try_all_starts(state: &State) -> BTreeMap<String, Vec<Warning>> {
+    let trials = state.roster().up.into_keys().map(|name| async move {
+        let call = send(state, &name, Request::TryStart);
+        // An older version does not know the call. For a slow server, its last trial counts.
+        let warnings = tokio::time::timeout(SHORT_TIMEOUT, call).await.ok()?.ok()?;
+        Some((name, warnings))
+    });
+    join_all(trials).await.into_iter().flatten().collect()
 }
 
 #[cfg(test)]

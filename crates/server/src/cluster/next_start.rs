@@ -1,13 +1,10 @@
 //! Tries regularly whether this server could start again, and whenever an operator asks.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use api::warning::{Step, Warning, WarningCode};
-use futures_util::future::join_all;
 
-use super::calls::{self, Request};
 use super::state::State;
 
 /// Time between two trials. Each is a few requests to the key service.
@@ -19,20 +16,6 @@ pub async fn watch(state: Arc<State>) {
         try_here(&state).await;
         tokio::time::sleep(TRY_EVERY).await;
     }
-}
-
-/// Lets all servers that are up try now. Returns the warnings of each one that has done so.
-pub async fn try_everywhere(state: &State) -> BTreeMap<String, Vec<Warning>> {
-    let trials = state.roster().up.into_keys().map(|name| async move {
-        let call = calls::send(state, &name, Request::TryStart);
-        // An older version does not know the call. For a slow server, its last trial counts.
-        let warnings = tokio::time::timeout(calls::SHORT_TIMEOUT, call)
-            .await
-            .ok()?
-            .ok()?;
-        Some((name, warnings))
-    });
-    join_all(trials).await.into_iter().flatten().collect()
 }
 
 /// Tries now, and returns the warnings.

@@ -45,6 +45,9 @@ const SEGMENTS: &str = "segments";
 /// Name of the file of [`Layout::repeat_failed_write`]. It is no name of a chunk or a segment.
 const PROBE: &str = "probe";
 
+/// Name of the file with the identity of the node.
+pub(crate) const STAMP: &str = "stamp";
+
 /// The result of reading the file of a chunk.
 #[derive(Debug)]
 pub enum ChunkRead {
@@ -235,7 +238,7 @@ impl Layout {
         let mut written = self.write_file(&path, bytes);
         // Cleaners remove empty directories. Without the stamp, the disk is no longer mounted.
         if matches!(&written, Err(DiskError::Io(error)) if error.kind() == ErrorKind::NotFound)
-            && self.disk.exists(&self.root.join(crate::stamp::NAME))
+            && self.disk.exists(&self.root.join(STAMP))
         {
             written = self
                 .create_again(dir)

@@ -22,14 +22,14 @@ use parking_lot::Mutex;
 
 use crate::error::{DiskError, OpenError};
 use crate::framed;
-use crate::layout::Layout;
+use crate::layout::{Layout, STAMP};
 
 /// Size of a slot. It is a block of most file systems and disks, so an interrupted write damages
 /// only one slot.
 const SLOT_BYTES: usize = 4096;
 
 /// The file's name in the data directory.
-pub const NAME: &str = "stamp";
+pub const NAME: &str = STAMP;
 
 /// The stamp's file.
 pub(crate) struct StampFile {

@@ -10,6 +10,7 @@ mod interface;
 mod reference;
 mod runtime;
 mod settings;
+mod signals;
 mod variables;
 
 use std::collections::BTreeMap;
@@ -45,7 +46,10 @@ fn start() -> anyhow::Result<ExitCode> {
     if name == minio::mc::NAME {
         // Its file has secrets.
         keep_files_private();
-        return runtime::block_on(commands::minio::client(&words));
+        return runtime::block_on(async {
+            signals::end_on_signals()?;
+            commands::minio::client(&words).await
+        });
     }
 
     let is_minio = minio::launch::NAMES.iter().any(|it| name == *it);
@@ -173,6 +177,10 @@ async fn command(cli: Cli) -> anyhow::Result<ExitCode> {
         out: &mut out,
     };
 
+    // These two stop their processes and servers themselves.
+    if !matches!(cli.verb, Verb::Demo { .. } | Verb::Lab { .. }) {
+        signals::end_on_signals()?;
+    }
     let done = match cli.verb {
         Verb::Demo { name, sabotage } => return demo::run(&name, sabotage, session.output).await,
         Verb::Lab { addr, verb } => lab::run(&addr, verb, session.out).await,
@@ -203,6 +211,8 @@ async fn command(cli: Cli) -> anyhow::Result<ExitCode> {
         | Verb::Coord { .. }
         | Verb::Edge(_) => Ok(()),
     };
+
+    signals::unless_ending().await;
 
     // It is not an error if the reader of the output has closed the pipe.
     match done.and_then(|()| out.flush().map_err(Into::into)) {

@@ -36,6 +36,7 @@ pub use output::{Output, progress, terminal};
 pub use recovery::migrate;
 pub use secrets::read_master_keys;
 pub use session::{ClientOptions, GivenAdmin, Session};
+pub use transfer::files::clean_up;
 
 /// The commands for a running store.
 #[derive(Subcommand)]

@@ -1,9 +1,11 @@
 //! The commands for objects.
 
 pub(crate) mod api;
+mod copying;
 pub(crate) mod cp;
 pub(crate) mod du;
 mod files;
+mod filters;
 pub(crate) mod get;
 pub(crate) mod ls;
 pub(crate) mod put;

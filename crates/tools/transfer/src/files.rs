@@ -1,32 +1,45 @@
-//! Copies between directories and folders of one kvfs, for `kvfs cp`, `sync` and `mv`.
+//! Copies between directories and folders of one kvfs, for `cp`, `sync`, `mv`, `put` and `get`.
 //!
 //! A [`Plan`] lists both sides to their end before anything changes. A file is equal to an object
 //! if it has its size and its entity tag, so an interrupted copy continues when it is repeated.
 //! Timestamps decide nothing.
 //!
 //! **Guarantees:** no key leads to a path outside of the directory (see `directory`). Nothing is
-//! deleted unless the whole source was listed.
+//! deleted unless the whole source was listed. The directories of a store are never entered. Each
+//! entry that is left out is named, unless a filter excludes it.
 //!
 //! Cost: both lists are in memory, and each file that has the size of its object is read.
 
 mod directory;
 mod etag;
+mod filter;
+mod new_file;
 mod objects;
 mod plan;
+mod report;
 mod run;
+mod side;
+mod source_file;
 mod store;
 mod upload;
+mod walk;
 
-pub use directory::{Directory, NewFile};
+pub use crate::unfinished::clean_up;
+pub use directory::Directory;
+pub use filter::Filter;
+pub use new_file::NewFile;
 pub use objects::{Listed, Objects};
-pub use plan::{Plan, Side};
-pub use run::{CopyOptions, CopyReport, Step};
+pub use plan::{Plan, Rules};
+pub use report::CopyReport;
+pub use run::{CopyOptions, Step};
+pub use side::{Location, Side};
+pub use source_file::SourceFile;
 pub use store::Store;
 pub use upload::Uploader;
 
 use crate::error::{Result, TransferError};
 
-/// The most files or objects on one side of a copy. Each takes about 300 bytes.
+/// The most files or objects on one side of a copy. Each takes about 400 bytes.
 const MAX_ENTRIES: usize = 10_000_000;
 
 /// A file or an object in a list.
@@ -41,15 +54,19 @@ struct Entry {
 #[derive(Default)]
 struct Contents {
     entries: std::collections::BTreeMap<Vec<u8>, Entry>,
-    /// Symbolic links, devices and pipes.
-    skipped: std::collections::BTreeSet<Vec<u8>>,
+    /// Links, devices, pipes and the directories of a store, each with the reason.
+    skipped: std::collections::BTreeMap<Vec<u8>, &'static str>,
+    /// The empty directories, with a slash at the end.
+    empty: Vec<Vec<u8>>,
     /// Why entries are missing.
     problems: Vec<String>,
 }
 
 impl Contents {
     fn check_size(&self) -> Result<()> {
-        if self.entries.len() + self.skipped.len() > MAX_ENTRIES {
+        if self.entries.len() + self.skipped.len() + self.empty.len() + self.problems.len()
+            > MAX_ENTRIES
+        {
             return Err(TransferError::Invalid(format!(
                 "one side has more than {MAX_ENTRIES} files; copy its folders one by one"
             )));

@@ -34,6 +34,7 @@ pub mod remote;
 mod report;
 mod settings;
 mod stamp;
+mod unfinished;
 
 pub use bucket::{buckets, count, dated_buckets, surplus_buckets, transfer};
 pub use error::TransferError;

@@ -7,6 +7,7 @@ use s3::wire::xml::{Element, NAMESPACE, XmlWriter};
 
 use crate::error::Result;
 use crate::remote::{Remote, Request, text};
+use crate::unfinished::Unfinished;
 
 /// Parts of an object that are copied at the same time.
 pub(crate) const PARTS_AT_ONCE: usize = 4;
@@ -37,6 +38,7 @@ pub(crate) struct Upload<'a> {
     bucket: &'a str,
     key: &'a str,
     id: String,
+    _unfinished: Unfinished,
 }
 
 impl<'a> Upload<'a> {
@@ -48,7 +50,12 @@ impl<'a> Upload<'a> {
         let id = store
             .send_request(&request, b"", "InitiateMultipartUploadResult", id)
             .await?;
+        let owned = store.clone();
+        let [bucket, key, upload] = [request.bucket, request.key, &id].map(String::from);
         Ok(Self {
+            _unfinished: Unfinished::new(
+                async move { abort(&owned, &bucket, &key, &upload).await },
+            ),
             store,
             bucket: request.bucket,
             key: request.key,
@@ -85,14 +92,16 @@ impl<'a> Upload<'a> {
     /// Passes on `outcome`, and aborts the upload if that is an error.
     pub async fn end(&self, outcome: Result<Written>) -> Result<Written> {
         if outcome.is_err() {
-            // If this fails too, the upload stays until a lifecycle rule removes it.
-            self.store
-                .call(&self.request(Method::DELETE), b"")
-                .await
-                .ok();
+            abort(self.store, self.bucket, self.key, &self.id).await;
         }
         outcome
     }
+}
+
+async fn abort(store: &Remote, bucket: &str, key: &str, id: &str) {
+    let request = Request::new(Method::DELETE, bucket, key).with("uploadId", id);
+    // If this fails too, the upload stays until a lifecycle rule removes it.
+    store.call(&request, b"").await.ok();
 }
 
 /// Returns whether the entity tag can be a hash of the content. With some encryption it is not.

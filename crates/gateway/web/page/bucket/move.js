@@ -41,7 +41,7 @@ export function askToMove({ bucket, prefix }, selection) {
     action: 'Move',
     command: ({ to = '' }) => selection.map(it => {
       const name = target(to, it.key);
-      return command('kvfs mv', it.isFolder && '-r', uri(bucket, it.key), uri(name.bucket, name.key));
+      return command('kvfs mv --no-clobber', it.isFolder && '-r', uri(bucket, it.key), uri(name.bucket, name.key));
     }),
     run: ({ to = '' }) => {
       for (const { key, isFolder } of selection) {

@@ -2,11 +2,16 @@
 
 mod broken_lists;
 mod buckets;
+mod careful_copies;
 mod copies;
+mod generated_copies;
+mod interrupts;
 mod objects;
 
+use std::fs::Permissions;
+use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::PathBuf;
-use std::process::Command;
+use std::process::{Command, Stdio};
 
 use client::s3::S3Path;
 use harness::{ROOT_PASSWORD, ROOT_USER, Servers};
@@ -47,7 +52,7 @@ impl Site {
     }
 
     /// Stores an object with any key.
-    fn put(&self, path: &str, headers: &[(&str, &str)], content: &'static str) {
+    fn put(&self, path: &str, headers: &[(&str, &str)], content: &str) {
         let (bucket, key) = path.split_once('/').unwrap();
         let target = S3Path {
             bucket,
@@ -60,7 +65,7 @@ impl Site {
         wait(async {
             let s3 = self.servers[0].s3();
             Ok(s3
-                .send_request(Method::PUT, target, headers.collect(), content)
+                .send_request(Method::PUT, target, headers.collect(), content.to_string())
                 .await?)
         });
     }
@@ -92,6 +97,43 @@ impl Shell {
         let mut command = kvfs(&self.dir);
         command.args(line.split(' ')).envs(self.variables.clone());
         command
+    }
+
+    /// Returns a command that another program starts.
+    fn below(&self, wrapper: &str, line: &str) -> Command {
+        let inner = self.command(line);
+        let mut command = Command::new("env");
+        command
+            .args(wrapper.split_whitespace())
+            .arg(inner.get_program())
+            .args(inner.get_args());
+        command
+            .current_dir(&self.dir)
+            .env_clear()
+            .envs(self.variables.clone());
+        command.stdin(Stdio::null());
+        command
+    }
+
+    /// Returns a command for which the modes of files count, also as root.
+    fn unprivileged(&self, line: &str) -> Command {
+        let is_root = self.dir.metadata().unwrap().uid() == 0;
+        let wrapper = is_root.then_some("setpriv --inh-caps=-all --bounding-set=-all");
+        self.below(wrapper.unwrap_or_default(), line)
+    }
+
+    fn chmod(&self, name: &str, mode: u32) {
+        std::fs::set_permissions(self.dir.join(name), Permissions::from_mode(mode)).unwrap();
+    }
+
+    fn mkfifo(&self, name: &str) {
+        assert!(
+            Command::new("mkfifo")
+                .arg(self.dir.join(name))
+                .status()
+                .unwrap()
+                .success()
+        );
     }
 
     /// Returns stdout of a command that succeeds.

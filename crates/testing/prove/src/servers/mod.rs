@@ -4,6 +4,7 @@
 //! changes nothing, and a roll stops before it destroys data.
 
 mod contents;
+mod filters;
 pub mod gray;
 mod install;
 mod mixed_versions;
@@ -193,6 +194,12 @@ fn of_features() -> Vec<Section> {
             mixed_versions::BINARY,
             "a kvfs of the release 1db3519",
         )]),
+        Section::test(
+            "filters",
+            "`kvfs sync` and `aws s3 sync` choose the same files",
+            |quick| run(filters::like_aws(quick)),
+        )
+        .needs(&[Need::Program("aws")]),
         Section::test(
             "website",
             "aws publishes a site, Chromium reads it, and a restore takes a deploy back",

@@ -96,7 +96,8 @@ pub async fn upgrade(old: &Path) -> Result<()> {
     Ok(())
 }
 
-async fn aws(machine: &Machine, words: &[&str]) -> Result<()> {
+/// Runs `aws s3` with the root key.
+pub async fn aws(machine: &Machine, words: &[&str]) -> Result<()> {
     let access: BTreeMap<String, String> =
         serde_json::from_value(machine.kvfs(&["keys", "env"]).await?)?;
     let mut command = Command::new("aws");

@@ -14,7 +14,6 @@ use crate::errors::WrongUsage;
 use crate::history::Keys;
 use crate::objects::api::client;
 use crate::objects::removal::{Consent, Removal, RemovalReport};
-use crate::remotes::own_store;
 use crate::session::Session;
 
 /// Make a bucket.
@@ -101,7 +100,7 @@ impl Rb {
 
     async fn with_objects(&self, session: &mut Session<'_>) -> Result<()> {
         let removal = Removal {
-            store: &own_store(session)?,
+            store: &crate::objects::api::s3(session)?,
             bucket: &self.bucket,
             prefix: "",
             has_versions: true,

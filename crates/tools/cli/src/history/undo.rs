@@ -15,7 +15,6 @@ use crate::errors::NotFound;
 use crate::objects::target::RemotePath;
 use crate::output::human;
 use crate::output::terminal::OneLine;
-use crate::remotes::own_store;
 use crate::session::Session;
 
 /// The numbers of recent changes that are searched, one after the other. Most undos come soon.
@@ -142,7 +141,7 @@ impl Undo {
         session: &Session<'_>,
         target: &RemotePath,
     ) -> Result<Option<Previous>> {
-        let store = own_store(session)?;
+        let store = crate::objects::api::s3(session)?;
         let key = target.key_text();
         let mut versions = Objects::versions(&store, &target.bucket, &key);
         let mut changed_ms = 0;

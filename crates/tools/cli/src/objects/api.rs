@@ -6,6 +6,7 @@ use client::Native;
 use http::StatusCode;
 use transfer::TransferError;
 use transfer::files::Store;
+use transfer::remote::Remote;
 
 use crate::errors::{NotFound, WrongUsage};
 use crate::remotes::own_store;
@@ -14,10 +15,16 @@ use crate::session::Session;
 /// Returns the store with the API that the keys of the session allow.
 pub(crate) fn store(session: &Session<'_>) -> Result<Store> {
     if session.uses_s3()? {
-        note_ignored_key(session, true);
-        return Ok(Store::S3(own_store(session)?));
+        return s3(session).map(Store::S3);
     }
     client(session).map(Store::Native)
+}
+
+/// Returns the store for a command that needs S3.
+pub(crate) fn s3(session: &Session<'_>) -> Result<Remote> {
+    let store = own_store(session)?;
+    note_ignored_key(session, true);
+    Ok(store)
 }
 
 /// Like [`store`], for a single request that is the same in both APIs.

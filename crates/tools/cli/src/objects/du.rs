@@ -13,7 +13,6 @@ use super::target::RemotePath;
 use crate::output::Column::{Left, Right};
 use crate::output::progress::Progress;
 use crate::output::{Table, human};
-use crate::remotes::own_store;
 use crate::session::Session;
 
 /// The most rows. All are in memory.
@@ -52,7 +51,11 @@ impl Du {
         } else {
             Objects::current
         };
-        let mut objects = list(&own_store(session)?, &target.bucket, &total.prefix);
+        let mut objects = list(
+            &crate::objects::api::s3(session)?,
+            &target.bucket,
+            &total.prefix,
+        );
         let mut folders = BTreeMap::new();
         let progress = Progress::of_text().delayed().unless_json(session.output);
         while let Some(object) = objects.read().await? {

@@ -29,8 +29,13 @@ pub(crate) fn pieces<R: AsyncRead + Unpin + Send + Sync + 'static>(
     })
 }
 
-/// Writes a download to a temporary file next to `path`, and renames it when it is complete.
-pub(crate) async fn into_file(download: Download, path: &Path, progress: &Progress) -> Result<u64> {
+/// Writes a download into a file, which gets its name when it is complete.
+pub(crate) async fn into_file(
+    download: Download,
+    path: &Path,
+    may_replace: bool,
+    progress: &Progress,
+) -> Result<u64> {
     let (directory, name) = Directory::of_file(path)?;
     let writing = || format!("writing {}", path.display());
     if let Some(parent) = path.parent().filter(|it| !it.as_os_str().is_empty()) {
@@ -38,25 +43,8 @@ pub(crate) async fn into_file(download: Download, path: &Path, progress: &Progre
     }
     let mut new = directory.create(&name).with_context(writing)?;
     let bytes = copy(download, &mut new.file, progress).await?;
-    new.finish().await.with_context(writing)?;
+    new.finish(may_replace).await.with_context(writing)?;
     Ok(bytes)
-}
-
-/// Returns an error if the length of a file changed during its upload, because the object then
-/// contains only a part of it.
-pub(crate) async fn still_has(path: &Path, bytes: u64) -> Result<()> {
-    let found = tokio::fs::metadata(path)
-        .await
-        .with_context(|| format!("reading {}", path.display()))?
-        .len();
-    if found != bytes {
-        bail!(
-            "{} changed while it was stored: it had {bytes} bytes and now has {found}; \
-             store it again",
-            path.display()
-        );
-    }
-    Ok(())
 }
 
 /// Writes a download to `out`, and returns its size.

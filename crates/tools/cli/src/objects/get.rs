@@ -2,21 +2,25 @@
 
 use std::path::{Path, PathBuf};
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, ensure};
 use clap::Args;
 use http::{HeaderMap, HeaderValue};
 use serde_json::json;
 use tokio::io::AsyncWriteExt;
+use transfer::files::Side;
 
+use crate::errors::WrongUsage;
 use crate::objects::api::{check_native_flag, client};
-use crate::objects::files::{copy, into_file, last_part};
+use crate::objects::copying::Caution;
+use crate::objects::files::{copy, into_file};
+use crate::objects::sides::{Place, STREAM, Sides, refuse_near_miss};
 use crate::objects::target::RemotePath;
 use crate::output::Output;
 use crate::output::progress::Progress;
 use crate::session::Session;
 
 /// Fetch an object into a file, or to standard output.
-#[derive(Args)]
+#[derive(Args, Default)]
 pub struct Get {
     /// BUCKET/KEY.
     object: String,
@@ -28,31 +32,55 @@ pub struct Get {
     /// Number of copies that must be read and agree (X-KVFS-R).
     #[arg(short = 'R', long, value_name = "COPIES")]
     read_quorum: Option<String>,
+    #[command(flatten)]
+    caution: Caution,
 }
 
 impl Get {
+    pub(super) fn to_stdout(object: String) -> Self {
+        Self {
+            object,
+            ..Self::default()
+        }
+    }
+
     /// Returns when the last byte was verified. A file gets its name only when it is complete.
     pub async fn run(self, session: &mut Session<'_>) -> Result<()> {
         let target = RemotePath::object(&self.object)?;
         check_native_flag(session, "--read-quorum", &self.read_quorum)?;
+        let mut path = None;
+        if let Some(file) = self
+            .file
+            .as_deref()
+            .filter(|file| *file != Path::new(STREAM))
+        {
+            refuse_near_miss(&file.to_string_lossy())?;
+            let sides = Sides::of_file(Place::Remote(target.clone()), Place::Local(file.into()));
+            if !self.caution.allows(session, &sides).await? {
+                return Ok(());
+            }
+            let to = sides.destination_of(&sides.sources[0])?;
+            if let Side::Local(directory) = &*to.side {
+                path = Some(directory.path_of(&to.name));
+            }
+        }
+        ensure!(
+            path.is_some() || !self.caution.is_set(),
+            WrongUsage("--dry-run and --no-clobber need a file".into())
+        );
+
         let download = client(session)?
             .get(&target.bucket, &target.key, self.headers()?)
             .await?;
 
-        let file = self.file.as_deref();
-        let Some(path) = file.filter(|path| *path != Path::new("-")) else {
+        let Some(path) = path else {
             let mut out = tokio::io::stdout();
             copy(download, &mut out, &Progress::quiet()).await?;
             return Ok(out.flush().await?);
         };
 
-        let path = if path.is_dir() {
-            path.join(last_part(&target.key)?)
-        } else {
-            path.to_path_buf()
-        };
         let progress = Progress::of_one(download.length());
-        let copied = into_file(download, &path, &progress).await;
+        let copied = into_file(download, &path, !self.caution.no_clobber, &progress).await;
         progress.end();
         let bytes = copied?;
         if session.output == Output::Json {

@@ -17,7 +17,6 @@ use super::api;
 use crate::objects::target::RemotePath;
 use crate::output::terminal::OneLine;
 use crate::output::{Output, human};
-use crate::remotes::own_store;
 use crate::session::Session;
 
 /// List buckets, or a bucket's objects.
@@ -46,7 +45,7 @@ impl Ls {
     /// Runs the command.
     pub async fn run(self, session: &mut Session<'_>) -> Result<()> {
         let store = if self.versions {
-            Store::S3(own_store(session)?)
+            Store::S3(crate::objects::api::s3(session)?)
         } else {
             api::store(session)?
         };

@@ -6,16 +6,19 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result, bail, ensure};
 use clap::Args;
 use client::Native;
 use http::{HeaderMap, HeaderName, HeaderValue};
 use serde_json::{Value, json};
-use transfer::files::{Store, Uploader};
+use transfer::files::{SourceFile, Store, Uploader};
 use transfer::remote::Remote;
 
+use crate::errors::WrongUsage;
 use crate::objects::api::{check_native_flag, note_new_bucket, store};
-use crate::objects::files::{media_type, pieces, still_has};
+use crate::objects::copying::Caution;
+use crate::objects::files::{media_type, pieces};
+use crate::objects::sides::{Place, STREAM, Sides};
 use crate::objects::target::RemotePath;
 use crate::output::human;
 use crate::output::progress::Progress;
@@ -23,11 +26,11 @@ use crate::output::terminal::OneLine;
 use crate::session::Session;
 
 /// Store a file, or standard input, as an object.
-#[derive(Args)]
+#[derive(Args, Default)]
 pub struct Put {
     /// The file; `-` is standard input.
     file: PathBuf,
-    /// BUCKET/KEY.
+    /// BUCKET/KEY, or BUCKET/FOLDER/ to keep the name of the file.
     object: String,
     /// Media type. Default: that of the extension of the file, or else of the key.
     #[arg(long)]
@@ -44,20 +47,54 @@ pub struct Put {
     /// Fail if the object exists.
     #[arg(long)]
     create: bool,
+    #[command(flatten)]
+    caution: Caution,
 }
 
 impl Put {
+    pub(super) fn of_stdin(object: String) -> Self {
+        Self {
+            file: STREAM.into(),
+            object,
+            ..Self::default()
+        }
+    }
+
     /// Returns when the gateway has acknowledged the object.
     pub async fn run(self, session: &mut Session<'_>) -> Result<()> {
         let store = store(session)?;
-        let target = RemotePath::object(&self.object)?;
+        let is_stream = self.file == Path::new(STREAM);
+        let is_folder = self.object.ends_with('/');
+        let mut target = if is_folder && !is_stream {
+            RemotePath::prefix(&self.object)?
+        } else {
+            RemotePath::object(&self.object)?
+        };
         check_native_flag(session, "--write-quorum", &self.write_quorum)?;
         check_native_flag(session, "--chunk-mode", &self.chunk_mode)?;
         check_native_flag(session, "--ec", &self.ec)?;
-        let file = self.open()?;
+        let file = (!is_stream).then(|| self.open()).transpose()?;
+        if is_stream {
+            ensure!(
+                !self.caution.is_set(),
+                WrongUsage("--dry-run and --no-clobber need a file; see --create".into())
+            );
+            if is_folder {
+                eprintln!("warning: standard input has no name, so the key ends with a slash");
+            }
+        } else {
+            let sides = Sides::of_file(
+                Place::Local(self.file.clone()),
+                Place::Remote(target.clone()),
+            );
+            if !self.caution.allows(session, &sides).await? {
+                return Ok(());
+            }
+            target.key = sides.destination_of(&sides.sources[0])?.key();
+        }
 
         let is_new = store.provide_bucket(&target.bucket).await?;
-        let progress = Progress::of_one(file.as_ref().map(|it| it.1));
+        let progress = Progress::of_one(file.as_ref().map(SourceFile::size));
         let stored = match &store {
             Store::Native(native) => self.put_native(native, &target, file, &progress).await,
             Store::S3(store) => self.put_s3(store, &target, file, &progress).await,
@@ -78,36 +115,36 @@ impl Put {
         })
     }
 
-    /// Returns the file and its length, or `None` for standard input.
-    fn open(&self) -> Result<Option<(File, u64)>> {
-        if self.file == Path::new("-") {
-            return Ok(None);
-        }
+    fn open(&self) -> Result<SourceFile> {
         let name = self.file.display();
         let file = File::open(&self.file).with_context(|| format!("opening {name}"))?;
         let metadata = file.metadata()?;
         if !metadata.is_file() {
             bail!("{name} is not a file");
         }
-        Ok(Some((file, metadata.len())))
+        Ok(SourceFile::new(file)?)
     }
 
     async fn put_native(
         &self,
         native: &Native,
         target: &RemotePath,
-        file: Option<(File, u64)>,
+        file: Option<SourceFile>,
         progress: &Progress,
     ) -> Result<Value> {
         let RemotePath { bucket, key } = target;
         let headers = self.headers(key)?;
-        let Some((file, length)) = file else {
+        let Some(file) = file else {
             let body = pieces(tokio::io::stdin(), progress.clone());
             return Ok(json!(native.put(bucket, key, None, headers, body).await?));
         };
-        let body = pieces(tokio::fs::File::from(file), progress.clone());
-        let stored = native.put(bucket, key, Some(length), headers, body).await;
-        still_has(&self.file, length).await?;
+        let progress = progress.clone();
+        let body = file.clone().pieces(move |bytes| progress.moved(bytes));
+        let stored = native
+            .put(bucket, key, Some(file.size()), headers, body)
+            .await;
+        file.check()
+            .with_context(|| format!("storing {}", self.file.display()))?;
         Ok(json!(stored?))
     }
 
@@ -115,11 +152,11 @@ impl Put {
         &self,
         store: &Remote,
         target: &RemotePath,
-        file: Option<(File, u64)>,
+        file: Option<SourceFile>,
         progress: &Progress,
     ) -> Result<Value> {
         let (reader, length): (Box<dyn Read + Send>, _) = match file {
-            Some((file, length)) => (Box::new(file), Some(length)),
+            Some(file) => (Box::new(file.clone()), Some(file.size())),
             None => (Box::new(std::io::stdin()), None),
         };
         let size = Arc::new(AtomicU64::new(0));
@@ -151,7 +188,7 @@ impl Put {
         let names = [self.file.as_os_str().as_encoded_bytes(), key];
         let guessed = || names.into_iter().find_map(media_type).map(str::to_string);
         let content_type = self.content_type.clone().or_else(guessed);
-        let create = self.create.then(|| "*".to_string());
+        let create = (self.create || self.caution.no_clobber).then(|| "*".to_string());
         let headers = [
             ("content-type", &content_type),
             (api::routes::HEADER_W, &self.write_quorum),

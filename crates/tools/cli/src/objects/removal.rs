@@ -1,5 +1,8 @@
 //! Deletes many objects, for `rm -r` and `rb --force`: counts them, asks, and then lists again.
+//!
+//! After a question, it deletes only what was counted. That takes 8 bytes for each object.
 
+use std::hash::{DefaultHasher, Hash, Hasher};
 use std::io::{self, IsTerminal, Write};
 
 use anyhow::{Result, anyhow, bail, ensure};
@@ -7,7 +10,7 @@ use clap::Args;
 use futures_util::{TryStreamExt, stream};
 use serde::Serialize;
 use transfer::TransferError;
-use transfer::files::Objects;
+use transfer::files::{Listed, Objects};
 use transfer::remote::Remote;
 
 use crate::output::progress::Progress;
@@ -56,14 +59,21 @@ pub(crate) struct RemovalReport {
     is_dry_run: bool,
     /// In a dry run: the first keys.
     keys: Vec<String>,
+    /// The sorted fingerprints of the counted objects, if the user is asked.
+    #[serde(skip)]
+    counted: Option<Vec<u64>>,
     #[serde(skip)]
     failure: Option<TransferError>,
 }
 
 impl Consent {
+    fn asks(&self) -> bool {
+        !self.yes && !self.dry_run && io::stdin().is_terminal()
+    }
+
     /// Asks on a terminal whether `count` of `noun` may be deleted. Fails unless they may.
     pub fn ask(&self, count: u64, noun: &str, bytes: u64, place: &str) -> Result<()> {
-        if count == 0 || self.yes || self.dry_run || !io::stdin().is_terminal() {
+        if count == 0 || !self.asks() {
             return Ok(());
         }
         eprint!(
@@ -84,7 +94,7 @@ impl Consent {
 impl Removal<'_> {
     /// Deletes the objects. One that the store refuses does not stop the others.
     pub async fn run(&self, consent: &Consent, output: Output) -> Result<RemovalReport> {
-        let forecast = self.count(output).await?;
+        let forecast = self.count(consent, output).await?;
         if consent.dry_run {
             return Ok(forecast);
         }
@@ -100,7 +110,12 @@ impl Removal<'_> {
         let listed = stream::try_unfold(self.list(), |mut objects| async move {
             Ok::<_, TransferError>(objects.read().await?.map(|it| (it, objects)))
         });
+        let counted = forecast.counted.as_ref();
         let deletes = listed.map_ok(|mut object| async move {
+            if counted.is_some_and(|all| all.binary_search(&fingerprint(&object)).is_err()) {
+                let error = TransferError::Invalid("it was written after the question".into());
+                return Ok((Err(error), object));
+            }
             // A condition would need the right to read the object.
             object.etag.clear();
             match self.store.delete(self.bucket, &object).await {
@@ -144,21 +159,29 @@ impl Removal<'_> {
         }
     }
 
-    async fn count(&self, output: Output) -> Result<RemovalReport> {
+    async fn count(&self, consent: &Consent, output: Output) -> Result<RemovalReport> {
         let progress = Progress::of_text().delayed().unless_json(output);
         let mut report = RemovalReport {
             is_dry_run: true,
+            counted: consent.asks().then(Vec::new),
             ..RemovalReport::default()
         };
         let mut objects = self.list();
         while let Some(object) = objects.read().await? {
             report.add(object.bytes);
+            if let Some(counted) = &mut report.counted {
+                counted.push(fingerprint(&object));
+            }
             if report.keys.len() < MAX_KEYS && report.keys.last() != Some(&object.key) {
                 report.keys.push(object.key);
             }
             progress.show(format_args!("counted {}", report.deleted));
         }
         progress.end();
+        report
+            .counted
+            .iter_mut()
+            .for_each(|all| all.sort_unstable());
         objects.left_out().for_each(|it| report.problem(it));
         Ok(report)
     }
@@ -208,6 +231,18 @@ impl RemovalReport {
             self.problems.push(text);
         }
     }
+}
+
+fn fingerprint(object: &Listed) -> u64 {
+    let mut hasher = DefaultHasher::new();
+    (
+        &object.key,
+        &object.version_id,
+        &object.etag,
+        object.modified_ms,
+    )
+        .hash(&mut hasher);
+    hasher.finish()
 }
 
 fn amount(count: u64, noun: &str, bytes: u64) -> String {

@@ -12,7 +12,6 @@ use super::removal::{Consent, Removal};
 use crate::errors::{NotFound, WrongUsage};
 use crate::objects::target::RemotePath;
 use crate::output::terminal::OneLine;
-use crate::remotes::own_store;
 use crate::session::Session;
 
 /// Remove an object, a version or a folder.
@@ -72,7 +71,7 @@ impl Rm {
     async fn folder(self, session: &mut Session<'_>) -> Result<()> {
         let target = RemotePath::prefix(&self.object)?;
         let removal = Removal {
-            store: &own_store(session)?,
+            store: &api::s3(session)?,
             bucket: &target.bucket,
             prefix: &target.folder(),
             has_versions: false,
@@ -88,7 +87,7 @@ impl Rm {
 }
 
 async fn version(session: &mut Session<'_>, target: &RemotePath, id: String) -> Result<()> {
-    let store = own_store(session)?;
+    let store = api::s3(session)?;
     let object = Listed {
         version_id: Some(id.clone()),
         ..target.listed()

@@ -14,7 +14,6 @@ use transfer::files::Listed;
 use super::api::explain;
 use super::target::RemotePath;
 use crate::errors::NotFound;
-use crate::remotes::own_store;
 use crate::session::Session;
 
 /// The longest validity that Signature Version 4 allows.
@@ -82,7 +81,7 @@ impl Share {
 
     /// Fails if the link is known not to work.
     async fn check(&self, session: &Session<'_>, target: &RemotePath) -> Result<()> {
-        let store = own_store(session)?;
+        let store = crate::objects::api::s3(session)?;
         if !self.upload {
             return store
                 .head(&target.bucket, &target.listed())

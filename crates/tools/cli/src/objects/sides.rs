@@ -1,124 +1,190 @@
-//! Decides which arguments of `cp`, `sync` and `mv` are in the store, and plans their copy.
+//! Resolves the arguments of `put`, `get`, `cp`, `sync` and `mv`, and plans their copy.
 
+use std::ffi::OsStr;
+use std::fmt;
+use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use anyhow::{Result, bail, ensure};
-use transfer::files::{Directory, Plan, Side, Store};
+use transfer::files::{Directory, Location, Plan, Rules, Side, Store};
 
 use super::api::explain;
 use super::files::last_part;
 use super::target::{RemotePath, without_scheme};
 use crate::errors::{NotFound, WrongUsage};
+use crate::output::terminal::OneLine;
+
+/// The argument for standard input or output.
+pub(super) const STREAM: &str = "-";
 
 /// One argument.
+#[derive(Clone)]
 pub(super) enum Place {
     Local(PathBuf),
     Remote(RemotePath),
 }
 
-/// The purpose of a plan.
+/// What the sources may be.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Verb {
-    Copy,
-    Move,
+pub(super) enum Scope {
+    Files,
+    /// Files and folders, with `-r`.
+    Recursive,
+    /// One folder, which may be empty.
+    Sync,
 }
 
-/// Both arguments. At least one is in the store.
+/// All arguments. Each source or the destination is in the store.
 pub(super) struct Sides {
-    pub source: Place,
+    pub sources: Vec<Place>,
     pub destination: Place,
+    pub follows_links: bool,
 }
 
 impl Sides {
     /// A name with `s3://` or `kvfs:` is in the store. Without that, a source that exists here is
-    /// uploaded, and any other one is downloaded.
-    pub fn parse(source: &str, destination: &str) -> Result<Self> {
-        let remote = |text| RemotePath::prefix(text).map(Place::Remote);
+    /// uploaded, and any other one is downloaded. Only a copy of one source that `deletes` nothing
+    /// may leave the direction to that guess.
+    pub fn parse(sources: &[String], destination: &str, deletes: bool) -> Result<Self> {
         ensure!(
             !destination.is_empty(),
             WrongUsage("the destination is empty".into())
         );
-        if !is_marked(source) {
-            if Path::new(source).exists() {
-                return Ok(Self {
-                    source: Place::Local(source.into()),
-                    destination: remote(destination)?,
-                });
-            }
-            ensure!(!source.starts_with(['.', '/']), "{source} does not exist");
-            ensure!(
-                !is_marked(destination),
-                "{source} does not exist here; for objects, write s3://{source}"
-            );
+        for text in sources.iter().map(String::as_str).chain([destination]) {
+            refuse_near_miss(text)?;
         }
+        let is_guessed = !is_marked(destination) && !sources.iter().all(|text| is_marked(text));
+        ensure!(
+            !is_guessed || (!deletes && sources.len() == 1),
+            WrongUsage("write s3:// before each side that is in the store".into())
+        );
+
+        let remote = |text| RemotePath::prefix(text).map(Place::Remote);
+        let mut places = Vec::new();
+        for source in sources {
+            if !is_marked(source) {
+                if Path::new(source).exists() {
+                    places.push(Place::Local(source.into()));
+                    continue;
+                }
+                ensure!(!source.starts_with(['.', '/']), "{source} does not exist");
+                ensure!(
+                    is_guessed,
+                    "{source} does not exist here; for objects, write s3://{source}"
+                );
+                eprintln!(
+                    "note: {0} does not exist here, so s3://{0} is downloaded",
+                    OneLine(source)
+                );
+            }
+            places.push(remote(source)?);
+        }
+        let is_upload = matches!(places[..], [Place::Local(_)]);
         Ok(Self {
-            source: remote(source)?,
-            destination: if is_marked(destination) {
+            sources: places,
+            destination: if is_marked(destination) || is_upload {
                 remote(destination)?
             } else {
                 Place::Local(destination.into())
             },
+            follows_links: false,
         })
     }
 
-    /// Like [`Self::parse`], for a command that deletes. It does not guess which side is local.
-    pub fn parse_marked(source: &str, destination: &str) -> Result<Self> {
-        ensure!(
-            is_marked(source) || is_marked(destination),
-            WrongUsage("write s3:// before each side that is in the store".into())
-        );
-        Self::parse(source, destination)
-    }
-
-    pub fn are_both_remote(&self) -> bool {
-        matches!(
-            (&self.source, &self.destination),
-            (Place::Remote(_), Place::Remote(_))
-        )
-    }
-
-    /// Plans the copy of a file, or with `is_recursive` also that of a folder.
-    pub async fn plan(&self, store: &Store, verb: Verb, is_recursive: bool) -> Result<Plan> {
-        let advice = match verb {
-            Verb::Copy => "copy it with -r",
-            Verb::Move => "move it with -r",
-        };
-        match &self.source {
-            Place::Local(path) if path.is_dir() => {
-                ensure!(is_recursive, "{} is a directory; {advice}", path.display());
-                self.plan_all(store, false).await
-            }
-            Place::Local(_) => self.plan_one(store).await,
-            Place::Remote(path) if is_recursive => {
-                let plan = self.plan_all(store, false).await?;
-                let has_work = !plan.is_empty() || verb == Verb::Move && plan.has_markers();
-                ensure!(has_work, "found no objects below {path}");
-                Ok(plan)
-            }
-            Place::Remote(path) if path.key.is_empty() => {
-                bail!("{path} is a bucket; {advice}")
-            }
-            Place::Remote(path) => {
-                let error = match self.plan_one(store).await {
-                    Err(error) if error.is::<NotFound>() || path.key.ends_with(b"/") => error,
-                    planned => return planned,
-                };
-                // Without the right to list, the error stays as it is.
-                if store
-                    .has_prefix(&path.bucket, &path.folder())
-                    .await
-                    .unwrap_or(false)
-                {
-                    return Err(error.context(format!("{path} is a folder; {advice}")));
-                }
-                Err(error)
-            }
+    /// Returns the sides of `put` or `get`, whose direction is known.
+    pub fn of_file(source: Place, destination: Place) -> Self {
+        Self {
+            sources: vec![source],
+            destination,
+            follows_links: false,
         }
     }
 
-    /// Plans the copy of a folder.
-    pub async fn plan_all(&self, store: &Store, deletes: bool) -> Result<Plan> {
-        if let (Place::Remote(from), Place::Remote(to)) = (&self.source, &self.destination) {
+    /// Returns whether a copy stays within the store.
+    pub fn are_both_remote(&self) -> bool {
+        self.destination.remote().is_some()
+            && self.sources.iter().any(|source| source.remote().is_some())
+    }
+
+    /// Returns the destination of a source that is a file.
+    pub fn destination_of(&self, source: &Place) -> Result<Location> {
+        let is_folder = match &self.destination {
+            Place::Local(path) => path.is_dir() || path.as_os_str().as_bytes().ends_with(b"/"),
+            Place::Remote(path) => path.folder().as_bytes() == path.key,
+        };
+        if is_folder || self.sources.len() > 1 {
+            return Ok(Arc::new(self.destination.folder(false)).at(&source.last_part()?));
+        }
+        self.destination.file()
+    }
+
+    /// Plans the copy of all sources.
+    pub async fn plan(&self, store: &Store, scope: Scope, rules: Rules) -> Result<Plan> {
+        let advice = if rules.moves {
+            "move it with -r"
+        } else {
+            "copy it with -r"
+        };
+        let is_recursive = scope != Scope::Files;
+        let mut plan = Plan::new(store.clone(), rules);
+        for source in &self.sources {
+            match source {
+                _ if scope == Scope::Sync => {
+                    if !self.add_folder(&mut plan, source).await? {
+                        plan.warnings
+                            .insert(format!("found no files below {source}"));
+                    }
+                }
+                Place::Local(path) if path.is_dir() => {
+                    ensure!(is_recursive, "{} is a directory; {advice}", path.display());
+                    self.add_folder(&mut plan, source).await?;
+                }
+                Place::Local(_) => self.add_file(&mut plan, source).await?,
+                Place::Remote(path) if is_recursive => {
+                    let is_found = self.add_folder(&mut plan, source).await?
+                        || (self.sources.len() > 1
+                            && !path.key.is_empty()
+                            && self.add_file(&mut plan, source).await.is_ok());
+                    ensure!(is_found, "found no objects below {path}");
+                }
+                Place::Remote(path) if path.key.is_empty() => bail!("{path} is a bucket; {advice}"),
+                Place::Remote(path) => {
+                    let Err(error) = self.add_file(&mut plan, source).await else {
+                        continue;
+                    };
+                    // Without the right to list, the error stays as it is.
+                    let may_be_folder = error.is::<NotFound>() || path.key.ends_with(b"/");
+                    if may_be_folder
+                        && store
+                            .has_prefix(&path.bucket, &path.folder())
+                            .await
+                            .unwrap_or(false)
+                    {
+                        return Err(error.context(format!("{path} is a folder; {advice}")));
+                    }
+                    return Err(if self.sources.len() > 1 {
+                        error.context(path.to_string())
+                    } else {
+                        error
+                    });
+                }
+            }
+        }
+        Ok(plan.complete(self.sources.len()).await?)
+    }
+
+    /// Among several sources, a folder keeps its name.
+    async fn add_folder(&self, plan: &mut Plan, source: &Place) -> Result<bool> {
+        let mut destination = self.destination.clone();
+        if self.sources.len() > 1 {
+            let name = source.last_part()?;
+            match &mut destination {
+                Place::Local(path) => path.push(OsStr::from_bytes(&name)),
+                Place::Remote(path) => path.key = [path.folder().into(), name].concat(),
+            }
+        }
+        if let Some((from, to)) = source.remote().zip(destination.remote()) {
             let is_nested =
                 from.folder().starts_with(&to.folder()) || to.folder().starts_with(&from.folder());
             ensure!(
@@ -128,43 +194,33 @@ impl Sides {
                 ))
             );
         }
-        let plan = Plan::new(
-            store.clone(),
-            self.source.folder(),
-            self.destination.folder(),
-        );
-        Ok(plan.of_all(deletes).await?)
+        Ok(plan
+            .add_folder(source.folder(self.follows_links), destination.folder(false))
+            .await?)
     }
 
-    async fn plan_one(&self, store: &Store) -> Result<Plan> {
-        let (source, name) = match &self.source {
-            Place::Local(path) => file(path)?,
-            Place::Remote(path) => (bucket(path), path.key.clone()),
-        };
-        let (destination, new_name) = match &self.destination {
-            Place::Local(path) if path.is_dir() || path.to_string_lossy().ends_with('/') => {
-                (self.destination.folder(), last_part(&name)?.into())
-            }
-            Place::Local(path) => file(path)?,
-            Place::Remote(path) if path.folder().as_bytes() == path.key => {
-                (bucket(path), (path.folder() + &last_part(&name)?).into())
-            }
-            Place::Remote(path) => (bucket(path), path.key.clone()),
-        };
-        if let (Place::Remote(from), Place::Remote(to)) = (&self.source, &self.destination) {
-            ensure!(
-                from.bucket != to.bucket || name != new_name,
-                WrongUsage(format!("{from} is also the destination"))
-            );
-        }
-        let plan = Plan::new(store.clone(), source, destination);
-        plan.of_one(name, new_name).await.map_err(explain)
+    async fn add_file(&self, plan: &mut Plan, source: &Place) -> Result<()> {
+        let from = source.file()?;
+        let to = self.destination_of(source)?;
+        ensure!(
+            from.marked() != to.marked(),
+            WrongUsage(format!("{from} is also the destination"))
+        );
+        plan.add_file(from, to).await.map_err(explain)
     }
 }
 
 impl Place {
-    fn folder(&self) -> Side {
+    pub fn remote(&self) -> Option<&RemotePath> {
         match self {
+            Self::Local(_) => None,
+            Self::Remote(path) => Some(path),
+        }
+    }
+
+    fn folder(&self, follows_links: bool) -> Side {
+        match self {
+            Self::Local(path) if follows_links => Side::Local(Directory::with_links(path)),
             Self::Local(path) => Side::Local(Directory::new(path)),
             Self::Remote(path) => Side::Folder {
                 bucket: path.bucket.clone(),
@@ -172,20 +228,66 @@ impl Place {
             },
         }
     }
+
+    fn file(&self) -> Result<Location> {
+        Ok(match self {
+            Self::Local(path) => {
+                let (directory, name) = Directory::of_file(path)?;
+                Arc::new(Side::Local(directory)).at(&name)
+            }
+            Self::Remote(path) => Arc::new(Side::Folder {
+                bucket: path.bucket.clone(),
+                prefix: Vec::new(),
+            })
+            .at(&path.key),
+        })
+    }
+
+    fn last_part(&self) -> Result<Vec<u8>> {
+        match self {
+            Self::Local(path) => Ok(Directory::of_file(path)?.1),
+            Self::Remote(path) if path.key.is_empty() => Ok(path.bucket.clone().into()),
+            Self::Remote(path) => Ok(last_part(&path.key)?.into()),
+        }
+    }
+}
+
+impl fmt::Display for Place {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Local(path) => std::path::absolute(path)
+                .as_ref()
+                .unwrap_or(path)
+                .display()
+                .fmt(f),
+            Self::Remote(path) => write!(f, "s3://{path}"),
+        }
+    }
+}
+
+/// Fails for a local path that was probably meant to be in a store, such as `s3:/bucket/key`.
+pub(super) fn refuse_near_miss(text: &str) -> Result<()> {
+    ensure!(
+        text != STREAM,
+        WrongUsage("`-` works only in a plain copy of one object; for a file, write ./-".into())
+    );
+    let lower = text.trim_start().to_ascii_lowercase();
+    let is_url = lower
+        .split_once("://")
+        .is_some_and(|(scheme, _)| !scheme.contains('/'));
+    let is_near = is_url
+        || ["s3:", "s3//", "s3;/", "kvfs:"]
+            .iter()
+            .any(|start| lower.starts_with(start));
+    ensure!(
+        is_marked(text) || !is_near,
+        WrongUsage(format!(
+            "{text:?} is not in the store: write s3://BUCKET/KEY, or begin a local path with ./"
+        ))
+    );
+    Ok(())
 }
 
 fn is_marked(text: &str) -> bool {
     without_scheme(text) != text
-}
-
-fn file(path: &Path) -> Result<(Side, Vec<u8>)> {
-    let (directory, name) = Directory::of_file(path)?;
-    Ok((Side::Local(directory), name))
-}
-
-fn bucket(path: &RemotePath) -> Side {
-    Side::Folder {
-        bucket: path.bucket.clone(),
-        prefix: Vec::new(),
-    }
 }

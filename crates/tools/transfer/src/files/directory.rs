@@ -2,21 +2,20 @@
 //!
 //! A name with `..`, an empty segment or a zero byte is refused. Each other segment is opened
 //! relative to its parent, with `O_NOFOLLOW`. So no symbolic link below the directory is followed,
-//! not even one that appears during a copy.
+//! not even one that appears during a copy, unless the user asks for that.
 
-use std::ffi::{OsStr, OsString};
+use std::collections::BTreeSet;
+use std::ffi::OsStr;
 use std::fs::File;
 use std::io;
 use std::os::fd::OwnedFd;
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicU64, Ordering};
 
 use rustix::fs::{self, AtFlags, Mode, OFlags};
 use rustix::io::Errno;
-use tokio::io::AsyncWriteExt;
 
-use super::{Contents, Entry, blocking};
+use super::NewFile;
 use crate::error::{Result, TransferError};
 
 const DIRECTORY: OFlags = OFlags::DIRECTORY.union(OFlags::CLOEXEC);
@@ -25,17 +24,8 @@ const DIRECTORY: OFlags = OFlags::DIRECTORY.union(OFlags::CLOEXEC);
 #[derive(Clone)]
 pub struct Directory {
     path: PathBuf,
-    /// Whether the user has named the file too, so that a link to it is read.
-    reads_links: bool,
-}
-
-/// A file that gets its name when it is complete. Dropping it before that removes it.
-pub struct NewFile {
-    /// Takes the content.
-    pub file: tokio::fs::File,
-    parent: OwnedFd,
-    temporary: OsString,
-    name: Vec<u8>,
+    /// Whether the user has named the file too, or has asked to follow links.
+    pub(super) reads_links: bool,
 }
 
 impl Directory {
@@ -47,31 +37,46 @@ impl Directory {
         }
     }
 
+    /// Returns a source whose symbolic links are followed.
+    pub fn with_links(path: &Path) -> Self {
+        Self {
+            path: path.into(),
+            reads_links: true,
+        }
+    }
+
     /// Returns the directory of a file that the user has named, and the name in it.
     pub fn of_file(path: &Path) -> Result<(Self, Vec<u8>)> {
         let invalid = || TransferError::Invalid(format!("{} is not a file name", path.display()));
         let name = path.file_name().ok_or_else(invalid)?;
         let parent = path.parent().filter(|it| !it.as_os_str().is_empty());
-        let directory = Self {
-            path: parent.unwrap_or(Path::new(".")).into(),
-            reads_links: true,
-        };
+        let directory = Self::with_links(parent.unwrap_or(Path::new(".")));
         Ok((directory, name.as_bytes().into()))
     }
 
     /// Begins a file, and creates the directories above it.
     pub fn create(&self, name: &[u8]) -> Result<NewFile> {
+        if self.is_stream(name) {
+            return Ok(NewFile::of_stream(&self.path_of(name))?);
+        }
         let (parent, name) = self.parent(name, true)?;
-        let temporary = part_name(OsStr::from_bytes(name));
-        let flags = OFlags::WRONLY | OFlags::CREATE | OFlags::EXCL | OFlags::CLOEXEC;
-        let file = fs::openat(&parent, &temporary, flags, Mode::from_raw_mode(0o666));
-        let file = File::from(file.map_err(io::Error::from)?).into();
-        Ok(NewFile {
-            file,
-            parent,
-            temporary,
-            name: name.into(),
-        })
+        Ok(NewFile::create(parent, name)?)
+    }
+
+    /// Returns whether the user has named a device or a pipe, or a link such as `/dev/stdout`.
+    pub(super) fn is_stream(&self, name: &[u8]) -> bool {
+        let path = self.path_of(name);
+        let is_special = || {
+            path.metadata()
+                .is_ok_and(|found| !found.is_file() && !found.is_dir())
+        };
+        let is_descriptor = || {
+            path.is_symlink()
+                && ["/dev", "/dev/fd", "/proc/self/fd"]
+                    .iter()
+                    .any(|parent| self.path == Path::new(parent))
+        };
+        self.reads_links && (is_special() || is_descriptor())
     }
 
     /// Creates the directory `folder`, which is empty or ends with a slash.
@@ -81,12 +86,14 @@ impl Directory {
         Ok(())
     }
 
+    /// Returns the path of a file. Only use it to look, because it may lead through links.
+    pub fn path_of(&self, name: &[u8]) -> PathBuf {
+        self.path.join(OsStr::from_bytes(name))
+    }
+
     /// Returns the path of a file, for messages.
     pub(super) fn show(&self, name: &[u8]) -> String {
-        self.path
-            .join(OsStr::from_bytes(name))
-            .display()
-            .to_string()
+        self.path_of(name).display().to_string()
     }
 
     pub(super) fn is_missing(&self) -> bool {
@@ -109,13 +116,18 @@ impl Directory {
         Ok(file)
     }
 
-    /// Removes a file, and the directories below this one that become empty by that.
+    /// Removes a file or the empty directory `name/`, and the directories that this empties.
     pub(super) fn remove(&self, name: &[u8]) -> Result<()> {
         let unlink = |name, flags| -> io::Result<()> {
             let (parent, last) = self.parent(name, false)?;
             Ok(fs::unlinkat(&parent, last, flags)?)
         };
-        unlink(name, AtFlags::empty())?;
+        let folder = name.strip_suffix(b"/");
+        let name = folder.unwrap_or(name);
+        unlink(
+            name,
+            folder.map_or(AtFlags::empty(), |_| AtFlags::REMOVEDIR),
+        )?;
         // The first directory that is not empty ends this.
         ancestors(name)
             .try_for_each(|it| unlink(it, AtFlags::REMOVEDIR))
@@ -133,37 +145,16 @@ impl Directory {
         Ok(())
     }
 
-    /// Lists all files. Fails if any directory cannot be read.
-    pub(super) fn list(&self) -> Result<Contents> {
-        let mut contents = Contents::default();
-        let mut open = vec![Vec::new()];
-        while let Some(prefix) = open.pop() {
-            let failed = |error: io::Error| {
-                TransferError::Invalid(format!("reading {}: {error}", self.show(&prefix)))
-            };
-            let path = self.path.join(OsStr::from_bytes(&prefix));
-            for entry in std::fs::read_dir(path).map_err(failed)? {
-                let entry = entry.map_err(failed)?;
-                let found = entry.metadata().map_err(failed)?;
-                let mut name = [&prefix[..], entry.file_name().as_bytes()].concat();
-                if found.is_dir() {
-                    name.push(b'/');
-                    open.push(name);
-                } else if found.is_file() {
-                    contents.entries.insert(
-                        name,
-                        Entry {
-                            bytes: found.len(),
-                            ..Entry::default()
-                        },
-                    );
-                } else {
-                    contents.skipped.insert(name);
-                }
-                contents.check_size()?;
+    /// Does the same for many files, with one sync of each file system.
+    pub(super) fn make_all_durable(&self, names: &[Vec<u8>]) -> Result<()> {
+        let mut devices = BTreeSet::new();
+        for name in names {
+            let parent = self.parent(name, false)?.0;
+            if devices.insert(fs::fstat(&parent).map_err(io::Error::from)?.st_dev) {
+                fs::syncfs(&parent).map_err(io::Error::from)?;
             }
         }
-        Ok(contents)
+        Ok(())
     }
 
     /// Opens the directory that contains `name`. Also returns the last segment.
@@ -184,7 +175,8 @@ impl Directory {
                     made => made?,
                 }
             }
-            let flags = DIRECTORY | OFlags::NOFOLLOW;
+            let mut flags = DIRECTORY;
+            flags.set(OFlags::NOFOLLOW, !self.reads_links);
             parent = match fs::openat(&parent, segment, flags, Mode::empty()) {
                 Err(Errno::NOTDIR | Errno::LOOP) => {
                     return Err(io::Error::other(format!(
@@ -199,31 +191,8 @@ impl Directory {
     }
 }
 
-impl NewFile {
-    /// Gives the file its name. A link with that name is replaced, and not followed.
-    pub async fn finish(mut self) -> Result<()> {
-        self.file.flush().await?;
-        blocking(move || {
-            let renamed = fs::renameat(&self.parent, &self.temporary, &self.parent, &self.name[..]);
-            renamed.map_err(io::Error::from)?;
-            self.temporary.clear();
-            Ok(())
-        })
-        .await
-    }
-}
-
-impl Drop for NewFile {
-    fn drop(&mut self) {
-        if !self.temporary.is_empty() {
-            // The download has failed already, and reports its own error.
-            fs::unlinkat(&self.parent, &self.temporary, AtFlags::empty()).ok();
-        }
-    }
-}
-
 /// Returns `a/b` and `a` for `a/b/c`.
-pub(super) fn ancestors(name: &[u8]) -> impl Iterator<Item = &[u8]> {
+pub(super) fn ancestors(name: &[u8]) -> impl DoubleEndedIterator<Item = &[u8]> {
     (0..name.len())
         .rev()
         .filter(|at| name[*at] == b'/')
@@ -234,21 +203,6 @@ pub(super) fn ancestors(name: &[u8]) -> impl Iterator<Item = &[u8]> {
 pub(super) fn is_file_name(name: &[u8]) -> bool {
     let is_plain = |it: &[u8]| !matches!(it, b"" | b"." | b"..") && !it.contains(&0);
     name.split(|it| *it == b'/').all(is_plain)
-}
-
-/// Returns a temporary name for a file. It is unique even if several files with the same name are
-/// downloaded at once.
-fn part_name(name: &OsStr) -> OsString {
-    static DOWNLOADS: AtomicU64 = AtomicU64::new(0);
-    let mut part = OsString::from(".");
-    // File names have at most 255 bytes, so shorten the original name.
-    part.push(OsStr::from_bytes(&name.as_bytes()[..name.len().min(200)]));
-    part.push(format!(
-        ".{}.{}.part",
-        std::process::id(),
-        DOWNLOADS.fetch_add(1, Ordering::Relaxed)
-    ));
-    part
 }
 
 #[cfg(test)]
@@ -274,17 +228,5 @@ mod tests {
             assert_eq!(is_file_name(key.as_bytes()), file, "{key:?}");
         }
         assert!(is_file_name(b"\xff/x"));
-    }
-
-    #[test]
-    fn part_names_are_unique_and_short() {
-        let names = [&b"a"[..], b"a", b"\xff", b"\xfe", &[b'x'; 255]]
-            .map(|name| part_name(OsStr::from_bytes(name)));
-        for (nth, name) in names.iter().enumerate() {
-            assert!(
-                name.len() <= 255 && !names[..nth].contains(name),
-                "{name:?}"
-            );
-        }
     }
 }

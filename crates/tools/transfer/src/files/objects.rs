@@ -171,9 +171,21 @@ impl Remote {
         to_bucket: &'a str,
         to_key: &'a str,
     ) -> BoxFuture<'a, Result<()>> {
+        self.copy_with(bucket, object, (to_bucket, to_key), HeaderMap::new())
+    }
+
+    /// Does the same as [`Self::copy`], with further headers.
+    pub(super) fn copy_with<'a>(
+        &'a self,
+        bucket: &'a str,
+        object: &'a Listed,
+        (to_bucket, to_key): (&'a str, &'a str),
+        headers: HeaderMap,
+    ) -> BoxFuture<'a, Result<()>> {
         Box::pin(async move {
             let found = self.head(bucket, object).await?;
             let mut request = Request::new(Method::PUT, to_bucket, to_key);
+            request.headers = headers;
             request.work_time = Duration::from_secs(object.bytes / MIN_COPY_RATE);
             // S3 does not copy a redirect.
             if let Some(location) = found.get(REDIRECT_LOCATION) {

@@ -1,161 +1,173 @@
-//! Lists both sides of a copy, and decides what is copied and deleted.
+//! Lists both sides of a copy, and decides what is copied, replaced, deleted and left out.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::mem::take;
+use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
 
-use super::directory::{Directory, ancestors, is_file_name};
-use super::store::Store;
-use super::{Contents, Entry, blocking};
+use super::directory::{ancestors, is_file_name};
+use super::walk::{OF_STORE, Occupant};
+use super::{Contents, CopyReport, Entry, Filter, Location, Side, Store, blocking};
 use crate::error::{Result, TransferError};
 
-/// The source or the destination of a copy.
-#[derive(Clone)]
-pub enum Side {
-    /// Files on this machine.
-    Local(Directory),
-    /// Objects in the store.
-    Folder {
-        /// The name of the bucket.
-        bucket: String,
-        /// Empty, or with a slash at its end.
-        prefix: Vec<u8>,
-    },
+/// The choices of the user.
+#[derive(Clone, Default)]
+pub struct Rules {
+    /// Excluded names are neither copied nor deleted.
+    pub filter: Filter,
+    /// Whether nothing at the destination is replaced.
+    pub keeps_existing: bool,
+    /// Whether entries that only the destination has are deleted.
+    pub deletes: bool,
+    /// Whether each original is deleted when its copy is durable.
+    pub moves: bool,
 }
 
 /// The work of a copy.
 pub struct Plan {
     pub(super) store: Store,
-    pub(super) source: Side,
-    pub(super) destination: Side,
+    pub(super) rules: Rules,
     pub(super) items: Vec<Item>,
-    /// Surplus files in the place of a new directory, or below the place of a new file.
+    /// Surplus files and empty directories that are in the way of a new file.
     pub(super) obstacles: Vec<Item>,
     /// The other entries that only the destination has.
     pub(super) surplus: Vec<Item>,
-    /// Folder markers of the source that have no file or object at the destination.
+    /// Folder markers to move that get no object at the destination.
     pub(super) markers: Vec<Item>,
-    pub(super) skipped: u64,
-    pub(super) problems: Vec<String>,
+    /// Has what is left out, and what cannot be copied.
+    pub(super) report: CopyReport,
+    /// Doubts about the arguments, to show before the run.
+    pub warnings: BTreeSet<String>,
 }
 
-/// A file or an object to work on.
-#[derive(Default)]
+/// A file or an object to work on. For a delete, both locations are the same.
 pub(super) struct Item {
-    pub name: Vec<u8>,
+    pub from: Location,
+    pub to: Location,
     pub entry: Entry,
-    /// The name at the destination, if it differs.
-    pub renamed: Option<Vec<u8>>,
-    /// The object at the destination.
+    /// What is at the destination.
     pub present: Option<Entry>,
 }
 
-impl Side {
-    pub(super) fn show(&self, name: &[u8]) -> String {
-        match self {
-            Self::Local(directory) => directory.show(name),
-            Self::Folder { bucket, .. } => {
-                format!("{bucket}/{}", String::from_utf8_lossy(&self.key(name)))
-            }
-        }
-    }
-
-    pub(super) fn key(&self, name: &[u8]) -> Vec<u8> {
-        match self {
-            Self::Local(_) => name.into(),
-            Self::Folder { prefix, .. } => [prefix, name].concat(),
-        }
-    }
-
-    fn is_local(&self) -> bool {
-        matches!(self, Self::Local(_))
-    }
-
-    async fn list(&self, store: &Store) -> Result<Contents> {
-        match self.clone() {
-            Self::Local(directory) => blocking(move || directory.list()).await,
-            Self::Folder { bucket, prefix } => store.list(&bucket, &prefix).await,
-        }
-    }
-
-    async fn entry(&self, store: &Store, name: &[u8]) -> Result<Entry> {
-        match self {
-            Self::Local(directory) => Ok(Entry {
-                bytes: directory.open(name)?.metadata()?.len(),
-                ..Entry::default()
-            }),
-            Self::Folder { bucket, .. } => store.entry(bucket, &self.key(name)).await,
-        }
-    }
+/// The decision about the place of a new local file.
+enum Place {
+    Free,
+    Taken,
+    /// It is free after the removal of these empty directories.
+    Emptied(Vec<Vec<u8>>),
+    OfStore,
 }
 
 impl Plan {
     /// Returns a plan without work.
-    pub fn new(store: Store, source: Side, destination: Side) -> Self {
+    pub fn new(store: Store, rules: Rules) -> Self {
         Self {
             store,
-            source,
-            destination,
+            rules,
             items: Vec::new(),
             obstacles: Vec::new(),
             surplus: Vec::new(),
             markers: Vec::new(),
-            skipped: 0,
-            problems: Vec::new(),
+            report: CopyReport::default(),
+            warnings: BTreeSet::new(),
         }
     }
 
-    /// Plans to copy one file, which gets `new_name`.
-    pub fn of_one(mut self, name: Vec<u8>, new_name: Vec<u8>) -> BoxFuture<'static, Result<Self>> {
+    /// Adds one file. The filter sees the last part of its name.
+    pub fn add_file(&mut self, from: Location, to: Location) -> BoxFuture<'_, Result<()>> {
         Box::pin(async move {
-            let entry = self.source.entry(&self.store, &name).await?;
+            let entry = from.entry(&self.store).await?;
+            let last = from.name.rsplit(|byte| *byte == b'/').next();
+            if !self.rules.filter.admits(last.unwrap_or_default()) {
+                self.report.excluded += 1;
+                return Ok(());
+            }
             // A destination that cannot be read is written, which reports its own error.
-            let present = self.destination.entry(&self.store, &new_name).await.ok();
+            let present = match to.side.directory() {
+                None => to.entry(&self.store).await.ok(),
+                Some(_) => None,
+            };
             self.items.push(Item {
-                name,
+                from,
+                to,
                 entry,
-                renamed: Some(new_name),
                 present,
             });
-            Ok(self)
+            Ok(())
         })
     }
 
-    /// Plans to copy everything. With `deletes`, also to delete what only the destination has.
-    pub fn of_all(mut self, deletes: bool) -> BoxFuture<'static, Result<Self>> {
+    /// Adds all that is below a directory or a folder. Returns whether that has anything to copy.
+    pub fn add_folder(&mut self, from: Side, to: Side) -> BoxFuture<'_, Result<bool>> {
         Box::pin(async move {
-            let (mut source, mut present) = tokio::try_join!(
-                self.source.list(&self.store),
-                self.list_destination(deletes)
-            )?;
-            self.skipped = source.skipped.len() as u64;
-            self.problems = std::mem::take(&mut source.problems);
-            source.entries.retain(|name, entry| self.admit(name, entry));
-            if deletes && self.problems.is_empty() {
-                self.plan_deletes(&source, &present)?;
+            for directory in [&from, &to].into_iter().filter_map(Side::directory) {
+                directory.refuse_store()?;
             }
-            let item = |(name, entry)| Item {
-                present: present.entries.remove(&name),
-                name,
-                entry,
-                renamed: None,
+            let [from, to] = [from, to].map(Arc::new);
+            let (source, mut present) = tokio::try_join!(
+                from.list(&self.store, &self.rules.filter),
+                self.list_destination(&to)
+            )?;
+            let found = |plan: &Self| {
+                plan.items.len()
+                    + plan.markers.len()
+                    + (plan.report.failed + plan.report.excluded) as usize
             };
-            self.items = source.entries.into_iter().map(item).collect();
-            Ok(self)
+            let before = found(self);
+
+            self.note_omissions(&from, &source, &present);
+            if self.rules.deletes {
+                if to.directory().is_some() {
+                    present
+                        .problems
+                        .drain(..)
+                        .for_each(|problem| self.report.problem(problem));
+                }
+                self.plan_deletes(&to, &source, &present);
+                self.refuse_empty_source(&from, &source)?;
+            }
+            for (name, entry) in &source.entries {
+                let item = Item {
+                    from: from.at(name),
+                    to: to.at(name),
+                    entry: entry.clone(),
+                    present: present.entries.remove(name),
+                };
+                self.admit(item, &source);
+            }
+            Ok(found(self) > before)
         })
     }
 
-    /// Returns whether the source has nothing to copy or to report.
-    pub fn is_empty(&self) -> bool {
-        self.items.is_empty() && self.problems.is_empty()
+    /// Compares the files with their destinations, after all `sources` were added.
+    pub fn complete(mut self, sources: usize) -> BoxFuture<'static, Result<Self>> {
+        Box::pin(blocking(move || {
+            if sources > 1 {
+                self.refuse_collisions()?;
+            }
+            let mut places = self.places();
+            // After a problem, nothing is deleted. So the obstacles stay in the way.
+            if self.report.failed > 0 || places.iter().any(Result::is_err) {
+                self.surplus.append(&mut self.obstacles);
+                places = self.places();
+            }
+            for (item, place) in take(&mut self.items).into_iter().zip(places) {
+                self.settle(item, place);
+            }
+            self.settle_markers();
+            Ok(self)
+        }))
     }
 
-    /// Returns whether the source has folder markers that only a move works on.
-    pub fn has_markers(&self) -> bool {
-        !self.markers.is_empty()
+    /// Returns whether nothing would be written.
+    pub fn is_empty(&self) -> bool {
+        self.items.is_empty() && self.markers.is_empty()
     }
 
     /// Returns the size of each file in the source.
     pub fn sizes(&self) -> impl Iterator<Item = u64> {
-        self.items.iter().map(|it| it.entry.bytes)
+        self.items.iter().map(|item| item.entry.bytes)
     }
 
     /// Returns the size of each file that is to be deleted at the destination.
@@ -163,14 +175,18 @@ impl Plan {
         self.obstacles
             .iter()
             .chain(&self.surplus)
-            .map(|it| it.entry.bytes)
+            .map(|item| item.entry.bytes)
     }
 
-    async fn list_destination(&self, deletes: bool) -> Result<Contents> {
-        if matches!(&self.destination, Side::Local(it) if !deletes || it.is_missing()) {
+    async fn list_destination(&self, side: &Side) -> Result<Contents> {
+        let deletes = self.rules.deletes;
+        if side
+            .directory()
+            .is_some_and(|local| !deletes || local.is_missing())
+        {
             return Ok(Contents::default());
         }
-        match self.destination.list(&self.store).await {
+        match side.list(&self.store, &self.rules.filter).await {
             Err(error) if error.is_not_found() => Ok(Contents::default()),
             // Without the right to list, everything is copied.
             Err(error) if !deletes && error.is_one_of(&[client::ErrorCode::AccessDenied]) => {
@@ -180,64 +196,242 @@ impl Plan {
         }
     }
 
-    /// Returns whether an entry of the source can be copied. Notes a problem if it has content.
-    fn admit(&mut self, name: &[u8], entry: &Entry) -> bool {
-        let is_valid = match &self.destination {
-            Side::Local(_) => is_file_name(name),
-            Side::Folder { prefix, .. } => !prefix.is_empty() || !name.is_empty(),
-        };
-        if !is_valid && is_folder_marker(name, entry) {
-            self.markers.push(Item {
-                name: name.into(),
-                entry: entry.clone(),
-                ..Item::default()
-            });
-        } else if !is_valid {
-            let name = self.source.show(name);
-            self.problems
-                .push(format!("{name}: its key is not a valid file name"));
+    fn note_omissions(&mut self, from: &Arc<Side>, source: &Contents, present: &Contents) {
+        let filter = &self.rules.filter;
+        for problem in &source.problems {
+            self.report.problem(problem.clone());
         }
-        is_valid
+        for (name, reason) in &source.skipped {
+            // It may be a directory, with names below it that are included.
+            if filter.admits(name) || !filter.excludes_all(&as_folder(name)) {
+                self.report.skipped += 1;
+                self.report.leave_out(&from.at(name), reason);
+            }
+        }
+        for name in source.empty.iter().filter(|name| filter.admits(name)) {
+            self.report
+                .leave_out(&from.at(name), "it is an empty directory");
+        }
+
+        let names = source.entries.keys().chain(present.entries.keys());
+        let folders = names
+            .filter(|name| filter.admits(name))
+            .flat_map(|name| ancestors(name));
+        let missed: BTreeSet<_> = folders
+            .filter_map(|folder| filter.names_folder(folder))
+            .collect();
+        self.warnings.extend(missed.iter().map(|folder| {
+            format!("--exclude {folder} does not exclude the files below it; write '{folder}/*'")
+        }));
     }
 
-    fn plan_deletes(&mut self, source: &Contents, present: &Contents) -> Result<()> {
-        // A typing error or a disk that is not mounted must not empty the destination.
-        if source.entries.is_empty() && !present.entries.is_empty() {
-            return Err(TransferError::Invalid(format!(
-                "{} is empty, so nothing was deleted; to empty a folder, use `kvfs rm -r`",
-                self.source.show(b"")
-            )));
-        }
-        let has_below = |folder: &[u8]| {
-            let next = source.entries.range(folder.to_vec()..).next();
-            next.is_some_and(|it| it.0.starts_with(folder))
+    /// Adds an entry of the source, or notes why it is not copied.
+    fn admit(&mut self, item: Item, source: &Contents) {
+        let Item { from, to, .. } = &item;
+        let name = &from.name[..];
+        let filter = &self.rules.filter;
+        let is_local = to.side.directory().is_some();
+        let is_valid = if is_local {
+            is_file_name(name)
+        } else {
+            !to.key().is_empty()
         };
+        if !filter.admits(name) {
+            self.report.excluded += 1;
+        } else if is_valid
+            && is_local
+            && source
+                .files_below(&as_folder(name))
+                .any(|below| filter.admits(below))
+        {
+            self.report
+                .problem(format!("{from}: a folder has the same name"));
+        } else if is_valid {
+            self.items.push(item);
+        } else if !is_folder_marker(name, &item.entry) {
+            self.report
+                .problem(format!("{from}: its key is not a valid file name"));
+        } else if self.rules.moves {
+            self.markers.push(item);
+        } else if source.files_below(name).next().is_none() {
+            self.report.leave_out(from, "it is an empty folder");
+        }
+    }
+
+    fn plan_deletes(&mut self, to: &Arc<Side>, source: &Contents, present: &Contents) {
+        let is_local = to.directory().is_some();
         for (name, entry) in &present.entries {
             // The contents behind a link were not listed.
             let is_unknown = ancestors(name)
                 .chain([&name[..]])
-                .any(|it| source.skipped.contains(it));
+                .any(|above| source.skipped.contains_key(above));
             if source.entries.contains_key(name)
                 || is_unknown
-                || is_folder_marker(name, entry) && has_below(name)
+                || !self.rules.filter.admits(name)
+                || is_folder_marker(name, entry) && source.below(name).next().is_some()
             {
                 continue;
             }
-            let item = Item {
-                name: name.clone(),
-                entry: entry.clone(),
-                ..Item::default()
-            };
-            let is_in_the_way = has_below(&[name, &b"/"[..]].concat())
-                || ancestors(name).any(|it| source.entries.contains_key(it));
-            if self.destination.is_local() && is_in_the_way {
-                self.obstacles.push(item);
+            let is_in_the_way = source.files_below(&as_folder(name)).next().is_some()
+                || ancestors(name).any(|above| source.entries.contains_key(above));
+            let list = if is_local && is_in_the_way {
+                &mut self.obstacles
             } else {
-                self.surplus.push(item);
+                &mut self.surplus
+            };
+            list.push(Item::to_delete(to.at(name), entry.clone()));
+        }
+    }
+
+    /// A typing error or a disk that is not mounted must not empty the destination.
+    fn refuse_empty_source(&self, from: &Arc<Side>, source: &Contents) -> Result<()> {
+        if source.files_below(b"").next().is_none()
+            && !self.surplus.is_empty()
+            && source.problems.is_empty()
+        {
+            return Err(TransferError::Invalid(format!(
+                "{} is empty, so nothing was deleted; to empty a folder, use `kvfs rm -r`",
+                from.at(b"")
+            )));
+        }
+        Ok(())
+    }
+
+    fn refuse_collisions(&self) -> Result<()> {
+        let refuse = |why| {
+            Err(TransferError::Invalid(format!(
+                "{why}, so nothing was changed"
+            )))
+        };
+        let mut origins = BTreeMap::new();
+        for Item { from, to, .. } in &self.items {
+            if let Some(other) = origins.insert(to.marked(), from) {
+                return refuse(format!("{other} and {from} would both become {to}"));
+            }
+        }
+        for Item { from, .. } in &self.items {
+            if let Some(other) = origins.get(&from.marked()) {
+                return refuse(format!("{other} would replace the source {from}"));
             }
         }
         Ok(())
     }
+
+    /// Returns the place of each item. Blocks.
+    fn places(&self) -> Vec<Result<Place>> {
+        let removed = self.obstacles.iter().map(|item| &item.to.name).collect();
+        self.items
+            .iter()
+            .map(|item| self.place_of(item, &removed))
+            .collect()
+    }
+
+    /// `removed` are the files that are deleted before the copies.
+    fn place_of(&self, item: &Item, removed: &BTreeSet<&Vec<u8>>) -> Result<Place> {
+        let to = &item.to;
+        let Some(directory) = to.side.directory() else {
+            return Ok(item.present.as_ref().map_or(Place::Free, |_| Place::Taken));
+        };
+        let refuse = |why: String| Err(TransferError::Invalid(why));
+        match directory.occupant(&to.name)? {
+            Occupant::Nothing => Ok(Place::Free),
+            Occupant::Store => Ok(Place::OfStore),
+            Occupant::Above(name) if removed.contains(&name) => Ok(Place::Free),
+            Occupant::Above(name) => refuse(format!(
+                "{} is a file or a symbolic link; expected a directory",
+                directory.show(&name)
+            )),
+            Occupant::File => Ok(Place::Taken),
+            _ if self.rules.keeps_existing => Ok(Place::Taken),
+            // A device keeps no copy that would allow the delete of the original.
+            Occupant::Special if directory.is_stream(&to.name) && !self.rules.moves => {
+                Ok(Place::Free)
+            }
+            Occupant::Special => refuse(format!("{to} is a device or a pipe; expected a file")),
+            Occupant::Directory => {
+                let inside = directory.list(&as_folder(&to.name), &Filter::default())?;
+                let is_emptied = inside.entries.keys().all(|name| removed.contains(name));
+                if is_emptied && inside.skipped.is_empty() && inside.problems.is_empty() {
+                    return Ok(Place::Emptied(inside.empty));
+                }
+                refuse(format!(
+                    "{to} is a directory that is not empty; expected a file"
+                ))
+            }
+        }
+    }
+
+    /// A marker stays if its directory cannot be made. Blocks.
+    fn settle_markers(&mut self) {
+        if self.markers.is_empty() {
+            return;
+        }
+        let files: BTreeSet<_> = self.items.iter().map(|item| item.to.marked()).collect();
+        self.markers.retain(|Item { from, to, .. }| {
+            let Some(directory) = to.side.directory() else {
+                return true;
+            };
+            let is_taken =
+                ancestors(&to.name).any(|above| files.contains(&to.side.at(above).marked()));
+            match directory.occupant(&to.name) {
+                Ok(Occupant::Store) => self.report.leave_out(from, OF_STORE),
+                Ok(Occupant::Nothing | Occupant::Directory) if !is_taken => return true,
+                Ok(_) => self.report.problem(format!(
+                    "{from}: a file or a symbolic link is in the way of {to}"
+                )),
+                Err(error) => self.report.problem(format!("{from}: {error}")),
+            }
+            false
+        });
+    }
+
+    fn settle(&mut self, mut item: Item, place: Result<Place>) {
+        let from = &item.from;
+        match place {
+            Err(error) => return self.report.problem(format!("{from}: {error}")),
+            Ok(Place::OfStore) => return self.report.leave_out(from, OF_STORE),
+            Ok(Place::Taken) if self.rules.keeps_existing => {
+                return self.report.leave_out(from, "its destination exists");
+            }
+            Ok(Place::Taken) => item.present = item.present.or(Some(Entry::default())),
+            Ok(Place::Free) => {}
+            Ok(Place::Emptied(folders)) => {
+                let folders = folders.iter().map(|name| item.to.side.at(name));
+                self.obstacles
+                    .extend(folders.map(|folder| Item::to_delete(folder, Entry::default())));
+            }
+        }
+        self.items.push(item);
+    }
+}
+
+impl Item {
+    fn to_delete(location: Location, entry: Entry) -> Self {
+        Self {
+            from: location.clone(),
+            to: location,
+            entry,
+            present: None,
+        }
+    }
+}
+
+impl Contents {
+    fn below(&self, folder: &[u8]) -> impl Iterator<Item = (&Vec<u8>, &Entry)> {
+        let rest = self.entries.range(folder.to_vec()..);
+        rest.take_while(move |(name, _)| name.starts_with(folder))
+    }
+
+    fn files_below(&self, folder: &[u8]) -> impl Iterator<Item = &Vec<u8>> {
+        let files = self
+            .below(folder)
+            .filter(|(name, entry)| !is_folder_marker(name, entry));
+        files.map(|(name, _)| name)
+    }
+}
+
+fn as_folder(name: &[u8]) -> Vec<u8> {
+    [name, b"/"].concat()
 }
 
 fn is_folder_marker(name: &[u8], entry: &Entry) -> bool {

@@ -1,34 +1,21 @@
 //! Carries out a plan, several files at a time.
 
-use std::fs::{File, Metadata};
 use std::mem::take;
-use std::os::unix::fs::MetadataExt;
 use std::sync::Arc;
 
-use bytes::BytesMut;
 use client::NativeError;
 use futures_util::future::BoxFuture;
-use futures_util::stream;
 use http::{HeaderMap, HeaderValue, header};
-use serde::Serialize;
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::io::AsyncWriteExt;
 use tokio::task::JoinSet;
 
-use super::directory::Directory;
-use super::plan::{Item, Plan, Side};
+use super::directory::{Directory, ancestors};
+use super::plan::{Item, Plan};
+use super::report::Change;
 use super::store::{Store, utf8};
-use super::upload::Uploader;
-use super::{blocking, etag};
+use super::{CopyReport, Side, SourceFile, Uploader, blocking, etag};
 use crate::error::{Result, TransferError};
-
-/// The most problems in a report. Further ones are only counted.
-const MAX_PROBLEMS: usize = 20;
-
-/// The most changes that a dry run names.
-const MAX_CHANGES: usize = 1000;
-
-/// The size of the buffer for an upload with the native API.
-const READ_BYTES: u64 = 1 << 20;
+use crate::unfinished;
 
 /// The options of a copy.
 pub struct CopyOptions {
@@ -36,8 +23,6 @@ pub struct CopyOptions {
     pub jobs: usize,
     /// Whether equal files are copied too.
     pub copies_equal: bool,
-    /// Whether each original is deleted when its copy is durable.
-    pub moves: bool,
     /// Whether files are only compared.
     pub is_dry_run: bool,
     /// Returns the media type for a name, if its extension has one.
@@ -54,38 +39,6 @@ pub enum Step {
     Spared(u64),
     /// The work on a file of the source has ended.
     FileDone,
-}
-
-/// The result of a copy, or in a dry run its forecast.
-#[derive(Debug, Default, Serialize)]
-#[expect(missing_docs)]
-pub struct CopyReport {
-    pub copied: u64,
-    pub equal: u64,
-    /// Entries that are neither files nor directories.
-    pub skipped: u64,
-    /// Entries that only the destination had.
-    pub deleted: u64,
-    pub failed: u64,
-    /// The size of the copied files.
-    pub bytes: u64,
-    pub seconds: f64,
-    pub problems: Vec<String>,
-    pub is_dry_run: bool,
-    /// In a dry run: the first changes, such as `delete photos/a.jpg`.
-    pub changes: Vec<String>,
-    /// The error that has ended the copy early, because the store does not respond.
-    #[serde(skip)]
-    pub failure: Option<TransferError>,
-}
-
-impl CopyReport {
-    fn problem(&mut self, text: String) {
-        self.failed += 1;
-        if self.problems.len() < MAX_PROBLEMS {
-            self.problems.push(text);
-        }
-    }
 }
 
 #[derive(Clone, Copy)]
@@ -106,12 +59,8 @@ impl Plan {
     /// Copies the files. Then it deletes the surplus ones, if all copies have succeeded.
     pub fn run(mut self, options: CopyOptions) -> BoxFuture<'static, CopyReport> {
         Box::pin(async move {
-            let mut report = CopyReport {
-                skipped: self.skipped,
-                is_dry_run: options.is_dry_run,
-                ..CopyReport::default()
-            };
-            self.problems.drain(..).for_each(|it| report.problem(it));
+            let mut report = take(&mut self.report);
+            report.is_dry_run = options.is_dry_run;
             let obstacles = take(&mut self.obstacles);
             let items = take(&mut self.items);
             let surplus = take(&mut self.surplus);
@@ -130,22 +79,29 @@ impl Plan {
                 uploader,
             });
             worker.all(Action::Delete, obstacles, &mut report).await;
+            let local = surplus
+                .first()
+                .and_then(|item| item.to.side.directory().cloned());
+            let to_sync = local
+                .filter(|_| !report.is_dry_run)
+                .map(|directory| (directory, one_in_each_folder(&items)));
             worker.all(Action::Copy, items, &mut report).await;
+
+            // A surplus file can be the old name of a new one.
+            if let Some((directory, names)) = to_sync.filter(|_| report.failed == 0)
+                && let Err(error) = blocking(move || directory.make_all_durable(&names)).await
+            {
+                report.problem(format!("syncing the new files: {error}"));
+            }
             if report.failed == 0 {
                 worker.all(Action::Delete, surplus, &mut report).await;
             }
-            if report.failed == 0 && worker.options.moves {
+            if report.failed == 0 {
                 worker.all(Action::MoveMarker, markers, &mut report).await;
             }
-            report.changes.sort();
+            report.sort_changes();
             report
         })
-    }
-}
-
-impl Item {
-    fn new_name(&self) -> &[u8] {
-        self.renamed.as_ref().unwrap_or(&self.name)
     }
 }
 
@@ -157,6 +113,7 @@ impl Worker {
         loop {
             while working.len() < self.options.jobs
                 && report.failure.is_none()
+                && !unfinished::is_cleaning()
                 && let Some(item) = items.next()
             {
                 let worker = self.clone();
@@ -180,23 +137,25 @@ impl Worker {
     }
 
     fn record(&self, action: Action, item: &Item, outcome: Result<bool>, report: &mut CopyReport) {
-        let (verb, side) = match action {
-            Action::Copy if self.options.moves => ("move", &self.plan.source),
-            Action::Copy => ("copy", &self.plan.source),
-            Action::MoveMarker => ("move", &self.plan.source),
-            Action::Delete => ("delete", &self.plan.destination),
-        };
-        if report.is_dry_run && matches!(outcome, Ok(true)) && report.changes.len() < MAX_CHANGES {
-            report
-                .changes
-                .push(format!("{verb} {}", side.show(&item.name)));
+        if report.is_dry_run && matches!(outcome, Ok(true)) {
+            report.plan.push(Change {
+                action: match action {
+                    Action::Delete => "delete",
+                    _ if self.plan.rules.moves => "move",
+                    _ => "copy",
+                },
+                name: item.from.to_string(),
+                destination: (!matches!(action, Action::Delete)).then(|| item.to.marked()),
+                replaces: item.present.is_some(),
+            });
         }
         match (outcome, action) {
-            (Err(error), _) => report.problem(format!("{}: {error}", side.show(&item.name))),
+            (Err(error), _) => report.problem(format!("{}: {error}", item.from)),
             (Ok(false), _) => report.equal += 1,
             (Ok(true), Action::Delete) => report.deleted += 1,
             (Ok(true), Action::Copy | Action::MoveMarker) => {
                 report.copied += 1;
+                report.replaced += u64::from(item.present.is_some());
                 report.bytes += item.entry.bytes;
             }
         }
@@ -216,21 +175,20 @@ impl Worker {
             _ if self.options.is_dry_run => {}
             Action::Copy => self.copy(item).await?,
             Action::MoveMarker => self.move_marker(item).await?,
-            Action::Delete => self.delete(&self.plan.destination, item).await?,
+            Action::Delete => self.delete(item).await?,
         }
         Ok(true)
     }
 
     async fn is_equal(&self, item: &Item) -> bool {
-        let (directory, name, object) =
-            match (&self.plan.source, &self.plan.destination, &item.present) {
-                (_, Side::Local(directory), _) => (directory, item.new_name(), &item.entry),
-                (_, _, None) => return false,
-                (Side::Local(directory), _, Some(present)) => (directory, &item.name[..], present),
-                (_, _, Some(it)) => {
-                    return it.etag == item.entry.etag && it.bytes == item.entry.bytes;
-                }
-            };
+        let Some(present) = &item.present else {
+            return false;
+        };
+        let (directory, name, object) = match (&*item.from.side, &*item.to.side) {
+            (_, Side::Local(directory)) => (directory, &item.to.name, &item.entry),
+            (Side::Local(directory), _) => (directory, &item.from.name, present),
+            _ => return present.etag == item.entry.etag && present.bytes == item.entry.bytes,
+        };
         let object = object.clone();
         let compared = with_file(directory, name, move |directory, name| {
             Ok(etag::is_equal(&directory.open(name)?, &object)?)
@@ -240,27 +198,28 @@ impl Worker {
     }
 
     async fn copy(&self, item: &Item) -> Result<()> {
-        let Plan {
-            store,
-            source,
-            destination,
-            ..
-        } = &self.plan;
-        match (source, destination) {
+        let store = &self.plan.store;
+        match (&*item.from.side, &*item.to.side) {
             (Side::Local(directory), Side::Folder { bucket, .. }) => {
                 self.upload(directory, bucket, item).await?
             }
             (Side::Folder { bucket, .. }, Side::Local(directory)) => {
                 let attempt = || self.download(bucket, directory, item);
                 match store {
-                    Store::S3(store) => store.retrying(attempt).await?,
-                    Store::Native(_) => attempt().await?,
+                    // A device or a pipe cannot take back what it has got.
+                    Store::S3(store) if !directory.is_stream(&item.to.name) => {
+                        store.retrying(attempt).await?
+                    }
+                    _ => attempt().await?,
                 }
             }
             (Side::Folder { bucket, .. }, Side::Folder { bucket: to, .. }) => {
-                let object = item.entry.object(&source.key(&item.name))?;
-                let key = destination.key(item.new_name());
-                store.s3()?.copy(bucket, &object, to, utf8(&key)?).await?;
+                let object = item.entry.object(&item.from.key())?;
+                let key = item.to.key();
+                store
+                    .s3()?
+                    .copy_with(bucket, &object, (to, utf8(&key)?), self.condition())
+                    .await?;
                 (self.options.observer)(Step::Moved(object.bytes));
             }
             (Side::Local(_), Side::Local(_)) => {
@@ -269,94 +228,89 @@ impl Worker {
                 ));
             }
         }
-        if self.options.moves {
-            self.delete(source, item).await?;
+        if self.plan.rules.moves {
+            self.delete(item).await?;
         }
         Ok(())
     }
 
     /// Replaces a folder marker by a directory. The top of a bucket needs nothing in its place.
     async fn move_marker(&self, item: &Item) -> Result<()> {
-        if let Side::Local(directory) = &self.plan.destination {
-            with_file(directory, &item.name, Directory::create_folder).await?;
+        if let Side::Local(directory) = &*item.to.side {
+            with_file(directory, &item.to.name, Directory::create_folder).await?;
         }
-        self.delete(&self.plan.source, item).await
+        self.delete(item).await
     }
 
     async fn upload(&self, directory: &Directory, bucket: &str, item: &Item) -> Result<()> {
-        let key = self.plan.destination.key(item.new_name());
-        let media =
-            (self.options.media_type)(&item.name).or_else(|| (self.options.media_type)(&key));
-        let headers = HeaderMap::from_iter(
-            media.map(|it| (header::CONTENT_TYPE, HeaderValue::from_static(it))),
-        );
-        let file = Arc::new(with_file(directory, &item.name, Directory::open).await?);
-        let before = file.metadata()?;
-        let length = Some(before.len());
+        let name = &item.from.name;
+        let key = item.to.key();
+        let media = (self.options.media_type)(name).or_else(|| (self.options.media_type)(&key));
+        let mut headers = self.condition();
+        headers.extend(media.map(|it| (header::CONTENT_TYPE, HeaderValue::from_static(it))));
+        let file = SourceFile::new(with_file(directory, name, Directory::open).await?)?;
+        let length = Some(file.size());
 
         if let Some(uploader) = &self.uploader {
             uploader
                 .put(bucket, utf8(&key)?, headers, Box::new(file.clone()), length)
                 .await?;
         } else if let Store::Native(native) = &self.plan.store {
-            let body = self.pieces(file.try_clone()?, before.len());
-            native.put(bucket, &key, length, headers, body).await?;
+            let observer = self.options.observer.clone();
+            let body = file
+                .clone()
+                .pieces(move |bytes| observer(Step::Moved(bytes)));
+            let stored = native.put(bucket, &key, length, headers, body).await;
+            file.check()?;
+            stored?;
         }
 
         // A move must not delete another file that has got this name meanwhile.
-        let after = if self.options.moves {
-            with_file(directory, &item.name, Directory::open)
-                .await?
-                .metadata()?
-        } else {
-            file.metadata()?
-        };
-        let state = |it: &Metadata| (it.ino(), it.len(), it.mtime(), it.mtime_nsec());
-        if state(&before) != state(&after) {
-            return Err(TransferError::Changed);
+        if self.plan.rules.moves {
+            return file.check_against(&with_file(directory, name, Directory::open).await?);
         }
-        Ok(())
+        file.check()
     }
 
-    fn pieces(
-        &self,
-        file: File,
-        length: u64,
-    ) -> impl stream::Stream<Item = std::io::Result<bytes::Bytes>> + use<> {
-        let start = (tokio::fs::File::from(file), self.options.observer.clone());
-        stream::try_unfold(start, move |(mut file, observer)| async move {
-            let mut piece = BytesMut::with_capacity(length.min(READ_BYTES) as usize);
-            let count = file.read_buf(&mut piece).await?;
-            observer(Step::Moved(count as u64));
-            Ok((count > 0).then(|| (piece.freeze(), (file, observer))))
-        })
+    /// Returns the header that protects an object which was written after the plan.
+    fn condition(&self) -> HeaderMap {
+        let absent = (header::IF_NONE_MATCH, HeaderValue::from_static("*"));
+        HeaderMap::from_iter(self.plan.rules.keeps_existing.then_some(absent))
     }
 
     async fn download(&self, bucket: &str, directory: &Directory, item: &Item) -> Result<()> {
-        let key = self.plan.source.key(&item.name);
+        let key = item.from.key();
         let mut found = self.plan.store.get(bucket, &key).await?;
-        let mut new = with_file(directory, item.new_name(), Directory::create).await?;
+        let mut new = with_file(directory, &item.to.name, Directory::create).await?;
         // A body that ends before its announced length is an error of the connection.
         while let Some(piece) = found.next().await.map_err(NativeError::from)? {
             new.file.write_all(&piece).await?;
             (self.options.observer)(Step::Moved(piece.len() as u64));
         }
-        new.finish().await?;
-        if self.options.moves {
-            with_file(directory, item.new_name(), Directory::make_durable).await?;
+        new.finish(!self.plan.rules.keeps_existing).await?;
+        if self.plan.rules.moves {
+            with_file(directory, &item.to.name, Directory::make_durable).await?;
         }
         Ok(())
     }
 
-    async fn delete(&self, side: &Side, item: &Item) -> Result<()> {
-        match side {
-            Side::Local(directory) => with_file(directory, &item.name, Directory::remove).await,
+    async fn delete(&self, item: &Item) -> Result<()> {
+        match &*item.from.side {
+            Side::Local(directory) => {
+                with_file(directory, &item.from.name, Directory::remove).await
+            }
             Side::Folder { bucket, .. } => {
-                let object = item.entry.object(&side.key(&item.name))?;
+                let object = item.entry.object(&item.from.key())?;
                 self.plan.store.s3()?.delete(bucket, &object).await
             }
         }
     }
+}
+
+fn one_in_each_folder(items: &[Item]) -> Vec<Vec<u8>> {
+    let mut names: Vec<_> = items.iter().map(|item| &item.to.name).collect();
+    names.dedup_by(|one, other| ancestors(one).next() == ancestors(other).next());
+    names.into_iter().cloned().collect()
 }
 
 async fn with_file<T: Send + 'static>(

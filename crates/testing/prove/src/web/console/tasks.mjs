@@ -84,7 +84,7 @@ function table(tab, store, b, servers) {
     { task: 'take a snapshot', command: `kvfs snapshot create ${b} good`,
       at: history, browser: () => tab.dialog('Take a snapshot', { name: 'good' }),
       check: stored(`/v1/admin/bucket/history?bucket=${b}`, /"name":"good"/) },
-    { task: 'move a folder', command: `kvfs mv -r s3://${b}/site/ s3://${b}/www/`,
+    { task: 'move a folder', command: `kvfs mv --no-clobber -r s3://${b}/site/ s3://${b}/www/`,
       at: files, browser: () => tab.dialog(['Select site/', 'Move the selection'], { to: `${b}/www` }),
       check: has({ 'a.txt': 'one', ...site('www') }) },
     { task: 'restore the bucket', command: `kvfs restore ${b} --snapshot good --delete-new`,

@@ -1,0 +1,54 @@
+//! Ends a client command on SIGINT and SIGTERM, after it has removed its unfinished work.
+//!
+//! Process 1 of a container would ignore both signals without a handler.
+
+use std::io;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use tokio::signal::unix::{SignalKind, signal};
+
+/// Time for the requests that abort multipart uploads.
+const CLEAN_WITHIN: Duration = Duration::from_secs(5);
+
+static IS_ENDING: AtomicBool = AtomicBool::new(false);
+
+/// Installs the handlers. They run beside the command, which may wait for its terminal.
+pub fn end_on_signals() -> io::Result<()> {
+    for kind in [SignalKind::interrupt(), SignalKind::terminate()] {
+        let number = kind.as_raw_value();
+        if is_ignored(number) {
+            continue;
+        }
+        let mut signals = signal(kind)?;
+        tokio::spawn(async move {
+            signals.recv().await;
+            IS_ENDING.store(true, Ordering::SeqCst);
+            tokio::select! {
+                _ = tokio::time::timeout(CLEAN_WITHIN, cli::clean_up()) => {}
+                _ = signals.recv() => {}
+            }
+            // A shell ends its loop only if the command has died of the signal.
+            if std::process::id() != 1 {
+                signal_hook::low_level::emulate_default_handler(number).ok();
+            }
+            std::process::exit(128 + number);
+        });
+    }
+    Ok(())
+}
+
+/// Never returns after a signal, so that a command does not report the errors of its clean-up.
+pub async fn unless_ending() {
+    if IS_ENDING.load(Ordering::SeqCst) {
+        std::future::pending().await
+    }
+}
+
+/// A script starts its background jobs with SIGINT ignored.
+fn is_ignored(number: i32) -> bool {
+    let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
+    let mask = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
+    let mask = mask.and_then(|hex| u64::from_str_radix(hex.trim(), 16).ok());
+    mask.is_some_and(|mask| mask >> (number - 1) & 1 == 1)
+}

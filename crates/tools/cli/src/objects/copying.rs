@@ -1,0 +1,242 @@
+//! Runs the plan of a copy, or prints it.
+
+use std::io::{self, Write};
+use std::sync::Arc;
+use std::time::Instant;
+
+use anyhow::{Result, anyhow, ensure};
+use serde::Serialize;
+use transfer::files::{CopyOptions, CopyReport, Plan, Rules, Step, Store};
+
+use super::api;
+use super::files::media_type;
+use super::sides::{Scope, Sides};
+use crate::output::progress::Progress;
+use crate::output::terminal::OneLine;
+use crate::output::{Output, human};
+use crate::session::Session;
+
+/// A copy that is planned.
+pub(super) struct Copying {
+    pub plan: Plan,
+    store: Store,
+    /// The bucket of the destination.
+    bucket: Option<String>,
+    moves: bool,
+    summary: Summary,
+}
+
+#[derive(Serialize)]
+struct Summary {
+    sources: Vec<String>,
+    destination: String,
+    /// The URL of the server.
+    store: String,
+    #[serde(flatten)]
+    report: CopyReport,
+}
+
+impl Copying {
+    /// Makes the plan, and says how the arguments were understood.
+    pub async fn plan(
+        session: &Session<'_>,
+        store: Store,
+        sides: &Sides,
+        scope: Scope,
+        rules: Rules,
+    ) -> Result<Self> {
+        let moves = rules.moves;
+        let plan = sides.plan(&store, scope, rules).await?;
+        let summary = Summary {
+            sources: sides.sources.iter().map(ToString::to_string).collect(),
+            destination: sides.destination.to_string(),
+            store: format!("{}://{}", session.scheme(), session.gateway()?.0),
+            report: CopyReport::default(),
+        };
+        if session.output != Output::Json {
+            let from = match &summary.sources[..] {
+                [only] => only.clone(),
+                all => format!("{} sources", all.len()),
+            };
+            eprintln!(
+                "from {} to {}, with the store at {}",
+                OneLine(from),
+                OneLine(&summary.destination),
+                summary.store
+            );
+        }
+        for warning in &plan.warnings {
+            eprintln!("warning: {}", OneLine(warning));
+        }
+        let bucket = sides.destination.remote().map(|path| path.bucket.clone());
+        Ok(Self {
+            plan,
+            store,
+            bucket,
+            moves,
+            summary,
+        })
+    }
+
+    /// Runs the plan, and prints the result.
+    pub async fn run(self, session: &mut Session<'_>, mut options: CopyOptions) -> Result<()> {
+        let Self {
+            plan,
+            store,
+            mut summary,
+            ..
+        } = self;
+        let begun = Instant::now();
+        let mut new_bucket = None;
+        if let Some(bucket) = self
+            .bucket
+            .filter(|_| !options.is_dry_run && !plan.is_empty())
+            && store.provide_bucket(&bucket).await?
+        {
+            new_bucket = Some(bucket);
+        }
+
+        let verb = match (self.moves, options.is_dry_run) {
+            (false, false) => "copied",
+            (false, true) => "would copy",
+            (true, false) => "moved",
+            (true, true) => "would move",
+        };
+        let surplus = plan.surplus_sizes().count() as u64;
+        let progress = Progress::of_many(plan.sizes().count() as u64, plan.sizes().sum())
+            .unless_json(session.output);
+        let shown = progress.clone();
+        options.observer = Arc::new(move |step| match step {
+            Step::Moved(bytes) => shown.moved(bytes),
+            Step::Spared(bytes) => shown.spared(bytes),
+            Step::FileDone => shown.file_done(),
+        });
+        let mut report = plan.run(options).await;
+        progress.end();
+        report.seconds = begun.elapsed().as_secs_f64();
+
+        if let Some(bucket) = new_bucket
+            && (report.copied > 0 || matches!(store, Store::S3(_)))
+        {
+            api::note_new_bucket(&bucket);
+        }
+        summary.report = report;
+        session.show(&summary, |out, summary| show(out, &summary.report, verb))?;
+        let report = summary.report;
+        if let Some(failure) = report.failure {
+            return Err(
+                anyhow!(failure).context("the store does not respond; run the command again")
+            );
+        }
+        ensure!(
+            report.failed == 0,
+            "{} of {} files have failed{}; correct the causes, and run the command again",
+            report.failed,
+            report.failed + report.copied + report.equal + report.deleted,
+            if report.deleted < surplus {
+                ", and files remain to be deleted"
+            } else {
+                ""
+            }
+        );
+        Ok(())
+    }
+}
+
+/// Returns the options of a copy that skips equal files.
+pub(super) fn options(jobs: u16, is_dry_run: bool) -> CopyOptions {
+    CopyOptions {
+        jobs: jobs.into(),
+        copies_equal: false,
+        is_dry_run,
+        media_type,
+        observer: Arc::new(drop),
+    }
+}
+
+// The flags that `put` and `get` share with the other copies.
+#[derive(clap::Args, Default)]
+pub(super) struct Caution {
+    /// Replace nothing at the destination.
+    #[arg(long)]
+    pub no_clobber: bool,
+    /// Show what would be written and replaced, and change nothing.
+    #[arg(long)]
+    pub dry_run: bool,
+}
+
+impl Caution {
+    /// Returns whether `put` or `get` goes on to transfer its file. If not, it prints the plan.
+    pub async fn allows(&self, session: &mut Session<'_>, sides: &Sides) -> Result<bool> {
+        if !self.is_set() {
+            return Ok(true);
+        }
+        let rules = Rules {
+            keeps_existing: self.no_clobber,
+            ..Rules::default()
+        };
+        let copying =
+            Copying::plan(session, api::store(session)?, sides, Scope::Files, rules).await?;
+        if !self.dry_run && !copying.plan.is_empty() {
+            return Ok(true);
+        }
+        let options = CopyOptions {
+            copies_equal: true,
+            ..options(1, self.dry_run)
+        };
+        copying.run(session, options).await.map(|()| false)
+    }
+
+    pub fn is_set(&self) -> bool {
+        self.no_clobber || self.dry_run
+    }
+}
+
+fn show(out: &mut dyn Write, report: &CopyReport, verb: &str) -> io::Result<()> {
+    for change in &report.plan {
+        write!(out, "would {} {}", change.action, OneLine(&change.name))?;
+        if let Some(destination) = &change.destination {
+            write!(out, " to {}", OneLine(destination))?;
+        }
+        writeln!(
+            out,
+            "{}",
+            if change.replaces {
+                ", and replace it"
+            } else {
+                ""
+            }
+        )?;
+    }
+    for entry in &report.left_out {
+        writeln!(out, "left out: {}: {}", OneLine(&entry.name), entry.reason)?;
+    }
+    for problem in &report.problems {
+        writeln!(out, "failed: {}", OneLine(problem))?;
+    }
+    write!(out, "{verb} {} ({}", report.copied, human(report.bytes))?;
+    if !report.is_dry_run {
+        let rate = report.bytes as f64 / report.seconds.max(0.001);
+        write!(out, ", {}/s", human(rate as u64))?;
+    }
+    write!(out, ")")?;
+
+    let [replaced, deleted] = if report.is_dry_run {
+        ["to replace", "to delete"]
+    } else {
+        ["replaced", "deleted"]
+    };
+    for (count, what) in [
+        (report.replaced, replaced),
+        (report.deleted, deleted),
+        (report.equal, "already equal"),
+        (report.excluded, "excluded"),
+        (report.left_out.len() as u64, "left out"),
+        (report.failed, "failed"),
+    ] {
+        if count > 0 {
+            write!(out, ", {count} {what}")?;
+        }
+    }
+    writeln!(out)
+}

@@ -1,0 +1,90 @@
+//! `--exclude` and `--include`, with the rules of `aws s3 sync`.
+//!
+//! A pattern is compared with the whole name below the source, and `*` also matches slashes. The
+//! last pattern that matches decides. A name that none matches is included.
+
+use glob::Pattern;
+
+/// The patterns in their order, each with whether it includes.
+#[derive(Clone, Debug, Default)]
+pub struct Filter(Vec<(Pattern, bool)>);
+
+impl Filter {
+    /// Adds a pattern. Refuses those of rsync and git that would silently match nothing here.
+    pub fn push(&mut self, text: &str, includes: bool) -> Result<(), String> {
+        if text.is_empty() || text.starts_with('/') || text.starts_with("./") || text.ends_with('/')
+        {
+            return Err(format!(
+                "the pattern {text:?} matches no file: expected names below the source, such as \
+                 'logs/*' or '*.tmp'"
+            ));
+        }
+        // The library gives `**` a meaning of its own.
+        let mut chars: Vec<_> = text.chars().collect();
+        chars.dedup_by(|next, last| *next == '*' && *last == '*');
+        let pattern = Pattern::new(&String::from_iter(chars));
+        let pattern =
+            pattern.map_err(|error| format!("invalid pattern {text:?}: {}", error.msg))?;
+        self.0.push((pattern, includes));
+        Ok(())
+    }
+
+    /// Returns whether it has no pattern.
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    pub(super) fn admits(&self, name: &[u8]) -> bool {
+        let name = String::from_utf8_lossy(name);
+        let last = self.0.iter().rfind(|(pattern, _)| pattern.matches(&name));
+        last.is_none_or(|(_, includes)| *includes)
+    }
+
+    /// Returns `true` only if no name that begins with `folder` is included.
+    pub(super) fn excludes_all(&self, folder: &[u8]) -> bool {
+        let folder = String::from_utf8_lossy(folder);
+        let mut last = self.0.iter().rev().take_while(|(_, includes)| !includes);
+        last.any(|(pattern, _)| pattern.as_str().ends_with('*') && pattern.matches(&folder))
+    }
+
+    /// Returns an excluding pattern that is the name of this folder, and so misses its contents.
+    pub(super) fn names_folder(&self, folder: &[u8]) -> Option<&str> {
+        let mut excluding = self
+            .0
+            .iter()
+            .filter(|(_, includes)| !includes)
+            .map(|(pattern, _)| pattern.as_str());
+        excluding.find(|text| text.as_bytes() == folder)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn last_matching_pattern_decides() {
+        #[rustfmt::skip]
+        let table = [
+            // patterns       name        admitted  all of a/ is excluded
+            ("-*.log",        "a/b.log",  false,    false),
+            ("-* +*.jpg",     "a/b.jpg",  true,     false),
+            ("+*.jpg -*",     "a/b.jpg",  false,    true),
+            ("-a",            "a/b",      true,     false),
+            ("-a/**",         "a/.b/c",   false,    true),
+            ("-**/b",         "b",        true,     false),
+            ("-[!b]?ü",       "a/ü",      false,    false),
+        ];
+        for (patterns, name, is_admitted, is_pruned) in table {
+            let mut filter = Filter::default();
+            for word in patterns.split(' ') {
+                filter.push(&word[1..], word.starts_with('+')).unwrap();
+            }
+            assert_eq!(filter.admits(name.as_bytes()), is_admitted, "{patterns}");
+            assert_eq!(filter.excludes_all(b"a/"), is_pruned, "{patterns}");
+        }
+        for pattern in ["", "/a", "./a", "a/", "[a"] {
+            assert!(Filter::default().push(pattern, false).is_err(), "{pattern}");
+        }
+    }
+}

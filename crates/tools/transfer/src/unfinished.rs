@@ -1,0 +1,49 @@
+//! The temporary files and multipart uploads that an interrupted command must remove.
+
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+
+use futures_util::future::{BoxFuture, join_all};
+use parking_lot::Mutex;
+
+/// Has at most one entry for each running job.
+static REMOVALS: Mutex<BTreeMap<u64, BoxFuture<'static, ()>>> = Mutex::new(BTreeMap::new());
+
+static IS_CLEANING: AtomicBool = AtomicBool::new(false);
+
+/// Removes all unfinished work. Call it before the process ends on a signal.
+pub fn clean_up() -> BoxFuture<'static, ()> {
+    Box::pin(async {
+        IS_CLEANING.store(true, Ordering::Relaxed);
+        // The running jobs can still add some.
+        loop {
+            let removals = std::mem::take(&mut *REMOVALS.lock());
+            if join_all(removals.into_values()).await.is_empty() {
+                return;
+            }
+        }
+    })
+}
+
+/// Returns whether no further copy or delete may begin.
+pub(crate) fn is_cleaning() -> bool {
+    IS_CLEANING.load(Ordering::Relaxed)
+}
+
+/// Keeps a removal for [`clean_up`], until it is dropped.
+pub(crate) struct Unfinished(u64);
+
+impl Unfinished {
+    pub fn new(removal: impl Future<Output = ()> + Send + 'static) -> Self {
+        static NEXT: AtomicU64 = AtomicU64::new(0);
+        let number = NEXT.fetch_add(1, Ordering::Relaxed);
+        REMOVALS.lock().insert(number, Box::pin(removal));
+        Self(number)
+    }
+}
+
+impl Drop for Unfinished {
+    fn drop(&mut self) {
+        REMOVALS.lock().remove(&self.0);
+    }
+}

@@ -3,6 +3,9 @@
 use async_trait::async_trait;
 use serde::{Deserialize, Serialize};
 
+/// The signed parameter of a shared link that has [`SignOn::revocation_mark`].
+pub const REVOCATION_MARK: &str = "kvfs-mark";
+
 /// An OIDC provider that gateways may contact.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
@@ -72,6 +75,8 @@ pub trait SignOn: Send + Sync + 'static {
     fn secret_of(&self, id: &str, token: Option<&str>) -> Option<Vec<u8>>;
     /// Returns the revision at which the sessions of an access key have last ended, or 0.
     fn sessions_since(&self, id: &str) -> u64;
+    /// Returns a text that changes when the user of a key is revoked. `None` for other keys.
+    fn revocation_mark(&self, id: &str) -> Option<String>;
     /// Reads the newest keys. Gives up soon, so that the console also works without a leader.
     async fn refresh_keys(&self);
     /// Returns the URLs of the issuers with which people can sign in.

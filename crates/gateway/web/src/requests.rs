@@ -11,7 +11,7 @@ use std::sync::Arc;
 use api::caller::{SignedIn, WithAdminToken};
 use api::reads::Credential;
 use api::routes::OperationName;
-use api::sign_on::SignOn;
+use api::sign_on::{REVOCATION_MARK, SignOn};
 use api::{Clock, ErrorCode};
 use axum::body::Body;
 use axum::extract::{Request, State};
@@ -202,6 +202,23 @@ struct LinkedObject {
     is_shared: bool,
 }
 
+impl LinkedObject {
+    /// Returns whether it only reads an object. Other requests could return credentials.
+    fn is_read(&self) -> bool {
+        let names = self
+            .path
+            .strip_prefix('/')
+            .and_then(|it| it.split_once('/'));
+        let is_allowed = |pair: &str| {
+            let name = pair.split('=').next().unwrap_or_default();
+            matches!(name, "" | "versionId" | "partNumber") || name.starts_with("response-")
+        };
+        names.is_some_and(|(bucket, key)| !bucket.is_empty() && !key.is_empty())
+            && !self.path.contains(['?', '#'])
+            && self.query.split('&').all(is_allowed)
+    }
+}
+
 /// A request for S3 without a signature.
 struct ToSign<'a> {
     method: &'a Method,
@@ -233,11 +250,26 @@ impl Server {
             Refusal::new(ErrorCode::Unsigned, why)
         })?;
         let expected = "{\"path\": \"/photos/cat.jpg\", \"seconds\": 60}";
-        let target: LinkedObject = read(request, expected).await?;
+        let headers = request.headers().clone();
+        let mut target: LinkedObject = read(request, expected).await?;
         if !(1..=MOST_SECONDS).contains(&target.seconds) || !target.path.starts_with('/') {
             let why = format!("expected {expected}, with 1 to {MOST_SECONDS} seconds");
             return Err(Refusal::new(ErrorCode::BadRequest, why));
         }
+        if !target.is_read() {
+            let why = "a link can only read an object: expected the path /BUCKET/KEY, and no \
+                       parameters except versionId, partNumber and response-…";
+            return Err(Refusal::new(ErrorCode::BadRequest, why));
+        }
+
+        if let (Subject::Key(id), Some(sign_on)) = (&subject, &self.console.sign_on)
+            && let Some(mark) = sign_on.revocation_mark(id)
+        {
+            target.query += &format!("&{REVOCATION_MARK}={mark}");
+        }
+        // A session that was revoked while it sent the body must not get the new mark.
+        self.known_subject(&headers)?;
+
         let public = self
             .console
             .public_url

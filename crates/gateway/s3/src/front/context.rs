@@ -5,6 +5,7 @@ mod rights;
 
 use std::sync::{Arc, OnceLock};
 
+use api::sign_on::REVOCATION_MARK;
 use axum::body::{Body, BodyDataStream};
 use axum::http::HeaderMap;
 use axum::http::request::Parts;
@@ -164,6 +165,7 @@ impl<'a> RequestContext<'a> {
         let token = headers::session_token(request.headers, request.query);
         let verify = |secret: &[u8], now| signature.verify(request, secret, region, now);
         let (signer, seed) = Signer::verify(self.front, signature.access_key(), token, verify)?;
+        let signer = signer.with_mark(self.parameter(REVOCATION_MARK))?;
         self.seed = Some(seed);
         self.payload = signature.payload();
         let signing = if signature.is_presigned() {

@@ -12,7 +12,7 @@ use super::Front;
 use crate::access::Caller;
 use crate::cluster::Cluster;
 use crate::iam::Identities;
-use crate::iam::credentials::identify;
+use crate::iam::credentials::{identify, revocation_mark};
 use crate::wire::error::{Code, Result, S3Error};
 
 /// The longest wait for newer keys, before a wrong signature is refused.
@@ -25,6 +25,8 @@ pub(super) struct Signer {
     pub id: String,
     secret: Vec<u8>,
     token: Option<String>,
+    /// The revocation mark of a link that a session of the console has shared.
+    mark: Option<String>,
     pub caller: Caller,
     /// Wall clock at the start of the request. Credentials may expire during a long upload.
     begun_ms: u64,
@@ -53,15 +55,31 @@ impl Signer {
             id: id.into(),
             secret: credential.secret,
             token,
+            mark: None,
             caller: credential.caller,
             begun_ms,
         };
         Ok((signer, verified))
     }
 
+    /// Returns a signer that is valid only while its user has this revocation mark.
+    pub fn with_mark(mut self, mark: Option<&str>) -> Result<Self> {
+        self.mark = mark.map(String::from);
+        self.check_mark()?;
+        Ok(self)
+    }
+
+    fn check_mark(&self) -> Result<()> {
+        if self.mark.is_some() && self.mark != revocation_mark(&self.store.directory(), &self.id) {
+            return Err(S3Error::new(Code::InvalidToken, "The link was revoked."));
+        }
+        Ok(())
+    }
+
     /// Returns the caller with its present policies, if the credentials still exist.
     pub fn current_caller(&self) -> Result<Caller> {
         let credential = identify(&*self.store, &self.id, self.token.as_deref(), self.begun_ms)?;
+        self.check_mark()?;
         let now = credential.caller;
         // The id may have got another secret, or have been given to another user.
         let is_same = credential.secret == self.secret

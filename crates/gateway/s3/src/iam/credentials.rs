@@ -128,6 +128,15 @@ pub fn identify(
     }
 }
 
+/// Returns a text that changes when the user of a key is revoked or replaced.
+///
+/// Shared links carry it. They cannot use [`Directory::key_since`], which is forgotten after a day.
+pub fn revocation_mark(directory: &Directory, id: &str) -> Option<String> {
+    let key = &directory.keys.get(id)?.0;
+    let user = &directory.account(&key.account).with_id(&key.user)?.entity;
+    Some(format!("{}.{}", user.id, user.revocations))
+}
+
 /// Returns the error for a session token that belongs to no temporary key.
 pub fn stray_token() -> S3Error {
     let message = "Only temporary credentials have a session token. Sign the request without it: \

@@ -128,6 +128,10 @@ impl SignOn for ConsoleSignOn {
         self.store.directory().key_since(id)
     }
 
+    fn revocation_mark(&self, id: &str) -> Option<String> {
+        credentials::revocation_mark(&self.store.directory(), id)
+    }
+
     async fn refresh_keys(&self) {
         // If the keys cannot be read, the known ones decide.
         let read = self.store.fresh_directory();

@@ -82,7 +82,7 @@ impl Server {
         }
     }
 
-    fn known_subject(&self, headers: &HeaderMap) -> Result<Option<Subject>, Refusal> {
+    pub(super) fn known_subject(&self, headers: &HeaderMap) -> Result<Option<Subject>, Refusal> {
         let sent = headers.get(header::AUTHORIZATION);
         let sent = sent.and_then(|value| value.to_str().ok()?.strip_prefix("Bearer "));
         let Some(token) = sent.filter(|token| token.starts_with(Kind::Session.prefix())) else {

@@ -106,6 +106,25 @@ async fn sessions_become_the_admin_token_or_a_signature() {
 }
 
 #[tokio::test]
+async fn shared_links_only_read_objects() {
+    let console = console();
+    let alice = sign_in(&console, ALICE).await;
+    let headers = [("authorization", &*alice)];
+    for (path, query, status) in [
+        ("/b/k", "versionId=1&response-content-type=a", 200),
+        ("/", "Action=GetSessionToken", 400),
+        ("/?Action=AssumeRole&a=/k", "", 400),
+        ("/b/", "", 400),
+        ("/b/k", "acl", 400),
+        ("/b/k", "kvfs-mark=next", 400),
+    ] {
+        let body = json!({ "path": path, "query": query, "seconds": 60 }).to_string();
+        let (response, _) = send_request(&console, "POST /v1/session/link", &headers, &body).await;
+        assert_eq!(response.status().as_u16(), status, "{path} {query}");
+    }
+}
+
+#[tokio::test]
 async fn requests_without_a_valid_session_get_nothing() {
     let console = console();
     let forged = [("authorization", "Bearer kvfs-session.admin.9999999999.00")];

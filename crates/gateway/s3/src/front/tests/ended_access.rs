@@ -94,6 +94,30 @@ fn the_users_of_an_account_do_not_return_with_its_name() {
 }
 
 #[test]
+fn a_revoked_link_stays_ended_after_former_names_are_removed() {
+    on_one_thread(async {
+        let mut run = Run::dated(None).await;
+        lines(&mut run, ADD_ANN).await;
+        lines(&mut run, "alice PUT /docs -> 200\nalice PUT /docs/a -> 200").await;
+        let all = json!({"Effect": "Allow", "Action": "s3:*", "Resource": "*"});
+        run.line(&give("all", &all)).await;
+
+        for is_later in [false, true] {
+            let mark = crate::iam::credentials::revocation_mark(&run.store.directory(), "ann");
+            let read = format!("ann GET /docs/a?kvfs-mark={}", mark.unwrap());
+            run.line(&format!("{read} -> 200")).await;
+            run.line("alice POST / | Action=RevokeUserSessions&UserName=ann -> 200")
+                .await;
+            if is_later {
+                run.wait(2).await;
+                run.line("alice POST / | Action=ListUsers -> 200").await;
+            }
+            run.line(&format!("{read} -> 400 InvalidToken")).await;
+        }
+    });
+}
+
+#[test]
 fn former_names_that_nothing_needs_are_removed() {
     on_one_thread(async {
         let mut run = Run::dated(None).await;

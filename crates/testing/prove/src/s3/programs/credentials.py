@@ -59,7 +59,7 @@ def other_routes():
         elif path == "/v1/session/zip":
             yield Route("zip", method, path)
         elif path == "/v1/session/link":
-            yield Route("console", method, path, b'{"path": "/", "seconds": 60}')
+            yield Route("console", method, path, b'{"path": "/data/k", "seconds": 60}')
         elif re.match("/v1/(b|o|list)(/|$)", path):
             yield Route("native", method, path.format(bucket="data", key="k"))
         else:

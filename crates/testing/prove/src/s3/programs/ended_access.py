@@ -40,10 +40,11 @@ def post(path, document, token=None):
     return json.loads(body)
 
 
-def iam(key, action, **parameters):
+def iam(key, action, in_query=False, **parameters):
     """Calls an action, and returns the temporary credentials in its response."""
     form = urllib.parse.urlencode({"Action": action, **parameters}).encode()
-    status, body = key.send(a.place.s3, credentials.Route("iam", "POST", "/", form)) if key else credentials.send(a.place.s3, "POST", "/", form)
+    route = credentials.Route("iam", "GET", f"/?{form.decode()}") if in_query else credentials.Route("iam", "POST", "/", form)
+    status, body = key.send(a.place.s3, route) if key else credentials.send(a.place.s3, "POST", "/", form)
     assert status == 200, (action, status, body)
     return Key(*re.findall("<(?:AccessKeyId|SecretAccessKey|SessionToken)>(.*?)<", body.decode()))
 
@@ -82,7 +83,9 @@ class World:
             assumed = iam(key, "AssumeRole", RoleArn=f"arn:aws:iam::{name}:role/r", RoleSessionName="job")
             self.table[f"role of the {kind}"] = assumed, of_session | {"role", "account"}, False
             of_console = of_session | ({"admin token"} if key is self.root else set())
-            self.add_console(kind, dict(id=key.parts[0], secret=key.parts[1]), of_console, sources)
+            self.add_console(kind, dict(id=key.parts[0], secret=key.parts[1]), of_console, of_session)
+            token = iam(self.table[f"console by the {kind}"][0], "GetSessionToken", in_query=True)
+            self.table[f"session token of the console by the {kind}"] = token, of_session, False
         self.table["admin token"] = Bearer(setting("ADMIN_TOKEN")), {"admin token"}, True
         # Its links are signed with the access key of the commands.
         self.add_console("admin token", dict(token=setting("ADMIN_TOKEN")), {"admin token"}, set())
@@ -101,7 +104,7 @@ class World:
         self.table[f"shared link by the {kind}"] = self.shared_link(session), of_link, True
 
     def shared_link(self, session):
-        return Url(post("/v1/session/link", dict(path="/", seconds=3600), session)["url"], a.place.s3)
+        return Url(post("/v1/session/link", dict(path="/data/shared", seconds=3600), session)["url"], a.place.s3)
 
     def put_key(self, key, secret=SECRET, path="keys"):
         post(f"/v1/admin/{path}", dict(id=key.parts[0], secret=secret, user=self.name), setting("ADMIN_TOKEN"))
@@ -184,7 +187,9 @@ def check(world, ending, phase, at_all_routes=False):
     """Tries each credential of a world at each server, and the ended ones at their routes."""
     jobs = []
     for kind, (credential, sources, is_permanent) in world.table.items():
-        has_ended = ending.source in sources and not (phase == "again" and (ending.resumes or is_permanent))
+        # This link returns with its key, but neither after a revocation nor with a new user.
+        returns = ending.source == "user key" if kind == "shared link by the user key" else is_permanent
+        has_ended = ending.source in sources and not (phase == "again" and (ending.resumes or returns))
         if has_ended or IS_LONG:
             jobs += [(kind, credential, credential.probe, server, has_ended) for server in servers]
         else:
@@ -233,6 +238,10 @@ for machine in servers:
     machine.ready()
 a.store().s3.put_object(Bucket="data", Key="k", Body=b"k")
 a_refusal_is_no_ending()
+# Each account may read this object, so only an ended credential is refused.
+a.store().s3.put_object(Bucket="data", Key="shared", Body=b"shared")
+for_all = {"Effect": "Allow", "Principal": "*", "Action": "s3:GetObject", "Resource": "arn:aws:s3:::data/shared"}
+a.store().s3.put_bucket_policy(Bucket="data", Policy=json.dumps({"Statement": [for_all]}))
 
 worlds = [(World(f"w{nth}"), ending) for nth, ending in enumerate(LOCAL)]
 for world, ending in worlds:

@@ -327,6 +327,11 @@ fn read_filter(filter: &Element<'_>, rule: &mut Rule) -> Result<()> {
     Ok(())
 }
 
+/// Returns the part of a filter's prefix before its first wildcard. All its keys begin with that.
+pub fn literal_prefix(prefix: &str) -> &str {
+    prefix.split(['*', '?']).next().unwrap_or_default()
+}
+
 /// Returns the document of `GetBucketNotificationConfiguration`.
 pub fn document(rules: &[Rule]) -> String {
     XmlWriter::document("NotificationConfiguration", NAMESPACE, |xml| {

@@ -11,6 +11,7 @@ use crate::access::lock::{ObjectLock, Retention};
 use crate::access::policy::{CLIENT_ALGORITHM, ENCRYPTION, KMS_KEY, has_value};
 use crate::wire::address::parse_source;
 use crate::wire::lifecycle::DAY_MS;
+use crate::wire::notification::literal_prefix;
 use crate::wire::operation::Operation::{
     self, CompleteMultipartUpload, CopyObject, CreateMultipartUpload, DeleteObject, ListChanges,
     ListMultipartUploads, ListObjectVersions, ListObjects, ListObjectsV2, MoveMirror, PutObject,
@@ -43,6 +44,13 @@ impl RequestContext<'_> {
             "s3:requestobjecttagkeys" => {
                 let tags = self.new_tags().ok().filter(|tags| !tags.is_empty())?;
                 return Some(tags.into_iter().map(|(key, _)| key).collect());
+            }
+            // A stream of events shows keys, as a list does.
+            "s3:prefix"
+                if self.operation == Operation::ListenBucketNotification
+                    && action.starts_with("s3:List") =>
+            {
+                literal_prefix(self.parameter("prefix").unwrap_or_default()).into()
             }
             _ if !has_value(action, name) => return None,
             // Users who may list a prefix may know whether an object in it exists.

@@ -28,6 +28,9 @@ use crate::wire::operation::Operation;
 /// The right to read the stream.
 const LISTEN: &str = "s3:ListenBucketNotification";
 
+/// The stream shows keys, so a `Deny` of this right refuses it too.
+const LIST: &str = "s3:ListBucket";
+
 /// The longest document with rules, in bytes.
 const MAX_DOCUMENT: usize = 64 << 10;
 
@@ -56,6 +59,9 @@ pub(in crate::front) async fn rules(call: &RequestContext<'_>) -> Result<Respons
 
 pub(in crate::front) async fn listen(call: &RequestContext<'_>) -> Result<Response> {
     let bucket = call.bucket(LISTEN, None).await?;
+    if call.is_denied(&bucket, LIST, call.target()?) {
+        return Err(Code::AccessDenied.into());
+    }
     let rule = Rule {
         arn: "arn:minio:".into(),
         events: call.parameters("events"),
@@ -168,9 +174,17 @@ impl Watcher {
             resource: &format!("arn:aws:s3:::{}", self.name),
             grant: None,
             case: Case::Exact,
-            values: &|key, _| self.origin.value(&self.front, key, &self.headers),
+            values: &|key, _| match key {
+                "s3:prefix" => Some(vec![notification::literal_prefix(&self.rule.prefix).into()]),
+                _ => self.origin.value(&self.front, key, &self.headers),
+            },
             budget: &Budget::default(),
         };
+        let list = AccessRequest {
+            action: LIST,
+            ..access
+        };
         authorize(self.bucket.scope(), &access).is_allowed()
+            && !authorize(self.bucket.scope(), &list).is_denied()
     }
 }

@@ -52,6 +52,40 @@ fn a_stream_of_events_ends_with_its_right() {
 }
 
 #[test]
+fn a_stream_of_events_shows_no_more_than_a_list() {
+    on_one_thread(async {
+        let mut run = Run::dated(None).await;
+        lines(&mut run, ADD_ANN).await;
+        lines(
+            &mut run,
+            "alice PUT /docs -> 200\nalice GET /docs?changes -> 200",
+        )
+        .await;
+        let limited = |effect: &str, action: &str, operator: &str| {
+            json!({
+                "Effect": effect, "Action": action, "Resource": "*",
+                "Condition": {operator: {"s3:prefix": "ann-*"}},
+            })
+        };
+        let all = json!({"Effect": "Allow", "Action": "s3:*", "Resource": "*"});
+        for statements in [
+            limited("Allow", "s3:List*", "StringLikeIfExists"),
+            json!([all, limited("Deny", "s3:ListBucket", "StringNotLike")]),
+        ] {
+            run.line(&give("p", &statements)).await;
+            for (prefix, status) in [("", 403), ("&prefix=bob-", 403), ("&prefix=ann-", 200)] {
+                let head = format!("ann GET /docs?events=s3:ObjectCreated:*{prefix}");
+                let request = run.request(&head, "");
+                let response = run.router.clone().oneshot(request).await.unwrap();
+                assert_eq!(response.status().as_u16(), status, "{statements} {prefix}");
+                let mut stream = response.into_body().into_data_stream();
+                assert!(stream.next().await.is_some());
+            }
+        }
+    });
+}
+
+#[test]
 fn the_users_of_an_account_do_not_return_with_its_name() {
     on_one_thread(async {
         let mut run = Run::dated(None).await;

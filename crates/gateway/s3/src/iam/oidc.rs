@@ -25,7 +25,7 @@ use serde_json::{Map, Value};
 use super::jwt::{Jwt, PublicKey};
 use super::parameters::shown;
 use super::rows::host_of;
-use super::{Directory, claims};
+use super::{ADMIN, Directory, claims};
 use crate::access::caller::WebIdentity;
 use crate::wire::error::{Code, Result, S3Error};
 
@@ -56,6 +56,8 @@ pub struct Providers {
 
 #[derive(Default)]
 struct Known {
+    /// The revision at which the issuer was last removed, before these keys were fetched.
+    since: u64,
     /// Its description and keys, and the time of their fetch.
     published: Option<(Arc<Published>, Duration)>,
     /// When it was last asked, and why that has failed.
@@ -124,7 +126,9 @@ impl Providers {
             ))
         })?;
 
-        let published = self.published(&issuer.url, token.key_id.as_deref()).await;
+        let published = self
+            .published(directory, &issuer.url, token.key_id.as_deref())
+            .await;
         let published = published.map_err(|why| S3Error::new(Code::IDPCommunicationError, why))?;
         if !published.keys.iter().any(|key| token.is_signed_by(key)) {
             return Err(refused("no key of its issuer has signed it"));
@@ -165,11 +169,21 @@ impl Providers {
     /// Returns what an issuer has published. Asks it again if `key_id` is unknown.
     pub(super) async fn published(
         &self,
+        directory: &Directory,
         url: &str,
         key_id: Option<&str>,
     ) -> std::result::Result<Arc<Published>, String> {
         let known = self.known.lock().entry(url.into()).or_default().clone();
         let mut known = known.lock().await;
+        // An operator removes an issuer and adds it again to end a withdrawn key at once.
+        let since = directory.provider_since(ADMIN, host_of(url));
+        if known.since < since {
+            *known = Known {
+                since,
+                ..Known::default()
+            };
+        }
+
         let age = |since: Duration| self.clock.monotonic().saturating_sub(since);
         let is_good = known.published.as_ref().is_some_and(|(published, at)| {
             let has_key = |wanted| {

@@ -20,7 +20,7 @@ use sha2::{Digest, Sha256};
 
 use super::claims::{self, Claims, Views};
 use super::directory::{ADMIN, WithSecret};
-use super::oidc::Providers;
+use super::oidc::{Providers, Published};
 use super::rows::{Kind, host_of};
 use super::{Identities, change, credentials, sts};
 use crate::access::time_value;
@@ -56,10 +56,17 @@ impl ConsoleSignOn {
         found.ok_or_else(|| "this provider is not set up for the console".into())
     }
 
+    async fn published(&self, issuer: &Issuer) -> Result<Arc<Published>, String> {
+        let directory = self.store.directory();
+        self.providers
+            .published(&directory, &issuer.url, None)
+            .await
+    }
+
     /// Returns the tokens for a code, and the client id that they must be for.
     async fn exchange(&self, attempt: &Attempt, code: &str) -> Result<(Tokens, String), String> {
         let ((issuer, secret), client_id) = self.issuer(attempt).await?;
-        let published = self.providers.published(&issuer.url, None).await?;
+        let published = self.published(&issuer).await?;
         let endpoint = published.token_endpoint.as_deref().unwrap_or_default();
         let mut request = http::Request::post(endpoint);
         request = request.header("content-type", "application/x-www-form-urlencoded");
@@ -103,7 +110,7 @@ impl ConsoleSignOn {
         tokens: &Tokens,
     ) -> Result<Option<Claims>, String> {
         let ((issuer, _), _) = self.issuer(attempt).await?;
-        let published = self.providers.published(&issuer.url, None).await?;
+        let published = self.published(&issuer).await?;
         let (Some(endpoint), Some(token)) = (&published.userinfo_endpoint, &tokens.access_token)
         else {
             return Ok(None);
@@ -150,7 +157,7 @@ impl SignOn for ConsoleSignOn {
 
     async fn begin(&self, attempt: &Attempt) -> Result<String, String> {
         let ((issuer, _), client_id) = self.issuer(attempt).await?;
-        let published = self.providers.published(&issuer.url, None).await?;
+        let published = self.published(&issuer).await?;
         let page = published
             .authorization_endpoint
             .as_deref()

@@ -247,6 +247,34 @@ fn keys_are_fetched_rarely_and_kept_while_the_provider_is_down() {
     });
 }
 
+#[test]
+fn fetched_keys_end_with_their_issuer() {
+    on_one_thread(async {
+        let (run, store) = store().await;
+        let provider = Arc::new(Provider::default());
+        let providers = Providers::new(provider.clone(), run.clock.clone());
+        let accepts = async |key: u8| {
+            let directory = store.fresh_directory().await.unwrap();
+            let token = signed(key, key, json!({}));
+            providers.verify(&directory, "alice", &token).await.is_ok()
+        };
+        let new = NewIssuer {
+            issuer: issuers::list(&*store).await.unwrap().remove(0),
+            client_secret: None,
+        };
+        assert!(accepts(0).await);
+
+        for (key, is_down) in [(1_u8, false), (2, true)] {
+            issuers::remove(&*store, URL).await.unwrap();
+            provider.key.store(key.into(), Ordering::Relaxed);
+            issuers::put(&*store, &providers, &new).await.unwrap();
+            provider.is_down.store(is_down, Ordering::Relaxed);
+            assert!(!accepts(key - 1).await);
+            assert_eq!(accepts(key).await, !is_down);
+        }
+    });
+}
+
 mod fuzz {
     use std::panic::AssertUnwindSafe;
 

@@ -104,9 +104,17 @@ impl Condition {
 
     /// Returns whether a request satisfies the condition of a statement with this effect.
     pub fn holds(&self, values: Values<'_>, effect: Effect, budget: &Budget) -> bool {
-        // A Deny for the tag `Secret` also applies to `secret`. Where ignoring the case would allow
-        // more, names are compared exactly.
-        let found = values(&self.key, effect == Effect::Deny && self.needs_a_match());
+        let if_missing =
+            self.if_exists || self.set.map_or(self.is_negative, |it| it == Set::AllValues);
+        let widely = if self.key == KMS_KEY && self.operator != Operator::Null {
+            // Where a missing header would allow the put, the key that it gets decides.
+            if_missing == (effect == Effect::Allow)
+        } else {
+            // A Deny for the tag `Secret` also applies to `secret`. Where ignoring the case would
+            // allow more, names are compared exactly.
+            effect == Effect::Deny && self.needs_a_match()
+        };
+        let found = values(&self.key, widely);
         // Each request has an address. If it is unknown, it must not open anything.
         if found.is_none() && self.key == "aws:sourceip" {
             return effect == Effect::Deny;
@@ -117,7 +125,7 @@ impl Condition {
             return self.expected.iter().any(|it| it.text() == is_null);
         }
         let Some(found) = found else {
-            return self.if_exists || self.set.map_or(self.is_negative, |it| it == Set::AllValues);
+            return if_missing;
         };
 
         // A variable without a value matches nothing, unless that would open something.

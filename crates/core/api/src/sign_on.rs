@@ -68,6 +68,12 @@ pub struct RoleSession {
     pub token: String,
 }
 
+/// Returns the signature with which `kvfs ui` signs in, so that it need not send the secret.
+pub fn sign_in_signature(id: &str, secret: &[u8], time_s: u64) -> String {
+    let text = format!("kvfs-sign-in\n{time_s}\n{id}");
+    domain::id::hex(&domain::sigv4::hmac(secret, text.as_bytes()))
+}
+
 /// The identities that can sign in to the console, besides the keys of accounts.
 #[async_trait]
 pub trait SignOn: Send + Sync + 'static {

@@ -30,6 +30,7 @@ use crate::files;
 use crate::session::Subject;
 
 /// Signs a person in: POST with `{"token": "…"}`, or with the `id` and `secret` of an access key.
+/// `time_s` and a [`signature`](api::sign_on::sign_in_signature) can replace the secret.
 /// With `"wants_link": true`, returns a link instead of a session. `{"link": "…"}` exchanges it.
 pub const SESSION: &str = "/v1/session";
 

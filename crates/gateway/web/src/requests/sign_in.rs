@@ -1,6 +1,7 @@
 //! Signs a person in, and finds the person behind a session.
 
 use api::ErrorCode;
+use api::sign_on::sign_in_signature;
 use axum::Json;
 use axum::extract::Request;
 use axum::http::{HeaderMap, header};
@@ -11,6 +12,9 @@ use subtle::ConstantTimeEq;
 
 use super::{Refusal, Server, read};
 use crate::session::{self, Kind, SigningKey, Subject};
+
+/// The allowed difference between the time of a signature and the clock, as in S3.
+const MAX_SKEW_S: u64 = 15 * 60;
 
 /// A request to sign in.
 #[derive(Deserialize)]
@@ -25,9 +29,21 @@ struct SignIn {
 #[derive(Deserialize)]
 #[serde(untagged)]
 enum Login {
-    Link { link: String },
-    Admin { token: String },
-    Key { id: String, secret: String },
+    Link {
+        link: String,
+    },
+    Admin {
+        token: String,
+    },
+    Key {
+        id: String,
+        secret: String,
+    },
+    Signed {
+        id: String,
+        time_s: u64,
+        signature: String,
+    },
 }
 
 impl Server {
@@ -44,9 +60,13 @@ impl Server {
                            an access key";
                 return Err(Refusal::new(ErrorCode::Forbidden, why));
             }
+            Login::Signed { time_s, .. } if time_s.abs_diff(self.now_s()) > MAX_SKEW_S => {
+                let why = "the clocks of the client and the server differ by more than 15 minutes";
+                return Err(Refusal::new(ErrorCode::Unsigned, why));
+            }
             Login::Link { .. } => "the link has expired: run `kvfs ui` again",
             Login::Admin { .. } => "the admin token is wrong",
-            Login::Key { .. } => {
+            Login::Key { .. } | Login::Signed { .. } => {
                 "the access key has expired or does not exist, or its secret is wrong"
             }
         };
@@ -137,15 +157,24 @@ impl Server {
                 return found.filter(|it| !matches!(it, Subject::Temporary { .. }));
             }
             Login::Admin { token } => (Subject::Admin, token),
-            Login::Key { id, secret } if self.is_root_key(id) => (Subject::Root, secret),
-            Login::Key { id, secret } => (Subject::Key(id.clone()), secret),
+            Login::Key { id, secret } => (self.holder_of(id), secret),
+            Login::Signed { id, signature, .. } => (self.holder_of(id), signature),
         };
-        let is_right = self.secret_of(&subject)?.ct_eq(sent.as_bytes());
+        let mut expected = self.secret_of(&subject)?;
+        if let Login::Signed { id, time_s, .. } = login {
+            expected = sign_in_signature(id, &expected, *time_s).into_bytes();
+        }
+        let is_right = expected.ct_eq(sent.as_bytes());
         bool::from(is_right).then_some(subject)
     }
 
-    fn is_root_key(&self, id: &str) -> bool {
-        self.console.admin_token.is_some() && self.root_key().is_some_and(|(root, _)| root == id)
+    fn holder_of(&self, id: &str) -> Subject {
+        let is_root = self.root_key().is_some_and(|(root, _)| root == id);
+        if is_root && self.console.admin_token.is_some() {
+            Subject::Root
+        } else {
+            Subject::Key(id.into())
+        }
     }
 
     fn signing_key(&self, subject: &Subject) -> Option<SigningKey> {

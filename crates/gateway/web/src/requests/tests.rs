@@ -142,6 +142,24 @@ async fn requests_without_a_valid_session_get_nothing() {
 }
 
 #[tokio::test]
+async fn a_recent_signature_signs_in_without_the_secret() {
+    let console = console();
+    let now_s = StoppedClock.wall_ms() / 1000;
+    for (id, secret, time_s, status) in [
+        ("KV1", "secret of KV1", now_s, 200),
+        ("KV2", "secret of KV2", now_s - 900, 200),
+        ("KV2", "secret of KV2", now_s - 901, 401),
+        ("KV2", "secret of KV2", now_s + 901, 401),
+        ("KV1", "secret of KV2", now_s, 401),
+    ] {
+        let signature = api::sign_on::sign_in_signature(id, secret.as_bytes(), time_s);
+        let body = json!({ "id": id, "time_s": time_s, "signature": signature }).to_string();
+        let (response, _) = send_request(&console, "POST /v1/session", &[], &body).await;
+        assert_eq!(response.status().as_u16(), status, "{body}");
+    }
+}
+
+#[tokio::test]
 async fn links_are_exchanged_for_sessions() {
     let console = console();
     let wrong = r#"{"token": "a wrong token"}"#;

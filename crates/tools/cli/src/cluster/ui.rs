@@ -3,12 +3,15 @@
 //! The link is only printed. The arguments of a browser that this command would start are visible
 //! to all users of the machine.
 
+use std::net::SocketAddr;
 use std::sync::Arc;
 
 use anyhow::{Result, bail};
+use api::Clock;
+use api::sign_on::sign_in_signature;
 use bootstrap::SystemClock;
 use client::{Http, HttpRequest};
-use http::Method;
+use http::{Method, StatusCode};
 use serde::Deserialize;
 use serde_json::json;
 
@@ -28,15 +31,34 @@ pub(crate) async fn run(session: &mut Session<'_>) -> Result<()> {
         Some(token) => json!({ "token": token, "wants_link": true }),
         None => {
             let key = session.access_key()?;
-            let secret = String::from_utf8_lossy(&key.secret);
-            json!({ "id": key.id, "secret": secret, "wants_link": true })
+            let time_s = SystemClock::new().wall_ms() / 1000;
+            let signature = sign_in_signature(&key.id, &key.secret, time_s);
+            json!({ "id": key.id, "time_s": time_s, "signature": signature, "wants_link": true })
         }
     };
 
     let (address, connector) = session.gateway()?;
     let http = Http::new(connector, Arc::new(SystemClock::new()), None);
     let request = HttpRequest::new(Method::POST, "/v1/session").body(credentials.to_string());
-    let reply = http.send(&address, &request).await?;
+    let mut reply = http.send(&address, &request).await?;
+
+    // An older server only takes the secret itself.
+    let is_older = reply.status == StatusCode::BAD_REQUEST
+        && String::from_utf8_lossy(&reply.body).contains("expected a JSON body");
+    if is_older {
+        if !is_private(session.scheme(), &address) {
+            bail!(
+                "{address} is an older server, and needs your secret without TLS: upgrade it, or \
+                 run `kvfs ui` on its machine"
+            );
+        }
+        let key = session.access_key()?;
+        let secret = String::from_utf8_lossy(&key.secret);
+        let body = json!({ "id": key.id, "secret": secret, "wants_link": true });
+        let request = HttpRequest::new(Method::POST, "/v1/session").body(body.to_string());
+        reply = http.send(&address, &request).await?;
+    }
+
     let response: SignInResponse = serde_json::from_slice(&reply.body).unwrap_or_default();
     let Some(token) = response.session else {
         let page = http
@@ -69,4 +91,26 @@ pub(crate) async fn run(session: &mut Session<'_>) -> Result<()> {
             urls[0]
         )
     })
+}
+
+/// Returns whether nobody on the network can read a request to `host:port`.
+fn is_private(scheme: &str, address: &str) -> bool {
+    scheme == "https"
+        || address.starts_with("localhost:")
+        || address
+            .parse::<SocketAddr>()
+            .is_ok_and(|it| it.ip().is_loopback())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_secret_needs_tls_or_loopback() {
+        assert!(is_private("https", "s3.example.org:443"));
+        assert!(is_private("http", "[::1]:9000"));
+        assert!(!is_private("http", "192.0.2.1:9000"));
+        assert!(!is_private("http", "localhost.example.org:9000"));
+    }
 }

@@ -1,6 +1,7 @@
 //! Answers the console's own requests, and translates those that carry a session.
 
 mod archive;
+mod guesses;
 mod sign_in;
 mod single_sign_on;
 #[cfg(test)]
@@ -88,14 +89,16 @@ pub struct Console {
 
 /// Adds the console to the routes of a gateway.
 pub fn in_front_of(router: Router, console: Console) -> Router {
-    let archives = Arc::new(Semaphore::new(archive::MAX_AT_ONCE));
-    router.layer(from_fn_with_state(
-        Arc::new(Server { console, archives }),
-        handle,
-    ))
+    let server = Server {
+        guesses: guesses::Guesses::default(),
+        console,
+        archives: Arc::new(Semaphore::new(archive::MAX_AT_ONCE)),
+    };
+    router.layer(from_fn_with_state(Arc::new(server), handle))
 }
 
 struct Server {
+    guesses: guesses::Guesses,
     console: Console,
     /// Places for the ZIP files that are being sent.
     archives: Arc<Semaphore>,

@@ -1,9 +1,11 @@
 //! Signs a person in, and finds the person behind a session.
 
+use std::net::SocketAddr;
+
 use api::ErrorCode;
 use api::sign_on::sign_in_signature;
 use axum::Json;
-use axum::extract::Request;
+use axum::extract::{ConnectInfo, Request};
 use axum::http::{HeaderMap, header};
 use axum::response::{IntoResponse, Response};
 use serde::Deserialize;
@@ -48,6 +50,8 @@ enum Login {
 
 impl Server {
     pub(super) async fn sign_in(&self, request: Request) -> Result<Response, Refusal> {
+        let peer = request.extensions().get::<ConnectInfo<SocketAddr>>();
+        let address = peer.map(|it| it.0.ip());
         let SignIn { login, wants_link } = read(request, "{\"token\": \"…\"}").await?;
         let wrong = match login {
             // Otherwise, each link could be renewed before it expires.
@@ -77,6 +81,14 @@ impl Server {
             self.refresh_keys().await;
         }
         let found = self.subject_of(&login);
+        // A link stays a way in while somebody else at this address guesses.
+        let is_link = matches!(login, Login::Link { .. });
+        let now = self.console.clock.monotonic();
+        if !is_link && !self.guesses.admit(address, found.is_some(), now) {
+            let why = "too many wrong secrets from this address: try again in a few seconds";
+            return Err(Refusal::new(ErrorCode::Busy, why));
+        }
+
         let found = found.and_then(|subject| Some((self.signing_key(&subject)?, subject)));
         let (key, subject) = found.ok_or_else(|| Refusal::new(ErrorCode::Unsigned, wrong))?;
         let kind = if wants_link {

@@ -191,6 +191,21 @@ async fn links_are_exchanged_for_sessions() {
 }
 
 #[tokio::test]
+async fn ten_wrong_secrets_pause_the_sign_in() {
+    for right in [ADMIN, ALICE] {
+        let console = console();
+        let wrong = right.replace("\"}", "?\"}");
+        for _ in 0..10 {
+            sign_in(&console, right).await;
+            let (response, _) = send_request(&console, "POST /v1/session", &[], &wrong).await;
+            assert_eq!(response.status(), StatusCode::UNAUTHORIZED);
+        }
+        let (response, _) = send_request(&console, "POST /v1/session", &[], right).await;
+        assert_eq!(response.status(), StatusCode::SERVICE_UNAVAILABLE);
+    }
+}
+
+#[tokio::test]
 async fn paths_belong_to_the_console_or_to_others() {
     let console = console();
     let browser = ("accept", "text/html,*/*");

@@ -1,6 +1,7 @@
 //! The routes of a gateway: S3, the native API and the console.
 
 pub mod admin;
+mod audited;
 pub mod insight;
 mod read_only;
 mod signed;
@@ -21,6 +22,7 @@ use s3::iam::oidc::{OwnToken, Providers};
 use s3::iam::sign_on::ConsoleSignOn;
 use web::Console;
 
+use self::audited::Audited;
 use self::insight::{Insight, Local, OtherServers};
 use self::read_only::read_only;
 use self::signed::SignedAdmin;
@@ -193,11 +195,16 @@ impl<'a> Gateway<'a> {
             None => front.router(),
         };
 
-        if self.settings.has_console {
+        let next = if self.settings.has_console {
             web::in_front_of(front, console)
         } else {
             front
-        }
+        };
+        let Some(audit) = self.audit.clone() else {
+            return next;
+        };
+        let clock = self.platform.clock.clone();
+        Audited { next, audit, clock }.into_router()
     }
 
     /// Adds the admin endpoints of a gateway, and starts the loops behind them.

@@ -62,6 +62,11 @@ pub struct SignedIn {
     pub token: Option<String>,
 }
 
+/// In the extensions of a response: the id of the access key that its request has used, for the
+/// audit log.
+#[derive(Clone)]
+pub struct UsedKey(pub String);
+
 /// In the extensions of a request for IAM: its sender has also shown the admin token.
 #[derive(Clone, Copy)]
 pub struct WithAdminToken;

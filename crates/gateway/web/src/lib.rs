@@ -24,5 +24,5 @@ mod requests;
 mod session;
 
 pub use files::{PageFile, SHARED};
-pub use requests::{Console, LINK, SESSION, ZIP, in_front_of};
+pub use requests::{Console, LINK, PROVIDER, SESSION, ZIP, in_front_of};
 pub use session::is_session;

@@ -287,7 +287,11 @@ impl Server {
             headers: &HeaderMap::new(),
         };
         let url = self.sign(&subject, &request, target.seconds)?;
-        Ok(Json(json!({ "url": url.as_str() })).into_response())
+        let mut response = Json(json!({ "url": url.as_str() })).into_response();
+        if let Some(key) = self.used_key(&subject) {
+            response.extensions_mut().insert(key);
+        }
+        Ok(response)
     }
 
     /// Replaces the session of a request by what its receiver checks. Returns whether it had one.

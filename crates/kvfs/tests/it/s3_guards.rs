@@ -484,3 +484,30 @@ fn both_apis_write_to_one_audit_log() {
     assert_eq!(found.collect::<Value>(), expected);
     assert!(!log.contains(r#""operation":"""#), "{log}");
 }
+
+#[test]
+fn sign_ins_and_administration_are_audited() {
+    let mut store = start_with(&[("UP_S3_AUDIT_LOG", "requests.jsonl")]);
+    let id = User::admin(&store).key.id.clone();
+    for id in [id.as_str(), "a misplaced secret"] {
+        let body = json!({ "id": id, "secret": "a wrong secret" }).to_string();
+        let response = store.raw("POST", "/v1/session", &[], body.as_bytes());
+        assert_eq!(response.status, 401);
+    }
+    assert_eq!(store.raw("GET", "/v1/admin/targets", &[], b"").status, 401);
+    support::wait(store.stop_everything());
+
+    let log = std::fs::read_to_string(store.dir.join("requests.jsonl")).unwrap();
+    let lines = log
+        .lines()
+        .map(|it| serde_json::from_str::<Value>(it).unwrap());
+    let lines = lines.filter(|line| line["status"] == 401 && line["address"].is_string());
+    let found = lines.map(|line| json!([line["operation"], line["resource"], line["access_key"]]));
+    let expected = json!([
+        ["console.SignIn", "POST /v1/session", id],
+        ["console.SignIn", "POST /v1/session", null],
+        ["admin.Request", "GET /v1/admin/targets", null],
+    ]);
+    assert_eq!(found.collect::<Value>(), expected);
+    assert!(!log.contains(" secret"), "{log}");
+}

@@ -56,7 +56,7 @@ pub struct Action {
     /// The id of the access key.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub access_key: Option<String>,
-    /// The ARN that an action of IAM or STS is about.
+    /// The ARN that an action of IAM or STS is about, or the method and path of administration.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub resource: Option<String>,
     /// `header`, `url`, `old header`, `old url`, `form` or `native`. Empty without a valid one.

@@ -3,12 +3,13 @@
 //! All handlers check only the admin token. This layer verifies a signature or a session, compares
 //! the caller's right with the one that the endpoint declares, and only then adds the token.
 
-use api::caller::{AdminRight, HEADER_ADMIN_TOKEN, SignedIn, WithAdminToken};
+use api::caller::{AdminRight, HEADER_ADMIN_TOKEN, SignedIn, UsedKey, WithAdminToken};
 use api::endpoints::{self, PLAN_REPAIRS, RECOVER, Route, STATUS};
 use api::insight::Authorship;
 use api::routes::ADMIN_PREFIX;
-use axum::body::to_bytes;
+use axum::body::{Bytes, to_bytes};
 use axum::extract::Request;
+use axum::http::request::Parts;
 use axum::http::{HeaderValue, Method, StatusCode, header};
 use axum::response::Response;
 use bootstrap::Secret;
@@ -82,7 +83,7 @@ impl SignedAdmin {
     }
 
     async fn admit(&self, route: &Route, request: Request) -> Response {
-        let (mut parts, body) = request.into_parts();
+        let (parts, body) = request.into_parts();
         let Ok(body) = to_bytes(body, MAX_BODY).await else {
             let why = format!("the body is incomplete, or longer than {MAX_BODY} bytes");
             return refusal(StatusCode::BAD_REQUEST, &why);
@@ -95,6 +96,22 @@ impl SignedAdmin {
             }
             Err(it) => return refusal(StatusCode::UNAUTHORIZED, &it.message),
         };
+        let key = who.key.clone();
+        let mut response = self.forward(route, who, parts, body).await;
+        if let Some(id) = key {
+            response.extensions_mut().insert(UsedKey(id));
+        }
+        response
+    }
+
+    /// Passes a request on with the admin token, if its caller has the right.
+    async fn forward(
+        &self,
+        route: &Route,
+        who: AdminCaller,
+        mut parts: Parts,
+        body: Bytes,
+    ) -> Response {
         let name = who.caller.name();
         if who.right < route.needs {
             let why = format!(

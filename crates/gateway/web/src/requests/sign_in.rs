@@ -1,8 +1,9 @@
 //! Signs a person in, and finds the person behind a session.
 
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 
 use api::ErrorCode;
+use api::caller::UsedKey;
 use api::sign_on::sign_in_signature;
 use axum::Json;
 use axum::extract::{ConnectInfo, Request};
@@ -53,6 +54,35 @@ impl Server {
         let peer = request.extensions().get::<ConnectInfo<SocketAddr>>();
         let address = peer.map(|it| it.0.ip());
         let SignIn { login, wants_link } = read(request, "{\"token\": \"…\"}").await?;
+        let named = match &login {
+            Login::Key { id, .. } | Login::Signed { id, .. } => Some(self.holder_of(id)),
+            Login::Link { .. } | Login::Admin { .. } => self.subject_of(&login),
+        };
+        let outcome = self.issue(login, wants_link, address).await;
+        let mut response = outcome.into_response();
+        if let Some(key) = named.and_then(|it| self.used_key(&it)) {
+            response.extensions_mut().insert(key);
+        }
+        Ok(response)
+    }
+
+    /// Returns the key of a subject, if it exists. An unknown id can be a misplaced secret.
+    pub(super) fn used_key(&self, subject: &Subject) -> Option<UsedKey> {
+        self.secret_of(subject)?;
+        match subject {
+            Subject::Admin => None,
+            Subject::Root => self.console.root_key.clone().map(UsedKey),
+            Subject::Key(id) | Subject::Temporary { id, .. } => Some(UsedKey(id.clone())),
+        }
+    }
+
+    /// Checks the credentials, and responds with a session or a link.
+    async fn issue(
+        &self,
+        login: Login,
+        wants_link: bool,
+        address: Option<IpAddr>,
+    ) -> Result<Response, Refusal> {
         let wrong = match login {
             // Otherwise, each link could be renewed before it expires.
             Login::Link { .. } if wants_link => {

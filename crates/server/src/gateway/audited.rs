@@ -1,0 +1,94 @@
+//! Adds sign-ins and administration to the audit log.
+//!
+//! This layer is in front of all routes, so a new one needs no code for it. It refuses nothing
+//! while a required log cannot be written, because an operator must be able to find out why.
+
+use std::sync::Arc;
+
+use api::Clock;
+use api::caller::{AdminRight, UsedKey};
+use api::endpoints::{self, Route};
+use api::routes::{ADMIN_PREFIX, COORD_ADMIN_PREFIX};
+use axum::Router;
+use axum::extract::Request;
+use axum::http::{Method, StatusCode};
+use axum::response::Response;
+use bootstrap::audit::{Action, Audit, reserve, to_its_end};
+use futures_util::future::BoxFuture;
+
+use crate::routing::paths::Respond;
+
+/// The most characters of a path in a line. All routes are shorter.
+const MAX_PATH: usize = 200;
+
+/// The routes of a gateway that has an audit log.
+#[derive(Clone)]
+pub struct Audited {
+    pub next: Router,
+    pub audit: Audit,
+    pub clock: Arc<dyn Clock>,
+}
+
+impl Respond for Audited {
+    fn respond(&self, request: Request) -> BoxFuture<'_, Response> {
+        let Some(operation) = operation(request.uri().path()) else {
+            return self.next.respond(request);
+        };
+        let is_read = request.method().is_safe();
+        let recorded = self.clone().record(operation, request);
+        if is_read {
+            return Box::pin(recorded);
+        }
+        Box::pin(to_its_end(recorded))
+    }
+}
+
+impl Audited {
+    async fn record(self, operation: &'static str, request: Request) -> Response {
+        let line = reserve(Some(&self.audit), &self.clock);
+        let (parts, body) = request.into_parts();
+        let request = Request::from_parts(parts.clone(), body);
+        let response = self.next.respond(request).await;
+        if is_routine(&parts.method, parts.uri.path(), response.status()) {
+            return response;
+        }
+
+        let path: String = parts.uri.path().chars().take(MAX_PATH).collect();
+        let Ok(Some(line)) = line else {
+            tracing::warn!(operation, path, "a request is missing in the audit log");
+            return response;
+        };
+        let action = Action {
+            operation,
+            resource: Some(format!("{} {path}", parts.method)),
+            access_key: response
+                .extensions()
+                .get::<UsedKey>()
+                .map(|it| it.0.clone()),
+            ..Action::default()
+        };
+        line.follow(&parts, action, response)
+    }
+}
+
+/// Returns the name in the log. `None` for S3 and the native API, which write their own lines.
+fn operation(path: &str) -> Option<&'static str> {
+    match path {
+        web::SESSION | web::PROVIDER => Some("console.SignIn"),
+        web::LINK => Some("console.CreateLink"),
+        _ if path.starts_with(web::SESSION) => Some("console.Request"),
+        _ if path.starts_with(ADMIN_PREFIX) || path.starts_with(COORD_ADMIN_PREFIX) => {
+            Some("admin.Request")
+        }
+        _ => None,
+    }
+}
+
+/// Returns whether it is an allowed read, of the kind that an open console repeats all the time.
+fn is_routine(method: &Method, path: &str, status: StatusCode) -> bool {
+    let is_for_root =
+        |it: &Route| it.path == path && it.method == *method && it.needs == AdminRight::Root;
+    method.is_safe()
+        && !matches!(status, StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN)
+        && !endpoints::ALL.iter().copied().any(is_for_root)
+}

@@ -39,6 +39,7 @@ pub mod restore_plan;
 pub mod routes;
 pub mod rpc;
 pub mod servers;
+pub mod shares;
 pub mod sign_on;
 pub mod summary;
 pub mod trace;

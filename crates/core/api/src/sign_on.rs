@@ -79,6 +79,8 @@ pub fn sign_in_signature(id: &str, secret: &[u8], time_s: u64) -> String {
 pub trait SignOn: Send + Sync + 'static {
     /// Returns the secret of a valid key of a user, or with `token` of valid temporary credentials.
     fn secret_of(&self, id: &str, token: Option<&str>) -> Option<Vec<u8>>;
+    /// Returns the account of a valid key, or with `token` of valid temporary credentials.
+    fn account_of(&self, id: &str, token: Option<&str>) -> Option<String>;
     /// Returns the revision at which the sessions of an access key have last ended, or 0.
     fn sessions_since(&self, id: &str) -> u64;
     /// Returns a text that changes when the user of a key is revoked. `None` for other keys.

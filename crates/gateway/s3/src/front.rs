@@ -31,6 +31,7 @@ use std::sync::Arc;
 
 use ::objects::KeyCheck;
 use api::routes::OperationName;
+use api::shares::Shares;
 use api::{Clock, request_id};
 use axum::Router;
 use axum::body::Body;
@@ -39,7 +40,6 @@ use axum::http::{HeaderValue, Method, StatusCode, header};
 use axum::response::Response;
 use bootstrap::audit::{Audit, Unwritable, reserve, to_its_end};
 use parking_lot::Mutex;
-use tokio::sync::Semaphore;
 
 use crate::cluster::Cluster;
 use crate::iam::oidc::Providers;
@@ -111,14 +111,15 @@ impl From<Unwritable> for S3Error {
 const ATTEMPTS: usize = 20;
 
 /// The most requests that wait for changes. Each reads its feed five times a second.
-const MAX_WATCHERS: usize = 256;
+/// One account gets at most half of them.
+const MAX_WATCHERS: usize = 512;
 
 /// A listener with the state that its requests share.
 struct Listener {
     front: Front,
     documents: DocumentBudget,
     /// Places for requests that wait for changes.
-    watchers: Arc<Semaphore>,
+    watchers: Shares,
     /// Held by a request that is repeated, so that those of one gateway do not compete again.
     turn: tokio::sync::Mutex<()>,
 }
@@ -130,7 +131,7 @@ pub fn router(front: Front) -> Router {
         .with_state(Arc::new(Listener {
             front,
             documents: DocumentBudget::default(),
-            watchers: Arc::new(Semaphore::new(MAX_WATCHERS)),
+            watchers: Shares::new(MAX_WATCHERS),
             turn: tokio::sync::Mutex::default(),
         }))
 }

@@ -12,6 +12,7 @@ use std::sync::Arc;
 use api::caller::{SignedIn, WithAdminToken};
 use api::reads::Credential;
 use api::routes::OperationName;
+use api::shares::Shares;
 use api::sign_on::{REVOCATION_MARK, SignOn};
 use api::{Clock, ErrorCode};
 use axum::body::Body;
@@ -25,7 +26,7 @@ use domain::sigv4::{AccessKey, Unsigned};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::json;
-use tokio::sync::{Semaphore, watch};
+use tokio::sync::watch;
 
 use crate::files;
 use crate::session::Subject;
@@ -92,7 +93,7 @@ pub fn in_front_of(router: Router, console: Console) -> Router {
     let server = Server {
         guesses: guesses::Guesses::default(),
         console,
-        archives: Arc::new(Semaphore::new(archive::MAX_AT_ONCE)),
+        archives: Shares::new(archive::MAX_AT_ONCE),
     };
     router.layer(from_fn_with_state(Arc::new(server), handle))
 }
@@ -101,7 +102,7 @@ struct Server {
     guesses: guesses::Guesses,
     console: Console,
     /// Places for the ZIP files that are being sent.
-    archives: Arc<Semaphore>,
+    archives: Shares,
 }
 
 async fn handle(State(server): State<Arc<Server>>, mut request: Request, next: Next) -> Response {

@@ -5,6 +5,7 @@ mod rights;
 
 use std::sync::{Arc, OnceLock};
 
+use api::shares::Permit;
 use api::sign_on::REVOCATION_MARK;
 use axum::body::{Body, BodyDataStream};
 use axum::http::HeaderMap;
@@ -15,7 +16,6 @@ use domain::record::ObjectName;
 use domain::{BucketName, ObjectKey};
 use parking_lot::Mutex;
 use percent_encoding::percent_encode;
-use tokio::sync::OwnedSemaphorePermit;
 
 pub(super) use self::rights::Described;
 use super::audit::Seen;
@@ -325,9 +325,10 @@ impl<'a> RequestContext<'a> {
     }
 
     /// Returns a place among the requests that wait for changes.
-    pub fn watcher(&self) -> Result<OwnedSemaphorePermit> {
-        let place = self.listener.watchers.clone().try_acquire_owned();
-        place.map_err(|_| S3Error::new(Code::SlowDown, "Too many clients wait for changes."))
+    pub fn watcher(&self) -> Result<Permit> {
+        let account = self.caller.account().unwrap_or_default();
+        let place = self.listener.watchers.try_take(account);
+        place.ok_or_else(|| S3Error::new(Code::SlowDown, "Too many clients wait for changes."))
     }
 
     /// Returns the number in a parameter.

@@ -131,6 +131,11 @@ impl SignOn for ConsoleSignOn {
         Some(found.ok()?.secret)
     }
 
+    fn account_of(&self, id: &str, token: Option<&str>) -> Option<String> {
+        let found = credentials::identify(&*self.store, id, token, self.providers.clock.wall_ms());
+        found.ok()?.caller.account().map(String::from)
+    }
+
     fn sessions_since(&self, id: &str) -> u64 {
         self.store.directory().key_since(id)
     }

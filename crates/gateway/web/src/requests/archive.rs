@@ -20,9 +20,10 @@ use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, percent_e
 use zip::write::{SimpleFileOptions, StreamWriter, ZipWriter};
 
 use super::{Refusal, Server};
+use crate::session::Subject;
 
-/// The most archives that a gateway sends at the same time.
-pub(super) const MAX_AT_ONCE: usize = 8;
+/// The most archives that a gateway sends at the same time. One account gets at most half.
+pub(super) const MAX_AT_ONCE: usize = 16;
 
 /// The most objects in an archive, and the most bytes of their names. Its index is in memory.
 const MAX_OBJECTS: usize = 100_000;
@@ -74,9 +75,9 @@ pub(super) async fn respond(
         .headers
         .insert(header::AUTHORIZATION, session.map_err(|_| wrong())?);
     parts.method = Method::GET;
-    server.subject(&parts.headers).await?.ok_or_else(wrong)?;
-    let place = server.archives.clone().try_acquire_owned();
-    let place = place.map_err(|_| Refusal::new(ErrorCode::Busy, "too many ZIP files at once"))?;
+    let subject = server.subject(&parts.headers).await?.ok_or_else(wrong)?;
+    let place = server.archives.try_take(&share_of(&server, &subject));
+    let place = place.ok_or_else(|| Refusal::new(ErrorCode::Busy, "too many ZIP files at once"))?;
 
     let bucket =
         domain::BucketName::parse(field("bucket").ok_or_else(wrong)?).map_err(|_| wrong())?;
@@ -124,6 +125,18 @@ pub(super) async fn respond(
         (header::CONTENT_DISPOSITION, disposition),
     ];
     Ok((headers, Body::from_stream(pieces)).into_response())
+}
+
+/// Returns the account whose share a download uses. Administrators have a share of their own.
+fn share_of(server: &Server, subject: &Subject) -> String {
+    let (id, token) = match subject {
+        Subject::Admin | Subject::Root => return String::new(),
+        Subject::Key(id) => (id, None),
+        Subject::Temporary { id, token } => (id, Some(token.as_str())),
+    };
+    let sign_on = server.console.sign_on.as_ref();
+    let account = sign_on.and_then(|it| it.account_of(id, token));
+    account.unwrap_or_else(|| id.clone())
 }
 
 /// A folder of a bucket, with the session that reads it.

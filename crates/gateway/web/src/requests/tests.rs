@@ -243,3 +243,19 @@ async fn paths_belong_to_the_console_or_to_others() {
     let (response, _) = send_request(&console, "PUT /ui/index.html", &[], "an object").await;
     assert_eq!(response.status(), StatusCode::METHOD_NOT_ALLOWED);
 }
+
+#[tokio::test]
+async fn paused_zip_downloads_leave_room_for_others() {
+    let console = console();
+    let mut paused = Vec::new();
+    for (credentials, share) in [(ALICE, 8), (ADMIN, 4)] {
+        let session = sign_in(&console, credentials).await.replace("Bearer ", "");
+        for nth in 0..=share {
+            let form = Body::from(format!("session={session}&bucket=docs&name=a"));
+            let request = Request::builder().method("POST").uri(ZIP).body(form);
+            let response = console.clone().oneshot(request.unwrap()).await.unwrap();
+            assert_eq!(response.status().is_success(), nth < share);
+            paused.push(response);
+        }
+    }
+}

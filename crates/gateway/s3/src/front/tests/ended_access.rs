@@ -242,3 +242,25 @@ fn costly_policies_are_refused_and_ordinary_ones_are_not() {
         }
     });
 }
+
+#[test]
+fn the_listeners_of_one_account_leave_room_for_others() {
+    on_one_thread(async {
+        let mut run = Run::simulated().await;
+        let mut open = Vec::new();
+        for (account, share) in [("alice", 256), ("bob", 128)] {
+            run.line(&format!("{account} PUT /{account} -> 200")).await;
+            let head = format!("{account} GET /{account}?events=s3:ObjectCreated:*");
+            for nth in 0..=share {
+                let request = run.request(&head, "");
+                let response = run.router.clone().oneshot(request).await.unwrap();
+                assert_eq!(
+                    response.status().is_success(),
+                    nth < share,
+                    "{account} {nth}"
+                );
+                open.push(response);
+            }
+        }
+    });
+}

@@ -1,0 +1,75 @@
+//! Shares a number of places among callers, so that one cannot take them all.
+//!
+//! A caller gets a place while it has fewer than are free. Of 16 places, the first caller can take
+//! 8, the next 4, and so on. Several callers together can still take all of them.
+//!
+//! Source: Choudhury & Hahne, "Dynamic Queue Length Thresholds for Shared-Memory Packet Switches",
+//! 1998.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+
+/// The places, and how many of them each caller has.
+#[derive(Clone)]
+pub struct Shares {
+    total: usize,
+    taken: Arc<Mutex<BTreeMap<String, usize>>>,
+}
+
+/// Holds a place until it is dropped.
+pub struct Permit {
+    shares: Shares,
+    caller: String,
+}
+
+impl Shares {
+    /// Creates `total` free places.
+    pub fn new(total: usize) -> Self {
+        Self {
+            total,
+            taken: Arc::default(),
+        }
+    }
+
+    /// Takes a place, unless the caller has its share already.
+    pub fn try_take(&self, caller: &str) -> Option<Permit> {
+        let mut taken = self.taken.lock();
+        let own = taken.get(caller).copied().unwrap_or(0);
+        if own >= self.total - taken.values().sum::<usize>() {
+            return None;
+        }
+        taken.insert(caller.into(), own + 1);
+        Some(Permit {
+            shares: self.clone(),
+            caller: caller.into(),
+        })
+    }
+}
+
+impl Drop for Permit {
+    fn drop(&mut self) {
+        let mut taken = self.shares.taken.lock();
+        if let Some(own) = taken.get_mut(&self.caller) {
+            *own -= 1;
+        }
+        taken.retain(|_, count| *count > 0);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_caller_leaves_half_of_the_free_places() {
+        let shares = Shares::new(8);
+        let take_all =
+            |caller: &str| Vec::from_iter((0..9).filter_map(|_| shares.try_take(caller)));
+        let held = ["a", "b", "c", "d", "e"].map(take_all);
+        assert_eq!(held.each_ref().map(Vec::len), [4, 2, 1, 1, 0]);
+        drop(held);
+        assert!(shares.taken.lock().is_empty());
+    }
+}

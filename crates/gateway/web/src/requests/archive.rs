@@ -164,7 +164,7 @@ impl Source {
     async fn keys(&self, names: &[&str]) -> Result<Vec<Vec<u8>>, Refusal> {
         let mut keys = Vec::new();
         let mut bytes = 0;
-        for name in names {
+        for name in outermost(names) {
             let start = format!("{}{name}", self.prefix).into_bytes();
             let mut after = Vec::new();
             loop {
@@ -328,6 +328,17 @@ impl Archive {
     }
 }
 
+/// Returns the names without repeats, and without those inside of a folder that is named too.
+fn outermost<'a>(names: &[&'a str]) -> Vec<&'a str> {
+    let mut names = names.to_vec();
+    names.sort_unstable();
+    names.dedup_by(|name, kept| {
+        let is_folder = kept.is_empty() || kept.ends_with('/');
+        name == kept || is_folder && name.starts_with(*kept)
+    });
+    names
+}
+
 /// Returns the options of a file. Most objects are compressed already.
 fn options(modified: Option<&str>) -> SimpleFileOptions {
     let time = || {
@@ -382,6 +393,13 @@ fn encode(bytes: &[u8]) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn no_folder_is_listed_twice() {
+        assert_eq!(outermost(&["a/", "b", "a/", "b"]), ["a/", "b"]);
+        assert_eq!(outermost(&["a/b/", "ab", "a/", "a"]), ["a", "a/", "ab"]);
+        assert_eq!(outermost(&["a/", ""]), [""]);
+    }
 
     #[test]
     fn no_name_leaves_the_directory() {

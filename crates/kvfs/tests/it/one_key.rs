@@ -120,6 +120,21 @@ async fn commands_on_a_server_outlive_a_remote_rotation_of_the_url_key() -> Resu
 }
 
 #[tokio::test]
+async fn an_operator_sees_only_the_host_of_a_webhook() -> Result<()> {
+    let servers = Servers::started(1, 1).await?;
+    let root = Laptop::root(&servers[0]);
+    let key = root.json("user add ops --policy KvfsOperator");
+    let operator = Laptop::new(&servers[0], &key);
+    let host = format!("http://{}", servers[0].address);
+    for rest in ["/hooks/hidden", "?token=hidden"] {
+        root.says(&format!("target add chat {host}{rest}"), 0, "");
+        root.says("target list", 0, rest);
+        assert!(!operator.says("target list", 0, &host).contains("hidden"));
+    }
+    Ok(())
+}
+
+#[tokio::test]
 async fn each_key_has_only_its_own_right() -> Result<()> {
     let servers = Servers::started(1, 1).await?;
     let server = &servers[0];

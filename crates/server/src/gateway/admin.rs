@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use api::admin::ClusterStatus;
+use api::caller::AdminRight;
 use api::endpoints::responses::{Failure, Rights};
 use api::endpoints::{ACCOUNTS, PUT_TARGET, REMOVE_ACCOUNT, REMOVE_TARGET, TARGETS};
 use api::endpoints::{CHANGE_NAMED_KEYS, ISSUERS, NAMED_KEYS, PUT_ISSUER, REMOVE_ISSUER, RIGHTS};
@@ -24,6 +25,7 @@ use bootstrap::Secret;
 use objects::encryption::{Keyring, NamedKey};
 use objects::{ObjectError, Objects};
 use s3::cluster::Cluster;
+use s3::front::AdminCaller;
 use s3::iam::oidc::Providers;
 use s3::iam::{accounts, issuers, targets};
 use s3::wire::query;
@@ -139,8 +141,23 @@ async fn remove_issuer(State(service): State<Service>, RawQuery(query): RawQuery
     }
 }
 
-async fn list_targets(State(service): State<Service>) -> Response {
-    show(targets::list(&*service.store).await)
+async fn list_targets(State(service): State<Service>, request: Request) -> Response {
+    // A request without a caller has the admin token.
+    let who = request.extensions().get::<AdminCaller>();
+    let is_root = who.is_none_or(|it| it.right == AdminRight::Root);
+    let mut all = targets::list(&*service.store).await;
+    if !is_root {
+        for target in all.iter_mut().flatten() {
+            target.url = origin(&target.url);
+        }
+    }
+    show(all)
+}
+
+/// Returns a URL without its path and query, in which many webhooks have their secret.
+fn origin(url: &str) -> String {
+    let parts: Vec<_> = url.split(['/', '?', '#']).take(3).collect();
+    parts.join("/")
 }
 
 async fn put_target(State(service): State<Service>, body: Bytes) -> Response {

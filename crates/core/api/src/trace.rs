@@ -85,6 +85,18 @@ pub struct TracedRequest {
     pub denial: Option<Denial>,
 }
 
+impl TracedRequest {
+    /// Returns the name of the caller. Outside of the account `admin`, a user is `ACCOUNT/NAME`.
+    pub fn caller(&self) -> String {
+        let plain = ["", domain::usage::NATIVE_OWNER, self.user.as_str()];
+        if plain.contains(&self.account.as_str()) {
+            self.user.clone()
+        } else {
+            format!("{}/{}", self.account, self.user)
+        }
+    }
+}
+
 /// A right that a request has lacked.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]

@@ -89,7 +89,7 @@ async function explain(id) {
       title: `${request.operation} got ${request.status} ${request.error ?? ''}`,
       body: html`${text.split('\n').map(line => html`<p>${prose(line)}</p>`)}${step(fix)}${facts([
         ['Object', request.bucket && named(objectOf(request))],
-        ['User', named(request.user || 'no valid key')],
+        ['User', named(callerOf(request) || 'no valid key')],
         ['Statement', request.denial?.statement && html`<code>${named(request.denial.statement)}</code>`],
         ['Time', exactly(request.time_ms)],
         ['Client', request.client],
@@ -105,11 +105,14 @@ async function explain(id) {
 /** @param {Admin.TracedRequest} request */
 const objectOf = ({ bucket, key }) => (key ? `${bucket}/${key}` : bucket);
 
+/** @param {Admin.TracedRequest} request */
+const callerOf = ({ account, user }) => (['', 'admin', user].includes(account) ? user : `${account}/${user}`);
+
 /** @param {Admin.TracedRequest} it */
 const cells = it => html`<td class="soft wide">${clockTime(it.time_ms)}</td>
-  <td class=${it.status >= 400 ? 'risk' : ''}>${it.status}</td><td class="wide">${named(it.user || '–')}</td>
+  <td class=${it.status >= 400 ? 'risk' : ''}>${it.status}</td><td class="wide">${named(callerOf(it) || '–')}</td>
   <td class="wide">${it.operation}</td>
-  <td title=${visible(objectOf(it))}><span class="phone soft">${it.operation} ${named(it.user)}</span>
+  <td title=${visible(objectOf(it))}><span class="phone soft">${it.operation} ${named(callerOf(it))}</span>
     ${named(objectOf(it))} <span class="soft">${named(it.reason ?? it.error ?? '')}</span></td>
   <td class="soft number wide">${it.duration_ms.toFixed(it.duration_ms < 10 ? 1 : 0)} ms</td>
   <td class="act">${when(it.status >= 400, () => quiet('Why?', () => explain(it.id), `Why? ${it.operation} ${visible(objectOf(it))}`))}</td>`;

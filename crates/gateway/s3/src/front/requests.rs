@@ -139,7 +139,8 @@ pub fn keep_newest(trace: &mut Trace, query: &TraceQuery) {
 
 fn matches(it: &TracedRequest, query: &TraceQuery, now_ms: u64) -> bool {
     let role = it.user.split('/').next().unwrap_or_default();
-    let is_named = |name: &str| [&*it.user, role, &it.access_key].contains(&name);
+    let is_named =
+        |name: &str| [&*it.user, role, &it.access_key].contains(&name) || it.caller() == name;
     let age_ms = now_ms.saturating_sub(it.time_ms);
     query.since_seconds.is_none_or(|most| age_ms / 1000 < most)
         && query.bucket.as_ref().is_none_or(|name| *name == it.bucket)

@@ -28,7 +28,8 @@ pub async fn explain(
             let rights = present_rights(store, &request, denial)
                 .await
                 .unwrap_or_default();
-            (of_denial(&request, denial) + &rights, fix(&request, denial))
+            let step = fix(&request, denial, who.caller.account().unwrap_or_default());
+            (of_denial(&request, denial) + &rights, step)
         }
         None => of_error(store, &request),
     };
@@ -49,9 +50,9 @@ fn hide_policies(who: &AdminCaller, request: &mut TracedRequest) {
 
 fn of_denial(request: &TracedRequest, denial: &Denial) -> String {
     let who = if request.user.is_empty() {
-        "The public"
+        "The public".to_string()
     } else {
-        &request.user
+        request.caller()
     };
     let reason = request.reason.as_deref().unwrap_or_default();
     let text = format!(
@@ -77,14 +78,15 @@ async fn present_rights(
     let name = BucketName::parse(bucket(denial)).ok()?;
     let bucket = store.bucket(&name).await.ok()?;
     let rights = Subject::new(name.as_str(), &bucket).holder(&user).text;
-    let who = &request.user;
+    let who = request.caller();
     Some(match &*rights {
         "" => format!(" At present, {who} has no right in {name}."),
         _ => format!(" At present, {who} has these rights in {name}: {rights}."),
     })
 }
 
-fn fix(request: &TracedRequest, denial: &Denial) -> Option<Step> {
+/// Returns the advice for a reader whose commands act in `own_account`.
+fn fix(request: &TracedRequest, denial: &Denial, own_account: &str) -> Option<Step> {
     let action = denial.action.as_str();
     let bucket = bucket(denial);
     let flags = [("--read", READER_ACTIONS), ("--write", WRITER_ACTIONS)];
@@ -103,6 +105,11 @@ fn fix(request: &TracedRequest, denial: &Denial) -> Option<Step> {
         ("session", ..) => {
             Step::by_hand(format!("use credentials whose own policy allows {action}"))
         }
+        // The command would give the right to a user of the same name in the reader's account.
+        ("member", ..) if request.account != own_account => Step::by_hand(format!(
+            "with a key of the account {}, give its {} a policy that allows {action} on {}",
+            request.account, request.user, denial.resource
+        )),
         ("member", Some(flag), Some(user)) => Step::run(
             "to allow it in the whole bucket, run",
             format!("kvfs user add {user} {flag} {bucket}"),
@@ -198,4 +205,34 @@ fn place(denial: &Denial) -> &str {
 
 fn bucket(denial: &Denial) -> &str {
     place(denial).split('/').next().unwrap_or_default()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_fix_never_names_a_namesake_in_another_account() {
+        for (account, action, name) in [
+            ("admin", "s3:GetObject", "app"),
+            ("shop", "s3:GetObject", "shop/app"),
+            ("lab", "s3:PutObject", "lab/app"),
+        ] {
+            let request = TracedRequest {
+                user: "app".into(),
+                account: account.into(),
+                ..TracedRequest::default()
+            };
+            let denial = Denial {
+                kind: "member".into(),
+                principal: Some("user/app".into()),
+                action: action.into(),
+                resource: "arn:aws:s3:::docs/a".into(),
+                ..Denial::default()
+            };
+            assert!(of_denial(&request, &denial).starts_with(name));
+            let step = fix(&request, &denial, "admin").unwrap();
+            assert_eq!(step.command.is_some(), account == "admin");
+        }
+    }
 }

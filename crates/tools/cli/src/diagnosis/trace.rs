@@ -154,7 +154,8 @@ fn line(out: &mut dyn Write, it: &TracedRequest) -> io::Result<()> {
     let time = zone.to_datetime(time);
     let is_today = time.date() == zone.to_datetime(jiff::Timestamp::now()).date();
     let time = time.strftime(if is_today { "%T" } else { "%F %T" });
-    let who = [&*it.user, &it.access_key]
+    let caller = it.caller();
+    let who = [&*caller, &it.access_key]
         .into_iter()
         .find(|it| !it.is_empty())
         .unwrap_or("-");

@@ -115,4 +115,4 @@ const cells = it => html`<td class="soft wide">${clockTime(it.time_ms)}</td>
   <td title=${visible(objectOf(it))}><span class="phone soft">${it.operation} ${named(callerOf(it))}</span>
     ${named(objectOf(it))} <span class="soft">${named(it.reason ?? it.error ?? '')}</span></td>
   <td class="soft number wide">${it.duration_ms.toFixed(it.duration_ms < 10 ? 1 : 0)} ms</td>
-  <td class="act">${when(it.status >= 400, () => quiet('Why?', () => explain(it.id), `Why? ${it.operation} ${visible(objectOf(it))}`))}</td>`;
+  <td class="act">${when(it.status >= 400 || Boolean(it.error), () => quiet('Why?', () => explain(it.id), `Why? ${it.operation} ${visible(objectOf(it))}`))}</td>`;

@@ -72,7 +72,7 @@ pub struct Action {
     /// The version that the request names, or else the one that it has read or written.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub version: Option<String>,
-    /// The keys that a batch has tried to delete, without those that the caller may not.
+    /// The keys that a batch has tried to delete, and then the first ones that were denied.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub keys: Vec<NamedKey>,
     /// The source of a copy: `bucket/key`.

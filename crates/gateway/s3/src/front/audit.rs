@@ -13,7 +13,7 @@ use super::Front;
 use super::signer::{Signer, SignerSlot};
 use crate::access::Caller;
 use crate::wire::address::{Address, parse_source};
-use crate::wire::error::Code;
+use crate::wire::error::{Code, S3Error};
 use crate::wire::operation::Operation;
 use crate::wire::query;
 
@@ -43,6 +43,8 @@ pub(super) struct Seen {
     pub source: Mutex<Option<ObjectName>>,
     /// The keys of DeleteObjects.
     pub keys: Mutex<Vec<NamedKey>>,
+    /// The error of the first of these that was denied. The response still has the status 200.
+    pub denied_key: Mutex<Option<S3Error>>,
     /// The right that it has lacked.
     pub lack: Mutex<Option<Lack>>,
     /// The text for its event, if it creates a bucket or changes an identity.

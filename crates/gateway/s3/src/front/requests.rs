@@ -41,7 +41,7 @@ impl Requests {
     /// Adds a request.
     pub fn add(&self, request: TracedRequest) {
         let nth = match request.status {
-            ..400 => 0,
+            ..400 if request.error.is_none() => 0,
             404 => 1,
             _ => 2,
         };
@@ -141,6 +141,8 @@ fn matches(it: &TracedRequest, query: &TraceQuery, now_ms: u64) -> bool {
     let role = it.user.split('/').next().unwrap_or_default();
     let is_named =
         |name: &str| [&*it.user, role, &it.access_key].contains(&name) || it.caller() == name;
+    // A batch delete has the status 200, even if it is denied.
+    let is_denied = it.error.as_deref() == Some("AccessDenied");
     let age_ms = now_ms.saturating_sub(it.time_ms);
     query.since_seconds.is_none_or(|most| age_ms / 1000 < most)
         && query.bucket.as_ref().is_none_or(|name| *name == it.bucket)
@@ -149,7 +151,9 @@ fn matches(it: &TracedRequest, query: &TraceQuery, now_ms: u64) -> bool {
             .account
             .as_ref()
             .is_none_or(|name| *name == it.account)
-        && query.status.is_none_or(|status| status == it.status)
+        && query
+            .status
+            .is_none_or(|status| status == it.status || status == 403 && is_denied)
         && query
             .slower_ms
             .is_none_or(|least| it.duration_ms >= least as f64)

@@ -88,6 +88,9 @@ pub(super) fn record(
     match answer {
         Ok(response) => {
             request.status = response.status().as_u16();
+            if let Some(mut error) = seen.denied_key.lock().take() {
+                add_error(front, seen, &mut error, &mut request);
+            }
             if let Some(change) = change(parts, seen, &request) {
                 front.requests.note_change(change);
             }

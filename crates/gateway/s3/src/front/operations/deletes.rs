@@ -19,6 +19,9 @@ use crate::wire::xml::{NAMESPACE, XmlWriter};
 /// The longest list of keys, in bytes.
 const MAX_DOCUMENT: usize = 2 << 20;
 
+/// The most denied keys in a line of the audit log. Callers without any right can send them.
+const MAX_DENIED: usize = 10;
+
 const IF_SIZE: &str = "x-amz-if-match-size";
 const IF_TIME: &str = "x-amz-if-match-last-modified-time";
 
@@ -89,7 +92,18 @@ pub(in crate::front) async fn delete_many(call: &RequestContext<'_>) -> Result<R
         version: deletion.version.map(|id| id.to_string()),
         error: None,
     });
-    *call.seen.keys.lock() = named.collect();
+    let denied = wanted
+        .iter()
+        .zip(&results)
+        .filter_map(|(deletion, result)| {
+            let error = denial(result.as_ref()?)?;
+            Some(NamedKey {
+                key: deletion.key.clone(),
+                version: deletion.version.clone(),
+                error: Some(error.code.name()),
+            })
+        });
+    *call.seen.keys.lock() = named.chain(denied.take(MAX_DENIED)).collect();
     let done = call
         .store()
         .delete(&name, marker(call, &bucket)?, deletions, bucket.changed_at)
@@ -97,6 +111,9 @@ pub(in crate::front) async fn delete_many(call: &RequestContext<'_>) -> Result<R
     for (named, result) in call.seen.keys.lock().iter_mut().zip(&done) {
         named.error = result.as_ref().err().map(|error| error.code.name());
     }
+    let first = results.iter().flatten().chain(&done).find_map(denial);
+    *call.seen.denied_key.lock() = first.cloned();
+
     let mut done = done.into_iter();
     let text = XmlWriter::document("DeleteResult", NAMESPACE, |xml| {
         for (deletion, known) in wanted.iter().zip(results) {
@@ -216,6 +233,13 @@ async fn pinned(
         ObjectLookup::Nothing | ObjectLookup::Object(_) => {}
     }
     Ok(Some(deletion))
+}
+
+fn denial(result: &Result<Deleted>) -> Option<&S3Error> {
+    result
+        .as_ref()
+        .err()
+        .filter(|it| it.code == Code::AccessDenied)
 }
 
 fn write_deleted(xml: &mut XmlWriter, wanted: &documents::Deletion, deleted: Deleted) {

@@ -126,3 +126,35 @@ fn a_denial_names_the_right_only_within_the_account() {
         lines(&mut run, script).await;
     });
 }
+
+#[test]
+fn a_denial_within_a_batch_is_audited_and_traced() {
+    on_one_thread(async {
+        let (sender, mut written) = tokio::sync::mpsc::channel(1);
+        let audit = Audit {
+            lines: sender,
+            is_failing: Arc::default(),
+            is_required: true,
+        };
+        let mut run = Run::dated(Some(audit)).await;
+        run.line("alice PUT /docs -> 200").await;
+        written.try_recv().unwrap();
+
+        for (user, key, count, named) in [("bob", "a", 1, 1), ("-", "b", 30, 10)] {
+            let keys = format!("<Object><Key>{key}</Key></Object>").repeat(count);
+            let request = format!("{user} POST /docs?delete | <Delete>{keys}</Delete>");
+            run.line(&format!("{request} -> 200 AccessDenied")).await;
+            let line: serde_json::Value = written.try_recv().unwrap().parse().unwrap();
+            let expected = vec![json!({ "key": key, "error": "AccessDenied" }); named];
+            assert_eq!(line["keys"], json!(expected));
+
+            let query = api::trace::TraceQuery {
+                status: Some(403),
+                ..Default::default()
+            };
+            let mut trace = run.front.requests.trace(&query, 1, run.clock.wall_ms());
+            let denial = trace.requests.pop().unwrap().denial.unwrap();
+            assert_eq!(denial.resource, format!("arn:aws:s3:::docs/{key}"));
+        }
+    });
+}

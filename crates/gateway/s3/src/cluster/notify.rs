@@ -58,6 +58,8 @@ struct Progress {
     /// The events behind the cursor that have arrived, by their numbers, and the feed of these.
     arrived: BTreeSet<u64>,
     feed: Option<Cursor>,
+    /// How often each event behind the cursor has failed.
+    failed: BTreeMap<u64, u64>,
     pause: Duration,
     not_before: Instant,
 }
@@ -178,7 +180,9 @@ impl Notifier {
                     target,
                     webhook,
                 };
-                delivery.send_all(keys, &mut progress.arrived).await
+                delivery
+                    .send_all(keys, &mut progress.arrived, &mut progress.failed)
+                    .await
             }
             Err(why) => (
                 keys.first().map(|it| it[0].number()),
@@ -258,6 +262,7 @@ impl Progress {
         Self {
             arrived: BTreeSet::new(),
             feed: None,
+            failed: BTreeMap::new(),
             pause: LOOK_EVERY,
             not_before: now,
         }
@@ -269,6 +274,8 @@ impl Progress {
         let is_same = std::mem::replace(&mut self.feed, feed) == feed;
         self.arrived
             .retain(|number| is_same && *number > cursor.after);
+        self.failed
+            .retain(|number, _| is_same && *number > cursor.after);
     }
 
     fn plan_next(&mut self, has_more: Option<bool>) {

@@ -88,12 +88,19 @@ type Sent = (Vec<u64>, Option<(u64, Option<String>)>);
 
 impl Delivery<'_> {
     /// Sends the events of each key in order. Returns the number of the first event that has not
-    /// arrived, and why if it has failed.
+    /// arrived, and why if it has failed. `failed` counts the failures of each event.
     pub async fn send_all(
         &self,
-        keys: Vec<Vec<Event<'_>>>,
+        mut keys: Vec<Vec<Event<'_>>>,
         arrived: &mut BTreeSet<u64>,
+        failed: &mut BTreeMap<u64, u64>,
     ) -> (Option<u64>, Option<String>) {
+        // The oldest event holds the cursor, so it stays first. The others take turns, because a
+        // round ends after a few failures.
+        if let Some((_, others)) = keys.split_first_mut() {
+            others.sort_by_key(|events| failed.get(&events[0].number()).copied());
+        }
+
         let deadline = Instant::now() + ROUND;
         let failures = Mutex::new(0);
         let sends: Vec<_> = keys
@@ -106,6 +113,11 @@ impl Delivery<'_> {
             .await;
 
         arrived.extend(results.iter().flat_map(|(done, _)| done));
+        for (_, left) in &results {
+            if let Some((number, Some(_))) = left {
+                *failed.entry(*number).or_default() += 1;
+            }
+        }
         let first = results.into_iter().filter_map(|(_, left)| left).min();
         first.map_or((None, None), |(number, why)| (Some(number), why))
     }

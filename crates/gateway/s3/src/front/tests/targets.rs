@@ -71,6 +71,26 @@ fn a_late_event_never_has_the_headers_of_a_newer_object() {
     });
 }
 
+#[test]
+fn an_event_passes_many_keys_that_fail() {
+    on_one_thread(async {
+        for name in ["refuses", "fails"] {
+            let (_cluster, gateway) = start().await;
+            subscribe(&gateway, name, 1).await;
+            for nth in 0..=40 {
+                gateway
+                    .send_request(&format!("PUT /{name}-0/k{nth}"), "")
+                    .await;
+            }
+
+            let hooks = Hooks::start(&gateway);
+            hooks.request(name, 100).await;
+            let is_sent = hooks.0.lock().iter().any(|it| it.object["key"] == "k40");
+            assert!(is_sent, "{name}");
+        }
+    });
+}
+
 /// Each of the `hanging` targets has an event in each of its `buckets`.
 fn check_delay(hanging: usize, buckets: usize) {
     on_one_thread(async {
@@ -190,6 +210,8 @@ impl HttpClient for Hooks {
         });
         let response = match host {
             "healthy" => Response::builder(),
+            "refuses" => Response::builder().status(400),
+            "fails" => Response::builder().status(500),
             "busy" => Response::builder().status(429).header("retry-after", 30),
             _ => {
                 sleep(Duration::from_secs(10)).await; // waits: on a paused clock

@@ -7,7 +7,8 @@ mod single_sign_on;
 #[cfg(test)]
 mod tests;
 
-use std::sync::Arc;
+use std::collections::VecDeque;
+use std::sync::{Arc, Mutex};
 
 use api::caller::{SignedIn, WithAdminToken};
 use api::reads::Credential;
@@ -94,6 +95,7 @@ pub fn in_front_of(router: Router, console: Console) -> Router {
         guesses: guesses::Guesses::default(),
         console,
         archives: Shares::new(archive::MAX_AT_ONCE),
+        used_links: Mutex::default(),
     };
     router.layer(from_fn_with_state(Arc::new(server), handle))
 }
@@ -103,6 +105,8 @@ struct Server {
     console: Console,
     /// Places for the ZIP files that are being sent.
     archives: Shares,
+    /// The links of `kvfs ui` that have signed in here, oldest first.
+    used_links: Mutex<VecDeque<String>>,
 }
 
 async fn handle(State(server): State<Arc<Server>>, mut request: Request, next: Next) -> Response {

@@ -1,6 +1,7 @@
 //! Signs a person in, and finds the person behind a session.
 
 use std::net::{IpAddr, SocketAddr};
+use std::sync::PoisonError;
 
 use api::ErrorCode;
 use api::caller::UsedKey;
@@ -18,6 +19,9 @@ use crate::session::{self, Kind, SigningKey, Subject};
 
 /// The allowed difference between the time of a signature and the clock, as in S3.
 const MAX_SKEW_S: u64 = 15 * 60;
+
+/// The most used links that are remembered: far more than people open in their two minutes.
+const MAX_USED_LINKS: usize = 4096;
 
 /// A request to sign in.
 #[derive(Deserialize)]
@@ -127,7 +131,30 @@ impl Server {
             Kind::Session
         };
         let token = subject.issue(kind, &key, self.now_s());
+        self.use_link_once(login, &token)?;
         Ok(Json(json!({ "session": token })).into_response())
+    }
+
+    /// Refuses a link that has signed in before, because a browser keeps it in its history.
+    fn use_link_once(&self, login: Login, issued: &str) -> Result<(), Refusal> {
+        let mut used = self
+            .used_links
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
+        let Login::Link { link } = login else {
+            // Within one second, a person gets the same link again.
+            used.retain(|it| it != issued);
+            return Ok(());
+        };
+        if used.contains(&link) {
+            let why = "the link was already used: run `kvfs ui` again";
+            return Err(Refusal::new(ErrorCode::Forbidden, why));
+        }
+        if used.len() == MAX_USED_LINKS {
+            used.pop_front();
+        }
+        used.push_back(link);
+        Ok(())
     }
 
     /// Returns who has sent a request, or `None` if it has no session.

@@ -184,6 +184,10 @@ async fn links_are_exchanged_for_sessions() {
         let (response, seen) = send_request(&console, "GET /b", &headers, "").await;
         assert!(seen.contains("X-Amz-Signature"), "{seen}");
         assert_eq!(response.headers()[header::CACHE_CONTROL], "no-store");
+
+        let again = json!({ "link": link }).to_string();
+        let (response, _) = send_request(&console, "POST /v1/session", &[], &again).await;
+        assert_eq!(response.status(), StatusCode::FORBIDDEN);
     }
     let forged = r#"{"link": "kvfs-link.admin.9999999999.00"}"#;
     let (response, _) = send_request(&console, "POST /v1/session", &[], forged).await;

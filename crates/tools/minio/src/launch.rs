@@ -23,7 +23,7 @@ use crate::compatibility::{Compatibility, DEFAULT_KEY, InPlace};
 use crate::first_start::{FirstStart, SKIP};
 use crate::folders::Folders;
 use crate::variables::{ALIASES, is_on};
-use crate::volume::Volume;
+use crate::volume::{OTHER_WAY, Volume};
 use crate::webhooks::{self, Webhook};
 
 /// The names under which the binary is `minio`. The image has links with these names.
@@ -80,7 +80,8 @@ pub fn translate(words: &[String], variables: BTreeMap<String, String>) -> Resul
     let skipped = variables.skipped()?;
     variables.root_key(&disks, volume.is_some())?;
     variables.listeners(&arguments);
-    let warnings = variables.certificates(&arguments);
+    let mut warnings = variables.certificates(&arguments);
+    warnings.extend(variables.check_distributed_mode(&disks)?);
     let master_key_file = variables.master_key_file();
     let (named_key, master_key) = variables.encryption(master_key_file.as_deref())?.unzip();
     let in_place = InPlace {
@@ -192,6 +193,25 @@ impl Variables {
             self.fill("KVFS_ALLOW_SHARED_DISK", "true");
         }
         Ok(disks)
+    }
+
+    /// Refuses Bitnami's cluster for a new store. Returns a warning for an existing one.
+    fn check_distributed_mode(&mut self, disks: &Disks) -> Result<Option<String>> {
+        const MODE: &str = "MINIO_DISTRIBUTED_MODE_ENABLED";
+        if !self.take(MODE).is_some_and(|it| is_on(&it)) {
+            return Ok(None);
+        }
+        ensure!(
+            !disks.is_new,
+            "{MODE}: kvfs uses neither the servers nor the drives of MINIO_DISTRIBUTED_NODES. \
+             Remove both variables, name new volumes in KVFS_DISKS, and set KVFS_JOIN: see \
+             docs/operations/cluster.md\n{OTHER_WAY}"
+        );
+        Ok(Some(format!(
+            "{MODE} has no effect: this server keeps its objects in {}, and only KVFS_JOIN forms \
+             a cluster. Check that this directory is on a lasting volume",
+            disks.named[0].display()
+        )))
     }
 
     fn skipped(&mut self) -> Result<Vec<Skipped>> {
@@ -448,6 +468,19 @@ mod tests {
             );
             assert_eq!(found.starts_with("error"), !error.is_empty(), "{found}");
             assert!(found.contains(error), "{found}");
+        }
+    }
+
+    #[test]
+    fn the_cluster_of_bitnami_creates_no_store() {
+        for (files, mode, is_refused) in [
+            ("", "yes", true),
+            ("", "\"TRUE\"", true),
+            ("", "no", false),
+            (".kvfs/server.toml", "yes", false),
+        ] {
+            let found = translated(files, &format!("MINIO_DISTRIBUTED_MODE_ENABLED={mode}"));
+            assert_eq!(found.starts_with("error"), is_refused, "{mode}: {found}");
         }
     }
 

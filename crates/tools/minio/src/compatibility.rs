@@ -117,6 +117,9 @@ impl InPlace {
         let Some(store) = store else {
             return next.respond(request).await;
         };
+        if let Some(first) = &self.first_start {
+            first.report_writes(store);
+        }
         if METRICS.iter().any(|it| path.starts_with(it)) {
             *request.uri_mut() = Uri::from_static("/metrics");
             let metrics = store.metrics(self.has_public_metrics);

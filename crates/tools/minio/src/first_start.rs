@@ -5,7 +5,7 @@
 //! store that had buckets before the first mark is never changed.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, UNIX_EPOCH};
 
 use anyhow::{Context, Result, bail, ensure};
@@ -31,6 +31,16 @@ const BEGUN: &str = "import/begun";
 /// Its text is the time of MinIO's last write.
 const COMPLETE: &str = "import/complete";
 
+/// A store with this mark does not start after MinIO has run. Earlier stores only warn.
+const GUARDED: &str = "import/guarded";
+
+/// The variable that accepts an outdated copy. Its value is the time of MinIO's last write, so that
+/// it does not accept later runs too.
+pub(crate) const KEEP: &str = "KVFS_IMPORT_KEEP";
+
+/// Time between two looks for writes of MinIO. Each reads the times of two directories.
+const WATCH_EVERY: Duration = Duration::from_secs(2);
+
 const START_AGAIN: &str = "remove the directory .kvfs, which no client has used yet";
 
 /// Keys that are copied at the same time. Their commits share their syncs.
@@ -49,6 +59,10 @@ const MAX_NAMED: usize = 20;
 pub(crate) struct FirstStart {
     pub volume: Arc<Volume>,
     pub skipped: Vec<Skipped>,
+    /// The value of [`KEEP`].
+    pub kept: Option<String>,
+    /// Whether MinIO has written since the start, and the status does not say so yet.
+    pub has_new_write: Arc<AtomicBool>,
 }
 
 impl FirstStart {
@@ -60,14 +74,11 @@ impl FirstStart {
     ) -> Result<()> {
         let root = self.volume.root().display();
         if let Some(then) = store.mark(COMPLETE).await? {
-            if then != self.last_write() {
-                // Without `--skip`, a removed user or a public policy would come back.
-                store.warn(format!(
-                    "MinIO may have run on {root} since the import. `kvfs import --from-dir {root} \
-                     --skip users,settings s3://` copies its objects that are missing here, also \
-                     deleted ones. Remove MinIO's directories to end this warning"
-                ));
+            let now = last_write(&self.volume);
+            if then != now {
+                self.check_outdated(store, &now).await?;
             }
+            self.watch(now);
             return Ok(());
         }
         store.until_writable().await;
@@ -80,7 +91,7 @@ impl FirstStart {
             return Ok(());
         }
 
-        let last_write = self.last_write();
+        let written = last_write(&self.volume);
         let amount = self.scan(store).await?;
         let in_volume = self.volume.buckets()?;
         if let Some(gone) = present.iter().find(|it| !in_volume.contains(&it.bucket)) {
@@ -114,13 +125,15 @@ impl FirstStart {
         let buckets = reporting(store, progress, self.copy(store, &transfer, s3)).await?;
 
         ensure!(
-            last_write == self.last_write(),
+            written == last_write(&self.volume),
             "MinIO has written to {root} during the copy; stop it, and start kvfs again"
         );
         for folder in folders::find(self.volume.root()) {
             store.set_mark(&folders::mark_of(&folder.name), "").await?;
         }
-        store.set_mark(COMPLETE, &last_write).await?;
+        store.set_mark(GUARDED, "").await?;
+        store.set_mark(COMPLETE, &written).await?;
+        self.watch(written);
         tracing::info!(
             versions = amount.versions,
             directories = [&[SYSTEM.into()], &buckets[..]].concat().join(" "),
@@ -128,6 +141,64 @@ impl FirstStart {
              remove its directories in {root}"
         );
         Ok(())
+    }
+
+    /// Adds a write of MinIO to the status. The task that finds it must not keep the store.
+    pub fn report_writes(&self, store: &Store) {
+        if self.has_new_write.load(Ordering::Relaxed) {
+            self.has_new_write.store(false, Ordering::Relaxed);
+            store.warn(self.outdated_warning());
+        }
+    }
+
+    /// Fails until the user has chosen between this store and MinIO's files of the time `written`.
+    async fn check_outdated(&self, store: &Store, written: &str) -> Result<()> {
+        let root = self.volume.root().display();
+        let accepted = format!("import/kept/{written}");
+        if store.mark(GUARDED).await?.is_some() && store.mark(&accepted).await?.is_none() {
+            ensure!(
+                self.kept.as_deref() == Some(written),
+                "MinIO may have run on {root} since the import. kvfs would lack its new objects, \
+                 and allow access that it has revoked. Stop MinIO, and choose:\n  \
+                 to copy its volume again, without what was written to kvfs, move {root}/.kvfs \
+                 and any other KVFS_DATA_DIR away\n  \
+                 to serve what kvfs has, start once with {KEEP}={written}"
+            );
+            store.set_mark(&accepted, "").await?;
+        }
+        store.warn(self.outdated_warning());
+        Ok(())
+    }
+
+    fn outdated_warning(&self) -> String {
+        let root = self.volume.root().display();
+        // Without `--skip`, a removed user or a public policy would come back.
+        format!(
+            "MinIO may have run on {root} since the import. `kvfs import --from-dir {root} \
+             --skip users,settings s3://` copies its objects that are missing here, also \
+             deleted ones. Then remove {root}/{SYSTEM}, or the next start may ask for {KEEP}"
+        )
+    }
+
+    /// Starts a task that waits for a write after `known`. It ends if MinIO's files are removed.
+    fn watch(&self, known: String) {
+        let volume = self.volume.clone();
+        let has_new_write = self.has_new_write.clone();
+        let look = move || {
+            let now = last_write(&volume);
+            let format = volume.root().join(SYSTEM).join("format.json");
+            format.exists().then_some(now)
+        };
+        tokio::spawn(async move {
+            while let Ok(Some(now)) = tokio::task::spawn_blocking(look.clone()).await {
+                if now != known {
+                    tracing::warn!("MinIO's volume has changed while kvfs runs; stop MinIO");
+                    has_new_write.store(true, Ordering::Relaxed);
+                    return;
+                }
+                tokio::time::sleep(WATCH_EVERY).await;
+            }
+        });
     }
 
     async fn scan(&self, store: &Store) -> Result<Amount> {
@@ -216,16 +287,6 @@ impl FirstStart {
         }
         Ok(buckets)
     }
-
-    /// Returns a text that changes when MinIO starts or writes. It prepares each file in `tmp`.
-    fn last_write(&self) -> String {
-        let changed = |name: &str| {
-            let found = self.volume.root().join(SYSTEM).join(name).metadata().ok()?;
-            found.modified().ok()?.duration_since(UNIX_EPOCH).ok()
-        };
-        let last = changed(".").max(changed("tmp"));
-        last.unwrap_or_default().as_millis().to_string()
-    }
 }
 
 /// Fails if a copy was begun and is not complete. Call it if there is no volume to continue it.
@@ -236,6 +297,16 @@ pub(crate) async fn check_none_is_open(store: &Store) -> Result<()> {
          {START_AGAIN}"
     );
     Ok(())
+}
+
+/// Returns a text that changes when MinIO starts or writes. It prepares each file in `tmp`.
+fn last_write(volume: &Volume) -> String {
+    let changed = |name: &str| {
+        let found = volume.root().join(SYSTEM).join(name).metadata().ok()?;
+        found.modified().ok()?.duration_since(UNIX_EPOCH).ok()
+    };
+    let last = changed(".").max(changed("tmp"));
+    last.unwrap_or_default().as_millis().to_string()
 }
 
 /// Runs `work`, and says meanwhile how far it is.

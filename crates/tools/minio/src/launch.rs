@@ -20,7 +20,7 @@ use self::arguments::Arguments;
 use self::disks::Disks;
 pub use self::disks::{BITNAMI, MINIO_DISKS, ON_DISK};
 use crate::compatibility::{Compatibility, DEFAULT_KEY, InPlace};
-use crate::first_start::{FirstStart, SKIP};
+use crate::first_start::{FirstStart, KEEP, SKIP};
 use crate::folders::Folders;
 use crate::variables::{ALIASES, is_on};
 use crate::volume::{OTHER_WAY, Volume};
@@ -78,6 +78,7 @@ pub fn translate(words: &[String], variables: BTreeMap<String, String>) -> Resul
     let volume = disks.named.iter().find(|it| Volume::is_in(it));
     let volume = volume.map(|it| Volume::open(it)).transpose()?;
     let skipped = variables.skipped()?;
+    let kept = variables.take(KEEP);
     variables.root_key(&disks, volume.is_some())?;
     variables.listeners(&arguments);
     let mut warnings = variables.certificates(&arguments);
@@ -85,7 +86,12 @@ pub fn translate(words: &[String], variables: BTreeMap<String, String>) -> Resul
     let master_key_file = variables.master_key_file();
     let (named_key, master_key) = variables.encryption(master_key_file.as_deref())?.unzip();
     let in_place = InPlace {
-        first_start: volume.map(|volume| FirstStart { volume, skipped }),
+        first_start: volume.map(|volume| FirstStart {
+            volume,
+            skipped,
+            kept,
+            has_new_write: Arc::default(),
+        }),
         folders: Folders::new(disks.named.clone()),
         named_key,
         webhooks: variables.webhooks()?,

@@ -145,9 +145,21 @@ root = volume("shared")
 with InPlace(root) as server:
     server.ready()
     (root / ".minio.sys/tmp/late").touch()
+    until(lambda: server.is_live() and "MinIO may have run" in server.kvfs("status")[1])
+
+# The user chooses once for each run of MinIO.
 with InPlace(root) as server:
-    server.ready()
-    assert "MinIO may have run" in server.output()
+    choice = server.refusal().split("KVFS_IMPORT_KEEP=")[1].split()[0]
+for variables in {"KVFS_IMPORT_KEEP": choice}, {}:
+    with InPlace(root, **variables) as server:
+        check(server.ready())
+write(root / "docs/new", b"new")
+(root / ".minio.sys/tmp/later").touch()
+with InPlace(root, KVFS_IMPORT_KEEP=choice) as server:
+    assert "MinIO may have run" in server.refusal()
+(root / ".kvfs").rename("first-copy")
+with InPlace(root) as server:
+    server.ready().s3.head_object(Bucket="docs", Key="new")
 
 # A store that is in use stays as it is.
 with InPlace("used") as server:

@@ -192,6 +192,8 @@ with InPlace("volume", MINIO, ADDRESS) as real:
     assert dict(real.store.contents("versions", True)) == expected["versions"]
     real.store.s3.put_object(Bucket="plain", Key="meanwhile")
 with InPlace("volume", address=ADDRESS) as server:
+    choice = server.refusal().split("KVFS_IMPORT_KEEP=")[1].split()[0]
+with InPlace("volume", address=ADDRESS, KVFS_IMPORT_KEEP=choice) as server:
     assert status(server.ready().s3.head_object, Bucket="plain", Key="meanwhile") == 404
     until(lambda: "MinIO may have run" in server.kvfs("status")[1])
     assert server.kvfs("import", "--from-dir", "volume", "--skip", "users,settings", "s3://plain")[0] == 0

@@ -21,7 +21,7 @@ use transfer::{Amount, Options, Report, Skipped, Transfer};
 
 use crate::extras::{Extras, Source, quota};
 use crate::folders;
-use crate::volume::{OTHER_WAY, SYSTEM, Volume};
+use crate::volume::{OTHER_WAY, SYSTEM, Volume, plain_files};
 
 /// The variable with the things that are left out, as for `kvfs import --skip`.
 pub(crate) const SKIP: &str = "KVFS_IMPORT_SKIP";
@@ -123,6 +123,7 @@ impl FirstStart {
             )
         };
         let buckets = reporting(store, progress, self.copy(store, &transfer, s3)).await?;
+        let buckets = self.without_plain_files(store, buckets).await?;
 
         ensure!(
             written == last_write(&self.volume),
@@ -138,7 +139,7 @@ impl FirstStart {
             versions = amount.versions,
             directories = [&[SYSTEM.into()], &buckets[..]].concat().join(" "),
             "MinIO's volume is copied, with new version ids; when you no longer need the way back, \
-             remove its directories in {root}"
+             remove only these directories in {root}"
         );
         Ok(())
     }
@@ -212,6 +213,28 @@ impl FirstStart {
             )
         };
         reporting(store, progress, scanning).await?
+    }
+
+    /// Returns the buckets whose directories have only objects, and warns about the others.
+    async fn without_plain_files(
+        &self,
+        store: &Store,
+        buckets: Vec<String>,
+    ) -> Result<Vec<String>> {
+        let mut copied = Vec::new();
+        for bucket in buckets {
+            let directory = self.volume.root().join(&bucket);
+            let files = tokio::task::spawn_blocking(move || plain_files(directory)).await??;
+            if files.is_empty() {
+                copied.push(bucket);
+            } else {
+                store.warn(format!(
+                    "keep the directory {bucket}: it has files that are no objects of MinIO and \
+                     were not copied, such as {files:?}. `kvfs cp` uploads them"
+                ));
+            }
+        }
+        Ok(copied)
     }
 
     /// `stored` is the space of the versions that earlier starts have copied.

@@ -28,6 +28,7 @@ use md5::{Digest, Md5};
 use serde_json::Value;
 
 pub use self::scan::OTHER_WAY;
+pub(crate) use self::walk::plain_files;
 use self::walk::{Keys, META};
 use self::xl_meta::Version;
 

@@ -20,6 +20,9 @@ const SLASH: &str = "__XLDIR__";
 /// The most names of a directory in memory. Each takes about 100 bytes.
 const WINDOW: usize = 20_000;
 
+/// The most plain files that are named for a bucket.
+const MAX_PLAIN: usize = 5;
+
 /// The keys of a bucket.
 pub(crate) struct Keys {
     root: PathBuf,
@@ -29,6 +32,8 @@ pub(crate) struct Keys {
     window: usize,
     /// The open directories, the outermost first.
     levels: Vec<Level>,
+    /// The first files on the way that MinIO has not written.
+    plain: Vec<PathBuf>,
 }
 
 /// A key, or with `true` the prefix of further keys.
@@ -50,6 +55,13 @@ pub(crate) fn place(bucket: &Path, key: &str) -> PathBuf {
     }
 }
 
+/// Returns the first files below a directory that belong to no object. It blocks.
+pub(crate) fn plain_files(directory: PathBuf) -> Result<Vec<PathBuf>> {
+    let mut keys = Keys::new(directory, "", "");
+    while keys.plain.len() < MAX_PLAIN && keys.next()?.is_some() {}
+    Ok(keys.plain)
+}
+
 impl Keys {
     /// Begins a list of the keys that have `prefix` and follow `after`.
     pub fn new(bucket: PathBuf, prefix: &str, after: &str) -> Self {
@@ -59,6 +71,7 @@ impl Keys {
             after: after.into(),
             window: WINDOW,
             levels: vec![Level::new(String::new())],
+            plain: Vec::new(),
         }
     }
 
@@ -89,7 +102,7 @@ impl Keys {
         Ok(None)
     }
 
-    fn read_window(&self, level: &mut Level) -> Result<()> {
+    fn read_window(&mut self, level: &mut Level) -> Result<()> {
         let Some(last) = level.resume.take() else {
             return Ok(());
         };
@@ -103,6 +116,7 @@ impl Keys {
             if !(kind.is_dir()
                 || kind.is_symlink() && entry.path().metadata().with_context(about)?.is_dir())
             {
+                self.note_file(&entry);
                 continue;
             }
             let name = entry.file_name().into_string();
@@ -128,6 +142,17 @@ impl Keys {
         level.names = lowest.into_sorted_vec();
         level.names.reverse();
         Ok(())
+    }
+
+    fn note_file(&mut self, entry: &fs::DirEntry) {
+        let name = entry.file_name();
+        let name = name.to_string_lossy();
+        let number = name.trim_end_matches(".meta").strip_prefix("part.");
+        let is_of_minio =
+            name.starts_with(META) || number.is_some_and(|it| it.parse::<u16>().is_ok());
+        if !is_of_minio && self.plain.len() < MAX_PLAIN && !self.plain.contains(&entry.path()) {
+            self.plain.push(entry.path());
+        }
     }
 
     fn may_have_keys(&self, (name, is_prefix): &Name) -> bool {

@@ -124,6 +124,16 @@ for nth, (message, fault) in enumerate(FAULTS.items()):
 with InPlace(root, KVFS_IMPORT_SKIP="users") as server:
     assert status(server.ready().s3.head_object, Bucket="docs", Key="a") == 200
 
+# Plain files are named, and their directories are not among those to remove.
+root = volume("plain")
+(root / "backups").mkdir()
+for name in "backups/dump.sql", "docs/a/part.txt":
+    (root / name).write_text("the only copy")
+with InPlace(root) as server:
+    server.ready()
+    until(lambda: 'directories=".minio.sys empty kept"' in server.output())
+    assert "backups/dump.sql" in server.output() and "docs/a/part.txt" in server.output()
+
 # An interrupted copy is not served, and does not keep what MinIO has deleted since.
 Path("fault-0/docs").rename("docs")
 with InPlace("fault-0") as server:

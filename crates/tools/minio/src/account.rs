@@ -313,6 +313,37 @@ impl Account {
         Ok(())
     }
 
+    /// Gives all holders of a canned policy the account's own one of that name instead.
+    pub async fn replace_canned(&self, name: &str) -> Result<()> {
+        let Some(built_in) = canned_arn(name) else {
+            return Ok(());
+        };
+        let own = self.policy_arn(name).await?;
+        for kind in ["Role", "Group", "User"] {
+            let pairs = [("PolicyArn", built_in.as_str()), ("EntityFilter", kind)];
+            let holders = self
+                .0
+                .iam_list("ListEntitiesForPolicy", &pairs, &format!("Policy{kind}s"))
+                .await?;
+            let field = format!("{kind}Name");
+            for holder in fields(&holders, &field) {
+                // In MinIO, no named policy limits the root key.
+                if kind == "User" && holder == OF_ROOT {
+                    continue;
+                }
+                // In this order, a repeat after an interruption still finds the holder.
+                for (verb, arn) in [("Attach", &own), ("Detach", &built_in)] {
+                    let pairs = [
+                        (field.as_str(), holder.as_str()),
+                        ("PolicyArn", arn.as_str()),
+                    ];
+                    self.0.iam(&format!("{verb}{kind}Policy"), &pairs).await?;
+                }
+            }
+        }
+        Ok(())
+    }
+
     /// Returns the ARNs of the attached policies.
     pub async fn attached(&self, holder: Holder<'_>) -> Result<Vec<String>> {
         let action = format!("ListAttached{}Policies", holder.kind());

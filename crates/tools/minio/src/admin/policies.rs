@@ -4,10 +4,10 @@ use axum::Json;
 use axum::response::{IntoResponse, Response};
 use http::StatusCode;
 use serde::Deserialize;
-use serde_json::{Map, json};
+use serde_json::{Map, Value, json};
 
 use super::call::Call;
-use crate::account::Holder;
+use crate::account::{Holder, canned_arn};
 use crate::error::{Refusal, Result};
 use crate::policy::{self, CANNED};
 
@@ -26,9 +26,14 @@ pub(super) async fn add(call: &Call<'_>) -> Result<Response> {
             "The name of a policy cannot contain a comma.",
         ));
     }
+    let document: Value = call.json()?;
+    let is_canned = policy::is_canned(&name, &document);
     call.account
-        .put_policy(&name, &policy::translate(call.json()?))
+        .put_policy(&name, &policy::translate(document))
         .await?;
+    if !is_canned {
+        call.account.replace_canned(&name).await?;
+    }
     Ok(().into_response())
 }
 
@@ -108,11 +113,15 @@ async fn associate(call: &Call<'_>, attaches: bool) -> Result<Vec<String>> {
 
     // One unknown name changes nothing.
     let attached = account.attached(holder).await?;
-    let mut changes = Vec::new();
+    let mut changes: Vec<(String, String)> = Vec::new();
     for name in wanted.policies {
         let arn = account.policy_arn(&name).await?;
-        if attached.contains(&arn) != attaches && changes.iter().all(|(it, _)| *it != name) {
-            changes.push((name, arn));
+        // A holder can have the built-in policy beside the account's own one of that name.
+        let built_in = canned_arn(&name).filter(|_| !attaches);
+        for arn in std::iter::once(arn).chain(built_in) {
+            if attached.contains(&arn) != attaches && changes.iter().all(|(_, it)| *it != arn) {
+                changes.push((name.clone(), arn));
+            }
         }
     }
     if changes.is_empty() {
@@ -129,5 +138,6 @@ async fn associate(call: &Call<'_>, attaches: bool) -> Result<Vec<String>> {
             account.detach(holder, arn).await?;
         }
     }
+    changes.dedup_by(|a, b| a.0 == b.0);
     Ok(changes.into_iter().map(|(name, _)| name).collect())
 }

@@ -115,6 +115,16 @@ def acl_headers_publish_nothing(root):
     assert [send(f"{root.url}/acls{it}")[0] for it in ("", "/a")] == [403, 403]
 
 
+def a_name_means_one_policy(root):
+    for name in "readwrite", "readonly":
+        user = add_user(root, f"has-{name}", name)
+        assert reads(user, "b")
+        ok(root, f"PUT add-canned-policy?name={name}", policy("Allow s3:GetObject docs/a"))
+        assert reads(user) and not reads(user, "b")
+        ok(root, "POST idp/builtin/policy/detach", dict(policies=[name], user=user.key), True)
+        assert not reads(user)
+
+
 def directories_become_buckets_once(server):
     s3 = server.store.s3
     (server.directory / "later").mkdir()
@@ -132,6 +142,7 @@ with InPlace("volume") as server:
     for check in each_call_needs_its_right, keys_keep_their_limits, bad_input_changes_nothing, denials_keep_their_meaning, acl_headers_publish_nothing:
         check(root)
     directories_become_buckets_once(server)
+    a_name_means_one_policy(root)
 with InPlace("volume") as server:
     assert status(server.ready().s3.head_bucket, Bucket="later") == 404
     assert reads(with_key(server.store, "limited")) and not reads(with_key(server.store, "limited"), "b")

@@ -45,8 +45,11 @@ enum Client {
 
 impl TrustedProxies {
     /// Parses addresses and networks that are separated by commas. Returns `None` if one of them is
-    /// invalid.
+    /// invalid. The word `none` is an empty list.
     pub fn parse(list: &str) -> Option<Self> {
+        if list == "none" {
+            return Some(Self::default());
+        }
         let entries = list.split(',').map(str::trim).filter(|it| !it.is_empty());
         entries.map(Network::parse).collect::<Option<_>>().map(Self)
     }

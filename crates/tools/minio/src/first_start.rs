@@ -58,6 +58,8 @@ const MAX_NAMED: usize = 20;
 /// The import of a volume.
 pub(crate) struct FirstStart {
     pub volume: Arc<Volume>,
+    /// Whether the user has named the reverse proxies, or has said that there are none.
+    pub knows_proxies: bool,
     pub skipped: Vec<Skipped>,
     /// The value of [`KEEP`].
     pub kept: Option<String>,
@@ -74,6 +76,9 @@ impl FirstStart {
     ) -> Result<()> {
         let root = self.volume.root().display();
         if let Some(then) = store.mark(COMPLETE).await? {
+            if let Some(problem) = self.problem_with_proxies().await? {
+                store.warn(problem);
+            }
             let now = last_write(&self.volume);
             if then != now {
                 self.check_outdated(store, &now).await?;
@@ -93,6 +98,9 @@ impl FirstStart {
 
         let written = last_write(&self.volume);
         let amount = self.scan(store).await?;
+        if let Some(problem) = self.problem_with_proxies().await? {
+            bail!(problem);
+        }
         let in_volume = self.volume.buckets()?;
         if let Some(gone) = present.iter().find(|it| !in_volume.contains(&it.bucket)) {
             bail!(
@@ -259,6 +267,24 @@ impl FirstStart {
         Ok(())
     }
 
+    /// MinIO takes a client's address from `X-Forwarded-For`. Here, a policy for an inner network
+    /// would let in everybody who comes through an unknown proxy in that network.
+    async fn problem_with_proxies(&self) -> Result<Option<String>> {
+        if self.knows_proxies {
+            return Ok(None);
+        }
+        let volume = self.volume.clone();
+        let skipped = self.skipped.clone();
+        let search = move || policy_with_address(&volume, &skipped);
+        Ok(tokio::task::spawn_blocking(search).await?.map(|name| {
+            format!(
+                "MinIO's policy of {name:?} depends on aws:SourceIp. Behind a reverse proxy, all \
+                 clients have the proxy's address. Set KVFS_TRUSTED_PROXIES to the addresses of \
+                 your proxies, or to `none`"
+            )
+        }))
+    }
+
     async fn transfer(&self, store: &Store) -> Result<Transfer> {
         let key = store.own_key().await?;
         let target = Remote::new(Settings {
@@ -348,6 +374,29 @@ async fn reporting<T>(
         done = work => done,
         never = report => never,
     }
+}
+
+/// Returns a bucket or a file whose policy depends on the client's address. It passes over what it
+/// cannot read, because the copy reports that.
+fn policy_with_address(volume: &Volume, skipped: &[Skipped]) -> Option<String> {
+    let has_address = |text: &str| text.to_ascii_lowercase().contains("aws:sourceip");
+    if !skipped.contains(&Skipped::Policy) && !skipped.contains(&Skipped::Settings) {
+        for bucket in volume.buckets().unwrap_or_default() {
+            let settings = volume.settings(&bucket).unwrap_or_default();
+            let policy = settings.get("PolicyConfigJSON");
+            if policy.is_some_and(|it| has_address(&String::from_utf8_lossy(it))) {
+                return Some(bucket);
+            }
+        }
+    }
+    if skipped.contains(&Skipped::Users) {
+        return None;
+    }
+    let keys = volume.own_keys("config/iam/policies/").ok()?;
+    keys.into_iter().find(|key| {
+        let policy = volume.own_json(key).unwrap_or_default();
+        policy.is_some_and(|it| has_address(&it.to_string()))
+    })
 }
 
 /// Warns about what is left behind, and fails for any difference.

@@ -88,6 +88,7 @@ pub fn translate(words: &[String], variables: BTreeMap<String, String>) -> Resul
     let in_place = InPlace {
         first_start: volume.map(|volume| FirstStart {
             volume,
+            knows_proxies: variables.has("KVFS_TRUSTED_PROXIES"),
             skipped,
             kept,
             has_new_write: Arc::default(),

@@ -10,7 +10,7 @@ from pathlib import Path
 import msgpack
 import stores
 import xxhash
-from minio_tools import InPlace, hashes, policy, status, with_key
+from minio_tools import InPlace, hashes, policy, send, status, with_key
 from stores import KVFS, until
 
 BLOCK, TIME_S = 1 << 16, 1_600_000_000
@@ -179,6 +179,18 @@ volume("used")
 with InPlace("used") as server:
     assert server.ready().s3.get_object(Bucket="docs", Key="a")["Body"].read() == b"newer"
     until(lambda: "already had buckets" in server.kvfs("status")[1])
+
+# A policy for an inner network needs a decision about proxies.
+inner = policy("Allow s3:GetObject docs/*")
+inner["Statement"][0]["Condition"] = {"IpAddress": {"aws:SourceIp": "127.0.0.0/8"}}
+write(volume("inner-user") / IAM / "policies/inner/policy.json", json.dumps({"Policy": inner}).encode())
+inner["Statement"][0]["Principal"] = "*"
+write(volume("inner-bucket") / ".minio.sys/buckets/docs/.metadata.bin", b"\1\0\1\0" + msgpack.packb({"PolicyConfigJSON": json.dumps(inner).encode()}))
+for name, proxies in ("inner-user", "none"), ("inner-bucket", "127.0.0.1"):
+    with InPlace(name) as server:
+        assert "KVFS_TRUSTED_PROXIES" in server.refusal()
+    with InPlace(name, KVFS_TRUSTED_PROXIES=proxies) as server:
+        assert send(f"{server.ready().url}/docs/a", headers={"X-Forwarded-For": "203.0.113.9"})[0] == 403
 
 # The command does the same for a running store.
 for copied in 8, 0:

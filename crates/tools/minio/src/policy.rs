@@ -39,15 +39,35 @@ pub(crate) fn translate(policy: Value) -> Value {
     let mut policy = serde_json::from_str(&text).unwrap_or(policy);
     deny_administration(&mut policy);
 
-    let statements = match policy.get_mut("Statement") {
-        Some(Value::Array(several)) => several.iter_mut().collect(),
-        one => Vec::from_iter(one),
-    };
-    for statement in statements {
+    for statement in statements_mut(&mut policy) {
         add_actions(statement);
         add_buckets(statement);
+        widen_total_denial(statement);
     }
     policy
+}
+
+/// Translates the policy of a bucket. MinIO applies it only to anonymous requests.
+pub(crate) fn of_bucket(policy: Value) -> Value {
+    let mut policy = translate(policy);
+    let can_have_fields = |it: &Value| it.is_object() || it.is_null();
+    for statement in statements_mut(&mut policy) {
+        // The store refuses a malformed condition later.
+        if statement["Effect"] == "Deny"
+            && can_have_fields(&statement["Condition"])
+            && can_have_fields(&statement["Condition"]["StringEquals"])
+        {
+            statement["Condition"]["StringEquals"]["aws:PrincipalType"] = "Anonymous".into();
+        }
+    }
+    policy
+}
+
+fn statements_mut(policy: &mut Value) -> Vec<&mut Value> {
+    match policy.get_mut("Statement") {
+        Some(Value::Array(several)) => several.iter_mut().collect(),
+        one => Vec::from_iter(one),
+    }
 }
 
 /// Denies all of IAM if a policy denies any of MinIO's actions on identities. The rights that
@@ -94,14 +114,34 @@ fn add_buckets(statement: &mut Value) {
         || texts(&statement["Action"]).iter().any(is_on_bucket);
     for field in ["Resource", "NotResource"] {
         let mut resources = texts(&statement[field]);
-        let buckets = resources.iter().filter_map(|it| it.strip_suffix("/*"));
-        let mut buckets: Vec<_> = buckets.filter(|it| !it.contains('/')).collect();
+        let split = resources.iter().filter_map(|it| it.split_once('/'));
+        let mut buckets: Vec<_> = split.filter(|it| is_stars(it.1)).map(|it| it.0).collect();
         buckets.retain(|it| it.starts_with(ARN) && !resources.contains(it));
         if is_about_buckets && !buckets.is_empty() {
             resources.extend(buckets);
             statement[field] = json!(resources);
         }
     }
+}
+
+/// Lets a `Deny` of all actions on all buckets cover IAM. In MinIO, it stops administration too.
+fn widen_total_denial(statement: &mut Value) {
+    let mut resources = texts(&statement["Resource"]);
+    if statement["Effect"] == "Deny"
+        && statement.get("Principal").is_none()
+        && texts(&statement["Action"]).into_iter().any(is_stars)
+        && resources
+            .iter()
+            .any(|it| it.strip_prefix(ARN).is_some_and(is_stars))
+        && !resources.contains(&"*")
+    {
+        resources.push("*");
+        statement["Resource"] = json!(resources);
+    }
+}
+
+fn is_stars(pattern: &str) -> bool {
+    !pattern.is_empty() && pattern.bytes().all(|it| it == b'*')
 }
 
 /// Returns a policy in which the order of lists does not matter. MinIO shuffles them.
@@ -227,6 +267,8 @@ mod tests {
         let cases = [
             ("s3:List*",     "b/*",     "b/* b"),
             ("s3:*",         "b/* c/*", "b/* c/* b c"),
+            ("s3:*",         "b/**",    "b/** b"),
+            ("s3:List*",     "b*/***",  "b*/*** b*"),
             ("s3:*",         "b b/*",   "b b/*"),
             ("s3:*",         "b/in/*",  "b/in/*"),
             ("s3:PutObject", "b/*",     "b/*"),
@@ -291,6 +333,39 @@ mod tests {
                 None
             )
             .is_some()
+        );
+    }
+
+    #[test]
+    fn a_denial_of_everything_covers_administration() {
+        for (action, resource, covers) in [
+            ("*", "*", true),
+            ("*", "*/*", true),
+            ("*", "b/*", false),
+            ("s3:*", "*", false),
+        ] {
+            let mut denial = policy(action, resource);
+            denial["Statement"][0]["Effect"] = "Deny".into();
+            let once = translate(denial);
+            let resources = texts(&once["Statement"][0]["Resource"]);
+            assert_eq!(resources.contains(&"*"), covers, "{once}");
+            assert_eq!(translate(once.clone()), once);
+        }
+    }
+
+    #[test]
+    fn a_bucket_denies_only_anonymous_requests() {
+        let condition = |statement: Value| {
+            of_bucket(json!({"Statement": statement}))["Statement"]["Condition"].clone()
+        };
+        assert_eq!(condition(json!({"Effect": "Allow"})), Value::Null);
+        assert_eq!(
+            condition(json!({"Effect": "Deny"})),
+            json!({"StringEquals": {"aws:PrincipalType": "Anonymous"}})
+        );
+        assert_eq!(
+            condition(json!({"Effect": "Deny", "Condition": {"StringEquals": {"s3:prefix": "a"}}})),
+            json!({"StringEquals": {"s3:prefix": "a", "aws:PrincipalType": "Anonymous"}})
         );
     }
 }

@@ -139,7 +139,7 @@ impl Source {
         Ok(match (subresource.as_str(), stored) {
             ("versioning", None) => document("VersioningConfiguration", |_| {}),
             (_, None) => missing("NoSuchConfiguration"),
-            ("policy", Some(text)) => policy::translate(serde_json::from_slice(&text)?)
+            ("policy", Some(text)) => policy::of_bucket(serde_json::from_slice(&text)?)
                 .to_string()
                 .into_response(),
             ("lifecycle", Some(text)) => {

@@ -52,6 +52,9 @@ const REFUSED: [&str; 3] = [
     "x-amz-write-offset-bytes",
 ];
 
+/// With `true`, this asks to store the files of a tar archive in its place.
+const EXTRACT: &str = "x-amz-meta-snowball-auto-extract";
+
 /// Beginnings of headers whose empty value is not the same as no header.
 const NEVER_DROPPED: [&str; 3] = ["x-amz-copy-source", "x-amz-if-", "x-amz-meta-"];
 
@@ -175,6 +178,13 @@ pub(super) fn check(headers: &HeaderMap) -> Result<()> {
     if let Some(name) = names.find(|name| REFUSED.iter().any(|refused| name.starts_with(refused))) {
         let message = format!("This store does not support {name}.");
         return Err(S3Error::new(Code::NotImplemented, message).detail("Header", name));
+    }
+    if headers
+        .get(EXTRACT)
+        .is_some_and(|it| it.as_bytes().eq_ignore_ascii_case(b"true"))
+    {
+        let message = "This store does not extract archives. Upload each file.";
+        return Err(S3Error::new(Code::NotImplemented, message).detail("Header", EXTRACT));
     }
     let namespace = headers.get("x-amz-bucket-namespace");
     if namespace.is_some_and(|it| it != "global") {

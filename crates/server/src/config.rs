@@ -264,6 +264,7 @@ impl Default for GatewayConfig {
                 domain: None,
                 is_tls: false,
                 ignores_acl_headers: false,
+                allows_acl_grants: true,
                 cors: Vec::new(),
             },
             day: Duration::from_secs(24 * 3600),

@@ -72,6 +72,8 @@ pub struct Settings {
     pub cors: Vec<cors::Rule>,
     /// Whether new objects and buckets are private, whatever their headers say.
     pub ignores_acl_headers: bool,
+    /// Whether `PutBucketAcl` and `PutObjectAcl` can give rights to others than the owners.
+    pub allows_acl_grants: bool,
 }
 
 impl Settings {

@@ -183,6 +183,8 @@ const S3: &[Setting] = &[
         "Sites whose pages can use buckets without CORS rules, separated by commas; * for all"),
     setting("IGNORE_ACL_HEADERS", "", "false",
         "Whether new objects and buckets are private, even with a header such as x-amz-acl"),
+    setting("ACL_GRANTS", "", "true",
+        "Whether PutBucketAcl and PutObjectAcl can give rights to others. Existing ACLs stay"),
     setting("PUBLIC_URL", "", "",
         "URL at which clients reach the store, for `kvfs ui`, `kvfs keys env` and shared links"),
     setting("UI", "", "true", "Whether the console is served at /ui/"),

@@ -60,6 +60,7 @@ pub fn gateway(reader: &mut RoleReader, is_tls: bool) -> GatewayConfig {
             is_tls,
             cors: cors.into_iter().collect(),
             ignores_acl_headers: reader.switch("IGNORE_ACL_HEADERS"),
+            allows_acl_grants: reader.switch("ACL_GRANTS"),
         },
         day,
         audit_log: audit_log.map(PathBuf::from),

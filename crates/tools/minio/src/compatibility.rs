@@ -48,6 +48,8 @@ pub(crate) struct InPlace {
     pub named_key: Option<String>,
     pub webhooks: Vec<Webhook>,
     pub has_public_metrics: bool,
+    /// A warning for the log, if the store keeps an earlier default for ACLs.
+    pub acl_warning: Option<&'static str>,
 }
 
 impl Default for Compatibility {
@@ -184,6 +186,9 @@ impl Extension for Compatibility {
         let Some(in_place) = &self.in_place else {
             return Ok(());
         };
+        if let Some(warning) = in_place.acl_warning {
+            tracing::warn!("{warning}");
+        }
         match &in_place.first_start {
             Some(first) => first.run(store, in_place.apply_variables(store)).await,
             None => first_start::check_none_is_open(store).await,

@@ -98,6 +98,7 @@ pub fn translate(words: &[String], variables: BTreeMap<String, String>) -> Resul
         webhooks: variables.webhooks()?,
         has_public_metrics: variables.take("MINIO_PROMETHEUS_AUTH_TYPE").as_deref()
             == Some("public"),
+        acl_warning: variables.acl_grants(&disks),
     };
 
     disks.create()?;
@@ -297,6 +298,22 @@ impl Variables {
         if !self.has("MINIO_API_CORS_ALLOW_ORIGIN") {
             self.fill("KVFS_CORS_ORIGINS", "*");
         }
+    }
+
+    /// MinIO has no ACLs, so its policies do not deny them. Returns a warning for an earlier store.
+    fn acl_grants(&mut self, disks: &Disks) -> Option<&'static str> {
+        let ignores_headers = self.0.get("KVFS_IGNORE_ACL_HEADERS");
+        if self.has("KVFS_ACL_GRANTS") || !ignores_headers.is_some_and(|it| is_on(it)) {
+            return None;
+        }
+        if disks.has_new_defaults() {
+            self.set("KVFS_ACL_GRANTS", "false");
+            return None;
+        }
+        Some(
+            "unlike in MinIO, a user with s3:* can publish buckets and objects with ACLs; set \
+             KVFS_ACL_GRANTS to false to refuse that, or to true to end this warning",
+        )
     }
 
     /// Switches TLS on if there is a certificate. Returns warnings about the other files.
@@ -512,6 +529,20 @@ mod tests {
                 found.contains(has) && !found.contains(lacks),
                 "{variables}: {found}"
             );
+        }
+    }
+
+    #[test]
+    fn only_new_stores_refuse_acls() {
+        for (files, variables, refuses) in [
+            ("", "", true),
+            (".kvfs/server.toml .kvfs/minio-defaults", "", true),
+            (".kvfs/server.toml", "", false),
+            ("", "KVFS_ACL_GRANTS=true", false),
+            ("", "KVFS_IGNORE_ACL_HEADERS=false", false),
+        ] {
+            let found = translated(files, variables);
+            assert_eq!(found.contains("KVFS_ACL_GRANTS=false"), refuses, "{found}");
         }
     }
 }

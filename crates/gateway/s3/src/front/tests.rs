@@ -174,6 +174,7 @@ impl Run {
                 domain: None,
                 is_tls: false,
                 ignores_acl_headers: false,
+                allows_acl_grants: true,
             }),
             clock: clock.clone(),
             audit,

@@ -72,6 +72,7 @@ fn measure(effort: Effort) -> Result<Vec<S3FrontResult>> {
             domain: None,
             is_tls: false,
             ignores_acl_headers: false,
+            allows_acl_grants: true,
         }),
         clock: clock.clone(),
         audit: None,

@@ -20,6 +20,10 @@ pub const BITNAMI: &str = "/bitnami/minio/data";
 /// The variables in which set-ups for MinIO name its disks. The first one that is set counts.
 pub const MINIO_DISKS: [&str; 2] = ["MINIO_VOLUMES", "MINIO_DATA_DIR"];
 
+/// An empty file in [`ON_DISK`]. A store without it keeps the defaults of the first image.
+/// It is no mark in the metadata, because settings are read before that is open.
+const DEFAULTS: &str = "minio-defaults";
+
 /// The most directories that patterns can stand for.
 const MAX_DISKS: usize = 256;
 
@@ -83,6 +87,15 @@ impl Disks {
         })
     }
 
+    /// Returns whether the store was created with the present defaults.
+    pub fn has_new_defaults(&self) -> bool {
+        self.is_new
+            || self
+                .named
+                .iter()
+                .any(|it| it.join(ON_DISK).join(DEFAULTS).exists())
+    }
+
     /// Creates the directories of a new store. Later, a missing one is a disk that is not mounted.
     pub fn create(&self) -> Result<()> {
         for disk in self.disks.iter().filter(|_| self.is_new) {
@@ -94,6 +107,15 @@ impl Disks {
                     disk.display()
                 )
             })?;
+        }
+        if self.is_new {
+            let directory = self.named[0].join(ON_DISK);
+            let record = || {
+                fs::create_dir_all(&directory)?;
+                fs::File::create(directory.join(DEFAULTS))?.sync_all()?;
+                fs::File::open(&directory)?.sync_all()
+            };
+            record().with_context(|| format!("writing to {}", directory.display()))?;
         }
         Ok(())
     }

@@ -366,6 +366,12 @@ pub(in crate::front) async fn sent_acl(
         None => Acl::parse(call.document(MAX_DOCUMENT).await?, owner, &is_user)?,
     };
     refuse_public(bucket, Some(&acl))?;
+    if !call.front.settings.allows_acl_grants
+        && acl.gives_to_others(&[owner, bucket.acl.owner.as_str()])
+    {
+        let message = "ACLs give no rights here. Use a bucket policy, or set KVFS_ACL_GRANTS=true.";
+        return Err(S3Error::new(Code::NotImplemented, message));
+    }
     Ok(acl)
 }
 

@@ -112,6 +112,9 @@ def denials_keep_their_meaning(root):
 def acl_headers_publish_nothing(root):
     root.s3.create_bucket(Bucket="acls", ACL="public-read-write")
     root.s3.put_object(Bucket="acls", Key="a", ACL="public-read")
+    assert status(root.s3.put_bucket_acl, Bucket="acls", ACL="public-read-write") == 501
+    assert status(root.s3.put_object_acl, Bucket="acls", Key="a", ACL="public-read") == 501
+    root.s3.put_bucket_acl(Bucket="acls", ACL="private")
     assert [send(f"{root.url}/acls{it}")[0] for it in ("", "/a")] == [403, 403]
 
 

@@ -5,6 +5,11 @@
 #[derive(Clone, Copy, Debug)]
 pub struct OperationName(pub &'static str);
 
+/// The verified sender of a request, for the log. A handler adds it to the extensions of its
+/// response.
+#[derive(Clone, Debug)]
+pub struct CallerName(pub String);
+
 /// Objects: `/v1/o/{bucket}/{key}`.
 pub const OBJECT_PREFIX: &str = "/v1/o/";
 /// Lists: `/v1/list/{bucket}`.

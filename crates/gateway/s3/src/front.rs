@@ -30,7 +30,7 @@ mod traced;
 use std::sync::Arc;
 
 use ::objects::KeyCheck;
-use api::routes::OperationName;
+use api::routes::{CallerName, OperationName};
 use api::shares::Shares;
 use api::{Clock, request_id};
 use axum::Router;
@@ -175,6 +175,15 @@ async fn handle(listener: Arc<Listener>, request: Request) -> Response {
         Err(error) if is_for_identities => identities::refusal(&id, error),
         Err(error) => refusal(front, &parts, &id, error),
     };
+    if let Some((caller, ..)) = seen.caller.get()
+        && let Some(account) = caller.account()
+    {
+        let mut name = caller.name();
+        if name != account && account != crate::iam::ADMIN {
+            name = format!("{account}/{name}");
+        }
+        response.extensions_mut().insert(CallerName(name));
+    }
     if let Some(operation) = seen.name() {
         let name = OperationName(operation);
         response.extensions_mut().insert(name);

@@ -2,16 +2,19 @@
 //! line, and in the logs of all processes that took part in the request.
 
 use std::fmt::Display;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use api::routes::{COORD_RAFT, HEADER_LEADER, HEADER_REQUEST_ID, OperationName};
+use api::routes::{
+    ADMIN_PREFIX, COORD_RAFT, CallerName, HEADER_LEADER, HEADER_REQUEST_ID, OperationName,
+};
 use api::{Clock, Entropy, request_id};
 use axum::Router;
-use axum::extract::{Request, State};
+use axum::extract::{ConnectInfo, Request, State};
 use axum::middleware::{Next, from_fn_with_state};
 use axum::response::Response;
-use http::{HeaderMap, HeaderValue, header};
+use http::{HeaderMap, HeaderValue, Method, header};
 use http_body::Body as _;
 use tracing::{Instrument, Span};
 
@@ -64,8 +67,8 @@ pub enum Verbosity {
     ForClients,
 }
 
-/// Adds the access log to `inner`: one line per request with its method, path without query,
-/// status, bytes, milliseconds and id.
+/// Adds the access log to `inner`: one line per request with its operation, caller, address,
+/// method, path without query, status, bytes, milliseconds and id.
 ///
 /// Bytes are the announced length of the response, or 0 if it is unknown. The time ends when the
 /// body of the response starts.
@@ -109,6 +112,7 @@ pub struct Logged<'a> {
 }
 
 /// The description of a response in the log.
+#[derive(Default)]
 pub struct LoggedResponse {
     /// Its status.
     pub status: u16,
@@ -116,6 +120,14 @@ pub struct LoggedResponse {
     pub bytes: u64,
     /// The operation, if only the handler knew it.
     pub operation: Option<&'static str>,
+    /// The sender, if the handler has verified it.
+    pub caller: Option<String>,
+    /// The address of the client.
+    pub address: Option<IpAddr>,
+    /// The length that the request has announced.
+    pub bytes_in: Option<u64>,
+    /// `true` if it answers a poll of the console, or if another server logs the same request.
+    pub is_repeat: bool,
 }
 
 impl AccessLog {
@@ -133,12 +145,6 @@ impl AccessLog {
             path,
             is_routine,
         } = request;
-        let is_routine = is_routine
-            || match self.verbosity {
-                Verbosity::All => false,
-                Verbosity::NoHealthChecks => operation == "health",
-                Verbosity::ForClients => id.is_empty(),
-            };
         let begun = self.clock.monotonic();
         let busy = self.metrics.begin();
         let span = span(&id, operation);
@@ -150,17 +156,37 @@ impl AccessLog {
             status,
             bytes,
             operation: found,
+            caller,
+            address,
+            bytes_in,
+            is_repeat,
         } = outcome(&done);
         let operation = found.unwrap_or(operation);
+        let is_routine = is_routine
+            || is_repeat
+            || match self.verbosity {
+                Verbosity::All => false,
+                Verbosity::NoHealthChecks => operation == "health",
+                Verbosity::ForClients => id.is_empty(),
+            };
         span.record("status", status);
         let took = self.clock.monotonic().saturating_sub(begun);
         let counted = if operation == REFERRAL { 307 } else { status };
         self.metrics.took(operation, counted, took);
-        let (ms, id) = (took.as_secs_f64() * 1e3, &*id);
+        let ms = took.as_micros() as f64 / 1e3;
+        let id = &*id;
+        let caller = caller.as_deref();
+        let address = address.map(tracing::field::display);
         if is_routine {
-            tracing::debug!(target: "access", method, %path, status, bytes, ms, id);
+            tracing::debug!(
+                target: "access",
+                operation, caller, address, method, %path, status, bytes, bytes_in, ms, id
+            );
         } else {
-            tracing::info!(target: "access", method, %path, status, bytes, ms, id);
+            tracing::info!(
+                target: "access",
+                operation, caller, address, method, %path, status, bytes, bytes_in, ms, id
+            );
         }
         done
     }
@@ -186,6 +212,12 @@ async fn line(
         request.extensions_mut().insert(log.clone());
     }
 
+    let peer = request.extensions().get::<ConnectInfo<SocketAddr>>();
+    let address = peer.map(|it| it.0.ip().to_canonical());
+    let bytes_in = content_length(request.headers()).filter(|it| *it > 0);
+    let is_forwarded =
+        log.verbosity == Verbosity::ForClients && uri.path().starts_with(ADMIN_PREFIX);
+    let is_repeat = is_forwarded || is_poll(&request);
     let outcome = |response: &Response| {
         let operation = response
             .extensions()
@@ -196,10 +228,16 @@ async fn line(
                 .headers()
                 .get(HEADER_LEADER)
                 .is_some_and(|it| !it.is_empty());
+        let length = content_length(response.headers()).or(response.body().size_hint().exact());
+        let caller = response.extensions().get::<CallerName>();
         LoggedResponse {
             status: response.status().as_u16(),
-            bytes: response.body().size_hint().exact().unwrap_or(0),
+            bytes: length.filter(|_| method != Method::HEAD).unwrap_or(0),
             operation: is_referral.then_some(REFERRAL).or(operation),
+            caller: caller.map(|it| it.0.clone()),
+            address,
+            bytes_in,
+            is_repeat: is_repeat && response.status().is_success(),
         }
     };
     let mut response = log.measure(logged, next.run(request), outcome).await;
@@ -207,6 +245,27 @@ async fn line(
         response.headers_mut().insert(HEADER_REQUEST_ID, value);
     }
     response
+}
+
+fn content_length(headers: &HeaderMap) -> Option<u64> {
+    headers
+        .get(header::CONTENT_LENGTH)?
+        .to_str()
+        .ok()?
+        .parse()
+        .ok()
+}
+
+/// Returns whether a session of the console reads the admin API, or the feed of a bucket.
+fn is_poll(request: &Request) -> bool {
+    let token = request.headers().get(header::AUTHORIZATION);
+    let uri = request.uri();
+    let is_feed = || {
+        uri.path().rfind('/') == Some(0) && uri.query().is_some_and(|it| it.starts_with("changes="))
+    };
+    token.is_some_and(|it| it.as_bytes().starts_with(b"Bearer kvfs-session."))
+        && request.method() == Method::GET
+        && (uri.path().starts_with(ADMIN_PREFIX) || is_feed())
 }
 
 /// Creates the span of a request. It adds the id to log lines and is part of a trace.
@@ -251,6 +310,24 @@ mod tests {
             let id = reply.headers()[HEADER_REQUEST_ID].to_str().unwrap();
             assert_eq!(id == given, kept, "{given:?} gave {id:?}");
             assert!(!id.is_empty());
+        }
+    }
+
+    #[test]
+    fn only_reads_of_the_console_are_polls() {
+        for (method, uri, token, expected) in [
+            ("GET", "/v1/admin/status", "kvfs-session.x", true),
+            ("GET", "/b?changes=&after=1", "kvfs-session.x", true),
+            ("GET", "/b/key?changes=", "kvfs-session.x", false),
+            ("POST", "/v1/admin/keys", "kvfs-session.x", false),
+            ("GET", "/v1/admin/status", "token", false),
+        ] {
+            let request = http::Request::builder()
+                .method(method)
+                .uri(uri)
+                .header(header::AUTHORIZATION, format!("Bearer {token}"));
+            let request = request.body(Body::empty()).unwrap();
+            assert_eq!(is_poll(&request), expected, "{method} {uri}");
         }
     }
 }

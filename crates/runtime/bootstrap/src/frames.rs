@@ -119,7 +119,7 @@ pub fn accept_calls<F: Future<Output = CallResult> + Send>(
             let describe = |body: &CallResult| LoggedResponse {
                 status: if body.is_some() { 200 } else { 421 },
                 bytes: body.as_ref().map_or(0, |it| it.len() as u64),
-                operation: None,
+                ..LoggedResponse::default()
             };
             log.measure(request, work, describe).await
         };

@@ -172,6 +172,6 @@ fn describe(result: &Result<(Outcome, Bytes), ChunkError>) -> LoggedResponse {
     LoggedResponse {
         status,
         bytes,
-        operation: None,
+        ..LoggedResponse::default()
     }
 }

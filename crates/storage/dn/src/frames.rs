@@ -76,7 +76,7 @@ fn describe(result: &Result<Outcome, ChunkError>) -> LoggedResponse {
     LoggedResponse {
         status,
         bytes,
-        operation: None,
+        ..LoggedResponse::default()
     }
 }
 

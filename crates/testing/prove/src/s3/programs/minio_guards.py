@@ -149,6 +149,14 @@ with InPlace("volume") as server:
 with InPlace("volume") as server:
     assert status(server.ready().s3.head_bucket, Bucket="later") == 404
     assert reads(with_key(server.store, "limited")) and not reads(with_key(server.store, "limited"), "b")
+with InPlace("volume", KVFS_LOG="info") as server:
+    s3 = server.ready().s3
+    # A path that ends like /readyz is no health check.
+    for key, size in ("photo", 54_321), ("dump.gz", 3 << 20):
+        s3.put_object(Bucket="docs", Key=key, Body=bytes(size))
+        s3.get_object(Bucket="docs", Key=key)["Body"].read()
+        line = rf'operation="s3.GetObject" caller="admin" address=127.0.0.1 method="GET" path=/docs/{key} status=200 bytes={size} ms=\d+\.\d{{1,3}} '
+        stores.until(lambda line=line: re.search(line, server.output()))
 with InPlace("refused", MINIO_AUDIT_WEBHOOK_ENABLE="on") as server:
     assert "MINIO_AUDIT_WEBHOOK_ENABLE" in server.refusal()
 

@@ -5,6 +5,7 @@ services:
     build: ../..
     image: kvfs
     restart: unless-stopped
+    logging: { driver: json-file, options: { max-size: 20m, max-file: "5" } }
     ports: ["9000:9000"]
     volumes: ["data:/data"]
     environment:

@@ -5,6 +5,7 @@ name: kvfs-cluster
 x-server: &server
   build: ../..
   restart: unless-stopped
+  logging: { driver: json-file, options: { max-size: 20m, max-file: "5" } }
   environment:
     KVFS_JOIN: a:9002,b:9002,c:9002
     KVFS_CLUSTER_SECRET: ${KVFS_CLUSTER_SECRET:?at least 16 characters}

@@ -45,6 +45,9 @@ pub fn translate(words: &[String], cli: &mut Cli) -> Result<Option<Start>> {
             return Ok(None);
         }
     };
+    if cli.log.as_deref().is_none_or(str::is_empty) {
+        cli.log = launch.log_filter.map(String::from);
+    }
     if launch.is_json {
         cli.log_format = LogFormat::Json;
     }

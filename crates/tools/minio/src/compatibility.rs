@@ -48,8 +48,8 @@ pub(crate) struct InPlace {
     pub named_key: Option<String>,
     pub webhooks: Vec<Webhook>,
     pub has_public_metrics: bool,
-    /// A warning for the log, if the store keeps an earlier default for ACLs.
-    pub acl_warning: Option<&'static str>,
+    /// Warnings for the log, about earlier defaults that the store keeps.
+    pub old_defaults: Vec<&'static str>,
 }
 
 impl Default for Compatibility {
@@ -186,7 +186,7 @@ impl Extension for Compatibility {
         let Some(in_place) = &self.in_place else {
             return Ok(());
         };
-        if let Some(warning) = in_place.acl_warning {
+        for warning in &in_place.old_defaults {
             tracing::warn!("{warning}");
         }
         match &in_place.first_start {

@@ -46,6 +46,8 @@ pub struct Launch {
     pub variables: BTreeMap<String, String>,
     /// Whether the log is JSON.
     pub is_json: bool,
+    /// The log filter if the user names none.
+    pub log_filter: Option<&'static str>,
     /// A master key, as a line of the key file.
     pub master_key: Option<String>,
     /// The file that has this key, unless a variable has it.
@@ -85,6 +87,13 @@ pub fn translate(words: &[String], variables: BTreeMap<String, String>) -> Resul
     warnings.extend(variables.check_distributed_mode(&disks)?);
     let master_key_file = variables.master_key_file();
     let (named_key, master_key) = variables.encryption(master_key_file.as_deref())?.unzip();
+    let mut old_defaults = Vec::from_iter(variables.acl_grants(&disks));
+    if !disks.has_new_defaults() && !variables.has("KVFS_LOG") {
+        old_defaults.push(
+            "each request is logged, and Docker's log has no limit by default; set KVFS_LOG to \
+             info,access=warn to end that, or to info to end this warning",
+        );
+    }
     let in_place = InPlace {
         first_start: volume.map(|volume| FirstStart {
             volume,
@@ -98,13 +107,15 @@ pub fn translate(words: &[String], variables: BTreeMap<String, String>) -> Resul
         webhooks: variables.webhooks()?,
         has_public_metrics: variables.take("MINIO_PROMETHEUS_AUTH_TYPE").as_deref()
             == Some("public"),
-        acl_warning: variables.acl_grants(&disks),
+        old_defaults,
     };
 
     disks.create()?;
     Ok(Command::Server(Launch {
         variables: variables.0,
         is_json: arguments.is_json,
+        // MinIO logs no requests, so its set-ups do not limit Docker's log.
+        log_filter: disks.has_new_defaults().then_some("info,access=warn"),
         master_key,
         master_key_file,
         variables_file,

@@ -144,11 +144,13 @@ with InPlace("volume") as server:
         root.s3.put_object(Bucket="docs", Key=key)
     for check in each_call_needs_its_right, keys_keep_their_limits, bad_input_changes_nothing, denials_keep_their_meaning, acl_headers_publish_nothing:
         check(root)
+    assert " access: " not in server.output()
     directories_become_buckets_once(server)
     a_name_means_one_policy(root)
 with InPlace("volume") as server:
     assert status(server.ready().s3.head_bucket, Bucket="later") == 404
     assert reads(with_key(server.store, "limited")) and not reads(with_key(server.store, "limited"), "b")
+    assert " access: " not in server.output()
 with InPlace("volume", KVFS_LOG="info") as server:
     s3 = server.ready().s3
     # A path that ends like /readyz is no health check.

@@ -103,6 +103,17 @@ fn admin(server: &Machine, key: &Value) -> HttpAdmin {
 }
 
 #[tokio::test]
+async fn a_confirmation_needs_the_secret() -> Result<()> {
+    let servers = Servers::started(1, 1).await?;
+    let root = Laptop::root(&servers[0]);
+    for output in ["", " --output json"] {
+        let line = format!("cluster secret --confirm{output}");
+        root.says(&line, 1, "who has the secret");
+    }
+    Ok(())
+}
+
+#[tokio::test]
 async fn commands_on_a_server_outlive_a_remote_rotation_of_the_url_key() -> Result<()> {
     let servers = Servers::started(1, 1).await?;
     let server = &servers[0];

@@ -87,11 +87,16 @@ impl Cluster {
                 })
             }
             Self::Secret { confirm: true } => {
+                secret(session).context("only somebody who has the secret can confirm a copy")?;
                 let confirmed = session
                     .admin()?
                     .fetch(&endpoints::CONFIRM_SECRET)
                     .await
                     .map_err(of_other_role)?;
+                eprintln!(
+                    "note: without a copy, the loss of the data directory now loses the store. \
+                     `kvfs cluster secret` still prints it"
+                );
                 session.show(&confirmed, |out, _| {
                     writeln!(
                         out,

@@ -206,8 +206,8 @@ fn of_restores(
     }
     if dependencies.is_secret_unconfirmed {
         let step = Step::run(
-            "keep the output of `kvfs cluster secret` on another machine, and then run",
-            "kvfs cluster secret --confirm",
+            "before `kvfs cluster secret --confirm`, keep on another machine the output of",
+            "kvfs cluster secret",
         );
         warnings.push(Warning {
             next: Some(step),

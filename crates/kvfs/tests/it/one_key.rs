@@ -146,6 +146,21 @@ async fn an_operator_sees_only_the_host_of_a_webhook() -> Result<()> {
 }
 
 #[tokio::test]
+async fn ending_the_own_key_names_the_way_back() -> Result<()> {
+    let servers = Servers::started(1, 1).await?;
+    let root = Laptop::root(&servers[0]);
+    root.says(
+        "keys disable root",
+        0,
+        "`kvfs keys enable root` on a server",
+    );
+    root.says("keys list", 4, "");
+    servers[0].kvfs(&["keys", "enable", "root"]).await?;
+    root.says("keys remove root", 0, "signed in with this key");
+    Ok(())
+}
+
+#[tokio::test]
 async fn each_key_has_only_its_own_right() -> Result<()> {
     let servers = Servers::started(1, 1).await?;
     let server = &servers[0];

@@ -178,6 +178,9 @@ async fn remove(session: &mut Session<'_>, id: &str) -> Result<()> {
              buckets and permissions. `kvfs account remove {user}` prevents that"
         );
     }
+    if is_own(session, id)? {
+        warn_about_lockout("kvfs user add NAME --policy admin --policy operator");
+    }
     session.show(&json!({ "removed": id, "keys": keys }), |out, _| {
         writeln!(out, "removed {id}")
     })
@@ -197,13 +200,23 @@ async fn set_enabled(session: &mut Session<'_>, id: &str, is_enabled: bool) -> R
         session.admin()?.query(&SWITCH_ACCESS_KEY, &switch).await?;
     }
     // The key of this command may be the one that was disabled.
-    if session.admin_token()?.is_none()
-        && session.access_key().is_ok_and(|it| it.id == id)
-        && !is_enabled
-    {
+    if !is_enabled && is_own(session, id)? {
+        warn_about_lockout(&format!("kvfs keys enable {id}"));
         return session.show(&json!([]), |out, _| writeln!(out, "disabled {id}"));
     }
     key_list::show(session, false).await
+}
+
+/// Returns whether commands depend on this key.
+fn is_own(session: &Session<'_>, id: &str) -> Result<bool> {
+    Ok(session.admin_token()?.is_none() && session.access_key().is_ok_and(|it| it.id == id))
+}
+
+fn warn_about_lockout(way_back: &str) {
+    eprintln!(
+        "warning: you are signed in with this key, so further commands from here fail. To get \
+         access again, run `{way_back}` on a server, where commands use the admin token"
+    );
 }
 
 /// Prints the access key of the client file or of the profile, as settings of the AWS tools.

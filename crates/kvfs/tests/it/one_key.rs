@@ -244,6 +244,21 @@ async fn each_key_has_only_its_own_right() -> Result<()> {
 }
 
 #[tokio::test]
+async fn detach_names_the_rights_that_remain() -> Result<()> {
+    let servers = Servers::started(1, 1).await?;
+    let root = Laptop::root(&servers[0]);
+    root.says("mb docs", 0, "");
+    root.says("user add app --read docs", 0, "");
+    let detach = "user detach app --bucket docs";
+    assert!(!root.says(detach, 0, "").contains("still has"));
+    root.says("bucket access docs --read app", 0, "");
+    root.says(detach, 1, "app still has rights in docs");
+    root.says("user add all --read docs --policy readwrite", 0, "");
+    root.says("user detach all --bucket docs", 0, "all still has rights");
+    Ok(())
+}
+
+#[tokio::test]
 async fn a_denial_on_one_server_is_explained_by_another() -> Result<()> {
     let mut servers = Servers::three().await?;
     let root = Laptop::root(&servers[0]);

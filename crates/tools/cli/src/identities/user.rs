@@ -5,7 +5,9 @@ use std::io::{self, Write};
 use std::path::Path;
 
 use anyhow::{Context, Result, bail, ensure};
+use api::endpoints::SUMMARY;
 use api::keys::NewAccessKey;
+use api::summary::{HolderKind, WhichSummary};
 use clap::{Args, Subcommand};
 use s3::iam::credentials::TEMPORARY;
 use serde::Serialize;
@@ -162,7 +164,13 @@ impl User {
                 group,
                 policy,
             } => {
-                detach(&mut iam, Holder::user(&name), &bucket, &group, &policy).await?;
+                let done = detach(&mut iam, Holder::user(&name), &bucket, &group, &policy).await;
+                for place in &bucket {
+                    if let Some(rights) = remaining_rights(session, &name, place).await {
+                        eprintln!("warning: {}", OneLine(&rights));
+                    }
+                }
+                done?;
             }
             Self::Revoke { name, role } => {
                 let holder = Holder {
@@ -378,7 +386,12 @@ async fn list(session: &mut Session<'_>, iam: &Iam) -> Result<()> {
             keys: key_ids(iam, user.name).await?,
         });
     }
-    session.show(&users, |out, users| table(out, users))
+    session.show(&users, |out, users| {
+        if !users.is_empty() {
+            eprintln!("note: buckets can give more rights; see `kvfs bucket access BUCKET`");
+        }
+        table(out, users)
+    })
 }
 
 fn table(out: &mut dyn Write, users: &[Shown]) -> io::Result<()> {
@@ -461,7 +474,7 @@ async fn detach(
     let remove = |rights: &mut BucketRights| {
         for bucket in buckets {
             rights.remove(&rights::place(bucket)?).with_context(|| {
-                format!("the {user} has no permission for {bucket}; see `kvfs user list`")
+                format!("the {user} has no permission for {bucket} from `kvfs user add`")
             })?;
         }
         Ok(())
@@ -489,6 +502,35 @@ async fn detach(
         }
     }
     Ok(())
+}
+
+/// Describes what a user may still do in the bucket of `place`. Returns `None` also if the caller
+/// may not know that.
+async fn remaining_rights(session: &Session<'_>, user: &str, place: &str) -> Option<String> {
+    let place = rights::place(place).ok()?;
+    let bucket = place.split('/').next()?;
+    let which = WhichSummary {
+        bucket: bucket.into(),
+        prefix: String::new(),
+    };
+    let summary = session
+        .as_caller()
+        .ok()?
+        .query(&SUMMARY, &which)
+        .await
+        .ok()?;
+    // The public comes first, and a user is only listed if it has more rights.
+    let holder = summary.access?.into_iter().rfind(|it| match it.kind {
+        HolderKind::User => it.name.eq_ignore_ascii_case(user),
+        HolderKind::Public => !it.text.is_empty(),
+        HolderKind::Account | HolderKind::Role => false,
+    })?;
+    Some(format!(
+        "{user} still has rights in {bucket}: {}. They come from {}; see \
+         `kvfs bucket access {bucket}`",
+        holder.text,
+        holder.because.join(", ")
+    ))
 }
 
 async fn remove(iam: &mut Iam, user: Holder<'_>) -> Result<()> {

@@ -306,6 +306,20 @@ async fn a_denial_on_one_server_is_explained_by_another() -> Result<()> {
 }
 
 #[tokio::test]
+async fn a_refused_removal_keeps_the_keys() -> Result<()> {
+    let servers = Servers::started(1, 1).await?;
+    let root = Laptop::root(&servers[0]);
+    let boss = Laptop::new(&servers[0], &root.json("user add boss --policy admin"));
+    for name in ["monitor", "operator"] {
+        let key = root.json(&format!("user add {name} --policy {name}"));
+        boss.says(&format!("user remove {name}"), 4, "Only the root key");
+        Laptop::new(&servers[0], &key).says("whoami", 0, name);
+        root.says(&format!("user remove {name}"), 0, "");
+    }
+    Ok(())
+}
+
+#[tokio::test]
 async fn access_is_shown_as_requests_find_it() -> Result<()> {
     let mut servers = Servers::new(1, 1)?;
     servers.set("KVFS_BUCKETS", "pub:public");

@@ -10,6 +10,7 @@ use api::keys::NewAccessKey;
 use api::summary::{HolderKind, WhichSummary};
 use clap::{Args, Subcommand};
 use s3::iam::credentials::TEMPORARY;
+use s3::iam::operators::ONLY_ROOT;
 use serde::Serialize;
 use serde_json::json;
 
@@ -186,6 +187,16 @@ impl User {
                 .await?;
             }
             Self::Remove { name } => {
+                // Any administrator may delete an operator's keys, but not the user. This step
+                // shows that before a key is lost. The removal does not need its right.
+                let revoked = iam
+                    .call("RevokeUserSessions", &[("UserName", name.as_str())])
+                    .await;
+                if let Err(error) = revoked
+                    && error.to_string().contains(ONLY_ROOT)
+                {
+                    return Err(error);
+                }
                 if let Err(error) = remove(&mut iam, Holder::user(&name)).await {
                     return Err(undo(&mut iam, &[], error).await);
                 }

@@ -1,10 +1,14 @@
 //! Reads text as people save it: with a byte order mark, as UTF-16, or with a line end after a
 //! secret. Servers and commands use the same functions, so that they read the same value.
 
+use std::io::Read;
 use std::path::Path;
 use std::{fs, io};
 
 const BYTE_ORDER_MARK: char = '\u{feff}';
+
+/// The longest text file, far above any real settings. Parsing takes several times as much memory.
+const MAX_BYTES: u64 = 16 << 20;
 
 /// Returns a value without a byte order mark and without the white space around it.
 pub fn trimmed(value: &str) -> &str {
@@ -19,7 +23,15 @@ pub fn variable(name: &str) -> Option<String> {
 
 /// Reads a text file, without its byte order mark.
 pub fn read(path: &Path) -> io::Result<String> {
-    decode(fs::read(path)?)
+    let mut bytes = Vec::new();
+    fs::File::open(path)?
+        .take(MAX_BYTES + 1)
+        .read_to_end(&mut bytes)?;
+    if bytes.len() as u64 > MAX_BYTES {
+        let message = format!("expected a text file of at most {} MiB", MAX_BYTES >> 20);
+        return Err(io::Error::new(io::ErrorKind::InvalidData, message));
+    }
+    decode(bytes)
 }
 
 /// Does the same as [`read`], for a regular file on any disk.
@@ -69,5 +81,14 @@ mod tests {
         let error = decode(b"a\n\xfc".to_vec()).unwrap_err().to_string();
         assert_eq!(error, "line 2 is not UTF-8; save the file as UTF-8");
         assert_eq!(trimmed("\u{feff}secret\r\n"), "secret");
+    }
+
+    #[test]
+    fn long_and_endless_files_are_refused() {
+        let long = tempfile::NamedTempFile::new().unwrap();
+        long.as_file().set_len(600 << 20).unwrap();
+        for path in [long.path(), Path::new("/dev/zero")] {
+            assert!(read(path).unwrap_err().to_string().ends_with("16 MiB"));
+        }
     }
 }

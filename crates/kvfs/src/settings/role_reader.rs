@@ -1,7 +1,7 @@
 //! Reads the settings of a role by their short names, with their declared defaults.
 
 use std::fmt::Display;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::str::FromStr;
 use std::time::Duration;
 
@@ -26,7 +26,12 @@ impl RoleReader {
 
     pub fn text(&mut self, name: &str) -> String {
         let variable = self.role.variable(name);
-        self.reader.text(&variable, self.role.default(name))
+        let text = self.reader.text(&variable, self.role.default(name));
+        // An existing store can be in a directory with this name.
+        if has_tilde(name, &text) && !Path::new("~").exists() {
+            self.problem(name, &text, "a full path, because only a shell expands ~");
+        }
+        text
     }
 
     /// Reads a number. `expectation` describes valid values, for error messages.
@@ -89,4 +94,13 @@ impl RoleReader {
             tracing::warn!(name, "this setting does nothing here: {reason}");
         }
     }
+}
+
+/// Returns whether a setting names paths, and one of them begins with `~`.
+fn has_tilde(name: &str, value: &str) -> bool {
+    let endings = ["_DIR", "_FILE", "_PATH", "_LOG", "DISKS"];
+    endings.iter().any(|it| name.ends_with(it))
+        && value
+            .split(',')
+            .any(|it| Path::new(it.trim()).starts_with("~"))
 }

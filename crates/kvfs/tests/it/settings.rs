@@ -311,3 +311,17 @@ fn public_key_is_reported_wherever_a_key_file_is_read() {
         );
     }
 }
+
+#[test]
+fn a_tilde_in_a_path_is_refused() {
+    for (name, value) in [("KVFS_DATA_DIR", "~/store"), ("KVFS_S3_AUDIT_LOG", "~/log")] {
+        let home = tempfile::tempdir().unwrap();
+        let output = crate::support::kvfs(home.path())
+            .args(["config", "show", "server"])
+            .env(name, value)
+            .output()
+            .unwrap();
+        let error = String::from_utf8_lossy(&output.stderr);
+        assert!(error.contains("only a shell expands ~"), "{name}: {error}");
+    }
+}

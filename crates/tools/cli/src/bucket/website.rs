@@ -55,9 +55,11 @@ impl Pages {
             .filter(|it| it.redirect_all.is_none() || !names_one)
             .unwrap_or_else(usual);
         site.index = self.index.clone().unwrap_or(site.index);
+        // People write the path of the page's URL. Its key has no slash in front.
         site.error = self
             .error
-            .clone()
+            .as_deref()
+            .map(|it| it.strip_prefix('/').unwrap_or(it).to_string())
             .or(site.error)
             .filter(|it| !it.is_empty());
         Ok(Website::parse(site.document().as_bytes())?)
@@ -106,5 +108,21 @@ impl Serve {
             }
             Ok(())
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_error_document_can_be_a_path() {
+        for (given, key) in [("/404.html", "404.html"), ("/a/b", "a/b"), ("a/b", "a/b")] {
+            let pages = Pages {
+                index: None,
+                error: Some(given.into()),
+            };
+            assert_eq!(pages.applied_to(None).unwrap().error.as_deref(), Some(key));
+        }
     }
 }

@@ -7,7 +7,7 @@ import { command, flag, visible } from './names.js';
 import { attempt } from './state.js';
 import { virtualTable } from './table.js';
 import { clockTime, count } from './text.js';
-import { alert, checkbox, copyable, exactly, facts, named, prose, quiet, step, when, whole } from './widgets.js';
+import { alert, checkbox, copyable, exactly, facts, named, quiet, step, when, whole } from './widgets.js';
 
 /** The most requests that the page keeps. */
 const KEPT = 1000;
@@ -87,7 +87,7 @@ async function explain(id) {
     const { request, text, fix } = await get('why', { id });
     ask({
       title: `${request.operation} got ${request.status} ${request.error ?? ''}`,
-      body: html`${text.split('\n').map(line => html`<p>${prose(line)}</p>`)}${step(fix)}${facts([
+      body: html`${text.split('\n').map(line => html`<p>${named(line)}</p>`)}${step(fix)}${facts([
         ['Object', request.bucket && named(objectOf(request))],
         ['User', named(callerOf(request) || 'no valid key')],
         ['Statement', request.denial?.statement && html`<code>${named(request.denial.statement)}</code>`],

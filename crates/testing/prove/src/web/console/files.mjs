@@ -90,13 +90,14 @@ async function names({ tab, store, step }) {
     const session = await store.signIn(await store.user('eve', "--read 'names/<img src=x>/'"));
     const Statement = { Sid: '<img src=x>\u202e', Effect: 'Deny', Principal: '*', Action: 's3:PutObject', Resource: 'arn:aws:s3:::names/*' };
     await store.ok('PUT', '/names?policy', JSON.stringify({ Version: '2012-10-17', Statement }));
-    await store.send('PUT', pathOf('names/../<img src=x>\x07'), { session });
+    await store.send('PUT', pathOf('names/../<img src=x>\x07`kvfs rb`/`kvfs rm'), { session });
     await tab.open('/buckets/names/?access');
     await tab.shows('.rules', /eve.*<img src=x>/);
     await staysText();
     await tab.open('/requests?trace');
-    await tab.press('Why? PutObject names/../<img src=x>⟨U+0007⟩');
+    await tab.press('Why? PutObject names/../<img src=x>⟨U+0007⟩`kvfs rb`/`kvfs rm');
     assert.doesNotMatch(await tab.shows('dialog', /Sid.*<img src=x>/), /[\p{Cc}\p{Cf}]/u);
+    assert.doesNotMatch(await tab.text('dialog code'), /kvfs r[bm]/);
     await staysText();
     await tab.key('Escape');
   });

@@ -111,7 +111,7 @@ function quota({ bucket, summary }) {
     action: 'Save',
     command: it => command('kvfs bucket quota', bucket, '--size', it.size || 'none', '--objects', it.objects || 'none'),
     run: async it => admin('PUT', `bucket/quota?${query({ bucket })}`,
-      { bytes: it.size ? amountOf(it.size, BYTES) : null, objects: it.objects ? whole(it.objects) : null }),
+      { bytes: it.size ? bytesOf(it.size) : null, objects: it.objects ? whole(it.objects) : null }),
   });
   const limits = [bytes !== null && size(bytes), objects !== null && count(objects, 'object')].filter(Boolean).join(' and ');
   return when(summary.quota || may('operate'), () => setting('Quota', html`<p>${limits ? `At most ${limits}.` : 'No limit.'}</p>`,
@@ -177,4 +177,13 @@ function amountOf(text, units) {
   const amount = Number(digits) * units[unit];
   if (Number.isSafeInteger(amount) && amount > 0) return amount;
   throw new Error(`“${text}” is not a whole number above 0 with one of the units ${Object.keys(units).join(', ')}.`);
+}
+
+/** @param {string} text A size as the commands read it: `GB` is a power of 1000, and `GiB`, `Gi` and `G` of 1024. */
+function bytesOf(text) {
+  const [, digits, fraction = '', prefix = '', suffix] = /^(\d+)(?:\s*b?|(?:\.(\d+))?\s*([kmgtp])(i?b?))$/.exec(text.trim().toLowerCase()) ?? [];
+  const unit = (suffix === 'b' ? 1000n : 1024n) ** BigInt(' kmgtp'.indexOf(prefix));
+  const bytes = digits ? Number(BigInt(digits + fraction) * unit / 10n ** BigInt(fraction.length)) : 0;
+  if (Number.isSafeInteger(bytes) && bytes > 0) return bytes;
+  throw new Error(`“${text}” is not a size above 0, such as 500GB or 1.5GiB.`);
 }

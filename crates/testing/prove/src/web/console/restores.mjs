@@ -75,6 +75,15 @@ export async function restores({ tab, store, step }) {
     await tab.press('Dismiss');
   });
 
+  await step('a quota takes the sizes of the command', async () => {
+    for (const [bucket, size, bytes] of [['decimal', '10 GB', 1e10], ['binary', '1.5g', 1.5 * 2 ** 30]]) {
+      await store.bucket(bucket);
+      await tab.open(`/buckets/${bucket}/?settings`);
+      await tab.dialog('Change the quota', { size });
+      await eventually(async () => assert.match(JSON.stringify(await store.admin('GET', `usage?bucket=${bucket}`)), new RegExp(`"bytes":${bytes}\\b`)));
+    }
+  });
+
   await step('single files come back from the plan, and from "Deleted recently"', async () => {
     await tab.open('/buckets/past/?history');
     await tab.press('good', 'Restore only edited');

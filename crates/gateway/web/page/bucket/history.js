@@ -10,7 +10,7 @@ import { attempt } from '../state.js';
 import { clockTime, day, number } from '../text.js';
 import { alert, exactly, inputOf, named, quiet, when } from '../widgets.js';
 import { numberOf, readFeed } from './feed.js';
-import { barsOf, eventsOf, isSame, momentAt, pointsOf } from './moments.js';
+import { barsOf, eventsOf, isSame, isSameEvent, momentAt, pointsOf } from './moments.js';
 import { addressOf, folderOf } from './place.js';
 import { Preview } from './preview.js';
 import { askForHistory } from './settings.js';
@@ -24,6 +24,9 @@ import { legend, timelineView } from './timeline.js';
 const DEPTH = 20_000;
 const MOST_CHANGES = 200_000;
 
+/** This many deletes or overwrites in a row are taken for one large event. It is a guess. */
+const BULK = 100;
+
 /** Time between two looks for new changes, in ms. */
 const OFTEN = 5000;
 
@@ -36,6 +39,7 @@ export async function open(visit, place) {
   const history = new History(visit, place);
   try {
     await history.load(DEPTH);
+    if (history.beginsWithinLoss()) await history.load(MOST_CHANGES);
   } catch (error) {
     if (failure(error).status !== 403) throw error;
     return { view: () => ownFolders(place) };
@@ -90,6 +94,12 @@ class History {
     this.advance(last);
   }
 
+  /** Returns whether the oldest changes that were read are the rest of a large delete or overwrite. */
+  beginsWithinLoss() {
+    const oldest = this.points.slice(0, BULK);
+    return !this.isComplete && oldest.length === BULK && oldest.every(it => it.kind !== 'added');
+  }
+
   async follow() {
     const after = this.cursor;
     const { points, last } = await this.read({ after });
@@ -127,9 +137,11 @@ class History {
     const begin = this.isComplete ? from : Math.max(from, this.points[0]?.time ?? to);
     const span = this.zoomed ?? { from: Math.min(begin, to - 1), to };
     const points = this.points.filter(it => it.time >= span.from && it.time <= span.to);
+    const earlier = this.points[this.points.indexOf(points[0]) - 1];
+    const isCut = earlier ? isSameEvent(earlier, points[0], span) : !this.isComplete;
     this.span = span;
     this.bars = barsOf(points, span);
-    this.stops = [...this.snapshots, ...eventsOf(points, span)].sort((a, b) => a.time - b.time);
+    this.stops = [...this.snapshots, ...eventsOf(points, span, isCut)].sort((a, b) => a.time - b.time);
   }
 
   /** @param {boolean} isIn */

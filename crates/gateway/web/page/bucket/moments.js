@@ -38,12 +38,22 @@ export function barsOf(points, span) {
   return bars;
 }
 
-/** @type {(points: Point[], span: Span) => Stop[]} Returns the events, oldest first. */
-export function eventsOf(points, span) {
-  const pause = Math.max(PAUSE, (span.to - span.from) / BARS);
-  const runs = split(points, (a, b) => a.kind !== b.kind || b.time - a.time > pause);
-  return (runs.length > MOST_EVENTS ? split(points, (a, b) => barOf(a, span) !== barOf(b, span)) : runs).map(describe);
+/**
+ * Returns the events, oldest first.
+ * @param {Point[]} points
+ * @param {Span} span
+ * @param {boolean} isCut Whether the oldest event may have begun before these points.
+ * @returns {Stop[]}
+ */
+export function eventsOf(points, span, isCut) {
+  const runs = split(points, (a, b) => !isSameEvent(a, b, span));
+  const events = (runs.length > MOST_EVENTS ? split(points, (a, b) => barOf(a, span) !== barOf(b, span)) : runs).map(describe);
+  if (isCut && events.length) events[0].title = `The last ${events[0].title}; there may be more before`;
+  return events;
 }
+
+/** @type {(a: Point, b: Point, span: Span) => boolean} Returns whether a change continues the one before it. */
+export const isSameEvent = (a, b, span) => a.kind === b.kind && b.time - a.time <= Math.max(PAUSE, (span.to - span.from) / BARS);
 
 /** @type {(a: Moment | undefined, b: Moment) => boolean} */
 export const isSame = (a, b) => JSON.stringify(a?.start) === JSON.stringify(b.start);

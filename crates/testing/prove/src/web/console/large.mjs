@@ -59,6 +59,18 @@ export async function large({ browser, tab, store, step, isLong }) {
     assert.equal(await counted('bulk'), 2500);
   });
 
+  await step(`the event of ${total} deletes brings all of them back`, async () => {
+    await store.admin('POST', 'bucket/history?bucket=many', { action: 'keep', seconds: 86400 });
+    await store.shell('kvfs rm -r s3://many --yes > /dev/null');
+    await tab.open('/buckets/many/?history');
+    // A pause of the machine can divide the deletes into several events.
+    assert.doesNotMatch(await tab.shows('.moments li:last-child', /deleted/), /may be more/);
+    await tab.run(() => document.querySelector('.moments li:last-child button').click());
+    await tab.dialog(`Restore ${total.toLocaleString('en')} files`);
+    for (let least = 5000; least <= total; least += 5000) await eventually(async () => assert(await counted('many') >= least));
+    await tab.ended(new RegExp(`Restored ${total.toLocaleString('en')} files`));
+  });
+
   await step('after the page was closed, only the missing parts are sent', async () => {
     writeFiles({ 'film.mov': Buffer.alloc(129 * 2 ** 20, 7) });
     await store.bucket('films');

@@ -239,6 +239,10 @@ async fn each_key_has_only_its_own_right() -> Result<()> {
         assert_eq!(http().send(&server.address, &request).await?.status, status);
     }
     root.says("logout", 0, "removed");
+    for verb in ["whoami", "keys list"] {
+        let line = format!("--endpoint {} {verb}", server.address);
+        root.says(&line, 4, "kvfs login");
+    }
     root.says("status", 2, "kvfs login");
     Ok(())
 }

@@ -316,7 +316,11 @@ fn refusal(status: StatusCode, body: &[u8]) -> AdminError {
             .replace('\n', " ")
     };
 
-    let said = said.unwrap_or_else(text);
+    // The server's advice is for people who write their own requests.
+    let said = said.unwrap_or_else(text).replace(
+        "send `Authorization: Bearer TOKEN`",
+        "sign in with `kvfs login URL`, or set KVFS_ADMIN_TOKEN",
+    );
     match status {
         StatusCode::NOT_FOUND => AdminError::NotFound(said),
         StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN => AdminError::Refused(said),

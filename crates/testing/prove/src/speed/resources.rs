@@ -71,7 +71,9 @@ pub async fn streams(quick: bool) -> Result<()> {
 pub async fn ranges() -> Result<()> {
     const CHUNK: u64 = 4 << 20;
     let home = tempfile::tempdir()?;
-    let mut fleet = Cluster::hosted(3).start(home.path()).await?;
+    // A scrub would read the same four chunks, whole, right after the restart.
+    let fleet = Cluster::hosted(3).variables(Role::Edge, &[("EDGE_SCRUB_PERIOD", "0s")]);
+    let mut fleet = fleet.start(home.path()).await?;
     let content = Content {
         seed: 1,
         size: 4 * CHUNK,

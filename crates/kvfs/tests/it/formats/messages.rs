@@ -119,7 +119,12 @@ fn greetings_keep_their_json() {
     for report in ["", report] {
         let json = format!("{{{common}{report}}}");
         let greeting: Gossip = serde_json::from_str(&json).unwrap();
-        assert_eq!(serde_json::to_string(&greeting).unwrap(), json);
+        // The release 1db3519 ignores these fields.
+        let known = serde_json::to_string(&greeting)
+            .unwrap()
+            .replace(r#","lineage":null,"master_keys":null"#, "")
+            .replace(r#","condition":"good","is_on_system_disk":false"#, "");
+        assert_eq!(known, json);
     }
 }
 

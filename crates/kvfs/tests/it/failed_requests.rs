@@ -25,9 +25,12 @@ fn cause_is_logged_before_and_after_the_response_has_begun() {
             node.remove(id).unwrap();
         }
         assert_eq!(store.send_request("GET", path, &[], b"").status, status);
-        let log = store.edge().log();
+
         let names_it = |line: &str| line.contains(message) && line.contains(&id.to_string());
-        assert!(log.lines().any(names_it), "{log}");
+        support::until("the log names the chunk", || {
+            store.edge().log().lines().any(names_it)
+        });
+        let log = store.edge().log();
         assert!(!log.contains("\nFORGED"), "{log}");
     }
 }

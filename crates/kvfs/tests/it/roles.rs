@@ -346,11 +346,21 @@ fn request_appears_in_all_logs_and_in_the_metrics() {
         "{put:?}"
     );
     for name in ["dn1", "dn2", "dn3", "coord", "edge"] {
-        let log = std::fs::read_to_string(dir.join(format!("{name}.log"))).unwrap();
-        let mut lines = log
-            .lines()
-            .map(|line| serde_json::from_str::<serde_json::Value>(line).expect("an object a line"));
-        assert!(lines.any(|line| line["id"] == "my-own-id"), "{name}: {log}");
+        let mut deadline = harness::Deadline::default();
+        // A line reaches the log after its response.
+        loop {
+            let log = std::fs::read_to_string(dir.join(format!("{name}.log"))).unwrap();
+            let whole = log
+                .split_inclusive('\n')
+                .filter(|line| line.ends_with('\n'));
+            let mut lines = whole.map(|line| {
+                serde_json::from_str::<serde_json::Value>(line).expect("an object a line")
+            });
+            if lines.any(|line| line["id"] == "my-own-id") {
+                break;
+            }
+            assert!(deadline.pause(), "{name}: {log}");
+        }
     }
 
     let metrics = |address: &str| {

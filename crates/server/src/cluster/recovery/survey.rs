@@ -40,33 +40,35 @@ impl Survey {
     pub async fn take(state: &State) -> Self {
         until_all_are_known(state).await;
 
-        let mut addresses = BTreeSet::new();
-        for greeting in greetings(state) {
-            let slots = greeting.report.iter().flat_map(|it| &it.stamped);
-            addresses.extend(slots.map(|slot| names::of_disk(&greeting.profile.name, *slot)));
-        }
-
         let mut survey = Self {
             servers: BTreeMap::new(),
             disks: BTreeMap::new(),
             silent_disks: Vec::new(),
             keys: state.keys.all().map(BackupKey::derive).collect(),
         };
-        let stores = addresses.iter().map(|it| state.disks.unregistered(it));
-        let asked: Vec<_> = stores
-            .map(|it| tokio::time::timeout(ANSWER_WITHIN, until_open(it)))
-            .collect();
-        for (address, response) in addresses.into_iter().zip(join_all(asked).await) {
-            match response {
-                Ok(disk) => drop(survey.disks.insert(address, disk)),
-                Err(_) => survey.silent_disks.push(address),
+        // A server can start while the disks are asked, and their answers can uncover faults.
+        loop {
+            for server in greetings(state) {
+                survey
+                    .servers
+                    .insert(server.profile.name.clone(), (server.profile, server.report));
             }
-        }
-        // These greetings have the faults that the requests have uncovered.
-        for server in greetings(state) {
-            survey
-                .servers
-                .insert(server.profile.name.clone(), (server.profile, server.report));
+            let addresses = survey.unasked_disks();
+            if addresses.is_empty() {
+                break;
+            }
+            let stores = addresses
+                .iter()
+                .map(|address| state.disks.unregistered(address));
+            let asked: Vec<_> = stores
+                .map(|store| tokio::time::timeout(ANSWER_WITHIN, until_open(store)))
+                .collect();
+            for (address, response) in addresses.into_iter().zip(join_all(asked).await) {
+                match response {
+                    Ok(disk) => drop(survey.disks.insert(address, disk)),
+                    Err(_) => survey.silent_disks.push(address),
+                }
+            }
         }
         if !state.settings.allows_shared_disk {
             survey.find_unmounted();
@@ -88,6 +90,16 @@ impl Survey {
             .mounts()
             .find(|(name, mount)| names::of_disk(name, mount.slot) == address);
         found.map(|(_, mount)| mount.condition)
+    }
+
+    fn unasked_disks(&self) -> BTreeSet<String> {
+        let stamped = self.servers.iter().flat_map(|(name, (_, report))| {
+            let slots = report.iter().flat_map(|report| &report.stamped);
+            slots.map(move |slot| names::of_disk(name, *slot))
+        });
+        stamped
+            .filter(|disk| !self.disks.contains_key(disk) && !self.silent_disks.contains(disk))
+            .collect()
     }
 
     /// Finds the empty directories that seem to lack their disks. A server that has lost its data

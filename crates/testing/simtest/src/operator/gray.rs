@@ -37,6 +37,8 @@ impl Operator<'_> {
             Task::RecoverWithBadDisk if has_two_disks && self.may_disk_fail(nth).await => {
                 self.lose_metadata(nth).await;
                 self.fail_disk(nth, disk);
+                // The advice is to start all servers first, which a hanging disk delays.
+                pass(10).await;
             }
             Task::FillDisk if self.may_stop(nth, &[]).await => self.fill_disk(nth, disk).await?,
             Task::FillStore => self.fill_store(nth).await?,

@@ -212,3 +212,30 @@ fn mount_again(site: &Site, away: &Path) {
     site.files(0).mount(BAD.as_ref(), None);
     site.switch_on(0);
 }
+
+#[test]
+fn recovery_asks_the_disks_of_a_server_that_starts_meanwhile() {
+    on_one_thread(async {
+        let site = start(Shape::of(&[2, 2, 2])).await;
+        lose_data_dirs(&site).await;
+        site.switch_on(1);
+        site.switch_on(2);
+        pass(10 * SECOND).await;
+        // The survey waits for this disk.
+        site.mounts(1).fail("/mnt/d2".as_ref(), MountFault::Hanging);
+        let late_start = async {
+            pass(8 * SECOND).await;
+            site.switch_on(0);
+        };
+        tokio::join!(
+            expect(
+                &site,
+                2,
+                "kvfs cluster recover --dry-run --force",
+                0,
+                "on 5 disks"
+            ),
+            late_start
+        );
+    })
+}

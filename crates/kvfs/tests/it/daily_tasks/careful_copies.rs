@@ -25,6 +25,7 @@ fn copies_say_what_they_understood_and_left_out() {
     replaces_only_if_it_may(&site.remote);
     filters_copies_and_deletes(&site.remote);
     names_what_is_left_out(&site.remote);
+    takes_unusual_arguments(&site);
 }
 
 fn keeps_pipes_and_modes(shell: &Shell) {
@@ -172,6 +173,35 @@ fn resolves_arguments(shell: &Shell) {
         1,
         "would both become",
     );
+}
+
+fn takes_unusual_arguments(site: &Site) {
+    let shell = &site.remote;
+    shell.run("cp site -r s3://odd/both");
+    shell.run("mv b -j 2 s3://odd/both");
+    shell.run("cp a -r s3://odd/both s3://odd/copy");
+    assert_eq!(
+        shell.run("get odd/copy/both") + &shell.run("get odd/copy/both/page"),
+        "bsite/page"
+    );
+    shell.says("mv -r site site/page s3://odd/twice", 1, "moved twice");
+    shell.says(
+        "put a odd/both --create --dry-run",
+        0,
+        "its destination exists",
+    );
+    for shell in [shell, &site.local] {
+        shell.says("put /proc/version odd/both", 1, "more bytes than its size");
+    }
+
+    symlink("/proc/self/fd/1", shell.dir.join("output")).unwrap();
+    let file = std::fs::File::create(shell.dir.join("redirected")).unwrap();
+    shell
+        .command("get odd/both output")
+        .stdout(file)
+        .status()
+        .unwrap();
+    assert_eq!(shell.read("redirected"), b"b");
 }
 
 fn replaces_only_if_it_may(shell: &Shell) {

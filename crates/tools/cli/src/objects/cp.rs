@@ -26,12 +26,13 @@ Without s3://, a source that exists here is uploaded, and any other one is downl
 Files with the same size and entity tag are skipped, so an interrupted copy continues when you \
 repeat it. Symbolic links, devices, empty directories and the directories of a store are named \
 and left out. A key that is no file name (.., //) is reported and not fetched.")]
+#[command(override_usage = "kvfs cp [OPTIONS] <SOURCE>... <DESTINATION>")]
 pub struct Cp {
     /// Files or directories here, or s3://BUCKET/KEY; `-` is standard input.
-    #[arg(required = true)]
-    source: Vec<String>,
+    source: String,
     /// s3://BUCKET/KEY, or a file or directory here; `-` is standard output.
-    destination: String,
+    #[arg(required = true)]
+    destination: Vec<String>,
     /// Copy everything below a directory or a folder.
     #[arg(short, long)]
     recursive: bool,
@@ -92,12 +93,13 @@ Examples:
   kvfs mv report.pdf s3://docs/
 
 Each original is deleted when its copy is durable. Repeat the command after an interruption.")]
+#[command(override_usage = "kvfs mv [OPTIONS] <SOURCE>... <DESTINATION>")]
 pub struct Mv {
     /// s3://BUCKET/KEY, or files or directories here.
-    #[arg(required = true)]
-    source: Vec<String>,
+    source: String,
     /// s3://BUCKET/KEY, or a file or directory here.
-    destination: String,
+    #[arg(required = true)]
+    destination: Vec<String>,
     /// Move everything below a directory or a folder.
     #[arg(short, long)]
     recursive: bool,
@@ -113,19 +115,20 @@ pub struct Mv {
 impl Cp {
     /// Runs the command.
     pub async fn run(self, session: &mut Session<'_>) -> Result<()> {
-        if let [source] = &self.source[..]
+        let (sources, destination) = split_paths(self.source, self.destination);
+        if let [source] = &sources[..]
             && !self.recursive
             && !self.caution.is_set()
             && self.filters.0.is_empty()
         {
-            if self.destination == STREAM {
+            if destination == STREAM {
                 return Get::to_stdout(source.clone()).run(session).await;
             } else if source == STREAM {
-                return Put::of_stdin(self.destination).run(session).await;
+                return Put::of_stdin(destination).run(session).await;
             }
         }
 
-        let mut sides = Sides::parse(&self.source, &self.destination, false)?;
+        let mut sides = Sides::parse(&sources, &destination, false)?;
         sides.follows_links = self.follow_links;
         let store = if sides.are_both_remote() {
             Store::S3(api::s3(session)?)
@@ -172,7 +175,8 @@ impl SyncFolder {
 impl Mv {
     /// Runs the command.
     pub async fn run(self, session: &mut Session<'_>) -> Result<()> {
-        let sides = Sides::parse(&self.source, &self.destination, true)?;
+        let (sources, destination) = split_paths(self.source, self.destination);
+        let sides = Sides::parse(&sources, &destination, true)?;
         let store = Store::S3(api::s3(session)?);
         let rules = Rules {
             filter: self.filters.0,
@@ -188,6 +192,14 @@ impl Mv {
         };
         copying.run(session, options).await
     }
+}
+
+/// Returns the sources and the destination. With a list of sources, clap would refuse a flag
+/// before the destination.
+fn split_paths(first: String, mut rest: Vec<String>) -> (Vec<String>, String) {
+    let destination = rest.pop().unwrap_or_default();
+    rest.insert(0, first);
+    (rest, destination)
 }
 
 fn scope(is_recursive: bool) -> Scope {

@@ -87,7 +87,11 @@ impl Put {
                 Place::Local(self.file.clone()),
                 Place::Remote(target.clone()),
             );
-            if !self.caution.allows(session, &sides).await? {
+            let caution = Caution {
+                no_clobber: self.caution.no_clobber || (self.create && self.caution.dry_run),
+                ..self.caution
+            };
+            if !caution.allows(session, &sides).await? {
                 return Ok(());
             }
             target.key = sides.destination_of(&sides.sources[0])?.key();

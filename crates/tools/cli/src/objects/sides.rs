@@ -142,11 +142,11 @@ impl Sides {
                 }
                 Place::Local(_) => self.add_file(&mut plan, source).await?,
                 Place::Remote(path) if is_recursive => {
-                    let is_found = self.add_folder(&mut plan, source).await?
-                        || (self.sources.len() > 1
-                            && !path.key.is_empty()
-                            && self.add_file(&mut plan, source).await.is_ok());
-                    ensure!(is_found, "found no objects below {path}");
+                    let is_folder = self.add_folder(&mut plan, source).await?;
+                    let is_object = self.sources.len() > 1
+                        && path.folder().as_bytes() != path.key
+                        && self.add_file(&mut plan, source).await.is_ok();
+                    ensure!(is_folder || is_object, "found no objects below {path}");
                 }
                 Place::Remote(path) if path.key.is_empty() => bail!("{path} is a bucket; {advice}"),
                 Place::Remote(path) => {

@@ -71,10 +71,13 @@ impl Directory {
                 .is_ok_and(|found| !found.is_file() && !found.is_dir())
         };
         let is_descriptor = || {
-            path.is_symlink()
-                && ["/dev", "/dev/fd", "/proc/self/fd"]
+            let is_system = |path: &Path| {
+                ["/dev", "/dev/fd", "/proc/self/fd"]
                     .iter()
-                    .any(|parent| self.path == Path::new(parent))
+                    .any(|parent| path.parent() == Some(Path::new(parent)))
+            };
+            path.read_link()
+                .is_ok_and(|target| is_system(&path) || is_system(&target))
         };
         self.reads_links && (is_special() || is_descriptor())
     }

@@ -309,7 +309,11 @@ impl Plan {
                 return refuse(format!("{other} and {from} would both become {to}"));
             }
         }
+        let mut moved = BTreeSet::new();
         for Item { from, .. } in &self.items {
+            if self.rules.moves && !moved.insert(from.marked()) {
+                return refuse(format!("{from} would be moved twice"));
+            }
             if let Some(other) = origins.get(&from.marked()) {
                 return refuse(format!("{other} would replace the source {from}"));
             }

@@ -2,7 +2,7 @@
 
 use std::fs::{File, Metadata};
 use std::io::{self, Read};
-use std::os::unix::fs::MetadataExt;
+use std::os::unix::fs::{FileExt, MetadataExt};
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -24,8 +24,15 @@ pub struct SourceFile {
 impl SourceFile {
     /// Notes the state of a file.
     pub fn new(file: File) -> io::Result<Self> {
+        let before = file.metadata()?;
+        // The files of `/proc` have no size, and an empty body is never read.
+        if before.len() == 0 && file.read_at(&mut [0], 0)? > 0 {
+            return Err(io::Error::other(
+                "the file has more bytes than its size; send it through standard input",
+            ));
+        }
         Ok(Self {
-            before: file.metadata()?,
+            before,
             file: Arc::new(file),
             position: 0,
         })

@@ -13,7 +13,7 @@ const CLEAN_WITHIN: Duration = Duration::from_secs(5);
 
 static IS_ENDING: AtomicBool = AtomicBool::new(false);
 
-/// Installs the handlers. They run beside the command, which may wait for its terminal.
+/// Installs the handlers. They are separate tasks, because the command may wait for its terminal.
 pub fn end_on_signals() -> io::Result<()> {
     for kind in [SignalKind::interrupt(), SignalKind::terminate()] {
         let number = kind.as_raw_value();

@@ -12,7 +12,7 @@
 //! | none of these | joins the later one |
 //!
 //! Example: a copy of the disk of `c` is recovered, and gets a network. `a` sees that the real `c`
-//! still answers with this disk, and goes on. If `c` is down, `a` stops until it returns.
+//! still answers with this disk, and keeps serving. If `c` is down, `a` stops until it returns.
 //!
 //! **Guarantee:** only an operator gives up changes that were acknowledged after a recovery.
 //! **Limit:** both generations accept changes until they meet.
@@ -24,7 +24,7 @@ use domain::Incarnation;
 use domain::backup::Succession;
 use serde::{Deserialize, Serialize};
 
-/// The most refused generations that a server remembers. It can prove an older copy again.
+/// Maximum number of refused generations that a server stores. It can detect an older copy again.
 pub const MAX_REFUSED: usize = 64;
 
 /// The place of a server among the generations.
@@ -33,7 +33,7 @@ pub const MAX_REFUSED: usize = 64;
 pub struct Lineage {
     /// The generation of its metadata, or without any, of its disks. 0 for an empty server.
     pub generation: u64,
-    /// Whether it has metadata.
+    /// Whether the server has metadata.
     pub has_metadata: bool,
     /// Its disks, apart from those that a later generation has stamped.
     pub disks: Vec<Incarnation>,
@@ -46,7 +46,7 @@ pub struct Lineage {
     pub refused_by: BTreeSet<u64>,
     /// The later generation for which it has stopped.
     pub rival: Option<u64>,
-    /// Whether it may have changes that `rival` lacks, so that an operator must choose.
+    /// Whether the server may have changes that `rival` lacks, so that an operator must choose.
     pub needs_choice: bool,
 }
 

@@ -12,7 +12,7 @@ use super::marks::{LABEL, Marks};
 use crate::data_dir::DataDir;
 use crate::platform::Platform;
 
-/// Time after which a server goes on without a disk. It uses a known disk as soon as that responds.
+/// Time after which a server starts without a disk. It uses a known disk as soon as that responds.
 const RESPONDS_WITHIN: Duration = Duration::from_secs(5);
 
 /// The directory of a node on its disk.

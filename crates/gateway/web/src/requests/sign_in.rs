@@ -115,7 +115,7 @@ impl Server {
             self.refresh_keys().await;
         }
         let found = self.subject_of(&login);
-        // A link stays a way in while somebody else at this address guesses.
+        // A link still signs in while another client at this address guesses.
         let is_link = matches!(login, Login::Link { .. });
         let now = self.console.clock.monotonic();
         if !is_link && !self.guesses.admit(address, found.is_some(), now) {

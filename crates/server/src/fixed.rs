@@ -6,11 +6,12 @@ use std::sync::Arc;
 use anyhow::{Context, Result};
 use api::Metadata;
 use axum::Router;
+use bootstrap::admin_router::AdminAuth;
 use bootstrap::seal::Sealer;
 use bootstrap::{Secret, secrets};
 use client::HttpAdmin;
 use coord::Coordinator;
-use coord::http::{AdminAuth, HealthCheck, forwarding_router, health_router};
+use coord::http::{HealthCheck, forwarding_router, health_router};
 use futures_util::future::try_join_all;
 
 use crate::config::FixedPeers;
@@ -257,7 +258,7 @@ impl<'a> Start<'a> {
     fn admin_auth(&self) -> AdminAuth {
         let secrets = &self.process.config.secrets;
         match &secrets.admin_token {
-            Some(token) => AdminAuth::Token(token.expose_text().into()),
+            Some(token) => token.into(),
             None if secrets.is_admin_open => AdminAuth::Insecure,
             None => AdminAuth::Closed,
         }

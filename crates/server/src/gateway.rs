@@ -1,17 +1,15 @@
 //! The routes of a gateway: S3, the native API and the console.
 
-pub mod admin;
-mod audited;
-pub mod insight;
 mod read_only;
-mod signed;
-mod traffic;
 
 use std::sync::Arc;
 use std::time::Duration;
 
+use admin::traffic::{Api, ByteCounters, Traffic};
+use admin::{Audited, Gate, KeyService, Local, OtherServers};
 use api::Metadata;
 use axum::Router;
+use bootstrap::respond::Respond;
 use bootstrap::{Secret, audit};
 use client::{ExternalClient, Http, HttpAdmin};
 use edge::{Auth, Counts, Edge, UrlKeys};
@@ -22,17 +20,14 @@ use s3::iam::oidc::{OwnToken, Providers};
 use s3::iam::sign_on::ConsoleSignOn;
 use web::Console;
 
-use self::audited::Audited;
-use self::insight::{Insight, Local, OtherServers};
 use self::read_only::read_only;
-use self::signed::SignedAdmin;
-use self::traffic::{Api, ByteCounters, Traffic};
 use crate::config::{GatewayConfig, MetricsAccess};
 use crate::platform::Platform;
 use crate::process::Process;
 use crate::routing::deferred::DeferredRouter;
 use crate::routing::in_memory::InMemory;
-use crate::routing::paths::{PathRouter, Respond};
+use crate::routing::metrics_route::scrape_token;
+use crate::routing::paths::PathRouter;
 
 /// The time for a request to an OIDC provider. A client waits meanwhile.
 const PROVIDER_WITHIN: Duration = Duration::from_secs(5);
@@ -210,23 +205,14 @@ impl<'a> Gateway<'a> {
     /// Adds the admin endpoints of a gateway, and starts the loops behind them.
     fn administered(&self, front: PathRouter, with: Administration, bytes: ByteCounters) -> Router {
         let token = with.token;
-        let service = admin::Service {
-            traffic: self.local.traffic.clone(),
-            store: self.buckets.clone(),
-            providers: self.providers.clone(),
+        let named_keys = KeyService {
             objects: self.objects.clone(),
             is_secret_with_data: with.is_secret_with_data,
         };
-        let signed = |next| {
-            let layer = SignedAdmin {
-                next,
-                front: self.front.clone(),
-                service: service.clone(),
-                token: token.clone(),
-            };
-            layer.into_router()
+        let gated = |next: PathRouter| {
+            Gate::new(next, self.front.clone(), named_keys.clone(), token.clone()).into_router()
         };
-        let inner = signed(front.clone());
+        let inner = gated(front.clone());
         let http = Http::new(
             Arc::new(InMemory(inner.clone())),
             self.platform.clock.clone(),
@@ -242,19 +228,25 @@ impl<'a> Gateway<'a> {
         );
         loops.spawn(
             "authors",
-            insight::record_authors(self.front.requests.clone(), admin.clone()),
+            admin::record_authors(self.front.requests.clone(), admin.clone()),
         );
 
-        let insight = Insight {
+        let settings = self.settings.clone();
+        let context = admin::Context {
+            providers: self.providers.clone(),
+            named_keys: named_keys.clone(),
             front: self.front.clone(),
             local: self.local.clone(),
             others: with.others,
             admin,
-            metrics: with.metrics,
-            settings: self.settings.clone(),
+            serves_metrics: with.metrics.is_served,
+            scrape_token: with.metrics.token.as_ref().map(scrape_token),
+            public_url: settings.public_url.clone(),
+            website_url: Box::new(move |bucket| settings.website_url(bucket)),
         };
-        let front = admin::add(front, service.clone(), token.clone());
-        signed(insight.add_to(front, token.clone()))
+        let (paths, own) = admin::router(context, &token);
+        let add = |front: PathRouter, path| front.with_first(path, own.clone());
+        gated(paths.into_iter().fold(front, add))
     }
 
     /// Returns the router of the listener for websites.

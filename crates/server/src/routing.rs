@@ -1,6 +1,5 @@
 //! Sends each request of a listener to the service that its path names.
 
-pub mod bearer;
 pub mod deferred;
 pub mod in_memory;
 pub mod metrics_route;

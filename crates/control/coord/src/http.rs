@@ -14,20 +14,18 @@ use api::rpc::{self, MetaReply, MetaRequest};
 use api::{ErrorCode, MetaError, Metadata, routes};
 use axum::body::{Body, Bytes};
 use axum::extract::{Request, State};
-use axum::http::{HeaderMap, HeaderName, HeaderValue, StatusCode, header};
+use axum::http::{HeaderName, HeaderValue, StatusCode, header};
 use axum::middleware::{Next, from_fn_with_state};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post};
 use axum::{Extension, Json, Router};
+use bootstrap::admin_router::{AdminAuth, failure};
 use bootstrap::checked_body::OtherBody;
 use bootstrap::frames::accept_calls;
-use bootstrap::rebinding;
 use bootstrap::server::OverTls;
 use client::HttpAdmin;
 use consensus::Formation;
-use subtle::ConstantTimeEq;
 
-use crate::admin::routing::failure;
 use crate::admin::{self, forwarding};
 use crate::{Coordinator, Leader};
 
@@ -47,17 +45,6 @@ const MAX_REQUEST: usize = 4 << 20;
 /// The largest message between coordinators. It contains some log entries, and the last one may be
 /// as large as an entry can be.
 const MAX_MESSAGE: usize = 16 << 20;
-
-/// The authentication of administrators.
-#[derive(Clone)]
-pub enum AdminAuth {
-    /// By this bearer token.
-    Token(Arc<str>),
-    /// Not at all: no token is configured, so all requests are refused.
-    Closed,
-    /// Not at all: everyone who reaches the listener may administer (`KVFS_INSECURE_ADMIN=1`).
-    Insecure,
-}
 
 /// The state of a coordinator, as `/healthz`, `/readyz` and `/v1/coord/healthz` report it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -234,59 +221,13 @@ async fn serve_call(
 pub fn admin_router(coordinator: Coordinator, auth: AdminAuth) -> Router {
     let mut router = admin::router(coordinator.clone());
     if !coordinator.group().is_alone() {
-        router = router.layer(from_fn_with_state(coordinator, at_the_leader));
+        router = router.map(|inner| inner.layer(from_fn_with_state(coordinator, at_the_leader)));
     }
     // The last layer runs first, so only an administrator learns who leads.
-    router.layer(from_fn_with_state(auth, admin_only))
+    router.guard(auth)
 }
 
 /// Returns the admin API of a gateway, which passes requests on to the coordinators.
 pub fn forwarding_router(admin: HttpAdmin, auth: AdminAuth) -> Router {
-    forwarding::router(admin).layer(from_fn_with_state(auth, admin_only))
-}
-
-async fn admin_only(State(auth): State<AdminAuth>, request: Request, next: Next) -> Response {
-    match permitted(&auth, request.headers()) {
-        Ok(()) => next.run(request).await,
-        Err((situation, why)) => failure(situation, why),
-    }
-}
-
-fn permitted(auth: &AdminAuth, headers: &HeaderMap) -> Result<(), (ErrorCode, &'static str)> {
-    if headers.contains_key(header::ORIGIN) {
-        return Err((
-            ErrorCode::Forbidden,
-            "the admin API does not answer to pages of other origins",
-        ));
-    }
-
-    let token = match auth {
-        AdminAuth::Insecure if rebinding::is_suspicious(headers) => {
-            return Err((ErrorCode::Forbidden, rebinding::REFUSAL));
-        }
-        AdminAuth::Insecure => return Ok(()),
-        AdminAuth::Closed => {
-            return Err((
-                ErrorCode::Forbidden,
-                "the admin API is closed: set KVFS_ADMIN_TOKEN, or on loopback \
-                KVFS_INSECURE_ADMIN=1",
-            ));
-        }
-        AdminAuth::Token(token) => token,
-    };
-
-    let sent = headers
-        .get(header::AUTHORIZATION)
-        .and_then(|value| value.to_str().ok());
-    let sent = sent
-        .and_then(|value| value.strip_prefix("Bearer "))
-        .unwrap_or_default();
-    if token.as_bytes().ct_eq(sent.as_bytes()).into() {
-        Ok(())
-    } else {
-        Err((
-            ErrorCode::Unsigned,
-            "the admin token is missing or wrong: send `Authorization: Bearer TOKEN`",
-        ))
-    }
+    forwarding::router(admin).guard(auth)
 }

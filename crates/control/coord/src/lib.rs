@@ -40,7 +40,6 @@ mod usage;
 mod verify;
 
 pub use crate::core::{BackupSchedule, Leader, Settings};
-pub use admin::routing::render;
 pub use bootstrap::seal;
 pub use health::survey::{Depth, Survey};
 pub use service::Coordinator;

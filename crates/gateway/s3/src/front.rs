@@ -19,6 +19,7 @@ mod hashing;
 mod headers;
 mod operations;
 mod origin;
+mod recognition;
 mod refusal;
 pub mod requests;
 mod signer;
@@ -30,7 +31,7 @@ mod traced;
 use std::sync::Arc;
 
 use ::objects::KeyCheck;
-use api::routes::{CallerName, OperationName};
+use api::routes::OperationName;
 use api::shares::Shares;
 use api::{Clock, request_id};
 use axum::Router;
@@ -55,9 +56,10 @@ use operations::{
     bucket_policy, buckets, changes, copy, deletes, forms, identities, list, notifications,
     objects, properties, revert, uploads, website,
 };
+pub use recognition::is_for_bucket;
 use refusal::{drain, refusal};
 use signer::{RequestCredentials, with_new_keys};
-pub use traced::author;
+pub use traced::{author, name_in_logs};
 
 /// The settings of an S3 listener.
 #[derive(Clone, Debug)]
@@ -176,13 +178,9 @@ async fn handle(listener: Arc<Listener>, request: Request) -> Response {
         Err(error) => refusal(front, &parts, &id, error),
     };
     if let Some((caller, ..)) = seen.caller.get()
-        && let Some(account) = caller.account()
+        && let Some(name) = name_in_logs(caller)
     {
-        let mut name = caller.name();
-        if name != account && account != crate::iam::ADMIN {
-            name = format!("{account}/{name}");
-        }
-        response.extensions_mut().insert(CallerName(name));
+        response.extensions_mut().insert(name);
     }
     if let Some(operation) = seen.name() {
         let name = OperationName(operation);

@@ -42,13 +42,14 @@ impl Laptop {
     }
 
     fn run(&self, line: &str) -> std::process::Output {
+        self.command(line).output().unwrap()
+    }
+
+    fn command(&self, line: &str) -> std::process::Command {
         let mut command = std::process::Command::new(env!("CARGO_BIN_EXE_kvfs"));
         command.args(line.split(' ')).current_dir(&self.0);
+        command.env_clear().env("HOME", self.0.path());
         command
-            .env_clear()
-            .env("HOME", self.0.path())
-            .output()
-            .unwrap()
     }
 
     /// Checks the exit code and a part of the output. Returns all of it.
@@ -109,6 +110,15 @@ async fn a_confirmation_needs_the_secret() -> Result<()> {
     for output in ["", " --output json"] {
         let line = format!("cluster secret --confirm{output}");
         root.says(&line, 1, "who has the secret");
+    }
+    for wrong in ["the secret of another store", &"ab".repeat(32)] {
+        let mut command = root.command("cluster secret --confirm");
+        let output = command.env("KVFS_CLUSTER_SECRET", wrong).output()?;
+        let error = String::from_utf8_lossy(&output.stderr);
+        assert!(
+            !output.status.success() && error.contains("not the secret"),
+            "{error}"
+        );
     }
     Ok(())
 }

@@ -377,10 +377,10 @@ fn admin_paths_reveal_nothing_without_a_token() {
             (401, 401),
             "{method} {path}"
         );
+        assert_eq!(page.status, 403, "{method} {path}");
         if route.by == ServedBy::Gateway {
             continue;
         }
-        assert_eq!(page.status, 403, "{method} {path}");
 
         // Each declared endpoint has a handler.
         let right = store.ask_admin(method, path, b"{}");

@@ -8,8 +8,10 @@
 //! to finish. Coordinators encrypt secrets with [`seal`], and backups with [`backup_key`].
 
 pub mod access_log;
+pub mod admin_router;
 pub mod audit;
 pub mod backup_key;
+pub mod bearer;
 pub mod checked_body;
 pub mod client_file;
 mod closing;
@@ -33,6 +35,7 @@ pub mod process;
 pub mod proxies;
 pub mod real_disk;
 pub mod rebinding;
+pub mod respond;
 pub mod seal;
 pub mod secrets;
 pub mod server;

@@ -23,9 +23,10 @@ pub const LOG_VARIABLE: &str = "KVFS_LOG";
 const QUIET: &str = "openraft=error,raft_log=warn,chunked_wal=warn";
 
 /// Former and present paths of modules. The filters of operators have the former ones.
-const MOVED: [(&str, &str); 4] = [
+const MOVED: [(&str, &str); 5] = [
     ("kvfs::processes", "kvfs::commands::processes"),
-    ("kvfs::gateway_admin", "server::gateway"),
+    ("kvfs::gateway_admin", "admin"),
+    ("server::gateway", "admin"),
     ("kvfs::tls", "kvfs::settings::tls"),
     ("servers", "membership"),
 ];

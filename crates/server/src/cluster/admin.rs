@@ -4,59 +4,60 @@
 use std::sync::Arc;
 
 use anyhow::{Context, Result, ensure};
+use api::endpoints::requests::{Nothing, WhichSecret};
 use api::endpoints::responses::{Confirmed, Listing};
 use api::endpoints::{CHECK_SERVERS, CONFIRM_SECRET, LOCAL_STATUS, RECOVER, SERVERS, STATUS};
-use api::servers::Without;
-use axum::body::Bytes;
-use axum::extract::{RawQuery, Request};
+use api::servers::{Check, Without};
+use api::{AdminError, ErrorCode};
+use axum::extract::Request;
 use axum::http::StatusCode;
-use axum::middleware::from_fn_with_state;
-use axum::response::{IntoResponse, Response};
-use axum::routing::{get, post};
+use axum::response::Response;
+use axum::routing::post;
 use axum::{Json, Router, extract};
+use bootstrap::admin_router::{Routes, failure};
+use bootstrap::respond::forward;
 use membership::listing;
 use membership::losses::UnknownName;
-use serde::Serialize;
+use membership::secret::fingerprint;
 use serde_json::{Value, json};
 
 use super::calls::{self, Call, Question};
 use super::recovery::Recovery;
 use super::state::State;
 use super::{check, generation, next_start, seed, status};
-use crate::gateway::admin::{admin_only, refusal, wrong_body};
-use crate::routing::paths::forward;
 
+const NO_LEADER: &str = "no server leads";
+
+type Outcome<T> = Result<T, AdminError>;
 type Shared<T> = extract::State<Arc<T>>;
 
 /// Returns the administration on the S3 port. It passes other requests on to the leader.
 pub fn router(state: &Arc<State>) -> Router {
-    Router::new()
-        .route(
-            SERVERS.route.path,
-            get(async |state: Shared<State>| {
-                or_why_not(&state, async { respond(list(&state).await) }).await
-            }),
-        )
-        .route(CHECK_SERVERS.route.path, get(check))
-        .route(CONFIRM_SECRET.route.path, post(confirm_secret))
-        .route_layer(from_fn_with_state(state.keys.admin.clone(), admin_only))
-        .fallback(pass_on)
-        .with_state(state.clone())
+    let for_handlers = state.clone();
+    let for_others = state.clone();
+    Routes::<Arc<State>>::default()
+        .serve(&SERVERS, |state, _, _| async move {
+            with_leader(&state, list(&state)).await
+        })
+        .serve(&CHECK_SERVERS, check)
+        .serve(&CONFIRM_SECRET, confirm_secret)
+        .bind(move |_| for_handlers.clone())
+        .map(|own| own.fallback(move |request: Request| pass_on(for_others, request)))
+        .guard((&state.keys.admin).into())
 }
 
 /// Returns the endpoints that need no metadata.
 pub fn early_router(recovery: &Arc<Recovery>) -> Router {
-    Router::new()
-        .route(RECOVER.route.path, post(recover))
-        .route(
-            LOCAL_STATUS.route.path,
-            get(async |recovery: Shared<Recovery>| Json(status::local(&recovery.state))),
-        )
-        .layer(from_fn_with_state(
-            recovery.state.keys.admin.clone(),
-            admin_only,
-        ))
-        .with_state(recovery.clone())
+    let for_handlers = recovery.clone();
+    Routes::<Arc<Recovery>>::default()
+        .serve(&RECOVER, |recovery, _, request| async move {
+            recovery.route(request).await.map_err(unavailable)
+        })
+        .serve(&LOCAL_STATUS, |recovery, _, _| async move {
+            Ok(status::local(&recovery.state))
+        })
+        .bind(move |_| for_handlers.clone())
+        .guard((&recovery.state.keys.admin).into())
 }
 
 /// Returns the router for calls. The caller must check the signatures of its requests.
@@ -73,51 +74,51 @@ pub fn calls_router(recovery: &Arc<Recovery>) -> Router {
         .with_state(recovery.clone())
 }
 
-async fn pass_on(state: Shared<State>, request: Request) -> Response {
+async fn pass_on(state: Arc<State>, request: Request) -> Response {
     let is_status = request.uri().path() == STATUS.route.path;
     let router = state.leader.admin_router();
     let response = forward(&router, request);
-    if is_status {
-        or_why_not(&state, response).await
-    } else {
-        response.await
+    if !is_status {
+        return response.await;
     }
-}
-
-/// Returns a response that needs the leader, or says why there is none.
-async fn or_why_not(state: &State, response: impl Future<Output = Response>) -> Response {
-    let unavailable = StatusCode::SERVICE_UNAVAILABLE;
     let response = tokio::select! {
         response = response => response,
-        () = status::until_stuck(state) => refusal(unavailable, "no server leads"),
+        () = status::until_stuck(&state) => failure(ErrorCode::Unavailable, NO_LEADER),
     };
-    let why = (response.status() == unavailable)
-        .then(|| status::why_leaderless(state))
-        .flatten();
-    why.map_or(response, |why| refusal(unavailable, &why))
+    if response.status() == StatusCode::SERVICE_UNAVAILABLE
+        && let Some(why) = status::why_leaderless(&state)
+    {
+        return failure(ErrorCode::Unavailable, &why);
+    }
+    response
 }
 
-async fn check(state: Shared<State>, RawQuery(query): RawQuery) -> Response {
-    let names = match serde_urlencoded::from_str::<Without>(&query.unwrap_or_default()) {
-        Ok(query) => query.without,
-        Err(error) => return refusal(StatusCode::BAD_REQUEST, &format!("invalid query: {error}")),
+/// Returns a result that needs the leader, or says why there is none.
+async fn with_leader<T>(state: &State, result: impl Future<Output = Result<T>>) -> Outcome<T> {
+    let result = tokio::select! {
+        result = result => result.map_err(unavailable),
+        () = status::until_stuck(state) => Err(AdminError::Unavailable(NO_LEADER.into())),
     };
+    result.map_err(|error| status::why_leaderless(state).map_or(error, AdminError::Unavailable))
+}
+
+async fn check(state: Arc<State>, query: Without, _: Nothing) -> Outcome<Check> {
+    let names = query.without;
     let question = Question {
         without: names.split_terminator(',').map(String::from).collect(),
         max_units: check::MAX_UNITS,
     };
     let response = async {
         calls::try_all_starts(&state).await;
-        match check::ask(&state, question).await {
-            Ok(Ok(check)) => Json(check).into_response(),
-            Ok(Err(UnknownName(name))) => refusal(
-                StatusCode::NOT_FOUND,
-                &format!("there is no server or failure domain {name:?}; see `kvfs status`"),
-            ),
-            Err(error) => respond(Err::<(), _>(error)),
-        }
+        check::ask(&state, question).await
     };
-    or_why_not(&state, response).await
+    with_leader(&state, response)
+        .await?
+        .map_err(|UnknownName(name)| {
+            AdminError::NotFound(format!(
+                "there is no server or failure domain {name:?}; see `kvfs status`"
+            ))
+        })
 }
 
 async fn list(state: &State) -> Result<Listing> {
@@ -140,19 +141,16 @@ async fn list(state: &State) -> Result<Listing> {
     })
 }
 
-async fn confirm_secret(state: Shared<State>) -> Response {
-    respond(
-        seed::confirm_secret(&state)
-            .await
-            .map(|changed| Confirmed { changed }),
-    )
-}
-
-async fn recover(recovery: Shared<Recovery>, body: Bytes) -> Response {
-    match serde_json::from_slice(&body) {
-        Ok(request) => respond(recovery.route(request).await),
-        Err(error) => wrong_body(RECOVER.route.example, &error),
+async fn confirm_secret(state: Arc<State>, copy: WhichSecret, _: Nothing) -> Outcome<Confirmed> {
+    let mut own = state.keys.given.forms.iter().map(fingerprint);
+    if let Some(copy) = copy.fingerprint
+        && !own.any(|own| own == copy)
+    {
+        let why = "this is not the secret of the store: run `kvfs cluster secret` on a server";
+        return Err(AdminError::Conflict(why.into()));
     }
+    let changed = seed::confirm_secret(&state).await.map_err(unavailable)?;
+    Ok(Confirmed { changed })
 }
 
 async fn respond_to(recovery: &Arc<Recovery>, call: Call) -> Result<Value> {
@@ -174,9 +172,6 @@ async fn respond_to(recovery: &Arc<Recovery>, call: Call) -> Result<Value> {
     })
 }
 
-fn respond(result: Result<impl Serialize>) -> Response {
-    match result {
-        Ok(value) => Json(value).into_response(),
-        Err(error) => refusal(StatusCode::SERVICE_UNAVAILABLE, &format!("{error:#}")),
-    }
+fn unavailable(error: anyhow::Error) -> AdminError {
+    AdminError::Unavailable(format!("{error:#}"))
 }

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use admin::{OtherServers, Topic};
 use anyhow::{Context, Result, anyhow, bail, ensure};
 use api::admin::CoordInfo;
 use api::recovery::RecoveryRequest;
@@ -16,7 +17,6 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use super::state::State;
-use crate::gateway::insight::{OtherServers, Topic};
 
 /// The path of all calls.
 pub const PATH: &str = "/v1/servers/call";
@@ -97,8 +97,8 @@ impl OtherServers for State {
         try_all_starts(self).await
     }
 
-    async fn ask(&self, name: &str, topic: Topic) -> Result<serde_json::Value> {
-        send(self, name, Request::Local(topic)).await
+    async fn ask(&self, name: &str, topic: Topic) -> Option<serde_json::Value> {
+        send(self, name, Request::Local(topic)).await.ok()
     }
 }
 

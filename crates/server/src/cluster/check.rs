@@ -12,6 +12,7 @@ use axum::Router;
 use axum::extract::Request;
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
+use bootstrap::respond::Respond;
 use coord::{Coordinator, Depth};
 use futures_util::future::BoxFuture;
 use membership::losses::UnknownName;
@@ -23,7 +24,6 @@ use super::calls::{self, Question};
 use super::state::State;
 use super::status;
 use crate::routing::minio_health;
-use crate::routing::paths::Respond;
 
 /// The most records that are read for an operator. That takes a few seconds.
 pub const MAX_UNITS: u64 = 2_000_000;

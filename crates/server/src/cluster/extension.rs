@@ -14,7 +14,7 @@ use futures_util::future::BoxFuture;
 pub use super::store::Store;
 pub use crate::routing::in_memory::InMemory;
 use crate::routing::paths::PathRouter;
-pub use crate::routing::paths::Respond;
+pub use bootstrap::respond::Respond;
 
 /// An addition to a server. It must not keep the [`Store`], because that holds the disks, and a
 /// server can start again in the same process.

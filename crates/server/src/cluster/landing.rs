@@ -8,10 +8,10 @@ use axum::Router;
 use axum::extract::Request;
 use axum::http::{Method, StatusCode, header};
 use axum::response::{Html, IntoResponse, Response};
+use bootstrap::respond::Respond;
 use futures_util::future::BoxFuture;
 
 use crate::process::Process;
-use crate::routing::paths::Respond;
 
 const PAGE: &str = "<!doctype html><html lang=en><title>kvfs</title>\
     <meta http-equiv=refresh content=0;url=/ui/><a href=/ui/>Open the console</a></html>\n";

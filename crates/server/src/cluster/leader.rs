@@ -8,8 +8,9 @@ use api::rpc::{self, MetaReply, MetaRequest, Transport};
 use async_trait::async_trait;
 use axum::Router;
 use bootstrap::Secret;
+use bootstrap::admin_router::AdminAuth;
 use client::{HttpAdmin, HttpMetadata, framed_metadata};
-use coord::http::{AdminAuth, forwarding_router};
+use coord::http::forwarding_router;
 use coord::{Coordinator, Leader};
 use membership::{AddressBook, names};
 use parking_lot::Mutex;
@@ -133,7 +134,7 @@ impl ToLeader {
         );
         let http = platform.http_to_coords(Some(&secret));
         let admin = HttpAdmin::new(http.clone(), addresses.clone(), secret.expose_text());
-        let auth = AdminAuth::Token(self.0.admin_token.expose_text().into());
+        let auth = AdminAuth::from(&self.0.admin_token);
         let clients = Clients {
             meta: framed_metadata(http.clone(), addresses.clone()),
             router: forwarding_router(admin.clone(), auth),

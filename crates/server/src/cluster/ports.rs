@@ -10,14 +10,16 @@ use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use axum::{Json, Router};
+use bootstrap::bearer;
+use bootstrap::respond::forward;
 use membership::{Report, names};
 use parking_lot::Mutex;
 use serde_json::json;
 
 use crate::disks::Disks;
 use crate::routing::deferred::DeferredRouter;
-use crate::routing::paths::{PathRouter, forward};
-use crate::routing::{bearer, minio_health};
+use crate::routing::minio_health;
+use crate::routing::paths::PathRouter;
 
 /// The reason why a server is not ready yet. Clones share it.
 #[derive(Clone, Default)]

@@ -6,10 +6,11 @@ use std::time::Duration;
 
 use anyhow::{Context, Result};
 use api::endpoints::{LOCAL_STATUS, RECOVER};
-use axum::http::{StatusCode, Uri};
+use axum::http::Uri;
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use axum::{Json, Router};
+use bootstrap::admin_router::failure;
 
 use futures_util::future::join_all;
 use objects::Objects;
@@ -26,7 +27,6 @@ use super::ports::{CAN_READ, Routers};
 use super::state::State;
 use super::store::Store;
 use super::{admin, buckets, master_keys, next_start, report, seed};
-use crate::gateway::admin::refusal;
 use crate::gateway::{Administration, Gateway};
 use crate::process::{Ready, STEP_TIMEOUT};
 
@@ -276,10 +276,7 @@ fn read_checks(objects: &Objects, part: Arc<Part>) -> Router {
         let of_part = || part.problem().filter(|_| uri.path() != CAN_READ);
         match objects.not_readable().or_else(of_part) {
             None => Json(serde_json::json!({ "status": "ready" })).into_response(),
-            Some(reason) => refusal(
-                StatusCode::SERVICE_UNAVAILABLE,
-                &format!("not ready: {reason}"),
-            ),
+            Some(reason) => failure(api::ErrorCode::Unavailable, &format!("not ready: {reason}")),
         }
     });
     Router::new()

@@ -6,10 +6,11 @@ use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock};
 
 use anyhow::{Context, Result};
+use bootstrap::admin_router::AdminAuth;
 use bootstrap::peer_layer;
+use bootstrap::respond::Respond;
 use bootstrap::server::Server;
 use consensus::{ClusterKey, Identity};
-use coord::http::AdminAuth;
 use membership::start::{self, Start};
 use membership::{gossip, names};
 use parking_lot::Mutex;
@@ -34,7 +35,7 @@ use crate::data_dir::DataDir;
 use crate::platform::Platform;
 use crate::process::{CoordinatorKeys, Exit, Port, Process, coordinator_routes, with_group_routes};
 use crate::routing::deferred::DeferredRouter;
-use crate::routing::paths::{PathRouter, Respond};
+use crate::routing::paths::PathRouter;
 
 /// Starts all parts, and runs until the server must end. `state` is set for the stop.
 pub async fn run(

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
 
+use admin::Local;
 use anyhow::Result;
 use api::Metadata;
 use api::endpoints::responses::Mount;
@@ -27,7 +28,6 @@ use super::ports::UnreadyReason;
 use crate::config::{ClusterConfig, GatewayConfig, MetricsAccess};
 use crate::data_dir::DataDir;
 use crate::disks::Disks;
-use crate::gateway::insight::Local;
 use crate::platform::Platform;
 use crate::process::Process;
 

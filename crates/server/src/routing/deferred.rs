@@ -6,10 +6,10 @@ use axum::Router;
 use axum::extract::Request;
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
+use bootstrap::respond::Respond;
 use futures_util::future::BoxFuture;
+use s3::front::is_for_bucket;
 use s3::wire::xml::XmlWriter;
-
-use crate::routing::paths::{Respond, is_for_bucket};
 
 /// A router that is set later.
 #[derive(Clone)]

@@ -11,11 +11,12 @@ use axum::http::{StatusCode, header};
 use axum::middleware::{Next, from_fn_with_state};
 use axum::response::{IntoResponse, Response};
 use bootstrap::Secret;
+use bootstrap::bearer;
 use bootstrap::metrics::Metrics;
+use bootstrap::respond::forward;
+use s3::front::is_for_bucket;
 
 use crate::config::MetricsAccess;
-use crate::routing::bearer;
-use crate::routing::paths::{forward, is_for_bucket};
 
 /// Adds `/metrics` to `inner`. In requests for S3, that path is a bucket or a key.
 pub fn serve(

@@ -4,38 +4,13 @@ use std::sync::Arc;
 
 use api::routes;
 use axum::Router;
-use axum::extract::{Request, State};
-use axum::http::{Method, header};
+use axum::extract::Request;
 use axum::response::Response;
+use bootstrap::respond::Respond;
 use futures_util::future::BoxFuture;
-use s3::wire::{address, query};
-use tower::ServiceExt;
+use s3::front::is_for_bucket;
 
-use crate::routing::bearer;
 use crate::routing::minio_health;
-
-/// Responds to requests. Each [`Router`] on the way costs a small request 3 % of its time, so the
-/// layers in front of S3 implement this instead.
-pub trait Respond: Send + Sync + 'static {
-    /// Returns the response.
-    fn respond(&self, request: Request) -> BoxFuture<'_, Response>;
-
-    /// Returns a router that sends all requests here.
-    fn into_router(self) -> Router
-    where
-        Self: Sized,
-    {
-        let respond =
-            async |State(own): State<Arc<Self>>, request: Request| own.respond(request).await;
-        Router::new().fallback(respond).with_state(Arc::new(self))
-    }
-}
-
-impl Respond for Router {
-    fn respond(&self, request: Request) -> BoxFuture<'_, Response> {
-        Box::pin(forward(self, request))
-    }
-}
 
 /// The services of a listener, and their paths. Each service authenticates its own callers.
 #[derive(Clone)]
@@ -99,43 +74,6 @@ impl PathRouter {
     /// Returns the router of the listener.
     pub fn router(self) -> Router {
         self.into_router()
-    }
-}
-
-/// Returns whether a request is for S3, whatever its path is: it has a signature of S3, is a form,
-/// or is for the subdomain of a bucket.
-///
-/// A gateway can have a name below `domain` too. So requests with a token, the cluster's signature
-/// or that of a URL key are not: S3 would refuse them anyway.
-pub fn is_for_bucket(request: &Request, domain: Option<&str>) -> bool {
-    let headers = request.headers();
-    let begins = |name, start: &[u8]| {
-        let value = headers.get(name);
-        value.is_some_and(|value| value.as_bytes().starts_with(start))
-    };
-    let query = request.uri().query().unwrap_or_default();
-    let signs = |(name, _)| name == "X-Amz-Signature" || name == "AWSAccessKeyId";
-    let is_form = request.method() == Method::POST && begins(header::CONTENT_TYPE, b"multipart/");
-    if begins(header::AUTHORIZATION, b"AWS") || query::raw_pairs(query).any(signs) || is_form {
-        return true;
-    }
-
-    let Some(domain) = domain else {
-        return false;
-    };
-    let host = headers.get(header::HOST).and_then(|it| it.to_str().ok());
-    let mut parameters = query::raw_pairs(query);
-    address::bucket_in(host.unwrap_or_default(), domain).is_some()
-        && bearer::token(headers).is_none()
-        && !headers.contains_key(routes::HEADER_AUTH)
-        && !parameters.any(|(name, _)| name == "sig")
-}
-
-/// Lets `router` respond to a request.
-pub async fn forward(router: &Router, request: Request) -> Response {
-    match router.clone().oneshot(request).await {
-        Ok(response) => response,
-        Err(never) => match never {},
     }
 }
 

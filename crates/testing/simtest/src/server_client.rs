@@ -16,6 +16,7 @@ pub struct ServerClient {
     address: String,
     s3: S3,
     http: Http,
+    key: AccessKey,
 }
 
 impl ServerClient {
@@ -33,7 +34,13 @@ impl ServerClient {
             region: "us-east-1".into(),
         };
         Self {
-            s3: S3::new(cluster.connector(), cluster.clock().clone(), &address, key),
+            s3: S3::new(
+                cluster.connector(),
+                cluster.clock().clone(),
+                &address,
+                key.clone(),
+            ),
+            key,
             http: Http::new(cluster.connector(), cluster.clock().clone(), None),
             address,
         }
@@ -66,6 +73,15 @@ impl ServerClient {
     /// Returns a client for administration.
     pub fn admin(&self) -> HttpAdmin {
         HttpAdmin::new(self.http.clone(), vec![self.address.clone()], ROOT_PASSWORD)
+    }
+
+    /// Returns a client for administration that signs with the access key.
+    pub fn signed_admin(&self) -> HttpAdmin {
+        HttpAdmin::with_key(
+            self.http.clone(),
+            vec![self.address.clone()],
+            self.key.clone(),
+        )
     }
 
     /// Returns the text of a health check or of the metrics: as an error, unless its status is 200.

@@ -26,6 +26,7 @@ use std::io::{self, Write};
 use anyhow::{Context, Result};
 use api::AdminError;
 use api::admin::NodeInfo;
+use api::endpoints::requests::WhichSecret;
 use api::endpoints::{
     self,
     responses::{Listing, Server},
@@ -33,6 +34,7 @@ use api::endpoints::{
 use clap::Subcommand;
 use client::HttpAdmin;
 use domain::view::Health;
+use membership::secret::{fingerprint, forms};
 use serde_json::json;
 
 use crate::output::Column::{Left, Right};
@@ -87,10 +89,16 @@ impl Cluster {
                 })
             }
             Self::Secret { confirm: true } => {
-                secret(session).context("only somebody who has the secret can confirm a copy")?;
+                let copy = secret(session)
+                    .context("only somebody who has the secret can confirm a copy")?;
+                // The first form is stretched, so its hash does not help to guess the secret.
+                let forms = forms(&bootstrap::Secret::new(&copy)?);
+                let copy = WhichSecret {
+                    fingerprint: forms.first().map(fingerprint),
+                };
                 let confirmed = session
                     .admin()?
-                    .fetch(&endpoints::CONFIRM_SECRET)
+                    .query(&endpoints::CONFIRM_SECRET, &copy)
                     .await
                     .map_err(of_other_role)?;
                 eprintln!(

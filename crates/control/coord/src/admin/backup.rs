@@ -8,15 +8,15 @@
 use api::endpoints::requests::{Force, Nothing};
 use api::meta_admin::{BackupHistory, HoldAudit, StateHash};
 use api::{AdminError, endpoints};
-use axum::extract::State;
 use axum::response::Response;
+use bootstrap::admin_router::render;
 use bytes::Bytes;
 use consensus::snapshot::{self, state_hash};
 use domain::id::hex;
 use futures_util::stream;
 use tokio::sync::OwnedSemaphorePermit;
 
-use super::routing::{Outcome, Routes, render, render_backup};
+use super::routing::{Outcome, Routes, render_backup};
 use crate::admin::hold;
 use crate::backups::{node_backups, scheduled_backups};
 use crate::core::BACKUPS_AT_A_TIME;
@@ -39,7 +39,7 @@ pub(super) fn add_to(routes: Routes) -> Routes {
         .serve(&endpoints::RELEASE_HOLD, release_hold)
 }
 
-async fn backup(State(coordinator): State<Coordinator>) -> Response {
+async fn backup(coordinator: Coordinator, _: String, _: Bytes) -> Response {
     let pieces = |backup| {
         stream::try_unfold(backup, |mut backup: Backup| async move {
             Ok(backup.next().await?.map(|piece| (piece, backup)))
@@ -61,7 +61,7 @@ async fn release_hold(
 }
 
 /// Without any backups, the response has only one field, as in the Go version.
-async fn history(State(coordinator): State<Coordinator>) -> Response {
+async fn history(coordinator: Coordinator, _: String, _: Bytes) -> Response {
     match coordinator.backup_history().await {
         Ok(history) if !history.enabled && history.on_nodes.is_none() => {
             render(Ok(serde_json::json!({ "enabled": false })))

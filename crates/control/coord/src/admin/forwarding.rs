@@ -4,24 +4,25 @@
 //! of the gateway.
 
 use api::endpoints::{self, BACKUP, MEMBERS, Route, ServedBy};
-use axum::Router;
 use axum::body::Bytes;
-use axum::extract::{RawQuery, State};
 use axum::http::header;
 use axum::response::{IntoResponse, Response};
+use bootstrap::admin_router::{AdminRouter, Routes, render};
 use client::admin::{Backup, HttpAdmin};
 use futures_util::stream;
 
-use super::routing::{Routes, render, render_backup};
+use super::routing::render_backup;
 
 /// Returns the routes of all endpoints that coordinators serve, without authentication.
-pub(crate) fn router(admin: HttpAdmin) -> Router {
+pub(crate) fn router(admin: HttpAdmin) -> AdminRouter {
     // These two do not wait for a leader, and a backup does not fit into memory.
     let special = [BACKUP.route.name, MEMBERS.route.name];
-    let mut routes = Routes::<HttpAdmin>::new().raw(&BACKUP.route, backup).serve(
-        &MEMBERS,
-        |admin, _, _| async move { admin.coordinators().await },
-    );
+    let mut routes = Routes::<HttpAdmin>::default()
+        .raw(&BACKUP.route, backup)
+        .serve(
+            &MEMBERS,
+            |admin, _, _| async move { admin.coordinators().await },
+        );
 
     for &route in endpoints::ALL {
         if route.by != ServedBy::Gateway && !special.contains(&route.name) {
@@ -30,22 +31,17 @@ pub(crate) fn router(admin: HttpAdmin) -> Router {
             });
         }
     }
-    routes.into_router(admin)
+    routes.bind(move |_| admin.clone())
 }
 
-async fn forward(
-    route: &Route,
-    State(admin): State<HttpAdmin>,
-    RawQuery(query): RawQuery,
-    body: Bytes,
-) -> Response {
-    match admin.forward(route, &query.unwrap_or_default(), body).await {
+async fn forward(route: &Route, admin: HttpAdmin, query: String, body: Bytes) -> Response {
+    match admin.forward(route, &query, body).await {
         Ok(json) => ([(header::CONTENT_TYPE, "application/json")], json).into_response(),
         Err(error) => render::<()>(Err(error)),
     }
 }
 
-async fn backup(State(admin): State<HttpAdmin>) -> Response {
+async fn backup(admin: HttpAdmin, _: String, _: Bytes) -> Response {
     let pieces = |backup| {
         stream::try_unfold(backup, |mut backup: Backup| async move {
             Ok(backup.next().await?.map(|piece| (piece, backup)))

@@ -9,8 +9,9 @@ use api::insight::{
 };
 use api::metadata::Seen;
 use api::{AdminError, MetaError, endpoints};
-use axum::extract::{RawQuery, State};
 use axum::response::Response;
+use bootstrap::admin_router::render;
+use bytes::Bytes;
 use domain::encryption::{Envelope, Parent};
 use domain::event::{Event, EventKind};
 use domain::located::LocatedExtent;
@@ -21,7 +22,7 @@ use domain::{BucketName, ChunkId, NodeId, ObjectKey};
 use meta::{Command, events, query};
 use percent_encoding::percent_decode_str;
 
-use super::routing::{Outcome, Routes, render};
+use super::routing::{Outcome, Routes};
 use crate::core::Leader;
 use crate::service::Coordinator;
 
@@ -84,9 +85,9 @@ async fn counts(coordinator: Coordinator, _: Nothing, _: Nothing) -> Outcome<Cou
     Ok(coordinator.meta_info().await?.into())
 }
 
-async fn object(State(coordinator): State<Coordinator>, RawQuery(query): RawQuery) -> Response {
+async fn object(coordinator: Coordinator, query: String, _: Bytes) -> Response {
     let object = async {
-        let name = parse_name(&query.unwrap_or_default()).map_err(AdminError::Invalid)?;
+        let name = parse_name(&query).map_err(AdminError::Invalid)?;
         coordinator.inspect(&name).await
     };
     render(object.await)

@@ -15,13 +15,13 @@ mod keys;
 mod members;
 mod nodes;
 mod repair;
-pub(crate) mod routing;
+mod routing;
 
 use api::AdminError;
 use api::admin::{ClusterStatus, ConsensusInfo, MetaInfo};
 use api::repair::CheckReport;
 use api::verdict::Verdict;
-use axum::Router;
+use bootstrap::admin_router::AdminRouter;
 use domain::view::{Health, NodeView};
 use futures_util::future::BoxFuture;
 use meta::{Table, Tables, query, totals};
@@ -41,7 +41,7 @@ const OF_STATUS: Depth = Depth {
 };
 
 /// Returns the routes of all endpoints that a coordinator serves, without authentication.
-pub(crate) fn router(coordinator: Coordinator) -> Router {
+pub(crate) fn router(coordinator: Coordinator) -> AdminRouter {
     let parts = [
         backup::add_to,
         buckets::add_to,
@@ -54,8 +54,8 @@ pub(crate) fn router(coordinator: Coordinator) -> Router {
     ];
     let routes = parts
         .into_iter()
-        .fold(Routes::new(), |routes, add| add(routes));
-    routes.into_router(coordinator)
+        .fold(Routes::default(), |routes, add| add(routes));
+    routes.bind(move |_| coordinator.clone())
 }
 
 impl Coordinator {

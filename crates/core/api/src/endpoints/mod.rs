@@ -1,10 +1,10 @@
 //! The admin API. Each endpoint is declared once, with its method, path and types.
 //!
-//! The coordinator's router and the client take an [`Endpoint`], so the compiler checks that both
+//! The router and the client take an [`Endpoint`], so the compiler checks that both
 //! use its types. `docs/openapi.json` and the test for missing credentials follow from [`ALL`].
 //!
-//! A new endpoint needs a line in `table.rs` and a handler in `coord::admin`. Gateways forward it
-//! and `client::HttpAdmin` calls it without further code.
+//! A new endpoint needs a line in `table.rs` and a handler in `coord::admin` or the crate `admin`.
+//! Gateways forward it and `client::HttpAdmin` calls it without further code.
 //!
 //! Every handler needs the admin token. It is checked before the path is looked up, so a new
 //! endpoint cannot be open by mistake. A gateway adds the token for an access key that has the

@@ -241,3 +241,11 @@ pub struct WhichUser {
     /// The name.
     pub user: String,
 }
+
+/// Identifies a copy of the cluster secret.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
+pub struct WhichSecret {
+    /// A hash of the copy. If it is given, a server with another secret refuses the request.
+    pub fingerprint: Option<String>,
+}

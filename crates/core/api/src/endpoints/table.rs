@@ -128,7 +128,7 @@ endpoints! {
     RECOVER: POST "/v1/admin/servers/recovery" (Nothing, RecoveryRequest) -> RecoveryState,
         by: Gateway, timeout: LONG, example: r#"{"action": "plan", "dry_run": true}"#;
     /// Records that the cluster secret has a copy elsewhere. Only `kvfs server` has this endpoint.
-    CONFIRM_SECRET: POST "/v1/admin/servers/secret" (Nothing, Nothing) -> Confirmed,
+    CONFIRM_SECRET: POST "/v1/admin/servers/secret" (WhichSecret, Nothing) -> Confirmed,
         by: Gateway;
     /// Lists the coordinators.
     MEMBERS: GET "/v1/admin/members" (Here, Nothing) -> Vec<CoordInfo>, needs: Monitor;

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use api::insight::Authorship;
+use api::routes::CallerName;
 use api::trace::{Denial, TracedRequest};
 use axum::http::Method;
 use axum::http::request::Parts;
@@ -112,6 +113,16 @@ pub fn author(name: &str, account: &str, key: &str) -> String {
         _ if name == account || account == ADMIN => format!("{name} with the key {key}"),
         _ => format!("{account}/{name} with the key {key}"),
     }
+}
+
+/// Returns the name of a caller in the request log. `None` if it is anonymous.
+pub fn name_in_logs(caller: &crate::access::Caller) -> Option<CallerName> {
+    let account = caller.account()?;
+    let mut name = caller.name();
+    if name != account && account != crate::iam::ADMIN {
+        name = format!("{account}/{name}");
+    }
+    Some(CallerName(name))
 }
 
 fn describe(front: &Front, parts: &Parts, seen: &Seen) -> TracedRequest {

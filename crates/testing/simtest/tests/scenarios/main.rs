@@ -2,6 +2,7 @@
 //!
 //! All times are simulated, so the results do not depend on the speed of the machine.
 
+mod admin_api;
 mod connections;
 mod deletes;
 mod elections;

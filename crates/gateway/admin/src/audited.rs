@@ -14,15 +14,15 @@ use axum::extract::Request;
 use axum::http::{Method, StatusCode};
 use axum::response::Response;
 use bootstrap::audit::{Action, Audit, reserve, to_its_end};
+use bootstrap::respond::Respond;
 use futures_util::future::BoxFuture;
-
-use crate::routing::paths::Respond;
 
 /// The most characters of a path in a line. All routes are shorter.
 const MAX_PATH: usize = 200;
 
 /// The routes of a gateway that has an audit log.
 #[derive(Clone)]
+#[expect(missing_docs)]
 pub struct Audited {
     pub next: Router,
     pub audit: Audit,

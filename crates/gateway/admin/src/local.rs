@@ -12,7 +12,7 @@ use s3::front::requests::Requests;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-use crate::gateway::traffic::Traffic;
+use crate::traffic::Traffic;
 
 /// The other servers.
 #[async_trait]
@@ -23,8 +23,8 @@ pub trait OtherServers: Send + Sync {
     fn host_of(&self, name: &str) -> Option<String>;
     /// Lets all servers try whether they could start again. Returns their warnings by name.
     async fn try_starts(&self) -> BTreeMap<String, Vec<Warning>>;
-    /// Returns the result of [`Local::answer`] on one of them.
-    async fn ask(&self, name: &str, topic: Topic) -> anyhow::Result<Value>;
+    /// Returns the result of [`Local::answer`] on one of them, if it responds.
+    async fn ask(&self, name: &str, topic: Topic) -> Option<Value>;
 }
 
 /// The subject of a request to another server.
@@ -34,9 +34,9 @@ pub enum Topic {
     Trace(Box<TraceQuery>),
     /// Its `TrafficReport`.
     Traffic,
-    /// Its [`KeyUses`].
+    /// Its `KeyUses`.
     KeyUses,
-    /// Its [`Setup`].
+    /// Its `Setup`.
     Setup,
 }
 
@@ -56,6 +56,7 @@ pub struct Setup {
 }
 
 /// The sources of the responses.
+#[expect(missing_docs)]
 pub struct Local {
     pub requests: Arc<Requests>,
     pub traffic: Traffic,

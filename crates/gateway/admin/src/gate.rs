@@ -7,19 +7,21 @@ use api::caller::{AdminRight, HEADER_ADMIN_TOKEN, SignedIn, UsedKey, WithAdminTo
 use api::endpoints::{self, PLAN_REPAIRS, RECOVER, Route, STATUS};
 use api::insight::Authorship;
 use api::routes::ADMIN_PREFIX;
+use api::shares::Shares;
 use axum::body::{Bytes, to_bytes};
 use axum::extract::Request;
 use axum::http::request::Parts;
 use axum::http::{HeaderValue, Method, StatusCode, header};
-use axum::response::Response;
+use axum::response::{IntoResponse, Response};
 use bootstrap::Secret;
+use bootstrap::admin_router::ErrorResponse;
+use bootstrap::respond::Respond;
 use futures_util::future::BoxFuture;
-use s3::front::{AdminCaller, Front, author};
+use s3::front::{AdminCaller, Front, author, is_for_bucket, name_in_logs};
 use s3::wire::{address, query};
 use subtle::ConstantTimeEq;
 
-use super::admin::{Service, refusal};
-use crate::routing::paths::{PathRouter, Respond, is_for_bucket};
+use crate::named_keys::KeyService;
 
 /// The longest body. It is read before its signature is checked.
 const MAX_BODY: usize = 128 << 10;
@@ -27,15 +29,19 @@ const MAX_BODY: usize = 128 << 10;
 /// The fields that name the subject of a change. None of them is secret.
 const SUBJECTS: [&str; 7] = ["bucket", "addr", "id", "kid", "user", "name", "action"];
 
-/// The routes of a gateway that has an admin token.
-pub struct SignedAdmin {
-    pub next: PathRouter,
-    pub front: Front,
-    pub service: Service,
-    pub token: Secret,
+/// The limit of concurrent requests by keys without an admin permission. One account gets half.
+const MAX_TENANT_REQUESTS: usize = 256;
+
+/// Authorizes admin requests before they reach `next`. Other requests pass unchanged.
+pub struct Gate {
+    next: Box<dyn Respond>,
+    front: Front,
+    named_keys: KeyService,
+    token: Secret,
+    tenants: Shares,
 }
 
-impl Respond for SignedAdmin {
+impl Respond for Gate {
     fn respond(&self, mut request: Request) -> BoxFuture<'_, Response> {
         if request.uri().path() == "/" {
             let sent = request.headers().get(HEADER_ADMIN_TOKEN);
@@ -55,14 +61,25 @@ impl Respond for SignedAdmin {
                 self.next.respond(request).await
             };
             if route.name == STATUS.route.name && response.status().is_success() {
-                return self.service.with_locked_keys(response).await;
+                return self.named_keys.with_locked_keys(response).await;
             }
             response
         })
     }
 }
 
-impl SignedAdmin {
+impl Gate {
+    /// Creates the layer. `token` is the admin token that the handlers in `next` expect.
+    pub fn new(next: impl Respond, front: Front, named_keys: KeyService, token: Secret) -> Self {
+        Self {
+            next: Box::new(next),
+            front,
+            named_keys,
+            token,
+            tenants: Shares::new(MAX_TENANT_REQUESTS),
+        }
+    }
+
     fn route_of(&self, request: &Request) -> Option<&'static Route> {
         let path = Some(request.uri().path()).filter(|it| it.starts_with(ADMIN_PREFIX))?;
         let host = request
@@ -97,7 +114,11 @@ impl SignedAdmin {
             Err(it) => return refusal(StatusCode::UNAUTHORIZED, &it.message),
         };
         let key = who.key.clone();
+        let name = name_in_logs(&who.caller);
         let mut response = self.forward(route, who, parts, body).await;
+        if let Some(name) = name {
+            response.extensions_mut().insert(name);
+        }
         if let Some(id) = key {
             response.extensions_mut().insert(UsedKey(id));
         }
@@ -121,6 +142,14 @@ impl SignedAdmin {
             return refusal(StatusCode::FORBIDDEN, &why);
         }
 
+        // Operators have no limit, because they must get through while tenants overload a server.
+        let account = who.caller.account().unwrap_or_default();
+        let permit = (who.right == AdminRight::None).then(|| self.tenants.try_take(account));
+        if matches!(permit, Some(None)) {
+            let why = "this account has too many admin requests in progress: try again";
+            return refusal(StatusCode::SERVICE_UNAVAILABLE, why);
+        }
+
         let Ok(mut bearer) = HeaderValue::from_bytes(&[b"Bearer ", self.token.expose()].concat())
         else {
             return refusal(
@@ -135,11 +164,7 @@ impl SignedAdmin {
         parts.headers.remove(header::CONTENT_TYPE);
 
         let change = Authorship {
-            who: author(
-                &name,
-                who.caller.account().unwrap_or_default(),
-                who.key.as_deref().unwrap_or_default(),
-            ),
+            who: author(&name, account, who.key.as_deref().unwrap_or_default()),
             action: route.name.to_lowercase(),
             subject: subject(parts.uri.query().unwrap_or_default(), &body),
         };
@@ -155,6 +180,10 @@ impl SignedAdmin {
         }
         response
     }
+}
+
+fn refusal(status: StatusCode, message: &str) -> Response {
+    ErrorResponse(status, message.into()).into_response()
 }
 
 fn subject(text: &str, body: &[u8]) -> String {

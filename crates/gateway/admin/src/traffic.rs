@@ -14,23 +14,22 @@ use std::time::Duration;
 
 use api::Clock;
 use api::admin::NodeInfo;
-use api::endpoints::{NODES, TRAFFIC, responses::NodeList};
+use api::endpoints::{NODES, responses::NodeList};
 use api::traffic::{Capacity, TrafficReport};
+use axum::Router;
 use axum::body::Body;
-use axum::extract::{Request, State};
+use axum::extract::Request;
 use axum::http::{HeaderValue, header};
-use axum::routing::get;
-use axum::{Json, Router};
 use bootstrap::Secret;
 use bootstrap::metrics::Metrics;
+use bootstrap::respond::forward;
 use parking_lot::Mutex;
 use tokio::time::{Instant, MissedTickBehavior, timeout};
 
 pub use self::bodies::{Api, ByteCounters};
 use self::history::{History, PERIOD, capacity_of};
-pub use self::sum::sum;
+pub(crate) use self::sum::sum;
 use self::totals::Totals;
-use crate::routing::paths::forward;
 
 /// The time for the list of nodes. Traffic must be sampled also while no coordinator responds.
 const CAPACITY_WITHIN: Duration = Duration::from_secs(3);
@@ -54,14 +53,6 @@ impl Traffic {
         self.history
             .lock()
             .report(Instant::now(), self.clock.wall_ms())
-    }
-
-    /// Returns the router for [`TRAFFIC`]. The caller must check the admin token.
-    pub fn router(&self) -> Router {
-        let show = |State(traffic): State<Self>| async move { Json(traffic.report()) };
-        Router::new()
-            .route(TRAFFIC.route.path, get(show))
-            .with_state(self.clone())
     }
 
     /// Adds a sample every [`PERIOD`], and never returns. `admin` has the admin API.

@@ -1,8 +1,9 @@
 //! Checks the token in `Authorization: Bearer TOKEN`.
 
 use axum::http::{HeaderMap, header};
-use bootstrap::Secret;
 use subtle::ConstantTimeEq;
+
+use crate::Secret;
 
 /// Returns the token of a request, if it has one.
 pub fn token(headers: &HeaderMap) -> Option<&[u8]> {

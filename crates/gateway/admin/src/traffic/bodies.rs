@@ -15,17 +15,16 @@ use axum::extract::Request;
 use axum::response::Response;
 use bootstrap::metrics::Value::Counters;
 use bootstrap::metrics::{ByLabel, Metrics, Row};
+use bootstrap::respond::Respond;
 use futures_util::future::BoxFuture;
 use http_body::{Frame, SizeHint};
-
-use crate::routing::deferred::DeferredRouter;
-use crate::routing::paths::Respond;
 
 /// The longest body that is counted at once. It fits into the buffer of a socket.
 const SHORT_BYTES: u64 = 64 << 10;
 
 /// An API of a gateway.
 #[derive(Clone, Copy, PartialEq, Eq)]
+#[expect(missing_docs)]
 pub enum Api {
     S3,
     Native,
@@ -34,8 +33,8 @@ pub enum Api {
 /// The metrics of received and sent bytes.
 #[derive(Clone, Default)]
 pub struct ByteCounters {
-    pub received: ByApi,
-    pub sent: ByApi,
+    pub(super) received: ByApi,
+    pub(super) sent: ByApi,
 }
 
 /// A counter for each [`Api`].
@@ -66,6 +65,7 @@ impl ByApi {
 }
 
 impl ByteCounters {
+    /// Adds the counters to the metrics.
     pub fn register(metrics: &Metrics) -> Self {
         let counters = Self::default();
         let shared = counters.clone();
@@ -74,7 +74,7 @@ impl ByteCounters {
     }
 
     /// Returns a service that passes requests to `inner` and counts their bytes.
-    pub fn counting(&self, api: Api, inner: DeferredRouter) -> impl Respond + use<> {
+    pub fn counting<R: Respond>(&self, api: Api, inner: R) -> impl Respond + use<R> {
         Counting {
             api,
             inner,
@@ -84,14 +84,14 @@ impl ByteCounters {
     }
 }
 
-struct Counting {
+struct Counting<R> {
     api: Api,
-    inner: DeferredRouter,
+    inner: R,
     received: Arc<AtomicU64>,
     sent: Arc<AtomicU64>,
 }
 
-impl Respond for Counting {
+impl<R: Respond> Respond for Counting<R> {
     fn respond(&self, request: Request) -> BoxFuture<'_, Response> {
         let responding = self
             .inner
@@ -157,14 +157,13 @@ impl HttpBody for Counted {
 mod tests {
 
     use super::*;
-    use crate::routing::paths::forward;
     use axum::Router;
+    use bootstrap::respond::forward;
 
     #[tokio::test]
     async fn long_bodies_count_when_they_are_transferred() {
         let metrics = Metrics::new();
-        let inner = DeferredRouter::new(String::new);
-        inner.set(Router::new().fallback(|body: Bytes| async move { body.repeat(2) }));
+        let inner = Router::new().fallback(|body: Bytes| async move { body.repeat(2) });
         let counters = ByteCounters::register(&metrics);
         let router = counters.counting(Api::S3, inner).into_router();
         let send = |bytes| forward(&router, Request::new(Body::from(vec![0; bytes])));
@@ -186,9 +185,7 @@ mod tests {
     async fn early_refusals_are_requests_of_s3() {
         let counters = ByteCounters::register(&Metrics::new());
         for (api, expected) in [(Api::S3, Some("s3.Unknown")), (Api::Native, None)] {
-            let router = counters
-                .counting(api, DeferredRouter::new(String::new))
-                .into_router();
+            let router = counters.counting(api, Router::new()).into_router();
             let response = forward(&router, Request::default()).await;
             let name = response.extensions().get::<OperationName>();
             assert_eq!(name.map(|it| it.0), expected);

@@ -13,16 +13,16 @@ use api::trace::{Explanation, Trace, TraceQuery, WhichRequest};
 use api::traffic::TrafficReport;
 use client::HttpAdmin;
 use s3::access::Caller;
-use s3::front::AdminCaller;
 use s3::front::requests::{Requests, keep_newest};
 
-use super::{Insight, Outcome, Topic};
+use crate::context::{Call, Outcome};
+use crate::local::Topic;
 
 /// The least time between two log entries with authors, so that many changes share one.
 const PAUSE: Duration = Duration::from_millis(50);
 
 /// Merges the traces of all servers. The cursor has a part `NAME_CURSOR` for each.
-pub async fn trace(insight: Arc<Insight>, _: AdminCaller, query: TraceQuery) -> Outcome<Trace> {
+pub async fn trace(call: Call, query: TraceQuery, _: Nothing) -> Outcome<Trace> {
     let mut cursors = BTreeMap::new();
     for part in query
         .after
@@ -40,7 +40,7 @@ pub async fn trace(insight: Arc<Insight>, _: AdminCaller, query: TraceQuery) -> 
             ..query.clone()
         }))
     };
-    let (traces, unreachable) = insight.ask_all::<Trace>(topic).await;
+    let (traces, unreachable) = call.ask_all::<Trace>(topic).await;
 
     let mut all = Trace {
         unreachable,
@@ -62,24 +62,26 @@ pub async fn trace(insight: Arc<Insight>, _: AdminCaller, query: TraceQuery) -> 
     Ok(all)
 }
 
-pub async fn why(
-    insight: Arc<Insight>,
-    who: AdminCaller,
-    which: WhichRequest,
-) -> Outcome<Explanation> {
-    let sees_all = who.right >= AdminRight::Operate;
-    let own_key = who
+pub async fn why(call: Call, which: WhichRequest, _: Nothing) -> Outcome<Explanation> {
+    let sees_all = call.who.right >= AdminRight::Operate;
+    let own_key = call
+        .who
         .key
         .clone()
-        .filter(|_| !sees_all && !matches!(who.caller, Caller::Account(_)));
+        .filter(|_| !sees_all && !matches!(call.who.caller, Caller::Account(_)));
     let query = TraceQuery {
         status: which.id.is_none().then_some(403),
         id: which.id.clone(),
-        account: who.caller.account().filter(|_| !sees_all).map(String::from),
+        account: call
+            .who
+            .caller
+            .account()
+            .filter(|_| !sees_all)
+            .map(String::from),
         user: own_key.clone(),
         ..TraceQuery::default()
     };
-    let mut found = trace(insight.clone(), who.clone(), query).await?;
+    let mut found = trace(call.clone(), query, Nothing {}).await?;
     // The filter also matches a user whose name is the id of this key.
     found
         .requests
@@ -91,21 +93,25 @@ pub async fn why(
         if !found.unreachable.is_empty() {
             text += &format!(". No response from {}", found.unreachable.join(", "));
         }
-        return Err(AdminError::NotFound(text));
+        return Err(AdminError::NotFound(text).into());
     };
     if which.id.is_some_and(|id| id != request.id)
         && found.requests.iter().any(|it| it.id != request.id)
     {
-        return Err(AdminError::Invalid(
-            "several ids begin like this: name more of it".into(),
-        ));
+        return Err(
+            AdminError::Invalid("several ids begin like this: name more of it".into()).into(),
+        );
     }
-    Ok(s3::insight::why::explain(&insight.front.store, &who, request).await)
+    Ok(s3::insight::why::explain(&call.front.store, &call.who, request).await)
 }
 
-pub async fn traffic(insight: Arc<Insight>, _: AdminCaller, _: Nothing) -> Outcome<TrafficReport> {
-    let (reports, unreachable) = insight.ask_all(|_| Topic::Traffic).await;
-    let sum = crate::gateway::traffic::sum(reports.into_iter().map(|it| it.1).collect());
+pub async fn own_traffic(call: Call, _: Nothing, _: Nothing) -> Outcome<TrafficReport> {
+    Ok(call.local.traffic.report())
+}
+
+pub async fn traffic(call: Call, _: Nothing, _: Nothing) -> Outcome<TrafficReport> {
+    let (reports, unreachable) = call.ask_all(|_| Topic::Traffic).await;
+    let sum = crate::traffic::sum(reports.into_iter().map(|it| it.1).collect());
     let sum = sum.ok_or_else(|| AdminError::Unavailable("no server has responded".into()))?;
     Ok(TrafficReport { unreachable, ..sum })
 }

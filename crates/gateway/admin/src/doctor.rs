@@ -1,7 +1,5 @@
 //! Looks for what works today, and can go wrong later.
 
-use std::sync::Arc;
-
 use api::doctor::{Finding, Findings};
 use api::endpoints::requests::Nothing;
 use api::endpoints::{HISTORIES, STATUS};
@@ -9,14 +7,13 @@ use api::summary::Reach;
 use api::verdict::VerdictCode;
 use api::warning::{Step, WarningCode};
 use domain::timestamp::rfc3339;
-use s3::front::AdminCaller;
 use s3::iam::{Identities, user_keys};
 use s3::insight::is_word;
 use s3::insight::summary::Subject;
 use s3::store::Versioning;
 
-use super::local::Setup;
-use super::{Insight, Outcome, Topic, failed};
+use crate::context::{Call, Outcome, failed};
+use crate::local::{Setup, Topic};
 
 /// The notice before a certificate or a key expires. Clients of ACME renew earlier than this.
 const NOTICE_MS: u64 = 21 * 86_400_000;
@@ -24,12 +21,12 @@ const NOTICE_MS: u64 = 21 * 86_400_000;
 /// The most findings with one code.
 const MAX_OF_KIND: usize = 100;
 
-pub async fn findings(insight: Arc<Insight>, _: AdminCaller, _: Nothing) -> Outcome<Findings> {
-    let mut found = of_servers(&insight).await;
-    found.extend(of_keys(&insight));
+pub async fn findings(call: Call, _: Nothing, _: Nothing) -> Outcome<Findings> {
+    let mut found = of_servers(&call).await;
+    found.extend(of_keys(&call));
     let with_leader = async {
-        found.extend(of_status(&insight).await?);
-        found.extend(of_buckets(&insight).await?);
+        found.extend(of_status(&call).await?);
+        found.extend(of_buckets(&call).await?);
         Outcome::Ok(())
     };
     if let Err(error) = with_leader.await {
@@ -54,9 +51,9 @@ pub async fn findings(insight: Arc<Insight>, _: AdminCaller, _: Nothing) -> Outc
     Ok(Findings { findings })
 }
 
-async fn of_status(insight: &Insight) -> Outcome<Vec<Finding>> {
-    let mut status = insight.admin.fetch(&STATUS).await?;
-    if let Some(servers) = &insight.others {
+async fn of_status(call: &Call) -> Outcome<Vec<Finding>> {
+    let mut status = call.admin.fetch(&STATUS).await?;
+    if let Some(servers) = &call.others {
         let tried = servers.try_starts().await;
         status.warnings.retain(|old| {
             old.code != WarningCode::StartWouldFail || !tried.contains_key(&old.subject)
@@ -98,9 +95,9 @@ async fn of_status(insight: &Insight) -> Outcome<Vec<Finding>> {
     Ok(found)
 }
 
-async fn of_servers(insight: &Insight) -> Vec<Finding> {
-    let now_ms = insight.front.clock.wall_ms();
-    let (setups, unreachable) = insight.ask_all::<Setup>(|_| Topic::Setup).await;
+async fn of_servers(call: &Call) -> Vec<Finding> {
+    let now_ms = call.front.clock.wall_ms();
+    let (setups, unreachable) = call.ask_all::<Setup>(|_| Topic::Setup).await;
     let silent = |name: &String| {
         not_checked(
             name,
@@ -138,10 +135,10 @@ async fn of_servers(insight: &Insight) -> Vec<Finding> {
     found
 }
 
-fn of_keys(insight: &Insight) -> Vec<Finding> {
-    let now_ms = insight.front.clock.wall_ms();
+fn of_keys(call: &Call) -> Vec<Finding> {
+    let now_ms = call.front.clock.wall_ms();
     let soon = rfc3339(now_ms + NOTICE_MS);
-    let keys = user_keys::list(&insight.front.store.directory(), now_ms).into_iter();
+    let keys = user_keys::list(&call.front.store.directory(), now_ms).into_iter();
     keys.filter(|it| it.is_enabled)
         .filter_map(|key| {
             let end = key.expires_at.filter(|it| *it < soon)?;
@@ -161,17 +158,12 @@ fn of_keys(insight: &Insight) -> Vec<Finding> {
         .collect()
 }
 
-async fn of_buckets(insight: &Insight) -> Outcome<Vec<Finding>> {
-    let histories = insight.admin.fetch(&HISTORIES).await?;
+async fn of_buckets(call: &Call) -> Outcome<Vec<Finding>> {
+    let histories = call.admin.fetch(&HISTORIES).await?;
     let mut found = Vec::new();
     let mut after = None;
     loop {
-        let page = insight
-            .front
-            .store
-            .bucket_page(after)
-            .await
-            .map_err(failed)?;
+        let page = call.front.store.bucket_page(after).await.map_err(failed)?;
         let Some((last, _)) = page.last() else {
             return Ok(found);
         };

@@ -1,18 +1,15 @@
 //! Lists and summaries of buckets.
 
-use std::sync::Arc;
-
 use api::AdminError;
 use api::caller::AdminRight;
-use api::endpoints::requests::WhichBucket;
+use api::endpoints::requests::{Nothing, WhichBucket};
 use api::endpoints::{BUCKET_POLICY, HISTORIES, HISTORY, USAGE};
 use api::summary::{BucketList, BucketPage, BucketSummary, WhichSummary};
 use api::usage::UsageQuery;
 use domain::BucketName;
-use s3::front::AdminCaller;
 use s3::insight::summary::Subject;
 
-use super::{Insight, Outcome, failed};
+use crate::context::{Call, Outcome, failed};
 
 /// A response ends with the page of the metadata that reaches this number.
 const ENOUGH: usize = 1000;
@@ -20,24 +17,15 @@ const ENOUGH: usize = 1000;
 /// No key is longer.
 const MAX_PREFIX: usize = 1024;
 
-pub async fn list(
-    insight: Arc<Insight>,
-    who: AdminCaller,
-    page: BucketPage,
-) -> Outcome<BucketList> {
-    let histories = match insight.admin.fetch(&HISTORIES).await {
+pub async fn list(call: Call, page: BucketPage, _: Nothing) -> Outcome<BucketList> {
+    let histories = match call.admin.fetch(&HISTORIES).await {
         Err(AdminError::NotFound(_)) => None,
         found => Some(found?),
     };
     let mut list = BucketList::default();
     let mut after = page.after;
     while list.buckets.len() < ENOUGH {
-        let page = insight
-            .front
-            .store
-            .bucket_page(after)
-            .await
-            .map_err(failed)?;
+        let page = call.front.store.bucket_page(after).await.map_err(failed)?;
         let Some((last, _)) = page.last() else {
             return Ok(list);
         };
@@ -46,10 +34,10 @@ pub async fn list(
             let has_history = match &histories {
                 Some(all) => all.iter().any(|it| it == name.as_str()),
                 // An older leader has no such list.
-                None => restorable_since(&insight, name).await?.is_some(),
+                None => restorable_since(&call, name).await?.is_some(),
             };
             list.buckets
-                .extend(Subject::new(name.as_str(), bucket).listed(&who, has_history));
+                .extend(Subject::new(name.as_str(), bucket).listed(&call.who, has_history));
             tokio::task::yield_now().await;
         }
     }
@@ -58,35 +46,29 @@ pub async fn list(
     Ok(list)
 }
 
-pub async fn summary(
-    insight: Arc<Insight>,
-    who: AdminCaller,
-    which: WhichSummary,
-) -> Outcome<BucketSummary> {
+pub async fn summary(call: Call, which: WhichSummary, _: Nothing) -> Outcome<BucketSummary> {
     let name =
         BucketName::parse(&which.bucket).map_err(|it| AdminError::Invalid(it.to_string()))?;
     if which.prefix.len() > MAX_PREFIX {
-        return Err(AdminError::Invalid(format!(
-            "a prefix has at most {MAX_PREFIX} bytes"
-        )));
+        return Err(AdminError::Invalid(format!("a prefix has at most {MAX_PREFIX} bytes")).into());
     }
-    let store = &*insight.front.store;
+    let store = &*call.front.store;
     let bucket = store.bucket(&name).await.map_err(failed)?;
-    let since = restorable_since(&insight, &name).await?;
+    let since = restorable_since(&call, &name).await?;
     let subject = Subject::new(name.as_str(), &bucket);
     let mut summary = subject
-        .summary(store, &who, &which.prefix, since.is_some())
+        .summary(store, &call.who, &which.prefix, since.is_some())
         .await
         .map_err(failed)?;
     summary.restorable_since = since;
-    summary.website_url = insight.settings.website_url(name.as_str());
+    summary.website_url = (call.website_url)(name.as_str());
 
-    if who.right >= AdminRight::Monitor || summary.access.is_some() {
+    if call.who.right >= AdminRight::Monitor || summary.access.is_some() {
         let query = UsageQuery {
             bucket: Some(which.bucket),
             after: None,
         };
-        summary.quota = insight
+        summary.quota = call
             .admin
             .query(&USAGE, &query)
             .await?
@@ -94,8 +76,7 @@ pub async fn summary(
             .pop()
             .map(|it| it.quota);
         summary.redundancy = Some(
-            insight
-                .admin
+            call.admin
                 .query(&BUCKET_POLICY, &WhichBucket::new(&name))
                 .await?,
         );
@@ -103,8 +84,8 @@ pub async fn summary(
     Ok(summary)
 }
 
-async fn restorable_since(insight: &Insight, name: &BucketName) -> Outcome<Option<String>> {
-    Ok(insight
+async fn restorable_since(call: &Call, name: &BucketName) -> Outcome<Option<String>> {
+    Ok(call
         .admin
         .query(&HISTORY, &WhichBucket::new(name))
         .await?

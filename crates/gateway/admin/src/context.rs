@@ -1,0 +1,109 @@
+//! The parts of a gateway that handlers use, and the caller of one request.
+
+use std::ops::Deref;
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::http::request::Parts;
+use bootstrap::Secret;
+use bootstrap::admin_router::ErrorResponse;
+use client::HttpAdmin;
+use futures_util::future::join_all;
+use s3::front::{AdminCaller, Front};
+use s3::iam::oidc::Providers;
+use s3::wire::error::S3Error;
+use serde::de::DeserializeOwned;
+
+use crate::local::{Local, OtherServers, Topic};
+use crate::named_keys::KeyService;
+
+/// The time in which another server must respond.
+const PEER_WITHIN: Duration = Duration::from_secs(3);
+
+pub type Outcome<T> = Result<T, ErrorResponse>;
+
+type UrlOfBucket = Box<dyn Fn(&str) -> Option<String> + Send + Sync>;
+
+/// The parts of a gateway that handlers use.
+#[expect(missing_docs)]
+pub struct Context {
+    pub front: Front,
+    pub providers: Arc<Providers>,
+    pub named_keys: KeyService,
+    pub local: Arc<Local>,
+    /// `None` for the separate roles.
+    pub others: Option<Arc<dyn OtherServers>>,
+    /// Reaches the coordinators with the admin token. A handler must check its caller first.
+    pub admin: HttpAdmin,
+    pub serves_metrics: bool,
+    /// A token that reads only the metrics. `None` if they need no token.
+    pub scrape_token: Option<Secret>,
+    pub public_url: Option<String>,
+    /// Returns the URL of a bucket's website, if this gateway serves websites.
+    pub website_url: UrlOfBucket,
+}
+
+/// An authorized request.
+#[derive(Clone)]
+pub struct Call {
+    context: Arc<Context>,
+    pub who: AdminCaller,
+}
+
+impl Call {
+    pub fn new(context: Arc<Context>, parts: &Parts) -> Self {
+        let holder_of_key = parts.extensions.get::<AdminCaller>().cloned();
+        let who = holder_of_key.unwrap_or_else(|| AdminCaller::with_token(&context.front, parts));
+        Self { context, who }
+    }
+}
+
+impl Deref for Call {
+    type Target = Context;
+
+    fn deref(&self) -> &Context {
+        &self.context
+    }
+}
+
+impl Context {
+    /// Asks each server. Returns the responses by name, and the servers that gave none.
+    pub(crate) async fn ask_all<T: DeserializeOwned>(
+        &self,
+        topic: impl Fn(&str) -> Topic,
+    ) -> (Vec<(String, T)>, Vec<String>) {
+        let (own, names) = self
+            .others
+            .as_ref()
+            .map(|it| it.names())
+            .unwrap_or_default();
+        let ask = |name: String| {
+            let topic = topic(&name);
+            async move {
+                let asked =
+                    tokio::time::timeout(PEER_WITHIN, self.others.as_ref()?.ask(&name, topic));
+                // The caller reports the server as unreachable, and the status says why.
+                asked.await.ok()?
+            }
+        };
+        let values = join_all(names.iter().cloned().map(ask)).await;
+        let here = Some(self.local.answer(&topic(&own)));
+
+        let mut responses = Vec::new();
+        let mut unreachable = Vec::new();
+        for (name, value) in [(own, here)]
+            .into_iter()
+            .chain(names.into_iter().zip(values))
+        {
+            match value.and_then(|it| serde_json::from_value(it).ok()) {
+                Some(response) => responses.push((name, response)),
+                None => unreachable.push(name),
+            }
+        }
+        (responses, unreachable)
+    }
+}
+
+pub fn failed(error: S3Error) -> ErrorResponse {
+    ErrorResponse(error.code.status(), error.message.into_owned())
+}

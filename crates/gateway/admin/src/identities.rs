@@ -1,0 +1,70 @@
+//! The endpoints for accounts, OIDC issuers and webhook targets.
+
+use api::caller::AdminRight;
+use api::endpoints::requests::{Nothing, WhichUser};
+use api::endpoints::responses::Rights;
+use api::history::{NewTarget, Target, WhichTarget};
+use api::keys::AccountInfo;
+use api::sign_on::{Issuer, NewIssuer, WhichIssuer};
+use s3::iam::{accounts, issuers, targets};
+
+use crate::context::{Call, Outcome, failed};
+
+/// Returns the buckets that grant access to a name. `kvfs keys create` warns with them, because a
+/// new user inherits these grants. The ACLs of single objects are not searched.
+pub async fn buckets_of(call: Call, which: WhichUser, _: Nothing) -> Outcome<Rights> {
+    let buckets = call.front.store.buckets_naming(&which.user).await;
+    buckets.map(|buckets| Rights { buckets }).map_err(failed)
+}
+
+pub async fn list_accounts(call: Call, _: Nothing, _: Nothing) -> Outcome<Vec<AccountInfo>> {
+    accounts::list(&*call.front.store).await.map_err(failed)
+}
+
+pub async fn remove_account(call: Call, which: WhichUser, _: Nothing) -> Outcome<AccountInfo> {
+    accounts::remove(&*call.front.store, &which.user)
+        .await
+        .map_err(failed)
+}
+
+pub async fn list_issuers(call: Call, _: Nothing, _: Nothing) -> Outcome<Vec<Issuer>> {
+    issuers::list(&*call.front.store).await.map_err(failed)
+}
+
+pub async fn put_issuer(call: Call, _: Nothing, new: NewIssuer) -> Outcome<Vec<Issuer>> {
+    issuers::put(&*call.front.store, &call.providers, &new)
+        .await
+        .map_err(failed)
+}
+
+pub async fn remove_issuer(call: Call, which: WhichIssuer, _: Nothing) -> Outcome<Vec<Issuer>> {
+    issuers::remove(&*call.front.store, &which.url)
+        .await
+        .map_err(failed)
+}
+
+pub async fn list_targets(call: Call, _: Nothing, _: Nothing) -> Outcome<Vec<Target>> {
+    let mut all = targets::list(&*call.front.store).await.map_err(failed)?;
+    if call.who.right < AdminRight::Root {
+        for target in &mut all {
+            target.url = origin(&target.url);
+        }
+    }
+    Ok(all)
+}
+
+pub async fn put_target(call: Call, _: Nothing, new: NewTarget) -> Outcome<Vec<Target>> {
+    targets::put(&*call.front.store, &new).await.map_err(failed)
+}
+
+pub async fn remove_target(call: Call, which: WhichTarget, _: Nothing) -> Outcome<Vec<Target>> {
+    targets::remove(&*call.front.store, &which.name)
+        .await
+        .map_err(failed)
+}
+
+/// Returns a URL without its path and query, in which many webhooks have their secret.
+fn origin(url: &str) -> String {
+    let parts: Vec<_> = url.split(['/', '?', '#']).take(3).collect();
+    parts.join("/")
+}

@@ -1,0 +1,94 @@
+//! Lists and changes the named encryption keys. Only gateways have the master keys that open them.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use api::admin::ClusterStatus;
+use api::kms::{KeyChange, NamedKeyInfo, NamedKeys, Root};
+use axum::Json;
+use axum::http::StatusCode;
+use axum::response::{IntoResponse, Response};
+use bootstrap::admin_router::ErrorResponse;
+use objects::encryption::{Keyring, NamedKey};
+use objects::{ObjectError, Objects};
+
+/// The longest time for which the keys delay a status.
+const KEYS_WITHIN: Duration = Duration::from_secs(2);
+
+/// The named keys, as this gateway sees them.
+#[derive(Clone)]
+pub struct KeyService {
+    /// Has the keyring.
+    pub objects: Objects,
+    /// Whether the cluster secret is in the data directory.
+    pub is_secret_with_data: bool,
+}
+
+impl KeyService {
+    pub(crate) async fn list(&self) -> Result<NamedKeys, ErrorResponse> {
+        let keyring = self.objects.keyring(true).await.map_err(failed)?;
+        Ok(self.named(&keyring))
+    }
+
+    pub(crate) async fn change(&self, change: &KeyChange) -> Result<NamedKeys, ErrorResponse> {
+        let keyring = self.objects.change_keys(change).await.map_err(failed)?;
+        tracing::info!(?change, "the named keys were changed");
+        Ok(self.named(&keyring))
+    }
+
+    /// Adds the keys that this gateway cannot open to a response with the status.
+    pub(crate) async fn with_locked_keys(&self, response: Response) -> Response {
+        let keyring = tokio::time::timeout(KEYS_WITHIN, self.objects.keyring(false)).await;
+        // Without them, the status still has the verdict of the coordinators.
+        let keys = keyring.ok().and_then(Result::ok).map(|it| self.named(&it));
+        let Some(keys) = keys.filter(|it| it.keys.iter().any(|key| key.problem.is_some())) else {
+            return response;
+        };
+        let body = axum::body::to_bytes(response.into_body(), usize::MAX).await;
+        match serde_json::from_slice::<ClusterStatus>(&body.unwrap_or_default()) {
+            Ok(mut status) => {
+                status.add_locked_keys(&keys);
+                Json(status).into_response()
+            }
+            Err(error) => {
+                ErrorResponse(StatusCode::BAD_GATEWAY, format!("invalid status: {error}"))
+                    .into_response()
+            }
+        }
+    }
+
+    fn named(&self, keyring: &Keyring) -> NamedKeys {
+        let settings = self.objects.settings().keys.as_ref();
+        NamedKeys {
+            keys: keyring.keys.iter().filter_map(info).collect(),
+            has_master_key: settings.is_some_and(|it| it.root() == Root::File),
+            is_secret_with_data: self.is_secret_with_data,
+        }
+    }
+}
+
+fn failed(error: ObjectError) -> ErrorResponse {
+    let status = match error {
+        // 403 would mean that the token is wrong.
+        ObjectError::Key(_) => StatusCode::CONFLICT,
+        _ => error.code().response().0,
+    };
+    ErrorResponse(status, error.to_string())
+}
+
+fn info((name, key): (&String, &NamedKey)) -> Option<NamedKeyInfo> {
+    let (version, newest) = key.versions.last_key_value()?;
+    let roots: BTreeSet<_> = key.versions.values().map(|it| it.root).collect();
+    Some(NamedKeyInfo {
+        name: name.clone(),
+        is_enabled: !key.is_disabled,
+        version: *version,
+        created_at: domain::timestamp::rfc3339(newest.created_ms),
+        roots: roots.into_iter().collect(),
+        problem: key
+            .versions
+            .values()
+            .find_map(|it| it.problem())
+            .map(Into::into),
+    })
+}

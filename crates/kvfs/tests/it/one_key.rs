@@ -124,6 +124,35 @@ async fn a_confirmation_needs_the_secret() -> Result<()> {
 }
 
 #[tokio::test]
+async fn only_the_admin_token_weakens_a_strict_history() -> Result<()> {
+    let servers = Servers::started(1, 1).await?;
+    let server = &servers[0];
+    let root = Laptop::root(server);
+    let operator = Laptop::new(server, &root.json("user add dana --policy operator"));
+    root.says("mb vault", 0, "");
+    root.says("bucket history vault --keep 7d --strict", 0, "");
+    root.says("snapshot create vault first", 0, "");
+    for laptop in [&root, &operator] {
+        for change in [
+            "--off",
+            "--no-strict",
+            "--keep 1h",
+            "--keep 1h --now",
+            "--forget k",
+        ] {
+            laptop.says(&format!("bucket history vault {change}"), 4, "is strict");
+        }
+        laptop.says("snapshot remove vault first", 4, "is strict");
+        laptop.says("bucket history vault --keep 8d --max-changes 99", 0, "");
+    }
+
+    let relax = ["bucket", "history", "vault", "--no-strict"];
+    ensure!(server.run(&relax).await?.status.success());
+    operator.says("bucket history vault --off", 0, "has none");
+    Ok(())
+}
+
+#[tokio::test]
 async fn commands_on_a_server_outlive_a_remote_rotation_of_the_url_key() -> Result<()> {
     let servers = Servers::started(1, 1).await?;
     let server = &servers[0];

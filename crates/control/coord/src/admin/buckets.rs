@@ -1,7 +1,7 @@
 //! Policies, usage and quotas of buckets, for operators.
 
 use api::bucket_policy::{PolicyJson, RewriteReport, RewriteState};
-use api::endpoints::requests::{Nothing, WhichBucket};
+use api::endpoints::requests::{Nothing, WhichBucket, WhichHistory};
 use api::history::{HistoryChange, HistoryReport};
 use api::metadata::MAX_BUCKETS;
 use api::usage::{BucketLimit, BucketUsage, QuotaJson, UsageQuery, UsageReport};
@@ -28,12 +28,8 @@ pub(super) fn add_to(routes: Routes) -> Routes {
         .serve(&endpoints::STOP_REWRITE, |coordinator, which, _| {
             rewrite(coordinator, which, Some(false))
         })
-        .serve(&endpoints::HISTORY, |coordinator, which, _| {
-            history(coordinator, which, None)
-        })
-        .serve(&endpoints::CHANGE_HISTORY, |coordinator, which, change| {
-            history(coordinator, which, Some(change))
-        })
+        .serve(&endpoints::HISTORY, history)
+        .serve(&endpoints::CHANGE_HISTORY, change_history)
         .serve(&endpoints::HISTORIES, |coordinator, _, _| async move {
             super::history::buckets(&coordinator.core).await
         })
@@ -76,9 +72,22 @@ async fn rewrite(
 async fn history(
     coordinator: Coordinator,
     which: WhichBucket,
-    change: Option<HistoryChange>,
+    _: Nothing,
 ) -> Outcome<HistoryReport> {
-    coordinator.history(&name(&which)?, change.as_ref()).await
+    coordinator.history(&name(&which)?, None).await
+}
+
+async fn change_history(
+    coordinator: Coordinator,
+    which: WhichHistory,
+    change: HistoryChange,
+) -> Outcome<HistoryReport> {
+    let WhichHistory { bucket, by_key } = which;
+    let bucket = name(&WhichBucket { bucket })?;
+    if by_key {
+        super::history::protect_strict(&coordinator.core, &bucket, &change).await?;
+    }
+    coordinator.history(&bucket, Some(&change)).await
 }
 
 async fn set_quota(

@@ -94,6 +94,45 @@ fn giving_up(
     }))
 }
 
+/// Refuses a change with which a stolen access key could destroy what a strict history keeps.
+pub(super) async fn protect_strict(
+    core: &Core,
+    bucket: &BucketName,
+    change: &HistoryChange,
+) -> Result<(), AdminError> {
+    let row = feed::of_bucket(&core.read().await?, bucket)?;
+    if row.is_some_and(|row| row.rule.is_strict && weakens(change, &row)) {
+        return Err(AdminError::Refused(format!(
+            "the history of {bucket} is strict, so this change needs the admin token: run the \
+             command on a server, with `--client DATA-DIR/client.toml`"
+        )));
+    }
+    Ok(())
+}
+
+fn weakens(change: &HistoryChange, row: &FeedRow) -> bool {
+    match change {
+        // Lower limits of changes and bytes only make a strict history refuse writes.
+        HistoryChange::Keep {
+            seconds,
+            is_strict,
+            now,
+            ..
+        } => {
+            let is_held = row.safeguards.grace.is_some() || !row.safeguards.holds.is_empty();
+            seconds.is_some_and(|seconds| seconds < row.rule.keep_ms / 1000)
+                || *is_strict == Some(false)
+                || *now && is_held
+        }
+        HistoryChange::Off
+        | HistoryChange::Forget { .. }
+        | HistoryChange::RemoveSnapshot { .. } => true,
+        HistoryChange::CreateSnapshot { .. }
+        | HistoryChange::RemoveMirror { .. }
+        | HistoryChange::Skip { .. } => false,
+    }
+}
+
 /// Makes a change.
 pub(super) async fn change(
     core: &Core,

@@ -185,6 +185,28 @@ impl WhichBucket {
     }
 }
 
+/// Names the history to change.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
+#[serde(default)]
+#[cfg_attr(feature = "openapi", schemars(extend("required" = ["bucket"])))]
+pub struct WhichHistory {
+    /// The name of its bucket.
+    pub bucket: String,
+    /// Refuses a change that weakens a strict history. Gateways add it for each access key.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub by_key: bool,
+}
+
+impl From<WhichBucket> for WhichHistory {
+    fn from(which: WhichBucket) -> Self {
+        Self {
+            bucket: which.bucket,
+            by_key: false,
+        }
+    }
+}
+
 /// Names an object.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]

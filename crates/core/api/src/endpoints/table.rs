@@ -214,7 +214,7 @@ endpoints! {
     /// Lists the buckets that have a history.
     HISTORIES: GET "/v1/admin/histories" (Nothing, Nothing) -> Vec<String>, needs: Monitor;
     /// Changes a bucket's history, a snapshot, or the place of a target or mirror.
-    CHANGE_HISTORY: POST "/v1/admin/bucket/history" (WhichBucket, HistoryChange) -> HistoryReport,
+    CHANGE_HISTORY: POST "/v1/admin/bucket/history" (WhichHistory, HistoryChange) -> HistoryReport,
         example: r#"{"action": "keep", "seconds": 604800}"#, timeout: LONG, needs: Operate;
     /// Returns the usage and the quotas of buckets.
     USAGE: GET "/v1/admin/usage" (UsageQuery, Nothing) -> UsageReport, needs: Monitor;

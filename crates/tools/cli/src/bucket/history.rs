@@ -95,7 +95,7 @@ impl History {
         let admin = session.admin()?;
         let bucket = WhichBucket::new(&name);
         let report = match &change {
-            Some(change) => admin.call(&CHANGE_HISTORY, &bucket, change).await?,
+            Some(change) => admin.call(&CHANGE_HISTORY, &bucket.into(), change).await?,
             None => admin.query(&HISTORY, &bucket).await?,
         };
         session.show(&report, |out, report| show(out, &self.bucket, report))

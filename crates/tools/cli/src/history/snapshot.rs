@@ -53,7 +53,7 @@ impl Snapshot {
         let admin = session.admin()?;
         let bucket = WhichBucket::new(&name);
         let report = match &change {
-            Some(change) => admin.call(&CHANGE_HISTORY, &bucket, change).await?,
+            Some(change) => admin.call(&CHANGE_HISTORY, &bucket.into(), change).await?,
             None => admin.query(&HISTORY, &bucket).await?,
         };
         let mut snapshots = report.cursors;

@@ -101,7 +101,7 @@ async fn skip(session: &mut Session<'_>, name: String, bucket: &str, all: bool) 
     };
     let report = session
         .admin()?
-        .call(&CHANGE_HISTORY, &which, &skip)
+        .call(&CHANGE_HISTORY, &which.into(), &skip)
         .await?;
     let cursor = report
         .cursors

@@ -219,4 +219,7 @@ pub struct Authorship {
     pub action: String,
     /// The bucket, identity or node. Can be empty.
     pub subject: String,
+    /// Whether it has used the admin API, or changed an identity of the account `admin`.
+    #[serde(default)]
+    pub is_administration: bool,
 }

@@ -2,11 +2,13 @@
 
 use serde::{Deserialize, Serialize};
 
+use crate::usage::NATIVE_OWNER;
+
 /// Number of events that are kept.
 pub const MAX_EVENTS: u64 = 10_000;
 
-/// Number of events about the cluster itself that are kept in addition, if they are older.
-pub const KEPT_CLUSTER_EVENTS: usize = 1000;
+/// Number of events of each [`Retention`] that are kept in addition, if they are older.
+pub const KEPT_EVENTS: usize = 1000;
 
 /// What has happened. New kinds are added at the end, because their order is stored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -77,25 +79,20 @@ pub enum EventKind {
     IdentityRemoved,
     /// A caller has changed a setting. The detail is a sentence with its name and its request.
     Changed,
+    /// Like `Changed`, through the admin API or for an identity of the account `admin`.
+    Administered,
 }
 
-impl EventKind {
-    /// Returns `false` for events about buckets, keys and identities, which users can cause.
-    pub fn is_about_cluster(self) -> bool {
-        use EventKind::{BucketChanged, BucketCreated, BucketRemoved, KeyChanged, KeyRemoved};
-        !matches!(
-            self,
-            BucketCreated
-                | BucketRemoved
-                | BucketChanged
-                | KeyChanged
-                | KeyRemoved
-                | Self::HistoryShortened
-                | Self::IdentityChanged
-                | Self::IdentityRemoved
-                | Self::Changed
-        )
-    }
+/// A class of events whose newest [`KEPT_EVENTS`] survive a flood of other events.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Retention {
+    /// Nodes, coordinators, the data, and the settings of the store.
+    Cluster,
+    /// Calls of the admin API, and identities of the account `admin`, such as operators. Other
+    /// accounts cannot cause these.
+    Administration,
+    /// Keys, and the identities of other accounts.
+    Identities,
 }
 
 /// Something that has happened.
@@ -135,6 +132,32 @@ impl Event {
             detail: detail.to_string(),
             ..self
         }
+    }
+
+    /// Returns its class. `None` for events about buckets.
+    pub fn retention(&self) -> Option<Retention> {
+        use EventKind as Kind;
+
+        Some(match self.kind {
+            Kind::Administered => Retention::Administration,
+            // The subject is like `user admin/dana`.
+            Kind::IdentityChanged | Kind::IdentityRemoved => {
+                if self.subject.split([' ', '/']).nth(1) == Some(NATIVE_OWNER) {
+                    Retention::Administration
+                } else {
+                    Retention::Identities
+                }
+            }
+            Kind::KeyChanged | Kind::KeyRemoved => Retention::Identities,
+            // A request for IAM names no bucket.
+            Kind::Changed if self.subject.is_empty() => Retention::Identities,
+            Kind::Changed
+            | Kind::BucketCreated
+            | Kind::BucketRemoved
+            | Kind::BucketChanged
+            | Kind::HistoryShortened => return None,
+            _ => Retention::Cluster,
+        })
     }
 
     /// Returns the name of the kind for programs, and a sentence for people.
@@ -203,7 +226,7 @@ impl Event {
                 format!("The {it} was created or changed"),
             ),
             EventKind::IdentityRemoved => ("identity-removed", format!("The {it} was removed")),
-            EventKind::Changed => return ("changed", detail.clone()),
+            EventKind::Changed | EventKind::Administered => return ("changed", detail.clone()),
             EventKind::KeyChanged => ("key-changed", format!("Key {it} was created or changed")),
             EventKind::KeyRemoved => ("key-removed", format!("Key {it} was removed")),
         };

@@ -13,7 +13,7 @@
 
 /// The highest level that this version knows. A new command raises it. So does a change of what an
 /// existing command does, and a feature that older gateways would ignore.
-pub const LEVEL: u32 = 14;
+pub const LEVEL: u32 = 15;
 
 /// The level that every version with this record format knows.
 pub const LOWEST_LEVEL: u32 = 1;
@@ -103,6 +103,10 @@ pub const OPERATOR_LEVEL: u32 = 14;
 
 /// From this level on, a bucket can be a website. Gateways need it as soon as there is one.
 pub const WEBSITE_LEVEL: u32 = 14;
+
+/// From this level on, events about identities and administration have their own
+/// [retention](crate::event::Retention).
+pub const RETENTION_LEVEL: u32 = 15;
 
 /// The longest name of a lease's holder, in characters, including its level.
 pub const MAX_HOLDER_CHARS: usize = 128;

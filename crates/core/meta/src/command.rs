@@ -8,7 +8,7 @@ use domain::keys_version::KeysVersion;
 use domain::level::{
     AUTHOR_LEVEL, BOUND_LEVEL, ENCRYPTION_LEVEL, EVENTS_LEVEL, FALLBACK_LEVEL, FEED_LEVEL,
     HISTORY_LEVEL, IDENTITY_LEVEL, KEY_ID_LEVEL, KEYED_LEVEL, LOWEST_LEVEL, NAMED_LEVEL,
-    SCALE_LEVEL, USAGE_LEVEL,
+    RETENTION_LEVEL, SCALE_LEVEL, USAGE_LEVEL,
 };
 use domain::policy::StoragePolicy;
 use domain::record::{RepairSettings, ScanRow};
@@ -503,6 +503,13 @@ impl Command {
         match self {
             Self::Change { change, .. } => change.level(),
             Self::KeyedChange { change, .. } => change.level().max(KEYED_LEVEL),
+            Self::Record { events }
+                if events
+                    .iter()
+                    .any(|event| event.kind == EventKind::Administered) =>
+            {
+                RETENTION_LEVEL
+            }
             Self::Record { events } if events.iter().any(|it| it.kind == EventKind::Changed) => {
                 AUTHOR_LEVEL
             }

@@ -6,13 +6,13 @@
 //!
 //! Events have the numbers 1, 2, 3, and so on. Each new one replaces the oldest, once there are
 //! [`MAX_EVENTS`]. Users can cause that many in a minute, by creating buckets. So the newest
-//! [`KEPT_CLUSTER_EVENTS`] about nodes, coordinators and the data stay, however old they are.
+//! [`KEPT_EVENTS`] of each [`Retention`] stay, however old they are.
 
 mod config;
 
 use domain::change::Change;
-use domain::event::{Event, EventKind, EventRow, KEPT_CLUSTER_EVENTS, MAX_EVENTS};
-use domain::level::{EVENTS_LEVEL, NAMED_LEVEL, SETTING_EVENTS_LEVEL};
+use domain::event::{Event, EventKind, EventRow, KEPT_EVENTS, MAX_EVENTS, Retention};
+use domain::level::{EVENTS_LEVEL, NAMED_LEVEL, RETENTION_LEVEL, SETTING_EVENTS_LEVEL};
 use domain::names::SELF_CHECK_BUCKET;
 use domain::record::{Paused, RepairSettings};
 use domain::{BucketName, LogPosition, NodeId};
@@ -22,6 +22,21 @@ use crate::keys;
 use crate::machine::{CommandError, Machine, decode, get};
 use crate::query;
 use crate::tables::{StorageError, Table, Tables};
+
+/// Each class, the key of the numbers of its events, and the level from which they are kept.
+const RETAINED: [(Retention, &[u8], u32); 3] = [
+    (Retention::Cluster, keys::CLUSTER_EVENTS, NAMED_LEVEL),
+    (
+        Retention::Administration,
+        keys::ADMINISTRATION_EVENTS,
+        RETENTION_LEVEL,
+    ),
+    (
+        Retention::Identities,
+        keys::IDENTITY_EVENTS,
+        RETENTION_LEVEL,
+    ),
+];
 
 /// Returns the number of the newest event. 0 if there is none.
 pub fn newest(tables: &dyn Tables) -> Result<u64, StorageError> {
@@ -177,18 +192,20 @@ impl Machine<'_> {
         self.put(Table::Cluster, keys::EVENTS, &number)?;
 
         let oldest = number.saturating_sub(MAX_EVENTS);
-        let mut kept: Vec<u64> = self
-            .get(Table::Cluster, keys::CLUSTER_EVENTS)?
-            .unwrap_or_default();
-        if level >= NAMED_LEVEL && row.event.kind.is_about_cluster() {
-            kept.push(number);
-            let surplus = kept.len().saturating_sub(KEPT_CLUSTER_EVENTS);
-            for released in kept.drain(..surplus).filter(|it| *it <= oldest) {
-                self.delete(Table::Events, &keys::event(released))?;
+        let mut is_oldest_kept = false;
+        for (class, key, since) in RETAINED {
+            let mut kept: Vec<u64> = self.get(Table::Cluster, key)?.unwrap_or_default();
+            if level >= since && row.event.retention() == Some(class) {
+                kept.push(number);
+                let surplus = kept.len().saturating_sub(KEPT_EVENTS);
+                for released in kept.drain(..surplus).filter(|number| *number <= oldest) {
+                    self.delete(Table::Events, &keys::event(released))?;
+                }
+                self.put(Table::Cluster, key, &kept)?;
             }
-            self.put(Table::Cluster, keys::CLUSTER_EVENTS, &kept)?;
+            is_oldest_kept |= kept.contains(&oldest);
         }
-        if oldest > 0 && !kept.contains(&oldest) {
+        if oldest > 0 && !is_oldest_kept {
             self.delete(Table::Events, &keys::event(oldest))?;
         }
         Ok(())

@@ -70,6 +70,10 @@ pub const EVENTS: &[u8] = b"events";
 
 /// The key of the numbers of the newest events about the cluster itself.
 pub const CLUSTER_EVENTS: &[u8] = b"cluster-events";
+/// The key of the numbers of the newest events about administration.
+pub const ADMINISTRATION_EVENTS: &[u8] = b"administration-events";
+/// The key of the numbers of the newest events about keys and identities.
+pub const IDENTITY_EVENTS: &[u8] = b"identity-events";
 
 /// Stands for a node in the keys of shards that are on no node yet. Nodes have lower numbers.
 pub const NOWHERE: NodeId = NodeId(u32::MAX);

@@ -14,6 +14,7 @@ use bootstrap::admin_router::render;
 use bytes::Bytes;
 use domain::encryption::{Envelope, Parent};
 use domain::event::{Event, EventKind};
+use domain::level::RETENTION_LEVEL;
 use domain::located::LocatedExtent;
 use domain::record::ObjectName;
 use domain::timestamp::rfc3339;
@@ -69,12 +70,17 @@ async fn record_authors(
             "expected at most {MAX_AUTHORSHIPS} entries"
         )));
     }
+    let level = query::level(&coordinator.core.read().await?)?;
     let event = |it: &Authorship| {
         let cut = |text: &String| text.chars().take(MAX_AUTHOR_CHARS).collect::<String>();
         let [who, action, subject] = [&it.who, &it.action, &it.subject].map(cut);
         let on = if subject.is_empty() { "" } else { " on " };
-        Event::new(EventKind::Changed, &subject)
-            .with(format_args!("{action}{on}{subject}, by {who}"))
+        let kind = if it.is_administration && level >= RETENTION_LEVEL {
+            EventKind::Administered
+        } else {
+            EventKind::Changed
+        };
+        Event::new(kind, &subject).with(format_args!("{action}{on}{subject}, by {who}"))
     };
     let events = all.iter().map(event).collect();
     coordinator.core.decide(Command::Record { events }).await?;

@@ -2,7 +2,7 @@
 
 use domain::config::SealedValue;
 use domain::event::{Event, EventKind, MAX_EVENTS};
-use domain::level::SETTING_EVENTS_LEVEL;
+use domain::level::{RETENTION_LEVEL, SETTING_EVENTS_LEVEL};
 use domain::registry::LossCause;
 use domain::{BucketName, NodeId};
 use meta::{Command, Table, Tables, events, query};
@@ -97,8 +97,39 @@ fn events_of_buckets_do_not_replace_those_of_nodes() {
     let kept = record(EventKind::BucketCreated, MAX_EVENTS + 5);
     assert_eq!(kept, (MAX_EVENTS + 1, EventKind::NodeLost));
 
-    let replaced = record(EventKind::NodeUp, domain::event::KEPT_CLUSTER_EVENTS as u64);
+    let replaced = record(EventKind::NodeUp, domain::event::KEPT_EVENTS as u64);
     assert_eq!(replaced, (MAX_EVENTS, EventKind::BucketCreated));
+}
+
+#[test]
+fn a_flood_by_another_account_keeps_events_about_identities() {
+    use EventKind::{Administered, BucketChanged, Changed, IdentityChanged, KeyRemoved};
+
+    let operator = (IdentityChanged, "user admin/dana");
+    let tenant = (IdentityChanged, "user eve/admin");
+    for (level, first, flood, is_kept) in [
+        (RETENTION_LEVEL, operator, tenant, true),
+        (RETENTION_LEVEL, (Administered, ""), (Changed, "b"), true),
+        (RETENTION_LEVEL, tenant, (Changed, "b"), true),
+        (
+            RETENTION_LEVEL,
+            (KeyRemoved, "k"),
+            (BucketChanged, "b"),
+            true,
+        ),
+        (RETENTION_LEVEL - 1, operator, (BucketChanged, "b"), false),
+    ] {
+        let mut cluster = at_level(level);
+        let mut events = vec![Event::new(flood.0, flood.1); MAX_EVENTS as usize];
+        events.insert(0, Event::new(first.0, first.1));
+        cluster.run(Command::Record { events });
+
+        let left = all(&cluster);
+        let is_found = left
+            .iter()
+            .any(|(_, kind, subject)| (*kind, subject.as_str()) == first);
+        assert_eq!(is_found, is_kept, "{first:?} at level {level}");
+    }
 }
 
 #[test]

@@ -237,5 +237,6 @@ fn change(parts: &Parts, seen: &Seen, request: &TracedRequest) -> Option<Authors
         who: author(&request.user, &request.account, &request.access_key),
         action: action.clone(),
         subject: request.bucket.clone(),
+        is_administration: request.account == ADMIN && request.bucket.is_empty(),
     })
 }

@@ -67,7 +67,7 @@ pub async fn role(session: &mut Session<'_>) -> Result<()> {
 /// Show what has happened: lost disks, elections, new keys and buckets.
 #[derive(Args)]
 #[command(after_help = "\
-The store keeps the newest 10,000 events.
+The store keeps the newest 10,000 events, and 1,000 each of cluster, admin and identity events.
 
 Example: what has happened since event 120, for a program
   kvfs events --after 120 --output json")]

@@ -3,6 +3,8 @@
 use async_trait::async_trait;
 use serde::{Deserialize, Serialize};
 
+use crate::caller::SignedIn;
+
 /// The signed parameter of a shared link that has [`SignOn::revocation_mark`].
 pub const REVOCATION_MARK: &str = "kvfs-mark";
 
@@ -85,6 +87,16 @@ pub trait SignOn: Send + Sync + 'static {
     fn sessions_since(&self, id: &str) -> u64;
     /// Returns a text that changes when the user of a key is revoked. `None` for other keys.
     fn revocation_mark(&self, id: &str) -> Option<String>;
+    /// Returns whether a session or a link was revoked.
+    fn is_revoked(&self, token: &str) -> bool;
+    /// Revokes a session or a link on all gateways, until the wall clock `until_s`. Returns `false`
+    /// if it was revoked before. `owner` is `None` for the admin token.
+    async fn revoke(
+        &self,
+        owner: Option<SignedIn>,
+        token: &str,
+        until_s: u64,
+    ) -> Result<bool, String>;
     /// Reads the newest keys. Gives up soon, so that the console also works without a leader.
     async fn refresh_keys(&self);
     /// Returns the URLs of the issuers with which people can sign in.

@@ -59,6 +59,9 @@ pub const REQUIRED_LEVELS: &str = "iam//level/";
 /// The beginning of the paths of names that were given up: see [`crate::former`].
 pub const FORMER_NAMES: &str = "iam//former/";
 
+/// The beginning of the paths of revoked tokens of the console. The hash of the token follows.
+pub const REVOKED_TOKENS: &str = "iam//revoked/";
+
 /// The most rows, identities included. Gateways also limit their bytes.
 pub const MAX_ALL_ROWS: usize = 1 << 17;
 

@@ -108,6 +108,10 @@ pub const WEBSITE_LEVEL: u32 = 14;
 /// [retention](crate::event::Retention).
 pub const RETENTION_LEVEL: u32 = 15;
 
+/// From this level on, single tokens of the console can be revoked. Gateways need it as soon as
+/// one is.
+pub const SIGN_OUT_LEVEL: u32 = 15;
+
 /// The longest name of a lease's holder, in characters, including its level.
 pub const MAX_HOLDER_CHARS: usize = 128;
 

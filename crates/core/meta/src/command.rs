@@ -2,13 +2,15 @@
 
 use domain::change::{Change, Outcome, Refusal, Renewal, Session};
 use domain::codec::{self, CodecError};
-use domain::config::{FORMER_NAMES, IDENTITIES, REQUIRED_LEVELS, SealedValue, TARGETS};
+use domain::config::{
+    FORMER_NAMES, IDENTITIES, REQUIRED_LEVELS, REVOKED_TOKENS, SealedValue, TARGETS,
+};
 use domain::event::{Event, EventKind};
 use domain::keys_version::KeysVersion;
 use domain::level::{
     AUTHOR_LEVEL, BOUND_LEVEL, ENCRYPTION_LEVEL, EVENTS_LEVEL, FALLBACK_LEVEL, FEED_LEVEL,
     HISTORY_LEVEL, IDENTITY_LEVEL, KEY_ID_LEVEL, KEYED_LEVEL, LOWEST_LEVEL, NAMED_LEVEL,
-    RETENTION_LEVEL, SCALE_LEVEL, USAGE_LEVEL,
+    RETENTION_LEVEL, SCALE_LEVEL, SIGN_OUT_LEVEL, USAGE_LEVEL,
 };
 use domain::policy::StoragePolicy;
 use domain::record::{RepairSettings, ScanRow};
@@ -548,6 +550,8 @@ pub(crate) fn level_of_rows(rows: &[(String, SealedValue)]) -> u32 {
     let of_row = |path: &str| {
         if let Some(level) = path.strip_prefix(REQUIRED_LEVELS) {
             level.parse().unwrap_or(u32::MAX)
+        } else if path.starts_with(REVOKED_TOKENS) {
+            SIGN_OUT_LEVEL
         } else if path.starts_with(FORMER_NAMES) {
             BOUND_LEVEL
         } else if path.starts_with(TARGETS) {

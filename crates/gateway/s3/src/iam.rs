@@ -28,6 +28,7 @@ pub mod parameters;
 mod profiles;
 mod providers;
 pub mod request;
+pub mod revoked;
 pub mod rows;
 mod session_policy;
 mod sessions;

@@ -18,7 +18,7 @@ import { mark } from './overview.js';
 import * as provider from './provider.js';
 import * as queue from './queue.js';
 import * as repair from './repair.js';
-import { session, signOut, useLink } from './requests.js';
+import { revokeSession, session, signOut, useLink } from './requests.js';
 import { state } from './state.js';
 import { decode } from './text.js';
 import * as traffic from './traffic.js';
@@ -83,7 +83,7 @@ function drawBar() {
     <nav aria-label="Pages">${ROUTES.filter(it => it.isShown()).map(it => html`<a href=${`#/${it.name}`}
       aria-current=${it === route ? 'page' : nothing}>${it.title}</a>`)}</nav>
     <div class="end"><span class="soft small who">${named(caller.caller().name)}</span>
-      <button class="link" @click=${() => leave('')}>Sign out</button></div>`, bar);
+      <button class="link" @click=${revokeAndLeave}>Sign out</button></div>`, bar);
 }
 
 /** @param {unknown} error */
@@ -133,6 +133,13 @@ function leave(why) {
   forget();
   reason = why;
   return load();
+}
+
+async function revokeAndLeave() {
+  const [hasEnded] = await Promise.all([revokeSession(), leave('')]);
+  if (hasEnded || session()) return;
+  reason = 'This browser is signed out, but the store could not revoke the session. A copy of it stays valid.';
+  draw();
 }
 
 async function readStatus() {

@@ -29,12 +29,23 @@ export const session = () => localStorage.getItem(TOKEN);
 export const useSession = token => localStorage.setItem(TOKEN, token);
 export const signOut = () => localStorage.removeItem(TOKEN);
 
+let revocation = Promise.resolve(true);
+
+/** Revokes the session on all servers, even if the tab is closed meanwhile. Returns whether it has ended. */
+export function revokeSession() {
+  const request = { method: 'DELETE', headers: { authorization: `Bearer ${session()}` }, keepalive: true };
+  revocation = fetch('/v1/session', request).then(response => response.ok || response.status === 401, () => false);
+  return revocation;
+}
+
 /** Returns who has signed in: `admin`, `key.` and the id of an access key, or `role.` and temporary credentials. */
 export const subject = () => /^kvfs-session\.(.+)\.\d+\.\w+$/.exec(session() ?? '')?.[1];
 export const isAdmin = () => subject() === 'admin';
 
 /** Signs in with the admin token, or with an access key and its secret. */
 export async function signIn(credentials) {
+  // Within one second, the gateway could issue the token that is being revoked.
+  await revocation;
   const answer = await ask('POST', '/v1/session', credentials);
   localStorage.setItem(TOKEN, answer.session);
 }

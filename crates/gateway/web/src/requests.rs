@@ -10,7 +10,7 @@ mod tests;
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex};
 
-use api::caller::{SignedIn, WithAdminToken};
+use api::caller::WithAdminToken;
 use api::reads::Credential;
 use api::routes::OperationName;
 use api::shares::Shares;
@@ -35,6 +35,7 @@ use crate::session::Subject;
 /// Signs a person in: POST with `{"token": "…"}`, or with the `id` and `secret` of an access key.
 /// `time_s` and a [`signature`](api::sign_on::sign_in_signature) can replace the secret.
 /// With `"wants_link": true`, returns a link instead of a session. `{"link": "…"}` exchanges it.
+/// DELETE with a session revokes that session.
 pub const SESSION: &str = "/v1/session";
 
 /// Creates a link to an object: POST with its `path`, a `query`, and the `seconds` of its validity.
@@ -105,7 +106,8 @@ struct Server {
     console: Console,
     /// Places for the ZIP files that are being sent.
     archives: Shares,
-    /// The links of `kvfs ui` that have signed in here, oldest first.
+    /// The links of `kvfs ui` that have signed in here, oldest first. They are refused even if
+    /// their revocation has failed.
     used_links: Mutex<VecDeque<String>>,
 }
 
@@ -117,6 +119,10 @@ async fn handle(State(server): State<Arc<Server>>, mut request: Request, next: N
     let mut own = match path {
         "/ui" => redirect(),
         "/" if is_opened_in_browser(&request) => redirect(),
+        SESSION if request.method() == Method::DELETE => {
+            let headers = request.headers();
+            server.sign_out(headers).await.into_response()
+        }
         SESSION => server.sign_in(request).await.into_response(),
         LINK => server.link(request).await.into_response(),
         ZIP => Box::pin(archive::respond(server, request, next))
@@ -321,17 +327,8 @@ impl Server {
             return Ok(true);
         }
 
-        let key = match subject.clone() {
-            Subject::Admin => None,
-            Subject::Root => self.root_key().map(|(id, _)| SignedIn { id, token: None }),
-            Subject::Key(id) => Some(SignedIn { id, token: None }),
-            Subject::Temporary { id, token } => Some(SignedIn {
-                id,
-                token: Some(token),
-            }),
-        };
         let path = request.uri().path();
-        if let Some(key) = key
+        if let Some(key) = self.signed_in(&subject)
             && self.console.admin_token.is_some()
             && path.starts_with(api::routes::ADMIN_PREFIX)
         {

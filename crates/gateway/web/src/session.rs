@@ -4,6 +4,7 @@
 //! secrets, so a session works on each of them, and none has to remember it. If the secret changes
 //! or is removed, its sessions end. They do not come back with the same secret, because a token
 //! also has the revision since which its key counts (see [`domain::former`]), unless that is 0.
+//! Only a token that ends early is stored: see [`api::sign_on::SignOn::revoke`].
 //!
 //! Browsers remember the addresses of all pages. So `kvfs ui` does not print a session, but a
 //! *link*, for which the page gets a session. It is valid for two minutes.
@@ -40,7 +41,8 @@ impl Kind {
         }
     }
 
-    fn valid_s(self) -> u64 {
+    /// Returns the lifetime of its tokens.
+    pub fn valid_s(self) -> u64 {
         match self {
             Self::Session => 12 * 3600,
             Self::Link => 120,

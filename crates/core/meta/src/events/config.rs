@@ -59,7 +59,9 @@ fn event_of(path: &str, document: &[u8], is_removed: bool) -> Option<Event> {
             Event::new(setting, "confirmation of the cluster secret")
         }
         // The store writes these rows for itself.
-        ["servers", ..] | ["encryption"] | ["iam", "", "token" | "level", _] => return None,
+        ["servers", ..] | ["encryption"] | ["iam", "", "token" | "level" | "revoked", _] => {
+            return None;
+        }
         ["iam", "", "former", rest] => {
             let account = rest.strip_suffix("/account/")?;
             Event::new(Kind::IdentityRemoved, format!("account {account}"))

@@ -73,6 +73,8 @@ pub struct Directory {
     pub(super) issuers: BTreeMap<String, WithSecret<Issuer>>,
     /// The webhooks by their names, with their tokens.
     pub(super) targets: BTreeMap<String, WithSecret<StoredTarget>>,
+    /// The revoked tokens of the console, by the paths of their rows.
+    pub(super) revoked: BTreeMap<Arc<str>, Arc<rows::RevokedToken>>,
     pub(super) token_key: Option<Vec<u8>>,
     pub(super) sessions: Sessions,
 }
@@ -295,6 +297,7 @@ impl Directory {
             "issuer" => drop(self.issuers.insert(name.into(), (read(value)?, secret))),
             "target" => drop(self.targets.insert(name.into(), (read(value)?, secret))),
             "token" => self.token_key = secret,
+            "revoked" => drop(self.revoked.insert(path.into(), Arc::new(read(value)?))),
             "level" => {}
             "former" => {
                 let former: FormerName = read(value)?;
@@ -325,6 +328,7 @@ impl Directory {
             "issuer" => drop(self.issuers.remove(name)),
             "target" => drop(self.targets.remove(name)),
             "token" => self.token_key = None,
+            "revoked" => drop(self.revoked.remove(path)),
             "former" => {
                 if let Some(former) = read(value) {
                     Arc::make_mut(&mut self.former).remove(&former);

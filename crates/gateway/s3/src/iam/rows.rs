@@ -10,6 +10,7 @@
 //! | `iam//issuer/HOST` | [`Issuer`](api::sign_on::Issuer) | that of the console's client |
 //! | `iam//target/NAME` | a [webhook](super::targets) | its bearer token |
 //! | `iam//token/key` | `{}` | the key of session tokens |
+//! | `iam//revoked/HASH` | [`RevokedToken`] | |
 //! | `iam//level/N` | `{}`: see [`require_level`](super::require_level) | |
 //! | `iam//former/…` | a [name that was given up](domain::former) | |
 //!
@@ -161,6 +162,17 @@ impl UserKey {
     }
 }
 
+/// A token of the console that is [revoked](super::revoked).
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct RevokedToken {
+    /// The account that is charged for the row.
+    pub account: String,
+    /// The id of the user or role. Empty for the account itself.
+    pub member: String,
+    /// Wall clock from which the row is not needed, in seconds.
+    pub until_s: u64,
+}
+
 /// The document of a target's row.
 #[derive(Clone, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -215,6 +227,7 @@ pub fn split(path: &str) -> Option<(&str, &str, &str)> {
 pub fn level(path: &str) -> u32 {
     match split(path) {
         Some(("", "level", level)) => level.parse().unwrap_or(u32::MAX),
+        Some(("", "revoked", _)) => domain::level::SIGN_OUT_LEVEL,
         Some(("", "former", _)) => domain::level::BOUND_LEVEL,
         _ => 0,
     }

@@ -10,7 +10,9 @@
 //! into each person's list.
 
 use std::sync::Arc;
+use std::time::Duration;
 
+use api::caller::SignedIn;
 use api::sign_on::{Attempt, Issuer, RoleSession, SignOn};
 use async_trait::async_trait;
 use base64::Engine;
@@ -22,12 +24,15 @@ use super::claims::{self, Claims, Views};
 use super::directory::{ADMIN, WithSecret};
 use super::oidc::{Providers, Published};
 use super::rows::{Kind, host_of};
-use super::{Identities, change, credentials, sts};
-use crate::access::time_value;
+use super::{Identities, change, credentials, revoked, sts};
+use crate::access::{Caller, time_value};
 use crate::wire::query::encode;
 
 /// The most roles that a person is offered.
 const MAX_ROLES: usize = 50;
+
+/// The longest wait for a revocation. It is short, because a link also signs in without a leader.
+const REVOKE_WITHIN: Duration = Duration::from_secs(6);
 
 /// The identities of a store, as the console needs them.
 pub struct ConsoleSignOn {
@@ -144,10 +149,36 @@ impl SignOn for ConsoleSignOn {
         credentials::revocation_mark(&self.store.directory(), id)
     }
 
+    fn is_revoked(&self, token: &str) -> bool {
+        revoked::contains(&self.store.directory(), token)
+    }
+
+    async fn revoke(
+        &self,
+        owner: Option<SignedIn>,
+        token: &str,
+        until_s: u64,
+    ) -> Result<bool, String> {
+        let store = &*self.store;
+        let owner = match owner {
+            Some(key) => {
+                let found =
+                    credentials::identify(store, &key.id, key.token.as_deref(), store.now_ms());
+                found.map_err(|error| error.message)?.caller
+            }
+            None => Caller::Account(ADMIN.into()),
+        };
+        let added = revoked::add(store, &owner, token, until_s);
+        match tokio::time::timeout(REVOKE_WITHIN, added).await {
+            Ok(added) => added.map_err(|error| error.message),
+            Err(_) => Err("the coordinators do not respond".into()),
+        }
+    }
+
     async fn refresh_keys(&self) {
         // If the keys cannot be read, the known ones decide.
         let read = self.store.fresh_directory();
-        tokio::time::timeout(std::time::Duration::from_secs(1), read)
+        tokio::time::timeout(Duration::from_secs(1), read)
             .await
             .ok();
     }

@@ -1,10 +1,11 @@
-//! Signs a person in, and finds the person behind a session.
+//! Signs a person in and out, and finds the person behind a session.
 
+use std::collections::VecDeque;
 use std::net::{IpAddr, SocketAddr};
-use std::sync::PoisonError;
+use std::sync::{MutexGuard, PoisonError};
 
 use api::ErrorCode;
-use api::caller::UsedKey;
+use api::caller::{SignedIn, UsedKey};
 use api::sign_on::sign_in_signature;
 use axum::Json;
 use axum::extract::{ConnectInfo, Request};
@@ -109,11 +110,7 @@ impl Server {
             }
         };
 
-        // The admin token does not depend on the keys.
-        if self.subject_of(&login) != Some(Subject::Admin) && !matches!(login, Login::Admin { .. })
-        {
-            self.refresh_keys().await;
-        }
+        self.refresh_keys().await;
         let found = self.subject_of(&login);
         // A link still signs in while another client at this address guesses.
         let is_link = matches!(login, Login::Link { .. });
@@ -130,31 +127,97 @@ impl Server {
         } else {
             Kind::Session
         };
-        let token = subject.issue(kind, &key, self.now_s());
-        self.use_link_once(login, &token)?;
+        if let Login::Link { link } = &login {
+            self.use_link_once(&subject, link).await?;
+        }
+
+        // Within one second, a subject gets the same token again. If that one has ended, the new
+        // one expires a little earlier. Older gateways would refuse a token with a nonce.
+        let now_s = self.now_s();
+        let token = (0..kind.valid_s() / 2)
+            .map(|age_s| subject.issue(kind, &key, now_s.saturating_sub(age_s)))
+            .find(|token| !self.is_revoked(token) && !self.used_links().contains(token));
+        let why = "too many sign-ins: try again in a few seconds";
+        let token = token.ok_or_else(|| Refusal::new(ErrorCode::Busy, why))?;
         Ok(Json(json!({ "session": token })).into_response())
     }
 
     /// Refuses a link that has signed in before, because a browser keeps it in its history.
-    fn use_link_once(&self, login: Login, issued: &str) -> Result<(), Refusal> {
-        let mut used = self
-            .used_links
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
-        let Login::Link { link } = login else {
-            // Within one second, a person gets the same link again.
-            used.retain(|it| it != issued);
-            return Ok(());
-        };
-        if used.contains(&link) {
-            let why = "the link was already used: run `kvfs ui` again";
+    async fn use_link_once(&self, subject: &Subject, link: &str) -> Result<(), Refusal> {
+        let why = "the link was already used: run `kvfs ui` again";
+        if self.is_revoked(link) || !self.remember_link(link) {
             return Err(Refusal::new(ErrorCode::Forbidden, why));
+        }
+        match self.revoke(subject, Kind::Link, link).await {
+            Ok(false) => Err(Refusal::new(ErrorCode::Forbidden, why)),
+            // An operator also needs the console while the metadata cannot be written.
+            Ok(true) | Err(_) => Ok(()),
+        }
+    }
+
+    /// Returns `false` if the link has signed in at this gateway before.
+    fn remember_link(&self, link: &str) -> bool {
+        let mut used = self.used_links();
+        if used.iter().any(|known| known == link) {
+            return false;
         }
         if used.len() == MAX_USED_LINKS {
             used.pop_front();
         }
-        used.push_back(link);
-        Ok(())
+        used.push_back(link.into());
+        true
+    }
+
+    fn used_links(&self) -> MutexGuard<'_, VecDeque<String>> {
+        self.used_links
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Revokes the session of a request on all gateways.
+    pub(super) async fn sign_out(&self, headers: &HeaderMap) -> Result<Response, Refusal> {
+        let subject = self.subject(headers).await?;
+        let Some((subject, token)) = subject.zip(session_in(headers)) else {
+            let why = "send the token of a session: `Authorization: Bearer TOKEN`";
+            return Err(Refusal::new(ErrorCode::Unsigned, why));
+        };
+        let revoked = self.revoke(&subject, Kind::Session, token).await;
+        revoked.map_err(|why| Refusal::new(ErrorCode::Unavailable, why))?;
+
+        let mut response = Json(json!({})).into_response();
+        if let Some(key) = self.used_key(&subject) {
+            response.extensions_mut().insert(key);
+        }
+        Ok(response)
+    }
+
+    async fn revoke(&self, subject: &Subject, kind: Kind, token: &str) -> Result<bool, String> {
+        let Some(sign_on) = &self.console.sign_on else {
+            return Err("this gateway cannot revoke sessions".into());
+        };
+        // A gateway whose clock is behind accepts the token for longer.
+        let until_s = self.now_s() + kind.valid_s() + MAX_SKEW_S;
+        sign_on
+            .revoke(self.signed_in(subject), token, until_s)
+            .await
+    }
+
+    fn is_revoked(&self, token: &str) -> bool {
+        let sign_on = self.console.sign_on.as_ref();
+        sign_on.is_some_and(|sign_on| sign_on.is_revoked(token))
+    }
+
+    /// Returns the access key of a subject. The admin token has none.
+    pub(super) fn signed_in(&self, subject: &Subject) -> Option<SignedIn> {
+        match subject.clone() {
+            Subject::Admin => None,
+            Subject::Root => self.root_key().map(|(id, _)| SignedIn { id, token: None }),
+            Subject::Key(id) => Some(SignedIn { id, token: None }),
+            Subject::Temporary { id, token } => Some(SignedIn {
+                id,
+                token: Some(token),
+            }),
+        }
     }
 
     /// Returns who has sent a request, or `None` if it has no session.
@@ -162,24 +225,20 @@ impl Server {
     /// Another gateway may just have changed the keys. So they are read first, also for a request
     /// to S3: that compares the key again, but cannot know that the session was revoked.
     pub(super) async fn subject(&self, headers: &HeaderMap) -> Result<Option<Subject>, Refusal> {
-        match self.known_subject(headers) {
-            Ok(subject @ (None | Some(Subject::Admin))) => Ok(subject),
-            _ => {
-                self.refresh_keys().await;
-                self.known_subject(headers)
-            }
+        if session_in(headers).is_some() {
+            self.refresh_keys().await;
         }
+        self.known_subject(headers)
     }
 
     pub(super) fn known_subject(&self, headers: &HeaderMap) -> Result<Option<Subject>, Refusal> {
-        let sent = headers.get(header::AUTHORIZATION);
-        let sent = sent.and_then(|value| value.to_str().ok()?.strip_prefix("Bearer "));
-        let Some(token) = sent.filter(|token| token.starts_with(Kind::Session.prefix())) else {
+        let Some(token) = session_in(headers) else {
             return Ok(None);
         };
         let found = session::verify(token, Kind::Session, self.now_s(), |it| {
             self.signing_key(it)
         });
+        let found = found.filter(|_| !self.is_revoked(token));
         let ended = || Refusal::new(ErrorCode::Unsigned, "the session has ended: sign in again");
         found.map(Some).ok_or_else(ended)
     }
@@ -280,4 +339,10 @@ impl Server {
     fn now_s(&self) -> u64 {
         self.console.clock.wall_ms() / 1000
     }
+}
+
+fn session_in(headers: &HeaderMap) -> Option<&str> {
+    let sent = headers.get(header::AUTHORIZATION)?.to_str().ok()?;
+    let token = sent.strip_prefix("Bearer ")?;
+    session::is_session(token).then_some(token)
 }

@@ -5,7 +5,7 @@ use futures_util::StreamExt;
 
 use super::identities::{ADD_ANN, lines};
 use super::*;
-use crate::iam::{Identities, accounts};
+use crate::iam::{Identities, accounts, revoked};
 
 fn give(name: &str, statement: &serde_json::Value) -> String {
     let policy = json!({ "Statement": statement });
@@ -124,6 +124,33 @@ fn the_users_of_an_account_do_not_return_with_its_name() {
         assert!(refusal.contains("was removed"), "{refusal}");
         admin.inherit_account(&key).await.unwrap();
         run.line("ann GET / -> 403 InvalidAccessKeyId").await;
+    });
+}
+
+#[test]
+fn revoked_tokens_are_limited_for_each_owner_and_expire() {
+    on_one_thread(async {
+        let mut run = Run::dated(None).await;
+        lines(&mut run, ADD_ANN).await;
+        let store = run.store.clone();
+        let ann = store.directory().user("alice", "ann").unwrap();
+        let alice = crate::access::Caller::Account("alice".into());
+        let until_s = store.now_ms() / 1000 + 1800;
+        for nth in 0..=revoked::MAX_REVOKED {
+            let added = revoked::add(&*store, &ann, &nth.to_string(), until_s).await;
+            assert_eq!(added.is_ok(), nth < revoked::MAX_REVOKED);
+        }
+        for is_new in [true, false] {
+            let added = revoked::add(&*store, &alice, "late", u64::MAX).await;
+            assert_eq!(added.unwrap(), is_new);
+        }
+
+        run.pass_ms(3_600_000);
+        for token in ["a", "b"] {
+            assert!(revoked::add(&*store, &ann, token, u64::MAX).await.unwrap());
+        }
+        assert!(!revoked::contains(&store.directory(), "0"));
+        assert!(revoked::contains(&store.directory(), "late"));
     });
 }
 

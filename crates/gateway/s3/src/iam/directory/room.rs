@@ -65,6 +65,7 @@ pub(super) fn size(path: &str, value: &Value) -> usize {
 pub(super) fn payer(path: &str, value: &Value) -> String {
     let account = match rows::split(path).unwrap_or_default() {
         (_, "key", _) => read::<UserKey>(value).map(|it| it.account),
+        (_, "revoked", _) => read::<rows::RevokedToken>(value).map(|token| token.account),
         // A full account must be removable.
         (_, "former", rest) if rest.ends_with("/account/") => None,
         (_, "former", _) => read::<FormerName>(value).map(|it| it.account),

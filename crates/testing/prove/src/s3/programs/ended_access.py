@@ -94,14 +94,20 @@ class World:
         self.table["web identity"] = iam(None, "AssumeRoleWithWebIdentity", **web), {"provider"}, False
         attempt = dict(issuer=self.issuer, redirect_uri="http://localhost/ui/", state="s" * 32, nonce="n" * 32, verifier="v" * 43, code="c")
         session = post("/v1/session/provider", attempt)["roles"][0]["session"]
-        self.table["console by single sign-on"] = Bearer(session), {"provider"}, False
+        self.table["console by single sign-on"] = Bearer(session), {"provider", "console"}, False
         self.table["shared link by single sign-on"] = self.shared_link(session), {"provider"}, False
 
     def add_console(self, kind, login, of_session, of_link):
         session = post("/v1/session", login)["session"]
-        self.table[f"console by the {kind}"] = Bearer(session), of_session, kind == "admin token"
+        self.table[f"console by the {kind}"] = Bearer(session), of_session | {"console"}, kind == "admin token"
         self.table[f"sign-in link by the {kind}"] = SignInLink(post("/v1/session", login | {"wants_link": True})["session"]), of_session, kind == "admin token"
         self.table[f"shared link by the {kind}"] = self.shared_link(session), of_link, True
+
+    def sign_out(self):
+        for credential, sources, _ in self.table.values():
+            if "console" in sources:
+                status, body = credentials.send(a.place.s3, "DELETE", "/v1/session", b"", {"Authorization": f"Bearer {credential.token}"})
+                assert status == 200, (status, body)
 
     def shared_link(self, session):
         return Url(post("/v1/session/link", dict(path="/data/shared", seconds=3600), session)["url"], a.place.s3)
@@ -177,6 +183,7 @@ LOCAL = [
 ]
 # These end something that all worlds share.
 SHARED = [
+    Ending("sign out", "console", World.sign_out, None),
     Ending("change the root password", "root key", lambda _: restart(ROOT_PASSWORD="another password"), lambda _: restart(ROOT_PASSWORD=ROOT["KVFS_ROOT_PASSWORD"])),
     Ending("disable the root key", "root key", lambda w: (w.switch("disable", w.root), restart()), lambda w: w.switch("enable", w.root), True),
     Ending("change the admin token", "admin token", lambda _: restart(ADMIN_TOKEN="the second admin token"), None),
@@ -219,6 +226,13 @@ def url_key():
     return url
 
 
+def a_link_signs_in_once():
+    """The second round usually asks for a link in the same second as the first."""
+    for login in [dict(token=TOKEN), dict(id="root", secret=setting("ROOT_PASSWORD"))] * 2:
+        body = json.dumps({"link": post("/v1/session", login | {"wants_link": True})["session"]}).encode()
+        assert [credentials.send(server.place.s3, "POST", "/v1/session", body)[0] for server in servers] == [200, 403, 403]
+
+
 def a_refusal_is_no_ending():
     """A valid key without any right is refused too. `is_ended` must tell the two apart."""
     found = a.kvfs("user", "add", "nobody")
@@ -238,6 +252,7 @@ for machine in servers:
     machine.ready()
 a.store().s3.put_object(Bucket="data", Key="k", Body=b"k")
 a_refusal_is_no_ending()
+a_link_signs_in_once()
 # Each account may read this object, so only an ended credential is refused.
 a.store().s3.put_object(Bucket="data", Key="shared", Body=b"shared")
 for_all = {"Effect": "Allow", "Principal": "*", "Action": "s3:GetObject", "Resource": "arn:aws:s3:::data/shared"}
@@ -255,7 +270,7 @@ for world, ending in worlds:
     ending.again(world)
     check(world, ending, "again")
 
-endings = SHARED if IS_LONG else SHARED[:1]
+endings = SHARED if IS_LONG else SHARED[:2]
 for nth, ending in enumerate(endings):
     world = World(f"s{nth}")
     ending.end(world)

@@ -1,0 +1,72 @@
+//! The revocation list of the console: sessions that have signed out, and links that were used.
+//!
+//! Each token has a row with its hash, so the list reaches all gateways like any change of an
+//! identity. A row has about 130 bytes, which count for the room of its account. After the token
+//! has expired, a later revocation removes the row.
+
+use domain::config::{MAX_CHANGED_ROWS, REVOKED_TOKENS};
+use domain::id::hex;
+use sha2::{Digest, Sha256};
+
+use super::rows::{self, RevokedToken};
+use super::{Directory, Identities, change};
+use crate::access::Caller;
+use crate::wire::error::{Code, Result, S3Error};
+
+/// The most rows of a user, a role, or the own keys of an account, so that none of them fills the
+/// room of the account. It is a guess at the people who share a role.
+pub const MAX_REVOKED: usize = 500;
+
+/// Returns whether a token is on the list.
+pub fn contains(directory: &Directory, token: &str) -> bool {
+    directory.has_row(&path(token))
+}
+
+/// Puts a token on the list until `until_s`. Returns `false` if it was there already.
+pub async fn add(
+    store: &dyn Identities,
+    owner: &Caller,
+    token: &str,
+    until_s: u64,
+) -> Result<bool> {
+    // This is a change of its own, so that it makes room in a full account.
+    remove_expired(store).await?;
+
+    let member = match owner {
+        Caller::Within(identity) => identity.member.as_ref().map(|member| member.id.clone()),
+        _ => None,
+    };
+    let new = RevokedToken {
+        account: owner.account().unwrap_or_default().into(),
+        member: member.unwrap_or_default(),
+        until_s,
+    };
+    change(store, |directory| {
+        if contains(directory, token) {
+            return Ok((Vec::new(), false));
+        }
+        let all = directory.revoked.values();
+        let own = all.filter(|row| row.account == new.account && row.member == new.member);
+        if own.count() >= MAX_REVOKED {
+            let message = format!("The limit is {MAX_REVOKED} sign-outs in 12 hours.");
+            return Err(S3Error::new(Code::LimitExceeded, message));
+        }
+        Ok((vec![rows::row(path(token), &new, None)], true))
+    })
+    .await
+}
+
+async fn remove_expired(store: &dyn Identities) -> Result<()> {
+    let now_s = store.now_ms() / 1000;
+    change(store, |directory| {
+        let all = directory.revoked.iter();
+        let expired = all.filter(|(_, row)| row.until_s <= now_s);
+        let removals = expired.map(|(path, _)| rows::removal(path.to_string()));
+        Ok((removals.take(MAX_CHANGED_ROWS).collect(), ()))
+    })
+    .await
+}
+
+fn path(token: &str) -> String {
+    format!("{REVOKED_TOKENS}{}", hex(&Sha256::digest(token)[..16]))
+}

@@ -9,7 +9,7 @@ use super::responses::{self, Request, S3Request};
 use super::{FIRST, NESTED, OBJECTS, copy, run, start};
 use harness::Cluster;
 
-use crate::support::{self, noise, stop};
+use crate::support::{self, exchange, noise, stop};
 
 const AUDIT_LOG: &str = "kvfs-data/audit.jsonl";
 
@@ -31,6 +31,7 @@ pub fn store(to: &Path) {
         requests.extend(write_further_rules(&store));
         requests.extend(write_imported(&store));
         requests.extend(write_website_and_operator(&store));
+        write_sign_out(&store);
         requests.extend(write_rewritten(&store));
         requests.extend(write_feeds(&store));
         requests.extend(write_safeguards(&store));
@@ -208,6 +209,19 @@ fn write_website_and_operator(store: &Cluster) -> Vec<Request> {
         owner.later("GET site/old"),
         command("user list"),
     ]
+}
+
+/// Writes a revoked session. Sessions expire, so no later request can use it.
+fn write_sign_out(store: &Cluster) {
+    let address = &store.edge().address;
+    let login = serde_json::json!({ "token": &*store.admin_token }).to_string();
+    let issued = exchange(address, "POST", web::SESSION, &[], login.as_bytes()).json();
+    let bearer = format!("Bearer {}", issued["session"].as_str().unwrap());
+    let headers = [("Authorization", &*bearer)];
+    for status in [200, 401] {
+        let response = exchange(address, "DELETE", web::SESSION, &headers, b"");
+        assert_eq!(response.status, status);
+    }
 }
 
 /// Writes each kind of encryption, a rotated key, a default of a bucket, and parts.

@@ -31,7 +31,7 @@ pub struct Audited {
 
 impl Respond for Audited {
     fn respond(&self, request: Request) -> BoxFuture<'_, Response> {
-        let Some(operation) = operation(request.uri().path()) else {
+        let Some(operation) = operation(request.method(), request.uri().path()) else {
             return self.next.respond(request);
         };
         let is_read = request.method().is_safe();
@@ -72,8 +72,9 @@ impl Audited {
 }
 
 /// Returns the name in the log. `None` for S3 and the native API, which write their own lines.
-fn operation(path: &str) -> Option<&'static str> {
+fn operation(method: &Method, path: &str) -> Option<&'static str> {
     match path {
+        web::SESSION if method == Method::DELETE => Some("console.SignOut"),
         web::SESSION | web::PROVIDER => Some("console.SignIn"),
         web::LINK => Some("console.CreateLink"),
         _ if path.starts_with(web::SESSION) => Some("console.Request"),

@@ -166,8 +166,17 @@ impl Gate {
         let change = Authorship {
             who: author(&name, account, who.key.as_deref().unwrap_or_default()),
             action: route.name.to_lowercase(),
+            is_administration: route.needs >= AdminRight::Operate,
             subject: subject(parts.uri.query().unwrap_or_default(), &body),
         };
+        // Coordinators see only the admin token. They refuse a second `by_key` as a duplicate.
+        if route.name == endpoints::CHANGE_HISTORY.route.name {
+            let query = parts.uri.query().unwrap_or_default();
+            let Ok(uri) = format!("{}?by_key=true&{query}", route.path).parse() else {
+                return refusal(StatusCode::BAD_REQUEST, "the query is too long");
+            };
+            parts.uri = uri;
+        }
         parts.extensions.insert(who);
         let response = self
             .next

@@ -23,9 +23,10 @@ pub const INSIDE: &str = "KVFS_DEMO_INSIDE";
 const PREFIXES: [&str; 5] = ["KVFS_", "UP_", "DN_", "COORD_", "EDGE_"];
 
 /// Variables that are read directly, and are neither a setting of a role nor that of a flag.
-const OTHERS: [&str; 5] = [
+const OTHERS: [&str; 6] = [
     "KVFS_ACCESS_KEY_ID",
     "KVFS_SECRET_ACCESS_KEY",
+    "KVFS_SESSION_TOKEN",
     "KVFS_BIN",
     bootstrap::shutdown::SUPERVISED,
     INSIDE,

@@ -43,6 +43,7 @@ pub struct HttpAdmin {
     token: String,
     /// Signs the requests, in place of the token.
     key: Option<AccessKey>,
+    session_token: Option<String>,
 }
 
 impl HttpAdmin {
@@ -53,6 +54,7 @@ impl HttpAdmin {
             addresses,
             token: token.into(),
             key: None,
+            session_token: None,
         }
     }
 
@@ -62,6 +64,12 @@ impl HttpAdmin {
             key: Some(key),
             ..Self::new(http, addresses, "")
         }
+    }
+
+    /// Adds the session token for the key of [`Self::with_key`].
+    pub fn with_session_token(mut self, token: Option<String>) -> Self {
+        self.session_token = token;
+        self
     }
 
     /// Calls an endpoint at the leader. During an election, waits for its end.
@@ -262,11 +270,16 @@ impl HttpAdmin {
         };
         let now_ms = self.http.wall_ms();
         let date = stamp(now_ms);
-        let signed = [
+        let mut signed = vec![
             ("x-amz-content-sha256", hash.as_bytes()),
             ("x-amz-date", date.as_bytes()),
         ];
+        let token = self.session_token.as_ref();
+        signed.extend(token.map(|token| (crate::s3::SESSION_TOKEN, token.as_bytes())));
         let authorization = key.authorize(&unsigned, &signed, now_ms);
+        if let Some(token) = token {
+            request = request.header(crate::s3::SESSION_TOKEN, token);
+        }
         request
             .header("host", host)
             .header("x-amz-content-sha256", hash)

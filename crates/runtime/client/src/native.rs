@@ -152,6 +152,14 @@ impl Native {
         }
     }
 
+    /// Adds the session token for the key of [`Self::over_s3`].
+    pub fn with_session_token(mut self, token: Option<String>) -> Self {
+        if let Some(settings) = &mut self.s3 {
+            Arc::make_mut(settings).session_token = token;
+        }
+        self
+    }
+
     /// Returns a client that sends its requests on one connection, one after the other. For
     /// benchmarks: it needs less processor time than a pool.
     pub fn on_one_connection(&self) -> Self {

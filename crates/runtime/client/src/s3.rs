@@ -1,7 +1,7 @@
 //! A client for the S3 API of this store, or of another one.
 //!
-//! It addresses and signs requests. The crate `transfer` adds backoff, redirects and temporary
-//! credentials.
+//! It addresses and signs requests. The crate `transfer` adds backoff, redirects and the
+//! renewal of temporary credentials.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -28,6 +28,9 @@ pub(crate) const UNRESERVED: &AsciiSet = &NON_ALPHANUMERIC
 
 /// Characters that are not escaped in a path. A key can contain slashes.
 pub(crate) const PATH: &AsciiSet = &UNRESERVED.remove(b'/');
+
+/// The header with the session token of temporary credentials.
+pub(crate) const SESSION_TOKEN: &str = "x-amz-security-token";
 
 /// Validity of the signatures in seconds.
 pub(crate) const GOOD_FOR_S: u32 = 900;
@@ -56,6 +59,8 @@ pub struct Settings {
     pub is_virtual: bool,
     /// The access key, with the region to sign for.
     pub key: AccessKey,
+    /// The session token, if the key is temporary.
+    pub session_token: Option<String>,
     /// Whether the signature is in the URL, and not in the header `Authorization`.
     pub is_presigned: bool,
     /// The longest time without a byte.
@@ -80,6 +85,7 @@ impl Settings {
             address,
             is_virtual: false,
             key,
+            session_token: None,
             is_presigned: true,
             timeout: GATEWAY_TIMEOUT,
         }
@@ -122,11 +128,17 @@ impl S3 {
         self
     }
 
-    /// Returns a client that signs with another key.
+    /// Returns a client that signs with another key, which is permanent.
     pub fn with_key(mut self, id: &str, secret: &[u8]) -> Self {
         let key = &mut Arc::make_mut(&mut self.settings).key;
         key.id = id.into();
         key.secret = secret.into();
+        self.with_session_token(None)
+    }
+
+    /// Returns a client that sends the session token of its temporary key.
+    pub fn with_session_token(mut self, token: Option<String>) -> Self {
+        Arc::make_mut(&mut self.settings).session_token = token;
         self
     }
 
@@ -187,6 +199,14 @@ impl S3 {
         mut headers: HeaderMap,
     ) -> Result<HttpRequest, HttpError> {
         let settings = &self.settings;
+        if let Some(token) = &settings.session_token {
+            let token = HeaderValue::from_str(token).map_err(|_| HttpError::Invalid {
+                address: self.address().into(),
+                reason: "the session token is not one line".into(),
+            })?;
+            headers.insert(SESSION_TOKEN, token);
+        }
+
         let path = target.path(settings.is_virtual);
         let pairs = target.pairs();
         let request = Unsigned {

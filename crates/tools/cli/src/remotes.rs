@@ -92,7 +92,8 @@ pub(crate) fn kvfs_at(
         name: format!("kvfs at {}", endpoint.address()),
         endpoint,
         connector,
-        credentials: Credentials::fixed(key.id, String::from_utf8(key.secret)?),
+        credentials: Credentials::fixed(key.id, String::from_utf8(key.secret)?)
+            .with_session_token(session.session_token()?),
         region: key.region,
         is_virtual: Some(false),
         bucket: None,

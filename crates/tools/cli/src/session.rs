@@ -170,6 +170,11 @@ impl Session<'_> {
         self.found()?.key.ok_or_else(|| anyhow!(NoAccessKey))
     }
 
+    /// Returns the session token, if the access key is temporary.
+    pub(crate) fn session_token(&self) -> Result<Option<String>> {
+        Ok(self.found()?.session_token)
+    }
+
     /// Returns a client for the S3 API of the gateway.
     pub fn s3(&self) -> Result<S3> {
         let (address, connector) = self.gateway()?;
@@ -180,6 +185,7 @@ impl Session<'_> {
             self.access_key()?,
         );
         let found = self.found()?;
+        let s3 = s3.with_session_token(found.session_token);
         Ok(match found.admin_token.filter(|_| !found.prefers_key) {
             Some(token) => s3.with_admin_token(&token),
             None => s3,
@@ -345,7 +351,9 @@ fn admin_client(found: Found) -> Result<HttpAdmin> {
     let (addresses, connector) = reached(&address, found.ca)?;
     let http = Http::new(connector, Arc::new(SystemClock::new()), None);
     Ok(match key {
-        Some(key) => HttpAdmin::with_key(http, addresses, key),
+        Some(key) => {
+            HttpAdmin::with_key(http, addresses, key).with_session_token(found.session_token)
+        }
         None => HttpAdmin::new(http, addresses, found.admin_token.unwrap_or_default()),
     })
 }

@@ -276,12 +276,7 @@ impl Remote {
         payload: Payload,
     ) -> Result<Download> {
         let key = self.0.settings.credentials.get().await?;
-        let mut headers = request.headers.clone();
-        if let Some(token) = key.session_token.as_ref().filter(|it| !it.is_empty()) {
-            let invalid = |_| TransferError::Invalid("the session token is not one line".into());
-            headers.insert("x-amz-security-token", token.parse().map_err(invalid)?);
-        }
-
+        let headers = request.headers.clone();
         let timeout = match payload {
             Payload::Bytes(_) => self.0.settings.timeout + request.work_time,
             // The read from the other store has a timeout too, which should end first.

@@ -7,6 +7,7 @@ mod copies;
 mod generated_copies;
 mod interrupts;
 mod objects;
+mod temporary_credentials;
 
 use std::fs::Permissions;
 use std::os::unix::fs::{MetadataExt, PermissionsExt};

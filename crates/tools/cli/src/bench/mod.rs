@@ -208,7 +208,10 @@ impl Bench {
                 bench.run(session, &native).await
             }
             Bench::S3(bench) => {
-                let native = session.native()?.over_s3(session.access_key()?);
+                let native = session
+                    .native()?
+                    .over_s3(session.access_key()?)
+                    .with_session_token(session.session_token()?);
                 bench.run(session, &native).await
             }
             Bench::Meta {

@@ -88,23 +88,27 @@ impl Format {
         let url = session.public_url().await?;
         let AccessKey { id, secret, region } = key;
         let secret = String::from_utf8_lossy(secret);
-        let variables = [
+        let is_own = session.access_key()?.id == *id;
+        let token = session.session_token()?.filter(|_| is_own);
+        let mut variables = vec![
             ("AWS_ACCESS_KEY_ID", &**id),
             ("AWS_SECRET_ACCESS_KEY", &secret),
             ("AWS_REGION", region),
             ("AWS_DEFAULT_REGION", region),
             ("AWS_ENDPOINT_URL", &url),
         ];
+        variables.extend(token.as_deref().map(|token| ("AWS_SESSION_TOKEN", token)));
         if self == Self::Kubernetes && url.contains("://127.") {
             eprintln!("warning: pods cannot reach {url}: set KVFS_PUBLIC_URL on the servers");
         }
-        session.show(&BTreeMap::from(variables), |out, _| match self {
+        let shown: BTreeMap<_, _> = variables.iter().copied().collect();
+        session.show(&shown, |out, _| match self {
             Self::Env => {
                 for (name, value) in variables {
                     writeln!(out, "export {name}={}", quoted(value))?;
                 }
                 // The token belongs to another key, and the store would refuse it.
-                if std::env::var_os("AWS_SESSION_TOKEN").is_some() {
+                if token.is_none() && std::env::var_os("AWS_SESSION_TOKEN").is_some() {
                     writeln!(out, "unset AWS_SESSION_TOKEN")?;
                 }
                 Ok(())

@@ -33,7 +33,9 @@ pub(crate) fn client(session: &Session<'_>) -> Result<Native> {
     let uses_s3 = session.uses_s3()?;
     note_ignored_key(session, uses_s3);
     Ok(if uses_s3 {
-        native.over_s3(session.access_key()?)
+        native
+            .over_s3(session.access_key()?)
+            .with_session_token(session.session_token()?)
     } else {
         native
     })

@@ -50,12 +50,14 @@ impl Share {
         let method = if self.upload { "PUT" } else { "GET" };
         let whole = encode(&target.key);
         let path = format!("/{}/{}", target.bucket, whole.replace("%2F", "/"));
+        let token = session.session_token()?;
+        let token = token.map(|token| format!("X-Amz-Security-Token={}", encode(token.as_bytes())));
         let request = Unsigned {
             method,
             // Clients leave out the usual port.
             host: &endpoint.authority(),
             path: &path,
-            query: &[],
+            query: token.as_slice(),
             headers: &[],
             payload: None,
         };
@@ -74,6 +76,8 @@ impl Share {
         let expires_at = rfc3339(early_end_ms.unwrap_or(asked_end_ms));
         if early_end_ms.is_some() {
             eprintln!("warning: the link ends at {expires_at}, when your access key expires");
+        } else if token.is_some() {
+            eprintln!("warning: the link ends early if your temporary credentials expire first");
         }
         let json = json!({ "url": url, "method": method, "expires_at": expires_at });
         session.show(&json, |out, _| writeln!(out, "{url}"))

@@ -12,7 +12,7 @@ use client::Endpoint;
 use serde_json::json;
 
 use super::profiles::{DEFAULT, Profile};
-use super::sources::Found;
+use super::sources::{Found, session_token_of};
 use super::{Session, admin_client};
 use crate::secrets::Existing;
 
@@ -53,6 +53,7 @@ impl Login {
         );
         let mut profile = Profile {
             url: self.url,
+            session_token: session_token_of(&id),
             access_key_id: id,
             secret_access_key: secret,
             region: None,

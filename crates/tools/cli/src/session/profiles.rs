@@ -18,6 +18,7 @@ pub struct Profile {
     pub url: String,
     pub access_key_id: String,
     pub secret_access_key: String,
+    pub session_token: Option<String>,
     pub region: Option<String>,
     /// The authorities of its certificate, in place of those of the system.
     pub ca: Option<PathBuf>,

@@ -2,6 +2,7 @@
 //!
 //! Flags come first, then variables, the client file, and the default profile. `--store` replaces
 //! the last three, so that the secrets of one store are never sent to another one.
+//! Temporary credentials in the variables of AWS come last.
 
 use std::path::PathBuf;
 
@@ -12,6 +13,7 @@ use bootstrap::settings::{Problem, SettingsError};
 use bootstrap::text::variable;
 use client::Endpoint;
 use domain::sigv4::AccessKey;
+use s3::iam::credentials::TEMPORARY;
 
 use super::ClientOptions;
 use super::profiles::{self, Profile};
@@ -24,6 +26,7 @@ pub struct Found {
     /// The addresses of the admin API, if it is not at the endpoint.
     pub admin: Option<String>,
     pub key: Option<AccessKey>,
+    pub session_token: Option<String>,
     pub key_from: String,
     pub admin_token: Option<String>,
     /// Whether the key is from the environment, and the admin token only from a file.
@@ -54,6 +57,9 @@ impl Found {
             .clone()
             .filter(|_| options.profile.is_none())
             .or(found.admin);
+        if found.key.is_none() && found.url_key.is_none() && found.admin_token.is_none() {
+            found.read_aws_variables();
+        }
         Ok(found)
     }
 
@@ -67,6 +73,7 @@ impl Found {
                 region: profile.region.unwrap_or(DEFAULT_REGION.into()),
             }),
             key_from: format!("the profile {name}"),
+            session_token: profile.session_token,
             ca: profile.ca,
             ..Self::default()
         }
@@ -106,6 +113,7 @@ impl Found {
         }
         if let Some(secret) = secret {
             let id = variable("KVFS_ACCESS_KEY_ID").unwrap_or_else(|| access_key_id(&secret));
+            found.session_token = session_token_of(&id);
             found.key = Some(AccessKey {
                 id,
                 secret: secret.into(),
@@ -122,6 +130,39 @@ impl Found {
         }
         Ok(found)
     }
+
+    /// Takes temporary credentials only if `AWS_ENDPOINT_URL` names this store. The same variables
+    /// can be meant for AWS, or for the other store of an import.
+    fn read_aws_variables(&mut self) {
+        let endpoint = self.endpoint.as_deref().unwrap_or_default();
+        let is_this_store = |named: Endpoint| {
+            named.address() == endpoint || Some(named) == Endpoint::parse(endpoint)
+        };
+        if let Some(url) = variable("AWS_ENDPOINT_URL")
+            && Endpoint::parse(&url).is_some_and(is_this_store)
+            && let Some(id) = variable("AWS_ACCESS_KEY_ID")
+            && let Some(secret) = variable("AWS_SECRET_ACCESS_KEY")
+            && let Some(token) = variable("AWS_SESSION_TOKEN")
+        {
+            self.key = Some(AccessKey {
+                id,
+                secret: secret.into(),
+                region: variable("AWS_REGION").unwrap_or(DEFAULT_REGION.into()),
+            });
+            self.session_token = Some(token);
+            self.key_from = "AWS_SECRET_ACCESS_KEY".into();
+        }
+    }
+}
+
+/// Returns the session token that the environment has for a key. A permanent key gets none, because
+/// the store would refuse it.
+pub fn session_token_of(id: &str) -> Option<String> {
+    let is_aws_key = variable("AWS_ACCESS_KEY_ID").as_deref() == Some(id);
+    let of_aws = variable("AWS_SESSION_TOKEN").filter(|_| is_aws_key);
+    variable("KVFS_SESSION_TOKEN")
+        .or(of_aws)
+        .filter(|_| id.starts_with(TEMPORARY))
 }
 
 fn no_profile(name: &str) -> SettingsError {

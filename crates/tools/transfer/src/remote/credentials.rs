@@ -47,6 +47,14 @@ impl Credentials {
         }
     }
 
+    /// Adds the session token for the key of [`Self::fixed`].
+    pub fn with_session_token(mut self, token: Option<String>) -> Self {
+        if let Some(key) = self.current.get_mut() {
+            key.session_token = token;
+        }
+        self
+    }
+
     /// Returns the key of this user for `endpoint`, and the region that belongs to it. A `profile`
     /// replaces the variables.
     pub async fn discover(

@@ -118,6 +118,7 @@ impl Place {
                 secret: key.secret_access_key.clone().into_bytes(),
                 region: self.region.clone(),
             },
+            session_token: key.session_token.clone().filter(|token| !token.is_empty()),
             is_presigned: false,
             timeout,
         }

@@ -29,7 +29,7 @@ use s3::wire::xml::Element;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use self::failures::{Failures, Known};
+use self::failures::{Failures, Known, Omission};
 use self::keys::{Copier, Task};
 use crate::error::{Result, TransferError};
 use crate::job::{Job, Options, Skipped, Transfer};
@@ -71,6 +71,16 @@ pub struct MirrorOptions {
     pub overwrites: bool,
     /// Whether the target's default alone decides about encryption.
     pub allows_plaintext: bool,
+}
+
+impl MirrorOptions {
+    fn omits(&self, omission: Omission) -> bool {
+        match omission {
+            Omission::Deletes => !self.deletes,
+            Omission::Tags => self.skips_tags,
+            Omission::Encryption => self.allows_plaintext,
+        }
+    }
 }
 
 /// The report of one round.
@@ -211,10 +221,27 @@ impl Mirror {
             let is_idle = !self.has_reported && self.failures.due.is_empty();
             self.follow(&mut place, waits && is_idle).await?
         };
+        // The feed goes first, or the comparison would report the deletes that still wait there.
+        if round.is_caught_up && self.wants_omitted() {
+            place.is_comparing = true;
+            round.is_caught_up = false;
+        }
         round.different = self.failures.count();
         round.cursor.clone_from(&place.cursor);
         self.place = Some(place);
         Ok(round)
+    }
+
+    /// Returns whether the options ask for something that an earlier run has left out.
+    fn wants_omitted(&self) -> bool {
+        let mut omitted = self.failures.list.omitted.iter();
+        omitted.any(|omission| !self.copier.options.omits(*omission))
+    }
+
+    fn note_if_omitted(&mut self, omission: Omission) {
+        if self.copier.options.omits(omission) {
+            self.failures.list.omitted.insert(omission);
+        }
     }
 
     /// Returns the cursor, and creates the bucket in the target if it is missing. An empty target
@@ -261,6 +288,8 @@ impl Mirror {
         self.failures
             .load(&self.copier.job, &self.copier.timeline)
             .await?;
+        self.note_if_omitted(Omission::Tags);
+        self.note_if_omitted(Omission::Encryption);
         self.summary = self.failures.summary();
         if place.is_comparing {
             // A new cursor has counted nothing.
@@ -299,6 +328,8 @@ impl Mirror {
         }
 
         let list = &mut self.failures.list;
+        list.omitted
+            .retain(|omission| self.copier.options.omits(*omission));
         list.unlisted = list.unlisted.saturating_sub(comparison.unlisted);
         let has_listed_all = list.unlisted == 0 || self.copier.options.overwrites;
         if has_listed_all && *self.copier.has_earlier_copies.get_mut() {
@@ -365,6 +396,10 @@ impl Mirror {
 
         self.check_timeline().await?;
         self.work(tasks, round).await?;
+        if round.surplus > 0 {
+            self.note_if_omitted(Omission::Deletes);
+            self.failures.save(&self.copier.job).await?;
+        }
         let has_ended = source.is_none() && copy.is_none();
         comparison.last_key = last_key;
         comparison.copies = Some((copies, copy));
@@ -394,6 +429,9 @@ impl Mirror {
             task.known.is_altered = false;
             task.known.is_unnamed = change.key_hex.is_some();
             task.original = change.after.map(|it| Version::current(it.etag, it.size));
+        }
+        if tasks.values().any(|task| task.original.is_none()) {
+            self.note_if_omitted(Omission::Deletes);
         }
         // A delete must not end the report of a copy that may be newer.
         let failed = &self.failures.list.keys;

@@ -26,8 +26,8 @@ const PAUSE: Duration = Duration::from_secs(5);
 
 const UNLOCKED: &str = "the source has object lock, but retentions and legal holds are not \
     mirrored, and the target shows no default retention";
-const ONLY_CHANGES: &str = "only changes since the last run were checked; after a change of the \
-    options or in the target, pass --compare";
+const ONLY_CHANGES: &str = "only changes since the last run were checked; after a change in the \
+    target, pass --compare";
 
 /// Keep a copy of a bucket in another S3 store.
 #[derive(Args)]
@@ -65,7 +65,7 @@ pub struct Mirror {
     /// End when the target has caught up. The exit code is 10 if any object differs.
     #[arg(long)]
     once: bool,
-    /// Compare both buckets first, for example after the target or the options were changed.
+    /// Compare both buckets first, for example after the target was changed.
     #[arg(long)]
     compare: bool,
     /// With --once: compare both buckets, and delete what only the target has.

@@ -1,8 +1,9 @@
 //! The keys that are not equal, and the time of their next attempt.
 //!
 //! The list is an object in the target, so it survives a restart of the mirror and a restore of the
-//! source. It exists only while it has keys or a [settled](List::settled) timeline. Writing it also
-//! tests the target: if this object succeeds, the failures are about single objects.
+//! source. It exists only while it has keys, a [settled](List::settled) timeline or an
+//! [`Omission`]. Writing it also tests the target: if this object succeeds, the failures are about
+//! single objects.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -50,6 +51,16 @@ pub(super) struct Failure {
     pub known: Known,
 }
 
+/// Something that the options of a run have kept from the target. The feed does not repeat it, so a
+/// run that wants it must compare.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub(super) enum Omission {
+    Deletes,
+    Tags,
+    Encryption,
+}
+
 /// The content of the object in the target.
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct List {
@@ -60,6 +71,8 @@ pub(super) struct List {
     /// This saves writing the others again for a new stamp.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub settled: Option<String>,
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub omitted: BTreeSet<Omission>,
 }
 
 pub(super) struct Failures {

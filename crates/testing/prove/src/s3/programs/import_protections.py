@@ -72,7 +72,7 @@ def mirrors():
     create("mirrored", ServerSideEncryption="AES256")
     here.mirrored(source, "mirrored", "--allow-plaintext")
     assert encryption("mirrored", "a") is None
-    here.mirrored(source, "mirrored", "--compare")
+    here.mirrored(source, "mirrored")
     assert encryption("mirrored", "a") == "AES256"
 
 

@@ -49,6 +49,24 @@ def failures():
     until(lambda: "reader-behind" not in operate("status", "--output", "json"))
 
 
+def changed_options():
+    """A run finds what the options of an earlier one have left out."""
+    source.s3.create_bucket(Bucket="options")
+    put("options", "a", "early", "late", "stays")
+    target.mirrored(source, "options")
+    source.s3.delete_object(Bucket="options", Key="early")
+    target.mirrored(source, "options")
+    source.s3.delete_object(Bucket="options", Key="late")
+    assert named("options", "--delete") == {"early"}
+    target.mirrored(source, "options", "--prune")
+
+    put("options", "a", "tagged", Tagging="a=b")
+    target.mirrored(source, "options", "--no-tags")
+    target.mirrored(source, "options")
+    assert target.s3.get_object_tagging(Bucket="options", Key="tagged")["TagSet"] == [{"Key": "a", "Value": "b"}]
+    assert set(target.buckets["options"]) == {"stays", "tagged"}
+
+
 def hidden_keys():
     source.s3.create_bucket(Bucket="hiding")
     put("hiding", "a", "a", "b/c", "d", "k" * 1024)
@@ -138,6 +156,7 @@ with contextlib.ExitStack() as stack:
         for name in "failing", "books", "live", "settled":
             source.s3.create_bucket(Bucket=name)
         failures()
+        changed_options()
         hidden_keys()
         new_source()
         if "long" in sys.argv:

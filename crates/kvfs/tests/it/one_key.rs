@@ -302,6 +302,31 @@ async fn detach_names_the_rights_that_remain() -> Result<()> {
 }
 
 #[tokio::test]
+async fn user_list_shows_the_rights_from_bucket_policies() -> Result<()> {
+    let servers = Servers::started(1, 1).await?;
+    let root = Laptop::root(&servers[0]);
+    for line in [
+        "mb docs",
+        "mb logs",
+        "user add app",
+        "user add other --read docs",
+        "bucket access docs --read app",
+        "bucket access logs --write app",
+    ] {
+        root.says(line, 0, "");
+    }
+    root.says("user list", 0, "bucket policy of docs (list, read)");
+    root.says("user list", 0, "bucket policy of logs (list, read, write");
+    assert_eq!(
+        root.json("user list")[1]["bucket_policies"]
+            .as_array()
+            .map(Vec::len),
+        Some(0)
+    );
+    Ok(())
+}
+
+#[tokio::test]
 async fn a_denial_on_one_server_is_explained_by_another() -> Result<()> {
     let mut servers = Servers::three().await?;
     let root = Laptop::root(&servers[0]);

@@ -1,6 +1,7 @@
 //! The commands for users, their rights, and all kinds of keys.
 
 pub(crate) mod account;
+mod grants;
 pub(crate) mod iam;
 mod key_format;
 mod key_list;

@@ -14,6 +14,7 @@ use s3::iam::operators::ONLY_ROOT;
 use serde::Serialize;
 use serde_json::json;
 
+use super::grants::{self, Grant};
 use super::key_format::NewKey;
 use crate::bucket_settings::Settings;
 use crate::identities::iam::Iam;
@@ -124,6 +125,7 @@ struct Shown {
     name: String,
     groups: Vec<String>,
     buckets: Vec<BucketRight>,
+    bucket_policies: Vec<Grant>,
     policies: Vec<String>,
     keys: Vec<String>,
 }
@@ -393,16 +395,27 @@ async fn list(session: &mut Session<'_>, iam: &Iam) -> Result<()> {
             buckets: buckets
                 .map(|(bucket, right)| BucketRight { bucket, right })
                 .collect(),
+            bucket_policies: Vec::new(),
             policies,
             keys: key_ids(iam, user.name).await?,
         });
     }
-    session.show(&users, |out, users| {
-        if !users.is_empty() {
-            eprintln!("note: buckets can give more rights; see `kvfs bucket access BUCKET`");
+    if !users.is_empty() {
+        match grants::by_user(session).await {
+            Ok(mut grants) => {
+                for user in &mut users {
+                    user.bucket_policies =
+                        grants.remove(&user.name.to_lowercase()).unwrap_or_default();
+                }
+            }
+            // An older store has no summaries, and the list of users does not need them.
+            Err(error) => eprintln!(
+                "warning: cannot read which rights buckets give: {}",
+                OneLine(error)
+            ),
         }
-        table(out, users)
-    })
+    }
+    session.show(&users, |out, users| table(out, users))
 }
 
 fn table(out: &mut dyn Write, users: &[Shown]) -> io::Result<()> {
@@ -416,6 +429,13 @@ fn table(out: &mut dyn Write, users: &[Shown]) -> io::Result<()> {
         let mut rights = vec![rights::describe(&buckets)];
         rights.extend(user.groups.iter().map(|it| format!("group {it}")));
         rights.extend(user.policies.iter().map(|it| format!("policy {it}")));
+        for grant in &user.bucket_policies {
+            rights.push(format!(
+                "bucket policy of {} ({})",
+                grant.bucket,
+                OneLine(&grant.rights)
+            ));
+        }
         rights.retain(|it| !it.is_empty());
         table.row(&[&user.name, &user.keys.join(","), &rights.join(", ")]);
     }

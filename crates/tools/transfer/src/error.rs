@@ -88,6 +88,13 @@ impl TransferError {
             ])
     }
 
+    /// Returns whether a condition such as `If-None-Match` has failed.
+    pub fn is_failed_precondition(&self) -> bool {
+        // The completion of a multipart upload can fail after status 200.
+        self.status() == Some(StatusCode::PRECONDITION_FAILED)
+            || self.is_one_of(&[ErrorCode::Other("PreconditionFailed".into())])
+    }
+
     pub(crate) fn is_one_of(&self, codes: &[ErrorCode]) -> bool {
         matches!(self, Self::Refused { code, .. } if codes.contains(code))
     }

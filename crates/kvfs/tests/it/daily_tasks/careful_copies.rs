@@ -19,6 +19,29 @@ fn copies_keep_what_they_should() {
 }
 
 #[test]
+fn copies_with_a_write_only_key() {
+    let site = Site::start(1);
+    site.remote.run("mb box");
+    site.remote.run("mb own");
+    site.put("box/a", &[], "old");
+    site.put("own/a", &[], "new");
+    let shell = site.user("writer --policy writeonly --write own");
+    shell.write("in/a", "new");
+    shell.write("in/b", "new");
+    for line in [
+        "put in/a box/a",
+        "cp in/a s3://box/a",
+        "mv -r in s3://box",
+        "mv s3://own/a s3://box/a",
+    ] {
+        shell.says(&format!("{line} --no-clobber"), 0, "its destination exists");
+    }
+    assert_eq!(site.remote.run("get box/a"), "old");
+    assert_eq!(site.remote.run("get own/a"), "new");
+    assert!(shell.has("in/a") && !shell.has("in/b"));
+}
+
+#[test]
 fn copies_say_what_they_understood_and_left_out() {
     let site = Site::start(1);
     resolves_arguments(&site.remote);

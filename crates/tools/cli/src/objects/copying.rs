@@ -36,6 +36,17 @@ struct Summary {
     report: CopyReport,
 }
 
+impl Summary {
+    fn new(session: &Session<'_>, sides: &Sides) -> Result<Self> {
+        Ok(Self {
+            sources: sides.sources.iter().map(ToString::to_string).collect(),
+            destination: sides.destination.to_string(),
+            store: format!("{}://{}", session.scheme(), session.gateway()?.0),
+            report: CopyReport::default(),
+        })
+    }
+}
+
 impl Copying {
     /// Makes the plan, and says how the arguments were understood.
     pub async fn plan(
@@ -47,12 +58,7 @@ impl Copying {
     ) -> Result<Self> {
         let moves = rules.moves;
         let plan = sides.plan(&store, scope, rules).await?;
-        let summary = Summary {
-            sources: sides.sources.iter().map(ToString::to_string).collect(),
-            destination: sides.destination.to_string(),
-            store: format!("{}://{}", session.scheme(), session.gateway()?.0),
-            report: CopyReport::default(),
-        };
+        let summary = Summary::new(session, sides)?;
         if session.output != Output::Json {
             let from = match &summary.sources[..] {
                 [only] => only.clone(),
@@ -141,6 +147,15 @@ impl Copying {
         );
         Ok(())
     }
+}
+
+/// Prints the result of a `put --no-clobber` that the store has refused because the object exists.
+pub(super) fn show_kept(session: &mut Session<'_>, sides: &Sides) -> Result<()> {
+    let mut summary = Summary::new(session, sides)?;
+    summary.report.keep_existing(&sides.sources[0]);
+    session.show(&summary, |out, summary| {
+        show(out, &summary.report, "copied")
+    })
 }
 
 /// Returns the options of a copy that skips equal files.

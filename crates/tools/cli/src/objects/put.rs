@@ -11,12 +11,13 @@ use clap::Args;
 use client::Native;
 use http::{HeaderMap, HeaderName, HeaderValue};
 use serde_json::{Value, json};
+use transfer::TransferError;
 use transfer::files::{SourceFile, Store, Uploader};
 use transfer::remote::Remote;
 
 use crate::errors::WrongUsage;
 use crate::objects::api::{check_native_flag, note_new_bucket, store};
-use crate::objects::copying::Caution;
+use crate::objects::copying::{Caution, show_kept};
 use crate::objects::files::{media_type, pieces};
 use crate::objects::sides::{Place, STREAM, Sides};
 use crate::objects::target::RemotePath;
@@ -74,6 +75,10 @@ impl Put {
         check_native_flag(session, "--chunk-mode", &self.chunk_mode)?;
         check_native_flag(session, "--ec", &self.ec)?;
         let file = (!is_stream).then(|| self.open()).transpose()?;
+        let sides = Sides::of_file(
+            Place::Local(self.file.clone()),
+            Place::Remote(target.clone()),
+        );
         if is_stream {
             ensure!(
                 !self.caution.is_set(),
@@ -83,10 +88,6 @@ impl Put {
                 eprintln!("warning: standard input has no name, so the key ends with a slash");
             }
         } else {
-            let sides = Sides::of_file(
-                Place::Local(self.file.clone()),
-                Place::Remote(target.clone()),
-            );
             let caution = Caution {
                 no_clobber: self.caution.no_clobber || (self.create && self.caution.dry_run),
                 ..self.caution
@@ -106,6 +107,17 @@ impl Put {
         progress.end();
         if is_new && (stored.is_ok() || matches!(store, Store::S3(_))) {
             note_new_bucket(&target.bucket);
+        }
+
+        // Without the right to read, only the put itself shows that the object exists.
+        if self.caution.no_clobber
+            && !self.create
+            && let Err(error) = &stored
+            && error
+                .downcast_ref::<TransferError>()
+                .is_some_and(TransferError::is_failed_precondition)
+        {
+            return show_kept(session, &sides);
         }
 
         session.show(&stored?, |out, stored| {

@@ -395,7 +395,7 @@ impl Plan {
             Err(error) => return self.report.problem(format!("{from}: {error}")),
             Ok(Place::OfStore) => return self.report.leave_out(from, OF_STORE),
             Ok(Place::Taken) if self.rules.keeps_existing => {
-                return self.report.leave_out(from, "its destination exists");
+                return self.report.keep_existing(from);
             }
             Ok(Place::Taken) => item.present = item.present.or(Some(Entry::default())),
             Ok(Place::Free) => {}

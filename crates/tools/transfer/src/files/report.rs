@@ -1,8 +1,9 @@
 //! The result of a copy.
 
+use std::fmt::Display;
+
 use serde::Serialize;
 
-use super::Location;
 use crate::error::TransferError;
 
 /// The most problems in a report. Further ones are only counted.
@@ -61,6 +62,11 @@ pub struct Change {
 }
 
 impl CopyReport {
+    /// Names a source that is left out because nothing may be replaced.
+    pub fn keep_existing(&mut self, source: &dyn Display) {
+        self.leave_out(source, "its destination exists");
+    }
+
     pub(super) fn problem(&mut self, text: String) {
         self.failed += 1;
         if self.problems.len() < MAX_PROBLEMS {
@@ -68,7 +74,7 @@ impl CopyReport {
         }
     }
 
-    pub(super) fn leave_out(&mut self, source: &Location, reason: &'static str) {
+    pub(super) fn leave_out(&mut self, source: &dyn Display, reason: &'static str) {
         self.left_out.push(LeftOut {
             name: source.to_string(),
             reason,

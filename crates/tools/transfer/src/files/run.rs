@@ -48,6 +48,14 @@ enum Action {
     MoveMarker,
 }
 
+enum Outcome {
+    /// The change was made, or in a dry run is needed.
+    Changed,
+    Equal,
+    /// The destination exists, which the plan could not see, and must not be replaced.
+    Kept,
+}
+
 struct Worker {
     plan: Plan,
     options: CopyOptions,
@@ -136,8 +144,14 @@ impl Worker {
         report.failed += items.len() as u64;
     }
 
-    fn record(&self, action: Action, item: &Item, outcome: Result<bool>, report: &mut CopyReport) {
-        if report.is_dry_run && matches!(outcome, Ok(true)) {
+    fn record(
+        &self,
+        action: Action,
+        item: &Item,
+        outcome: Result<Outcome>,
+        report: &mut CopyReport,
+    ) {
+        if report.is_dry_run && matches!(outcome, Ok(Outcome::Changed)) {
             report.plan.push(Change {
                 action: match action {
                     Action::Delete => "delete",
@@ -151,9 +165,10 @@ impl Worker {
         }
         match (outcome, action) {
             (Err(error), _) => report.problem(format!("{}: {error}", item.from)),
-            (Ok(false), _) => report.equal += 1,
-            (Ok(true), Action::Delete) => report.deleted += 1,
-            (Ok(true), Action::Copy | Action::MoveMarker) => {
+            (Ok(Outcome::Equal), _) => report.equal += 1,
+            (Ok(Outcome::Kept), _) => report.keep_existing(&item.from),
+            (Ok(Outcome::Changed), Action::Delete) => report.deleted += 1,
+            (Ok(Outcome::Changed), Action::Copy | Action::MoveMarker) => {
                 report.copied += 1;
                 report.replaced += u64::from(item.present.is_some());
                 report.bytes += item.entry.bytes;
@@ -164,20 +179,41 @@ impl Worker {
         }
     }
 
-    /// Returns whether the item needs a change, and makes that change.
-    async fn one(&self, action: Action, item: &Item) -> Result<bool> {
+    /// Makes the change that the item needs.
+    async fn one(&self, action: Action, item: &Item) -> Result<Outcome> {
         if matches!(action, Action::Copy) && !self.options.copies_equal && self.is_equal(item).await
         {
             (self.options.observer)(Step::Spared(item.entry.bytes));
-            return Ok(false);
+            return Ok(Outcome::Equal);
         }
         match action {
             _ if self.options.is_dry_run => {}
-            Action::Copy => self.copy(item).await?,
+            Action::Copy => {
+                if let Err(error) = self.copy(item).await {
+                    return if self.is_kept(item, &error).await {
+                        Ok(Outcome::Kept)
+                    } else {
+                        Err(error)
+                    };
+                }
+                if self.plan.rules.moves {
+                    self.delete(item).await?;
+                }
+            }
             Action::MoveMarker => self.move_marker(item).await?,
             Action::Delete => self.delete(item).await?,
         }
-        Ok(true)
+        Ok(Outcome::Changed)
+    }
+
+    /// Returns whether a copy has failed only because of [`Self::condition`].
+    async fn is_kept(&self, item: &Item, error: &TransferError) -> bool {
+        if !self.plan.rules.keeps_existing || !error.is_failed_precondition() {
+            return false;
+        }
+        // A copy within the store gets the same error if its source was replaced.
+        let source = item.from.entry(&self.plan.store).await;
+        source.is_ok_and(|source| source.etag == item.entry.etag)
     }
 
     async fn is_equal(&self, item: &Item) -> bool {
@@ -228,9 +264,6 @@ impl Worker {
                 ));
             }
         }
-        if self.plan.rules.moves {
-            self.delete(item).await?;
-        }
         Ok(())
     }
 
@@ -272,7 +305,7 @@ impl Worker {
         file.check()
     }
 
-    /// Returns the header that protects an object which was written after the plan.
+    /// Returns the header that protects an object which the plan has not seen.
     fn condition(&self) -> HeaderMap {
         let absent = (header::IF_NONE_MATCH, HeaderValue::from_static("*"));
         HeaderMap::from_iter(self.plan.rules.keeps_existing.then_some(absent))

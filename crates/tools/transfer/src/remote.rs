@@ -303,12 +303,17 @@ impl Remote {
     ) -> TransferError {
         let document = ErrorDocument(body);
         let message = document.field("Message").unwrap_or_default();
+        let mut message: String = message.chars().take(300).collect();
+        if request.method == Method::HEAD && status == StatusCode::FORBIDDEN {
+            // The response to a HEAD has no body with a reason.
+            message = "access denied: the access key may not read this, or is not valid".into();
+        }
         TransferError::Refused {
             store: self.0.settings.name.clone(),
             request: request.to_string(),
             status,
             code: document.code(status),
-            message: message.chars().take(300).collect(),
+            message,
         }
     }
 

@@ -39,6 +39,10 @@ fn copies_with_a_write_only_key() {
     assert_eq!(site.remote.run("get box/a"), "old");
     assert_eq!(site.remote.run("get own/a"), "new");
     assert!(shell.has("in/a") && !shell.has("in/b"));
+
+    for line in ["cp s3://box/a out", "mv s3://box/a s3://own/b"] {
+        shell.says(line, 4, "the access key may not read this");
+    }
 }
 
 #[test]

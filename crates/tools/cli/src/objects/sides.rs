@@ -121,7 +121,8 @@ impl Sides {
 
     /// Plans the copy of all sources.
     pub async fn plan(&self, store: &Store, scope: Scope, rules: Rules) -> Result<Plan> {
-        let advice = if rules.moves {
+        let moves = rules.moves;
+        let advice = if moves {
             "move it with -r"
         } else {
             "copy it with -r"
@@ -138,6 +139,14 @@ impl Sides {
                 }
                 Place::Local(path) if path.is_dir() => {
                     ensure!(is_recursive, "{} is a directory; {advice}", path.display());
+                    // With a slash at its end, the path would name the target of the link.
+                    if moves && path.components().as_path().is_symlink() {
+                        plan.warnings.insert(format!(
+                            "{} is a symbolic link: the files are moved out of {}",
+                            path.display(),
+                            path.canonicalize()?.display()
+                        ));
+                    }
                     self.add_folder(&mut plan, source).await?;
                 }
                 Place::Local(_) => self.add_file(&mut plan, source).await?,

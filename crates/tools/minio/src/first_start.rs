@@ -21,6 +21,7 @@ use transfer::{Amount, Options, Report, Skipped, Transfer};
 
 use crate::extras::{Extras, Source, quota};
 use crate::folders;
+use crate::identities::Identities;
 use crate::volume::{OTHER_WAY, SYSTEM, Volume, plain_files};
 
 /// The variable with the things that are left out, as for `kvfs import --skip`.
@@ -376,8 +377,8 @@ async fn reporting<T>(
     }
 }
 
-/// Returns a bucket or a file whose policy depends on the client's address. It passes over what it
-/// cannot read, because the copy reports that.
+/// Returns a bucket, a file or a service account whose policy depends on the client's address. It
+/// passes over what it cannot read, because the copy reports that.
 fn policy_with_address(volume: &Volume, skipped: &[Skipped]) -> Option<String> {
     let has_address = |text: &str| text.to_ascii_lowercase().contains("aws:sourceip");
     if !skipped.contains(&Skipped::Policy) && !skipped.contains(&Skipped::Settings) {
@@ -393,9 +394,15 @@ fn policy_with_address(volume: &Volume, skipped: &[Skipped]) -> Option<String> {
         return None;
     }
     let keys = volume.own_keys("config/iam/policies/").ok()?;
-    keys.into_iter().find(|key| {
+    let named = keys.into_iter().find(|key| {
         let policy = volume.own_json(key).unwrap_or_default();
         policy.is_some_and(|it| has_address(&it.to_string()))
+    });
+    named.or_else(|| {
+        let accounts = Identities::in_volume(volume).ok()?.service_accounts;
+        accounts.into_iter().find_map(|(name, account)| {
+            has_address(&account.key().policy?.to_string()).then_some(name)
+        })
     })
 }
 

@@ -184,6 +184,11 @@ with InPlace("used") as server:
 inner = policy("Allow s3:GetObject docs/*")
 inner["Statement"][0]["Condition"] = {"IpAddress": {"aws:SourceIp": "127.0.0.0/8"}}
 write(volume("inner-user") / IAM / "policies/inner/policy.json", json.dumps({"Policy": inner}).encode())
+for name, text in ("inner-key", json.dumps(inner)), ("inner-lower", json.dumps(inner).replace("SourceIp", "sourceip")):
+    claims = {"sa-policy": "embedded-policy", "sessionPolicy": base64.b64encode(text.encode()).decode()}
+    write(volume(name) / IAM / "service-accounts/inner/identity.json", json.dumps(service_account("inner", claims)).encode())
+    with InPlace(name) as server:
+        assert "KVFS_TRUSTED_PROXIES" in server.refusal()
 inner["Statement"][0]["Principal"] = "*"
 write(volume("inner-bucket") / ".minio.sys/buckets/docs/.metadata.bin", b"\1\0\1\0" + msgpack.packb({"PolicyConfigJSON": json.dumps(inner).encode()}))
 for name, proxies in ("inner-user", "none"), ("inner-bucket", "127.0.0.1"):

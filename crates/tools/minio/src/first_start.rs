@@ -22,7 +22,7 @@ use transfer::{Amount, Options, Report, Skipped, Transfer};
 use crate::extras::{Extras, Source, quota};
 use crate::folders;
 use crate::identities::Identities;
-use crate::volume::{OTHER_WAY, SYSTEM, Volume, plain_files};
+use crate::volume::{OTHER_WAY, SYSTEM, Volume};
 
 /// The variable with the things that are left out, as for `kvfs import --skip`.
 pub(crate) const SKIP: &str = "KVFS_IMPORT_SKIP";
@@ -232,15 +232,9 @@ impl FirstStart {
     ) -> Result<Vec<String>> {
         let mut copied = Vec::new();
         for bucket in buckets {
-            let directory = self.volume.root().join(&bucket);
-            let files = tokio::task::spawn_blocking(move || plain_files(directory)).await??;
-            if files.is_empty() {
-                copied.push(bucket);
-            } else {
-                store.warn(format!(
-                    "keep the directory {bucket}: it has files that are no objects of MinIO and \
-                     were not copied, such as {files:?}. `kvfs cp` uploads them"
-                ));
+            match self.volume.plain_files_warning(&bucket, "").await? {
+                Some(warning) => store.warn(warning),
+                None => copied.push(bucket),
             }
         }
         Ok(copied)

@@ -28,7 +28,6 @@ use md5::{Digest, Md5};
 use serde_json::Value;
 
 pub use self::scan::OTHER_WAY;
-pub(crate) use self::walk::plain_files;
 use self::walk::{Keys, META};
 use self::xl_meta::Version;
 
@@ -112,6 +111,20 @@ impl Volume {
         let mut names = self.directories()?;
         names.retain(|it| s3::wire::address::problem_with_name(it).is_none());
         Ok(names)
+    }
+
+    /// Returns a warning if files with this prefix belong to no object, so that no import has them.
+    pub async fn plain_files_warning(&self, bucket: &str, prefix: &str) -> Result<Option<String>> {
+        let directory = self.root.join(bucket);
+        let prefix = prefix.to_string();
+        let search = move || walk::plain_files(directory, &prefix);
+        let files = tokio::task::spawn_blocking(search).await??;
+        Ok((!files.is_empty()).then(|| {
+            format!(
+                "keep the directory {bucket}: it has files that are no objects of MinIO and were \
+                 not copied, such as {files:?}. `kvfs cp` uploads them"
+            )
+        }))
     }
 
     /// Returns the settings of a bucket. One that was made with `mkdir` has none.

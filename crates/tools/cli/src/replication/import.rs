@@ -111,7 +111,7 @@ impl Import {
             let only = (!is_whole).then(|| buckets.clone());
             scan(volume, only, is_text.then_some(&progress)).await?;
         }
-        let extras = extras(session, &transfer, volume).await?;
+        let extras = extras(session, &transfer, volume.clone()).await?;
         let mut reports = Vec::new();
         // The rules of buckets need their webhooks.
         let of_server = match &extras {
@@ -132,6 +132,11 @@ impl Import {
             let mut report = transfer::transfer(&transfer, bucket, prefix).await;
             if let Some(extras) = extras.as_ref().filter(|_| prefix.is_empty()) {
                 extras.of_bucket(&mut report).await;
+            }
+            if let Some(volume) = &volume
+                && let Some(warning) = volume.plain_files_warning(bucket, prefix).await?
+            {
+                report.leave_behind(warning);
             }
             if is_text {
                 progress.suspend(|| show(session.out, &report))?;

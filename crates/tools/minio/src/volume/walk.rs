@@ -55,9 +55,9 @@ pub(crate) fn place(bucket: &Path, key: &str) -> PathBuf {
     }
 }
 
-/// Returns the first files below a directory that belong to no object. It blocks.
-pub(crate) fn plain_files(directory: PathBuf) -> Result<Vec<PathBuf>> {
-    let mut keys = Keys::new(directory, "", "");
+/// Returns the first files with a prefix that belong to no object of a bucket. It blocks.
+pub(super) fn plain_files(directory: PathBuf, prefix: &str) -> Result<Vec<PathBuf>> {
+    let mut keys = Keys::new(directory, prefix, "");
     while keys.plain.len() < MAX_PLAIN && keys.next()?.is_some() {}
     Ok(keys.plain)
 }
@@ -116,7 +116,10 @@ impl Keys {
             if !(kind.is_dir()
                 || kind.is_symlink() && entry.path().metadata().with_context(about)?.is_dir())
             {
-                self.note_file(&entry);
+                let path = format!("{}{}", level.prefix, entry.file_name().to_string_lossy());
+                if path.starts_with(&self.prefix) {
+                    self.note_file(&entry);
+                }
                 continue;
             }
             let name = entry.file_name().into_string();

@@ -202,4 +202,9 @@ for copied in 8, 0:
     reports = json.loads(subprocess.check_output([KVFS, "import", "--output", "json", "--from-dir", "fault-0", "s3://"]))
     assert sum(it["copied"] for it in reports) == copied, reports
 check(stores.here())
+for name in "dump.sql", "a/part.txt":
+    Path("fault-0/docs", name).write_text("the only copy")
+for url, is_whole in ("s3://docs", True), ("s3://docs/a/", False):
+    text = subprocess.check_output([KVFS, "import", "--from-dir", "fault-0", url], text=True)
+    assert "a/part.txt" in text and ("dump.sql" in text) == is_whole, text
 print(f"a volume is copied whole, and {len(FAULTS)} faults stop the start")

@@ -26,6 +26,10 @@ use crate::output::{Output, human};
 use crate::remotes::{OtherStore, own_store};
 use crate::session::Session;
 
+/// No list shows such a key, not even one with the prefix `k/`, so an import cannot look for it.
+const UNLISTED: &str = "MinIO with several drives does not list a key such as k/below while an \
+    object k exists. If you have such keys, copy them by name with an S3 client";
+
 /// Copy buckets from another S3 store, such as MinIO, AWS, Garage or Ceph.
 #[derive(Args)]
 #[command(after_help = "\
@@ -233,6 +237,9 @@ async fn extras(
     let Some(source) = source else {
         return Ok(None);
     };
+    if matches!(source, Source::Running(_)) {
+        eprintln!("note: {UNLISTED}");
+    }
     Ok(Some(Extras {
         source,
         root,

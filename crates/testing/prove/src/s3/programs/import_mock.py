@@ -6,6 +6,7 @@ import hmac
 import itertools
 import os
 import re
+import subprocess
 import threading
 import urllib.parse
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
@@ -225,4 +226,11 @@ check("far")
 BUCKETS["far"][0].body = b"0verwritten"
 mock.imported("--compare", "s3://far", variables=temporary)
 mock.imported("--compare", "--content", "s3://far", code=10, variables=temporary)
+
+# Only a source that passes MinIO's health check gets the note about keys that it does not list.
+for probes in [], [Version("health/live", b"ok")]:
+    BUCKETS["minio"] = probes
+    for more in [], ["--compare"]:
+        done = subprocess.run(mock.command(*more, "s3://far"), env=temporary, capture_output=True, text=True, check=True)
+        assert ("k/below" in done.stderr) == bool(probes), done.stderr
 ended.set()

@@ -4,14 +4,23 @@
 //! `kvfs cluster recover`, `kvfs meta restore`, `kvfs fsck` and the leader's daily rehearsal all
 //! use this code, so a rehearsal that works shows that a restore would. [`losses`] compares a
 //! candidate with the disks before anything is changed.
+//!
+//! A recovery of servers takes a [`Survey`] of what is left, chooses a [`Source`], and makes a
+//! [`plan`].
 
 mod backups;
 mod candidate;
 pub mod changes;
 pub mod losses;
+pub mod lost_keys;
+pub mod plan;
+mod source;
+mod survey;
 
 pub use backups::{Backups, DataNode, LoadedBackup, describe};
 pub use candidate::{Candidate, Progress, Workspace};
+pub use source::{Source, Survivor};
+pub use survey::Survey;
 
 /// Why the metadata cannot be read.
 #[derive(Debug, thiserror::Error)]

@@ -2,35 +2,30 @@
 //!
 //! 1. The request goes to the server with the newest log, so that two operators cannot begin two
 //!    generations.
-//! 2. That server asks all disks ([`survey`]), reads the newest metadata ([`source`]), and finds
+//! 2. That server asks all disks ([`Survey`]), reads the newest metadata ([`Source`]), and finds
 //!    what they lack ([`plan`]). It restores them into a second directory.
 //! 3. When the operator applies the plan, it starts again with them, as the only voter of a new
 //!    generation. It has told the others that number, so they put their metadata aside and join.
-
-mod lost_keys;
-mod plan;
-mod source;
-mod survey;
 
 use std::cmp::Reverse;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use ::recovery::{Candidate, Progress, Workspace};
+use ::recovery::plan::{self, Planner};
+use ::recovery::{Candidate, Progress, Source, Survey, Survivor, Workspace, lost_keys};
 use anyhow::{Context, Result, ensure};
 use api::recovery::{RecoveryJob, RecoveryOptions, RecoveryPlan, RecoveryRequest, RecoveryState};
 use async_trait::async_trait;
+use bootstrap::BackupKey;
 use domain::backup::Succession;
-use membership::names;
+use membership::{gossip, names};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use self::source::Source;
-use self::survey::Survey;
 use super::calls::{self, Request};
 use super::state::State;
-use super::{generation, next_metadata};
+use super::{generation, master_keys, next_metadata, seed};
 
 /// Time in which a plan can be applied. Later, servers and disks may have returned.
 const VALID_FOR: Duration = Duration::from_secs(60);
@@ -38,6 +33,9 @@ const VALID_FOR: Duration = Duration::from_secs(60);
 /// A recovery accepts the loss of changes for this long after the newest metadata that it finds:
 /// the time in which a change reaches the backup.
 const LAST_CHANGES_MS: u64 = 30_000;
+
+/// The most rounds of gossip that a recovery waits for.
+const MAX_ROUNDS: usize = 10;
 
 /// The recoveries of this server, one at a time.
 pub struct Recovery {
@@ -70,7 +68,7 @@ impl Recovery {
             RecoveryRequest::Show(job) | RecoveryRequest::Apply(job) => job.server.clone(),
             RecoveryRequest::Choose { generation } => return Ok(self.choose(*generation).await),
             RecoveryRequest::Plan(_) => {
-                survey::until_all_are_known(&self.state).await;
+                until_all_are_known(&self.state).await;
                 let best = self.state.reports().into_iter().max_by_key(|(name, it)| {
                     (
                         it.log.map(|it| it.generation),
@@ -162,7 +160,7 @@ impl Recovery {
             state.gossiper.lineage().rival.is_none(),
             "the store was already recovered on another server; `kvfs status` has the next step"
         );
-        let working = source::working_tables(state).await;
+        let working = working_tables(state).await;
         let is_on_hold = |tables| {
             meta::query::cluster(tables).map(|it| it.is_some_and(|it| it.hold_deletes.is_some()))
         };
@@ -172,7 +170,7 @@ impl Recovery {
         {
             return Ok(RecoveryPlan::default());
         }
-        let survey = Survey::take(state).await;
+        let survey = survey(state).await;
 
         self.say("reading the metadata");
         self.clear();
@@ -187,7 +185,8 @@ impl Recovery {
         let succession = self
             .succession(replaced.as_ref().unwrap_or(&source))
             .await?;
-        let mut plan = plan::make(state, &survey, &source, replaced, options).await?;
+        let planner = planner(state, &source).await?;
+        let mut plan = plan::make(&planner, &survey, &source, replaced, options).await?;
         let may_apply = !options.dry_run && (options.force || plan.obstacles.is_empty());
         if let Some(candidate) = source.into_candidate().filter(|_| may_apply) {
             self.say("writing the metadata");
@@ -214,7 +213,7 @@ impl Recovery {
             dir: &dir,
             progress: self,
         };
-        Source::choose(&self.state, survey, &workspace, working, entry).await
+        Ok(Source::choose(survivor(&self.state), survey, &workspace, working, entry).await?)
     }
 
     /// Returns the generation of the `newest` metadata, and the record for its absent servers.
@@ -275,7 +274,7 @@ impl Recovery {
 
     async fn apply(&self, id: &RecoveryJob) -> Result<()> {
         let state = &self.state;
-        let works = source::working_tables(state).await.is_some();
+        let works = working_tables(state).await.is_some();
         let generation = self.job.lock().take(id, works)?;
         // The next start needs a generated secret, which has sealed keys in these metadata.
         state.settle()?;
@@ -337,4 +336,67 @@ impl Progress for Recovery {
     async fn advance(&self, bytes: u64) {
         self.job.lock().shown.bytes += bytes;
     }
+}
+
+fn survivor(state: &State) -> Option<Survivor<'_>> {
+    state.leader.own().map(|own| Survivor {
+        group: own.group(),
+        is_outdated: own.outdated().is_some(),
+    })
+}
+
+async fn working_tables(state: &State) -> Option<consensus::Snapshot> {
+    survivor(state)?.working_tables().await
+}
+
+async fn planner<'a>(state: &'a State, source: &Source) -> Result<Planner<'a>> {
+    let loops = &state.process.coordinator_config()?.loops;
+    let objects = state.process.config.objects.as_ref();
+    Ok(Planner {
+        locked_keys: master_keys::missing_in(state, &source.tables).await?,
+        name: &state.name,
+        group: state.process.group(),
+        survivor: survivor(state),
+        sealer: state.keys.sealer(),
+        replaceable_rows: seed::ROWS,
+        write_quorum: objects.map_or(2, |settings| settings.write_quorum.into()),
+        backup_every: loops.node_backups,
+        witness_every: loops.witness_every,
+    })
+}
+
+async fn survey(state: &State) -> Survey {
+    until_all_are_known(state).await;
+    let keys = state.keys.all().map(BackupKey::derive).collect();
+    let mut survey = Survey::take(
+        || greetings(state),
+        |address| state.disks.unregistered(address),
+        keys,
+    )
+    .await;
+    if !state.settings.allows_shared_disk {
+        survey.find_unmounted();
+    }
+    survey
+}
+
+/// Waits until a round of gossip finds no further server. The first round to end has begun
+/// before the operator's request.
+async fn until_all_are_known(state: &State) {
+    let mut rounds = state.answers.subscribe();
+    let mut known = None;
+    for _ in 0..MAX_ROUNDS {
+        // The state owns the sender.
+        rounds.changed().await.ok();
+        let names: Vec<_> = state.reports().into_keys().collect();
+        if known.replace(names.clone()) == Some(names) {
+            return;
+        }
+    }
+}
+
+fn greetings(state: &State) -> Vec<gossip::Gossip> {
+    let mut all: Vec<_> = state.answers.borrow().values().flatten().cloned().collect();
+    all.push(state.gossiper.greeting());
+    all
 }

@@ -23,7 +23,7 @@ const TABLE: &[(&str, &[&str])] = &[
     ("consensus", &["meta", "api"]),
     ("coord", &["recovery", "datapath", "client", "bootstrap"]),
     ("membership", &["client", "bootstrap"]),
-    ("recovery", &["consensus", "bootstrap"]),
+    ("recovery", &["consensus", "membership"]),
     ("fsck", &["consensus", "erasure"]),
     ("s3", &["objects", "bootstrap"]),
     ("edge", &["objects", "client", "bootstrap"]),

@@ -4,25 +4,48 @@
 //! `--force`. The last seconds before a crash are none: nothing could bring them back.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
-use anyhow::{Result, ensure};
+use api::AdminError;
 use api::endpoints::responses::DiskCondition;
 use api::recovery::{RecoveryOptions, RecoveryPlan, RecoverySource};
 use api::warning::WarningCode;
+use bootstrap::seal::Sealer;
+use consensus::Group;
 use domain::registry::{NodeRow, Witness};
 use membership::names;
 use meta::{Table, Tables, query};
-use recovery::losses;
 
-use super::source::Source;
-use super::survey::Survey;
-use crate::cluster::state::State;
-use crate::cluster::{master_keys, seed};
+use crate::source::{Source, Survivor};
+use crate::survey::Survey;
+use crate::{Result, about, losses};
+
+/// Facts about the server that runs the recovery.
+pub struct Planner<'a> {
+    /// Its name.
+    pub name: &'a str,
+    /// Its Raft group, even if its coordinator has not started.
+    pub group: Option<Group>,
+    /// Its running coordinator.
+    pub survivor: Option<Survivor<'a>>,
+    /// Has all of its cluster secrets.
+    pub sealer: Sealer,
+    /// The prefix of the sealed rows that a start can create again.
+    pub replaceable_rows: &'a str,
+    /// The encryption keys of the source that its master keys do not open.
+    pub locked_keys: Vec<String>,
+    /// The copies that a put needs.
+    pub write_quorum: usize,
+    /// The interval between full backups on the disks.
+    pub backup_every: Duration,
+    /// The interval in which the leader gives each disk a new witness.
+    pub witness_every: Duration,
+}
 
 /// Returns the plan for these metadata. `replaced` are the newest, if the operator has chosen
 /// others.
 pub async fn make(
-    state: &State,
+    planner: &Planner<'_>,
     survey: &Survey,
     source: &Source,
     replaced: Option<Source>,
@@ -34,10 +57,13 @@ pub async fn make(
         .map(|(_, row)| row)
         .collect();
     for name in &options.lost {
-        ensure!(
-            nodes.iter().any(|it| names::server(&it.addr) == Some(name)),
-            "--lost: the store has no server {name:?}"
-        );
+        if !nodes
+            .iter()
+            .any(|node| names::server(&node.addr) == Some(name))
+        {
+            let why = format!("--lost: the store has no server {name:?}");
+            return Err(AdminError::NotFound(why).into());
+        }
     }
     let stores: Vec<_> = survey
         .disks
@@ -62,7 +88,7 @@ pub async fn make(
         objects: tables.count(Table::Objects)?,
         disks: survey.disks.keys().cloned().collect(),
         faulty_disks: faulty_disks(survey),
-        obstacles: of_servers(state, survey, source, &nodes, options),
+        obstacles: of_servers(planner, survey, source, &nodes, options),
         new_disks,
         missing_disks,
         unreadable_objects,
@@ -70,7 +96,7 @@ pub async fn make(
         unknown_chunks,
         ..RecoveryPlan::default()
     };
-    add_lost_keys(state, source, &mut plan).await?;
+    add_lost_keys(planner, source, &mut plan)?;
 
     let obstacles = &mut plan.obstacles;
     if unreadable_objects > 0 {
@@ -80,7 +106,7 @@ pub async fn make(
     }
     obstacles.extend(of_disks(survey));
     if options.entry.is_none() && source.kind != RecoverySource::Restored {
-        obstacles.extend(of_later_changes(state, survey, source).await?);
+        obstacles.extend(of_later_changes(planner, survey, source).await?);
     }
     obstacles.extend(
         source
@@ -96,7 +122,7 @@ pub async fn make(
         obstacles.push(format!(
             "an earlier restore has left out changes up to {}: `kvfs cluster recover --entry {}` \
             restores them",
-            recovery::describe(other),
+            crate::describe(other),
             other.newest().index
         ));
     }
@@ -104,10 +130,7 @@ pub async fn make(
         || (source.kind == RecoverySource::Restored && !is_own_hold(tables)?);
     if let Some(replaced) = replaced {
         obstacles.extend(of_older_backup(source, &replaced).await?);
-    } else if unknown_chunks > 0
-        && (is_unchecked
-            || is_far_behind(&state.process.coordinator_config()?.loops, survey, &nodes))
-    {
+    } else if unknown_chunks > 0 && (is_unchecked || is_far_behind(planner, survey, &nodes)) {
         obstacles.push(format!(
             "the store went on after these metadata, and {unknown_chunks} chunks of later objects \
             would be deleted: look for a newer data directory or backup"
@@ -117,9 +140,11 @@ pub async fn make(
 }
 
 /// Adds the keys that neither the secret nor a master key opens.
-async fn add_lost_keys(state: &State, source: &Source, plan: &mut RecoveryPlan) -> Result<()> {
-    let mut locked = losses::locked_secrets(&source.tables, &state.keys.sealer())?;
-    locked.retain(|name| !name.starts_with(seed::ROWS) && source.kind != RecoverySource::Restored);
+fn add_lost_keys(planner: &Planner<'_>, source: &Source, plan: &mut RecoveryPlan) -> Result<()> {
+    let mut locked = losses::locked_secrets(&source.tables, &planner.sealer)?;
+    locked.retain(|name| {
+        !name.starts_with(planner.replaceable_rows) && source.kind != RecoverySource::Restored
+    });
     if !locked.is_empty() {
         plan.obstacles.push(
             "the secret does not open all keys, so their clients and encrypted objects would be \
@@ -129,13 +154,13 @@ async fn add_lost_keys(state: &State, source: &Source, plan: &mut RecoveryPlan) 
         );
     }
 
-    let wrapped = master_keys::missing_in(state, &source.tables).await?;
+    let wrapped = &planner.locked_keys;
     plan.lacks_master_key = !wrapped.is_empty();
     if plan.lacks_master_key {
         plan.obstacles.push(format!(
             "{} lacks a master key, so encrypted objects would be unreadable. If you have it, \
             start all servers with it in KVFS_MASTER_KEY_FILE or KVFS_WRAPPED_KEY_FILE",
-            state.name
+            planner.name
         ));
     }
     plan.lost_keys.extend(locked);
@@ -175,7 +200,11 @@ fn of_disks(survey: &Survey) -> impl Iterator<Item = String> {
 }
 
 /// Returns the obstacles for changes that the newest metadata are known to lack.
-async fn of_later_changes(state: &State, survey: &Survey, source: &Source) -> Result<Vec<String>> {
+async fn of_later_changes(
+    planner: &Planner<'_>,
+    survey: &Survey,
+    source: &Source,
+) -> Result<Vec<String>> {
     let mut obstacles = Vec::new();
     let marks = survey
         .servers
@@ -189,17 +218,20 @@ async fn of_later_changes(state: &State, survey: &Survey, source: &Source) -> Re
     }
 
     // The disks can have the backup of another history, such as that of a copy.
-    if let Some(group) = state
-        .process
-        .group()
+    if let Some(group) = planner
+        .group
+        .as_ref()
         .filter(|_| source.kind == RecoverySource::Backup)
     {
-        let (count, names) = losses::later_objects(&source.tables, &group.stale_read()?).await?;
+        let own = group
+            .stale_read()
+            .map_err(about("reading the local metadata"))?;
+        let (count, names) = losses::later_objects(&source.tables, &own).await?;
         obstacles.extend(names.first().map(|first| {
             format!(
                 "the newest backup lacks {count} objects that {} has, such as {first}: stop any \
                 copy of this store, and copy these objects first",
-                state.name
+                planner.name
             )
         }));
     }
@@ -230,13 +262,13 @@ async fn of_older_backup(source: &Source, replaced: &Source) -> Result<Vec<Strin
 
 /// Returns the obstacles that come from servers which may have newer metadata.
 fn of_servers(
-    state: &State,
+    planner: &Planner<'_>,
     survey: &Survey,
     source: &Source,
     nodes: &[NodeRow],
     options: &RecoveryOptions,
 ) -> Vec<String> {
-    let mut obstacles = Vec::from_iter(of_absent_disks(state, survey, source, nodes, options));
+    let mut obstacles = Vec::from_iter(of_absent_disks(planner, survey, source, nodes, options));
 
     let reports = survey
         .servers
@@ -249,7 +281,10 @@ fn of_servers(
             .map(|it| it.text.clone()),
     );
 
-    let own_log = survey.servers[&state.name].1.as_ref().and_then(|it| it.log);
+    let own_log = survey.servers[planner.name]
+        .1
+        .as_ref()
+        .and_then(|it| it.log);
     let is_newest_wanted = options.entry.is_none() && source.kind != RecoverySource::Restored;
     for (name, (profile, report)) in &survey.servers {
         match report {
@@ -268,13 +303,12 @@ fn of_servers(
             Some(_) => {}
         }
     }
-    if let Some(own) = state
-        .leader
-        .own()
-        .filter(|it| is_newest_wanted && it.outdated().is_none())
+    if let Some(own) = planner
+        .survivor
+        .filter(|it| is_newest_wanted && !it.is_outdated)
     {
         let voters: Vec<_> = own
-            .group()
+            .group
             .members()
             .into_iter()
             .filter(|it| it.voter)
@@ -298,7 +332,7 @@ fn of_servers(
 /// Asks for `--lost` if the store may have gone on without the disks that answer. Nothing on these
 /// would show that, and a disk that is not mounted looks the same as a new one.
 fn of_absent_disks(
-    state: &State,
+    planner: &Planner<'_>,
     survey: &Survey,
     source: &Source,
     nodes: &[NodeRow],
@@ -308,12 +342,7 @@ fn of_absent_disks(
         .iter()
         .filter(|it| it.incarnation.is_some() && !survey.disks.contains_key(&it.addr));
     // A backup needs two disks, and a put can be set to need one.
-    let quorum = state
-        .process
-        .config
-        .objects
-        .as_ref()
-        .map_or(2, |it| usize::from(it.write_quorum.min(2)));
+    let quorum = planner.write_quorum.min(2);
     let may_have_writes =
         source.kind != RecoverySource::Restored && absent.clone().count() >= quorum;
     let mut servers: BTreeSet<_> = absent.filter_map(|it| names::server(&it.addr)).collect();
@@ -358,13 +387,13 @@ fn is_own_hold(tables: &dyn Tables) -> Result<bool> {
 
 /// Returns whether the disks were in use for longer after these metadata than working backups
 /// explain. The leader gives each disk a new witness in a fixed interval.
-fn is_far_behind(settings: &coord::Settings, survey: &Survey, nodes: &[NodeRow]) -> bool {
+fn is_far_behind(planner: &Planner<'_>, survey: &Survey, nodes: &[NodeRow]) -> bool {
     // An idle store sends its log only as often as a full backup may be written.
-    let usual = settings.node_backups.as_secs() + 60;
+    let usual = planner.backup_every.as_secs() + 60;
     nodes.iter().any(|row| {
         survey.disks.get(&row.addr).is_some_and(|(_, stamp)| {
             Witness::rounds_between(row.witness.last, stamp.witness)
-                * settings.witness_every.as_secs()
+                * planner.witness_every.as_secs()
                 > usual
         })
     })

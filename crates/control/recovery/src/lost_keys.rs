@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 
-use anyhow::Result;
 use api::Entropy;
 use bootstrap::seal::{Purpose, Sealer};
 use domain::codec;
@@ -11,6 +10,8 @@ use domain::encryption::key_path;
 use domain::secret::Sealed;
 use meta::lost_secrets::{self, SecretKind};
 use meta::{Table, TablesMut, query};
+
+use crate::{Result, about};
 
 /// Removes the access keys and URL keys that `sealer` cannot open.
 ///
@@ -41,9 +42,10 @@ pub fn give_up(tables: &mut dyn TablesMut, sealer: &Sealer, entropy: &dyn Entrop
                 row.value.document = domain::config::LOST_KEY.into();
                 tables.put(Table::Config, path.as_bytes(), &codec::encode(&row))?;
             }
-            keys.entry(name.into())
-                .or_default()
-                .insert(version.parse()?, is_lost.then_some(row));
+            keys.entry(name.into()).or_default().insert(
+                version.parse().map_err(about(&path))?,
+                is_lost.then_some(row),
+            );
         } else if is_lost && path.starts_with(USER_KEYS) {
             tables.delete(Table::Config, path.as_bytes())?;
         } else if is_lost {
@@ -60,7 +62,11 @@ pub fn give_up(tables: &mut dyn TablesMut, sealer: &Sealer, entropy: &dyn Entrop
         let path = key_path(&name, newest + 1);
         let mut key = [0; 32];
         entropy.fill(&mut key);
-        let secret = Some(sealer.seal(entropy, Purpose::Config, &path, &key)?);
+        let secret = Some(
+            sealer
+                .seal(entropy, Purpose::Config, &path, &key)
+                .map_err(about(&path))?,
+        );
         let row = ConfigRow {
             value: SealedValue {
                 document: b"{}".into(),

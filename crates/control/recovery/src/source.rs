@@ -2,19 +2,40 @@
 
 use std::time::Duration;
 
-use anyhow::{Context, Result};
 use api::recovery::RecoverySource;
-use consensus::Snapshot;
-use recovery::{Candidate, LoadedBackup, Workspace};
+use consensus::{Group, Snapshot};
 
-use super::survey::Survey;
-use crate::cluster::state::State;
+use crate::survey::Survey;
+use crate::{Candidate, LoadedBackup, Result, Workspace, about};
 
 /// Time in which a majority must confirm a read. It includes several elections.
 const READ_WITHIN: Duration = Duration::from_secs(3);
 
+/// The coordinator of the recovering server, if that still has its metadata.
+#[derive(Clone, Copy)]
+pub struct Survivor<'a> {
+    /// Its Raft group.
+    pub group: &'a Group,
+    /// Whether the disks have seen newer metadata.
+    pub is_outdated: bool,
+}
+
+impl Survivor<'_> {
+    /// Returns its tables, if a majority confirms them and the disks know no newer ones.
+    pub async fn working_tables(self) -> Option<Snapshot> {
+        if self.is_outdated {
+            return None;
+        }
+        tokio::time::timeout(READ_WITHIN, self.group.read())
+            .await
+            .ok()?
+            .ok()
+    }
+}
+
 /// The chosen metadata.
 pub struct Source {
+    /// Where it comes from.
     pub kind: RecoverySource,
     /// These are dropped before the candidate, whose file they read.
     pub tables: Snapshot,
@@ -25,19 +46,10 @@ pub struct Source {
     candidate: Option<Candidate>,
 }
 
-/// Returns the tables of this server, if a majority confirms them and the disks know no newer ones.
-pub async fn working_tables(state: &State) -> Option<Snapshot> {
-    let own = state.leader.own().filter(|it| it.outdated().is_none())?;
-    tokio::time::timeout(READ_WITHIN, own.group().read())
-        .await
-        .ok()?
-        .ok()
-}
-
 impl Source {
     /// Reads the backup that ends at `entry`, or else the newest metadata.
     pub async fn choose(
-        state: &State,
+        survivor: Option<Survivor<'_>>,
         survey: &Survey,
         workspace: &Workspace<'_>,
         working: Option<Snapshot>,
@@ -57,22 +69,18 @@ impl Source {
                 candidate: None,
             });
         }
-        let Some(own) = state.leader.own() else {
+        let Some(Survivor { group, is_outdated }) = survivor else {
             let loaded = backups.read(&survey.keys, workspace).await;
             let names: Vec<_> = survey.servers.keys().cloned().collect();
-            let asked = || {
-                format!(
-                    "reading the disks of {} (start all servers that are left)",
-                    names.join(", ")
-                )
-            };
-            return Self::of_backup(loaded.with_context(asked)?);
+            let asked = format!(
+                "reading the disks of {} (start all servers that are left)",
+                names.join(", ")
+            );
+            return Self::of_backup(loaded.map_err(about(asked))?);
         };
 
         // A survivor usually has more than the disks. It has less if it was off, or rolled back.
-        let group = own.group();
         let generation = group.key().generation;
-        let is_outdated = own.outdated().is_some();
         let newest = backups.list().next().map(|it| it.newest().age());
         let (term, index) = group.end_of_log();
         let mut problem = None;

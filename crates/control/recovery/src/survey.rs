@@ -4,25 +4,20 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use anyhow::Result;
 use api::ChunkStore;
 use api::chunk_store::NodeIdentity;
 use api::endpoints::responses::{DiskCondition, Mount};
 use bootstrap::BackupKey;
 use futures_util::future::join_all;
 use membership::{Profile, Report, gossip, names};
-use recovery::{Backups, DataNode};
 
-use crate::cluster::state::State;
+use crate::{Backups, DataNode, Result};
 
 /// Time in which a disk must open and answer. Its server may have just started.
 const ANSWER_WITHIN: Duration = Duration::from_secs(20);
 
 /// A disk with an older operation answers from memory, and may hang.
 const SLOW_DISK_MS: u64 = 500;
-
-/// The most rounds of gossip that a recovery waits for.
-const MAX_ROUNDS: usize = 10;
 
 /// The servers and disks that answer.
 pub struct Survey {
@@ -37,18 +32,21 @@ pub struct Survey {
 }
 
 impl Survey {
-    pub async fn take(state: &State) -> Self {
-        until_all_are_known(state).await;
-
+    /// Queries the disks of all `servers`, and reaches each through `connect`.
+    pub async fn take(
+        servers: impl Fn() -> Vec<gossip::Gossip>,
+        connect: impl Fn(&str) -> Arc<dyn ChunkStore>,
+        keys: Vec<BackupKey>,
+    ) -> Self {
         let mut survey = Self {
             servers: BTreeMap::new(),
             disks: BTreeMap::new(),
             silent_disks: Vec::new(),
-            keys: state.keys.all().map(BackupKey::derive).collect(),
+            keys,
         };
         // A server can start while the disks are asked, and their answers can uncover faults.
         loop {
-            for server in greetings(state) {
+            for server in servers() {
                 survey
                     .servers
                     .insert(server.profile.name.clone(), (server.profile, server.report));
@@ -57,9 +55,7 @@ impl Survey {
             if addresses.is_empty() {
                 break;
             }
-            let stores = addresses
-                .iter()
-                .map(|address| state.disks.unregistered(address));
+            let stores = addresses.iter().map(|address| connect(address));
             let asked: Vec<_> = stores
                 .map(|store| tokio::time::timeout(ANSWER_WITHIN, until_open(store)))
                 .collect();
@@ -70,9 +66,7 @@ impl Survey {
                 }
             }
         }
-        if !state.settings.allows_shared_disk {
-            survey.find_unmounted();
-        }
+
         survey
     }
 
@@ -104,7 +98,7 @@ impl Survey {
 
     /// Finds the empty directories that seem to lack their disks. A server that has lost its data
     /// directory and has no other disk cannot know this, but the disks of the others show it.
-    fn find_unmounted(&mut self) {
+    pub fn find_unmounted(&mut self) {
         let is_usual = self
             .mounts()
             .any(|(_, mount)| mount.is_on_system_disk && mount.condition == DiskCondition::Good);
@@ -130,29 +124,8 @@ impl Survey {
             .iter()
             .map(|(address, (store, _))| DataNode::Running(store.clone(), address.clone()))
             .collect();
-        Ok(Backups::find(nodes).await?)
+        Backups::find(nodes).await
     }
-}
-
-/// Waits until a round of gossip finds no further server. The first round to end has begun
-/// before the operator's request.
-pub async fn until_all_are_known(state: &State) {
-    let mut rounds = state.answers.subscribe();
-    let mut known = None;
-    for _ in 0..MAX_ROUNDS {
-        // The state owns the sender.
-        rounds.changed().await.ok();
-        let names: Vec<_> = state.reports().into_keys().collect();
-        if known.replace(names.clone()) == Some(names) {
-            return;
-        }
-    }
-}
-
-fn greetings(state: &State) -> Vec<gossip::Gossip> {
-    let mut all: Vec<_> = state.answers.borrow().values().flatten().cloned().collect();
-    all.push(state.gossiper.greeting());
-    all
 }
 
 /// Waits for two good answers in a row. The first request only starts a check of the device.

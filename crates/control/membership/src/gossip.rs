@@ -33,6 +33,9 @@ pub const PATH: &str = "/v1/servers/greeting";
 /// Time between two rounds of gossip.
 pub const EVERY: Duration = Duration::from_secs(1);
 
+/// Time between two rounds while a cluster forms, because each step of that waits for a round.
+pub const FAST_EVERY: Duration = Duration::from_millis(50);
+
 /// Time in which a server must answer.
 const TIMEOUT: Duration = Duration::from_secs(2);
 

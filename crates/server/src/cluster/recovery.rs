@@ -392,6 +392,9 @@ async fn until_all_are_known(state: &State) {
         if known.replace(names.clone()) == Some(names) {
             return;
         }
+        // Rounds can be faster here than on a server that this one does not know yet.
+        tokio::time::sleep(gossip::EVERY - gossip::FAST_EVERY).await;
+        rounds.mark_unchanged();
     }
 }
 

@@ -131,8 +131,15 @@ impl State {
     /// Keeps the registry and the marks on the disks in step with the disks of this start.
     pub async fn follow_registry(self: Arc<Self>, mut views: watch::Receiver<Arc<ClusterView>>) {
         let mut marked = BTreeMap::new();
+        let mut disks = self.layout.lock().used().count();
         loop {
             let view = views.borrow_and_update().clone();
+            // A server that has registered its disks waits for its vote.
+            if std::mem::replace(&mut disks, view.nodes.len()) != disks
+                && self.leader.own_leader().is_some()
+            {
+                self.membership_changed.notify_one();
+            }
             if let Err(error) = self.compare_registry(&view, &mut marked).await {
                 tracing::debug!(%error, "the registry was not changed, will retry");
             }

@@ -7,7 +7,7 @@ use api::warning::{Notices, Step, Warning, WarningCode};
 use coord::Coordinator;
 use membership::gossip::{self, Answers};
 use membership::{LogEnd, conflicts, names, secret};
-use tokio::time::MissedTickBehavior;
+use tokio::time::{Instant, sleep_until, timeout_at};
 
 use super::links::{self, Links};
 use super::state::State;
@@ -16,10 +16,9 @@ use super::{generation, master_keys, mounts, preflight, rollback};
 /// Greets the other servers every second. Returns when the server must start again, and fails if it
 /// must not serve.
 pub async fn greet(state: Arc<State>) -> Result<()> {
-    let mut ticks = tokio::time::interval(gossip::EVERY);
-    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut fast_until = Instant::now();
     loop {
-        ticks.tick().await;
+        let begun = Instant::now();
         refresh(&state);
         let answers = state.gossiper.round().await;
 
@@ -57,6 +56,19 @@ pub async fn greet(state: Arc<State>) -> Result<()> {
                     .iter()
                     .any(|it| it.code == WarningCode::ChangesLost),
             );
+        }
+
+        let interval = if begun < fast_until {
+            gossip::FAST_EVERY
+        } else {
+            gossip::EVERY
+        };
+        if timeout_at(begun + interval, state.membership_changed.notified())
+            .await
+            .is_ok()
+        {
+            fast_until = Instant::now() + gossip::EVERY;
+            sleep_until(begun + gossip::FAST_EVERY).await;
         }
     }
 }

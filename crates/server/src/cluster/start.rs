@@ -11,6 +11,7 @@ use bootstrap::peer_layer;
 use bootstrap::respond::Respond;
 use bootstrap::server::Server;
 use consensus::{ClusterKey, Identity};
+use membership::gossip;
 use membership::start::{self, Start};
 use membership::{gossip, names};
 use parking_lot::Mutex;
@@ -134,6 +135,7 @@ impl Listening {
             waiting: UnreadyReason::default(),
             layout: Mutex::new(checked.layout),
             answers: Default::default(),
+            membership_changed: Default::default(),
             notices: config
                 .notices
                 .iter()
@@ -224,6 +226,14 @@ impl Listening {
             rounds.changed().await?;
             let answers = rounds.borrow_and_update().clone();
             let own = state.book.own();
+            // The servers of a new cluster usually start together, so their waits end together.
+            let now = Instant::now();
+            if !own.has_cluster
+                && now + gossip::EVERY > self.creates_from
+                && now < self.creates_from + gossip::EVERY
+            {
+                state.membership_changed.notify_one();
+            }
             let is_clone = state.gossiper.report.lock().is_clone;
             match start::decide(&own, join, &answers) {
                 // The other one may only be restarting, so this lasts until an operator acts.

@@ -17,7 +17,7 @@ use membership::gossip::{Answers, Gossiper};
 use membership::secret::fingerprint;
 use membership::{AddressBook, Report, Roster};
 use parking_lot::Mutex;
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
 use tokio_util::sync::CancellationToken;
 
 use super::keys::Keys;
@@ -62,6 +62,8 @@ pub struct State {
     pub gossiper: Gossiper,
     /// The last round of gossip.
     pub answers: watch::Sender<Answers>,
+    /// Notified after a change of the membership. For a second, gossip is then faster.
+    pub membership_changed: Notify,
     pub leader: ToLeader,
     /// What only the gateway of this server knows, once that is open.
     pub local: OnceLock<Arc<Local>>,

@@ -1,6 +1,7 @@
 //! The loops with which the leader moves the votes, and its own leadership.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use api::AdminError;
 use api::admin::CoordChange;
@@ -9,13 +10,14 @@ use membership::gossip::Answers;
 use membership::names;
 use membership::votes::{self, Registered, Votes};
 use tokio::sync::watch;
+use tokio::time::Instant;
 
 use super::state::State;
 use crate::config::Flaw;
 
-/// Rounds of gossip in which another voter must be better connected. A server that has just started
-/// or stopped is not known to all others for up to five.
-const BETTER_FOR_ROUNDS: u32 = 6;
+/// How long another voter must be better connected. The others can take five seconds to notice
+/// that a server has started or stopped.
+const BETTER_FOR: Duration = Duration::from_secs(5);
 
 impl State {
     /// Changes the group of coordinators while this server leads it.
@@ -27,7 +29,7 @@ impl State {
             let latest = answers.borrow_and_update().clone();
             match self.change_votes(coordinator, &latest).await {
                 Ok(false) => continue,
-                Ok(true) => {}
+                Ok(true) => self.membership_changed.notify_one(),
                 Err(error) => {
                     tracing::warn!(%error, "the coordinators were not changed, will retry")
                 }
@@ -95,20 +97,19 @@ impl State {
 
     /// Hands the leadership to a voter that more servers reach, as behind a firewall.
     pub async fn move_leadership(self: Arc<Self>, mut answers: watch::Receiver<Answers>) {
-        let mut rounds = 0;
+        let mut since = None;
         while answers.changed().await.is_ok() {
             let Some((coordinator, node)) = self.better_leader() else {
-                rounds = 0;
+                since = None;
                 continue;
             };
-            rounds += 1;
-            if rounds >= BETTER_FOR_ROUNDS {
+            if since.get_or_insert_with(Instant::now).elapsed() >= BETTER_FOR {
                 tracing::warn!(
                     node,
                     "handing over the leadership to a server that more others reach"
                 );
                 coordinator.group().hand_over_to(node).await;
-                rounds = 0;
+                since = None;
             }
         }
     }

@@ -35,6 +35,19 @@ fn each_rack_may_fail_after_a_join_rack_by_rack() {
 }
 
 #[test]
+fn three_new_servers_are_ready_within_six_seconds() {
+    for seed in 1..=3 {
+        on_one_thread(async {
+            let begun = tokio::time::Instant::now();
+            let site = Site::start(seed, Shape::of(&[1; 3])).await.unwrap();
+            assert!(begun.elapsed() < 6 * SECOND, "{:?}", begun.elapsed());
+            let status = site.status(0).await.unwrap();
+            assert_eq!(with_role(&status, ServerRole::Voter).len(), 2);
+        })
+    }
+}
+
+#[test]
 fn new_servers_are_not_safe_before_they_vote() {
     on_one_thread(async {
         let mut site = Site::start(1, Shape::of(&[])).await.unwrap();

@@ -139,6 +139,8 @@ is lost"
         #[command(subcommand)]
         verb: ConfigVerb,
     },
+    /// Show the version of this binary, with its format and level.
+    Version,
     /// Print a completion script for a shell.
     #[command(after_help = "Example: kvfs completions bash > \
         ~/.local/share/bash-completion/completions/kvfs")]

@@ -11,3 +11,4 @@ pub mod processes;
 pub mod serve;
 pub mod server;
 pub mod up;
+pub mod version;

@@ -19,7 +19,7 @@ const COMMON: &Groups = &[
 
 #[rustfmt::skip]
 const GROUPS: &Groups = &[
-    ("Run a store", &["server", "cluster", "disk", "ready", "config"]),
+    ("Run a store", &["server", "cluster", "disk", "ready", "config", "version"]),
     ("Connect", &["login", "logout", "whoami", "ui"]),
     ("Find a problem", &["status", "doctor", "trace", "why", "events", "metrics"]),
     ("Objects",

@@ -203,6 +203,7 @@ async fn command(cli: Cli) -> anyhow::Result<ExitCode> {
             }
             config_show::show(session, role, cli.config.as_deref())
         }
+        Verb::Version => commands::version::show(session),
         Verb::Completions { shell } => manual::completions(shell, session.out),
         Verb::Man { directory } => manual::pages(&directory, session.out),
         Verb::Server { .. }

@@ -283,6 +283,24 @@ fn directories_round_trip_and_equal_files_are_skipped() {
 }
 
 #[test]
+fn only_the_version_command_adds_format_and_level() {
+    use domain::codec::FORMAT;
+    use domain::level::LEVEL;
+
+    let dir = tempfile::tempdir().unwrap();
+    let printed = |arguments: &[&str]| {
+        let output = kvfs(dir.path()).args(arguments).output().unwrap();
+        String::from_utf8(output.stdout).unwrap()
+    };
+    let version = env!("CARGO_PKG_VERSION");
+    assert_eq!(printed(&["--version"]), format!("kvfs {version}\n"));
+    assert_eq!(
+        printed(&["version", "--output", "text"]),
+        format!("kvfs {version} (format {FORMAT}, level {LEVEL})\n")
+    );
+}
+
+#[test]
 fn completions_and_manual_pages() {
     let dir = tempfile::tempdir().unwrap();
     for shell in ["bash", "zsh", "fish"] {

@@ -1,0 +1,17 @@
+//! `kvfs version`. Scripts parse the line of `kvfs --version`, so only this command has details.
+
+use anyhow::Result;
+use cli::Session;
+use domain::codec::FORMAT;
+use domain::level::LEVEL;
+use serde_json::json;
+
+const VERSION: &str = env!("CARGO_PKG_VERSION");
+
+/// Prints the version of this binary, its record format and its level.
+pub fn show(session: &mut Session<'_>) -> Result<()> {
+    let fields = json!({ "version": VERSION, "format": FORMAT, "level": LEVEL });
+    session.show(&fields, |out, _| {
+        writeln!(out, "kvfs {VERSION} (format {FORMAT}, level {LEVEL})")
+    })
+}

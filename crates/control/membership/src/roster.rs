@@ -29,7 +29,7 @@ pub struct Roster {
 pub struct Peer {
     /// The id of its coordinator, if that belongs to a group.
     pub member: Option<u64>,
-    /// Empty for an older version.
+    /// Has only the version if the server runs 0.3.
     pub report: Report,
     /// The other servers that answer it.
     pub reaches: BTreeSet<String>,
@@ -48,7 +48,7 @@ impl Roster {
         let peers = others.chain([own]).map(|it| {
             let peer = Peer {
                 member: it.profile.member,
-                report: it.report.clone().unwrap_or_default(),
+                report: with_real_version(it.report.clone()),
                 reaches: it.others.iter().map(|it| it.profile.name.clone()).collect(),
             };
             (it.profile.name.clone(), peer)
@@ -107,6 +107,11 @@ impl Roster {
         Some(format!("{}:{place}", names::server(address)?))
     }
 
+    /// Returns the version and level of a server, if it is up.
+    pub fn version_of(&self, name: &str) -> Option<String> {
+        self.up.get(name)?.report.version.clone()
+    }
+
     /// Describes a server for the status.
     pub fn state_of(&self, name: &str, members: &[CoordInfo]) -> ServerState {
         let report = self.up.get(name).map(|it| &it.report);
@@ -124,6 +129,53 @@ impl Roster {
                 None => ServerRole::None,
             },
             waits_for: report.and_then(|it| it.unready.clone().or(it.lacks.clone())),
+            version: self.version_of(name),
+        }
+    }
+}
+
+/// Names the releases that do not know their own number. 0.3, the first with servers, sends no
+/// report. 0.4 calls itself 0.1.0, and is recognised by its level.
+fn with_real_version(report: Option<Report>) -> Report {
+    let version = match report.as_ref().map(|report| report.version.as_deref()) {
+        None => Some("0.3.0 (level 8)"),
+        Some(Some("0.1.0 (level 14)")) => Some("0.4.0 (level 14)"),
+        Some(reported) => reported,
+    };
+    let version = version.map(String::from);
+    Report {
+        version,
+        ..report.unwrap_or_default()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn status_has_the_real_version_of_each_server() {
+        let reporting = |version: &str| Report {
+            version: Some(version.into()),
+            ..Report::default()
+        };
+        #[rustfmt::skip]
+        let cases = [
+            (None,                                Some("0.3.0 (level 8)")),
+            (Some(reporting("0.1.0 (level 14)")), Some("0.4.0 (level 14)")),
+            (Some(reporting("0.5.0 (level 15)")), Some("0.5.0 (level 15)")),
+            // A server that is starting has not filled in its report yet.
+            (Some(Report::default()),             None),
+        ];
+        for (report, expected) in cases {
+            let peer = Peer {
+                report: with_real_version(report),
+                ..Peer::default()
+            };
+            let mut roster = Roster::default();
+            roster.up.insert("a".into(), peer);
+            assert_eq!(roster.state_of("a", &[]).version.as_deref(), expected);
+            assert_eq!(roster.state_of("down", &[]).version, None);
         }
     }
 }

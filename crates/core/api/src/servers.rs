@@ -19,6 +19,9 @@ pub struct ServerState {
     pub role: ServerRole,
     /// Why `kvfs ready` fails there, if it says so.
     pub waits_for: Option<String>,
+    /// Its version and level, such as `0.5.0 (level 15)`. `None` if it is down, or has not said.
+    #[serde(default)]
+    pub version: Option<String>,
 }
 
 /// The share of a server in the metadata.

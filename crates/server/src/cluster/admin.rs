@@ -128,12 +128,13 @@ async fn list(state: &State) -> Result<Listing> {
     seen[0].address.clone_from(&state.join_address);
     let mut servers = listing::group(status.nodes, members, &seen);
     let mut reports = state.reports();
+    let roster = state.roster();
     for server in &mut servers {
         if let Some(report) = reports.remove(&server.name) {
             server.slots = Some(report.slots);
             server.mounts = report.mounts;
-            server.version = report.version;
         }
+        server.version = roster.version_of(&server.name);
     }
     Ok(Listing {
         join: state.join_address.clone(),

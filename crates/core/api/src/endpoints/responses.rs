@@ -190,7 +190,7 @@ pub struct Server {
     pub slots: Option<Vec<u32>>,
     /// The same disks, with their mount points.
     pub mounts: Vec<Mount>,
-    /// Its version and level. `None` if it is down, or too old to tell.
+    /// Its version and level. `None` if it is down, or has not said.
     pub version: Option<String>,
 }
 

@@ -82,6 +82,16 @@ pub(super) fn summary(
     writeln!(out, "servers   {up} of {} up; {outlook}", servers.len())
 }
 
+/// Writes the version of a server that runs alone. A cluster has its versions in [`table`].
+pub(super) fn sole_version(out: &mut dyn Write, servers: &[ServerState]) -> io::Result<()> {
+    if let [server] = servers
+        && let Some(version) = &server.version
+    {
+        writeln!(out, "version   {}", OneLine(version))?;
+    }
+    Ok(())
+}
+
 /// Writes a row for each server.
 pub(super) fn table(out: &mut dyn Write, servers: &[ServerState]) -> io::Result<()> {
     let mut table = Table::new(&[
@@ -89,6 +99,7 @@ pub(super) fn table(out: &mut dyn Write, servers: &[ServerState]) -> io::Result<
         Left("ADDRESS"),
         Left("STATE"),
         Left("METADATA"),
+        Left("VERSION"),
     ]);
     for server in servers {
         let role = match server.role {
@@ -103,6 +114,7 @@ pub(super) fn table(out: &mut dyn Write, servers: &[ServerState]) -> io::Result<
             &server.address.as_deref().unwrap_or("?"),
             &state,
             &role,
+            &server.version.as_deref().unwrap_or("?"),
         ]);
         if let Some(reason) = &server.waits_for {
             table.note(format!("not ready: {reason}"));
@@ -121,4 +133,30 @@ pub(super) fn loss_name(loss: &Loss) -> String {
 
 pub(super) fn disk_name(node: &NodeInfo) -> &str {
     node.disk.as_ref().unwrap_or(&node.addr)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn shows_the_version_of_each_server() {
+        let servers = [Some("0.4.0 (level 14)"), None].map(|version| ServerState {
+            version: version.map(String::from),
+            ..ServerState::default()
+        });
+
+        let mut out = Vec::new();
+        sole_version(&mut out, &servers[..1]).unwrap();
+        assert_eq!(out, b"version   0.4.0 (level 14)\n");
+
+        out.clear();
+        sole_version(&mut out, &servers).unwrap();
+        table(&mut out, &servers).unwrap();
+        let text = String::from_utf8(out).unwrap();
+        assert_eq!(text.lines().count(), 3, "{text}");
+        for (line, end) in text.lines().zip(["VERSION", "0.4.0 (level 14)", "?"]) {
+            assert!(line.trim_end().ends_with(end), "{text}");
+        }
+    }
 }

@@ -67,6 +67,7 @@ impl Status {
             if status.servers.len() > 1 {
                 servers::summary(out, &status.servers, &status.losses)?;
             }
+            servers::sole_version(out, &status.servers)?;
             metadata(out, status)?;
             if let Some(roots) = keys.as_ref().and_then(crate::identities::kms::about_roots) {
                 writeln!(out, "keys      {roots}")?;

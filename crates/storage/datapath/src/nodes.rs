@@ -17,7 +17,7 @@ use crate::stats::NodeStats;
 use crate::stripe::Codecs;
 
 /// Creates connections to nodes: a client for an address, or the node itself if it is in this
-/// process. The implementations for real nodes are in `kvfs::wiring`.
+/// process. The implementations for real nodes are in `server::disks`.
 pub trait Connect: Send + Sync + 'static {
     /// Returns a store for `node`. Gateways call this again when the address, generation,
     /// incarnation or boot counter changes. Coordinators call it for each use. Must not block.

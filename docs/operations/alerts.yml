@@ -19,7 +19,7 @@ groups:
         annotations:
           summary: "{{ $value }} chunks cannot be read"
           description: All copies, or too many shards, are gone. `kvfs status` lists the objects.
-          runbook_url: docs/operations/repair.md#objects-cannot-be-read
+          runbook_url: docs/operations/recover/read-the-status.md#objects-cannot-be-read
 
       # This alert and the next are quiet for a server with one disk, which has one copy of everything.
       # A store whose nodes share one disk always fulfils the second condition. Remove it there.
@@ -31,7 +31,7 @@ groups:
         annotations:
           summary: The next disk failure can destroy data
           description: Some chunks have one copy left, or as many shards as a read needs.
-          runbook_url: docs/operations/repair.md#the-next-disk-failure-can-destroy-data
+          runbook_url: docs/operations/recover/read-the-status.md#the-next-disk-failure-can-destroy-data
 
       - alert: KvfsDataNotSafe
         expr: max(kvfs_data_safe) == 0 unless max(kvfs_dns_runtime) == 1
@@ -41,7 +41,7 @@ groups:
         annotations:
           summary: The data has not been safe for 30 minutes
           description: Copies are missing, or nodes do not answer. `kvfs status` shows the reasons.
-          runbook_url: docs/operations/repair.md#the-status-is-not-safe
+          runbook_url: docs/operations/recover/read-the-status.md#the-status-is-not-safe
 
       - alert: KvfsAuditsOverdue
         expr: max(kvfs_audit_age_seconds) > 7200
@@ -51,7 +51,7 @@ groups:
         annotations:
           summary: "A node was last compared with the metadata {{ $value | humanizeDuration }} ago"
           description: Files that have disappeared since then are not known.
-          runbook_url: docs/operations/repair.md#audits-are-overdue
+          runbook_url: docs/operations/recover/read-the-status.md#audits-are-overdue
 
       - alert: KvfsRepairStuck
         expr: max(kvfs_repair_bytes) > 0 and max(kvfs_repair_bytes_per_second) == 0
@@ -61,7 +61,7 @@ groups:
         annotations:
           summary: "Nothing was copied for 30 minutes, and {{ $value | humanize1024 }}B are left"
           description: Repairs are paused, or no node can take the copies.
-          runbook_url: docs/operations/repair.md#repairs-do-not-progress
+          runbook_url: docs/operations/recover/read-the-status.md#repairs-do-not-progress
 
       - alert: KvfsWorkWaits
         expr: max(kvfs_warnings{code=~"drain-waits|repair-waits"}) > 0
@@ -71,7 +71,7 @@ groups:
         annotations:
           summary: A drain or a repair cannot go on
           description: No node can take the copies, or moves are stopped. `kvfs status` shows why.
-          runbook_url: docs/operations/warnings.md#repair-waits
+          runbook_url: docs/operations/recover/warnings.md#repair-waits
 
       # Garbage is kept for an hour by default (KVFS_GC_DELAY, COORD_GC_DELAY).
       - alert: KvfsDeletesStuck
@@ -85,7 +85,7 @@ groups:
         annotations:
           summary: The space of removed objects does not come back
           description: Deletes are on hold, or garbage collection fails. `kvfs status` shows the reason.
-          runbook_url: docs/operations/troubleshooting.md#space-does-not-come-back
+          runbook_url: docs/operations/recover/errors-by-message.md#space-does-not-come-back
 
   - name: kvfs-processes
     rules:
@@ -98,7 +98,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} does not respond to Prometheus"
           description: The server, gateway, coordinator or data node is down, or it refuses the metrics token.
-          runbook_url: docs/operations/failures.md#a-process-is-down
+          runbook_url: docs/operations/recover/disk-or-server-has-failed.md#a-process-is-down
 
       # If the coordinators are down too, KvfsNoLeader fires instead.
       - alert: KvfsNoGateway
@@ -109,7 +109,7 @@ groups:
         annotations:
           summary: No gateway responds
           description: Objects can be neither read nor written until a gateway runs.
-          runbook_url: docs/operations/failures.md#a-process-is-down
+          runbook_url: docs/operations/recover/disk-or-server-has-failed.md#a-process-is-down
 
   # `kvfs server` and `kvfs up` report the space of their disk with the fewest free bytes.
   - name: kvfs-nodes
@@ -122,7 +122,7 @@ groups:
         annotations:
           summary: "{{ $value }} data nodes do not answer, or are not healthy"
           description: After 15 minutes, their copies are created again on other nodes.
-          runbook_url: docs/operations/failures.md#server-does-not-answer
+          runbook_url: docs/operations/recover/disk-or-server-has-failed.md#server-does-not-answer
 
       - alert: KvfsDiskNearlyFull
         expr: kvfs_dn_free_bytes / kvfs_dn_total_bytes < 0.1
@@ -132,7 +132,7 @@ groups:
         annotations:
           summary: "{{ $value | humanizePercentage }} of the disk of {{ $labels.instance }} is free"
           description: Add nodes or remove objects before it is full.
-          runbook_url: docs/operations/troubleshooting.md#the-disk-is-full-507
+          runbook_url: docs/operations/recover/errors-by-message.md#the-disk-is-full-507
 
       - alert: KvfsDiskFull
         expr: >-
@@ -144,7 +144,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} will soon refuse chunks"
           description: Less than twice its reserve is free, in bytes or inodes.
-          runbook_url: docs/operations/troubleshooting.md#the-disk-is-full-507
+          runbook_url: docs/operations/recover/errors-by-message.md#the-disk-is-full-507
 
       - alert: KvfsDiskDead
         expr: kvfs_dn_disk_failed == 1
@@ -154,7 +154,7 @@ groups:
         annotations:
           summary: "The disk of {{ $labels.instance }} has failed"
           description: Reads or writes of its device fail. The node counts as down.
-          runbook_url: docs/operations/failures.md#disk-has-failed
+          runbook_url: docs/operations/recover/disk-or-server-has-failed.md#disk-has-failed
 
       - alert: KvfsDiskFailed
         expr: kvfs_dn_poisoned == 1
@@ -163,7 +163,7 @@ groups:
         annotations:
           summary: "A sync failed on the disk of {{ $labels.instance }}"
           description: The node only serves reads until its disk was checked.
-          runbook_url: docs/operations/troubleshooting.md#a-write-failed-here-before-poisoned
+          runbook_url: docs/operations/recover/errors-by-message.md#a-write-failed-here-before-poisoned
 
   - name: kvfs-metadata
     rules:
@@ -175,7 +175,7 @@ groups:
         annotations:
           summary: No coordinator leads
           description: Objects can be neither read nor written until a majority of the coordinators runs.
-          runbook_url: docs/operations/failures.md#unavailable
+          runbook_url: docs/operations/recover/disk-or-server-has-failed.md#unavailable
 
       - alert: KvfsGatewayNotReady
         expr: kvfs_ready == 0
@@ -185,7 +185,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} accepts no writes"
           description: It has no lease from a coordinator, or too few data nodes answer.
-          runbook_url: docs/operations/troubleshooting.md#not-available-503-502
+          runbook_url: docs/operations/recover/errors-by-message.md#not-available-503-502
 
       - alert: KvfsCoordinatorDiskHangs
         expr: kvfs_coord_disk_hangs == 1
@@ -195,7 +195,7 @@ groups:
         annotations:
           summary: "The disk of coordinator {{ $labels.instance }} does not respond"
           description: Another coordinator leads, if there is one.
-          runbook_url: docs/operations/cluster-reference.md#a-hanging-disk
+          runbook_url: docs/operations/reference/rules-of-a-cluster.md#a-hanging-disk
 
       - alert: KvfsCoordinatorDown
         expr: max(kvfs_warnings{code="coordinator-down"}) > 0
@@ -205,7 +205,7 @@ groups:
         annotations:
           summary: A coordinator does not answer
           description: With one more, the store may stop. `kvfs status` names it.
-          runbook_url: docs/operations/warnings.md#coordinator-down
+          runbook_url: docs/operations/recover/warnings.md#coordinator-down
 
       - alert: KvfsServerNeedsAttention
         expr: max by (code) (kvfs_warnings{code=~"server-down|server-unready|disk-failed|disk-unused|clock-skew|scheme-misfit|changes-lost|master-key-differs|server-conflict"}) > 0
@@ -215,7 +215,7 @@ groups:
         annotations:
           summary: "The status has the warning {{ $labels.code }}"
           description: "`kvfs status` names the server, and the next step."
-          runbook_url: "docs/operations/warnings.md#{{ $labels.code }}"
+          runbook_url: "docs/operations/recover/warnings.md#{{ $labels.code }}"
 
       - alert: KvfsStartWouldFail
         expr: max(kvfs_warnings{code="start-would-fail"}) > 0
@@ -225,7 +225,7 @@ groups:
         annotations:
           summary: A server could not start again, now or soon
           description: A key, a secret or a certificate would fail. `kvfs status` names it.
-          runbook_url: docs/operations/warnings.md#start-would-fail
+          runbook_url: docs/operations/recover/warnings.md#start-would-fail
 
       - alert: KvfsCoordinatorFull
         expr: max(kvfs_warnings{code="coordinator-full"}) > 0
@@ -235,7 +235,7 @@ groups:
         annotations:
           summary: The disk of a coordinator is nearly full
           description: If it leads, puts are refused. `kvfs status` names it.
-          runbook_url: docs/operations/warnings.md#coordinator-full
+          runbook_url: docs/operations/recover/warnings.md#coordinator-full
 
       - alert: KvfsCoordinatorsDiffer
         expr: max(kvfs_warnings{code="coordinator-differs"}) > 0
@@ -245,7 +245,7 @@ groups:
         annotations:
           summary: Coordinators have different metadata
           description: No majority agrees, so it is unknown which of them is right.
-          runbook_url: docs/operations/warnings.md#coordinator-differs
+          runbook_url: docs/operations/recover/warnings.md#coordinator-differs
 
       - alert: KvfsBackupFails
         expr: max(kvfs_warnings{code="backup-fails"}) > 0
@@ -255,7 +255,7 @@ groups:
         annotations:
           summary: Backups of the metadata fail
           description: A restore would lose all changes since the last one. `kvfs status` shows the error.
-          runbook_url: docs/operations/warnings.md#backup-fails
+          runbook_url: docs/operations/recover/warnings.md#backup-fails
 
       - alert: KvfsBackupIsOld
         expr: min(kvfs_node_backup_age_seconds >= 0) > 7200
@@ -265,7 +265,7 @@ groups:
         annotations:
           summary: The newest backup of the metadata on the data nodes is more than two hours old
           description: A restore would lose all later changes, and garbage is not deleted.
-          runbook_url: docs/operations/warnings.md#backup-fails
+          runbook_url: docs/operations/recover/warnings.md#backup-fails
 
       - alert: KvfsRestoreIsUnproven
         expr: max(kvfs_warnings{code="restore-fails"}) > 0 or max(kvfs_restore_rehearsal_age_seconds) > 172800
@@ -275,7 +275,7 @@ groups:
         annotations:
           summary: The rehearsal of a restore from the disks fails, or has not worked for two days
           description: The loss of the data directories could lose the store. `kvfs status` shows the cause.
-          runbook_url: docs/operations/warnings.md#restore-fails
+          runbook_url: docs/operations/recover/warnings.md#restore-fails
 
       - alert: KvfsCoordinatorRolledBack
         expr: max(kvfs_coord_rolled_back) > 0
@@ -284,7 +284,7 @@ groups:
         annotations:
           summary: A coordinator has lost changes that it acknowledged
           description: It was probably restored from an old copy, and must be replaced.
-          runbook_url: docs/operations/coordinators.md#one-was-restored-from-an-old-copy
+          runbook_url: docs/operations/appendix/separate-coordinators.md#one-was-restored-from-an-old-copy
 
       - alert: KvfsFeedReaderBehind
         expr: max(kvfs_warnings{code="reader-behind"}) > 0
@@ -294,7 +294,7 @@ groups:
         annotations:
           summary: A mirror or a webhook is behind, or has left out changes
           description: The copy is out of date, or events wait. `kvfs status` shows which, and why.
-          runbook_url: docs/operations/warnings.md#reader-behind
+          runbook_url: docs/operations/recover/warnings.md#reader-behind
 
       - alert: KvfsHistoryFull
         expr: max(kvfs_warnings{code="history-full"}) > 0
@@ -303,4 +303,4 @@ groups:
         annotations:
           summary: The history of a bucket is near its limit
           description: At the limit, it loses its oldest changes, or the bucket refuses writes.
-          runbook_url: docs/operations/warnings.md#history-full
+          runbook_url: docs/operations/recover/warnings.md#history-full

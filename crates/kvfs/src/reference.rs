@@ -6,7 +6,7 @@ use clap::{Arg, Command, CommandFactory};
 
 use crate::args::Cli;
 
-const PAGE: &str = "../../docs/operations/command-reference.md";
+const PAGE: &str = "../../docs/operations/reference/commands.md";
 
 /// Everything after this line is generated.
 const MARKER: &str = "<!-- commands -->\n";

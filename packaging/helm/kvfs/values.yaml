@@ -41,7 +41,8 @@ oidcSendsToken: false
 # and AWS_SECRET_ACCESS_KEY for the target.
 mirrors: []
 
-# An empty storageClass means the default one. Later changes need the steps in kubernetes.md.
+# An empty storageClass means the default one. Later changes need the steps in
+# docs/operations/deploy/kubernetes.md.
 metadata:
   size: 10Gi
   storageClass: ""

@@ -1,7 +1,7 @@
 //! All settings of the roles. Each is declared once: its name, flag, default and meaning.
 //!
 //! The flags of the command line, `kvfs config show`, the environment of child processes and the
-//! tables in `docs/operations/settings.md` are made from these declarations.
+//! tables in `docs/operations/reference/settings.md` are made from these declarations.
 
 use std::collections::BTreeMap;
 use std::marker::PhantomData;
@@ -496,10 +496,10 @@ mod tests {
     use super::*;
 
     /// Page with the settings of a server.
-    const PAGE: &str = "../../docs/operations/settings.md";
+    const PAGE: &str = "../../docs/operations/reference/settings.md";
 
     /// Page with those of the other roles.
-    const ROLES_PAGE: &str = "../../docs/operations/role-settings.md";
+    const ROLES_PAGE: &str = "../../docs/operations/appendix/settings-of-the-separate-roles.md";
 
     /// Returns the table of a role for its page. It only names settings that equal a server's.
     fn table(role: &Role) -> String {
@@ -532,7 +532,8 @@ mod tests {
         if !shared.is_empty() {
             let names: Vec<_> = shared.iter().map(|it| role.variable(it.name)).collect();
             let names = names.join("`, `");
-            table += &format!("\nThe same as [in a server](settings.md#kvfs-server): `{names}`.\n");
+            let link = "[in a server](../reference/settings.md#kvfs-server)";
+            table += &format!("\nThe same as {link}: `{names}`.\n");
         }
         table
     }

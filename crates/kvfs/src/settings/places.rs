@@ -264,7 +264,7 @@ impl Given {
             notices.push(format!(
                 "the data directory {home} is in an anonymous volume or another temporary place, \
                  so a new container starts without the keys and the metadata; move it to a named \
-                 volume (docs/operations/containers.md)"
+                 volume (docs/operations/deploy/containers.md)"
             ));
         }
 

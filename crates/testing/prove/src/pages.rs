@@ -41,7 +41,8 @@ const NEEDS: &[Need] = &[
     Need::Program("aws"),
 ];
 
-/// Returns a section for each page with commands, such as `operations/tls`. The README is a test.
+/// Returns a section for each page with commands, such as `operations/deploy/tls`. The README is
+/// a test.
 pub fn sections() -> Result<Vec<Section>> {
     let root = Path::new(concat!(env!("CARGO_MANIFEST_DIR"), "/../../.."));
     let mut sections = Vec::new();

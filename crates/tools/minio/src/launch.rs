@@ -224,7 +224,7 @@ impl Variables {
             !disks.is_new,
             "{MODE}: kvfs uses neither the servers nor the drives of MINIO_DISTRIBUTED_NODES. \
              Remove both variables, name new volumes in KVFS_DISKS, and set KVFS_JOIN: see \
-             docs/operations/cluster.md\n{OTHER_WAY}"
+             docs/operations/deploy/production-cluster.md\n{OTHER_WAY}"
         );
         Ok(Some(format!(
             "{MODE} has no effect: this server keeps its objects in {}, and only KVFS_JOIN forms \

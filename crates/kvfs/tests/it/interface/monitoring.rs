@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 /// The beginning of a line of `/metrics` that describes a metric.
 pub const HELP: &str = "# HELP ";
 
-const PAGE: &str = "../../docs/operations/metrics.md";
+const PAGE: &str = "../../docs/operations/reference/metrics-logs-and-traces.md";
 
 /// Compares the manual's table with these lines of help, and with the types in `items`. With
 /// `KVFS_UPDATE=1`, writes it.

@@ -18,7 +18,12 @@ pub fn volumes() -> Result<()> {
 
     let home = tempfile::tempdir()?;
     let file = home.path().join("compose.yaml");
-    let pages = [files_in(&root)?, files_in(&root.join("docs/operations"))?].concat();
+    let mut pages = files_in(&root)?;
+    for part in files_in(&root.join("docs/operations"))? {
+        if part.is_dir() {
+            pages.extend(files_in(&part)?);
+        }
+    }
     for page in pages
         .iter()
         .filter(|it| it.extension() == Some("md".as_ref()))

@@ -296,8 +296,8 @@ End.
     fn summary_has_each_page_of_the_manual_once() {
         let site = convert(&tree::files(&crate::root().unwrap()).unwrap());
         let summary = &site["SUMMARY.md"];
-        assert!(summary.contains("# Manual: Start\n\n- [Install](operations/install.md)\n"));
-        for page in ["(operations/index.md)", "(operations/tls.md)", "(s3.md)"] {
+        assert!(summary.contains("# Manual: Start\n\n- [Install](operations/start/install.md)\n"));
+        for page in ["(operations/index.md)", "(operations/deploy/tls.md)", "(s3.md)"] {
             assert_eq!(summary.matches(page).count(), 1, "{page}");
         }
     }

@@ -11,7 +11,7 @@ use crate::manual::{INDEX, entries};
 const ALSO: [&str; 3] = ["README.md", "README.ko.md", "docs/s3.md"];
 
 /// The generated page with all commands, including those of other roles.
-const COMMANDS: &str = "docs/operations/command-reference.md";
+const COMMANDS: &str = "docs/operations/reference/commands.md";
 
 const PREFIXES: [&str; 4] = ["UP_", "EDGE_", "COORD_", "DN_"];
 

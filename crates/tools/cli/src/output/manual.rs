@@ -5,7 +5,7 @@ use std::io::{self, Write};
 use super::terminal::OneLine;
 
 /// The page that has an anchor for each code, as a path in the repository.
-const WARNINGS: &str = "docs/operations/warnings.md";
+const WARNINGS: &str = "docs/operations/recover/warnings.md";
 
 /// Writes the link for a code such as `disk-failed`, indented to the text of its warning.
 pub(crate) fn link(out: &mut dyn Write, code: &str) -> io::Result<()> {

@@ -47,7 +47,7 @@ impl Disks {
             ensure!(
                 !pattern.contains("://"),
                 "{pattern}: kvfs forms a cluster in another way. Give each server its own \
-                 directories, and set KVFS_JOIN: see docs/operations/cluster.md"
+                 directories, and set KVFS_JOIN: see docs/operations/deploy/production-cluster.md"
             );
             ensure!(
                 !pattern.contains(','),

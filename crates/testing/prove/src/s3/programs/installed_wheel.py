@@ -15,7 +15,7 @@ import tempfile
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
-PAGE = Path(os.environ["MANUAL"]) / "operations/tests.md"
+PAGE = Path(os.environ["MANUAL"]) / "operations/use/use-kvfs-in-tests.md"
 
 # The user and group that replace root.
 NOBODY = 65534

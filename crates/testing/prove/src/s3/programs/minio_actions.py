@@ -21,7 +21,7 @@ PUBLIC = policy("Allow s3:GetObject docs/none")
 PUBLIC["Statement"][0]["Principal"] = {"AWS": ["*"]}
 
 # The requests that the stores decide differently, by what the page says about them.
-PAGE = Path(os.environ["MANUAL"], "operations/minio-reference.md").read_text()
+PAGE = Path(os.environ["MANUAL"], "operations/reference/compatibility-with-minio.md").read_text()
 DIFFERENCES = {
     "a put with tags": r"(Allow PutObject|Deny PutObjectTagging): \w+ with tags is refused",
     "an action for versions alone": r"Allow \w+Version\w*: \w+ of a version is allowed|Deny \w+Version\w*: (\w+ of a version|list_object_versions) is refused",

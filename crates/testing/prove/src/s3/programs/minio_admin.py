@@ -17,7 +17,7 @@ USERS = {"reader": "readonly", "writer": "writeonly", "both": "readwrite", "mana
 KEYS = [*USERS, "member", "nobody", "off", "of-member", "limited", "of-off", "of-root", "removed"]
 
 # The responses in which the stores differ, by what the page says about them.
-PAGE = Path(os.environ["MANUAL"], "operations/minio-reference.md").read_text()
+PAGE = Path(os.environ["MANUAL"], "operations/reference/compatibility-with-minio.md").read_text()
 DIFFERENCES = {
     "a put with tags": "(limited|folder|writer): put with tags",
     "a `Deny` of `s3:ListBucket`": "guarded: list versions",

@@ -35,7 +35,7 @@ fetch("/", { method: "POST", body: JSON.stringify(found) });
 
 def configurations(language, port):
     """Returns the blocks of the manual, with the addresses and files of this run."""
-    manual = (pathlib.Path(os.environ["MANUAL"]) / "operations/proxies.md").read_text()
+    manual = (pathlib.Path(os.environ["MANUAL"]) / "operations/deploy/behind-a-reverse-proxy.md").read_text()
     blocks = re.findall(f"```{language}\n(.*?)```", manual, re.S)
     blocks = [block.replace("127.0.0.1:9000", STORE) for block in blocks]
     blocks = [re.sub(r":?\b443\b", f"127.0.0.1:{port}", block) for block in blocks]

@@ -5,6 +5,15 @@ use crate::markdown::resolve;
 /// The index. Each part is a heading with a list of links.
 pub const INDEX: &str = "docs/operations/README.md";
 
+/// The links that the binaries, charts and alerts of releases print, one in each line. Add those of
+/// each new release, and never remove one.
+pub const RELEASED_LINKS: &str = include_str!("released_links.txt");
+
+/// Returns whether a page only leads from a released path to the current one.
+pub fn is_forwarding(page: &str) -> bool {
+    page.starts_with("# Moved\n")
+}
+
 /// A page that the index lists.
 pub struct Entry<'a> {
     pub part: &'a str,

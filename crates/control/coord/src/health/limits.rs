@@ -1,4 +1,5 @@
-//! The largest store by our estimate. `docs/operations/deploy/hardware-and-file-systems.md` has the model.
+//! The largest store by our estimate. `docs/operations/deploy/hardware-and-file-systems.md` has the
+//! model.
 //!
 //! Nothing is refused beyond them, but restores, joins and repairs take longer than it says.
 

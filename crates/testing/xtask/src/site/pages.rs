@@ -189,7 +189,7 @@ fn reference(files: &Files, listed: &[Entry<'_>]) -> String {
     let pages = files
         .iter()
         .filter(|(path, _)| path.ends_with(".md") && !path.starts_with(BOOK))
-        .filter(|(path, _)| !is_manual(path.as_str()));
+        .filter(|(path, text)| !is_manual(path.as_str()) && !manual::is_forwarding(text));
     let mut pages: Vec<_> = pages
         .map(|(path, text)| {
             let title = text.lines().find_map(|line| line.strip_prefix("# "));
@@ -297,7 +297,11 @@ End.
         let site = convert(&tree::files(&crate::root().unwrap()).unwrap());
         let summary = &site["SUMMARY.md"];
         assert!(summary.contains("# Manual: Start\n\n- [Install](operations/start/install.md)\n"));
-        for page in ["(operations/index.md)", "(operations/deploy/tls.md)", "(s3.md)"] {
+        for page in [
+            "(operations/index.md)",
+            "(operations/deploy/tls.md)",
+            "(s3.md)",
+        ] {
             assert_eq!(summary.matches(page).count(), 1, "{page}");
         }
     }

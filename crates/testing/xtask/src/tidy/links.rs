@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use super::Finding;
 use super::tree::Tree;
+use crate::manual::{INDEX, RELEASED_LINKS};
 use crate::markdown::{replace_links, replace_prose, resolve};
 
 /// Finds relative links in Markdown files to missing files or headings.
@@ -14,6 +15,20 @@ pub fn check(tree: &Tree) -> Vec<Finding> {
             links(text)
                 .into_iter()
                 .filter_map(|(line, link)| broken(tree, path, line, &link))
+        })
+        .collect()
+}
+
+/// Finds links that a release prints, and that lead nowhere. [`check`] follows forwarding pages.
+pub fn check_released(tree: &Tree) -> Vec<Finding> {
+    let remedy =
+        "Leave a page with the title `Moved` or an `<a id>` there, with a link to the text.";
+    RELEASED_LINKS
+        .lines()
+        .filter(|link| broken(tree, "README.md", 1, link).is_some())
+        .map(|link| {
+            let what = format!("a release prints `{link}`, which no longer exists");
+            Finding::error(INDEX, 1, what, remedy)
         })
         .collect()
 }
@@ -75,13 +90,16 @@ fn links(text: &str) -> Vec<(usize, String)> {
     links
 }
 
-/// Returns the anchors of all headings of a page.
+/// Returns the anchors of a page: its headings, and each `<a id="…">`.
 fn anchors(page: &str) -> BTreeSet<String> {
     let mut anchors = BTreeSet::new();
     replace_prose(page, |_, line| {
         let heading = line.trim_start_matches('#');
         if heading.len() < line.len() && heading.starts_with(' ') {
             anchors.insert(anchor(heading.trim()));
+        }
+        for rest in line.split("<a id=\"").skip(1) {
+            anchors.extend(rest.split_once('"').map(|(id, _)| id.to_string()));
         }
         String::new()
     });
@@ -112,6 +130,20 @@ mod tests {
             .into_iter()
             .map(|finding| finding.what)
             .collect()
+    }
+
+    #[test]
+    fn released_link_needs_its_page_and_anchor() {
+        let page = "docs/operations/restore.md";
+        let missing = |files: &[(&str, &str)]| {
+            check_released(&planted(&[], files))
+                .iter()
+                .filter(|finding| finding.what.contains(page))
+                .count()
+        };
+        assert_eq!(missing(&[]), 2);
+        assert_eq!(missing(&[(page, "# Moved\n")]), 1);
+        assert_eq!(missing(&[(page, "- <a id=\"limits\"></a>\n")]), 0);
     }
 
     #[test]

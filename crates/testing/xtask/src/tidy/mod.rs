@@ -53,6 +53,7 @@ const RULES: &[Rule] = &[
     waits::check,
     lengths::check,
     links::check,
+    links::check_released,
     machine::check,
     manual::check,
     quotes::check,

@@ -92,7 +92,7 @@ jobs:
             sh -c 'PATH=/rust/bin:$PATH cargo build --profile dist --locked'
       # The base has no dpkg-deb, so the runner packs the binary.
       - run: KVFS_BIN=target/dist/kvfs cargo xtask dist
-      - run: KVFS=target/dist/kvfs MANUAL=docs python3 crates/testing/prove/src/s3/programs/installed_wheel.py target/dist
+      - run: KVFS=target/dist/kvfs MANUAL=docs python3 crates/kvfs/tests/scripts/programs/installed_wheel.py target/dist
       - name: Check the metadata of the wheel
         run: pipx run twine check --strict target/dist/*.whl
       - uses: actions/upload-artifact@v4

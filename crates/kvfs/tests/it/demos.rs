@@ -1,4 +1,4 @@
-//! The command `kvfs demo`. The demos themselves are tests of `lab` and sections of `prove`.
+//! The command `kvfs demo`. The demos themselves run in `real_demos` and in `simtest`.
 
 use std::path::Path;
 use std::process::{Command, Stdio};

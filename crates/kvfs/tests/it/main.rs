@@ -1,5 +1,7 @@
-//! The binary, from outside: raw requests to a real `kvfs up`, and the command line as a person
-//! types it.
+//! End-to-end tests: the real binary with real clients, under load and faults.
+//!
+//! Soak tests are ignored by default, and run with `cargo xtask soak`. Scripts in other languages
+//! are in `tests/scripts`.
 
 #![expect(
     clippy::too_many_lines,
@@ -8,33 +10,52 @@
 
 mod backups;
 mod command_line;
+mod coordinators;
 mod cutting;
 mod daily_tasks;
 mod demos;
+mod deployment;
+mod durability;
+mod erasure_coding;
 mod failed_requests;
+mod faults;
+mod files;
+mod first_steps;
 mod formats;
 mod fsck;
 mod group;
+mod healing;
+mod hostile_input;
 mod interface;
 mod log_queue;
+mod mount;
 mod native_api;
 mod node_backups;
 mod one_key;
 mod operators;
+mod pages;
 mod pre_stop;
 mod processes;
 mod quotas;
 mod real_clients;
+mod real_demos;
 mod repair;
 mod restores;
 mod rewrites;
 mod roles;
+mod s3;
 mod s3_data;
 mod s3_guards;
+mod s3_load;
+mod scripts;
+mod servers;
 mod settings;
+mod speed;
 mod stripes;
 mod support;
 mod tls;
 mod traces;
 mod vault;
+mod web;
 mod websites;
+mod workload;

@@ -22,6 +22,11 @@ fn binary() -> PathBuf {
     release.map_or(env!("CARGO_BIN_EXE_kvfs").into(), PathBuf::from)
 }
 
+/// Returns the path in an environment variable that the test has declared as a requirement.
+pub fn path_in(variable: &str) -> PathBuf {
+    std::env::var_os(variable).unwrap_or_default().into()
+}
+
 /// Starts `kvfs` and waits until it is ready.
 pub fn start(dir: &Path, name: &str, arguments: &[&str], variables: &[(&str, &str)]) -> Process {
     // Tests only read what this process logs.
@@ -66,7 +71,11 @@ pub fn chunks(nodes: &[Box<dyn NodeDirectory>]) -> Vec<(usize, ChunkId)> {
 
 /// Runs a function of the harness to its end.
 pub fn wait<T>(future: impl Future<Output = anyhow::Result<T>>) -> T {
-    static RUNTIME: LazyLock<Runtime> = LazyLock::new(|| Runtime::new().unwrap());
+    static RUNTIME: LazyLock<Runtime> = LazyLock::new(|| {
+        // Under libtest, one process holds the reserved ports of all tests.
+        bootstrap::system::raise_file_limit();
+        Runtime::new().unwrap()
+    });
     thread_local! {
         /// Each test has its own thread, so it holds the slot until it ends.
         static SLOT: Slot = Slot::take().unwrap();

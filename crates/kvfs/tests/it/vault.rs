@@ -1,4 +1,4 @@
-//! What a server says about a master key that Vault wraps. `prove servers vault` has a real Vault.
+//! What a server says about a master key that Vault wraps. `servers::vault` has a real Vault.
 
 use std::os::unix::fs::PermissionsExt;
 

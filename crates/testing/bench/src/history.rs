@@ -8,8 +8,8 @@ use client::S3;
 use client::s3::S3Path;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use harness::Cluster;
+use harness::report::goal;
 use http::{HeaderMap, Method};
-use prove::report::goal;
 use serde_json::Value;
 use testkit::entropy::split_mix;
 
@@ -22,7 +22,6 @@ const PUTS: u64 = 500;
 const RUNS: u64 = 5;
 const CHANGES: u64 = 1000;
 
-/// The section.
 pub async fn run() -> Result<()> {
     let home = tempfile::tempdir()?;
     let store = Cluster::up().start(home.path()).await?;

@@ -1,6 +1,7 @@
-//! The benchmarks: `bench [SUITE [SECTION…]]`. They measure rates and times, and fail if a goal is
-//! missed. The sections of `prove` that state goals run too.
+//! The benchmarks: `bench --list` or `bench NAME`. They measure rates and times, and fail if a goal
+//! is missed. `cargo xtask bench` runs them, and also the soak tests that have goals.
 
+mod benchmark;
 mod erasure_coding;
 mod history;
 mod s3_api;
@@ -9,45 +10,68 @@ mod speed;
 
 use std::process::ExitCode;
 
-use prove::report::run;
-use prove::section::{Section, Tier};
+use anyhow::{Context, Result};
+use harness::scenario::block_on;
+
+use crate::benchmark::Benchmark;
 
 fn main() -> ExitCode {
-    prove::main_with(|selection| {
-        if selection == ["bare-server"] {
-            return run(speed::serve()).map(|()| ExitCode::SUCCESS);
+    let argument = std::env::args().nth(1).unwrap_or_default();
+    match dispatch(&argument) {
+        Ok(()) => ExitCode::SUCCESS,
+        Err(error) => {
+            eprintln!("{}error: {error:#}", harness::logs::keep());
+            ExitCode::FAILURE
         }
-        let mut sections = prove::sections()?;
-        for (suite, own) in [
-            ("erasure-coding", erasure_coding::sections()),
-            ("faults", faults()),
-            ("s3", s3()),
-            ("speed", speed::sections()),
-        ] {
-            sections.extend(own.into_iter().map(|section| (suite, section)));
-        }
-        prove::run(sections, Tier::Bench, selection)
-    })
+    }
 }
 
-fn faults() -> Vec<Section> {
-    vec![Section::bench(
-        "slow_node",
+fn dispatch(argument: &str) -> Result<()> {
+    let groups = [
+        erasure_coding::benchmarks(),
+        faults(),
+        s3(),
+        speed::benchmarks(),
+    ];
+    let mut all = groups.iter().flatten();
+    match argument {
+        "bare-server" => block_on(speed::serve()),
+        "--list" => {
+            // This is the format of libtest, so that `cargo xtask` reads both in the same way.
+            for benchmark in all {
+                println!("{}: benchmark", benchmark.name);
+            }
+            Ok(())
+        }
+        name => all
+            .find(|benchmark| benchmark.name == name)
+            .context("usage: bench --list | NAME")?
+            .run(),
+    }
+}
+
+fn faults() -> Vec<Benchmark> {
+    vec![Benchmark::new(
+        "faults::slow_node",
         "small puts while one node is 80 ms late",
-        |quick| run(slow_node::run(quick)),
+        || block_on(slow_node::run()),
     )]
 }
 
-fn s3() -> Vec<Section> {
+fn s3() -> Vec<Benchmark> {
     vec![
-        Section::bench("history-speed", "puts with a history, and restores", |_| {
-            run(history::run())
-        }),
-        Section::bench("encryption-speed", "compared with plain objects", |_| {
-            run(s3_api::encrypted())
-        }),
-        Section::bench("speed", "compared with the native API", |_| {
-            run(s3_api::run())
+        Benchmark::new(
+            "s3::history_speed",
+            "puts with a history, and restores",
+            || block_on(history::run()),
+        ),
+        Benchmark::new(
+            "s3::encryption_speed",
+            "compared with plain objects",
+            || block_on(s3_api::encrypted()),
+        ),
+        Benchmark::new("s3::speed", "compared with the native API", || {
+            block_on(s3_api::run())
         }),
     ]
 }

@@ -5,8 +5,8 @@ use std::path::Path;
 use std::process::Stdio;
 
 use anyhow::{Context, Result, ensure};
+use harness::report::goal;
 use harness::{Cluster, Role, binary};
-use prove::report::goal;
 use serde::Deserialize;
 use tokio::process::Command;
 
@@ -29,7 +29,6 @@ struct Measured {
     per_second: f64,
 }
 
-/// The section.
 pub async fn run() -> Result<()> {
     let home = tempfile::tempdir()?;
     let _up = Cluster::up().start(home.path()).await?;

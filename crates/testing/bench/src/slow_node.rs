@@ -4,11 +4,11 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use anyhow::Result;
+use harness::content::Content;
+use harness::proxy::{LinkFaults, Proxy};
+use harness::report::{number, within};
 use harness::{Cluster, Role, free_port};
 use http::HeaderMap;
-use prove::content::Content;
-use prove::coordinators::proxy::{LinkFaults, Proxy};
-use prove::report::{number, within};
 
 /// Delay of the node in each direction.
 const DELAY: Duration = Duration::from_millis(40);
@@ -32,13 +32,12 @@ pub async fn start(home: &Path) -> Result<(Cluster, Proxy)> {
     Ok((builder.start(home).await?, proxy))
 }
 
-/// Runs the section.
-pub async fn run(quick: bool) -> Result<()> {
+pub async fn run() -> Result<()> {
     let home = tempfile::tempdir()?;
     let (cluster, proxy) = start(home.path()).await?;
     let native = cluster.native();
 
-    let count = if quick { 25 } else { 200 };
+    let count = 200;
     let median = async |from: u64| {
         let mut took = Vec::new();
         for seed in from..from + FIRST + count {

@@ -1,6 +1,7 @@
-//! Clusters of real `kvfs` processes, for the tests of `kvfs` and the sections of `prove`.
+//! Clusters of real `kvfs` processes, for end-to-end tests and benchmarks.
 //!
-//! [`Servers`] are machines that run `kvfs server`. Tests wait with [`eventually`].
+//! [`Servers`] are machines that run `kvfs server`. Tests run in [`scenario::run`], and wait with
+//! [`eventually`].
 //!
 //! A [`Builder`] describes the others: a `kvfs up`, or data nodes, coordinators and gateways. The
 //! [`Cluster`] that it starts can stop, kill and restart each process, and has clients for the
@@ -21,15 +22,23 @@
 mod builder;
 mod clients;
 mod cluster;
+pub mod content;
+mod demo_tests;
 mod launch;
 pub mod logs;
 mod machine;
+pub mod measure;
 mod observe;
 mod operator;
 mod plan;
+pub mod proxy;
+pub mod report;
+mod scale;
+pub mod scenario;
 mod servers;
 mod slot;
 mod stopwatch;
+pub mod striped;
 mod wait;
 
 pub use self::servers::{RANDOM_SECRET, Servers};
@@ -44,6 +53,7 @@ pub use launch::{
 pub use machine::{Machine, ROOT_PASSWORD, ROOT_USER};
 pub use operator::Operator;
 pub use plan::{Role, Shape, USUAL};
+pub use scale::Scale;
 pub use slot::Slot;
 pub use stopwatch::Stopwatch;
 pub use wait::{DEADLINE, Deadline, eventually, eventually_within, until_counted};

@@ -9,7 +9,7 @@ use std::io::{self, Read, Seek};
 use std::path::{Path, PathBuf};
 use std::sync::Once;
 
-/// The most logs that are held. A long form starts hundreds of clusters, and the last one fails.
+/// The most logs that are held. A soak test starts hundreds of clusters, and the last one fails.
 const MAX_LOGS: usize = 32;
 
 /// Lines of each log in the report.
@@ -28,11 +28,6 @@ pub fn keep() -> String {
         return String::new();
     }
     save(logs).unwrap_or_else(|error| format!("the logs cannot be kept: {error}\n"))
-}
-
-/// Drops the logs of a test that has passed.
-pub fn forget() {
-    LOGS.take();
 }
 
 /// Holds the log of a process that will start. A panic on this thread prints [`keep`].

@@ -23,7 +23,7 @@ where
     eventually_within(DEADLINE, what, attempt).await
 }
 
-/// Does the same as [`eventually`] with a later deadline, for the large stores of long forms.
+/// Does the same as [`eventually`] with a later deadline, for the large stores of soak tests.
 pub async fn eventually_within<T, F>(
     limit: Duration,
     what: &str,

@@ -2,8 +2,10 @@
 //!
 //! A need is probed by doing it. Root in a container may not mount, and an installed `strace` may
 //! not trace. A test whose need is missing is skipped, with the reason. `cargo xtask test` installs
-//! the [`PACKAGES`].
+//! the [`PACKAGES`]. This crate also names the variables that `cargo xtask` passes to tests.
 
+use std::fs::File;
+use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
@@ -72,6 +74,18 @@ pub const PACKAGES: &[(Need, &str)] = &[
 /// The place of Compose below the target directory, if `cargo xtask test` has installed it.
 pub const COMPOSE: &str = "tools/compose";
 
+/// The variable with the path of a file that gets a line for each skipped test.
+pub const SKIP_LOG: &str = "KVFS_TEST_SKIP_LOG";
+
+/// The variable that runs soak tests at the size of ordinary tests.
+pub const SMALL_SOAK: &str = "KVFS_TEST_SMALL";
+
+/// The variable that makes a missed goal for a rate or a time a failure.
+pub const BINDING_GOALS: &str = "KVFS_TEST_GOALS";
+
+/// Ends the name of each soak test with goals. `cargo xtask bench` selects them by it.
+pub const TIMED_SUFFIX: &str = "_timed_soak";
+
 const MOUNT: &str = "truncate -s 2M a/disk && mkfs.ext4 -q a/disk && \
     unshare --mount mount -o loop a/disk b";
 
@@ -121,6 +135,31 @@ impl Need {
             }
         }
     }
+}
+
+/// Returns whether a test must be skipped, and if so, reports the reason.
+///
+/// Libtest cannot skip a test at run time, and counts it as passed. `cargo xtask` corrects the
+/// counts from the [`SKIP_LOG`].
+pub fn skip_if_missing(test: &str, needs: &[Need]) -> io::Result<bool> {
+    let Some(line) = skip_line(test, needs) else {
+        return Ok(false);
+    };
+    match std::env::var_os(SKIP_LOG) {
+        // A single append keeps the lines of concurrent tests apart.
+        Some(path) => File::options()
+            .append(true)
+            .open(path)?
+            .write_all(line.as_bytes())?,
+        // Libtest would capture `eprint!`.
+        None => io::stderr().write_all(line.as_bytes())?,
+    }
+    Ok(true)
+}
+
+fn skip_line(test: &str, needs: &[Need]) -> Option<String> {
+    let reason = needs.iter().find_map(|need| need.missing())?;
+    Some(format!("skipped: {test}: {reason}\n"))
 }
 
 /// Returns a command for Compose: the one that `cargo xtask test` has installed, or the system's.
@@ -179,6 +218,16 @@ mod tests {
         assert_eq!(fails("test -d a", "x"), None);
         let refused = fails("echo not permitted >&2; false", "a mount");
         assert_eq!(refused.unwrap(), "needs a mount (not permitted)");
+    }
+
+    #[test]
+    fn skip_names_the_test_and_the_missing_need() {
+        let needs = [Need::Program("sh"), Need::Program("no-such")];
+        assert_eq!(skip_line("a", &needs[..1]), None);
+        assert_eq!(
+            skip_line("a", &needs).unwrap(),
+            "skipped: a: needs the program `no-such`\n"
+        );
     }
 
     #[test]

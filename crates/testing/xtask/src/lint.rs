@@ -296,7 +296,7 @@ fn tsc(places: &Places, scripts: &[&Script]) -> Result<String> {
 /// Derives the types of the admin API from its description, and returns their file.
 fn admin_types(places: &Places) -> Result<PathBuf> {
     let types = places.tools.join("admin.d.ts");
-    let script = "crates/testing/xtask/src/lint/admin-types.mjs";
+    let script = "crates/testing/xtask/scripts/admin-types.mjs";
     let status = command(&places.root, "node", &[script])
         .stdin(File::open(places.root.join("docs/openapi.json"))?)
         .stdout(File::create(&types)?)
@@ -401,7 +401,7 @@ mod tests {
             ("crates/gateway/web/page/a.js",   "",                      Some((JavaScript, false))),
             ("crates/gateway/web/tests/a.mjs", "",                      Some((JavaScript, true))),
             ("tests/deep/a.cjs",       "",                      Some((JavaScript, true))),
-            ("crates/testing/prove/src/a.py",  "",                      Some((Python, true))),
+            ("crates/kvfs/tests/scripts/a.py",  "",                      Some((Python, true))),
             ("crates/prover/tests.py", "",                      Some((Python, false))),
             ("a.sh",                   "",                      Some((Shell, false))),
             (".ci/run",                "#!/usr/bin/env bash\n", Some((Shell, false))),

@@ -4,7 +4,7 @@ use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
 use harness::binary;
-use prove::report::goal;
+use harness::report::goal;
 use serde_json::Value;
 
 /// Compares the results of `kvfs bench chunking` with their goals.

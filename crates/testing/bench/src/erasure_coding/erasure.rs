@@ -11,7 +11,7 @@ use std::process::Command;
 use anyhow::{Context, Result, bail, ensure};
 use erasure::Kernel;
 use harness::binary;
-use prove::report::{goal, number};
+use harness::report::{goal, number};
 use serde_json::Value;
 
 use super::crates::{self, Task};
@@ -22,8 +22,7 @@ type Speeds = BTreeMap<(Task, String), Vec<f64>>;
 const ISA_L: &str = "ISA-L";
 const ISA_L_AVX2: &str = "ISA-L with AVX2";
 
-/// The section.
-pub fn run(_quick: bool) -> Result<()> {
+pub fn run() -> Result<()> {
     let tasks = tasks();
     let home = tempfile::tempdir()?;
     let isa_l = compile(home.path())?;
@@ -187,7 +186,7 @@ fn ours(speeds: &mut Speeds) -> Result<()> {
 /// Compiles the program that runs ISA-L.
 fn compile(home: &Path) -> Result<std::path::PathBuf> {
     let (source, program) = (home.join("isal.c"), home.join("isal"));
-    std::fs::write(&source, include_str!("isal.c"))?;
+    std::fs::write(&source, include_str!("../../c/isal.c"))?;
     let output = Command::new("cc")
         .args(["-O2", "-o"])
         .args([&program, &source])

@@ -1,5 +1,9 @@
 //! The speed of erasure coding, of chunking, and of reads without some shards.
 
+use harness::scenario::block_on;
+
+use crate::benchmark::Benchmark;
+
 mod chunking;
 #[cfg(feature = "other-codes")]
 mod crates;
@@ -7,28 +11,25 @@ mod crates;
 mod erasure;
 mod silent;
 
-use prove::report::run;
-use prove::section::Section;
-
-/// Returns the benchmarks of this suite.
-pub fn sections() -> Vec<Section> {
+/// Returns the benchmarks of this group.
+pub fn benchmarks() -> Vec<Benchmark> {
     vec![
         #[cfg(feature = "other-codes")]
-        Section::bench(
-            "erasure",
+        Benchmark::new(
+            "erasure_coding::erasure",
             "the code, compared with ISA-L and the fastest crates",
             erasure::run,
         )
         .needs(&[needs::Need::File("/usr/include/isa-l.h", "libisal-dev")]),
-        Section::bench(
-            "chunking-speed",
+        Benchmark::new(
+            "erasure_coding::chunking_speed",
             "the speed of content-defined chunking",
-            |_| chunking::speed(),
+            chunking::speed,
         ),
-        Section::bench(
-            "silent",
+        Benchmark::new(
+            "erasure_coding::silent",
             "what a stopped or killed node costs a read",
-            |quick| run(silent::run(quick)),
+            || block_on(silent::run()),
         ),
     ]
 }

@@ -4,10 +4,9 @@ use std::sync::OnceLock;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
-use harness::Cluster;
-use prove::content::Content;
-use prove::erasure_coding::striped;
-use prove::report::{goal, number};
+use harness::content::Content;
+use harness::report::{goal, number};
+use harness::{Cluster, striped};
 use rustix::process::Signal;
 
 const OBJECT: Content = Content {
@@ -22,9 +21,9 @@ const READS: usize = 5;
 const FIRST: Duration = Duration::from_millis(50);
 const LATER: f64 = 1.5;
 
-/// The section: an object in stripes, and one in copies.
-pub async fn run(quick: bool) -> Result<()> {
-    let faults = if quick { 2 } else { READS };
+/// The benchmark: an object in stripes, and one in copies.
+pub async fn run() -> Result<()> {
+    let faults = READS;
     let home = tempfile::tempdir()?;
     let mut cluster = striped::start(home.path(), 6, "4+2").await?;
     for (key, scheme) in [("stripes", "4+2"), ("copies", "")] {

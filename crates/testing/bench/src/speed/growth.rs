@@ -15,9 +15,9 @@ use api::endpoints::{BACKUP_HISTORY, CHANGE_MEMBERS, STATUS};
 use client::S3;
 use client::s3::S3Path;
 use futures_util::{StreamExt, TryStreamExt, stream};
+use harness::report::{goal, number};
 use harness::{Cluster, Role, Shape};
 use http::{HeaderMap, Method};
-use prove::report::{goal, number};
 use testkit::entropy::split_mix;
 
 /// Number of objects at the end. The variable `KVFS_OBJECTS` replaces it: ten million take over an
@@ -42,7 +42,6 @@ const SETTINGS: [(&str, &str); 6] = [
     ("KVFS_LOG", "warn,consensus=info"),
 ];
 
-/// Runs the section.
 pub async fn run() -> Result<()> {
     let asked = std::env::var("KVFS_OBJECTS")
         .ok()
@@ -333,7 +332,7 @@ impl Store {
 
     /// Returns the time that all threads of the coordinator have run.
     fn processor_us(&self) -> Result<f64> {
-        let time = prove::report::processor_time(self.coordinator()?.id())?;
+        let time = harness::measure::processor_time(self.coordinator()?.id())?;
         Ok(time.as_secs_f64() * 1e6)
     }
 }

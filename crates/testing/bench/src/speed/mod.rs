@@ -1,6 +1,6 @@
-//! The speed of the store, compared with the machine: `cargo xtask bench speed`.
+//! The speed of the store, compared with the machine: `cargo xtask bench speed::`.
 //!
-//! Absolute numbers of a shared machine mean little. So each section also measures a limit of the
+//! Absolute numbers of a shared machine mean little. So each benchmark also measures a limit of the
 //! machine with the same client, right before the store: a bare HTTP server that stores nothing, or
 //! three programs that only write to the disk. The results are ratios, the median of three runs.
 
@@ -16,69 +16,80 @@ use std::time::Duration;
 use anyhow::Result;
 use cli::bench::native::Measured;
 use client::Native;
+use harness::measure::{SMALL, measure_for, median};
+use harness::report::{goal, number};
+use harness::scenario::block_on;
 use harness::{Cluster, Shape};
 use needs::Need;
-use prove::report::{goal, number, run};
-use prove::section::Section;
-use prove::speed::{SMALL, measure_for, median};
 
 use self::bare_server::BareServer;
 use self::peers::{Setup, limits, sizes};
+use crate::benchmark::Benchmark;
 
 pub use bare_server::serve;
 
 /// Number of measurements of which the median counts.
 const RUNS: usize = 3;
 
-/// Returns the sections of this suite.
-pub fn sections() -> Vec<Section> {
+/// Returns the benchmarks of this group.
+pub fn benchmarks() -> Vec<Benchmark> {
     vec![
-        Section::bench("one", "one server, and other stores", |_| {
-            run(peers::compare(Setup::One))
+        Benchmark::new("speed::one", "one server, and other stores", || {
+            block_on(peers::compare(Setup::One))
         }),
-        Section::bench("three", "three servers, and other stores", |_| {
-            peers::with_own_network("three", || run(peers::compare(Setup::Three)))
+        Benchmark::new("speed::three", "three servers, and other stores", || {
+            peers::with_own_network("three", || block_on(peers::compare(Setup::Three)))
         })
         .needs(&[Need::Namespaces]),
-        Section::bench("coded", "three servers with 4+2, and MinIO", |_| {
-            peers::with_own_network("coded", || run(peers::compare(Setup::Coded)))
+        Benchmark::new("speed::coded", "three servers with 4+2, and MinIO", || {
+            peers::with_own_network("coded", || block_on(peers::compare(Setup::Coded)))
         })
         .needs(&[Need::Namespaces]),
-        Section::bench("slow-disks", "syncs of 8 ms", |_| run(limits::slow_disks())),
-        Section::bench("long-links", "a round trip of 20 ms", |_| {
-            run(limits::long_links())
+        Benchmark::new("speed::slow_disks", "syncs of 8 ms", || {
+            block_on(limits::slow_disks())
         }),
-        Section::bench("beside-uploads", "small gets under load", |_| {
-            run(limits::beside_uploads())
+        Benchmark::new("speed::long_links", "a round trip of 20 ms", || {
+            block_on(limits::long_links())
         }),
-        Section::bench("idle", "the writes of an idle server", |_| {
-            run(limits::idle())
+        Benchmark::new("speed::beside_uploads", "small gets under load", || {
+            block_on(limits::beside_uploads())
         }),
-        Section::bench("tls", "one server with TLS, and other stores", |_| {
-            run(peers::compare(Setup::Tls))
+        Benchmark::new("speed::idle", "the writes of an idle server", || {
+            block_on(limits::idle())
         }),
-        Section::bench("growth", "a store at ten times its size", |_| {
-            run(growth::run())
+        Benchmark::new(
+            "speed::tls",
+            "one server with TLS, and other stores",
+            || block_on(peers::compare(Setup::Tls)),
+        ),
+        Benchmark::new("speed::growth", "a store at ten times its size", || {
+            block_on(growth::run())
         }),
-        Section::bench("millions", "a server with 5 million objects", |_| {
-            run(sizes::millions())
+        Benchmark::new("speed::millions", "a server with 5 million objects", || {
+            block_on(sizes::millions())
         }),
-        Section::bench("little-memory", "64 large transfers in 256 MiB", |_| {
-            run(sizes::little_memory())
-        }),
-        Section::bench("placement", "placement with 1,000 nodes", |_| {
-            placement::run()
-        }),
-        Section::bench("sync", "10,000 small files, and other clients", |_| {
-            run(sync::run())
-        })
+        Benchmark::new(
+            "speed::little_memory",
+            "64 large transfers in 256 MiB",
+            || block_on(sizes::little_memory()),
+        ),
+        Benchmark::new(
+            "speed::placement",
+            "placement with 1,000 nodes",
+            placement::run,
+        ),
+        Benchmark::new(
+            "speed::sync",
+            "10,000 small files, and other clients",
+            || block_on(sync::run()),
+        )
         .needs(&[Need::Program("rclone"), Need::Program("mc")]),
-        Section::bench("small", "objects of 4 KiB", |_| run(small())),
-        Section::bench("large", "objects of 64 MiB", |_| run(large())),
-        Section::bench(
-            "coordinators",
+        Benchmark::new("speed::small", "objects of 4 KiB", || block_on(small())),
+        Benchmark::new("speed::large", "objects of 64 MiB", || block_on(large())),
+        Benchmark::new(
+            "speed::coordinators",
             "objects of 4 KiB with three coordinators",
-            |_| run(coordinators()),
+            || block_on(coordinators()),
         ),
     ]
 }

@@ -6,7 +6,7 @@ use std::time::Instant;
 use anyhow::Result;
 use domain::placement::topology::{PlacementRequest, Site, place};
 use domain::{ChunkId, ClassId};
-use prove::report::goal;
+use harness::report::goal;
 
 use super::{RUNS, median};
 
@@ -14,7 +14,6 @@ const NODES: usize = 1000;
 const RACKS: usize = 10;
 const CHUNKS: u32 = 2000;
 
-/// Runs the section.
 pub fn run() -> Result<()> {
     let (mut plain, mut racks) = (Vec::new(), Vec::new());
     for _ in 0..RUNS {

@@ -6,9 +6,9 @@ use std::path::Path;
 use std::time::Instant;
 
 use anyhow::{Context, Result, ensure};
+use harness::measure::median;
+use harness::report::{goal, number};
 use harness::{Machine, ROOT_USER, Servers};
-use prove::report::{goal, number};
-use prove::speed::median;
 use tokio::process::Command;
 
 use super::RUNS;

@@ -85,7 +85,7 @@ mod tests {
             "ensure!(begun.elapsed() < LIMIT);",
             "sleep(PAUSE).await;",
         ] {
-            assert_eq!(lines("crates/testing/prove/src/a.rs", text), [1], "{text}");
+            assert_eq!(lines("crates/kvfs/tests/it/a.rs", text), [1], "{text}");
             assert!(
                 lines("crates/testing/bench/src/a.rs", text).is_empty(),
                 "{text}"

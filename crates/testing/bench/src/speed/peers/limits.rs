@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use anyhow::Result;
-use prove::report::goal;
+use harness::report::goal;
 
 use super::load::Operation::{Get, Put};
 use super::load::{Load, Operation};

@@ -17,24 +17,25 @@ use std::collections::BTreeMap;
 use std::process::Command;
 
 use anyhow::Result;
-use prove::report::{goal, number};
+use harness::report::{goal, number};
 
 use self::rows::Row;
 use self::stores::Program;
-pub use self::stores::Setup;
 use super::{RUNS, median};
+
+pub use self::stores::Setup;
 
 /// The medians of a row.
 type Medians = BTreeMap<Program, f64>;
 
-/// Runs a section again in a network namespace, where loopback also has [`stores::OTHER_HOST`].
-pub fn with_own_network(section: &str, inside: impl FnOnce() -> Result<()>) -> Result<()> {
+/// Runs a benchmark again in a network namespace, where loopback also has [`stores::OTHER_HOST`].
+pub fn with_own_network(name: &str, inside: impl FnOnce() -> Result<()>) -> Result<()> {
     const IS_INSIDE: &str = "BENCH_HAS_OWN_NETWORK";
     if std::env::var_os(IS_INSIDE).is_some() {
         return inside();
     }
     let script = format!(
-        "ip link set lo up && ip address add {}/32 dev lo && exec \"$0\" speed {section}",
+        "ip link set lo up && ip address add {}/32 dev lo && exec \"$0\" speed::{name}",
         stores::OTHER_HOST
     );
     let status = Command::new("unshare")

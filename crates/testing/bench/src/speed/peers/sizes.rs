@@ -4,8 +4,8 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, UNIX_EPOCH};
 
 use anyhow::{Context, Result};
-use prove::report::{goal, number};
-use prove::speed::median;
+use harness::measure::median;
+use harness::report::{goal, number};
 
 use super::limits::{compare, load, start};
 use super::load::Load;

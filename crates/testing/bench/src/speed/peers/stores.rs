@@ -351,7 +351,7 @@ impl Store {
         variables.extend(shape.settings);
         let library;
         if shape.has_slow_disks {
-            library = self.library(include_str!("slow_sync.c")).await?;
+            library = self.library(include_str!("../../../c/slow_sync.c")).await?;
             variables.push(("LD_PRELOAD", &library));
         }
 
@@ -466,7 +466,7 @@ impl Store {
     }
 
     async fn garage(&mut self) -> Result<()> {
-        let library = self.library(include_str!("nodelay.c")).await?;
+        let library = self.library(include_str!("../../../c/nodelay.c")).await?;
 
         let (servers, home) = (self.setup.servers(), self.home.path().display().to_string());
         for nth in 0..servers {

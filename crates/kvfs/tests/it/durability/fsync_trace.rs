@@ -1,0 +1,443 @@
+//! fsync is real: system calls in the order in which they happened, and no `201` before its syncs.
+//!
+//! `strace` writes one line a system call (two, where another thread's calls come between its
+//! beginning and its end). For each acknowledged put the chunk's id is known. On W nodes, one of
+//! these must have ended before the `201` leaves, and then a sync of the log:
+//!
+//! - a write of the id to a segment, and a sync of the segment
+//! - a sync of the chunk's temporary file, its rename to that id, and a sync of the directory
+
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
+use std::path::Path;
+use std::process::Stdio;
+
+use anyhow::{Context, Result, bail, ensure};
+use domain::ChunkId;
+use futures_util::{StreamExt, TryStreamExt, stream};
+use harness::content::Content;
+use harness::report::number;
+use harness::{Cluster, DEADLINE, Scale, eventually, scenario};
+use http::HeaderMap;
+use needs::Need;
+use tokio::process::Command;
+
+/// Write quorum of the store under trace.
+const W: usize = 2;
+
+/// Puts at once: enough that equal chunks are on their way together.
+const AT_ONCE: usize = 8;
+
+#[test]
+fn put_is_acknowledged_only_after_fsync() {
+    scenario::run(&[Need::Tracing], run(Scale::Test));
+}
+
+#[test]
+#[ignore = "soak test"]
+fn put_is_acknowledged_only_after_fsync_soak() {
+    scenario::run(&[Need::Tracing], run(Scale::Soak));
+}
+
+async fn run(scale: Scale) -> Result<()> {
+    let requests = if scale.is_small() { 100 } else { 1_000 };
+    let home = tempfile::tempdir()?;
+    let trace = home.path().join("trace");
+    let up = Cluster::up().start(home.path()).await?;
+    let mut strace = Command::new("strace")
+        .args([
+            "-f",
+            "-y",
+            "-s",
+            // The table of a batch with all concurrent puts.
+            "1000",
+            "-e",
+            "trace=fdatasync,fsync,rename,renameat,renameat2,write,writev,pwrite64,sendto,sendmsg",
+        ])
+        .arg("-o")
+        .arg(&trace)
+        .args(["-p", &up.edge().id().to_string()])
+        .stdin(Stdio::null())
+        .stdout(Stdio::null())
+        .stderr(Stdio::null())
+        .kill_on_drop(true)
+        .spawn()
+        .context("starting strace; is it installed?")?;
+    until_attached(&up, &trace).await?;
+    // Every content is put twice, at nearly the same time: half of the puts find their chunk
+    // present, or being written.
+    let put = |request: u64| {
+        let (native, content) = (up.native().clone(), content(request));
+        async move {
+            let key = format!("k{request:05}");
+            native
+                .put(
+                    "fsync",
+                    key.as_bytes(),
+                    Some(content.size),
+                    HeaderMap::new(),
+                    content.body(),
+                )
+                .await
+                .map(drop)
+        }
+    };
+
+    stream::iter(0..requests)
+        .map(put)
+        .buffer_unordered(AT_ONCE)
+        .try_collect::<()>()
+        .await?;
+    up.stop().await?;
+    let ended = tokio::time::timeout(DEADLINE, strace.wait()).await;
+    ended.context("strace did not end with its process")??;
+    let verdict = judge(&std::fs::read_to_string(&trace)?, requests)?;
+    number("acknowledged puts on the timeline", verdict.acknowledged);
+    number(
+        "of these, found their chunk present",
+        verdict.acknowledged - verdict.written_first,
+    );
+    number(
+        "syncs: of files with chunks, of directories, of the log",
+        format!(
+            "{}, {}, {}",
+            verdict.files, verdict.directories, verdict.log
+        ),
+    );
+    ensure!(
+        verdict.acknowledged == requests as usize,
+        "only {} of {requests} were found",
+        verdict.acknowledged
+    );
+    Ok(())
+}
+
+fn content(request: u64) -> Content {
+    Content {
+        seed: request / 2 + 1,
+        size: 2_000,
+    }
+}
+
+/// Sends small puts until one of them shows on the trace.
+async fn until_attached(up: &Cluster, trace: &Path) -> Result<()> {
+    let content = Content {
+        seed: 1 << 32,
+        size: 10,
+    };
+    eventually("strace shows the process", || async {
+        content.put(up.native(), "warmup", "attach-0").await?;
+        let trace = std::fs::read_to_string(trace)?;
+        ensure!(trace.contains("\\\"key\\\":\\\"attach-"), "it shows no put");
+        Ok(())
+    })
+    .await
+}
+
+/// The results.
+#[derive(Debug, Default)]
+struct TraceFindings {
+    acknowledged: usize,
+    written_first: usize,
+    files: usize,
+    directories: usize,
+    log: usize,
+}
+
+/// One finished call: the lines at which it began and ended.
+#[derive(Clone, Debug)]
+struct Call {
+    name: String,
+    text: String,
+    began: usize,
+    ended: usize,
+}
+
+fn judge(trace: &str, requests: u64) -> Result<TraceFindings> {
+    let calls = calls(trace);
+    let mut verdict = TraceFindings::default();
+    let ids = (0..requests).map(|request| *ChunkId::of(&content(request).bytes()).as_bytes());
+    let timeline = Timeline::of(&calls, &ids.collect(), &mut verdict);
+    let mut seen = BTreeSet::new();
+    for call in calls
+        .iter()
+        .filter(|call| call.text.contains("HTTP/1.1 201"))
+    {
+        let Some(key) = text_between(&call.text, "\\\"key\\\":\\\"k", "\\\"") else {
+            continue;
+        };
+        let request: u64 = key.parse()?;
+        ensure!(
+            request < requests,
+            "a 201 for a request that was never sent: {key}"
+        );
+        let chunk = ChunkId::of(&content(request).bytes()).to_hex();
+        timeline
+            .allows(&chunk, call.began)
+            .with_context(|| format!("request {request} was acknowledged too early"))?;
+        verdict.acknowledged += 1;
+        verdict.written_first += usize::from(seen.insert(chunk));
+    }
+
+    Ok(verdict)
+}
+
+/// The time at which each file became durable.
+#[derive(Default)]
+struct Timeline {
+    /// By chunk and node: the line at which its last sync ended.
+    durable: BTreeMap<(String, String), usize>,
+    /// Each sync of the log: began, ended.
+    log: Vec<(usize, usize)>,
+}
+
+impl Timeline {
+    fn of(calls: &[Call], ids: &HashSet<[u8; 32]>, verdict: &mut TraceFindings) -> Self {
+        let mut timeline = Timeline::default();
+        // By segment: ids that were written and not yet synced, with the line at which the write
+        // ended.
+        let mut written: HashMap<String, Vec<([u8; 32], usize)>> = HashMap::new();
+        let mut synced_files: HashMap<String, usize> = HashMap::new();
+        // By directory: chunks renamed into it and not yet synced, with the line at which the
+        // rename ended.
+        let mut renamed: HashMap<String, Vec<(String, String, usize)>> = HashMap::new();
+        for call in calls {
+            match call.name.as_str() {
+                "fdatasync" | "fsync" => {
+                    let Some(path) = text_between(&call.text, "<", ">") else {
+                        continue;
+                    };
+                    if path.contains("/meta/log") {
+                        // Prepared files have no entries yet.
+                        if !path.contains("spare") {
+                            timeline.log.push((call.began, call.ended));
+                            verdict.log += 1;
+                        }
+                    } else if let Some((node, _)) = path.split_once("/segments/") {
+                        verdict.files += 1;
+                        let node = node.rsplit('/').next().unwrap_or_default();
+                        let waiting = written.entry(path.to_string()).or_default();
+                        for (id, _) in waiting.extract_if(.., |(_, at)| *at < call.began) {
+                            let place = (ChunkId::from_bytes(id).to_hex(), node.to_string());
+                            timeline.durable.entry(place).or_insert(call.ended);
+                        }
+                    } else if let Some(waiting) = renamed.get_mut(path) {
+                        verdict.directories += 1;
+                        for (chunk, node, _) in
+                            waiting.extract_if(.., |(_, _, at)| *at < call.began)
+                        {
+                            timeline.durable.entry((chunk, node)).or_insert(call.ended);
+                        }
+                    } else if path.contains("/nodes/") {
+                        verdict.files += 1;
+                        synced_files.insert(path.to_string(), call.ended);
+                    }
+                }
+                "pwrite64" => {
+                    let path = text_between(&call.text, "<", ">").unwrap_or_default();
+                    if path.contains("/segments/") {
+                        let bytes = first_string(&call.text);
+                        let found = bytes.array_windows().filter(|part| ids.contains(*part));
+                        let found = found.map(|id| (*id, call.ended));
+                        written.entry(path.into()).or_default().extend(found);
+                    }
+                }
+                _ if call.name.starts_with("rename") => {
+                    let paths: Vec<_> = call.text.split('"').skip(1).step_by(2).collect();
+                    let [from, to] = paths[..] else { continue };
+                    let synced = synced_files
+                        .iter()
+                        .find(|(path, _)| path.ends_with(from) || from.ends_with(*path));
+                    let (Some((_, at)), Some((directory, chunk, node))) = (synced, chunk_path(to))
+                    else {
+                        continue;
+                    };
+                    if *at < call.began {
+                        renamed
+                            .entry(directory)
+                            .or_default()
+                            .push((chunk, node, call.ended));
+                    }
+                }
+                _ => {}
+            }
+        }
+
+        timeline
+    }
+
+    /// Whether a `201` at line `at` for this chunk was allowed: durable on W nodes before, and the
+    /// log synced after that.
+    fn allows(&self, chunk: &str, at: usize) -> Result<()> {
+        let mut nodes: Vec<usize> = self
+            .durable
+            .iter()
+            .filter(|((id, _), _)| id == chunk)
+            .map(|(_, ended)| *ended)
+            .collect();
+        nodes.sort_unstable();
+        let Some(&written) = nodes.get(W - 1) else {
+            bail!(
+                "chunk {chunk} became durable on {} nodes in all",
+                nodes.len()
+            );
+        };
+
+        ensure!(
+            written < at,
+            "chunk {chunk} was durable on {W} nodes at line {written}, the 201 left at line {at}"
+        );
+        ensure!(
+            self.log
+                .iter()
+                .any(|(began, ended)| *began > written && *ended < at),
+            "the log was not synced between line {written} and the 201 at line {at}"
+        );
+        Ok(())
+    }
+}
+
+/// Directory as `strace -y` shows it, chunk id and node of a chunk's path.
+fn chunk_path(path: &str) -> Option<(String, String, String)> {
+    let (directory, rest) = path.rsplit_once('/')?;
+    let (parent, bucket) = directory.rsplit_once('/')?;
+    let node = parent.strip_suffix("/chunks")?.rsplit('/').next()?;
+    let absolute = if path.starts_with('/') {
+        directory.to_string()
+    } else {
+        directory.trim_start_matches("./").to_string()
+    };
+    Some((absolute, format!("{bucket}{rest}"), node.to_string()))
+}
+
+/// Returns the bytes of the first string in a call, which `strace` shows with escapes as in C.
+fn first_string(text: &str) -> Vec<u8> {
+    let (_, string) = text.split_once('"').unwrap_or_default();
+    let (mut rest, mut found) = (string.bytes().peekable(), Vec::new());
+    while let Some(byte) = rest.next_if(|byte| *byte != b'"') {
+        if byte != b'\\' {
+            found.push(byte);
+            continue;
+        }
+        found.push(match rest.next().unwrap_or_default() {
+            b'n' => b'\n',
+            b'r' => b'\r',
+            b't' => b'\t',
+            b'v' => 0x0b,
+            b'f' => 0x0c,
+            mut octal @ b'0'..=b'7' => {
+                octal -= b'0';
+                for _ in 0..2 {
+                    let digit = rest.next_if(|byte| (b'0'..=b'7').contains(byte));
+                    octal = digit.map_or(octal, |digit| octal.wrapping_mul(8) + (digit - b'0'));
+                }
+                octal
+            }
+            other => other,
+        });
+    }
+    found
+}
+
+fn text_between<'t>(text: &'t str, before: &str, after: &str) -> Option<&'t str> {
+    let from = text.find(before)? + before.len();
+    Some(&text[from..from + text[from..].find(after)?])
+}
+
+/// The calls of a trace, in the order in which they ended; a call that was cut in two is put
+/// together again.
+fn calls(trace: &str) -> Vec<Call> {
+    let mut open: HashMap<&str, (String, usize)> = HashMap::new();
+    let mut calls = Vec::new();
+    for (line, text) in trace.lines().enumerate() {
+        let Some((thread, rest)) = text.split_once(' ') else {
+            continue;
+        };
+        let rest = rest.trim_start();
+        if let Some(beginning) = rest.strip_suffix("<unfinished ...>") {
+            open.insert(thread, (beginning.to_string(), line));
+        } else if let Some(resumed) = rest.strip_prefix("<... ") {
+            let end = resumed.split_once('>').map_or("", |(_, end)| end);
+            let Some((beginning, began)) = open.remove(thread) else {
+                continue;
+            };
+            calls.push(call(format!("{beginning}{end}"), began, line));
+        } else {
+            calls.push(call(rest.to_string(), line, line));
+        }
+    }
+
+    calls
+}
+
+fn call(text: String, began: usize, ended: usize) -> Call {
+    let name = text.split('(').next().unwrap_or_default().to_string();
+    Call {
+        name,
+        text,
+        began,
+        ended,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Returns the calls for a put that W nodes store in files or segments.
+    fn trace(acknowledge_early: bool, in_segments: bool) -> String {
+        let id = ChunkId::of(&content(0).bytes());
+        let hex = id.to_hex();
+        let (bucket, rest) = hex.split_at(2);
+        let in_file = |node: u32| {
+            format!(
+                "1{node} fdatasync(9</d/nodes/node-{node}/tmp/x{node}> <unfinished ...>\n\
+                 77 write(1</dev/null>, \"x\", 1) = 1\n\
+                 1{node} <... fdatasync resumed>) = 0\n\
+                 1{node} rename(\"/d/nodes/node-{node}/tmp/x{node}\", \
+                 \"/d/nodes/node-{node}/chunks/{bucket}/{rest}\") = 0\n\
+                 1{node} fsync(8</d/nodes/node-{node}/chunks/{bucket}>) = 0\n"
+            )
+        };
+        let escaped = id.as_bytes().map(|byte| format!("\\{byte:o}")).concat();
+        let in_segment = |node: u32| {
+            let file = format!("/d/nodes/node-{node}/segments/00000001");
+            format!(
+                "1{node} pwrite64(9<{file}>, \"\\n\\\"{escaped}\"..., 8192, 0) = 8192\n\
+                 1{node} fdatasync(9<{file}>) = 0\n"
+            )
+        };
+        let put = |node| {
+            if in_segments {
+                in_segment(node)
+            } else {
+                in_file(node)
+            }
+        };
+
+        let response = "5 writev(3<socket>, [{iov_base=\"HTTP/1.1 201 Created..\
+                      {\\\"bucket\\\":\\\"b\\\",\\\"key\\\":\\\"k00000\\\"\"}]) = 9\n";
+        let log = "6 fdatasync(4</d/meta/log/r1>) = 0\n";
+        if !acknowledge_early {
+            format!("{}{}{log}{response}", put(1), put(2))
+        } else {
+            format!("{}{log}{response}{}", put(1), put(2))
+        }
+    }
+
+    #[test]
+    fn a_201_after_its_syncs_is_accepted_and_one_before_them_is_not() {
+        for (in_segments, syncs) in [
+            (false, vec!["fdatasync(9", "fsync(8"]),
+            (true, vec!["fdatasync(9"]),
+        ] {
+            let whole = trace(false, in_segments);
+            assert_eq!(judge(&whole, 1).unwrap().acknowledged, 1);
+            let early = trace(true, in_segments);
+            assert!(judge(&early, 1).is_err(), "one node is not a quorum");
+            for sync in syncs.into_iter().chain(["fdatasync(4"]) {
+                let without = whole.replace(sync, "close(0");
+                assert!(judge(&without, 1).is_err(), "{sync} is missing");
+            }
+        }
+    }
+}

@@ -1,0 +1,64 @@
+//! While a node is down, the status counts the chunks that have a replica on it.
+
+use anyhow::{Result, ensure};
+use api::endpoints::STATUS;
+use domain::view::Health;
+use harness::report::number;
+use harness::{Cluster, Scale, scenario};
+
+use crate::files::chunks;
+use crate::workload::put;
+
+#[test]
+fn status_counts_the_chunks_of_a_down_node() {
+    scenario::run(&[], run(Scale::Test));
+}
+
+#[test]
+#[ignore = "soak test"]
+fn status_counts_the_chunks_of_a_down_node_soak() {
+    scenario::run(&[], run(Scale::Soak));
+}
+
+async fn run(scale: Scale) -> Result<()> {
+    let home = tempfile::tempdir()?;
+    let mut fleet = Cluster::hosted(4).start(home.path()).await?;
+    let operator = fleet.operator();
+    for nth in 0..if scale.is_small() { 12 } else { 200 } {
+        put(fleet.native(), nth).await?;
+    }
+    operator
+        .until("all replicas are confirmed", |status| status.degraded == 0)
+        .await?;
+
+    let (addr, held) = (
+        fleet.node_addrs[0].clone(),
+        chunks(&fleet.node_dir(0))?.len() as u64,
+    );
+    ensure!(
+        held > 0,
+        "the node holds nothing, so its loss shows nothing"
+    );
+    fleet.kill_node(0).await?;
+    operator
+        .until_node("the node is not up", &addr, |node| {
+            node.health != Health::Up
+        })
+        .await?;
+    let status = operator.admin.fetch(&STATUS).await?;
+    let reported = status.degraded;
+    ensure!(
+        reported >= held,
+        "{held} chunks lack a replica, and the status says {reported}"
+    );
+    number(
+        "chunks with a replica on the killed node, and reported",
+        format!("{held}, {reported}"),
+    );
+
+    fleet.restart_node(0).await?;
+    operator
+        .until("the node is back", |status| status.degraded == 0)
+        .await
+        .map(drop)
+}

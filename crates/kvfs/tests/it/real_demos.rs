@@ -1,0 +1,161 @@
+//! The demos with real processes: what they answer, and what they leave behind.
+//!
+//! The tests run only those that the simulator cannot (see `lab` in `simtest`), and the one of the
+//! README. The soak tests run all, also with their sabotage.
+
+use std::process::{Command, Stdio};
+use std::time::Duration;
+
+use anyhow::{Context, Result, ensure};
+use harness::report::within;
+use harness::{Scale, Stopwatch, binary, processes_below, scenario};
+use lab::story::NOT_HERE;
+use needs::Need;
+use serde_json::Value;
+
+/// The demo that a new user sees first.
+const FIRST: &str = "replication-survives-a-dead-node";
+
+/// The demo that measures memory. That needs the release binary, so it only has a soak test.
+const MEMORY: &str = "memory-does-not-grow-with-object-size";
+
+/// The demos of `kvfs server`. They wait for its default intervals, which is too slow for CI.
+const OF_SERVERS: [&str; 2] = ["the-disks-are-enough", "ask-before-a-server-stops"];
+
+/// The demo that cuts links between network namespaces.
+const PARTITION: &str = "a-cut-network-makes-no-second-truth";
+
+/// The demos with a goal for their time, by the Go version's letters.
+const TIMED: [&str; 5] = ["alpha", "epsilon", "zeta", "iota", "sigma"];
+
+macro_rules! tests {
+    ($($name:ident)*) => {
+        const TESTED: &[&str] = &[$(stringify!($name)),*];
+        $(
+            #[test]
+            fn $name() {
+                check(stringify!($name), Scale::Test);
+            }
+        )*
+    };
+}
+
+tests! {
+    a_bucket_goes_back_in_time
+    a_feed_never_skips
+    a_mirror_continues_at_its_cursor
+    backups_are_taken_by_themselves
+    each_body_has_its_own_key
+    events_wait_for_their_receiver
+    lost_data_is_named
+    metadata_come_back_from_a_backup
+    nodes_come_and_go_by_command
+    replication_survives_a_dead_node
+}
+
+mod soak {
+    macro_rules! soak_tests {
+        ($($name:ident)*) => {
+            $(
+                #[test]
+                #[ignore = "soak test"]
+                fn $name() {
+                    super::check(stringify!($name), harness::Scale::Soak);
+                }
+            )*
+        };
+    }
+
+    harness::with_all_demos!(soak_tests);
+}
+
+#[test]
+fn demos_that_cannot_be_simulated_are_tested_here() {
+    for name in NOT_HERE.into_iter().chain([FIRST]) {
+        let is_slow = name == MEMORY || OF_SERVERS.contains(&name);
+        let test = name.replace('-', "_");
+        assert!(is_slow || TESTED.contains(&test.as_str()), "{name}");
+    }
+}
+
+#[test]
+#[ignore = "soak test"]
+fn short_demos_finish_quickly_timed_soak() {
+    scenario::run(&[], async { times() });
+}
+
+fn check(test: &str, scale: Scale) {
+    let name = test.replace('_', "-");
+    let need = (name == PARTITION).then_some(Need::Namespaces);
+    scenario::run(need.as_slice(), async {
+        passes(&name)?;
+        if !scale.is_small() {
+            notices_its_sabotage(&name)?;
+        }
+        Ok(())
+    });
+}
+
+fn times() -> Result<()> {
+    for name in TIMED {
+        let begun = Stopwatch::start();
+        passes(name)?;
+        within(name, begun.elapsed(), Duration::from_secs(10));
+    }
+    Ok(())
+}
+
+fn passes(name: &str) -> Result<()> {
+    let report = demo(&[name], 0)?;
+    ensure!(
+        report["passed"] == true && report["failed_line"].is_null(),
+        "{report:#}"
+    );
+    let verdicts = report["oracles"].as_array().context("no oracles")?;
+    let oracles = verdicts.iter().map(|it| &it["oracle"]);
+    let always: Vec<_> = oracles.filter(|it| *it != "fsck").collect();
+    let expected: &[&str] = if OF_SERVERS.contains(&name) {
+        &["bodies", "logs"]
+    } else {
+        &["bodies", "placement", "disks", "logs"]
+    };
+    ensure!(always == expected, "{report:#}");
+    Ok(())
+}
+
+fn notices_its_sabotage(name: &str) -> Result<()> {
+    let report = demo(&[name, "--break"], 1)?;
+    let line = &report["failed_line"];
+    ensure!(
+        line.is_u64() && *line == report["break_line"],
+        "another line fails than the script says: {report:#}"
+    );
+    Ok(())
+}
+
+/// Runs `kvfs demo`, which must end with `code` and leave nothing behind. Returns its report.
+fn demo(arguments: &[&str], code: i32) -> Result<Value> {
+    let home = tempfile::tempdir()?;
+    let output = Command::new(binary()?)
+        .args(["demo", "--output", "json"])
+        .args(arguments)
+        .current_dir(home.path())
+        .env_clear()
+        .env("TMPDIR", home.path())
+        .stdin(Stdio::null())
+        .output()?;
+    let [report, errors] = [&output.stdout, &output.stderr].map(|it| String::from_utf8_lossy(it));
+    ensure!(
+        output.status.code() == Some(code),
+        "{}: {report}{errors}",
+        output.status
+    );
+
+    let files: Vec<_> = std::fs::read_dir(home.path())?.collect();
+    ensure!(files.is_empty(), "{files:?} were left behind");
+    ensure!(
+        processes_below(home.path())? == 0,
+        "processes were left behind"
+    );
+    Ok(serde_json::from_str(&report)?)
+}

@@ -1,0 +1,107 @@
+//! kvfs as a replacement for MinIO.
+
+use anyhow::Result;
+use harness::scenario;
+use needs::Need;
+
+use crate::scripts::{self, BOTO3, MINIO};
+
+#[test]
+#[ignore = "soak test"]
+fn responses_differ_only_as_documented_soak() {
+    scenario::run(&[MINIO], differences());
+}
+
+#[test]
+fn five_setups_work_with_only_the_image_changed() {
+    let needs = [
+        Need::Mounts,
+        Need::Namespaces,
+        BOTO3,
+        Need::Program("pgrep"),
+        Need::Program("curl"),
+    ];
+    scenario::run(&needs, scripts::python("minio_setups.py ci"));
+}
+
+#[test]
+#[ignore = "soak test"]
+fn all_setups_work_on_both_stores_soak() {
+    let needs = [
+        Need::Mounts,
+        Need::Namespaces,
+        BOTO3,
+        Need::Program("pgrep"),
+        Need::Program("curl"),
+        Need::Program("openssl"),
+        MINIO,
+    ];
+    scenario::run(&needs, scripts::python("minio_setups.py all"));
+}
+
+#[test]
+fn admin_calls_require_their_permissions() {
+    let needs = [BOTO3, Need::Python("cryptography"), Need::Python("argon2")];
+    scenario::run(&needs, scripts::python("minio_guards.py"));
+}
+
+#[test]
+fn minio_habits_work_or_are_explained() {
+    scenario::run(
+        &[BOTO3, Need::Namespaces],
+        scripts::python("minio_habits.py"),
+    );
+}
+
+#[test]
+#[ignore = "soak test"]
+fn console_works_on_a_second_port_soak() {
+    let needs = [BOTO3, Need::Program("chromedriver")];
+    scenario::run(&needs, scripts::python("minio_console.py"));
+}
+
+#[test]
+#[ignore = "soak test"]
+fn admin_clients_grant_equal_permissions_soak() {
+    let needs = [Need::Python("ensurepip"), MINIO];
+    scenario::run(&needs, minio_admin());
+}
+
+#[test]
+#[ignore = "soak test"]
+fn policy_actions_decide_the_same_requests_soak() {
+    scenario::run(&[BOTO3, MINIO], scripts::python("minio_actions.py"));
+}
+
+#[test]
+fn volume_is_copied_completely_or_the_start_fails() {
+    let needs = [BOTO3, Need::Python("msgpack"), Need::Python("xxhash")];
+    scenario::run(&needs, scripts::python("minio_first_start.py"));
+}
+
+#[test]
+#[ignore = "soak test"]
+fn copy_of_a_real_volume_survives_kills_soak() {
+    let needs = [
+        Need::Mounts,
+        Need::Namespaces,
+        BOTO3,
+        Need::Program("curl"),
+        MINIO,
+    ];
+    scenario::run(&needs, scripts::python("minio_volume.py 20000"));
+}
+
+/// Sends the same requests to the store and to MinIO.
+async fn differences() -> Result<()> {
+    let home = tempfile::tempdir()?;
+    let python = scripts::python_with(home.path(), &["boto3"]).await?;
+    scripts::run(&python, "differences.py", home.path(), &[]).await
+}
+
+/// Uses MinIO's clients for its admin API, with both stores.
+async fn minio_admin() -> Result<()> {
+    let home = tempfile::tempdir()?;
+    let python = scripts::python_with(home.path(), &["boto3", "minio"]).await?;
+    scripts::run(&python, "minio_admin.py", home.path(), &[]).await
+}

@@ -1,0 +1,51 @@
+//! `kvfs mirror` to real stores and to mocks.
+
+use harness::scenario;
+use needs::Need;
+
+use crate::scripts::{self, BOTO3, MINIO};
+
+#[test]
+#[ignore = "soak test"]
+fn mirror_to_kvfs_survives_kills_soak() {
+    let needs = [BOTO3, Need::Program("rclone")];
+    scenario::run(&needs, scripts::python("mirror_live.py kvfs 3"));
+}
+
+#[test]
+#[ignore = "soak test"]
+fn mirror_to_minio_survives_kills_soak() {
+    let needs = [BOTO3, Need::Program("rclone"), MINIO];
+    scenario::run(&needs, scripts::python("mirror_live.py minio 15"));
+}
+
+#[test]
+fn mirror_retries_and_keeps_newer_copies() {
+    scenario::run(&[BOTO3], scripts::python("mirror_recovery.py"));
+}
+
+#[test]
+#[ignore = "soak test"]
+fn mirror_retries_and_keeps_newer_copies_soak() {
+    scenario::run(&[BOTO3], scripts::python("mirror_recovery.py long"));
+}
+
+#[test]
+fn unusual_objects_round_trip_through_aws_and_r2_mocks() {
+    scenario::run(&[BOTO3], scripts::python("mirror_round_trip.py aws r2"));
+}
+
+#[test]
+#[ignore = "soak test"]
+fn unusual_objects_round_trip_through_other_stores_soak() {
+    let needs = [
+        BOTO3,
+        MINIO,
+        Need::Variable("GARAGE", "the program of Garage"),
+        Need::Variable("WEED", "the program of SeaweedFS"),
+    ];
+    scenario::run(
+        &needs,
+        scripts::python("mirror_round_trip.py minio garage seaweed"),
+    );
+}

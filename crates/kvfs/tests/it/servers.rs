@@ -1,0 +1,19 @@
+//! An operator's steps with `kvfs server` and its defaults.
+//!
+//! No ordinary step may lose the store. The disks and the secret bring it back, a wrong start
+//! changes nothing, and a roll stops before it destroys data.
+
+mod contents;
+mod filters;
+mod gray;
+mod install;
+mod mixed_versions;
+mod predictions;
+mod recoveries;
+mod reporting;
+mod rolls;
+mod starts;
+mod table;
+mod upgrade;
+mod vault;
+mod websites;

@@ -1,0 +1,153 @@
+//! A rolling upgrade from the last release, with hand-overs and snapshots in both directions.
+
+use std::cell::Cell;
+use std::time::Duration;
+
+use anyhow::{Context, Result, bail, ensure};
+use futures_util::future::try_join_all;
+use harness::report::number;
+use harness::{Machine, Servers, Stopwatch, scenario};
+use needs::Need;
+
+use super::contents::{check, put};
+use super::upgrade::{read, work};
+use crate::s3_load::retry::Gateways;
+
+/// The variable that names the binary of the last release.
+pub const BINARY: &str = "KVFS_LAST_RELEASE_BIN";
+
+/// Restarts in which a server must get the leadership, or a snapshot. Both depend on chance.
+const ATTEMPTS: usize = 20;
+
+#[test]
+#[ignore = "soak test"]
+fn old_and_new_servers_exchange_leadership_and_snapshots_soak() {
+    let needs = [Need::Variable(BINARY, "a kvfs of the release 1db3519")];
+    scenario::run(&needs, roll());
+}
+
+/// Upgrades three servers while clients write and read.
+async fn roll() -> Result<()> {
+    let old = std::fs::canonicalize(std::env::var(BINARY)?).context(BINARY)?;
+    let mut servers = Servers::new(3, 1)?;
+    for machine in servers.iter_mut() {
+        machine.binary.clone_from(&old);
+    }
+    servers.set("KVFS_LOG_KEEP", "1s");
+    servers.set("KVFS_LOG", "info,access=warn");
+    servers.start().await?;
+    put(&servers[0], 0..5).await?;
+    servers.until_safe().await?;
+
+    let gateways = Gateways::connect(servers.s3_clients()).await?;
+    let is_over = Cell::new(false);
+    let mut roll = Roll {
+        servers,
+        gateways: &gateways,
+    };
+    let steps = async {
+        roll.run().await?;
+        is_over.set(true);
+        Ok(())
+    };
+    let load = try_join_all((0..2).map(|writer| work(&gateways, writer, &is_over)));
+    let ((), written) = tokio::try_join!(steps, load)?;
+
+    let written = written.concat();
+    number("objects written meanwhile", written.len());
+    number("attempts that were repeated", gateways.retries());
+    for key in &written {
+        read(&gateways, key).await?;
+    }
+    roll.servers.until_safe().await?;
+    check(&roll.servers[0], 0..5).await
+}
+
+struct Roll<'a> {
+    servers: Servers,
+    gateways: &'a Gateways,
+}
+
+impl Roll<'_> {
+    async fn run(&mut self) -> Result<()> {
+        let new = (self.servers.until_led().await? + 2) % 3;
+        let old = [(new + 1) % 3, (new + 2) % 3];
+        self.servers[new].binary = harness::binary()?;
+        self.force_snapshot(new).await.context("from old to new")?;
+
+        self.make_leader(new).await?;
+        self.force_snapshot(old[0])
+            .await
+            .context("from new to old")?;
+        self.restart_leader().await?;
+
+        for nth in old {
+            self.stop(nth).await?;
+            self.servers[nth].binary = harness::binary()?;
+            self.servers[nth].start().await?;
+        }
+        Ok(())
+    }
+
+    /// Stops a follower until the leader has purged the entries that it needs.
+    async fn force_snapshot(&mut self, nth: usize) -> Result<()> {
+        let installed = |machine: &Machine| -> Result<usize> {
+            let log = std::fs::read_to_string(machine.dir.with_extension("log"))?;
+            Ok(log.matches("snapshot installed").count())
+        };
+        let before = installed(&self.servers[nth])?;
+        for _ in 0..ATTEMPTS {
+            self.stop(nth).await?;
+            // waits: for a few checkpoints. If they have purged too little, the loop repeats it.
+            tokio::time::sleep(Duration::from_secs(12)).await;
+            self.servers[nth].start().await?;
+            if installed(&self.servers[nth])? > before {
+                return Ok(());
+            }
+        }
+        bail!("{} has got no snapshot", self.servers[nth].name())
+    }
+
+    async fn make_leader(&mut self, nth: usize) -> Result<()> {
+        for _ in 0..ATTEMPTS {
+            if self.restart_leader().await? == nth {
+                return Ok(());
+            }
+        }
+        bail!("{} has not become the leader", self.servers[nth].name())
+    }
+
+    /// Restarts the leader, which hands over. Returns its successor.
+    async fn restart_leader(&mut self) -> Result<usize> {
+        let leader = self.servers.until_led().await?;
+        let begun = Stopwatch::start();
+        self.stop(leader).await?;
+        let has_changed = || async {
+            let next = self.servers.until_led().await?;
+            ensure!(next != leader, "the stopped server counts as the leader");
+            Ok(next)
+        };
+        let next = harness::eventually("another server leads", has_changed).await?;
+
+        let new = harness::binary()?;
+        let age = |nth: usize| {
+            if self.servers[nth].binary == new {
+                "new"
+            } else {
+                "old"
+            }
+        };
+        let what = format!("stop and hand-over, {} to {}", age(leader), age(next));
+        number(&what, format!("{:.0?}", begun.elapsed()));
+        self.servers[leader].start().await?;
+        Ok(next)
+    }
+
+    /// Takes a server out of the load balancer, and stops it.
+    async fn stop(&mut self, nth: usize) -> Result<()> {
+        let mut others = self.servers.s3_clients();
+        others.remove(nth);
+        self.gateways.replace(others);
+        self.servers[nth].stop().await
+    }
+}

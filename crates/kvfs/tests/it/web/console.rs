@@ -1,0 +1,97 @@
+//! Starts a scenario of the console. The scenarios are in `scripts/console`.
+//!
+//! Each runs in a network of its own, so its servers can have addresses that are not loopback. Its
+//! processes end with it.
+
+use std::path::Path;
+use std::process::Command;
+
+use anyhow::{Context, Result, ensure};
+use harness::{Scale, binary, scenario};
+use needs::Need;
+
+/// The requirements of all scenarios.
+const NEEDS: &[Need] = &[
+    Need::Program("node"),
+    Need::Program("chromium"),
+    Need::Namespaces,
+    Need::Axe,
+];
+
+#[test]
+fn daily_tasks_work_with_the_keyboard() {
+    scenario::run(NEEDS, async { run("tasks", Scale::Test) });
+}
+
+#[test]
+#[ignore = "soak test"]
+fn daily_tasks_work_with_the_keyboard_soak() {
+    scenario::run(NEEDS, async { run("tasks", Scale::Soak) });
+}
+
+#[test]
+#[ignore = "soak test"]
+fn daily_tasks_work_on_three_servers_soak() {
+    scenario::run(NEEDS, async { run("tasks-three", Scale::Soak) });
+}
+
+#[test]
+fn uploads_sessions_and_restores_work() {
+    scenario::run(NEEDS, async { run("files", Scale::Test) });
+}
+
+#[test]
+#[ignore = "soak test"]
+fn uploads_sessions_and_restores_work_soak() {
+    scenario::run(NEEDS, async { run("files", Scale::Soak) });
+}
+
+#[test]
+fn servers_and_bucket_settings_are_managed() {
+    scenario::run(NEEDS, async { run("servers", Scale::Test) });
+}
+
+#[test]
+#[ignore = "soak test"]
+fn servers_and_bucket_settings_are_managed_soak() {
+    scenario::run(NEEDS, async { run("servers", Scale::Soak) });
+}
+
+#[test]
+fn pages_are_accessible() {
+    scenario::run(NEEDS, async { run("console", Scale::Test) });
+}
+
+#[test]
+#[ignore = "soak test"]
+fn pages_are_accessible_soak() {
+    scenario::run(NEEDS, async { run("console", Scale::Soak) });
+}
+
+#[test]
+#[ignore = "soak test"]
+fn console_agrees_with_the_status_command_soak() {
+    scenario::run(NEEDS, async { run("verdicts", Scale::Soak) });
+}
+
+#[test]
+#[ignore = "soak test"]
+fn large_buckets_and_multipart_uploads_work_soak() {
+    scenario::run(NEEDS, async { run("large", Scale::Soak) });
+}
+
+/// Runs a scenario of `console/main.mjs`.
+fn run(scenario: &str, scale: Scale) -> Result<()> {
+    let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/scripts/console/main.mjs");
+    let status = Command::new("unshare")
+        .args(["--map-root-user", "--net", "--pid", "--fork"])
+        .args(["--kill-child", "--mount-proc", "node"])
+        .arg(script)
+        .args([scenario, if scale.is_small() { "short" } else { "long" }])
+        .env("KVFS", binary()?)
+        .env("AXE", needs::axe().context("axe-core is not installed")?)
+        .status()
+        .context("starting unshare")?;
+    ensure!(status.success(), "{scenario} has failed: {status}");
+    Ok(())
+}

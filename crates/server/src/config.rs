@@ -265,6 +265,7 @@ impl Default for GatewayConfig {
                 is_tls: false,
                 ignores_acl_headers: false,
                 allows_acl_grants: true,
+                min_part_bytes: s3::front::MIN_PART_BYTES,
                 cors: Vec::new(),
             },
             day: Duration::from_secs(24 * 3600),

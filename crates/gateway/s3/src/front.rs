@@ -24,8 +24,6 @@ mod refusal;
 pub mod requests;
 mod signer;
 mod source_marks;
-#[cfg(test)]
-mod tests;
 mod traced;
 
 use std::sync::Arc;
@@ -61,6 +59,9 @@ use refusal::{drain, refusal};
 use signer::{RequestCredentials, with_new_keys};
 pub use traced::{author, name_in_logs};
 
+/// The minimum size that S3 requires of each part of a multipart upload, except for the last.
+pub const MIN_PART_BYTES: u64 = 5 << 20;
+
 /// The settings of an S3 listener.
 #[derive(Clone, Debug)]
 pub struct Settings {
@@ -76,6 +77,8 @@ pub struct Settings {
     pub ignores_acl_headers: bool,
     /// Whether `PutBucketAcl` and `PutObjectAcl` can give rights to others than the owners.
     pub allows_acl_grants: bool,
+    /// The minimum size of a part. Only simulations use less than [`MIN_PART_BYTES`].
+    pub min_part_bytes: u64,
 }
 
 impl Settings {

@@ -61,6 +61,7 @@ pub fn gateway(reader: &mut RoleReader, is_tls: bool) -> GatewayConfig {
             cors: cors.into_iter().collect(),
             ignores_acl_headers: reader.switch("IGNORE_ACL_HEADERS"),
             allows_acl_grants: reader.switch("ACL_GRANTS"),
+            min_part_bytes: s3::front::MIN_PART_BYTES,
         },
         day,
         audit_log: audit_log.map(PathBuf::from),

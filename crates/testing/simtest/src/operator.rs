@@ -8,7 +8,7 @@
 //! - a printed command is refused, or the advice does not lead to the best possible state
 //!
 //! Limits: disks are emptied, unmounted and rolled back only while their server is off.
-//! `server_story` has lost messages and failed syncs.
+//! `server_scenario` has lost messages and failed syncs.
 
 mod advice;
 mod gray;

@@ -6,20 +6,20 @@ use std::panic::{AssertUnwindSafe, PanicHookInfo, catch_unwind, set_hook, take_h
 use std::sync::Once;
 
 thread_local! {
-    static STORY: RefCell<Story> = const { RefCell::new(Story::None) };
+    static SCENARIO: RefCell<Scenario> = const { RefCell::new(Scenario::None) };
 }
 
 /// State of the simulation on this thread, with its first panic.
 #[derive(Default)]
-enum Story {
+enum Scenario {
     #[default]
     None,
     Running,
     Panicked(String),
 }
 
-/// Runs `story` and returns its result, or the first panic on this thread.
-pub(crate) fn caught<T>(story: impl FnOnce() -> T) -> Result<T, String> {
+/// Runs `scenario` and returns its result, or the first panic on this thread.
+pub(crate) fn caught<T>(scenario: impl FnOnce() -> T) -> Result<T, String> {
     static HOOK: Once = Once::new();
     HOOK.call_once(|| {
         let others = take_hook();
@@ -30,10 +30,10 @@ pub(crate) fn caught<T>(story: impl FnOnce() -> T) -> Result<T, String> {
         }));
     });
 
-    STORY.set(Story::Running);
-    let ended = catch_unwind(AssertUnwindSafe(story));
-    match (STORY.take(), ended) {
-        (Story::Panicked(panic), _) => Err(panic),
+    SCENARIO.set(Scenario::Running);
+    let ended = catch_unwind(AssertUnwindSafe(scenario));
+    match (SCENARIO.take(), ended) {
+        (Scenario::Panicked(panic), _) => Err(panic),
         (_, Ok(value)) => Ok(value),
         (_, Err(_)) => Err("it panicked without a message".into()),
     }
@@ -41,12 +41,12 @@ pub(crate) fn caught<T>(story: impl FnOnce() -> T) -> Result<T, String> {
 
 /// Stores the panic if a simulation runs on this thread. Returns whether one runs.
 fn note(info: &PanicHookInfo<'_>) -> bool {
-    STORY.with_borrow_mut(|story| match story {
-        Story::None => false,
-        Story::Running => {
-            *story = Story::Panicked(info.to_string());
+    SCENARIO.with_borrow_mut(|scenario| match scenario {
+        Scenario::None => false,
+        Scenario::Running => {
+            *scenario = Scenario::Panicked(info.to_string());
             true
         }
-        Story::Panicked(_) => true,
+        Scenario::Panicked(_) => true,
     })
 }

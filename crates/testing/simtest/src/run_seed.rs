@@ -6,8 +6,8 @@ use sim::injected_bug::InjectedBug;
 use crate::notes::{Counts, Notes};
 use crate::operator::{self, SwitchedOff, Task};
 use crate::panics;
-use crate::server_story::ServerStory;
-use crate::story::Story;
+use crate::scenario::Scenario;
+use crate::server_scenario::ServerScenario;
 
 /// An error that a simulation found.
 #[derive(Clone, Debug, thiserror::Error)]
@@ -43,7 +43,7 @@ pub fn run_seed(
     // Repair hides the effects of injected bugs.
     let repairs = plant.is_none();
     report(seed, async |notes| {
-        Story::new(seed, repairs, notes)
+        Scenario::new(seed, repairs, notes)
             .run(operations, plant)
             .await
     })
@@ -57,7 +57,7 @@ pub fn run_servers(
     plant: Option<InjectedBug>,
 ) -> Result<RunSummary, Box<Finding>> {
     report(seed, async |notes| {
-        ServerStory::new(seed, servers, notes)
+        ServerScenario::new(seed, servers, notes)
             .run(faults, plant)
             .await
     })
@@ -87,10 +87,10 @@ pub fn run_task(
 
 fn report(
     seed: u64,
-    story: impl AsyncFnOnce(&mut Notes) -> Result<(), String>,
+    scenario: impl AsyncFnOnce(&mut Notes) -> Result<(), String>,
 ) -> Result<RunSummary, Box<Finding>> {
     let mut notes = Notes::default();
-    let ended = panics::caught(|| on_one_thread(story(&mut notes)));
+    let ended = panics::caught(|| on_one_thread(scenario(&mut notes)));
 
     let what = match ended {
         Ok(Ok(())) => {

@@ -1,7 +1,7 @@
 //! `cargo xtask fuzz`: runs fuzz targets with libFuzzer, which keeps and mutates each input that
 //! reaches new code.
 //!
-//! A target is a unit test that calls bolero, through `fuzz_target!`. Two `--cfg` flags replace
+//! A target is a test that calls bolero, through `fuzz_target!`. Two `--cfg` flags replace
 //! bolero's random inputs with libFuzzer, and [`WRAPPER`] adds the coverage counters. That needs
 //! stable Rust, a C++ compiler and `timeout`. There is no sanitizer, because the workspace has no
 //! unsafe code.
@@ -40,12 +40,19 @@ pub fn run(root: &Path, words: &[&str]) -> Result<bool> {
         .iter()
         .filter(|it| it.is_default())
         .chain(selected.iter().copied());
-    let binaries = build(root, &directory, &needed.map(|it| &*it.package).collect())?;
+    // Each kind is built separately, because an instrumented binary without bolero does not link.
+    let mut binaries = BTreeMap::new();
+    let kinds: BTreeSet<_> = selected.iter().map(|target| target.kind).collect();
+    for kind in kinds {
+        let of_kind = needed.clone().filter(|target| target.kind == kind);
+        let packages = of_kind.map(|target| &*target.package).collect();
+        binaries.insert(kind, build(root, &directory, kind, &packages)?);
+    }
 
     let mut steps = Steps::default();
     for target in selected {
         steps.step(&target.name, || {
-            let binary = binaries
+            let binary = binaries[target.kind]
                 .get(&target.package)
                 .context("cargo built no test binary")?;
             let work = directory
@@ -65,7 +72,7 @@ const BEFORE_AUTHENTICATION: [&str; 13] = [
     // edge
     "only_the_correct_signature_is_accepted",
     "paths_name_at_most_one_resource",
-    // s3
+    // s3, and its tests in simtest
     "form_policies_allow_only_what_was_signed",
     "forms_decode_in_the_same_way_in_any_pieces",
     "no_changed_token_is_accepted",
@@ -99,6 +106,8 @@ struct Options<'a> {
 #[derive(Debug, PartialEq, Eq)]
 struct FuzzTarget {
     package: String,
+    /// The option of cargo that selects its test binary.
+    kind: &'static str,
     /// The name of the function.
     name: String,
     /// The name with its modules, as the test runner has it.
@@ -145,9 +154,14 @@ fn find_targets(root: &Path) -> Result<Vec<FuzzTarget>> {
     Ok(found.flatten().collect())
 }
 
-/// Returns `None` unless the file is a module of a library.
+/// Returns `None` unless the file is a module of a library or of its integration tests.
 fn targets_in(path: &str, text: &str) -> Option<Vec<FuzzTarget>> {
-    let (package, file) = path.strip_prefix("crates/")?.split_once("/src/")?;
+    let (kind, folder) = if path.contains("/src/") {
+        ("--lib", "/src/")
+    } else {
+        ("--test=it", "/tests/it/")
+    };
+    let (package, file) = path.strip_prefix("crates/")?.split_once(folder)?;
     let mut module = file.strip_suffix(".rs")?.replace('/', "::");
     let saved = Path::new(path).with_file_name("__fuzz__");
 
@@ -162,6 +176,7 @@ fn targets_in(path: &str, text: &str) -> Option<Vec<FuzzTarget>> {
             let test = format!("{module}::{name}");
             targets.push(FuzzTarget {
                 package: package.rsplit('/').next()?.into(),
+                kind,
                 name: name.into(),
                 saved: saved.join(test.replace("::", "__")),
                 test,
@@ -192,13 +207,14 @@ fn select<'t>(all: &'t [FuzzTarget], names: &[&str]) -> Result<Vec<&'t FuzzTarge
     Ok(selected)
 }
 
-/// Builds the unit tests of the packages, and returns the binary of each.
+/// Builds one kind of tests of the packages, and returns the binary of each.
 fn build(
     root: &Path,
     directory: &Path,
+    kind: &str,
     packages: &BTreeSet<&str>,
 ) -> Result<BTreeMap<String, PathBuf>> {
-    let mut build = cargo(root, &["test", "--lib", "--no-run", "--locked"]);
+    let mut build = cargo(root, &["test", kind, "--no-run", "--locked"]);
     build
         .args(packages.iter().map(|it| format!("--package={it}")))
         .arg("--message-format=json-render-diagnostics")
@@ -215,7 +231,7 @@ fn build(
 
     let binary = |line: &str| {
         let message: Value = serde_json::from_str(line).ok()?;
-        let package = message["target"]["name"].as_str()?;
+        let package = message["manifest_path"].as_str()?.rsplit('/').nth(1)?;
         Some((package.into(), message["executable"].as_str()?.into()))
     };
     Ok(String::from_utf8(output.stdout)?

@@ -118,11 +118,7 @@ impl Cluster {
     }
 
     /// Applies the rules of each bucket. An error in one does not affect the others.
-    pub(crate) async fn apply_rules_once(
-        &self,
-        day: Duration,
-        audit: &Option<Audit>,
-    ) -> Result<()> {
+    pub async fn apply_rules_once(&self, day: Duration, audit: &Option<Audit>) -> Result<()> {
         let mut page = self.buckets_after(None).await?;
         while !page.is_empty() {
             for found in page

@@ -127,7 +127,7 @@ impl Cluster {
     }
 
     /// Requires a level, or returns `false` while older coordinators or gateways run.
-    pub(crate) async fn try_require_level(&self, level: u32) -> Result<bool> {
+    pub async fn try_require_level(&self, level: u32) -> Result<bool> {
         if self.query(Query::cluster()).await?.level < level {
             return Ok(false);
         }

@@ -222,7 +222,8 @@ impl Directory {
         [paths, own].concat()
     }
 
-    pub(crate) fn has_row(&self, path: &str) -> bool {
+    /// Returns whether a row with this path exists.
+    pub fn has_row(&self, path: &str) -> bool {
         self.rows.contains_key(path)
     }
 

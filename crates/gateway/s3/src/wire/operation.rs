@@ -313,8 +313,7 @@ pub fn identify(
 }
 
 /// Returns each operation with the method and the target of a request for it.
-#[cfg(test)]
-pub(crate) fn examples(bucket: &str, key: &str) -> Vec<(Operation, Method, String)> {
+pub fn examples(bucket: &str, key: &str) -> Vec<(Operation, Method, String)> {
     let example = |(method, on, selecting, operation, _): &Route| {
         let target = match on {
             On::Service => "/".into(),

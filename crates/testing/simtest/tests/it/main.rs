@@ -1,11 +1,41 @@
-//! The cluster in one process: what it must survive, and whether these tests would notice if it did
-//! not.
+//! Tests in the simulator: random runs, and scenarios that depend on timeouts, leases, elections or
+//! the order of messages. Injected bugs show that these tests can fail.
+//!
+//! All times are simulated, so the results do not depend on the speed of the machine.
 
+mod admin_api;
+mod connections;
+mod deletes;
 mod durability;
+mod elections;
+mod fallback;
+mod front;
+mod hanging_nodes;
 mod healing;
+mod idle_disks;
+mod keys;
+mod lab;
+mod late_messages;
 mod leaders;
+mod lost_coordinators;
+mod moves;
+mod old_keys;
 mod one_thread;
+mod operations;
+mod operator;
+mod overheads;
+mod overwrites;
 mod planted;
+mod races;
+mod random_runs;
+mod random_servers;
+mod rollbacks;
+mod s3;
 mod servers;
 mod several;
-mod stories;
+mod signed_bodies;
+mod slow_clients;
+mod slow_elections;
+mod slow_syncs;
+mod stalled_clients;
+mod support;

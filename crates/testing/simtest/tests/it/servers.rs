@@ -1,40 +1,350 @@
-//! `kvfs server` with S3 clients, under random faults.
+//! The starts, stops and recoveries of `kvfs server`.
 
-use sim::injected_bug::InjectedBug;
-use simio::entropy::first_seed;
-use simtest::run_seed::{RunSummary, run_servers};
+use std::ops::Range;
 
-fn run(servers: usize, faults: u64) -> RunSummary {
-    let seed = first_seed() + servers as u64;
-    let summary = run_servers(seed, servers, faults, None).unwrap_or_else(|it| panic!("{it}"));
-    println!("{summary:?}");
-    assert!(summary.counts.acknowledged > 3 * faults, "{summary:?}");
-    summary
+use api::Disk;
+use api::endpoints::RECOVER;
+use api::endpoints::requests::Nothing;
+use api::recovery::{RecoveryOptions, RecoveryPlan, RecoveryRequest, RecoverySource};
+use bootstrap::Secret;
+use http::Method;
+use server::config::ClusterConfig;
+use server::{Exit, Peers};
+use sim::cluster::{Cluster, on_one_thread};
+use sim::configs::SERVER_DIR;
+use sim::options::Options;
+use sim::process_id::ProcessId::Server;
+use simtest::server_client::ServerClient;
+
+use crate::support::{MS, SECOND, content, pass, until};
+
+#[test]
+fn servers_become_ready_after_a_power_failure_without_the_first_one() {
+    on_one_thread(async {
+        let (cluster, clients) = start(5).await;
+        assert_eq!(voters(&cluster), 3);
+
+        cluster.power_cut();
+        cluster.boot_all(&[1, 2, 3, 4].map(Server)).await.unwrap();
+        for client in &clients[1..] {
+            client.until_serving().await.unwrap();
+        }
+        check(&clients[4], 0..5).await;
+    })
 }
 
 #[test]
-fn one_server_keeps_what_it_has_acknowledged() {
-    run(1, 12);
+fn cut_off_server_returns_no_old_object() {
+    on_one_thread(async {
+        let (cluster, clients) = start(3).await;
+        // One of them is the leader.
+        for cut in 0..3 {
+            let other = (cut + 1) % 3;
+            check(&clients[cut], 3..5).await;
+            for nth in [other, (cut + 2) % 3] {
+                cluster.network().set_cut(Server(cut), Server(nth), true);
+            }
+
+            let key = cut.to_string();
+            until("the others take a put", async || {
+                clients[other]
+                    .send(Method::PUT, key.as_bytes(), "new".into())
+                    .await
+                    .is_ok()
+            })
+            .await;
+            let read = clients[cut]
+                .send(Method::GET, key.as_bytes(), "".into())
+                .await;
+            assert!(read.is_err(), "{read:?}");
+
+            cluster.network().mend();
+            until_serving(&clients).await;
+        }
+    })
 }
 
 #[test]
-fn three_servers_keep_what_they_have_acknowledged() {
-    run(3, 8);
+fn empty_first_server_gives_way_to_its_cluster() {
+    on_one_thread(async {
+        let (cluster, clients) = start(3).await;
+        cluster.power_cut();
+        cluster.power().disk(Server(0)).wipe();
+        configure(&cluster, 0, |it| it.join.clear());
+        cluster.boot(Server(0)).await.unwrap();
+
+        cluster.restart().await.unwrap();
+        check(&clients[1], 0..5).await;
+        until("the second store ends", async || {
+            cluster.exit(Server(0)).is_some()
+        })
+        .await;
+        refused(&cluster, 0, "would be a second store").await;
+    })
 }
 
 #[test]
-fn five_servers_keep_what_they_have_acknowledged() {
-    run(5, 4);
+fn second_machine_with_a_name_waits_and_writes_nothing() {
+    on_one_thread(async {
+        let cluster = Cluster::new(Options::servers(1, 2));
+        for nth in 0..2 {
+            configure(&cluster, nth, |it| {
+                it.join.truncate(1);
+                it.name = Some("a".into());
+            });
+        }
+        cluster.boot(Server(0)).await.unwrap();
+
+        cluster.spawn(Server(1)).unwrap();
+        let client = ServerClient::new(&cluster, 1);
+        until_unready(&client, "KVFS_NAME").await;
+        assert_eq!(cluster.stop(Server(1)).await, Some(Ok(Exit::Stopped)));
+        assert!(cluster.power().disk(Server(1)).files().is_empty());
+
+        configure(&cluster, 1, |it| it.name = Some("b".into()));
+        cluster.boot(Server(1)).await.unwrap();
+        put(&client, 0..1).await;
+    })
 }
 
 #[test]
-#[cfg(tokio_unstable)]
-fn equal_seeds_give_equal_traces() {
-    assert_eq!(run(3, 3), run(3, 3));
+fn start_with_another_secret_changes_nothing() {
+    on_one_thread(async {
+        let (cluster, _) = start(1).await;
+        cluster.power_cut();
+        cluster.configure(Server(0), |it| {
+            it.secrets.cluster = Secret::new(&"ab".repeat(32)).ok()
+        });
+        refused(&cluster, 0, "is not the secret of this store").await;
+    })
 }
 
 #[test]
-fn finds_a_server_that_does_not_sync() {
-    let finding = run_servers(1, 1, 12, Some(InjectedBug::NodesForgetSyncs)).unwrap_err();
-    println!("{finding}");
+fn disks_alone_bring_back_a_store_that_was_stopped() {
+    on_one_thread(async {
+        let (cluster, clients) = start(3).await;
+        put(&clients[1], 5..8).await;
+        cluster.shut_down().await.unwrap();
+        for who in cluster.power().all() {
+            cluster
+                .power()
+                .disk(who)
+                .remove_all(SERVER_DIR.as_ref())
+                .unwrap();
+            cluster.spawn(who).unwrap();
+        }
+
+        let plan = recover(&clients[2], &[]).await;
+        assert_eq!((plan.source, plan.objects), (RecoverySource::Backup, 8));
+        until_serving(&clients).await;
+        check(&clients[0], 0..8).await;
+    })
+}
+
+#[test]
+fn survivor_of_a_lost_majority_has_all_objects() {
+    on_one_thread(async {
+        let (cluster, clients) = start(3).await;
+        for who in [Server(0), Server(1)] {
+            cluster.kill(who);
+            cluster.power().disk(who).wipe();
+            cluster.spawn(who).unwrap();
+        }
+
+        // Their disks might only be unmounted.
+        let refused = recover(&clients[0], &[]).await;
+        assert!(
+            refused
+                .obstacles
+                .concat()
+                .contains("--lost server1,server2"),
+            "{refused:?}"
+        );
+
+        let plan = recover(&clients[0], &["server1", "server2"]).await;
+        assert_eq!(plan.source, RecoverySource::Survivor);
+        pass(SECOND).await;
+        until("reads work", async || {
+            clients[2].probe("/minio/health/cluster/read").await.is_ok()
+        })
+        .await;
+        check(&clients[2], 0..5).await;
+    })
+}
+
+#[test]
+fn leader_hands_over_when_it_stops() {
+    on_one_thread(async {
+        let (cluster, _) = start(3).await;
+        let old = leader(&cluster).unwrap();
+        assert_eq!(cluster.stop(Server(old)).await, Some(Ok(Exit::Stopped)));
+        // An election would take 300 ms.
+        pass(100 * MS).await;
+        assert!(leader(&cluster).is_some());
+    })
+}
+
+#[test]
+fn metrics_show_a_start_that_waits() {
+    on_one_thread(async {
+        let cluster = Cluster::new(Options::servers(1, 2));
+        let client = ServerClient::new(&cluster, 0);
+        cluster.spawn(Server(0)).unwrap();
+        until_unready(&client, "server2").await;
+        assert!(
+            client
+                .probe("/metrics")
+                .await
+                .unwrap()
+                .contains("\nkvfs_ready 0\n")
+        );
+
+        cluster.boot(Server(1)).await.unwrap();
+        client.until_serving().await.unwrap();
+        assert!(
+            client
+                .probe("/metrics")
+                .await
+                .unwrap()
+                .contains("\nkvfs_ready 1\n")
+        );
+    })
+}
+
+#[test]
+fn idle_servers_count_no_errors() {
+    on_one_thread(async {
+        let (_cluster, clients) = start(3).await;
+        let errors = async || {
+            let mut all = Vec::new();
+            for client in &clients {
+                let metrics = client.probe("/metrics").await.unwrap();
+                all.extend(
+                    metrics
+                        .lines()
+                        .filter(|it| it.contains("5xx"))
+                        .map(String::from),
+                );
+            }
+            all
+        };
+
+        let before = errors().await;
+        pass(12 * SECOND).await;
+        assert_eq!(errors().await, before);
+    })
+}
+
+/// Starts servers that have the objects 0 to 4, with all their copies.
+async fn start(count: usize) -> (Cluster, Vec<ServerClient>) {
+    let cluster = Cluster::start(Options::servers(1, count)).await.unwrap();
+    let clients: Vec<_> = (0..count)
+        .map(|nth| ServerClient::new(&cluster, nth))
+        .collect();
+    until_serving(&clients).await;
+    put(&clients[0], 0..5).await;
+    pass(2 * SECOND).await;
+    (cluster, clients)
+}
+
+fn configure(cluster: &Cluster, nth: usize, change: impl FnOnce(&mut ClusterConfig)) {
+    cluster.configure(Server(nth), |config| match &mut config.peers {
+        Peers::Gossip(settings) => change(settings),
+        Peers::Fixed(_) => panic!("this is no server"),
+    });
+}
+
+fn group(cluster: &Cluster, nth: usize) -> Option<consensus::Group> {
+    cluster.handle(Server(nth))?.group()
+}
+
+fn leader(cluster: &Cluster) -> Option<usize> {
+    (0..cluster.options().servers)
+        .find(|nth| group(cluster, *nth).is_some_and(|it| it.leads_a_majority()))
+}
+
+fn voters(cluster: &Cluster) -> usize {
+    group(cluster, 0)
+        .unwrap()
+        .members()
+        .iter()
+        .filter(|it| it.voter)
+        .count()
+}
+
+async fn until_serving(clients: &[ServerClient]) {
+    for client in clients {
+        client.until_serving().await.unwrap();
+    }
+}
+
+async fn until_unready(client: &ServerClient, why: &str) {
+    until(why, async || {
+        client
+            .probe("/readyz")
+            .await
+            .is_err_and(|it| it.contains(why))
+    })
+    .await;
+}
+
+/// Starts a server, which must say `why` it refuses, and write nothing.
+async fn refused(cluster: &Cluster, nth: usize, why: &str) {
+    let changes = || cluster.power().disk(Server(nth)).counters().changes;
+    let before = changes();
+    let error = cluster.boot(Server(nth)).await.unwrap_err().to_string();
+    assert!(error.contains(why), "{error}");
+    assert_eq!(changes(), before);
+}
+
+/// Makes a plan, and applies it if it has no obstacles.
+async fn recover(client: &ServerClient, lost: &[&str]) -> RecoveryPlan {
+    until_unready(client, "kvfs cluster recover").await;
+    let call = async |request| {
+        client
+            .admin()
+            .call(&RECOVER, &Nothing {}, &request)
+            .await
+            .unwrap()
+    };
+
+    let mut state = call(RecoveryRequest::Plan(RecoveryOptions {
+        lost: lost.iter().map(|it| it.to_string()).collect(),
+        ..RecoveryOptions::default()
+    }))
+    .await;
+    while state.plan.is_none() {
+        assert_eq!(state.failure, None);
+        pass(250 * MS).await;
+        state = call(RecoveryRequest::Show(state.job)).await;
+    }
+
+    let plan = state.plan.unwrap();
+    if plan.obstacles.is_empty() {
+        call(RecoveryRequest::Apply(state.job)).await;
+    }
+    plan
+}
+
+async fn put(client: &ServerClient, numbers: Range<u64>) {
+    for nth in numbers {
+        client
+            .send(
+                Method::PUT,
+                nth.to_string().as_bytes(),
+                content(nth, 2000).into(),
+            )
+            .await
+            .unwrap();
+    }
+}
+
+async fn check(client: &ServerClient, numbers: Range<u64>) {
+    for nth in numbers {
+        let found = client
+            .send(Method::GET, nth.to_string().as_bytes(), "".into())
+            .await
+            .unwrap();
+        assert!(found == content(nth, 2000), "object {nth} has other bytes");
+    }
 }

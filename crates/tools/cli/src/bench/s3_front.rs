@@ -73,6 +73,7 @@ fn measure(effort: Effort) -> Result<Vec<S3FrontResult>> {
             is_tls: false,
             ignores_acl_headers: false,
             allows_acl_grants: true,
+            min_part_bytes: s3::front::MIN_PART_BYTES,
         }),
         clock: clock.clone(),
         audit: None,

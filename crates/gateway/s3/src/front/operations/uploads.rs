@@ -26,16 +26,6 @@ use crate::wire::xml::{NAMESPACE, XmlWriter};
 /// The longest list of parts, in bytes.
 const MAX_DOCUMENT: usize = 3 << 20;
 
-/// The length of the shortest part, except for the last one.
-const MIN_PART: u64 = 5 << 20;
-
-#[cfg(test)]
-thread_local! {
-    /// Replaces [`MIN_PART`] in a simulation, whose chunks are 4,096 times shorter than real ones.
-    pub(in crate::front) static SHORTEST_PART: std::cell::Cell<u64> =
-        const { std::cell::Cell::new(MIN_PART) };
-}
-
 pub(in crate::front) async fn begin(call: &RequestContext<'_>) -> Result<Response> {
     let bucket = call.bucket("s3:PutObject", Some(Permission::Write)).await?;
     let checksum = wanted_checksum(call)?;
@@ -248,7 +238,7 @@ pub(in crate::front) async fn complete(call: &RequestContext<'_>) -> Result<Resp
             refuse_public(&bucket, Some(&upload.attributes.acl))?;
             encryption::of_upload(call, upload.envelope.as_ref())?;
             let parts = store.parts(&name, &id).await?;
-            let chosen = choose(&named, &parts)?;
+            let chosen = choose(&named, &parts, call.front.settings.min_part_bytes)?;
             let summary = summary(call, &upload, &chosen)?;
             let completion = Completion {
                 name: name.clone(),
@@ -305,7 +295,7 @@ fn completed_document(call: &RequestContext<'_>, name: &ObjectName, stored: &Sto
 }
 
 /// Returns the parts that the client has named, if it means the same ones.
-fn choose<'p>(named: &[NamedPart], parts: &'p [Part]) -> Result<Vec<&'p Part>> {
+fn choose<'p>(named: &[NamedPart], parts: &'p [Part], shortest: u64) -> Result<Vec<&'p Part>> {
     let find = |named: &NamedPart| {
         let at = parts.binary_search_by_key(&named.number, |part| part.number);
         let part = at.ok().map(|at| &parts[at]);
@@ -329,10 +319,6 @@ fn choose<'p>(named: &[NamedPart], parts: &'p [Part]) -> Result<Vec<&'p Part>> {
     });
     let chosen = chosen.collect::<Result<Vec<_>>>()?;
     let but_last = &chosen[..chosen.len().saturating_sub(1)];
-    #[cfg(test)]
-    let shortest = SHORTEST_PART.get();
-    #[cfg(not(test))]
-    let shortest = MIN_PART;
     if let Some(part) = but_last.iter().find(|part| part.size < shortest) {
         return Err(S3Error::from(Code::EntityTooSmall)
             .detail("ProposedSize", part.size)

@@ -1,4 +1,4 @@
-//! Tests of signatures, and a client that signs requests for other tests.
+//! Tests of signatures, and examples that other tests share.
 
 use domain::sigv4::signing_key;
 
@@ -29,7 +29,7 @@ pub(crate) fn authorization(signed_headers: &str, signature: &str) -> String {
 }
 
 /// Signs a request as a client would. `key` is the id of the access key and its secret.
-pub(crate) fn sign(
+fn sign(
     method: &str,
     target: (&str, &str),
     headers: &mut HeaderMap,

@@ -1,3 +1,0 @@
-//! Demos in the lab: their answers, their recordings, and the rules that planted bugs break.
-
-mod stories;

@@ -1,0 +1,4 @@
+//! Demos in the lab: their responses, their recordings, and the rules that injected bugs break.
+
+mod demos;
+mod recordings;

@@ -1,0 +1,32 @@
+//! Each demo in the simulator, as it is and with its sabotage. `cargo xtask soak real_demos` runs
+//! the same scripts with real processes.
+
+use lab::Story;
+use lab::story::NOT_HERE;
+
+macro_rules! tests {
+    ($($name:ident)*) => {
+        $(
+            #[test]
+            fn $name() {
+                check(&stringify!($name).replace('_', "-"));
+            }
+        )*
+    };
+}
+
+harness::with_all_demos!(tests);
+
+fn check(name: &str) {
+    let play = |sabotage: &str| {
+        let pairs = [("story", name), ("sabotage", sabotage)].map(|(a, b)| (a.into(), b.into()));
+        Story::parse(&pairs).unwrap().run().report.unwrap()
+    };
+    let report = play("0");
+    assert_eq!(report.passed, !NOT_HERE.contains(&name), "{report:#?}");
+    if report.passed {
+        let report = play("1");
+        assert!(report.failed_line.is_some(), "the sabotage is not noticed");
+        assert_eq!(report.failed_line, report.break_line, "{report:#?}");
+    }
+}

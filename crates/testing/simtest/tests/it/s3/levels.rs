@@ -1,0 +1,94 @@
+//! Requests that store something that older gateways cannot read.
+
+use domain::level::{FURTHER_S3_LEVEL, KEY_POLICY_LEVEL, OPERATOR_LEVEL, WEBSITE_LEVEL};
+use s3::iam::Identities;
+
+use super::*;
+
+/// Checks that `old` leaves older gateways in the cluster, and that `new` keeps them out.
+fn only_the_second_requires_the_level(old: &str, new: &str) {
+    only_the_second_requires(FURTHER_S3_LEVEL, old, new);
+}
+
+fn only_the_second_requires(level: u32, old: &str, new: &str) {
+    on_one_thread(async {
+        let mut run = Run::simulated().await;
+        run.line("alice PUT /docs -> 200").await;
+        run.line("alice POST / | Action=CreateUser&UserName=ann -> 200")
+            .await;
+        let row = format!("iam//level/{level}");
+        for (request, is_required) in [(old, false), (new, true)] {
+            run.line(&format!("alice {request} -> 200")).await;
+            let directory = run.store.fresh_directory().await.unwrap();
+            assert_eq!(directory.has_row(&row), is_required, "{request}");
+        }
+    });
+}
+
+#[test]
+fn further_checksums_keep_older_gateways_out() {
+    for request in ["PUT /docs/a", "POST /docs/a?uploads"] {
+        let with = |name| format!("{request} x-amz-checksum-algorithm:{name}");
+        only_the_second_requires_the_level(&with("SHA256"), &with("SHA512"));
+    }
+    only_the_second_requires_the_level(
+        "PUT /docs/a x-amz-checksum-crc32:NhCmhg== | hello",
+        "PUT /docs/a x-amz-checksum-xxhash3:lVXoVVxi3P0= | hello",
+    );
+}
+
+#[test]
+fn further_rules_keep_older_gateways_out() {
+    let request = |action: &str| {
+        format!(
+            "PUT /docs?lifecycle | <LifecycleConfiguration><Rule><Status>Enabled</Status>{action}\
+             </Rule></LifecycleConfiguration>"
+        )
+    };
+    let keep = |days| {
+        request(&format!(
+            "<NoncurrentVersionExpiration>{days}<NewerNoncurrentVersions>2\
+             </NewerNoncurrentVersions></NoncurrentVersionExpiration>"
+        ))
+    };
+    only_the_second_requires_the_level(&keep("<NoncurrentDays>1</NoncurrentDays>"), &keep(""));
+    let all = |flag| {
+        request(&format!(
+            "<Expiration><Days>1</Days>\
+             <ExpiredObjectAllVersions>{flag}</ExpiredObjectAllVersions></Expiration>"
+        ))
+    };
+    only_the_second_requires_the_level(&all(false), &all(true));
+}
+
+#[test]
+fn policies_of_keys_keep_older_gateways_out() {
+    let create = "POST / | Action=CreateAccessKey&UserName=ann";
+    let policy = r#"{"Statement":{"Effect":"Allow","Action":"s3:*","Resource":"*"}}"#;
+    for more in [&format!("KvfsPolicy={policy}"), "Description=x"] {
+        only_the_second_requires(KEY_POLICY_LEVEL, create, &format!("{create}&{more}"));
+    }
+    let attach = |name| {
+        format!(
+            "POST / | Action=AttachUserPolicy&UserName=ann&PolicyArn=arn:aws:iam::aws:policy/{name}"
+        )
+    };
+    only_the_second_requires(
+        KEY_POLICY_LEVEL,
+        &attach("IAMFullAccess"),
+        &attach("ObjectReadAccess"),
+    );
+}
+
+#[test]
+fn websites_and_expiring_keys_keep_older_gateways_out() {
+    let create = "POST / | Action=CreateAccessKey&UserName=ann";
+    only_the_second_requires(
+        OPERATOR_LEVEL,
+        create,
+        &format!("{create}&KvfsExpires=2200-01-01T00:00:00Z"),
+    );
+    let site = "PUT /docs?website | <WebsiteConfiguration><IndexDocument><Suffix>i</Suffix>\
+                </IndexDocument></WebsiteConfiguration>";
+    only_the_second_requires(WEBSITE_LEVEL, create, site);
+}

@@ -1,0 +1,71 @@
+//! Model-based test: random programs of S3 requests against a simulated cluster, with faults.
+//!
+//! Two accounts and their users work on two bucket names through two gateways.
+//! Each step is drawn from what exists, so
+//! results of earlier steps are inputs of later ones. A request can stop before its last byte while
+//! other steps run, and then continue or hang up. Machines crash, the network is cut, and the wall
+//! clock of all machines, or of one gateway, jumps by 400 days. The operator sets quotas that are
+//! close to what a bucket contains. In half of the programs, buckets have a history. The model then
+//! keeps each past state, replays the feed, and restores to any of these states.
+//!
+//! The history is at one of its limits during most restores, and some restores are undone. The
+//! operator also rewrites buckets, rotates the key, and restores the metadata from a backup.
+//!
+//! After each step, the whole store is read and compared with the model ([`rules`]):
+//!
+//! | The response | The store must be |
+//! |---|---|
+//! | success | as after the request, and the model must allow it at that moment |
+//! | a refusal | unchanged |
+//! | none, or a status of 500 or more | one of the two |
+//!
+//! A request that the model allows must succeed unless it was disturbed. Each new version is read
+//! whole and by a range. A run is far shorter than any retention, so no lock may end in it. At the
+//! end, everything is read and deleted, and the space must return.
+//!
+//! A seed determines the whole run. `S3_MODEL_SEEDS=17..18` repeats one, and prints its steps if it
+//! fails.
+
+mod draw;
+mod members;
+mod requests;
+mod rules;
+mod run;
+mod state;
+
+use std::ops::Range;
+
+/// The seeds of each of the tests below. The nightly run has more.
+const SEEDS: u64 = 3;
+
+/// Runs each second seed, so that two tests can share the cores.
+fn run_half(half: u64) {
+    let parse = |text: String| {
+        let (from, to) = text.split_once("..").expect("S3_MODEL_SEEDS=FROM..TO");
+        from.parse().unwrap()..to.parse().unwrap()
+    };
+    let seeds: Range<u64> = std::env::var("S3_MODEL_SEEDS").map_or(0..2 * SEEDS, parse);
+
+    let mut failures = Vec::new();
+    for seed in seeds.filter(|seed| seed % 2 == half) {
+        if let Err(violation) = sim::cluster::on_one_thread(run::program(seed)) {
+            println!("seed {seed}:\n{}\n", violation.steps.join("\n"));
+            failures.push(format!(
+                "S3_MODEL_SEEDS={seed}..{}: {}",
+                seed + 1,
+                violation.what
+            ));
+        }
+    }
+    assert!(failures.is_empty(), "{}", failures.join("\n"));
+}
+
+#[test]
+fn even_seeds_agree_with_the_model() {
+    run_half(0);
+}
+
+#[test]
+fn odd_seeds_agree_with_the_model() {
+    run_half(1);
+}

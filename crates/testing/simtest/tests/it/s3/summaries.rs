@@ -1,0 +1,189 @@
+//! Compares the summary of a bucket with real requests, for generated policies and ACLs.
+
+use std::collections::BTreeSet;
+
+use api::Entropy;
+use api::summary::{HolderKind, ObjectRights, Reach};
+use s3::access::Caller;
+use s3::front::AdminCaller;
+use s3::iam::Identities;
+use s3::insight::summary::Subject;
+use serde_json::Value;
+use testkit::entropy::SeededEntropy;
+
+use super::identities::{ADD_ANN, lines};
+use super::*;
+
+pub(super) const KEYS: [&str; 5] = ["a", "x/a", "x/y/b.txt", "ann/a", "z.txt"];
+
+/// Draws settings for the bucket `docs` of alice.
+pub(super) struct Draw(pub SeededEntropy);
+
+impl Draw {
+    pub fn pick<T: Clone>(&self, all: &[T]) -> T {
+        all[self.0.u64() as usize % all.len()].clone()
+    }
+
+    /// Gives the bucket and ann new rights.
+    pub async fn rights(&self, run: &mut Run) {
+        let flag = || self.pick(&[false, false, false, true]);
+        let acl = self.pick(&["private", "private", "public-read", "public-read-write"]);
+        let (ignores, restricts) = (flag(), flag());
+        let script = format!(
+            "alice PUT /docs?acl x-amz-acl:{acl} -> 200
+            alice PUT /docs?publicAccessBlock | <PublicAccessBlockConfiguration>\
+            <IgnorePublicAcls>{ignores}</IgnorePublicAcls>\
+            <RestrictPublicBuckets>{restricts}</RestrictPublicBuckets>\
+            </PublicAccessBlockConfiguration> -> 200"
+        );
+        lines(run, &script).await;
+        // The store refuses some combinations of actions and conditions.
+        while status(run, "alice PUT /docs?policy", &self.policy(true)).await != 204 {}
+        let put = "Action=PutUserPolicy&UserName=ann&PolicyName=p&PolicyDocument";
+        while status(
+            run,
+            "alice POST /",
+            &format!("{put}={}", self.policy(false)),
+        )
+        .await
+            != 200
+        {}
+    }
+
+    fn policy(&self, has_principal: bool) -> String {
+        let all: Vec<_> = (0..self.pick(&[1, 2, 4]))
+            .map(|_| self.statement(has_principal))
+            .collect();
+        json!({ "Version": "2012-10-17", "Statement": all }).to_string()
+    }
+
+    fn statement(&self, has_principal: bool) -> Value {
+        let action = || {
+            self.pick(&[
+                "s3:GetObject",
+                "s3:ListBucket",
+                "s3:PutObject",
+                "s3:*Object",
+            ])
+        };
+        let places = [
+            "",
+            "*",
+            "/*",
+            "/x/*",
+            "/x/y/*",
+            "/a",
+            "/*.txt",
+            "/?/*",
+            "/${aws:username}/*",
+        ];
+        let resource = || format!("arn:aws:s3:::docs{}", self.pick(&places));
+        let mut statement = json!({
+            "Effect": self.pick(&["Allow", "Allow", "Allow", "Deny"]),
+            "Action": [action(), action()],
+        });
+        statement[self.pick(&["Resource", "Resource", "NotResource"])] =
+            json!([resource(), resource()]);
+        if has_principal {
+            let who = self.pick(&["*", "*", "bob", "alice", "arn:aws:iam::alice:user/ann"]);
+            statement["Principal"] = json!({ "AWS": who });
+        }
+        if self.pick(&[false, false, true]) {
+            statement["Condition"] = self.pick(&[
+                json!({ "StringLike": { "s3:prefix": "x/*" } }),
+                json!({ "StringEquals": { "aws:Referer": "good" } }),
+                json!({ "StringNotEquals": { "aws:username": "ann" } }),
+            ]);
+        }
+        statement
+    }
+}
+
+pub(super) async fn status(run: &Run, head: &str, body: &str) -> u16 {
+    let response = run
+        .router
+        .clone()
+        .oneshot(run.request(head, body.to_string()));
+    response.await.unwrap().status().as_u16()
+}
+
+/// Returns the requests for a key with the right that each needs. None changes the stored objects.
+fn requests(key: &str, rights: ObjectRights) -> [(String, Reach); 4] {
+    [
+        (format!("GET /docs?prefix={key}"), rights.list),
+        (format!("GET /docs/{key}"), rights.read),
+        (format!("PUT /docs/{key} if-none-match:*"), rights.write),
+        (format!("DELETE /docs/{key}-gone"), rights.delete),
+    ]
+}
+
+#[test]
+fn the_summary_agrees_with_real_requests() {
+    on_one_thread(async {
+        let mut run = Run::simulated().await;
+        lines(&mut run, ADD_ANN).await;
+        run.line("alice PUT /docs -> 200").await;
+        for key in KEYS {
+            run.line(&format!("alice PUT /docs/{key} -> 200")).await;
+        }
+        let operator = AdminCaller::with_token(&run.front, &Request::new(()).into_parts().0);
+        let draw = Draw(SeededEntropy::new(1));
+        let mut outcomes = BTreeSet::new();
+        for _ in 0..40 {
+            draw.rights(&mut run).await;
+            let bucket = run
+                .store
+                .bucket(&domain::BucketName::parse("docs").unwrap())
+                .await
+                .unwrap();
+            let subject = Subject::new("docs", &bucket);
+            let summary = subject
+                .summary(&*run.store, &operator, "", false)
+                .await
+                .unwrap();
+            let listed = summary.access.unwrap();
+            let callers = [
+                ("-", Caller::Anonymous),
+                ("alice", Caller::Account("alice".into())),
+                ("bob", Caller::Account("bob".into())),
+                ("ann", run.store.directory().user("alice", "ann").unwrap()),
+            ];
+            for ((user, caller), key) in callers.iter().flat_map(|it| KEYS.map(|key| (it, key))) {
+                let own = subject.holder(caller);
+                let folder = own.folders.iter().rfind(|it| key.starts_with(&it.prefix));
+                let rights = folder.map_or(own.rights, |it| it.rights);
+                for (nth, (request, reach)) in requests(key, rights).into_iter().enumerate() {
+                    let head = format!("{user} {request} referer:{}", draw.pick(&["good", "bad"]));
+                    let is_allowed = status(&run, &head, "").await != 403;
+                    let case = format!(
+                        "{head}\n{own:?}\n{:?}",
+                        bucket.policy.as_ref().map(|it| it.text())
+                    );
+                    assert_ne!(
+                        reach,
+                        if is_allowed { Reach::None } else { Reach::All },
+                        "{case}"
+                    );
+                    outcomes.insert((nth, reach, is_allowed));
+
+                    let mut lines = listed.iter().filter(|it| {
+                        it.name == *user
+                            || it.kind == HolderKind::Public
+                            || it.name == "*" && *user == "bob"
+                    });
+                    assert!(
+                        !is_allowed
+                            || lines.any(|it| requests(key, it.rights)[nth].1 > Reach::None),
+                        "{case}"
+                    );
+                    assert!(
+                        !is_allowed || *user != "-" || summary.brief.is_public,
+                        "{case}"
+                    );
+                }
+            }
+        }
+        // A summary that always says "some" must not pass.
+        assert_eq!(outcomes.len(), 4 * 4, "{outcomes:?}");
+    });
+}

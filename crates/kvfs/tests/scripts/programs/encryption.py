@@ -1,5 +1,4 @@
 """Server-side encryption as the manual describes it: every way to write, keys and their roots, recovery, damage, and the format."""
-import atexit
 import base64
 import hashlib
 import hmac
@@ -49,15 +48,13 @@ class Up:
         self.settings |= dict(UP_GC_DELAY="1h")
         # Some checks read or change the file of a chunk.
         self.settings |= dict(UP_SEGMENTS="false")
-        atexit.register(lambda: self.process and self.process.kill())
 
     def start(self, **settings):
         """Starts the store, and stops it first if it runs. Does not wait until it is ready."""
         self.stop()
         address = stores.free_address()
         variables = os.environ | self.settings | settings | dict(UP_ADDR=address)
-        with open(self.home / "log", "a") as log:
-            self.process = subprocess.Popen([KVFS, "up"], cwd=self.home, env=variables, stdout=log, stderr=log)
+        self.process = stores.start_server([KVFS, "up"], cwd=self.home, env=variables, log=self.home / "log")
         self.url = f"http://{address}"
         until(lambda: self.get("/healthz")[0] == 200 and address in (self.home / "kvfs-data/client.toml").read_text())
         access = self.json("keys", "env")

@@ -56,8 +56,7 @@ class Machine:
 
     def start(self):
         variables = {**os.environ, **FAST, **self.place.listen, "KVFS_NAME": self.name, **self.settings}
-        with open(f"{self.name}.log", "a") as log:
-            self.process = subprocess.Popen([*self.place.prefix, self.binary, "server", *self.disks], cwd=self.name, env=variables, stdout=log, stderr=log)
+        self.process = stores.start_server([*self.place.prefix, self.binary, "server", *self.disks], cwd=self.name, env=variables, log=f"{self.name}.log")
         started.append(self.process)
         return self
 

@@ -6,7 +6,7 @@ import sys
 from pathlib import Path
 
 from minio_tools import policy_file, status, with_key
-from stores import KVFS, Store, until
+from stores import KVFS, Store, start_server, until
 
 # The default cluster port is on all interfaces.
 if len(sys.argv) == 1:
@@ -29,7 +29,7 @@ def add_user(name, policy):
 
 for folder in "cache", "docs":
     Path("disk", folder).mkdir(parents=True)
-with Path("log").open("w") as log, subprocess.Popen([KVFS, "server", "disk"], env=SETTINGS, stdout=log, stderr=log) as server:
+with start_server([KVFS, "server", "disk"], env=SETTINGS, log="log") as server:
     try:
         until(lambda: server.poll() is not None or "kvfs is ready" in Path("log").read_text())
         said = Path("log").read_text()

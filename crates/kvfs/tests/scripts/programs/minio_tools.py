@@ -14,7 +14,7 @@ from botocore.awsrequest import AWSRequest
 from botocore.credentials import Credentials
 from botocore.exceptions import ClientError
 from botocore.handlers import add_expect_header
-from stores import KVFS, Store, free_address, until
+from stores import KVFS, Store, free_address, start_server, until
 
 ROOT = ("ops@example.org", "root+secret/1")
 
@@ -34,9 +34,9 @@ class InPlace:
         self.store.s3.meta.events.unregister("before-call.s3", add_expect_header)
         self.log = Path(f"{self.directory.name}.log")
         settings = dict(MINIO_ROOT_USER=ROOT[0], MINIO_ROOT_PASSWORD=ROOT[1], MINIO_UPDATE="off", MINIO_CALLHOME_ENABLE="off", MINIO_BROWSER="off")
-        with self.log.open("w") as log:
-            command = [program, "server", directory, "--address", address]
-            self.process = subprocess.Popen(command, stdout=log, stderr=log, env=settings | variables | {"HOME": os.getcwd(), "PATH": os.environ["PATH"]})
+        self.log.write_text("")
+        command = [program, "server", directory, "--address", address]
+        self.process = start_server(command, log=self.log, env=settings | variables | {"HOME": os.getcwd(), "PATH": os.environ["PATH"]})
 
     def __enter__(self):
         return self

@@ -9,7 +9,7 @@ import threading
 
 from botocore.exceptions import BotoCoreError, ClientError
 from receiver import kvfs
-from stores import KVFS, QUIET, Store, compare, free_address, until
+from stores import KVFS, Store, compare, free_address, start_server, until
 
 KIND, KILLS = sys.argv[1], int(sys.argv[2])
 KEYS = [f"dir{nth % 3}/ü +%{nth}" for nth in range(40)]
@@ -19,7 +19,7 @@ class Service:
     """A process that can be killed and started again."""
 
     def __init__(self, command, variables):
-        self.start = lambda: subprocess.Popen(command, env=os.environ | variables, **QUIET)
+        self.start = lambda: start_server(command, env=os.environ | variables)
         self.process = self.start()
         stack.callback(self.kill)
 

@@ -1,4 +1,5 @@
 """Starts the stores that an import reads, runs it, and compares buckets without the code of kvfs."""
+import atexit
 import collections
 import contextlib
 import hashlib
@@ -14,7 +15,6 @@ from botocore.exceptions import BotoCoreError, ClientError
 
 KVFS = os.environ["KVFS"]
 PORTS = os.environ["PORTS"].split()
-QUIET = dict(stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
 HEADERS = ["ETag", "ContentType", "ContentEncoding", "CacheControl", "ContentDisposition", "Metadata"]
 LOCKS = ["ObjectLockMode", "ObjectLockRetainUntilDate"]
 
@@ -127,9 +127,18 @@ def free_address():
     return f"127.0.0.1:{PORTS.pop()}"
 
 
+def start_server(command, log=os.devnull, **options):
+    """Starts a server that appends its output to `log`. It is killed when the script ends, also after a failure."""
+    with open(log, "a") as file:
+        process = subprocess.Popen(command, stdout=file, stderr=file, **options)
+    atexit.register(process.kill)
+    return process
+
+
 @contextlib.contextmanager
 def running(command, **options):
-    with subprocess.Popen(command, **QUIET, **options) as process:
+    """Runs a server until the end of a `with` block."""
+    with start_server(command, **options) as process:
         try:
             yield process
         finally:

@@ -9,7 +9,7 @@ permissions:
 env:
   CARGO_INCREMENTAL: "0"
 jobs:
-  long-forms:
+  soak:
     runs-on: ubuntu-24.04
     # As in ci.yml, the tests need root on Debian and the right to mount.
     container:
@@ -35,13 +35,13 @@ jobs:
             git worktree add --detach "$RUNNER_TEMP/$commit" "$commit"
             (
               cd "$RUNNER_TEMP/$commit"
-              cargo build --release --locked
+              cargo build --release --locked -p kvfs
               mv target/release/kvfs kvfs
               cargo clean
               echo "${pair%=*}=$PWD/kvfs" >> "$GITHUB_ENV"
             )
           done
-      # Some long forms need programs that Debian lacks, such as MinIO and OpenTofu. Without `CI`,
+      # Some soak tests need programs that Debian lacks, such as MinIO and OpenTofu. Without `CI`,
       # they are listed as skipped.
       - run: env -u CI cargo xtask nightly
   fuzz:

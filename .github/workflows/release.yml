@@ -89,7 +89,7 @@ jobs:
           docker run --rm --user "$(id -u):$(id -g)" \
             --volume "$(rustc --print sysroot):/rust:ro" --volume "$PWD:/source" --workdir /source \
             --env CARGO_HOME=/tmp/cargo "quay.io/pypa/$PLATFORM" \
-            sh -c 'PATH=/rust/bin:$PATH cargo build --profile dist --locked'
+            sh -c 'PATH=/rust/bin:$PATH cargo build --profile dist --locked -p kvfs'
       # The base has no dpkg-deb, so the runner packs the binary.
       - run: KVFS_BIN=target/dist/kvfs cargo xtask dist
       - run: KVFS=target/dist/kvfs MANUAL=docs python3 crates/kvfs/tests/scripts/programs/installed_wheel.py target/dist

@@ -7,4 +7,6 @@ runs:
       run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal
     # The excluded crates are tools for developers, which need Linux.
     - shell: bash
-      run: cargo test --workspace --exclude prove --exclude bench --exclude harness --exclude xtask --lib --bins --locked --no-fail-fast
+      run: cargo test --workspace --exclude bench --exclude harness --exclude xtask --lib --bins --locked --no-fail-fast
+    - shell: bash
+      run: "cargo test -p simtest --test it --locked s3::"

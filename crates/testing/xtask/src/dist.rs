@@ -12,7 +12,7 @@ use anyhow::{Context, Result, ensure};
 
 use crate::needs::is_there;
 use crate::platform::Platform;
-use crate::prove::target;
+use crate::steps::target;
 use crate::{deb, notices, steps, wheel};
 
 /// Shells with completions, and the file name that each shell expects.
@@ -31,7 +31,7 @@ pub fn run(root: &Path) -> Result<bool> {
         None => {
             steps::run(steps::cargo(
                 root,
-                &["build", "--profile", "dist", "--locked"],
+                &["build", "--profile", "dist", "--locked", "-p", "kvfs"],
             ))?;
             target.join("dist").join("kvfs")
         }

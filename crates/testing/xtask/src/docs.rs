@@ -28,8 +28,7 @@ use anyhow::{Context, Result, ensure};
 use crate::core_files;
 use crate::exercises::Exercise;
 use crate::items::item;
-use crate::prove::target;
-use crate::steps::{self, cargo};
+use crate::steps::{self, cargo, target};
 use crate::summary::Counts;
 
 /// Directory of the pages.

@@ -34,7 +34,7 @@ pub fn run(root: &Path, words: &[&str]) -> Result<bool> {
     }
 
     let selected = select(&all, &options.names)?;
-    let directory = crate::prove::target(root)?.join("fuzz");
+    let directory = crate::steps::target(root)?.join("fuzz");
     // Fewer packages would select other features, and compile the dependencies again.
     let needed = all
         .iter()

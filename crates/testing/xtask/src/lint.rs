@@ -30,7 +30,7 @@ pub fn run(root: &Path) -> Result<Counts> {
     let scripts = find_scripts(root, &exempt)?;
     let places = Places {
         root: root.into(),
-        tools: crate::prove::target(root)?.join("tools"),
+        tools: crate::steps::target(root)?.join("tools"),
         exempt,
     };
 
@@ -174,8 +174,7 @@ fn classify(path: &Path, start: &str) -> Option<Script> {
                 .then_some(Language::Shell)?
         }
     };
-    let is_test = path.starts_with("crates/testing/prove")
-        || path.parent()?.iter().any(|part| part == "tests");
+    let is_test = path.parent()?.iter().any(|part| part == "tests");
     Some(Script {
         path: path.into(),
         language,
@@ -401,7 +400,7 @@ mod tests {
             ("crates/gateway/web/page/a.js",   "",                      Some((JavaScript, false))),
             ("crates/gateway/web/tests/a.mjs", "",                      Some((JavaScript, true))),
             ("tests/deep/a.cjs",       "",                      Some((JavaScript, true))),
-            ("crates/kvfs/tests/scripts/a.py",  "",                      Some((Python, true))),
+            ("crates/kvfs/tests/scripts/a.py", "",                      Some((Python, true))),
             ("crates/prover/tests.py", "",                      Some((Python, false))),
             ("a.sh",                   "",                      Some((Shell, false))),
             (".ci/run",                "#!/usr/bin/env bash\n", Some((Shell, false))),

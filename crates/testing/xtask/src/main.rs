@@ -1,4 +1,4 @@
-//! Tasks for developers and CI: `cargo xtask test`, `tidy`, `prove`, `bench` and more.
+//! Tasks for developers and CI: `cargo xtask test`, `tidy`, `soak`, `bench` and more.
 //!
 //! It depends on no crate of the product, so it builds in seconds and can check a tree that does
 //! not compile.
@@ -19,8 +19,10 @@ mod needs;
 mod nightly;
 mod notices;
 mod platform;
-mod prove;
+mod rustdoc;
 mod site;
+mod skips;
+mod soak;
 mod source;
 mod steps;
 mod summary;
@@ -38,16 +40,16 @@ usage: cargo xtask COMMAND
 
   test                  run all checks of CI: format, tidy, linters, clippy, tests
   course                write ten functions of the core yourself; prints its own commands
-  nightly [SUITE…]      run the tests and all long forms with a new seed, or only these suites
+  nightly [FILTER…]     run the tests, rustdoc and the soak tests with a new seed
   tidy                  check rules that the compiler does not: dependencies between crates, module
                         comments, leftovers, links
   lint                  check JavaScript, Python and shell scripts
-  prove SUITE [--quick] [SECTION…]
-                        run the long form of a suite against the release binary; --quick runs the
-                        short form, which the tests include
-  prove --list          list the suites
-  bench [SUITE [SECTION…]]
-                        measure rates and times of the release binary; fail if a goal is missed
+  soak [--dev] [--small] [FILTER…]
+                        run the soak tests, and the other end-to-end and simulator tests, one by
+                        one with the release build; --dev uses the dev build, --small fewer rounds
+  soak --list           list these tests
+  bench --list          list the benchmarks
+  bench [FILTER…]       measure rates and times of the release binary; fail if a goal is missed
   fuzz [--seconds N] [TARGET…]
                         fuzz each target, or those of a crate, with coverage guidance; the default
                         is 300 seconds for each parser that reads a request before authentication
@@ -80,29 +82,15 @@ fn run(words: &[&str]) -> Result<bool> {
     let root = root()?;
     match words {
         ["test"] => test::run(&root),
-        ["nightly", suites @ ..] => nightly::run(&root, suites),
+        ["nightly", filters @ ..] => nightly::run(&root, filters),
         ["tidy"] => tidy::run(&root),
         ["lint"] => {
             let counts = lint::run(&root)?;
             println!("{counts}");
             Ok(counts.failed == 0)
         }
-        ["prove", "--list"] => {
-            println!("{}", prove::SUITES.join("\n"));
-            Ok(true)
-        }
-        ["prove", rest @ ..] => {
-            let names: Vec<&str> = rest
-                .iter()
-                .copied()
-                .filter(|word| *word != "--quick")
-                .collect();
-            let [suite, sections @ ..] = names.as_slice() else {
-                bail!("missing name of a proof suite\n{USAGE}")
-            };
-            prove::run(&root, suite, sections, names.len() < rest.len())
-        }
-        ["bench", selection @ ..] => prove::bench(&root, selection),
+        ["soak", rest @ ..] => soak::run(&root, rest),
+        ["bench", filters @ ..] => soak::bench(&root, filters),
         ["fuzz", rest @ ..] => fuzz::run(&root, rest),
         ["course", rest @ ..] => course::run(&root, rest),
         ["docs"] => docs::run(&root, Some(&docs::binaries(&root)?)),
@@ -111,7 +99,10 @@ fn run(words: &[&str]) -> Result<bool> {
             let output = docs::check_output(&root, &docs::binaries(&root)?)?;
             Ok(tidy::run(&root)? && output.failed == 0)
         }
-        ["docs", "--site"] => site::run(&root),
+        ["docs", "--site"] => {
+            rustdoc::check(&root)?;
+            site::run(&root)
+        }
         ["dist"] => dist::run(&root),
         ["wheel", binary] => dist::run_wheel(&root, binary, None),
         ["wheel", binary, directory] => dist::run_wheel(&root, binary, Some(directory)),

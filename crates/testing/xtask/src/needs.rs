@@ -41,7 +41,7 @@ fn may_install(names: &str) -> Result<bool> {
 /// Installs Compose below the target directory, if micromamba is there. Debian 12 only has version
 /// 1, which reads volumes in another way.
 fn provide_compose(root: &Path) -> Result<()> {
-    let place = crate::prove::target(root)?.join(needs::COMPOSE);
+    let place = crate::steps::target(root)?.join(needs::COMPOSE);
     if Need::Compose.missing().is_none() || !is_there(root, &["micromamba", "--version"]) {
         return Ok(());
     }

@@ -1,20 +1,19 @@
-//! `cargo xtask nightly`: the tests with a new seed, and then all long forms.
+//! `cargo xtask nightly`: the tests with a new seed, rustdoc, and all soak tests.
 
 use std::path::Path;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use anyhow::{Context, Result};
 
-use crate::steps::{self, Steps};
-use crate::summary::{self, Counts};
-use crate::{course, needs, prove, test};
+use crate::steps::Steps;
+use crate::summary::Counts;
+use crate::{course, needs, rustdoc, soak, test};
 
 /// Programs of the model of S3. Each test has a time limit, so they cannot be many more.
 const MODEL_PROGRAMS: u64 = 100;
 
-/// Runs the tests and all suites, or only these suites. `KVFS_SEED` repeats an earlier run.
-pub fn run(root: &Path, suites: &[&str]) -> Result<bool> {
-    suites.iter().try_for_each(|suite| prove::check(suite))?;
+/// Runs everything, or only the soak tests that match. `KVFS_SEED` repeats an earlier run.
+pub fn run(root: &Path, filters: &[&str]) -> Result<bool> {
     let seed: u64 = match std::env::var("KVFS_SEED") {
         Ok(seed) => seed.parse().context("KVFS_SEED is not a number")?,
         Err(_) => SystemTime::now().duration_since(UNIX_EPOCH)?.as_secs(),
@@ -31,22 +30,13 @@ pub fn run(root: &Path, suites: &[&str]) -> Result<bool> {
 
     let mut steps = Steps::default();
     steps.step("tools", || needs::provide(root).map(|()| Counts::default()));
-    if suites.is_empty() {
+    if filters.is_empty() {
         steps.step("tests", || test::tests(root, &variables));
-        course::long_form::run(root, &[], &mut steps)?;
-    }
-    let built = prove::build_release(root, &["--package", "prove"])?;
-    for suite in if suites.is_empty() {
-        &prove::SUITES
-    } else {
-        suites
-    } {
-        steps.step(suite, || {
-            let mut long = prove::program(root, &built, &["long", suite]);
-            long.envs(variables.clone());
-            let (output, success) = steps::run_and_keep(long)?;
-            summary::counts(&output, success, summary::plain)
+        steps.step("rustdoc", || {
+            rustdoc::check(root).map(|()| Counts::default())
         });
+        course::soak::run(root, &[], &mut steps)?;
     }
+    soak::add_steps(root, filters, &variables, &mut steps)?;
     Ok(steps.finish())
 }

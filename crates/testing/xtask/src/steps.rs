@@ -10,6 +10,7 @@ use std::thread;
 use std::time::Instant;
 
 use anyhow::{Context, Result, bail};
+use serde_json::Value;
 
 use crate::summary::Counts;
 
@@ -111,14 +112,17 @@ pub fn cargo(root: &Path, arguments: &[&str]) -> Command {
     )
 }
 
-/// Like [`cargo`], but compiles the workspace with clippy. This reports the warnings of clippy and
-/// also creates the binaries, so that everything is compiled only once.
-pub fn linted(root: &Path, arguments: &[&str]) -> Command {
-    let mut command = cargo(root, arguments);
-    if needs::succeeds(&mut cargo(root, &["clippy", "--version"])) {
-        command.env("RUSTC_WORKSPACE_WRAPPER", "clippy-driver");
-    }
-    command
+/// Returns cargo's target directory.
+pub fn target(root: &Path) -> Result<PathBuf> {
+    let output = cargo(root, &["metadata", "--no-deps", "--format-version", "1"])
+        .output()
+        .context("cargo metadata")?;
+    let metadata: Value =
+        serde_json::from_slice(&output.stdout).context("parsing the output of cargo metadata")?;
+    let target = metadata["target_directory"]
+        .as_str()
+        .context("the output of cargo metadata has no target directory")?;
+    Ok(target.into())
 }
 
 /// Runs `command`. An exit code other than 0 is an error.

@@ -105,19 +105,6 @@ pub fn libtest(output: &str) -> Option<Counts> {
     counts.flatten().reduce(Add::add)
 }
 
-/// Reads the summary of `prove`: the last line of the form `5 passed, 0 failed, 1 skipped`.
-pub fn plain(output: &str) -> Option<Counts> {
-    output.lines().rev().find_map(|line| {
-        let (passed, rest) = line.trim().split_once(" passed, ")?;
-        let (failed, rest) = rest.split_once(" failed, ")?;
-        Some(Counts {
-            passed: passed.parse().ok()?,
-            failed: failed.parse().ok()?,
-            skipped: rest.strip_suffix(" skipped")?.parse().ok()?,
-        })
-    })
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -157,19 +144,42 @@ mod tests {
                    test result: FAILED. 1 passed; 2 failed; 0 ignored\n";
         assert_eq!(libtest(two), some(6, 2, 1));
         assert_eq!(libtest("error: could not compile\n"), None);
-        assert_eq!(
-            plain("1 passed, 1 failed, 0 skipped\nmore\n7 passed, 0 failed, 2 skipped\n"),
-            some(7, 0, 2)
-        );
-        assert_eq!(plain("all passed, none failed\n"), None);
     }
 
     #[test]
     fn counts_rejects_contradicting_exit_code() {
-        assert!(counts("2 passed, 0 failed, 0 skipped", true, plain).is_ok());
-        assert!(counts("2 passed, 1 failed, 0 skipped", false, plain).is_ok());
-        assert!(counts("2 passed, 0 failed, 0 skipped", false, plain).is_err());
-        assert!(counts("2 passed, 1 failed, 0 skipped", true, plain).is_err());
-        assert!(counts("", true, plain).is_err());
+        assert!(
+            counts(
+                "Summary [1s] run: 2 passed, 0 failed, 0 skipped",
+                true,
+                nextest
+            )
+            .is_ok()
+        );
+        assert!(
+            counts(
+                "Summary [1s] run: 2 passed, 1 failed, 0 skipped",
+                false,
+                nextest
+            )
+            .is_ok()
+        );
+        assert!(
+            counts(
+                "Summary [1s] run: 2 passed, 0 failed, 0 skipped",
+                false,
+                nextest
+            )
+            .is_err()
+        );
+        assert!(
+            counts(
+                "Summary [1s] run: 2 passed, 1 failed, 0 skipped",
+                true,
+                nextest
+            )
+            .is_err()
+        );
+        assert!(counts("", true, nextest).is_err());
     }
 }

@@ -4,9 +4,9 @@
 
 mod build;
 mod copies;
-pub mod long_form;
 mod mistakes;
 mod play;
+pub mod soak;
 
 use std::path::{Path, PathBuf};
 
@@ -27,7 +27,7 @@ usage: cargo xtask course COMMAND [--output json]
   hint [NAME] [--more]  print a hint, or both hints
   solution [NAME]       print the real function
   play [NAME]           build the whole store with your function, and play a story in the simulator
-  prove [NAME…]         test the checks themselves, with wrong solutions and the real one
+  soak [NAME…]          test the checks themselves, with wrong solutions and the real one
 
 NAME can also be a number of the list. The default is the exercise that you started last.
 The copies are in kvfs-course, next to the checkout. KVFS_COURSE names another directory.";
@@ -56,9 +56,9 @@ pub fn run(root: &Path, words: &[&str]) -> Result<bool> {
             println!("{USAGE}");
             return Ok(true);
         }
-        ["prove", names @ ..] if !is_json => {
+        ["soak", names @ ..] if !is_json => {
             let mut steps = Steps::default();
-            long_form::run(&copies.checkout, names, &mut steps)?;
+            soak::run(&copies.checkout, names, &mut steps)?;
             return Ok(steps.finish());
         }
         ["list"] => list(&copies),

@@ -19,8 +19,7 @@ use serde_json::json;
 
 use crate::docs;
 use crate::needs::is_there;
-use crate::prove::target;
-use crate::steps::{self, cargo, command};
+use crate::steps::{self, cargo, command, target};
 use crate::tidy::tree;
 use pages::{Files, Story};
 

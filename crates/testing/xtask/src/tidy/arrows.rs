@@ -37,14 +37,13 @@ const TABLE: &[(&str, &[&str])] = &[
     ("lab", &["sim", "demos", "edge", "web"]),
     ("sim", &["server", "fsck", "simio"]),
     ("kvfs", &["dn", "coord", "edge", "s3", "web", "cli", "demos", "lab"]),
-    ("harness", &["demos", "s3", "membership"]),
-    ("prove", &["kvfs", "harness", "needs", "testkit", "simtest"]),
+    ("harness", &["cli", "demos", "needs", "testkit"]),
     ("course", &["datapath", "testkit"]),
     ("xtask", &["needs"]),
     ("testkit", &["simio", "meta"]),
     ("simtest", &["sim", "cli"]),
     ("needs", &[]),
-    ("bench", &["prove"]),
+    ("bench", &["harness"]),
 ];
 
 /// The folders in `crates`, from the bottom. A crate uses only its own group and lower ones.

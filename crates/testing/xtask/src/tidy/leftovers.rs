@@ -10,14 +10,24 @@ const MACROS: &[&str] = &["todo!", "unimplemented!", "dbg!"];
 /// Markers of notes, in comments and code.
 const NOTES: &[&str] = &["TODO", "FIXME", "XXX"];
 
+/// The only way to keep a test out of `cargo test`.
+const SOAK: &str = "#[ignore = \"soak test\"]";
+
 /// Finds leftovers in all Rust files.
 pub fn check(tree: &Tree) -> Vec<Finding> {
-    tree.sources.iter().flat_map(in_code).collect()
+    tree.sources
+        .iter()
+        .flat_map(|source| in_code(source, &tree.files[&source.path]))
+        .collect()
 }
 
-fn in_code(source: &Source) -> Vec<Finding> {
+fn in_code(source: &Source, text: &str) -> Vec<Finding> {
+    // `cargo xtask soak` would not find a soak test anywhere else.
+    let may_soak = ["/kvfs/tests/it/", "/simtest/tests/it/"]
+        .iter()
+        .any(|folder| source.path.contains(folder));
     let mut findings = Vec::new();
-    for (number, line) in source.numbered() {
+    for ((number, line), written) in source.numbered().zip(text.lines()) {
         let mut find = |what: String, remedy: &str| {
             findings.push(Finding::error(&source.path, number, what, remedy))
         };
@@ -36,10 +46,10 @@ fn in_code(source: &Source) -> Vec<Finding> {
                 "Do it now, or open an issue and delete the note.",
             );
         }
-        if line.code.contains("#[ignore") {
+        if line.code.contains("#[ignore") && !(may_soak && written.trim() == SOAK) {
             find(
                 "found a disabled test".into(),
-                "Repair or delete it. Slow tests belong in `prove`.",
+                "Repair or delete it. A slow test becomes a soak test of `kvfs` or `simtest`.",
             );
         }
     }
@@ -57,6 +67,13 @@ mod tests {
             .into_iter()
             .map(|finding| finding.line)
             .collect()
+    }
+
+    #[test]
+    fn only_soak_tests_may_be_ignored() {
+        assert!(lines("crates/kvfs/tests/it/a.rs", SOAK).is_empty());
+        assert_eq!(lines("crates/kvfs/tests/it/a.rs", "#[ignore]"), [1]);
+        assert_eq!(lines("crates/a/src/a.rs", SOAK), [1]);
     }
 
     #[test]

@@ -5,7 +5,7 @@ use super::tree::Tree;
 use crate::source::{Line, Source, has_word};
 
 /// The tests with real processes.
-const PROCESS_TESTS: [&str; 2] = ["crates/testing/prove/", "crates/kvfs/tests/"];
+const PROCESS_TESTS: &str = "crates/kvfs/tests/";
 
 /// With these, a test spins, has a deadline of its own, or asserts a time.
 const REAL_TIME: [&str; 4] = ["Instant::now", "yield_now", "elapsed() <", "elapsed() >"];
@@ -22,7 +22,7 @@ pub fn check(tree: &Tree) -> Vec<Finding> {
 }
 
 fn is_process_test(source: &Source) -> bool {
-    PROCESS_TESTS.iter().any(|it| source.path.starts_with(it))
+    source.path.starts_with(PROCESS_TESTS)
 }
 
 fn real_time(source: &Source) -> Vec<Finding> {

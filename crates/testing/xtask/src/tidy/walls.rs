@@ -76,7 +76,6 @@ const REAL: &[&str] = &[
     "sim",
     "needs",
     "harness",
-    "prove",
     "bench",
     "xtask",
 ];

@@ -1,4 +1,4 @@
-//! `cargo xtask course prove`: the empty body fails, each mistake fails, and the real code passes.
+//! `cargo xtask course soak`: the empty body fails, each mistake fails, and the real code passes.
 
 use std::fs;
 use std::path::Path;
@@ -25,7 +25,7 @@ pub fn run(root: &Path, names: &[&str], steps: &mut Steps) -> Result<()> {
     }
     // These copies are overwritten, so they are apart from those of a reader.
     let directory = Copies::of(root, super::chosen_directory())?.directory;
-    let copies = Copies::of(root, Some(directory.join(".prove")))?;
+    let copies = Copies::of(root, Some(directory.join(".soak")))?;
 
     for exercise in exercises {
         judge(&copies, exercise, steps)?;

@@ -1,0 +1,56 @@
+//! Counts the tests that lack a program or a permission.
+//!
+//! Test runners count such a test as passed, so it writes its name and its reason to a file. The
+//! tests that runners call skipped or ignored are soak tests, which do not count.
+
+use std::fs;
+use std::path::Path;
+use std::process::Command;
+
+use anyhow::Result;
+
+use crate::steps;
+use crate::summary::Counts;
+
+/// Runs tests, prints why some were skipped, and returns the counts and the output. `count` gets
+/// the output, and whether the exit code was 0.
+pub fn run_tests(
+    root: &Path,
+    mut command: Command,
+    count: impl FnOnce(&str, bool) -> Result<Counts>,
+) -> Result<(Counts, String)> {
+    let log = steps::target(root)?.join(format!("skipped-{}.txt", std::process::id()));
+    fs::write(&log, "")?;
+    command.env(needs::SKIP_LOG, &log);
+    let (output, success) = steps::run_and_keep(command)?;
+
+    let skips = fs::read_to_string(&log)?;
+    fs::remove_file(&log)?;
+    print!("{skips}");
+    Ok((corrected(count(&output, success)?, &skips), output))
+}
+
+fn corrected(counts: Counts, skips: &str) -> Counts {
+    let skipped = skips.lines().count() as u64;
+    Counts {
+        passed: counts.passed.saturating_sub(skipped),
+        skipped,
+        ..counts
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_tests_with_a_missing_need_count_as_skipped() {
+        let reported = Counts {
+            passed: 5,
+            failed: 1,
+            skipped: 90,
+        };
+        let counts = corrected(reported, "skipped: a: needs x\nskipped: b: needs y\n");
+        assert_eq!(counts.to_string(), "3 passed, 1 failed, 2 skipped");
+    }
+}

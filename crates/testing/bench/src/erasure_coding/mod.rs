@@ -1,15 +1,15 @@
 //! The speed of erasure coding, of chunking, and of reads without some shards.
 
-use harness::scenario::block_on;
-
-use crate::benchmark::Benchmark;
-
 mod chunking;
 #[cfg(feature = "other-codes")]
 mod crates;
 #[cfg(feature = "other-codes")]
 mod erasure;
 mod silent;
+
+use harness::scenario::block_on;
+
+use crate::benchmark::Benchmark;
 
 /// Returns the benchmarks of this group.
 pub fn benchmarks() -> Vec<Benchmark> {

@@ -8,7 +8,7 @@
 //!    cluster. If the metadata are lost, it waits for a [`recovery`].
 //! 3. It registers its new disks. Its coordinator starts when the leader has added it.
 //! 4. It creates the root key and the buckets of the settings, and serves objects ([`serving`]).
-//! 5. It catches up, until it does its [`part`].
+//! 5. It catches up, until it is ready ([`readiness`]).
 //!
 //! The crate `membership` explains how servers find each other.
 
@@ -16,6 +16,7 @@ mod admin;
 mod buckets;
 mod calls;
 mod check;
+mod disk_labels;
 pub mod extension;
 mod generation;
 mod inspection;
@@ -24,14 +25,13 @@ mod landing;
 mod layout;
 mod leader;
 mod links;
-mod marks;
 mod master_keys;
 mod mounts;
 mod next_metadata;
 mod next_start;
-mod part;
 mod ports;
 mod preflight;
+mod readiness;
 mod recovery;
 mod registration;
 mod report;

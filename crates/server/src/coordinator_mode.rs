@@ -67,7 +67,7 @@ impl CoordinatorMode {
     }
 
     /// Returns the group, if this process is a member.
-    pub fn present(&self) -> Option<Group> {
+    pub fn current(&self) -> Option<Group> {
         match self {
             Self::Alone(group) => Some(group.clone()),
             Self::Member(formation) => formation.group(),
@@ -82,7 +82,7 @@ impl CoordinatorMode {
                 Self::Alone(_) => None,
                 Self::Member(formation) => formation.waiting(),
             };
-            let group = mode.present();
+            let group = mode.current();
             let leadership = group
                 .as_ref()
                 .map(|group| group.leadership())
@@ -125,7 +125,7 @@ impl CoordinatorMode {
 
     /// Returns `true` if an operator must check the disk before a restart.
     pub fn is_poisoned(&self) -> bool {
-        self.present().is_some_and(|group| group.is_poisoned())
+        self.current().is_some_and(|group| group.is_poisoned())
     }
 
     /// Saves the metadata and closes its files.

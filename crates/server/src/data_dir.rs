@@ -113,7 +113,7 @@ impl DataDir {
     /// Returns the secret in the file `name`, which is created if it is missing.
     fn secret(&self, name: &str, entropy: &dyn Entropy) -> Result<Secret> {
         let path = self.secrets().join(name);
-        secrets::read_or_draw(&path, entropy)
+        secrets::read_or_generate(&path, entropy)
             .with_context(|| format!("the secret in {}", path.display()))
     }
 
@@ -188,7 +188,7 @@ impl DataDir {
 /// that an operator has removed does not come back. Returns its secret, if the store has the key.
 pub async fn add_first_key(
     admin: &HttpAdmin,
-    home: &DataDir,
+    data_dir: &DataDir,
     secret: &Secret,
 ) -> Result<Option<String>> {
     let secret = String::from_utf8(secret.expose().to_vec()).context("the access key")?;
@@ -197,7 +197,7 @@ pub async fn add_first_key(
         .fetch(&ACCESS_KEYS)
         .await
         .context("reading the access keys")?;
-    if home.is_access_key_new() {
+    if data_dir.is_access_key_new() {
         if keys.is_empty() {
             let key = NewAccessKey {
                 id: id.clone(),
@@ -207,7 +207,7 @@ pub async fn add_first_key(
             let registered = admin.send(&PUT_ACCESS_KEY, &key).await;
             keys = registered.context("registering the first access key")?;
         }
-        home.mark_access_key_used()?;
+        data_dir.mark_access_key_used()?;
     }
     Ok(keys.iter().any(|key| key.id == id).then_some(secret))
 }

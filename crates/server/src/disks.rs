@@ -149,7 +149,7 @@ impl Disks {
     pub fn nodes(&self) -> Vec<dn::Node> {
         self.own
             .values()
-            .filter_map(|it| it.node.get().cloned())
+            .filter_map(|disk| disk.node.get().cloned())
             .collect()
     }
 

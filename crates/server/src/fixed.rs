@@ -101,7 +101,10 @@ impl<'a> Start<'a> {
                 mount_point: None,
             })
             .collect();
-        let names: Vec<_> = locations.iter().map(|it| it.address.clone()).collect();
+        let names: Vec<_> = locations
+            .iter()
+            .map(|location| location.address.clone())
+            .collect();
         let disks = process.add_disks(platform, locations, secret);
 
         let nodes = try_join_all(names.iter().map(|name| disks.open(name)));
@@ -247,7 +250,9 @@ impl<'a> Start<'a> {
         let process = self.process.clone();
         Arc::new(move || {
             let mut health = of_group();
-            let problem = |it: &Coordinator| it.refusal().or_else(|| it.outdated());
+            let problem = |coordinator: &Coordinator| {
+                coordinator.refusal().or_else(|| coordinator.outdated())
+            };
             health.not_ready = health
                 .not_ready
                 .or_else(|| problem(process.coordinator.get()?));
@@ -269,7 +274,7 @@ impl<'a> Start<'a> {
     fn sealer(&self, group: &consensus::Group) -> Result<Sealer> {
         let path = group.dir().join("cluster.key");
         let has_file = self.secret.is_none() || self.platform.disk.exists(&path);
-        let file = has_file.then(|| secrets::read_or_draw(&path, &*self.platform.entropy));
+        let file = has_file.then(|| secrets::read_or_generate(&path, &*self.platform.entropy));
         let file = file
             .transpose()
             .with_context(|| format!("the key in {}", path.display()))?;

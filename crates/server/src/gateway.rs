@@ -15,7 +15,7 @@ use client::{ExternalClient, Http, HttpAdmin};
 use edge::{Auth, Counts, Edge, UrlKeys};
 use objects::Objects;
 use s3::cluster::{ADMIN, Cluster, Notifier};
-use s3::front::Front;
+use s3::front::S3Service;
 use s3::iam::oidc::{OwnToken, Providers};
 use s3::iam::sign_on::ConsoleSignOn;
 use web::Console;
@@ -55,7 +55,7 @@ pub struct Gateway<'a> {
     pub buckets: Arc<Cluster>,
     audit: Option<audit::Audit>,
     providers: Arc<Providers>,
-    front: Front,
+    front: S3Service,
     /// What only this gateway knows.
     pub local: Arc<Local>,
     /// The native API, which also has the health checks.
@@ -107,7 +107,7 @@ impl<'a> Gateway<'a> {
             .map(|path| Box::new(move || bootstrap::text::read(&path)) as OwnToken);
         let providers = Providers::new(Arc::new(to_providers), clock.clone());
         let providers = Arc::new(providers.with_own_token(own_token));
-        let front = Front {
+        let front = S3Service {
             store: buckets.clone(),
             settings: Arc::new(settings.front.clone()),
             clock: clock.clone(),
@@ -125,7 +125,7 @@ impl<'a> Gateway<'a> {
             urls: process
                 .address
                 .get()
-                .map(|it| settings.urls(it))
+                .map(|address| settings.urls(address))
                 .unwrap_or_default(),
             ignored: process.config.ignored.clone(),
         });
@@ -184,7 +184,7 @@ impl<'a> Gateway<'a> {
         ))
         .with_gateway_health(&self.native)
         .with("/v1/", native.into_router());
-        let console = self.console(administration.as_ref().map(|it| &it.token));
+        let console = self.console(administration.as_ref().map(|admin| &admin.token));
         let front = match administration {
             Some(administration) => self.administered(front, administration, bytes),
             None => front.router(),

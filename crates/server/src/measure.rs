@@ -20,16 +20,16 @@ use objects::Objects;
 #[rustfmt::skip]
 const GATEWAY: &[Row<Objects>] = &[
     ("kvfs_chunker_pool_bytes", "Bytes of the body budget that requests hold",
-        Gauge(|it| Some(it.budget_use().0 as u64))),
+        Gauge(|objects| Some(objects.budget_use().0 as u64))),
     ("kvfs_body_budget_waiting", "Requests that wait for room in the body budget",
-        Gauge(|it| Some(it.budget_use().1 as u64))),
+        Gauge(|objects| Some(objects.budget_use().1 as u64))),
     ("kvfs_dns_runtime", "Registered data nodes",
-        Gauge(|it| Some(it.view().nodes.len() as u64))),
+        Gauge(|objects| Some(objects.view().nodes.len() as u64))),
     ("kvfs_dns_healthy", "Data nodes whose probes go well",
-        Gauge(|it| count(&it.view().nodes, |node| node.health == Health::Up))),
+        Gauge(|objects| count(&objects.view().nodes, |node| node.health == Health::Up))),
     ("kvfs_dns_silent",
         "Data nodes that were silent here for too long, and have not answered since",
-        Gauge(|it| Some(it.silent_nodes() as u64))),
+        Gauge(|objects| Some(objects.silent_nodes() as u64))),
     ("kvfs_ec_degraded_read", "Reads of stripes that had to compute missing shards",
         Counter(Objects::degraded_reads)),
     ("kvfs_decryption_failures", "Reads that found changed bytes in an encrypted object",
@@ -39,135 +39,135 @@ const GATEWAY: &[Row<Objects>] = &[
 #[rustfmt::skip]
 const START: &[Row<Option<Objects>>] = &[
     ("kvfs_ready", "1 if the gateway takes writes",
-        Gauge(|it| Some(it.as_ref().is_some_and(|it| it.not_ready().is_none()).into()))),
+        Gauge(|serving| Some(serving.as_ref().is_some_and(|objects| objects.not_ready().is_none()).into()))),
 ];
 
 #[rustfmt::skip]
 const TABLES: &[Row<Option<MetaInfo>>] = &[
     ("kvfs_objects", "Objects",
-        Gauge(|it| Some(it.as_ref()?.objects))),
+        Gauge(|info| Some(info.as_ref()?.objects))),
     ("kvfs_coord_objects", "Objects",
-        Gauge(|it| Some(it.as_ref()?.objects))),
+        Gauge(|info| Some(info.as_ref()?.objects))),
     ("kvfs_coord_buckets", "Buckets",
-        Gauge(|it| Some(it.as_ref()?.buckets))),
+        Gauge(|info| Some(info.as_ref()?.buckets))),
     ("kvfs_coord_chunks", "Chunk records",
-        Gauge(|it| Some(it.as_ref()?.chunks))),
+        Gauge(|info| Some(info.as_ref()?.chunks))),
     ("kvfs_coord_leases", "Leases of gateways",
-        Gauge(|it| Some(it.as_ref()?.leases))),
+        Gauge(|info| Some(info.as_ref()?.leases))),
     ("kvfs_coord_table_bytes", "Size of the file with the tables",
-        Gauge(|it| Some(it.as_ref()?.file_bytes))),
+        Gauge(|info| Some(info.as_ref()?.file_bytes))),
     ("kvfs_logical_bytes", "Bytes of all objects",
-        Gauge(|it| Some(it.as_ref()?.logical_bytes))),
+        Gauge(|info| Some(info.as_ref()?.logical_bytes))),
     ("kvfs_unique_bytes", "Bytes of all chunks, each once however many objects share it",
-        Gauge(|it| Some(it.as_ref()?.unique_bytes))),
+        Gauge(|info| Some(info.as_ref()?.unique_bytes))),
     ("kvfs_stored_bytes", "Bytes of all copies on nodes",
-        Gauge(|it| Some(it.as_ref()?.stored_bytes))),
+        Gauge(|info| Some(info.as_ref()?.stored_bytes))),
 ];
 
 #[rustfmt::skip]
 const CLUSTER: &[Row<ClusterSample>] = &[
     ("kvfs_degraded_chunks", "Chunks with fewer good copies than wanted",
-        Gauge(|it| Some(it.status()?.degraded))),
+        Gauge(|state| Some(state.status()?.degraded))),
     ("kvfs_misplaced_chunks", "Chunks with copies where placement does not want them",
-        Gauge(|it| Some(it.status()?.misplaced))),
+        Gauge(|state| Some(state.status()?.misplaced))),
     ("kvfs_garbage_chunks", "Chunks that nothing refers to, waiting to be deleted",
-        Gauge(|it| Some(it.status()?.garbage))),
+        Gauge(|state| Some(state.status()?.garbage))),
     ("kvfs_trash_bodies", "Bodies without an object, waiting to be emptied",
-        Gauge(|it| Some(it.status()?.trash))),
+        Gauge(|state| Some(state.status()?.trash))),
     ("kvfs_gc_deleted_copies", "Copies that garbage collection deleted since the start",
-        Gauge(|it| Some(it.status()?.gc.copies))),
+        Gauge(|state| Some(state.status()?.gc.copies))),
     ("kvfs_gc_spared_copies", "Copies that were kept because they were used again",
-        Gauge(|it| Some(it.status()?.gc.spared))),
+        Gauge(|state| Some(state.status()?.gc.spared))),
     ("kvfs_coord_term", "Raft term",
-        Gauge(|it| Some(it.status()?.consensus.term))),
+        Gauge(|state| Some(state.status()?.consensus.term))),
     ("kvfs_coord_applied_index", "Last log entry that was applied",
-        Gauge(|it| Some(it.status()?.consensus.applied))),
+        Gauge(|state| Some(state.status()?.consensus.applied))),
     ("kvfs_coord_checkpointed_index", "Last log entry that the tables hold durably",
-        Gauge(|it| Some(it.status()?.consensus.checkpointed))),
+        Gauge(|state| Some(state.status()?.consensus.checkpointed))),
     ("kvfs_data_safe", "1 if all data is complete and was compared with the metadata",
-        Gauge(|it| Some((it.data()?.state == DataState::Safe).into()))),
+        Gauge(|state| Some((state.data()?.state == DataState::Safe).into()))),
     ("kvfs_data_disks_may_fail", "Disks that may fail at the same time without loss",
-        Gauge(|it| it.data()?.disks_may_fail.map(u64::from))),
+        Gauge(|state| state.data()?.disks_may_fail.map(u64::from))),
     ("kvfs_audit_age_seconds",
         "Time since the node with the oldest audit was compared with the metadata",
-        Gauge(|it| it.data()?.audit_age_seconds)),
+        Gauge(|state| state.data()?.audit_age_seconds)),
     ("kvfs_restore_rehearsal_age_seconds",
         "Time since the rehearsal of a restore has last worked; only the leader knows it",
-        Gauge(|it| it.status()?.rehearsal_age_seconds)),
+        Gauge(|state| state.status()?.rehearsal_age_seconds)),
     ("kvfs_node_backup_age_seconds",
         "Time since the newest backup of the metadata on the data nodes",
-        Gauge(|it| it.backup_age_seconds)),
+        Gauge(|state| state.backup_age_seconds)),
     ("kvfs_unreadable_objects", "Objects that cannot be read at present",
         Gauge(ClusterSample::unreadable_objects)),
     ("kvfs_repair_bytes", "Bytes that must be copied to complete and to move everything",
-        Gauge(|it| Some(it.data()?.copy_bytes))),
+        Gauge(|state| Some(state.data()?.copy_bytes))),
     ("kvfs_repair_bytes_per_second", "Bytes that repairs copy in a second",
-        Gauge(|it| Some(it.data()?.bytes_per_second))),
+        Gauge(|state| Some(state.data()?.bytes_per_second))),
     ("kvfs_unconverted_bytes", "Bytes that are stored as copies until they can become stripes",
-        Gauge(|it| Some(it.data()?.unconverted_bytes))),
+        Gauge(|state| Some(state.data()?.unconverted_bytes))),
     ("kvfs_repair_units", "Chunks and stripes that need work, by urgency",
         Gauges("rank", ClusterSample::repair_units)),
     ("kvfs_warnings", "Warnings of the status, by their code; only the leader has any",
         Gauges("code", ClusterSample::warnings)),
     ("kvfs_feed_lag_seconds", "Age of the oldest change that waits for a target or mirror",
-        Gauges("reader", |it| it.by_reader(|reader| reader.lag_seconds))),
+        Gauges("reader", |state| state.by_reader(|reader| reader.lag_seconds))),
     ("kvfs_feed_waiting_changes", "Changes that wait for a target or mirror",
-        Gauges("reader", |it| it.by_reader(|reader| reader.waiting))),
+        Gauges("reader", |state| state.by_reader(|reader| reader.waiting))),
 ];
 
 #[rustfmt::skip]
 const LOG: &[Row<Group>] = &[
     ("kvfs_coord_log_bytes", "Size of the log's files",
-        Gauge(|it| Some(it.log_bytes()))),
+        Gauge(|group| Some(group.log_bytes()))),
     ("kvfs_wal_last_seq", "Last entry of the metadata's log",
-        Gauge(|it| Some(it.status().last_log))),
+        Gauge(|group| Some(group.status().last_log))),
     ("kvfs_wal_batch_size", "Writes to the log that its last sync covered",
-        Gauge(|it| Some(it.commits().last_batch))),
+        Gauge(|group| Some(group.commits().last_batch))),
     ("kvfs_wal_durable_lag_seconds", "Age of the oldest write that is not synced yet",
-        Gauge(|it| Some(it.commits().oldest_waiting.as_secs()))),
+        Gauge(|group| Some(group.commits().oldest_waiting.as_secs()))),
     ("kvfs_audit_log_last_seq", "Last entry of the audit log, where one is written",
         Gauge(Group::audited)),
     ("kvfs_coord_disk_hangs", "1 while the coordinator's disk does not respond",
-        Gauge(|it| Some(it.hangs().into()))),
+        Gauge(|group| Some(group.hangs().into()))),
     ("kvfs_coord_rolled_back",
         "Coordinators that have less than they acknowledged, and must be replaced",
-        Gauge(|it| count(&it.members(), |member| member.rolled_back.is_some()))),
+        Gauge(|group| count(&group.members(), |member| member.rolled_back.is_some()))),
 ];
 
 #[rustfmt::skip]
 const BUCKETS: &[Row<Vec<BucketUsage>>] = &[
     ("kvfs_bucket_bytes", "Bytes of all versions and unfinished uploads",
-        Gauges("bucket", |all| by_bucket(all, |it| Some(it.bytes)))),
+        Gauges("bucket", |all| by_bucket(all, |usage| Some(usage.bytes)))),
     ("kvfs_bucket_upload_bytes", "Bytes of unfinished uploads",
-        Gauges("bucket", |all| by_bucket(all, |it| Some(it.upload_bytes)))),
+        Gauges("bucket", |all| by_bucket(all, |usage| Some(usage.upload_bytes)))),
     ("kvfs_bucket_objects", "Versions, without delete markers",
-        Gauges("bucket", |all| by_bucket(all, |it| Some(it.objects)))),
+        Gauges("bucket", |all| by_bucket(all, |usage| Some(usage.objects)))),
     ("kvfs_bucket_quota_bytes", "Limit for the bytes",
-        Gauges("bucket", |all| by_bucket(all, |it| it.quota.bytes))),
+        Gauges("bucket", |all| by_bucket(all, |usage| usage.quota.bytes))),
     ("kvfs_bucket_quota_objects", "Limit for the versions",
-        Gauges("bucket", |all| by_bucket(all, |it| it.quota.objects))),
+        Gauges("bucket", |all| by_bucket(all, |usage| usage.quota.objects))),
     ("kvfs_bucket_history_bytes", "Bytes that its history keeps",
-        Gauges("bucket", |all| by_bucket(all, |it| it.history_bytes))),
+        Gauges("bucket", |all| by_bucket(all, |usage| usage.history_bytes))),
 ];
 
 #[rustfmt::skip]
 const NODES: &[Row<NodeSample>] = &[
     ("kvfs_dn_disk_failed", "1 while its disk fails the check of reads and writes",
-        Gauge(|it| Some(it.has_failed_disk.into()))),
+        Gauge(|disks| Some(disks.has_failed_disk.into()))),
     ("kvfs_dn_chunks", "Chunks on the node",
-        Gauge(|it| Some(it.worst.as_ref()?.chunks))),
+        Gauge(|disks| Some(disks.worst.as_ref()?.chunks))),
     ("kvfs_dn_free_bytes", "Free bytes of its disk",
-        Gauge(|it| Some(it.worst.as_ref()?.free_bytes))),
+        Gauge(|disks| Some(disks.worst.as_ref()?.free_bytes))),
     ("kvfs_dn_total_bytes", "All bytes of its disk",
-        Gauge(|it| Some(it.worst.as_ref()?.total_bytes))),
+        Gauge(|disks| Some(disks.worst.as_ref()?.total_bytes))),
     ("kvfs_dn_reserve_bytes", "Free bytes below which it takes no more puts",
-        Gauge(|it| Some(it.worst.as_ref()?.reserve_bytes))),
+        Gauge(|disks| Some(disks.worst.as_ref()?.reserve_bytes))),
     ("kvfs_dn_free_inodes", "Files that its file system can still hold",
-        Gauge(|it| Some(it.worst.as_ref()?.free_inodes))),
+        Gauge(|disks| Some(disks.worst.as_ref()?.free_inodes))),
     ("kvfs_dn_reserve_inodes", "Free inodes below which it takes no more puts",
-        Gauge(|it| Some(it.worst.as_ref()?.reserve_inodes))),
+        Gauge(|disks| Some(disks.worst.as_ref()?.reserve_inodes))),
     ("kvfs_dn_poisoned", "1 after a failed sync: it serves verified reads only",
-        Gauge(|it| Some(it.worst.as_ref()?.poisoned.is_some().into()))),
+        Gauge(|disks| Some(disks.worst.as_ref()?.poisoned.is_some().into()))),
 ];
 
 /// The most buckets in the metrics. Each has up to six time series.
@@ -229,13 +229,13 @@ pub fn nodes(metrics: &Metrics, nodes: impl Fn() -> Vec<dn::Node> + Send + Sync 
     metrics.table(NODES, move || {
         let nodes = nodes();
         async move {
-            let all = join_all(nodes.iter().map(|it| it.status())).await;
+            let all = join_all(nodes.iter().map(|node| node.status())).await;
             NodeSample {
                 worst: all
                     .into_iter()
                     .flatten()
-                    .min_by_key(|it| (it.poisoned.is_none(), it.free_bytes)),
-                has_failed_disk: nodes.iter().any(|it| it.disk_failure().is_some()),
+                    .min_by_key(|status| (status.poisoned.is_none(), status.free_bytes)),
+                has_failed_disk: nodes.iter().any(|node| node.disk_failure().is_some()),
             }
         }
     });
@@ -285,10 +285,12 @@ impl ClusterSample {
     }
 
     fn warnings(&self) -> ByLabel {
-        let all = self.status().map_or(&[][..], |it| &it.warnings);
+        let all = self.status().map_or(&[][..], |status| &status.warnings);
         WarningCode::ALL
             .into_iter()
-            .filter_map(|(code, name)| Some((name.into(), count(all, |it| it.code == code)?)))
+            .filter_map(|(code, name)| {
+                Some((name.into(), count(all, |warning| warning.code == code)?))
+            })
             .collect()
     }
 
@@ -298,9 +300,14 @@ impl ClusterSample {
             .status
             .iter()
             .filter(|_| self.is_leader)
-            .flat_map(|it| &it.readers);
+            .flat_map(|status| &status.readers);
         readers
-            .map(|it| (format!("{}/{}/{}", it.kind, it.bucket, it.name), number(it)))
+            .map(|reader| {
+                (
+                    format!("{}/{}/{}", reader.kind, reader.bucket, reader.name),
+                    number(reader),
+                )
+            })
             .collect()
     }
 }
@@ -318,15 +325,15 @@ fn counted_buckets(group: &Group) -> Option<Vec<BucketUsage>> {
         let feed = meta::feed::of_bucket(&tables, &name).ok().flatten();
         BucketUsage::of(&name, row).with_feed(feed)
     });
-    Some(buckets.filter(|it| it.is_counted).collect())
+    Some(buckets.filter(|usage| usage.is_counted).collect())
 }
 
 fn by_bucket(all: &[BucketUsage], number: fn(&BucketUsage) -> Option<u64>) -> ByLabel {
     all.iter()
-        .filter_map(|it| Some((it.bucket.clone(), number(it)?)))
+        .filter_map(|usage| Some((usage.bucket.clone(), number(usage)?)))
         .collect()
 }
 
 fn count<T>(all: &[T], counts: impl Fn(&T) -> bool) -> Option<u64> {
-    Some(all.iter().filter(|it| counts(it)).count() as u64)
+    Some(all.iter().filter(|item| counts(item)).count() as u64)
 }

@@ -116,7 +116,9 @@ impl Process {
         if process.config.objects.is_some() {
             let weak = Arc::downgrade(&process);
             measure::start(&process.metrics, move || {
-                let process = weak.upgrade().filter(|it| it.ready.initialized())?;
+                let process = weak
+                    .upgrade()
+                    .filter(|process| process.ready.initialized())?;
                 process.objects.get().cloned()
             });
         }
@@ -150,7 +152,7 @@ impl Process {
                     .config
                     .gateway
                     .as_ref()
-                    .and_then(|it| it.front.domain.as_deref());
+                    .and_then(|gateway| gateway.front.domain.as_deref());
                 let router = metrics_route::serve(&self.metrics, router, &access, domain);
                 self.main_port.run(server, router, self.main_limits());
             }
@@ -215,7 +217,7 @@ impl Process {
                 .config
                 .objects
                 .as_ref()
-                .is_some_and(|it| it.begins_small),
+                .is_some_and(|objects| objects.begins_small),
             backup_key: keys.cluster.map(BackupKey::derive),
             ..loops.clone()
         };
@@ -327,11 +329,14 @@ impl Process {
     }
 
     pub fn group(&self) -> Option<Group> {
-        self.mode.get()?.present()
+        self.mode.get()?.current()
     }
 
     pub fn nodes(&self) -> Vec<dn::Node> {
-        self.disks.get().map(|it| it.nodes()).unwrap_or_default()
+        self.disks
+            .get()
+            .map(|disks| disks.nodes())
+            .unwrap_or_default()
     }
 
     async fn hand_over(&self) {

@@ -412,7 +412,7 @@ impl Formation {
             .iter()
             .filter(|peer| **peer != config.own)
             .collect();
-        let answers = join_all(others.iter().map(|peer| {
+        let responses = join_all(others.iter().map(|peer| {
             transport::send_request(
                 config.transport.as_ref(),
                 peer,
@@ -421,7 +421,7 @@ impl Formation {
             )
         }));
         let mut problem = None;
-        for (peer, response) in others.iter().zip(answers.await) {
+        for (peer, response) in others.iter().zip(responses.await) {
             match response {
                 Ok(PeerResponse::State(MemberState::Uninitialized(list)))
                     if list == config.peers => {}

@@ -210,9 +210,9 @@ impl Core {
         let mut commands = Vec::new();
         if !initialized {
             // A group of several drew the cluster's id when it was initialized.
-            let drawn = Some(self.group.key().cluster).filter(|cluster| *cluster != 0);
+            let generated = Some(self.group.key().cluster).filter(|cluster| *cluster != 0);
             commands.push(Command::InitCluster {
-                cluster_id: drawn.unwrap_or_else(|| self.entropy.u128().max(1)),
+                cluster_id: generated.unwrap_or_else(|| self.entropy.u128().max(1)),
             });
         }
 

@@ -52,7 +52,7 @@ impl Advice<'_> {
             .losses
             .down
             .iter()
-            .map(|it| self.server_down(it))
+            .map(|name| self.server_down(name))
             .collect();
         all.extend(self.roster.broken_links().into_iter().map(|[one, other]| {
             let problem = format!("the servers {one} and {other} do not answer each other in time");
@@ -60,21 +60,25 @@ impl Advice<'_> {
             Warning::new(Code::ServerDown, format!("{one},{other}"), problem).then(step)
         }));
         all.extend(up().flat_map(|(name, report)| unmounted_disks(name, report)));
-        all.extend(self.nodes.iter().filter_map(|it| self.changed_disk(it)));
-        all.extend(self.nodes.iter().filter_map(|it| self.failed_disk(it)));
+        all.extend(self.nodes.iter().filter_map(|node| self.changed_disk(node)));
+        all.extend(self.nodes.iter().filter_map(|node| self.failed_disk(node)));
         all.extend(up().flat_map(|(name, report)| unreadable_disks(name, report)));
         all.extend(up().filter_map(|(name, report)| unready(name, report)));
         all.extend(up().flat_map(|(name, report)| self.unregistered_disks(name, report)));
         all.extend(clocks(
-            up().filter_map(|(name, it)| Some((it.wall_ms?, name)))
+            up().filter_map(|(name, report)| Some((report.wall_ms?, name)))
                 .collect(),
         ));
-        all.extend(self.schemes.iter().filter_map(|it| self.misfit(*it)));
+        all.extend(
+            self.schemes
+                .iter()
+                .filter_map(|scheme| self.misfit(*scheme)),
+        );
         all
     }
 
     fn server_down(&self, name: &str) -> Warning {
-        let step = if self.may_remove(|it| names::server(&it.addr) == Some(name)) {
+        let step = if self.may_remove(|node| names::server(&node.addr) == Some(name)) {
             Step::run(
                 format!(
                     "start {name}, or a new machine with its name. To continue without it, run"
@@ -95,7 +99,8 @@ impl Advice<'_> {
 
     /// Warns of a disk that is not the one that the cluster knows.
     fn changed_disk(&self, node: &NodeInfo) -> Option<Warning> {
-        let name = names::server(&node.addr).filter(|it| self.roster.up.contains_key(*it))?;
+        let name =
+            names::server(&node.addr).filter(|server| self.roster.up.contains_key(*server))?;
         let disk = self.roster.disk_name(&node.addr)?;
         let is_empty = node.directory? != WrongDirectory::Other;
         let problem = if is_empty {
@@ -150,8 +155,8 @@ impl Advice<'_> {
         let has_another = self
             .nodes
             .iter()
-            .any(|it| it.id != node.id && names::server(&it.addr) == Some(name));
-        let step = if has_another && self.may_remove(|it| it.id == node.id) {
+            .any(|other| other.id != node.id && names::server(&other.addr) == Some(name));
+        let step = if has_another && self.may_remove(|other| other.id == node.id) {
             Step::run(
                 format!("{remedy}. To continue without it, run"),
                 format!("kvfs cluster remove {name} --disk {slot}"),
@@ -174,7 +179,7 @@ impl Advice<'_> {
         let new = report
             .mounts
             .iter()
-            .filter(|it| it.is_replaced && it.doubt.is_none());
+            .filter(|mount| mount.is_replaced && mount.doubt.is_none());
         let warnings = new.filter_map(|mount| {
             let address = names::of_disk(name, mount.slot);
             let problem = format!(
@@ -185,7 +190,7 @@ impl Advice<'_> {
                 format!("start {name} without it. To use it, run"),
                 format!("kvfs cluster replace {name}"),
             ));
-            let is_unused = self.nodes.iter().all(|it| it.addr != address);
+            let is_unused = self.nodes.iter().all(|node| node.addr != address);
             is_unused.then(|| Warning::new(Code::DiskUnused, address, problem).then(step))
         });
         warnings.collect()
@@ -196,17 +201,17 @@ impl Advice<'_> {
         let own = self
             .nodes
             .iter()
-            .filter(|it| names::server(&it.addr) == Some(name));
+            .filter(|node| names::server(&node.addr) == Some(name));
         let doubt = own
-            .filter(|it| it.directory.is_some())
-            .find_map(|it| self.roster.mount(&it.addr)?.doubt.as_ref())?;
+            .filter(|node| node.directory.is_some())
+            .find_map(|node| self.roster.mount(&node.addr)?.doubt.as_ref())?;
         Some(Step::by_hand(format!(
             "{doubt}, so mount its disk, and restart {name}"
         )))
     }
 
     fn misfit(&self, scheme: Scheme) -> Option<Warning> {
-        let staying = self.nodes.iter().filter(|it| it.state == NodeState::In);
+        let staying = self.nodes.iter().filter(|node| node.state == NodeState::In);
         let mut domains = BTreeMap::<&str, usize>::new();
         for node in staying.clone() {
             *domains
@@ -246,10 +251,10 @@ impl Advice<'_> {
         let staying = self
             .nodes
             .iter()
-            .filter(|it| !leaves(it) && it.state == NodeState::In);
-        let is_up = |it: &&NodeInfo| {
-            it.health == Health::Up
-                && names::server(&it.addr).is_some_and(|name| self.roster.up.contains_key(name))
+            .filter(|node| !leaves(node) && node.state == NodeState::In);
+        let is_up = |node: &&NodeInfo| {
+            node.health == Health::Up
+                && names::server(&node.addr).is_some_and(|name| self.roster.up.contains_key(name))
         };
         // The copies must find their disks without waiting for another server that is down.
         let needed = staying

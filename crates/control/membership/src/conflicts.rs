@@ -3,36 +3,41 @@
 //! Only proof counts: a server that is silent is never a conflict. And only one side gives way, so
 //! that an empty machine in the place of a server cannot stop the cluster.
 
-use crate::gossip::{Answers, Gossip};
+use crate::gossip::{Gossip, Responses};
 
 /// Returns whether another process has the name of `own`, and newer disks or an earlier start.
-pub fn is_clone(own: &Gossip, answers: &Answers) -> bool {
-    let claim = |it: &Gossip| it.report.as_ref().map(|it| (it.witness, it.has_started));
-    answers
+pub fn is_clone(own: &Gossip, responses: &Responses) -> bool {
+    let claim = |gossip: &Gossip| {
+        gossip
+            .report
+            .as_ref()
+            .map(|report| (report.witness, report.has_started))
+    };
+    responses
         .values()
         .flatten()
         .any(|other| other.profile.is_twin_of(&own.profile) && claim(other) > claim(own))
 }
 
 /// Returns why `own` must not serve, after it has met `other`. `is_in_join` says whether `--join`
-/// has led there, and `answers` are those of its own cluster.
+/// has led there, and `responses` are those of its own cluster.
 pub fn second_store(
     own: &Gossip,
     other: &Gossip,
     is_in_join: bool,
-    answers: &Answers,
+    responses: &Responses,
 ) -> Option<String> {
     let expects = |one: &Gossip, other: &Gossip| {
         one.report
             .as_ref()
-            .is_some_and(|it| it.expects.contains(&other.profile.name))
+            .is_some_and(|report| report.expects.contains(&other.profile.name))
     };
     // Then the other one is in the place of a server of this cluster.
     if !other.profile.is_foreign_to(&own.profile) || expects(own, other) {
         return None;
     }
 
-    let has_peer = answers.values().flatten().any(|it| expects(own, it));
+    let has_peer = responses.values().flatten().any(|peer| expects(own, peer));
     let name = &other.profile.name;
     let problem = if expects(other, own) {
         format!(
@@ -87,11 +92,11 @@ mod tests {
             ("its own cluster",                        "a1",   "b1a",  true,    "",   false),
         ];
         for (case, own, other, is_in_join, peer, gives_way) in table {
-            let answers = peer
+            let responses = peer
                 .split_whitespace()
-                .map(|it| (it.into(), Ok(server(it))))
+                .map(|word| (word.into(), Ok(server(word))))
                 .collect();
-            let found = second_store(&server(own), &server(other), is_in_join, &answers);
+            let found = second_store(&server(own), &server(other), is_in_join, &responses);
             assert_eq!(found.is_some(), gives_way, "{case}");
         }
     }
@@ -114,9 +119,9 @@ mod tests {
             (2, (2, false), false),
             (2, (1, true), false),
         ] {
-            let answers = [(String::new(), Ok(copy(2, other)))].into();
+            let responses = [(String::new(), Ok(copy(2, other)))].into();
             assert_eq!(
-                is_clone(&copy(1, (own, false)), &answers),
+                is_clone(&copy(1, (own, false)), &responses),
                 expected,
                 "{own} {other:?}"
             );

@@ -13,7 +13,7 @@ use async_trait::async_trait;
 use client::{Connector, Stream, TlsConnector};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
-use crate::book::Link;
+use crate::address_book::Link;
 use crate::{AddressBook, names};
 
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(2);
@@ -24,7 +24,7 @@ pub struct ByName {
     /// Opens the connections.
     pub network: Arc<dyn Connector>,
     /// The addresses of the names.
-    pub book: Arc<AddressBook>,
+    pub address_book: Arc<AddressBook>,
     /// Has the certificates. Without TLS, the receiver refuses what is meant for another server:
     /// each request to a disk or a member names it.
     pub tls: Option<TlsConnector>,
@@ -38,12 +38,12 @@ impl Connector for ByName {
             Some(name) => {
                 let unknown = || io::Error::other(format!("the server {name} was not found yet"));
                 (
-                    self.book.address_of(name).ok_or_else(unknown)?,
+                    self.address_book.address_of(name).ok_or_else(unknown)?,
                     names::of_server(name),
                 )
             }
         };
-        let link = names::server(address).and_then(|name| self.book.link(name));
+        let link = names::server(address).and_then(|name| self.address_book.link(name));
         link.iter().try_for_each(check)?;
         let mut stream = self.network.connect(&place).await?;
         if let Some(link) = link {

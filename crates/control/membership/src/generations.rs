@@ -122,7 +122,7 @@ mod tests {
     }
 
     #[test]
-    fn generations_exchange_only_greetings() {
+    fn generations_exchange_only_gossip() {
         #[rustfmt::skip]
         let table = [
             // case                              own    other apart  admits

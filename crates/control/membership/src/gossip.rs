@@ -23,7 +23,7 @@ use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
-use crate::book::{DOWN_AFTER, Greeted};
+use crate::address_book::{DOWN_AFTER, ExchangeOutcome};
 use crate::generations::Lineage;
 use crate::{AddressBook, MAX_SERVERS, PeerStatus, Profile, Report, names};
 
@@ -73,8 +73,8 @@ impl Gossip {
 
 impl Lineage {
     /// Returns that of a greeting. Older versions send only the generation of their metadata.
-    pub fn of(greeting: &Gossip) -> Self {
-        let Some(report) = &greeting.report else {
+    pub fn of(message: &Gossip) -> Self {
+        let Some(report) = &message.report else {
             return Self::default();
         };
         report.lineage.clone().unwrap_or_else(|| {
@@ -90,12 +90,15 @@ impl Lineage {
 }
 
 /// The answers of a round, or why there was none, by address.
-pub type Answers = BTreeMap<String, Result<Gossip, String>>;
+pub type Responses = BTreeMap<String, Result<Gossip, String>>;
 
 /// Returns the address at which another server reaches the server `name`.
-pub fn seen_at(answers: &Answers, name: &str) -> Option<String> {
-    let mut seen = answers.values().flatten().flat_map(|it| &it.others);
-    let found = seen.find(|it| it.profile.name == name)?;
+pub fn seen_at(responses: &Responses, name: &str) -> Option<String> {
+    let mut seen = responses
+        .values()
+        .flatten()
+        .flat_map(|gossip| &gossip.others);
+    let found = seen.find(|server| server.profile.name == name)?;
     Some(found.address.clone())
 }
 
@@ -103,7 +106,7 @@ pub fn seen_at(answers: &Answers, name: &str) -> Option<String> {
 #[derive(Clone)]
 pub struct Gossiper {
     /// Gets what is learned.
-    pub book: Arc<AddressBook>,
+    pub address_book: Arc<AddressBook>,
     /// Connects to cluster ports.
     pub http: Http,
     /// The addresses of `--join`.
@@ -127,44 +130,44 @@ impl Gossiper {
     }
 
     /// Greets all known addresses once.
-    pub async fn round(&self) -> Answers {
-        let mut addresses = self.book.take_addresses();
+    pub async fn round(&self) -> Responses {
+        let mut addresses = self.address_book.take_addresses();
         addresses.extend(self.join.iter().cloned());
-        let greeting = self.greeting();
+        let message = self.message();
         let request = |is_padded| {
             HttpRequest::new(Method::POST, PATH)
                 .header("content-type", "application/json")
-                .body(greeting.to_json(is_padded))
+                .body(message.to_json(is_padded))
         };
         let short = &request(false);
         let long = &request(true).header(PADDED, "1");
-        let greetings = addresses.iter().map(|address| async move {
+        let messages = addresses.iter().map(|address| async move {
             let begun = Instant::now();
-            let is_long = self.book.needs_long_greeting(address);
-            let answer = self
-                .greet(address, if is_long { long } else { short })
+            let is_long = self.address_book.needs_long_message(address);
+            let response = self
+                .exchange(address, if is_long { long } else { short })
                 .await;
-            let outcome = match &answer {
-                Ok(_) => Greeted::Answered { is_long },
-                Err(_) if begun.elapsed() >= TIMEOUT => Greeted::TimedOut,
-                Err(_) => Greeted::Refused,
+            let outcome = match &response {
+                Ok(_) => ExchangeOutcome::Responded { is_long },
+                Err(_) if begun.elapsed() >= TIMEOUT => ExchangeOutcome::TimedOut,
+                Err(_) => ExchangeOutcome::Refused,
             };
-            self.book.note_outcome(address, outcome);
-            answer
+            self.address_book.note_outcome(address, outcome);
+            response
         });
-        let answers = join_all(greetings).await;
-        addresses.into_iter().zip(answers).collect()
+        let responses = join_all(messages).await;
+        addresses.into_iter().zip(responses).collect()
     }
 
-    async fn greet(&self, address: &str, request: &HttpRequest) -> Result<Gossip, String> {
+    async fn exchange(&self, address: &str, request: &HttpRequest) -> Result<Gossip, String> {
         let reply = tokio::time::timeout(TIMEOUT, self.http.send(address, request)).await;
         let reply = reply.map_err(|_| format!("{address} does not answer"))?;
         let reply = reply.map_err(|error| error.to_string())?;
         let response = serde_json::from_slice::<Gossip>(&reply.body).ok();
-        let response = response.filter(|it| names::is_name(&it.profile.name));
+        let response = response.filter(|gossip| names::is_name(&gossip.profile.name));
         let response = response.ok_or_else(|| format!("{address}: {}", reply.text()))?;
         self.refuse_stranger(&response, address)?;
-        self.book.note(response.profile.clone(), address);
+        self.address_book.note(response.profile.clone(), address);
         self.take_hints(&response);
         Ok(response)
     }
@@ -175,17 +178,21 @@ impl Gossiper {
         strangers.retain(|_, (met, _)| met.elapsed() < DOWN_AFTER);
         strangers
             .iter()
-            .map(|(address, (_, it))| (address.clone(), it.clone()))
+            .map(|(address, (_, gossip))| (address.clone(), gossip.clone()))
             .collect()
     }
 
     /// Fails for a server that must not get into the book, and remembers it.
-    fn refuse_stranger(&self, greeting: &Gossip, address: &str) -> Result<(), String> {
-        let problem = if greeting.profile.is_foreign_to(&self.book.own()) {
+    fn refuse_stranger(&self, message: &Gossip, address: &str) -> Result<(), String> {
+        let problem = if message.profile.is_foreign_to(&self.address_book.own()) {
             format!("{address} belongs to another cluster with the same secret")
-        } else if greeting.report.as_ref().is_some_and(|it| it.is_clone) {
+        } else if message
+            .report
+            .as_ref()
+            .is_some_and(|report| report.is_clone)
+        {
             format!("{address} has the name of another server")
-        } else if self.lineage().is_apart_from(&Lineage::of(greeting)) {
+        } else if self.lineage().is_apart_from(&Lineage::of(message)) {
             format!("{address} has another generation of the metadata")
         } else {
             self.strangers.lock().remove(address);
@@ -194,10 +201,10 @@ impl Gossiper {
         let mut strangers = self.strangers.lock();
         if strangers.len() < MAX_SERVERS
             && strangers
-                .insert(address.into(), (Instant::now(), greeting.clone()))
+                .insert(address.into(), (Instant::now(), message.clone()))
                 .is_none()
         {
-            tracing::warn!(name = greeting.profile.name, problem, "ignoring a server");
+            tracing::warn!(name = message.profile.name, problem, "ignoring a server");
         }
         Err(problem)
     }
@@ -208,11 +215,11 @@ impl Gossiper {
     }
 
     /// Returns the greeting of this server.
-    pub fn greeting(&self) -> Gossip {
-        let mut others = self.book.others();
-        others.retain(|it| it.is_up);
+    pub fn message(&self) -> Gossip {
+        let mut others = self.address_book.others();
+        others.retain(|server| server.is_up);
         Gossip {
-            profile: self.book.own(),
+            profile: self.address_book.own(),
             port: self.port,
             advertised: self.advertised.clone(),
             others,
@@ -220,9 +227,9 @@ impl Gossiper {
         }
     }
 
-    fn take_hints(&self, greeting: &Gossip) {
-        for other in &greeting.others {
-            self.book.hint(&other.profile, &other.address);
+    fn take_hints(&self, message: &Gossip) {
+        for other in &message.others {
+            self.address_book.hint(&other.profile, &other.address);
         }
     }
 }
@@ -231,15 +238,15 @@ async fn respond_to(
     State(gossiper): State<Gossiper>,
     ConnectInfo(caller): ConnectInfo<SocketAddr>,
     headers: HeaderMap,
-    Json(greeting): Json<Gossip>,
+    Json(message): Json<Gossip>,
 ) -> impl IntoResponse {
-    let seen = SocketAddr::new(caller.ip().to_canonical(), greeting.port).to_string();
-    let address = greeting.advertised.as_ref().unwrap_or(&seen);
-    if gossiper.refuse_stranger(&greeting, address).is_ok() {
-        gossiper.book.hint(&greeting.profile, address);
-        gossiper.take_hints(&greeting);
+    let seen = SocketAddr::new(caller.ip().to_canonical(), message.port).to_string();
+    let address = message.advertised.as_ref().unwrap_or(&seen);
+    if gossiper.refuse_stranger(&message, address).is_ok() {
+        gossiper.address_book.hint(&message.profile, address);
+        gossiper.take_hints(&message);
     }
-    let json = gossiper.greeting().to_json(headers.contains_key(PADDED));
+    let json = gossiper.message().to_json(headers.contains_key(PADDED));
     ([("content-type", "application/json")], json)
 }
 
@@ -260,12 +267,16 @@ mod tests {
         let others = [("c", "10.0.0.3:9002"), ("a", "10.0.0.1:9002")]
             .map(peer)
             .into();
-        let answer = Gossip {
+        let response = Gossip {
             others,
             ..Gossip::default()
         };
-        let answers = [("a".into(), Err("silent".into())), ("b".into(), Ok(answer))].into();
-        assert_eq!(seen_at(&answers, "a").unwrap(), "10.0.0.1:9002");
-        assert_eq!(seen_at(&answers, "d"), None);
+        let responses = [
+            ("a".into(), Err("silent".into())),
+            ("b".into(), Ok(response)),
+        ]
+        .into();
+        assert_eq!(seen_at(&responses, "a").unwrap(), "10.0.0.1:9002");
+        assert_eq!(seen_at(&responses, "d"), None);
     }
 }

@@ -12,24 +12,29 @@ use crate::{Report, Roster, names};
 /// Returns the status. `has_cluster` says whether any server that answers has belonged to one.
 pub fn status(roster: &Roster, has_cluster: bool) -> LocalStatus {
     let none = Report::default();
-    let own = roster.up.get(&roster.own).map_or(&none, |it| &it.report);
+    let own = roster
+        .up
+        .get(&roster.own)
+        .map_or(&none, |peer| &peer.report);
     let with_log = roster
         .up
         .values()
-        .map(|it| &it.report)
-        .filter(|it| it.log.is_some());
-    let newest = with_log.max_by_key(|it| (it.leads, it.log)).unwrap_or(own);
+        .map(|peer| &peer.report)
+        .filter(|report| report.log.is_some());
+    let newest = with_log
+        .max_by_key(|report| (report.leads, report.log))
+        .unwrap_or(own);
     let leader = roster
         .up
         .iter()
-        .find(|(_, it)| it.report.leads)
+        .find(|(_, peer)| peer.report.leads)
         .map(|(name, _)| name.clone());
 
     // An older version, and one that is opening its log, do not say whether they lead.
     let may_lead = roster
         .up
         .values()
-        .any(|it| it.member.is_some() && it.report.log.is_none());
+        .any(|peer| peer.member.is_some() && peer.report.log.is_none());
     let is_stopped = own
         .lineage
         .as_ref()
@@ -59,7 +64,7 @@ pub fn status(roster: &Roster, has_cluster: bool) -> LocalStatus {
         }),
         servers: listed
             .into_iter()
-            .map(|it| roster.state_of(it, &newest.members))
+            .map(|name| roster.state_of(name, &newest.members))
             .collect(),
     }
 }
@@ -73,11 +78,15 @@ fn without_leader(roster: &Roster, newest: &Report) -> (String, Option<Step>) {
         return ("no server that answers has the metadata".into(), Some(step));
     }
 
-    let voters = newest.members.iter().filter(|it| it.voter).map(|it| Voter {
-        server: names::server(&it.addr).unwrap_or(&it.addr).into(),
-        works: roster.has(it) && it.rolled_back.is_none(),
-        has_room: true,
-    });
+    let voters = newest
+        .members
+        .iter()
+        .filter(|member| member.voter)
+        .map(|member| Voter {
+            server: names::server(&member.addr).unwrap_or(&member.addr).into(),
+            works: roster.has(member) && member.rolled_back.is_none(),
+            has_room: true,
+        });
     let store = Store {
         voters: voters.collect(),
         ..Store::default()
@@ -87,7 +96,7 @@ fn without_leader(roster: &Roster, newest: &Report) -> (String, Option<Step>) {
     };
 
     let mut advice = BTreeSet::new();
-    for Voter { server, .. } in store.voters.iter().filter(|it| !it.works) {
+    for Voter { server, .. } in store.voters.iter().filter(|voter| !voter.works) {
         let (problem, remedy) = if roster.up.contains_key(server) {
             ("has lost its metadata", "bring the data directories back")
         } else {
@@ -104,7 +113,7 @@ fn without_leader(roster: &Roster, newest: &Report) -> (String, Option<Step>) {
         roster
             .up
             .get(*name)
-            .is_none_or(|it| it.report.stamped.len() < it.report.slots.len())
+            .is_none_or(|peer| peer.report.stamped.len() < peer.report.slots.len())
     };
     let lost: Vec<_> = newest
         .expects

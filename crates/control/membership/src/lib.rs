@@ -14,8 +14,8 @@
 //! Cost: each server sends each other one a small request per second, and one of 10 kB every five
 //! seconds. A book has room for [`MAX_SERVERS`].
 
+mod address_book;
 pub mod advice;
-mod book;
 pub mod conflicts;
 mod connector;
 pub mod generations;
@@ -31,7 +31,7 @@ pub mod start;
 pub mod trust;
 pub mod votes;
 
-pub use book::{AddressBook, MAX_SERVERS, PeerStatus, Profile};
+pub use address_book::{AddressBook, MAX_SERVERS, PeerStatus, Profile};
 pub use connector::ByName;
 pub use report::{LogEnd, Report};
 pub use roster::{Peer, Roster};

@@ -21,10 +21,10 @@ pub fn group(nodes: Vec<NodeInfo>, members: Vec<CoordInfo>, seen: &[PeerStatus])
         }
     }
     let complete = |(name, server): (String, Server)| {
-        let seen = seen.iter().find(|it| it.profile.name == name);
+        let seen = seen.iter().find(|known| known.profile.name == name);
         Server {
-            address: seen.map(|it| it.address.clone()),
-            is_up: seen.is_some_and(|it| it.is_up),
+            address: seen.map(|known| known.address.clone()),
+            is_up: seen.is_some_and(|known| known.is_up),
             name,
             ..server
         }

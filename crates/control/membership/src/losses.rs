@@ -50,12 +50,16 @@ impl Losses {
         for voter in &mut store.voters {
             let mut own = members
                 .iter()
-                .filter(|it| it.voter && it.addr == voter.server);
-            voter.works &= own.all(|it| roster.has(it));
+                .filter(|member| member.voter && member.addr == voter.server);
+            voter.works &= own.all(|member| roster.has(member));
             voter.server = name(&voter.server);
         }
 
-        let mut servers: BTreeSet<_> = store.voters.iter().map(|it| it.server.clone()).collect();
+        let mut servers: BTreeSet<_> = store
+            .voters
+            .iter()
+            .map(|voter| voter.server.clone())
+            .collect();
         let mut domains = BTreeMap::<_, BTreeSet<_>>::new();
         for node in &status.nodes {
             servers.insert(name(&node.addr));
@@ -84,7 +88,7 @@ impl Losses {
             cannot_start: reasons(|report| &report.cannot_start),
             down: servers
                 .iter()
-                .filter(|it| !roster.up.contains_key(*it))
+                .filter(|name| !roster.up.contains_key(*name))
                 .cloned()
                 .collect(),
             pending: doubt.map(|nth| status.data.reasons[nth].clone()),
@@ -110,7 +114,7 @@ impl Losses {
         let racks = self
             .domains
             .iter()
-            .filter(|(_, it)| it.len() > 1 && !it.is_subset(&self.down));
+            .filter(|(_, names)| names.len() > 1 && !names.is_subset(&self.down));
         let racks = racks.map(|(name, servers)| Loss {
             name: name.clone(),
             is_domain: true,
@@ -141,8 +145,10 @@ impl Losses {
         } else {
             Vec::new()
         };
-        let goes_on =
-            outlook.goes_on() && losses.iter().all(|it| it.is_domain || it.outlook.goes_on());
+        let goes_on = outlook.goes_on()
+            && losses
+                .iter()
+                .all(|loss| loss.is_domain || loss.outlook.goes_on());
         let obstacles = if names.is_empty() {
             let each = self
                 .servers

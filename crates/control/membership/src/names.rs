@@ -9,7 +9,7 @@ pub(crate) const ANY: &str = "any.server.kvfs:9002";
 
 /// Returns whether `name` can be that of a server: one label of DNS, in lower case.
 pub fn is_name(name: &str) -> bool {
-    let is_allowed = |it: char| it.is_ascii_lowercase() || it.is_ascii_digit() || it == '-';
+    let is_allowed = |ch: char| ch.is_ascii_lowercase() || ch.is_ascii_digit() || ch == '-';
     (1..=63).contains(&name.len()) && name.chars().all(is_allowed) && name.trim_matches('-') == name
 }
 

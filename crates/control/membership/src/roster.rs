@@ -6,7 +6,7 @@ use api::admin::CoordInfo;
 use api::endpoints::responses::Mount;
 use api::servers::{ServerRole, ServerState};
 
-use crate::gossip::{Answers, Gossip};
+use crate::gossip::{Gossip, Responses};
 use crate::{Report, names};
 
 /// The result of a round.
@@ -37,25 +37,29 @@ pub struct Peer {
 
 impl Roster {
     /// Takes each server's answer from its address in the book, so that a clone does not count.
-    pub fn new(own: &Gossip, addresses: BTreeMap<String, String>, answers: &Answers) -> Self {
+    pub fn new(own: &Gossip, addresses: BTreeMap<String, String>, responses: &Responses) -> Self {
         let others = addresses.iter().filter_map(|(name, address)| {
-            answers
+            responses
                 .get(address)?
                 .as_ref()
                 .ok()
-                .filter(|it| it.profile.name == *name)
+                .filter(|gossip| gossip.profile.name == *name)
         });
-        let peers = others.chain([own]).map(|it| {
+        let peers = others.chain([own]).map(|gossip| {
             let peer = Peer {
-                member: it.profile.member,
-                report: with_real_version(it.report.clone()),
-                reaches: it.others.iter().map(|it| it.profile.name.clone()).collect(),
+                member: gossip.profile.member,
+                report: with_real_version(gossip.report.clone()),
+                reaches: gossip
+                    .others
+                    .iter()
+                    .map(|server| server.profile.name.clone())
+                    .collect(),
             };
-            (it.profile.name.clone(), peer)
+            (gossip.profile.name.clone(), peer)
         });
         Self {
             own: own.profile.name.clone(),
-            up: peers.filter(|(_, it)| !it.report.is_stopping).collect(),
+            up: peers.filter(|(_, peer)| !peer.report.is_stopping).collect(),
             addresses,
             ..Self::default()
         }
@@ -63,12 +67,12 @@ impl Roster {
 
     /// Returns the number of servers that `name` reaches, and that do not deny reaching it.
     pub fn links_of(&self, name: &str) -> usize {
-        let reached = self.up.get(name).into_iter().flat_map(|it| &it.reaches);
+        let reached = self.up.get(name).into_iter().flat_map(|peer| &peer.reaches);
         reached
             .filter(|other| {
                 self.up
                     .get(*other)
-                    .is_none_or(|it| it.reaches.contains(name))
+                    .is_none_or(|peer| peer.reaches.contains(name))
             })
             .count()
     }
@@ -88,8 +92,8 @@ impl Roster {
 
     /// Returns whether the server of a member answers, and still has that member's metadata.
     pub fn has(&self, member: &CoordInfo) -> bool {
-        let server = names::server(&member.addr).and_then(|it| self.up.get(it));
-        server.is_some_and(|it| it.member == Some(member.node))
+        let server = names::server(&member.addr).and_then(|name| self.up.get(name));
+        server.is_some_and(|peer| peer.member == Some(member.node))
     }
 
     /// Returns what is known about the disk with this address.
@@ -97,13 +101,13 @@ impl Roster {
         let mounts = self.mounts.get(names::server(address)?)?;
         mounts
             .iter()
-            .find(|it| Some(it.slot) == names::slot(address))
+            .find(|mount| Some(mount.slot) == names::slot(address))
     }
 
     /// Returns the name of a disk for people: `a:/mnt/d2`, or `a:disk2` without its path.
     pub fn disk_name(&self, address: &str) -> Option<String> {
         let slot = format!("disk{}", names::slot(address)?);
-        let place = self.mount(address).map_or(&slot, |it| &it.path);
+        let place = self.mount(address).map_or(&slot, |mount| &mount.path);
         Some(format!("{}:{place}", names::server(address)?))
     }
 
@@ -114,21 +118,21 @@ impl Roster {
 
     /// Describes a server for the status.
     pub fn state_of(&self, name: &str, members: &[CoordInfo]) -> ServerState {
-        let report = self.up.get(name).map(|it| &it.report);
+        let report = self.up.get(name).map(|peer| &peer.report);
         let own = members
             .iter()
-            .filter(|it| names::server(&it.addr) == Some(name));
+            .filter(|member| names::server(&member.addr) == Some(name));
         ServerState {
             name: name.into(),
             address: self.addresses.get(name).cloned(),
             is_up: report.is_some(),
-            role: match own.max_by_key(|it| it.voter) {
-                Some(_) if report.is_some_and(|it| it.leads) => ServerRole::Leader,
+            role: match own.max_by_key(|member| member.voter) {
+                Some(_) if report.is_some_and(|report| report.leads) => ServerRole::Leader,
                 Some(member) if member.voter => ServerRole::Voter,
                 Some(_) => ServerRole::Learner,
                 None => ServerRole::None,
             },
-            waits_for: report.and_then(|it| it.unready.clone().or(it.lacks.clone())),
+            waits_for: report.and_then(|report| report.unready.clone().or(report.lacks.clone())),
             version: self.version_of(name),
         }
     }

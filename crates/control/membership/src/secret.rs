@@ -47,7 +47,7 @@ pub fn is_guessable(given: &Secret) -> bool {
     // Words carry about two bits in each letter.
     let of_words = unit
         .iter()
-        .filter(|it| it.is_ascii_lowercase() || b" -_".contains(it));
+        .filter(|byte| byte.is_ascii_lowercase() || b" -_".contains(byte));
     if of_words.count() * 4 >= unit.len() * 3 {
         bits_each = bits_each.min(2.0);
     }
@@ -59,7 +59,11 @@ fn is_key(given: &Secret) -> bool {
     let digits = text.strip_suffix(b"=").unwrap_or(text);
     let is_base64 = [BASE64_STANDARD_NO_PAD, BASE64_URL_SAFE_NO_PAD]
         .iter()
-        .any(|it| it.decode(digits).is_ok_and(|it| it.len() == KEY_BYTES));
+        .any(|engine| {
+            engine
+                .decode(digits)
+                .is_ok_and(|key| key.len() == KEY_BYTES)
+        });
     // Without its padding, base64 looks like any 43 letters.
     (is_base64 && digits != text)
         || (text.len() == 2 * KEY_BYTES && text.iter().all(u8::is_ascii_hexdigit))

@@ -7,7 +7,7 @@
 use std::collections::BTreeSet;
 
 use crate::Profile;
-use crate::gossip::Answers;
+use crate::gossip::Responses;
 
 /// The next step of a server.
 #[derive(Debug, PartialEq, Eq)]
@@ -23,19 +23,19 @@ pub enum Start {
 }
 
 /// Returns the next step, after a round of gossip. `join` are the addresses of `--join`.
-pub fn decide(own: &Profile, join: &[String], answers: &Answers) -> Start {
-    let answered = || answers.values().flatten();
-    let is_twin = |it: &Profile| it.is_twin_of(own);
-    if answered().any(|it| is_twin(&it.profile)) {
+pub fn decide(own: &Profile, join: &[String], responses: &Responses) -> Start {
+    let responded = || responses.values().flatten();
+    let is_twin = |profile: &Profile| profile.is_twin_of(own);
+    if responded().any(|gossip| is_twin(&gossip.profile)) {
         return Start::Wait(format!(
             "another server has the name {}; stop it, or set KVFS_NAME",
             own.name
         ));
     }
     // For some seconds after a restart, the others still list the earlier process.
-    if answered()
-        .flat_map(|it| &it.others)
-        .any(|it| is_twin(&it.profile))
+    if responded()
+        .flat_map(|gossip| &gossip.others)
+        .any(|server| is_twin(&server.profile))
     {
         return Start::Wait(format!(
             "waiting until the other servers notice the restart of {}. If this lasts, two servers \
@@ -43,18 +43,23 @@ pub fn decide(own: &Profile, join: &[String], answers: &Answers) -> Start {
             own.name
         ));
     }
-    let profiles = answered().map(|it| &it.profile).chain([own]);
-    let members = profiles.filter(|it| it.member.is_some() && !it.is_foreign_to(own));
-    let mut clusters: BTreeSet<_> = members.filter_map(|it| it.cluster.clone()).collect();
+    let profiles = responded().map(|gossip| &gossip.profile).chain([own]);
+    let members =
+        profiles.filter(|profile| profile.member.is_some() && !profile.is_foreign_to(own));
+    let mut clusters: BTreeSet<_> = members
+        .filter_map(|profile| profile.cluster.clone())
+        .collect();
     match clusters.pop_first() {
         Some(cluster) if clusters.is_empty() => return Start::Join(cluster),
         Some(_) => return Start::Wait("the servers that answer belong to several clusters".into()),
         None => {}
     }
 
-    let problems = answers.values().filter_map(|it| it.as_ref().err());
+    let problems = responses
+        .values()
+        .filter_map(|response| response.as_ref().err());
     let problems = problems.cloned().collect::<Vec<_>>().join("; ");
-    if own.has_cluster || answered().any(|it| it.profile.has_cluster) {
+    if own.has_cluster || responded().any(|gossip| gossip.profile.has_cluster) {
         let reason = "there are disks of a cluster, but no server with its metadata was found: \
                       name one with --join and its KVFS_CLUSTER_SECRET, or mount the data \
                       directory. If the metadata are lost, \
@@ -64,7 +69,7 @@ pub fn decide(own: &Profile, join: &[String], answers: &Answers) -> Start {
     if !problems.is_empty() {
         return Start::Wait(problems);
     }
-    match initial_members(own, join, answers).first() {
+    match initial_members(own, join, responses).first() {
         _ if join.is_empty() => Start::Create,
         Some(first) if *first == own.name => Start::Create,
         Some(first) => Start::Wait(format!("the server {first} creates the cluster")),
@@ -73,11 +78,13 @@ pub fn decide(own: &Profile, join: &[String], answers: &Answers) -> Start {
 }
 
 /// Returns the names of the servers in `join`, if this server is one of them.
-pub fn initial_members(own: &Profile, join: &[String], answers: &Answers) -> BTreeSet<String> {
-    let listed = join.iter().filter_map(|it| answers.get(it)?.as_ref().ok());
-    let names: BTreeSet<_> = listed.map(|it| it.profile.name.clone()).collect();
+pub fn initial_members(own: &Profile, join: &[String], responses: &Responses) -> BTreeSet<String> {
+    let listed = join
+        .iter()
+        .filter_map(|address| responses.get(address)?.as_ref().ok());
+    let names: BTreeSet<_> = listed.map(|gossip| gossip.profile.name.clone()).collect();
     Some(names)
-        .filter(|it| it.contains(&own.name))
+        .filter(|names| names.contains(&own.name))
         .unwrap_or_default()
 }
 
@@ -104,12 +111,12 @@ mod tests {
             address: "a".into(),
             is_up: true,
         };
-        let answer = Gossip {
+        let response = Gossip {
             profile: profile("b+"),
             others: vec![earlier],
             ..Gossip::default()
         };
-        let next = decide(&profile("a+"), &[], &[("b".into(), Ok(answer))].into());
+        let next = decide(&profile("a+"), &[], &[("b".into(), Ok(response))].into());
         assert!(matches!(next, Start::Wait(reason) if reason.contains("the restart of a")));
     }
 
@@ -125,15 +132,18 @@ mod tests {
         ];
         for (own, listed, expected) in table {
             let join: Vec<String> = listed.split_whitespace().map(Into::into).collect();
-            let answer = |word: &String| match &**word {
+            let response = |word: &String| match &**word {
                 "?" => Err("silent".into()),
                 word => Ok(Gossip {
                     profile: profile(word),
                     ..Gossip::default()
                 }),
             };
-            let answers = join.iter().map(|it| (it.clone(), answer(it))).collect();
-            let found = format!("{:?}", decide(&profile(own), &join, &answers));
+            let responses = join
+                .iter()
+                .map(|address| (address.clone(), response(address)))
+                .collect();
+            let found = format!("{:?}", decide(&profile(own), &join, &responses));
             assert!(found.starts_with(expected), "{own} with {listed}: {found}");
         }
     }

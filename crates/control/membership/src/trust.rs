@@ -74,7 +74,7 @@ mod tests {
     fn certificates_are_valid_for_a_clock_that_was_never_set() {
         let made = certificates(&Secret::new("0123456789abcdef").unwrap(), "a").unwrap();
         for der in [made.authority, made.certificate] {
-            assert!(der.windows(13).any(|it| it == b"700101000000Z"));
+            assert!(der.windows(13).any(|window| window == b"700101000000Z"));
         }
     }
 

@@ -51,7 +51,7 @@ pub fn registered<'a>(nodes: impl Iterator<Item = (&'a str, Option<&'a str>)>) -
     for (address, domain) in nodes {
         if let Some(name) = names::server(address) {
             let known = servers.entry(name).or_default();
-            *known = known.or(domain.map(|it| if it.is_empty() { name } else { it }));
+            *known = known.or(domain.map(|label| if label.is_empty() { name } else { label }));
         }
     }
     servers
@@ -67,45 +67,45 @@ impl Votes<'_> {
     pub fn next_change(&self) -> Option<CoordChange> {
         let has_left = |member: &&CoordInfo| {
             let is_replaced = self
-                .answer(name(member))
-                .is_some_and(|it| it.member != Some(member.node));
+                .profile_if_up(name(member))
+                .is_some_and(|profile| profile.member != Some(member.node));
             is_replaced || !self.registered.contains_key(name(member))
         };
         let (gone, staying): (Vec<_>, Vec<_>) = self.members.iter().partition(has_left);
         let (voters, mut learners): (Vec<_>, Vec<_>) =
-            staying.iter().copied().partition(|it| it.voter);
-        learners.retain(|it| self.answer(name(it)).is_some());
+            staying.iter().copied().partition(|member| member.voter);
+        learners.retain(|learner| self.profile_if_up(name(learner)).is_some());
         if voters.is_empty() && learners.is_empty() {
             return None;
         }
-        if let Some(learner) = gone.iter().find(|it| !it.voter) {
+        if let Some(learner) = gone.iter().find(|member| !member.voter) {
             return Some(CoordChange::Remove { node: learner.node });
         }
 
         // The best candidates come first.
         let shared_with = |known: &[&CoordInfo], new: &str| {
-            self.risk(known.iter().map(|it| name(it)).chain([new]))
+            self.risk(known.iter().map(|member| name(member)).chain([new]))
                 .shared
         };
         let mut free: Vec<_> = self
             .registered
             .keys()
-            .filter_map(|it| self.answer(it))
+            .filter_map(|server| self.profile_if_up(server))
             .collect();
-        free.retain(|server| staying.iter().all(|it| name(it) != server.name));
-        free.sort_by_cached_key(|it| shared_with(&staying, &it.name));
-        learners.sort_by_cached_key(|it| shared_with(&voters, name(it)));
+        free.retain(|server| staying.iter().all(|member| name(member) != server.name));
+        free.sort_by_cached_key(|server| shared_with(&staying, &server.name));
+        learners.sort_by_cached_key(|learner| shared_with(&voters, name(learner)));
 
         let usable = voters.len() + learners.len();
         if let Some(new) = free
             .iter()
-            .find(|it| usable < self.wanted || it.member.is_some())
+            .find(|server| usable < self.wanted || server.member.is_some())
         {
             return Some(add(&new.name));
         }
         if learners
             .iter()
-            .any(|it| it.lag.is_none_or(|lag| lag > CLOSE))
+            .any(|learner| learner.lag.is_none_or(|lag| lag > CLOSE))
         {
             return None;
         }
@@ -129,7 +129,11 @@ impl Votes<'_> {
     pub fn pending(&self) -> Option<&'static str> {
         let own = &self.servers.first()?.profile;
         let mut own_member = None;
-        for member in self.members.iter().filter(|it| name(it) == own.name) {
+        for member in self
+            .members
+            .iter()
+            .filter(|member| name(member) == own.name)
+        {
             if Some(member.node) != own.member {
                 return Some("its vote still belongs to its former data directory");
             }
@@ -144,7 +148,7 @@ impl Votes<'_> {
             own_member = Some(member);
         }
 
-        let has_no_vote = own_member.is_none_or(|it| !it.voter);
+        let has_no_vote = own_member.is_none_or(|member| !member.voter);
         let is_next = match self.next_change() {
             Some(CoordChange::Add { .. }) => own_member.is_none(),
             Some(CoordChange::Promote { .. } | CoordChange::Replace { .. }) => has_no_vote,
@@ -155,14 +159,20 @@ impl Votes<'_> {
     }
 
     fn lacks_voters(&self) -> bool {
-        let up = self.registered.keys().filter_map(|it| self.answer(it));
-        let voters = self.members.iter().filter(|it| it.voter);
+        let up = self
+            .registered
+            .keys()
+            .filter_map(|server| self.profile_if_up(server));
+        let voters = self.members.iter().filter(|member| member.voter);
         voters.count() < possible(up.count(), self.wanted)
     }
 
     /// Takes one vote from an even number, unless a server that is down may get the next one.
     fn demotion(&self, voters: &[&CoordInfo]) -> Option<CoordChange> {
-        let is_final = self.registered.keys().all(|it| self.answer(it).is_some());
+        let is_final = self
+            .registered
+            .keys()
+            .all(|server| self.profile_if_up(server).is_some());
         if !voters.len().is_multiple_of(2) || !is_final {
             return None;
         }
@@ -179,8 +189,10 @@ impl Votes<'_> {
         learners: &[&CoordInfo],
         free: &[&Profile],
     ) -> Option<CoordChange> {
-        let learners = learners.iter().map(|it| (name(it), Some(it.node)));
-        let candidates = learners.chain(free.iter().map(|it| (&*it.name, None)));
+        let learners = learners
+            .iter()
+            .map(|learner| (name(learner), Some(learner.node)));
+        let candidates = learners.chain(free.iter().map(|server| (&*server.name, None)));
         let moves = candidates
             .filter(|(new, _)| self.domain(new).is_some())
             .flat_map(|new| voters.iter().map(move |old| (*old, new)));
@@ -188,14 +200,14 @@ impl Votes<'_> {
         let (old, (new, learner)) =
             moves.min_by_key(|(old, (new, _))| (risk_after(old, new), old.leader))?;
 
-        let is_better = risk_after(old, new) < self.risk(voters.iter().map(|it| name(it)));
+        let is_better = risk_after(old, new) < self.risk(voters.iter().map(|voter| name(voter)));
         is_better
             .then(|| learner.map_or(add(new), |new| CoordChange::Replace { old: old.node, new }))
     }
 
     fn risk<'n>(&self, voters: impl Iterator<Item = &'n str>) -> Risk {
         let voter = |server: &str| Voter {
-            works: self.answer(server).is_some() || self.domain(server).is_some(),
+            works: self.profile_if_up(server).is_some() || self.domain(server).is_some(),
             server: server.into(),
             has_room: true,
         };
@@ -204,15 +216,19 @@ impl Votes<'_> {
             ..Store::default()
         };
         let domain = |server: &str| self.domain(server).unwrap_or(server).to_string();
-        let domains: BTreeSet<_> = store.voters.iter().map(|it| domain(&it.server)).collect();
+        let domains: BTreeSet<_> = store
+            .voters
+            .iter()
+            .map(|voter| domain(&voter.server))
+            .collect();
         let is_needed = |lost: &&String| {
             store
-                .without(|it| domain(it) == **lost)
+                .without(|server| domain(server) == **lost)
                 .spare_votes
                 .is_none()
         };
         Risk {
-            lost: store.voters.iter().filter(|it| !it.works).count(),
+            lost: store.voters.iter().filter(|voter| !voter.works).count(),
             needed_domains: domains.iter().filter(is_needed).count(),
             shared: store.voters.len() - domains.len(),
         }
@@ -222,12 +238,12 @@ impl Votes<'_> {
         *self.registered.get(server)?
     }
 
-    fn answer(&self, server: &str) -> Option<&Profile> {
+    fn profile_if_up(&self, server: &str) -> Option<&Profile> {
         let found = self
             .servers
             .iter()
-            .find(|it| it.is_up && it.profile.name == server);
-        found.map(|it| &it.profile)
+            .find(|known| known.is_up && known.profile.name == server);
+        found.map(|known| &known.profile)
     }
 }
 
@@ -238,8 +254,8 @@ fn name(member: &CoordInfo) -> &str {
 fn others<'a>(voters: &'a [&CoordInfo], old: &'a CoordInfo) -> impl Iterator<Item = &'a str> {
     voters
         .iter()
-        .filter(|it| it.node != old.node)
-        .map(|it| name(it))
+        .filter(|voter| voter.node != old.node)
+        .map(|voter| name(voter))
 }
 
 fn add(server: &str) -> CoordChange {
@@ -303,18 +319,20 @@ mod tests {
             };
             let (gone, promoted) = match votes.next_change() {
                 None => {
-                    let shown = |it: &CoordInfo| {
+                    let shown = |member: &CoordInfo| {
                         format!(
                             "{}{}{}",
-                            &it.addr[..1],
-                            if it.voter { "V" } else { "L" },
-                            if it.node < 10 { "" } else { "+" }
+                            &member.addr[..1],
+                            if member.voter { "V" } else { "L" },
+                            if member.node < 10 { "" } else { "+" }
                         )
                     };
                     return members.iter().map(shown).collect::<Vec<_>>().join(" ");
                 }
                 Some(CoordChange::Add { addr }) => {
-                    let server = servers.iter_mut().find(|it| it.profile.name == addr[..1]);
+                    let server = servers
+                        .iter_mut()
+                        .find(|server| server.profile.name == addr[..1]);
                     server.unwrap().profile.member = Some(fresh);
                     members.push(member(fresh, addr, false));
                     (0, 0)
@@ -323,10 +341,10 @@ mod tests {
                 Some(CoordChange::Remove { node }) => (node, 0),
                 Some(CoordChange::Replace { old, new }) => (old, new),
             };
-            members.retain(|it| it.node != gone);
+            members.retain(|member| member.node != gone);
             members
                 .iter_mut()
-                .for_each(|it| it.voter |= it.node == promoted);
+                .for_each(|member| member.voter |= member.node == promoted);
         }
         panic!("{words} does not settle");
     }

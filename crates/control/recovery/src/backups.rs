@@ -85,7 +85,7 @@ pub struct LoadedBackup {
     /// The errors of the nodes that have not answered. They may have a later backup.
     pub silent_nodes: Vec<String>,
     /// Number of nodes that have answered.
-    pub answers: usize,
+    pub responses: usize,
     /// Whether the nodes list later changes, which could not be read.
     pub lacks_changes: bool,
     /// The metadata.
@@ -114,7 +114,7 @@ impl<'a> Backups<'a> {
             match list {
                 Ok(mut list) => {
                     // After a restore, a node can list a backup twice, with logs of two lengths.
-                    list.sort_by_key(|it| (it.info.age(), !it.newest().index));
+                    list.sort_by_key(|backup| (backup.info.age(), !backup.newest().index));
                     list.dedup_by(|a, b| a.info == b.info);
                     for backup in list {
                         add(&mut found, backup, node.name())?;
@@ -159,7 +159,8 @@ impl<'a> Backups<'a> {
     /// Returns the newest backup of each other generation that has changes which `tables` lack,
     /// because a restore has left them out. None once the operator has released the hold.
     pub fn left_out(&self, tables: &dyn Tables) -> Result<Vec<BackupRef>> {
-        let on_hold = meta::query::cluster(tables)?.filter(|it| it.hold_deletes.is_some());
+        let on_hold =
+            meta::query::cluster(tables)?.filter(|cluster| cluster.hold_deletes.is_some());
         let Some(cluster) = on_hold else {
             return Ok(Vec::new());
         };
@@ -170,7 +171,7 @@ impl<'a> Backups<'a> {
                 && ancestors.get(&generation).is_none_or(|last| index > *last)
         };
         let mut others: Vec<_> = self.list().filter(is_left_out).cloned().collect();
-        others.dedup_by_key(|it| it.info.generation);
+        others.dedup_by_key(|backup| backup.info.generation);
         Ok(others)
     }
 
@@ -219,12 +220,14 @@ impl<'a> Backups<'a> {
                         return Ok(LoadedBackup {
                             // An older backup with its log can replace a damaged one without any
                             // loss.
-                            lacks_changes: self.list().any(|it| it.newest().age() > info.age()),
+                            lacks_changes: self
+                                .list()
+                                .any(|backup| backup.newest().age() > info.age()),
                             info,
                             nodes: *nodes,
                             skipped,
                             silent_nodes: self.problems.clone(),
-                            answers: self.nodes.len(),
+                            responses: self.nodes.len(),
                             candidate,
                         });
                     }

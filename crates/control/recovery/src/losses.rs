@@ -41,7 +41,7 @@ pub async fn unreadable_objects(
         let ids: Vec<_> = files.map(|file| file.id).collect();
         let present = present(&ids, disks).await?;
         for (at, row) in page.rows {
-            let found = row.files.iter().filter(|it| present.contains(&it.id));
+            let found = row.files.iter().filter(|file| present.contains(&file.id));
             lost.extend((found.count() < row.data()).then_some(at));
         }
         after = page.next;
@@ -56,7 +56,7 @@ pub async fn unreadable_objects(
     find_objects(tables, |body| {
         Ok(query::units_of_body(tables, body)?
             .iter()
-            .any(|it| lost.contains(it)))
+            .any(|unit| lost.contains(unit)))
     })
     .await
 }
@@ -67,7 +67,7 @@ pub async fn later_objects(
     replaced: &(dyn Tables + Sync),
 ) -> Result<(u64, Vec<String>)> {
     let mut history = meta::ancestors(chosen)?;
-    history.extend(query::cluster(chosen)?.map(|it| (it.generation, chosen.index())));
+    history.extend(query::cluster(chosen)?.map(|cluster| (cluster.generation, chosen.index())));
     // A body is named by the log entry that has created it.
     find_objects(replaced, |body| {
         let is_in = |(generation, last): (&u64, &u64)| {
@@ -87,7 +87,7 @@ pub async fn unknown_chunks(
 ) -> Result<u64> {
     let mut count = 0;
     for part in 0..=u8::MAX {
-        let lists: Vec<_> = disks.iter().map(|it| it.merkle_bucket(part)).collect();
+        let lists: Vec<_> = disks.iter().map(|disk| disk.merkle_bucket(part)).collect();
         let lists = try_join_all(lists)
             .await
             .map_err(about("listing the chunks"))?;
@@ -113,7 +113,7 @@ pub fn locked_secrets(tables: &dyn Tables, sealer: &Sealer) -> Result<BTreeSet<S
         locked.extend(opened.is_err().then(|| format!("access key {id}")));
     }
     for (path, row) in query::config(tables)? {
-        let is_locked = |it| sealer.open(Purpose::Config, &path, &it).is_err();
+        let is_locked = |sealed| sealer.open(Purpose::Config, &path, &sealed).is_err();
         if row.value.secret.is_some_and(is_locked) && row.value.document != domain::config::LOST_KEY
         {
             let name = path.replacen(domain::config::USER_KEYS, "access key ", 1);
@@ -157,7 +157,7 @@ async fn present(ids: &[ChunkId], disks: &[Arc<dyn ChunkStore>]) -> Result<BTree
         let held = try_join_all(held)
             .await
             .map_err(about("looking for the chunks"))?;
-        present.extend(held.into_iter().flatten().map(|it| it.id));
+        present.extend(held.into_iter().flatten().map(|stat| stat.id));
     }
     Ok(present)
 }

@@ -33,10 +33,10 @@ pub fn give_up(tables: &mut dyn TablesMut, sealer: &Sealer, entropy: &dyn Entrop
             .value
             .secret
             .as_ref()
-            .is_some_and(|it| sealer.open(Purpose::Config, &path, it).is_err());
+            .is_some_and(|sealed| sealer.open(Purpose::Config, &path, sealed).is_err());
         if let Some((name, version)) = path
             .strip_prefix(NAMED_KEYS)
-            .and_then(|it| it.split_once('/'))
+            .and_then(|rest| rest.split_once('/'))
         {
             if is_lost {
                 row.value.document = domain::config::LOST_KEY.into();

@@ -78,9 +78,9 @@ pub async fn make(
 
     let absent = nodes
         .iter()
-        .map(|it| it.addr.clone())
-        .filter(|it| !survey.disks.contains_key(it));
-    let (new_disks, missing_disks) = absent.partition(|it| is_empty(survey, it));
+        .map(|node| node.addr.clone())
+        .filter(|address| !survey.disks.contains_key(address));
+    let (new_disks, missing_disks) = absent.partition(|address| is_empty(survey, address));
     let mut plan = RecoveryPlan {
         source: source.kind,
         time: source.written_ms.map(domain::timestamp::rfc3339),
@@ -244,7 +244,8 @@ async fn of_older_backup(source: &Source, replaced: &Source) -> Result<Vec<Strin
     let mut obstacles = Vec::new();
 
     // During a hold, the operator is still choosing among the backups.
-    let is_in_use = query::cluster(&replaced.tables)?.is_some_and(|it| it.hold_deletes.is_none());
+    let is_in_use =
+        query::cluster(&replaced.tables)?.is_some_and(|cluster| cluster.hold_deletes.is_none());
     if is_in_use && replaced.tables.index() > tables.index() {
         obstacles.push(
             "--entry undoes all later changes, including locks and the removal of keys".into(),
@@ -274,27 +275,27 @@ fn of_servers(
         .servers
         .values()
         .filter_map(|(_, report)| report.as_ref());
-    let warnings = reports.flat_map(|it| &it.notices.warnings);
+    let warnings = reports.flat_map(|report| &report.notices.warnings);
     obstacles.extend(
         warnings
-            .filter(|it| it.code == WarningCode::ChangesLost)
-            .map(|it| it.text.clone()),
+            .filter(|warning| warning.code == WarningCode::ChangesLost)
+            .map(|warning| warning.text.clone()),
     );
 
     let own_log = survey.servers[planner.name]
         .1
         .as_ref()
-        .and_then(|it| it.log);
+        .and_then(|report| report.log);
     let is_newest_wanted = options.entry.is_none() && source.kind != RecoverySource::Restored;
     for (name, (profile, report)) in &survey.servers {
         match report {
             None => obstacles.push(format!(
                 "{name} runs an older version, and cannot take part: upgrade it"
             )),
-            Some(it)
+            Some(peer)
                 if is_newest_wanted
                     && profile.member.is_some()
-                    && (it.log.is_none() || it.log > own_log) =>
+                    && (peer.log.is_none() || peer.log > own_log) =>
             {
                 obstacles.push(format!(
                     "{name} is starting, and may have newer metadata: try again"
@@ -305,19 +306,19 @@ fn of_servers(
     }
     if let Some(own) = planner
         .survivor
-        .filter(|it| is_newest_wanted && !it.is_outdated)
+        .filter(|survivor| is_newest_wanted && !survivor.is_outdated)
     {
         let voters: Vec<_> = own
             .group
             .members()
             .into_iter()
-            .filter(|it| it.voter)
+            .filter(|member| member.voter)
             .collect();
         let up = voters.iter().filter(|voter| {
             survey
                 .servers
                 .values()
-                .any(|(it, _)| it.member == Some(voter.node))
+                .any(|(profile, _)| profile.member == Some(voter.node))
         });
         if up.count() > voters.len() / 2 {
             obstacles.push(
@@ -340,16 +341,18 @@ fn of_absent_disks(
 ) -> Option<String> {
     let absent = nodes
         .iter()
-        .filter(|it| it.incarnation.is_some() && !survey.disks.contains_key(&it.addr));
+        .filter(|node| node.incarnation.is_some() && !survey.disks.contains_key(&node.addr));
     // A backup needs two disks, and a put can be set to need one.
     let quorum = planner.write_quorum.min(2);
     let may_have_writes =
         source.kind != RecoverySource::Restored && absent.clone().count() >= quorum;
-    let mut servers: BTreeSet<_> = absent.filter_map(|it| names::server(&it.addr)).collect();
+    let mut servers: BTreeSet<_> = absent
+        .filter_map(|node| names::server(&node.addr))
+        .collect();
     servers.retain(|name| may_have_writes || !survey.servers.contains_key(*name));
     if servers
         .iter()
-        .all(|name| options.lost.iter().any(|it| it == name))
+        .all(|name| options.lost.iter().any(|lost| lost == name))
     {
         return None;
     }
@@ -357,7 +360,7 @@ fn of_absent_disks(
     let list = Vec::from_iter(servers).join(",");
     let entry = options
         .entry
-        .map_or(String::new(), |it| format!(" --entry {it}"));
+        .map_or(String::new(), |index| format!(" --entry {index}"));
     Some(format!(
         "disks of {list} are absent, and may have newer data: mount them, and start their servers \
         with the same KVFS_CLUSTER_SECRET and --join. If they are gone for good, run `kvfs cluster \
@@ -367,7 +370,7 @@ fn of_absent_disks(
 
 /// Returns whether a server runs with an empty directory in the place of this disk.
 fn is_empty(survey: &Survey, address: &str) -> bool {
-    let report = names::server(address).and_then(|it| survey.servers.get(it)?.1.as_ref());
+    let report = names::server(address).and_then(|server| survey.servers.get(server)?.1.as_ref());
     // Older versions call each disk good.
     let is_usable = matches!(
         survey.condition(address),
@@ -376,13 +379,15 @@ fn is_empty(survey: &Survey, address: &str) -> bool {
     is_usable
         && report
             .zip(names::slot(address))
-            .is_some_and(|(it, slot)| it.slots.contains(&slot) && !it.stamped.contains(&slot))
+            .is_some_and(|(report, slot)| {
+                report.slots.contains(&slot) && !report.stamped.contains(&slot)
+            })
 }
 
 /// Returns whether an interrupted recovery has put deletes on hold. Its plan was accepted already.
 fn is_own_hold(tables: &dyn Tables) -> Result<bool> {
-    let hold = query::cluster(tables)?.and_then(|it| it.hold_deletes);
-    Ok(hold.is_some_and(|it| it.contains("kvfs cluster recover")))
+    let hold = query::cluster(tables)?.and_then(|cluster| cluster.hold_deletes);
+    Ok(hold.is_some_and(|reason| reason.contains("kvfs cluster recover")))
 }
 
 /// Returns whether the disks were in use for longer after these metadata than working backups

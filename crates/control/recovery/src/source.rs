@@ -81,7 +81,7 @@ impl Source {
 
         // A survivor usually has more than the disks. It has less if it was off, or rolled back.
         let generation = group.key().generation;
-        let newest = backups.list().next().map(|it| it.newest().age());
+        let newest = backups.list().next().map(|backup| backup.newest().age());
         let (term, index) = group.end_of_log();
         let mut problem = None;
         if is_outdated || newest > Some((generation, group.status().applied)) {

@@ -14,7 +14,7 @@ use membership::{Profile, Report, gossip, names};
 use crate::{Backups, DataNode, Result};
 
 /// Time in which a disk must open and answer. Its server may have just started.
-const ANSWER_WITHIN: Duration = Duration::from_secs(20);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// A disk with an older operation answers from memory, and may hang.
 const SLOW_DISK_MS: u64 = 500;
@@ -57,7 +57,7 @@ impl Survey {
             }
             let stores = addresses.iter().map(|address| connect(address));
             let asked: Vec<_> = stores
-                .map(|store| tokio::time::timeout(ANSWER_WITHIN, until_open(store)))
+                .map(|store| tokio::time::timeout(RESPONSE_TIMEOUT, until_open(store)))
                 .collect();
             for (address, response) in addresses.into_iter().zip(join_all(asked).await) {
                 match response {

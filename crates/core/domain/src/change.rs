@@ -70,7 +70,8 @@ pub struct WrittenChunk {
     /// The chunk.
     pub chunk: ChunkRef,
     /// Every node that made it durable, with the incarnation that answered.
-    pub answers: Vec<(NodeId, Incarnation)>,
+    #[serde(rename = "answers")]
+    pub responses: Vec<(NodeId, Incarnation)>,
     /// W: how many of these nodes must count.
     pub quorum: u8,
     /// N: how many replicas the chunk should have.
@@ -96,7 +97,8 @@ pub struct WrittenShard {
     /// CRC-32C of its bytes.
     pub crc: Crc32c,
     /// Every node that made it durable, with its incarnation. Empty if the shard is missing.
-    pub answers: Vec<(NodeId, Incarnation)>,
+    #[serde(rename = "answers")]
+    pub responses: Vec<(NodeId, Incarnation)>,
 }
 
 /// Written chunks or stripes, in the order of the body.
@@ -145,11 +147,14 @@ impl WrittenUnits {
         let Self::Stripes(_, stripes) = self else {
             return 0;
         };
-        let answers = |stripe: &WrittenStripe| {
+        let responses = |stripe: &WrittenStripe| {
             let shards = stripe.shards.iter();
-            shards.map(|shard| shard.answers.len().max(1)).sum()
+            shards.map(|shard| shard.responses.len().max(1)).sum()
         };
-        stripes.iter().map(|stripe| rows_of(answers(stripe))).sum()
+        stripes
+            .iter()
+            .map(|stripe| rows_of(responses(stripe)))
+            .sum()
     }
 }
 

@@ -44,7 +44,7 @@ pub struct Disk {
     pub server: String,
     pub domain: String,
     /// `false` if it has failed since the margin was computed, or may have.
-    pub answers: bool,
+    pub responds: bool,
     /// `false` while it is drained.
     pub accepts: bool,
     pub has_room: bool,
@@ -104,7 +104,7 @@ impl Disk {
             } else {
                 node.domain.clone()
             },
-            answers: node.health != Health::Down,
+            responds: node.health != Health::Down,
             accepts: node.site().is_some(),
             has_room: true,
         }
@@ -117,7 +117,7 @@ impl Store {
         let (left, failed): (Vec<_>, Vec<_>) = self
             .disks
             .iter()
-            .partition(|it| it.answers && !is_gone(&it.server));
+            .partition(|it| it.responds && !is_gone(&it.server));
         let voters: Vec<_> = self
             .voters
             .iter()
@@ -217,7 +217,7 @@ mod tests {
             id: NodeId(id),
             server: word[..1].into(),
             domain: word[1..2].into(),
-            answers: true,
+            responds: true,
             accepts: !word.ends_with('D'),
             has_room: !word.ends_with('F'),
         };

@@ -13,8 +13,10 @@
 //!
 //! | The node shows | Then |
 //! |---|---|
-//! | less than the numbers in its row | the directory is an older copy of itself, and its files may be missing |
-//! | another number | it got that number from newer metadata, or from a second copy of this metadata |
+//! | less than the numbers in its row | the directory is an older copy of itself, and its files may
+//! be missing |
+//! | another number | it got that number from newer metadata, or from a second copy of this
+//! metadata |
 //!
 //! The low bits of each number are random, so two copies of a coordinator never draw the same one.
 //! [`compare`] makes the decision. It does not notice a rollback by less than one number, which is

@@ -278,8 +278,8 @@ pub const MAX_EXTENT_ROWS: usize = 3072;
 
 /// Returns how many rows a stripe with `answers` changes: its own, one in the garbage table,
 /// one in each queue, and one for each answer.
-pub const fn rows_of(answers: usize) -> usize {
-    4 + answers
+pub const fn rows_of(responses: usize) -> usize {
+    4 + responses
 }
 
 /// Returns how many shards can be assigned to different nodes. Each item lists the nodes that have
@@ -328,7 +328,7 @@ mod tests {
     use proptest::prelude::*;
 
     #[test]
-    fn schemes_in_words() {
+    fn parses_scheme() {
         let ok = ["4+2", " 4 + 2 ", "1+1", "254+1", "10+4"];
         for text in ok {
             assert_eq!(
@@ -362,7 +362,7 @@ mod tests {
     }
 
     #[test]
-    fn lengths_of_shards_and_answers_needed() {
+    fn shard_lengths_and_write_quorum() {
         // Scheme, length of a full shard, quorum, and replicas and quorum of small bodies.
         let table = [
             ("4+2", 2 << 20, 5, (3, 2)),

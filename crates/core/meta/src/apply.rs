@@ -70,7 +70,7 @@ pub fn apply(
         machine
             .note_level(command.level())
             .map_err(CommandError::fatal)?;
-        replies.push(machine.carry_out(command)?);
+        replies.push(machine.execute(command)?);
     }
 
     if known.unwrap_or_default() != machine.totals {
@@ -118,7 +118,7 @@ impl Machine<'_> {
     /// Carries a command out. If it finds rows that contradict each other, none of its changes
     /// remain, deletes are put on hold until an operator has looked, and the command is refused.
     /// All coordinators do the same, because they have the same rows.
-    fn carry_out(&mut self, command: &Command) -> Result<Reply, StorageError> {
+    fn execute(&mut self, command: &Command) -> Result<Reply, StorageError> {
         self.undo.clear();
         let totals = self.totals.clone();
         match self.step_and_record(command) {

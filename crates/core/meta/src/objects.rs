@@ -233,7 +233,7 @@ impl Machine<'_> {
         self.check_encryption(&name.bucket, &put.body)?;
         self.check_quota_of_version(put)?;
         // A restore has checked its plan, and must not fail halfway.
-        if label.is_none_or(|it| it.restored.is_none()) {
+        if label.is_none_or(|label| label.restored.is_none()) {
             self.check_unsized(&name.bucket, Unsized::Marker)?;
         }
         let label = label.unwrap_or_else(|| Label::of_body(&put.body));
@@ -447,8 +447,8 @@ impl Machine<'_> {
         let complete = |body: &BodyRow| body.uses > 0 && body.builder.is_none();
         let body = self.body(id)?.filter(complete);
         let mut body = body.ok_or(Refusal::BodyGone { body: id })?;
-        let found =
-            crate::encryption::envelope(&*self.tables, id)?.map_or(body.size, |it| it.plain_bytes);
+        let found = crate::encryption::envelope(&*self.tables, id)?
+            .map_or(body.size, |envelope| envelope.plain_bytes);
         if found != size {
             return Err(Refusal::BodyDiffers {
                 body: id,

@@ -111,9 +111,9 @@ impl Machine<'_> {
     pub(crate) fn hold(
         &mut self,
         file: &mut ShardRow,
-        answers: &[(NodeId, Incarnation)],
+        responses: &[(NodeId, Incarnation)],
     ) -> Result<(), CommandError> {
-        for (node, incarnation) in self.counting(answers)? {
+        for (node, incarnation) in self.counting(responses)? {
             let held = held(node, incarnation);
             match file.replicas.iter_mut().find(|copy| copy.node == node) {
                 Some(replica) => *replica = held,

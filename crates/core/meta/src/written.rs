@@ -16,7 +16,7 @@ use domain::{ChunkId, ClassId, Crc32c, Incarnation, LogPosition, NodeId, Scheme,
 use crate::machine::{CommandError, Machine};
 
 /// The nodes that have confirmed a file, with their incarnations.
-type Answers = Vec<(NodeId, Incarnation)>;
+type Responses = Vec<(NodeId, Incarnation)>;
 
 /// References to a chunk or stripe in one command.
 struct Write {
@@ -24,7 +24,7 @@ struct Write {
     row: UnitRow,
     references: u64,
     /// The answers for each of its files.
-    answers: Vec<Answers>,
+    responses: Vec<Responses>,
 }
 
 impl Machine<'_> {
@@ -37,7 +37,7 @@ impl Machine<'_> {
     ) -> Result<(), CommandError> {
         for write in written {
             let chunk = write.chunk.id;
-            let counted = self.counting(&write.answers)?.len() as u8;
+            let counted = self.counting(&write.responses)?.len() as u8;
             let quorum = write.quorum.max(1);
             if counted < quorum {
                 return Err(Refusal::QuorumShort {
@@ -76,7 +76,7 @@ impl Machine<'_> {
 
             let mut holders = Vec::with_capacity(write.shards.len());
             for shard in &write.shards {
-                holders.push(self.counting(&shard.answers)?.into_keys().collect());
+                holders.push(self.counting(&shard.responses)?.into_keys().collect());
             }
             let counted = standing(holders) as u16;
             let needed = scheme.min_ack() as u16;
@@ -134,8 +134,8 @@ impl Machine<'_> {
         row.count += write.references;
         row.zero_at = None;
         row.copies = row.copies.max(copies);
-        for (file, answers) in row.files.iter_mut().zip(&write.answers) {
-            self.hold(file, answers)?;
+        for (file, responses) in row.files.iter_mut().zip(&write.responses) {
+            self.hold(file, responses)?;
         }
         self.drop_stale(&mut row)?;
         self.put_unit(at, known.as_ref(), row, RepairCause::ShortWrite)
@@ -145,25 +145,25 @@ impl Machine<'_> {
     /// for each node.
     pub fn counting(
         &mut self,
-        answers: &[(NodeId, Incarnation)],
+        responses: &[(NodeId, Incarnation)],
     ) -> Result<BTreeMap<NodeId, Incarnation>, CommandError> {
         let layout = self.layout()?;
         let is_present = |(node, incarnation): &&(NodeId, Incarnation)| {
             let node = layout.node(*node);
             node.is_some_and(|node| node.incarnation == Some(*incarnation))
         };
-        Ok(answers.iter().filter(is_present).copied().collect())
+        Ok(responses.iter().filter(is_present).copied().collect())
     }
 
     fn writes(&self, written: &WrittenUnits) -> Vec<(Unit, Write)> {
         let at = self.at;
         match written {
             WrittenUnits::Chunks(chunks) | WrittenUnits::Copies(_, chunks) => {
-                chunks.iter().map(|it| of_chunk(it, at)).collect()
+                chunks.iter().map(|chunk| of_chunk(chunk, at)).collect()
             }
             WrittenUnits::Stripes(scheme, stripes) => stripes
                 .iter()
-                .map(|it| of_stripe(*scheme, it, at))
+                .map(|stripe| of_stripe(*scheme, stripe, at))
                 .collect(),
         }
     }
@@ -173,8 +173,8 @@ impl Write {
     fn merge(&mut self, other: Write) {
         self.references += other.references;
         self.row.copies = self.row.copies.max(other.row.copies);
-        for (answers, more) in self.answers.iter_mut().zip(other.answers) {
-            answers.extend(more);
+        for (responses, more) in self.responses.iter_mut().zip(other.responses) {
+            responses.extend(more);
         }
     }
 }
@@ -191,12 +191,12 @@ fn of_chunk(write: &WrittenChunk, at: LogPosition) -> (Unit, Write) {
         standing: Standing::default(),
         files: vec![nowhere(chunk.id, chunk.crc)],
     };
-    let answers = vec![write.answers.clone()];
+    let responses = vec![write.responses.clone()];
     let references = 1;
     let write = Write {
         row,
         references,
-        answers,
+        responses,
     };
     (Unit::Chunk(chunk.id), write)
 }
@@ -216,13 +216,13 @@ fn of_stripe(scheme: Scheme, write: &WrittenStripe, at: LogPosition) -> (Unit, W
             .map(|shard| nowhere(shard.id, shard.crc))
             .collect(),
     };
-    let answers = shards.map(|shard| shard.answers.clone()).collect();
+    let responses = shards.map(|shard| shard.responses.clone()).collect();
     let references = 1;
     let unit = Unit::Stripe(write.stripe.id);
     let write = Write {
         row,
         references,
-        answers,
+        responses,
     };
     (unit, write)
 }

@@ -64,7 +64,7 @@ impl Audited {
             access_key: response
                 .extensions()
                 .get::<UsedKey>()
-                .map(|it| it.0.clone()),
+                .map(|used| used.0.clone()),
             ..Action::default()
         };
         line.follow(&parts, action, response)
@@ -87,8 +87,9 @@ fn operation(method: &Method, path: &str) -> Option<&'static str> {
 
 /// Returns whether it is an allowed read, of the kind that an open console repeats all the time.
 fn is_routine(method: &Method, path: &str, status: StatusCode) -> bool {
-    let is_for_root =
-        |it: &Route| it.path == path && it.method == *method && it.needs == AdminRight::Root;
+    let is_for_root = |route: &Route| {
+        route.path == path && route.method == *method && route.needs == AdminRight::Root
+    };
     method.is_safe()
         && !matches!(status, StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN)
         && !endpoints::ALL.iter().copied().any(is_for_root)

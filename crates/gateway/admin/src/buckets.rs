@@ -7,7 +7,7 @@ use api::endpoints::{BUCKET_POLICY, HISTORIES, HISTORY, USAGE};
 use api::summary::{BucketList, BucketPage, BucketSummary, WhichSummary};
 use api::usage::UsageQuery;
 use domain::BucketName;
-use s3::insight::summary::Subject;
+use s3::diagnostics::summary::Subject;
 
 use crate::context::{Call, Outcome, failed};
 
@@ -32,7 +32,7 @@ pub async fn list(call: Call, page: BucketPage, _: Nothing) -> Outcome<BucketLis
         after = Some(last.to_string());
         for (name, bucket) in &page {
             let has_history = match &histories {
-                Some(all) => all.iter().any(|it| it == name.as_str()),
+                Some(all) => all.iter().any(|other| other == name.as_str()),
                 // An older leader has no such list.
                 None => restorable_since(&call, name).await?.is_some(),
             };
@@ -42,13 +42,13 @@ pub async fn list(call: Call, page: BucketPage, _: Nothing) -> Outcome<BucketLis
         }
     }
     // The last one that was read can belong to another account.
-    list.next = list.buckets.last().map(|it| it.name.clone());
+    list.next = list.buckets.last().map(|bucket| bucket.name.clone());
     Ok(list)
 }
 
 pub async fn summary(call: Call, which: WhichSummary, _: Nothing) -> Outcome<BucketSummary> {
     let name =
-        BucketName::parse(&which.bucket).map_err(|it| AdminError::Invalid(it.to_string()))?;
+        BucketName::parse(&which.bucket).map_err(|error| AdminError::Invalid(error.to_string()))?;
     if which.prefix.len() > MAX_PREFIX {
         return Err(AdminError::Invalid(format!("a prefix has at most {MAX_PREFIX} bytes")).into());
     }
@@ -74,7 +74,7 @@ pub async fn summary(call: Call, which: WhichSummary, _: Nothing) -> Outcome<Buc
             .await?
             .buckets
             .pop()
-            .map(|it| it.quota);
+            .map(|usage| usage.quota);
         summary.redundancy = Some(
             call.admin
                 .query(&BUCKET_POLICY, &WhichBucket::new(&name))

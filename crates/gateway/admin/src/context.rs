@@ -9,7 +9,7 @@ use bootstrap::Secret;
 use bootstrap::admin_router::ErrorResponse;
 use client::HttpAdmin;
 use futures_util::future::join_all;
-use s3::front::{AdminCaller, Front};
+use s3::front::{AdminCaller, S3Service};
 use s3::iam::oidc::Providers;
 use s3::wire::error::S3Error;
 use serde::de::DeserializeOwned;
@@ -27,7 +27,7 @@ type UrlOfBucket = Box<dyn Fn(&str) -> Option<String> + Send + Sync>;
 /// The parts of a gateway that handlers use.
 #[expect(missing_docs)]
 pub struct Context {
-    pub front: Front,
+    pub front: S3Service,
     pub providers: Arc<Providers>,
     pub named_keys: KeyService,
     pub local: Arc<Local>,
@@ -75,7 +75,7 @@ impl Context {
         let (own, names) = self
             .others
             .as_ref()
-            .map(|it| it.names())
+            .map(|others| others.names())
             .unwrap_or_default();
         let ask = |name: String| {
             let topic = topic(&name);
@@ -87,7 +87,7 @@ impl Context {
             }
         };
         let values = join_all(names.iter().cloned().map(ask)).await;
-        let here = Some(self.local.answer(&topic(&own)));
+        let here = Some(self.local.respond(&topic(&own)));
 
         let mut responses = Vec::new();
         let mut unreachable = Vec::new();
@@ -95,7 +95,7 @@ impl Context {
             .into_iter()
             .chain(names.into_iter().zip(values))
         {
-            match value.and_then(|it| serde_json::from_value(it).ok()) {
+            match value.and_then(|json| serde_json::from_value(json).ok()) {
                 Some(response) => responses.push((name, response)),
                 None => unreachable.push(name),
             }

@@ -7,9 +7,9 @@ use api::summary::Reach;
 use api::verdict::VerdictCode;
 use api::warning::{Step, WarningCode};
 use domain::timestamp::rfc3339;
+use s3::diagnostics::is_word;
+use s3::diagnostics::summary::Subject;
 use s3::iam::{Identities, user_keys};
-use s3::insight::is_word;
-use s3::insight::summary::Subject;
 use s3::store::Versioning;
 
 use crate::context::{Call, Outcome, failed};
@@ -77,19 +77,25 @@ async fn of_status(call: &Call) -> Outcome<Vec<Finding>> {
             ..not_checked("", text)
         }),
     }
-    for it in status.warnings {
-        let code = WarningCode::ALL.iter().find(|known| known.0 == it.code);
-        let end = it
+    for reported in status.warnings {
+        let code = WarningCode::ALL
+            .iter()
+            .find(|known| known.0 == reported.code);
+        let end = reported
             .next
             .as_ref()
-            .map(|it| format!(": {}", it.text))
+            .map(|step| format!(": {}", step.text))
             .unwrap_or_default();
-        let text = it.text.strip_suffix(&end).unwrap_or(&it.text).into();
+        let text = reported
+            .text
+            .strip_suffix(&end)
+            .unwrap_or(&reported.text)
+            .into();
         found.push(warning(
-            code.map_or("unknown", |it| it.1),
-            &it.subject,
+            code.map_or("unknown", |named| named.1),
+            &reported.subject,
             text,
-            it.next,
+            reported.next,
         ));
     }
     Ok(found)
@@ -120,8 +126,8 @@ async fn of_servers(call: &Call) -> Vec<Finding> {
                 Some(fix),
             ));
         }
-        let end_ms = setup.certificate_expires_s.map(|it| it * 1000);
-        if let Some(end_ms) = end_ms.filter(|it| *it < now_ms + NOTICE_MS) {
+        let end_ms = setup.certificate_expires_s.map(|seconds| seconds * 1000);
+        if let Some(end_ms) = end_ms.filter(|end| *end < now_ms + NOTICE_MS) {
             let verb = if end_ms < now_ms {
                 "has expired"
             } else {
@@ -139,9 +145,9 @@ fn of_keys(call: &Call) -> Vec<Finding> {
     let now_ms = call.front.clock.wall_ms();
     let soon = rfc3339(now_ms + NOTICE_MS);
     let keys = user_keys::list(&call.front.store.directory(), now_ms).into_iter();
-    keys.filter(|it| it.is_enabled)
+    keys.filter(|key| key.is_enabled)
         .filter_map(|key| {
-            let end = key.expires_at.filter(|it| *it < soon)?;
+            let end = key.expires_at.filter(|expiry| *expiry < soon)?;
             let user = key.user?;
             let text = format!("the key {} of {user} expires at {end}", key.id);
             let fix = is_word(&user).then(|| {
@@ -181,7 +187,9 @@ async fn of_buckets(call: &Call) -> Outcome<Vec<Finding>> {
                     ..warning("bucket-public", name, text, Some(fix))
                 });
             }
-            if bucket.versioning != Versioning::Enabled && histories.iter().all(|it| it != name) {
+            if bucket.versioning != Versioning::Enabled
+                && histories.iter().all(|other| other != name)
+            {
                 let text = format!("a delete or an overwrite in bucket {name} cannot be undone");
                 let fix = Step::run(
                     "to keep a history, run",

@@ -4,8 +4,8 @@
 //! the caller's right with the one that the endpoint declares, and only then adds the token.
 
 use api::caller::{AdminRight, HEADER_ADMIN_TOKEN, SignedIn, UsedKey, WithAdminToken};
+use api::diagnostics::Authorship;
 use api::endpoints::{self, PLAN_REPAIRS, RECOVER, Route, STATUS};
-use api::insight::Authorship;
 use api::routes::ADMIN_PREFIX;
 use api::shares::Shares;
 use axum::body::{Bytes, to_bytes};
@@ -17,7 +17,7 @@ use bootstrap::Secret;
 use bootstrap::admin_router::ErrorResponse;
 use bootstrap::respond::Respond;
 use futures_util::future::BoxFuture;
-use s3::front::{AdminCaller, Front, author, is_for_bucket, name_in_logs};
+use s3::front::{AdminCaller, S3Service, author, is_for_bucket, name_in_logs};
 use s3::wire::{address, query};
 use subtle::ConstantTimeEq;
 
@@ -35,7 +35,7 @@ const MAX_TENANT_REQUESTS: usize = 256;
 /// Authorizes admin requests before they reach `next`. Other requests pass unchanged.
 pub struct Gate {
     next: Box<dyn Respond>,
-    front: Front,
+    front: S3Service,
     named_keys: KeyService,
     token: Secret,
     tenants: Shares,
@@ -45,7 +45,7 @@ impl Respond for Gate {
     fn respond(&self, mut request: Request) -> BoxFuture<'_, Response> {
         if request.uri().path() == "/" {
             let sent = request.headers().get(HEADER_ADMIN_TOKEN);
-            if sent.is_some_and(|it| it.as_bytes().ct_eq(self.token.expose()).into()) {
+            if sent.is_some_and(|token| token.as_bytes().ct_eq(self.token.expose()).into()) {
                 request.extensions_mut().insert(WithAdminToken);
             }
         }
@@ -70,7 +70,12 @@ impl Respond for Gate {
 
 impl Gate {
     /// Creates the layer. `token` is the admin token that the handlers in `next` expect.
-    pub fn new(next: impl Respond, front: Front, named_keys: KeyService, token: Secret) -> Self {
+    pub fn new(
+        next: impl Respond,
+        front: S3Service,
+        named_keys: KeyService,
+        token: Secret,
+    ) -> Self {
         Self {
             next: Box::new(next),
             front,
@@ -81,22 +86,22 @@ impl Gate {
     }
 
     fn route_of(&self, request: &Request) -> Option<&'static Route> {
-        let path = Some(request.uri().path()).filter(|it| it.starts_with(ADMIN_PREFIX))?;
+        let path = Some(request.uri().path()).filter(|path| path.starts_with(ADMIN_PREFIX))?;
         let host = request
             .headers()
             .get(header::HOST)
-            .and_then(|it| it.to_str().ok());
+            .and_then(|value| value.to_str().ok());
         let domain = self.front.settings.domain.as_deref();
         if host
             .zip(domain)
-            .is_some_and(|(host, it)| address::bucket_in(host, it).is_some())
+            .is_some_and(|(host, domain)| address::bucket_in(host, domain).is_some())
         {
             return None;
         }
         endpoints::ALL
             .iter()
             .copied()
-            .find(|it| it.path == path && it.method == request.method())
+            .find(|route| route.path == path && route.method == request.method())
     }
 
     async fn admit(&self, route: &Route, request: Request) -> Response {
@@ -108,10 +113,10 @@ impl Gate {
         let is_urgent = route.needs <= AdminRight::Monitor || route.name == RECOVER.route.name;
         let who = match AdminCaller::verify(&self.front, &parts, &body, is_urgent).await {
             Ok(who) => who,
-            Err(it) if it.code.status().is_server_error() => {
-                return refusal(it.code.status(), &it.message);
+            Err(error) if error.code.status().is_server_error() => {
+                return refusal(error.code.status(), &error.message);
             }
-            Err(it) => return refusal(StatusCode::UNAUTHORIZED, &it.message),
+            Err(error) => return refusal(StatusCode::UNAUTHORIZED, &error.message),
         };
         let key = who.key.clone();
         let name = name_in_logs(&who.caller);
@@ -197,7 +202,7 @@ fn refusal(status: StatusCode, message: &str) -> Response {
 
 fn subject(text: &str, body: &[u8]) -> String {
     let body: serde_json::Value = serde_json::from_slice(body).unwrap_or_default();
-    let value = |name: &&str| match query::pairs(text).find(|it| it.0 == name.as_bytes()) {
+    let value = |name: &&str| match query::pairs(text).find(|pair| pair.0 == name.as_bytes()) {
         Some((_, value)) => Some(String::from_utf8_lossy(&value).into_owned()),
         None => body.get(name)?.as_str().map(String::from),
     };

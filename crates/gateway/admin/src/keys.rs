@@ -50,12 +50,14 @@ pub async fn list(call: Call, _: Nothing, _: Nothing) -> Outcome<AllKeys> {
 
     let (uses, unreachable) = call.ask_all::<KeyUses>(|_| Topic::KeyUses).await;
     for key in &mut keys {
-        let times = uses.iter().filter_map(|(_, it)| it.last_ms.get(&key.id));
+        let times = uses
+            .iter()
+            .filter_map(|(_, used)| used.last_ms.get(&key.id));
         key.last_used_at = times.max().copied().map(rfc3339);
     }
     // A separate gateway does not know the others.
     let is_complete = unreachable.is_empty() && call.others.is_some();
-    let since_ms = uses.iter().map(|(_, it)| it.since_ms).max();
+    let since_ms = uses.iter().map(|(_, used)| used.since_ms).max();
     Ok(AllKeys {
         keys,
         used_since: since_ms.filter(|_| is_complete).map(rfc3339),

@@ -23,7 +23,7 @@ pub trait OtherServers: Send + Sync {
     fn host_of(&self, name: &str) -> Option<String>;
     /// Lets all servers try whether they could start again. Returns their warnings by name.
     async fn try_starts(&self) -> BTreeMap<String, Vec<Warning>>;
-    /// Returns the result of [`Local::answer`] on one of them, if it responds.
+    /// Returns the result of [`Local::respond`] on one of them, if it responds.
     async fn ask(&self, name: &str, topic: Topic) -> Option<Value>;
 }
 
@@ -69,7 +69,7 @@ pub struct Local {
 
 impl Local {
     /// Returns the JSON for a topic.
-    pub fn answer(&self, topic: &Topic) -> Value {
+    pub fn respond(&self, topic: &Topic) -> Value {
         match topic {
             Topic::Trace(query) => json!(self.requests.trace(
                 query,
@@ -84,7 +84,7 @@ impl Local {
             Topic::Setup => json!(Setup {
                 urls: self.urls.clone(),
                 ignored: self.ignored.clone(),
-                certificate_expires_s: self.tls.as_ref().and_then(|it| it.expires_s()),
+                certificate_expires_s: self.tls.as_ref().and_then(|tls| tls.expires_s()),
             }),
         }
     }

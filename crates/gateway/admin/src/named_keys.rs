@@ -40,8 +40,12 @@ impl KeyService {
     pub(crate) async fn with_locked_keys(&self, response: Response) -> Response {
         let keyring = tokio::time::timeout(KEYS_WITHIN, self.objects.keyring(false)).await;
         // Without them, the status still has the verdict of the coordinators.
-        let keys = keyring.ok().and_then(Result::ok).map(|it| self.named(&it));
-        let Some(keys) = keys.filter(|it| it.keys.iter().any(|key| key.problem.is_some())) else {
+        let keys = keyring
+            .ok()
+            .and_then(Result::ok)
+            .map(|keyring| self.named(&keyring));
+        let Some(keys) = keys.filter(|named| named.keys.iter().any(|key| key.problem.is_some()))
+        else {
             return response;
         };
         let body = axum::body::to_bytes(response.into_body(), usize::MAX).await;
@@ -61,7 +65,7 @@ impl KeyService {
         let settings = self.objects.settings().keys.as_ref();
         NamedKeys {
             keys: keyring.keys.iter().filter_map(info).collect(),
-            has_master_key: settings.is_some_and(|it| it.root() == Root::File),
+            has_master_key: settings.is_some_and(|settings| settings.root() == Root::File),
             is_secret_with_data: self.is_secret_with_data,
         }
     }
@@ -78,7 +82,7 @@ fn failed(error: ObjectError) -> ErrorResponse {
 
 fn info((name, key): (&String, &NamedKey)) -> Option<NamedKeyInfo> {
     let (version, newest) = key.versions.last_key_value()?;
-    let roots: BTreeSet<_> = key.versions.values().map(|it| it.root).collect();
+    let roots: BTreeSet<_> = key.versions.values().map(|version| version.root).collect();
     Some(NamedKeyInfo {
         name: name.clone(),
         is_enabled: !key.is_disabled,
@@ -88,7 +92,7 @@ fn info((name, key): (&String, &NamedKey)) -> Option<NamedKeyInfo> {
         problem: key
             .versions
             .values()
-            .find_map(|it| it.problem())
+            .find_map(|version| version.problem())
             .map(Into::into),
     })
 }

@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use api::AdminError;
 use api::caller::AdminRight;
+use api::diagnostics::MAX_AUTHORSHIPS;
 use api::endpoints::RECORD_AUTHORS;
 use api::endpoints::requests::Nothing;
-use api::insight::MAX_AUTHORSHIPS;
 use api::trace::{Explanation, Trace, TraceQuery, WhichRequest};
 use api::traffic::TrafficReport;
 use client::HttpAdmin;
@@ -56,7 +56,7 @@ pub async fn trace(call: Call, query: TraceQuery, _: Nothing) -> Outcome<Trace> 
     }
     all.cursor = cursors
         .iter()
-        .map(|(name, it)| format!("{name}_{it}~"))
+        .map(|(name, cursor)| format!("{name}_{cursor}~"))
         .collect();
     keep_newest(&mut all, &query);
     Ok(all)
@@ -83,9 +83,11 @@ pub async fn why(call: Call, which: WhichRequest, _: Nothing) -> Outcome<Explana
     };
     let mut found = trace(call.clone(), query, Nothing {}).await?;
     // The filter also matches a user whose name is the id of this key.
-    found
-        .requests
-        .retain(|it| own_key.as_ref().is_none_or(|key| *key == it.access_key));
+    found.requests.retain(|request| {
+        own_key
+            .as_ref()
+            .is_none_or(|key| *key == request.access_key)
+    });
 
     let Some(request) = found.requests.pop() else {
         let whose = if sees_all { "" } else { " of yours" };
@@ -96,13 +98,13 @@ pub async fn why(call: Call, which: WhichRequest, _: Nothing) -> Outcome<Explana
         return Err(AdminError::NotFound(text).into());
     };
     if which.id.is_some_and(|id| id != request.id)
-        && found.requests.iter().any(|it| it.id != request.id)
+        && found.requests.iter().any(|other| other.id != request.id)
     {
         return Err(
             AdminError::Invalid("several ids begin like this: name more of it".into()).into(),
         );
     }
-    Ok(s3::insight::why::explain(&call.front.store, &call.who, request).await)
+    Ok(s3::diagnostics::why::explain(&call.front.store, &call.who, request).await)
 }
 
 pub async fn own_traffic(call: Call, _: Nothing, _: Nothing) -> Outcome<TrafficReport> {
@@ -111,7 +113,7 @@ pub async fn own_traffic(call: Call, _: Nothing, _: Nothing) -> Outcome<TrafficR
 
 pub async fn traffic(call: Call, _: Nothing, _: Nothing) -> Outcome<TrafficReport> {
     let (reports, unreachable) = call.ask_all(|_| Topic::Traffic).await;
-    let sum = crate::traffic::sum(reports.into_iter().map(|it| it.1).collect());
+    let sum = crate::traffic::sum(reports.into_iter().map(|named| named.1).collect());
     let sum = sum.ok_or_else(|| AdminError::Unavailable("no server has responded".into()))?;
     Ok(TrafficReport { unreachable, ..sum })
 }

@@ -116,8 +116,14 @@ mod tests {
         for _ in 0..100 {
             let samples = traffic.history.lock().report(Instant::now(), 0).samples;
             if samples.len() >= count {
-                assert!(samples.iter().all(|it| it.capacity == Capacity::default()));
-                let counts = samples.iter().map(|it| it.s3_requests_per_s * it.seconds);
+                assert!(
+                    samples
+                        .iter()
+                        .all(|sample| sample.capacity == Capacity::default())
+                );
+                let counts = samples
+                    .iter()
+                    .map(|sample| sample.s3_requests_per_s * sample.seconds);
                 return counts.map(f64::round).collect();
             }
             tokio::time::sleep(Duration::from_secs(1)).await; // waits: the clock is paused

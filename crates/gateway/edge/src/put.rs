@@ -187,7 +187,7 @@ fn chunk_json(written: &WrittenChunk, view: &ClusterView) -> ChunkJson {
     located(
         &written.chunk.id,
         written.chunk.length,
-        &written.answers,
+        &written.responses,
         view,
     )
 }
@@ -196,7 +196,7 @@ fn stripe_json(written: &WrittenStripe, view: &ClusterView) -> serde_json::Value
     let shards = written
         .shards
         .iter()
-        .map(|shard| located(&shard.id, written.shard_bytes, &shard.answers, view));
+        .map(|shard| located(&shard.id, written.shard_bytes, &shard.responses, view));
     json!({
         "stripe_id": written.stripe.id.to_hex(),
         "data_len": written.stripe.length,
@@ -207,7 +207,7 @@ fn stripe_json(written: &WrittenStripe, view: &ClusterView) -> serde_json::Value
 fn located(
     id: &ChunkId,
     size: u32,
-    answers: &[(NodeId, Incarnation)],
+    responses: &[(NodeId, Incarnation)],
     view: &ClusterView,
 ) -> ChunkJson {
     let address =
@@ -215,6 +215,6 @@ fn located(
     ChunkJson {
         chunk_id: id.to_hex(),
         size,
-        replicas: answers.iter().filter_map(address).collect(),
+        replicas: responses.iter().filter_map(address).collect(),
     }
 }

@@ -43,7 +43,7 @@ async fn handle(edge: Edge, request: Request) -> Response {
     let action = edge.audit.as_ref().and_then(|_| audit::action(&parts));
     let log = edge.audit.as_ref().filter(|_| action.is_some());
     let mut signature = "";
-    let (line, answer) = match reserve(log, &edge.clock) {
+    let (line, result) = match reserve(log, &edge.clock) {
         Ok(line) => (line, dispatch(&edge, &parts, body, &mut signature).await),
         Err(why) => (
             None,
@@ -51,7 +51,7 @@ async fn handle(edge: Edge, request: Request) -> Response {
         ),
     };
 
-    let mut response = answer.unwrap_or_else(Failure::into_response);
+    let mut response = result.unwrap_or_else(Failure::into_response);
     if parts.method == Method::HEAD && !response.status().is_success() {
         response = response.map(|_| Body::empty());
     }
@@ -94,14 +94,14 @@ async fn dispatch(
     if check.is_some() {
         *signature = "native";
     }
-    let response = std::pin::pin!(carry_out(edge, target?, parts, body));
+    let response = std::pin::pin!(execute(edge, target?, parts, body));
     match check {
         Some(check) => check.scope(response).await,
         None => response.await,
     }
 }
 
-async fn carry_out(
+async fn execute(
     edge: &Edge,
     target: Resource,
     parts: &Parts,

@@ -47,7 +47,7 @@ use crate::wire::cors;
 use crate::wire::error::{Code, Result, S3Error};
 use crate::wire::operation::Operation;
 pub use admin_caller::AdminCaller;
-use audit::Seen;
+use audit::AuditContext;
 use budget::DocumentBudget;
 use context::RequestContext;
 use operations::{
@@ -93,7 +93,7 @@ const DEFAULT_REGION: &str = "us-east-1";
 
 /// An S3 listener.
 #[derive(Clone)]
-pub struct Front {
+pub struct S3Service {
     /// Buckets and objects.
     pub store: Arc<Cluster>,
     /// The settings.
@@ -123,7 +123,7 @@ const MAX_WATCHERS: usize = 512;
 
 /// A listener with the state that its requests share.
 struct Listener {
-    front: Front,
+    front: S3Service,
     documents: DocumentBudget,
     /// Places for requests that wait for changes.
     watchers: Shares,
@@ -132,7 +132,7 @@ struct Listener {
 }
 
 /// Returns the router of an S3 listener. It answers every path.
-pub fn router(front: Front) -> Router {
+pub fn router(front: S3Service) -> Router {
     Router::new()
         .fallback(accept)
         .with_state(Arc::new(Listener {
@@ -157,35 +157,35 @@ async fn handle(listener: Arc<Listener>, request: Request) -> Response {
     let id = request_id::current().unwrap_or_else(|| "-".into());
     let body = Mutex::new(Some(body));
     let sites = cors_headers(front, &parts).await;
-    let seen = Seen::default();
+    let audit = AuditContext::default();
     let is_for_identities = identities::is_for(front, &parts);
-    let (line, mut answer) = match reserve(front.audit.as_ref(), &front.clock) {
+    let (line, mut result) = match reserve(front.audit.as_ref(), &front.clock) {
         Ok(line) if is_for_identities => {
             // Boxed, so that the future of each S3 request stays small.
             (
                 line,
-                Box::pin(identities::respond_to(front, &parts, &body, &seen, &id)).await,
+                Box::pin(identities::respond_to(front, &parts, &body, &audit, &id)).await,
             )
         }
         Ok(line) => (
             line,
-            respond_to(&listener, &parts, &body, &seen, sites.is_some()).await,
+            respond_to(&listener, &parts, &body, &audit, sites.is_some()).await,
         ),
         Err(error) => (None, Err(error.into())),
     };
-    traced::record(front, &parts, &seen, &id, begun, &mut answer);
-    let refused = answer.as_ref().err().map(|error| error.code);
-    let mut response = match answer {
+    traced::record(front, &parts, &audit, &id, begun, &mut result);
+    let refused = result.as_ref().err().map(|error| error.code);
+    let mut response = match result {
         Ok(response) => response,
         Err(error) if is_for_identities => identities::refusal(&id, error),
         Err(error) => refusal(front, &parts, &id, error),
     };
-    if let Some((caller, ..)) = seen.caller.get()
+    if let Some((caller, ..)) = audit.caller.get()
         && let Some(name) = name_in_logs(caller)
     {
         response.extensions_mut().insert(name);
     }
-    if let Some(operation) = seen.name() {
+    if let Some(operation) = audit.name() {
         let name = OperationName(operation);
         response.extensions_mut().insert(name);
     }
@@ -203,7 +203,7 @@ async fn handle(listener: Arc<Listener>, request: Request) -> Response {
     }
     match line {
         Some(line) => {
-            let action = seen.into_action(front, &parts, refused, &response);
+            let action = audit.into_action(front, &parts, refused, &response);
             line.follow(&parts, action, response)
         }
         None => response,
@@ -215,22 +215,22 @@ async fn respond_to(
     listener: &Listener,
     parts: &axum::http::request::Parts,
     body: &Mutex<Option<Body>>,
-    seen: &Seen,
+    audit: &AuditContext,
     is_allowed_site: bool,
 ) -> Result<Response> {
     let store = &listener.front.store;
     for _ in 0..ATTEMPTS {
         let credentials = RequestCredentials {
             store: store.clone(),
-            signer: seen.signer.clone(),
+            signer: audit.signer.clone(),
         };
         let check = KeyCheck::new(store.keys_version(), credentials);
         let mut response = check
-            .scope(verify_and_answer(
+            .scope(verify_and_dispatch(
                 listener,
                 parts,
                 body,
-                seen,
+                audit,
                 is_allowed_site,
             ))
             .await;
@@ -239,16 +239,16 @@ async fn respond_to(
         let is_decided = response
             .as_ref()
             .err()
-            .is_none_or(|it| it.code == Code::AccessDenied);
-        if is_decided && seen.signer.lock().is_some() {
+            .is_none_or(|error| error.code == Code::AccessDenied);
+        if is_decided && audit.signer.lock().is_some() {
             response = check.scope(store.confirm_keys()).await.and(response);
         }
         if !check.is_revoked() {
             return response;
         }
 
-        let signer = seen.signer.lock().take();
-        signer.map(|it| it.current_caller()).transpose()?;
+        let signer = audit.signer.lock().take();
+        signer.map(|signer| signer.current_caller()).transpose()?;
         // The caller has other policies now. Without its body, only the client can repeat it.
         if body.lock().is_none() {
             break;
@@ -257,15 +257,15 @@ async fn respond_to(
     Err(signer::policies_changed())
 }
 
-async fn verify_and_answer(
+async fn verify_and_dispatch(
     listener: &Listener,
     parts: &axum::http::request::Parts,
     body: &Mutex<Option<Body>>,
-    seen: &Seen,
+    audit: &AuditContext,
     is_allowed_site: bool,
 ) -> Result<Response> {
     let headers = headers::with_query(&parts.headers, parts.uri.query().unwrap_or_default())?;
-    let begin = || RequestContext::begin(listener, parts, &headers, body, seen);
+    let begin = || RequestContext::begin(listener, parts, &headers, body, audit);
     let call = with_new_keys(&listener.front, begin).await?;
 
     let (mut attempt, mut turn) = (1, None);
@@ -274,7 +274,7 @@ async fn verify_and_answer(
         // boxed, and the cheapest operations do not share theirs with the others.
         let response = match call.operation {
             Operation::GetObject | Operation::HeadObject => Box::pin(objects::get(&call)).await,
-            _ => Box::pin(carry_out(&call, parts, is_allowed_site)).await,
+            _ => Box::pin(dispatch(&call, parts, is_allowed_site)).await,
         };
         match response {
             Err(error) if error.code == Code::OperationAborted && attempt < ATTEMPTS => {}
@@ -300,7 +300,7 @@ async fn verify_and_answer(
     }
 }
 
-async fn carry_out(
+async fn dispatch(
     call: &RequestContext<'_>,
     parts: &axum::http::request::Parts,
     is_allowed_site: bool,
@@ -374,7 +374,7 @@ async fn carry_out(
 /// Returns the headers that let another site read the response, if the bucket allows that. Refusals
 /// have them too. Otherwise, the site could not find out what is wrong.
 async fn cors_headers(
-    front: &Front,
+    front: &S3Service,
     parts: &axum::http::request::Parts,
 ) -> Option<Vec<(&'static str, String)>> {
     let header = |name: &str| {

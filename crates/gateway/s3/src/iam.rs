@@ -83,7 +83,7 @@ pub trait Identities: Send + Sync + 'static {
     /// Returns the wall clock, in milliseconds.
     fn now_ms(&self) -> u64;
     /// Returns random bytes, for a secret or an id.
-    fn draw(&self) -> [u8; 32];
+    fn generate(&self) -> [u8; 32];
 
     /// Returns whether an account has this name. Only accounts can be in an ACL.
     fn is_user(&self, name: &str) -> bool {

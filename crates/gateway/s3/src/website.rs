@@ -24,7 +24,7 @@ use tower::ServiceExt;
 use self::redirects::Url;
 use crate::access::survey::Survey;
 use crate::access::{Budget, Caller};
-use crate::front::Front;
+use crate::front::S3Service;
 use crate::store::Bucket;
 use crate::wire::address::bucket_in;
 use crate::wire::error::Code;
@@ -52,7 +52,7 @@ const OF_OBJECT: [&str; 6] = [
 
 /// Returns the router of the listener for websites. The bucket is the subdomain of `domain`, or
 /// else the whole host name.
-pub fn router(front: Front, domain: Option<String>) -> Router {
+pub fn router(front: S3Service, domain: Option<String>) -> Router {
     let s3 = crate::front::router(front.clone());
     let respond = async |State(sites): State<Arc<Sites>>, parts: Parts| {
         let mut response = sites.respond(&parts).await;
@@ -69,7 +69,7 @@ pub fn router(front: Front, domain: Option<String>) -> Router {
 }
 
 struct Sites {
-    front: Front,
+    front: S3Service,
     s3: Router,
     domain: Option<String>,
 }

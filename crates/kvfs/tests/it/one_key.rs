@@ -287,7 +287,7 @@ async fn each_key_has_only_its_own_right() -> Result<()> {
 }
 
 #[tokio::test]
-async fn detach_names_the_rights_that_remain() -> Result<()> {
+async fn detach_names_the_permissions_that_remain() -> Result<()> {
     let servers = Servers::started(1, 1).await?;
     let root = Laptop::root(&servers[0]);
     root.says("mb docs", 0, "");
@@ -302,7 +302,7 @@ async fn detach_names_the_rights_that_remain() -> Result<()> {
 }
 
 #[tokio::test]
-async fn user_list_shows_the_rights_from_bucket_policies() -> Result<()> {
+async fn user_list_shows_the_permissions_from_bucket_policies() -> Result<()> {
     let servers = Servers::started(1, 1).await?;
     let root = Laptop::root(&servers[0]);
     for line in [

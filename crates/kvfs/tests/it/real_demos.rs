@@ -23,7 +23,7 @@ const MEMORY: &str = "memory-does-not-grow-with-object-size";
 const OF_SERVERS: [&str; 2] = ["the-disks-are-enough", "ask-before-a-server-stops"];
 
 /// The demo that cuts links between network namespaces.
-const PARTITION: &str = "a-cut-network-makes-no-second-truth";
+const PARTITION: &str = "a-partition-causes-no-split-brain";
 
 /// The demos with a goal for their time, by the Go version's letters.
 const TIMED: [&str; 5] = ["alpha", "epsilon", "zeta", "iota", "sigma"];

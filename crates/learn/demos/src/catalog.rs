@@ -41,7 +41,7 @@ const SCRIPTS: &[(&str, &str)] = scripts![
     "the-disks-are-enough",
     "ask-before-a-server-stops",
     "coordinators-flap",
-    "a-cut-network-makes-no-second-truth",
+    "a-partition-causes-no-split-brain",
     "coordinators-know-where-everything-is",
     "placement-follows-the-registry",
     "replicas-follow-the-layout",

@@ -51,13 +51,13 @@ impl Stage {
         for words in all {
             tasks.push(tokio::spawn(send(self.native(words)?, upload(words)?)));
         }
-        let mut answers = Vec::new();
+        let mut responses = Vec::new();
         for uploaded in join_all(tasks).await {
             let mut uploaded = uploaded.map_err(joined)?;
             self.list_all_chunks(&mut uploaded).await?;
-            answers.push(self.uploaded(uploaded)?);
+            responses.push(self.uploaded(uploaded)?);
         }
-        Ok(answers)
+        Ok(responses)
     }
 
     /// Records an upload. Returns `201`, or the status of an error.
@@ -115,15 +115,15 @@ impl Stage {
             ));
         }
 
-        let mut answers = Vec::new();
+        let mut responses = Vec::new();
         for (object, task) in tasks {
-            answers.push(match task.await.map_err(joined)? {
+            responses.push(match task.await.map_err(joined)? {
                 Ok(downloaded) => self.downloaded(&object, downloaded)?,
                 Err(error) => self.refused(error)?,
             });
         }
 
-        Ok(answers)
+        Ok(responses)
     }
 
     fn downloaded(&mut self, object: &str, downloaded: Downloaded) -> Result<String, DemoError> {

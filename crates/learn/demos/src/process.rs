@@ -71,7 +71,7 @@ impl Process {
     }
 
     /// Returns whether the process was neither killed nor stopped, without asking the system.
-    pub fn answers(&self) -> bool {
+    pub fn responds(&self) -> bool {
         !self.dead && !self.stopped
     }
 

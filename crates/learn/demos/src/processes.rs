@@ -153,7 +153,7 @@ impl Processes {
 
     /// Returns the addresses of the running coordinators.
     fn running_coordinators(&self) -> Vec<String> {
-        let running = |who: &ProcessId| self.running.get(who).filter(|process| process.answers());
+        let running = |who: &ProcessId| self.running.get(who).filter(|process| process.responds());
         self.hosts()
             .iter()
             .filter_map(running)

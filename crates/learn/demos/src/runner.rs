@@ -61,7 +61,7 @@ pub fn run<'a>(
             if line.breaks && sabotage {
                 report.break_line = Some(line.number);
             }
-            let done = carry_out(&mut stage, line).await;
+            let done = execute(&mut stage, line).await;
             audience.done(&script.file, &done)?;
             if !done.passed() {
                 report.failed_line = Some(done.line);
@@ -84,7 +84,7 @@ pub fn run<'a>(
     })
 }
 
-async fn carry_out(stage: &mut Stage, line: &Line) -> Done {
+async fn execute(stage: &mut Stage, line: &Line) -> Done {
     let begun = Instant::now();
 
     let planted = line.words.verb() == "plant";

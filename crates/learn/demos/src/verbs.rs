@@ -324,22 +324,22 @@ impl Stage {
     /// `repeat N LINE`: runs the line N times in sequence. `$i` is the number of the round,
     /// starting at 1.
     async fn repeat(&mut self, words: &Words) -> Result<String, DemoError> {
-        let mut answers = Vec::new();
+        let mut responses = Vec::new();
         for one in self.rounds(words)? {
             let response = Box::pin(self.perform(&one)).await?;
-            answers.push(response.unwrap_or_default());
+            responses.push(response.unwrap_or_default());
         }
-        Ok(summary(&answers))
+        Ok(summary(&responses))
     }
 
     /// `parallel N LINE`: runs the line N times at once.
     async fn parallel(&mut self, words: &Words) -> Result<String, DemoError> {
         let rounds = self.rounds(words)?;
-        let answers = match words.word(2)? {
+        let responses = match words.word(2)? {
             "put" => self.put_all(&rounds).await?,
             _ => self.get_all(&rounds).await?,
         };
-        Ok(summary(&answers))
+        Ok(summary(&responses))
     }
 
     fn rounds(&self, words: &Words) -> Result<Vec<Words>, DemoError> {
@@ -374,9 +374,9 @@ fn holds(found: u64, operator: &str, limit: u64) -> bool {
 }
 
 /// Counts equal answers, such as `200 x 201; 1 x 503`.
-fn summary(answers: &[String]) -> String {
+fn summary(responses: &[String]) -> String {
     let mut counted = std::collections::BTreeMap::new();
-    for response in answers {
+    for response in responses {
         *counted.entry(response.as_str()).or_insert(0) += 1;
     }
     counted
@@ -415,8 +415,8 @@ mod tests {
 
     #[test]
     fn summary_counts_and_plain_converts_sizes() {
-        let answers: Vec<String> = ["200, a", "503", "200, a"].map(String::from).into();
-        assert_eq!(summary(&answers), "2 x 200, a; 1 x 503");
+        let responses: Vec<String> = ["200, a", "503", "200, a"].map(String::from).into();
+        assert_eq!(summary(&responses), "2 x 200, a; 1 x 503");
         assert_eq!(
             (plain("64KiB"), plain("500ms")),
             ("65536".into(), "500ms".into())

@@ -18,7 +18,7 @@ const PARTS = {
   },
   Consensus: {
     'a-group-elects-and-forgets-nothing': 'Leader election',
-    'a-cut-network-makes-no-second-truth': 'Split brain',
+    'a-partition-causes-no-split-brain': 'Split brain',
     'without-a-majority-nothing-is-promised': 'Loss of quorum',
     'a-lost-coordinator-is-taken-in-anew': 'Replacing a coordinator',
     'coordinators-flap': 'Flapping coordinators',

@@ -23,7 +23,7 @@ use sim::recorder::CopyState;
 
 use tokio::task::JoinHandle;
 
-use crate::front::Front;
+use crate::front::S3Service;
 use crate::settings;
 
 /// Data nodes that a script can start after the others.
@@ -36,7 +36,7 @@ pub type Shared = Arc<Mutex<Option<Cluster>>>;
 pub struct Simulated {
     options: Options,
     plant: Option<InjectedBug>,
-    front: Front,
+    front: S3Service,
 
     cluster: Shared,
     shape: Shape,
@@ -53,7 +53,7 @@ impl Simulated {
         Self {
             options,
             plant,
-            front: Front(cluster.clone()),
+            front: S3Service(cluster.clone()),
             cluster,
             shape: Shape {
                 nodes: 0,

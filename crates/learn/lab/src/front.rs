@@ -20,10 +20,10 @@ const MESSAGE_TIME: Duration = Duration::from_millis(1);
 
 /// Connects to the cluster, once a script has created it.
 #[derive(Clone)]
-pub struct Front(pub Arc<Mutex<Option<Cluster>>>);
+pub struct S3Service(pub Arc<Mutex<Option<Cluster>>>);
 
 #[async_trait]
-impl Connector for Front {
+impl Connector for S3Service {
     async fn connect(&self, address: &str) -> io::Result<Box<dyn Stream>> {
         let cluster = self
             .0

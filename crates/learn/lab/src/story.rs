@@ -186,7 +186,7 @@ impl Story {
 
         let shared = Shared::default();
         let begun = Instant::now();
-        let actions = tokio::spawn(carry_out(begun, self.then.clone(), shared.clone()));
+        let actions = tokio::spawn(execute(begun, self.then.clone(), shared.clone()));
         let cluster = Simulated::new(options, self.plant, shared.clone());
         let mut hear = |heard: Heard<'_>| hear(&recorder, heard);
         let mut audience = Audience::program(&mut hear);
@@ -288,7 +288,7 @@ fn with_titles(events: Vec<Event>) -> Vec<Event> {
 }
 
 /// Carries out the faults of the reader.
-async fn carry_out(begun: Instant, mut actions: Vec<Action>, shared: Shared) {
+async fn execute(begun: Instant, mut actions: Vec<Action>, shared: Shared) {
     actions.sort_by_key(|action| action.at);
     for Action { at, fault, who } in actions {
         tokio::time::sleep_until(begun + at).await;

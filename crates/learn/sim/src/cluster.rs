@@ -86,7 +86,7 @@ impl Cluster {
         let settable_clock = Arc::new(SimClock::new(BEGIN_MS));
         let clock: Arc<dyn Clock> = settable_clock.clone();
         let entropy: Arc<dyn Entropy> = Arc::new(SeededEntropy::new(options.seed));
-        let secret = Secret::draw(&*entropy);
+        let secret = Secret::generate(&*entropy);
         let mut random = Random::new(options.seed);
         consensus::seed_elections(random.number());
         let recorder = &options.recorder;

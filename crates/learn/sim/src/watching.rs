@@ -69,9 +69,9 @@ pub fn record_change(directory: &Directory, change: &Change, recorder: &Recorder
 
 fn stored(directory: &Directory, units: &WrittenUnits) -> Vec<StoredUnit> {
     let registry = directory.registry.lock();
-    let file = |id: ChunkId, answers: &[(NodeId, Incarnation)]| StoredFile {
+    let file = |id: ChunkId, responses: &[(NodeId, Incarnation)]| StoredFile {
         chunk: recorder::short(id),
-        nodes: answers
+        nodes: responses
             .iter()
             .filter_map(|(node, _)| registry.get(node).cloned())
             .collect(),
@@ -81,7 +81,7 @@ fn stored(directory: &Directory, units: &WrittenUnits) -> Vec<StoredUnit> {
             .iter()
             .map(|written| StoredUnit {
                 needed: 1,
-                files: vec![file(written.chunk.id, &written.answers)],
+                files: vec![file(written.chunk.id, &written.responses)],
             })
             .collect(),
         WrittenUnits::Stripes(scheme, stripes) => stripes
@@ -91,7 +91,7 @@ fn stored(directory: &Directory, units: &WrittenUnits) -> Vec<StoredUnit> {
                 files: stripe
                     .shards
                     .iter()
-                    .map(|shard| file(shard.id, &shard.answers))
+                    .map(|shard| file(shard.id, &shard.responses))
                     .collect(),
             })
             .collect(),

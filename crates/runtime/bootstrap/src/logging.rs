@@ -22,13 +22,14 @@ pub const LOG_VARIABLE: &str = "KVFS_LOG";
 /// Default levels of verbose libraries. The user's filter can override them.
 const QUIET: &str = "openraft=error,raft_log=warn,chunked_wal=warn";
 
-/// Former and present paths of modules. The filters of operators have the former ones.
-const MOVED: [(&str, &str); 5] = [
+/// Former and current paths of modules. The filters of operators have the former ones.
+const MOVED: [(&str, &str); 6] = [
     ("kvfs::processes", "kvfs::commands::processes"),
     ("kvfs::gateway_admin", "admin"),
     ("server::gateway", "admin"),
     ("kvfs::tls", "kvfs::settings::tls"),
     ("servers", "membership"),
+    ("membership::book", "membership::address_book"),
 ];
 
 /// The modules that all roles share, in place of one module for each role.
@@ -115,14 +116,14 @@ fn directives(filter: &str, role: &str) -> String {
         "server" | "up" => format!("kvfs::{role}"),
         _ => format!("kvfs::{role}_role"),
     };
-    let of_role = OF_ALL_ROLES.map(|present| (&*own, present));
+    let of_role = OF_ALL_ROLES.map(|current| (&*own, current));
 
     let mut all = QUIET.to_string();
     for directive in filter.split(',').map(str::trim).filter(|it| !it.is_empty()) {
         let (target, level) = directive.split_once('=').unwrap_or((directive, "trace"));
-        for (former, present) in of_role.into_iter().chain(MOVED) {
+        for (former, current) in of_role.into_iter().chain(MOVED) {
             if former.starts_with(target) || target.starts_with(former) {
-                all += &format!(",{present}={level}");
+                all += &format!(",{current}={level}");
             }
         }
     }

@@ -29,7 +29,7 @@ impl Secret {
     }
 
     /// Creates a random secret of 32 bytes, written as 64 hex digits.
-    pub fn draw(entropy: &dyn Entropy) -> Self {
+    pub fn generate(entropy: &dyn Entropy) -> Self {
         let mut bytes = [0; 32];
         entropy.fill(&mut bytes);
         Self(domain::id::hex(&bytes).into_bytes().into())
@@ -95,13 +95,13 @@ pub fn read(path: &Path) -> io::Result<Secret> {
 
 /// Reads the secret from the file at `path`. If there is no file, creates a secret and writes it
 /// there, synced and with mode 0600.
-pub fn read_or_draw(path: &Path, entropy: &dyn Entropy) -> io::Result<Secret> {
+pub fn read_or_generate(path: &Path, entropy: &dyn Entropy) -> io::Result<Secret> {
     match read(path) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => {}
         found => return found,
     }
 
-    let secret = Secret::draw(entropy);
+    let secret = Secret::generate(entropy);
     let temporary = path.with_extension(format!("{:016x}.new", entropy.u64()));
     let mut file = create_private(&temporary)?;
     file.write_all(secret.expose())?;
@@ -184,11 +184,11 @@ mod tests {
     fn secret_is_created_once_and_never_printed() -> io::Result<()> {
         let home = tempfile::tempdir()?;
         let path = home.path().join("cluster-secret");
-        let drawn = read_or_draw(&path, &SystemEntropy)?;
-        assert_eq!(read_or_draw(&path, &SystemEntropy)?, drawn);
-        assert_eq!(drawn.expose().len(), 64);
+        let generated = read_or_generate(&path, &SystemEntropy)?;
+        assert_eq!(read_or_generate(&path, &SystemEntropy)?, generated);
+        assert_eq!(generated.expose().len(), 64);
         assert_eq!(fs::metadata(&path)?.permissions().mode() & 0o777, 0o600);
-        assert_eq!(format!("{drawn:?} {drawn}"), "(secret) (secret)");
+        assert_eq!(format!("{generated:?} {generated}"), "(secret) (secret)");
         assert_eq!(
             fs::read_dir(home.path())?.count(),
             1,

@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use ::http::StatusCode;
 use api::admin::CoordInfo;
+use api::diagnostics::ObjectRecord;
 use api::endpoints::requests::Nothing;
 use api::endpoints::{self, Endpoint, Route};
-use api::insight::ObjectRecord;
 use api::{AdminError, routes};
 use bytes::Bytes;
 use domain::record::ObjectName;

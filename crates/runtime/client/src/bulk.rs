@@ -23,7 +23,7 @@ use crate::frames::{FrameConnection, RETRY_AFTER, open};
 use crate::http::Http;
 
 /// Free memory for reading an answer. What arrives together with it must be copied.
-const ANSWER_BYTES: usize = 512;
+const RESPONSE_BYTES: usize = 512;
 
 /// Nodes close a connection after 10 s without requests.
 const MAX_IDLE: Duration = Duration::from_secs(8);
@@ -140,7 +140,7 @@ impl BulkClient {
             if let Some(response) = response.map_err(io::Error::other)? {
                 break response;
             }
-            input.reserve(ANSWER_BYTES);
+            input.reserve(RESPONSE_BYTES);
             let read = timeout(CHUNK_TIMEOUT, connection.read_buf(input)).await??;
             self.arrived(read)?;
         };

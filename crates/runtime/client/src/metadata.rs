@@ -98,7 +98,7 @@ impl Transport for Coordinators {
             let response = if request.is_watch() {
                 self.ask_while_it_leads(&address, &ask, &request).await
             } else {
-                self.ask_while_it_answers(&address, &ask, &request).await
+                self.ask_while_responsive(&address, &ask, &request).await
             };
 
             match response {
@@ -176,7 +176,7 @@ impl Coordinators {
     }
 
     /// Sends a request. Gives up after [`TRY`], unless the coordinator says that it leads.
-    async fn ask_while_it_answers(
+    async fn ask_while_responsive(
         &self,
         address: &str,
         ask: &HttpRequest,

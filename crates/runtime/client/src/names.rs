@@ -113,7 +113,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_lookup_that_hangs_takes_one_thread_and_the_last_answer_is_used() {
+    async fn a_lookup_that_hangs_takes_one_thread_and_the_last_response_is_used() {
         static LOOKUPS: AtomicU16 = AtomicU16::new(0);
         // Only the first lookup of `known:1` ends.
         let names = Names::new(|name| {

@@ -100,7 +100,7 @@ pub struct ListedObject {
 
 /// A page of a list of objects.
 #[derive(Clone, Debug, Deserialize)]
-pub struct ListAnswer {
+pub struct ListReply {
     /// Objects in byte order of their keys.
     pub objects: Vec<ListedObject>,
     /// The `after` parameter for the next page, percent-encoded. `None` on the last page.
@@ -118,7 +118,7 @@ pub struct ListedBucket {
 
 /// A page of a list of buckets.
 #[derive(Clone, Debug, Deserialize)]
-pub struct BucketsAnswer {
+pub struct BucketsReply {
     /// Buckets in order of their names.
     pub buckets: Vec<ListedBucket>,
     /// The `after` parameter for the next page. `None` on the last page.
@@ -273,7 +273,7 @@ impl Native {
         bucket: &'a str,
         prefix: &'a [u8],
         after: Option<&'a str>,
-    ) -> BoxFuture<'a, Result<ListAnswer, NativeError>> {
+    ) -> BoxFuture<'a, Result<ListReply, NativeError>> {
         Box::pin(async move {
             let path = format!(
                 "{}{}",
@@ -293,7 +293,7 @@ impl Native {
     pub fn buckets<'a>(
         &'a self,
         after: Option<&'a str>,
-    ) -> BoxFuture<'a, Result<BucketsAnswer, NativeError>> {
+    ) -> BoxFuture<'a, Result<BucketsReply, NativeError>> {
         Box::pin(async move {
             let query = format!(
                 "&after={}",

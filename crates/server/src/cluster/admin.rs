@@ -21,7 +21,7 @@ use membership::losses::UnknownName;
 use membership::secret::fingerprint;
 use serde_json::{Value, json};
 
-use super::calls::{self, Call, Question};
+use super::calls::{self, Call, StopQuery};
 use super::recovery::Recovery;
 use super::state::State;
 use super::{check, generation, next_start, seed, status};
@@ -104,13 +104,13 @@ async fn with_leader<T>(state: &State, result: impl Future<Output = Result<T>>) 
 
 async fn check(state: Arc<State>, query: Without, _: Nothing) -> Outcome<Check> {
     let names = query.without;
-    let question = Question {
+    let stop_query = StopQuery {
         without: names.split_terminator(',').map(String::from).collect(),
         max_units: check::MAX_UNITS,
     };
     let response = async {
         calls::try_all_starts(&state).await;
-        check::ask(&state, question).await
+        check::ask(&state, stop_query).await
     };
     with_leader(&state, response)
         .await?
@@ -124,7 +124,7 @@ async fn check(state: Arc<State>, query: Without, _: Nothing) -> Outcome<Check> 
 async fn list(state: &State) -> Result<Listing> {
     let admin = state.leader.admin();
     let (status, members) = tokio::try_join!(admin.fetch(&STATUS), admin.coordinators())?;
-    let mut seen = state.book.all();
+    let mut seen = state.address_book.all();
     seen[0].address.clone_from(&state.join_address);
     let mut servers = listing::group(status.nodes, members, &seen);
     let mut reports = state.reports();
@@ -157,7 +157,7 @@ async fn confirm_secret(state: Arc<State>, copy: WhichSecret, _: Nothing) -> Out
 async fn respond_to(recovery: &Arc<Recovery>, call: Call) -> Result<Value> {
     let state = &recovery.state;
     ensure!(
-        call.run == state.book.own().run,
+        call.run == state.address_book.own().run,
         "{} has started again",
         state.name
     );
@@ -165,8 +165,10 @@ async fn respond_to(recovery: &Arc<Recovery>, call: Call) -> Result<Value> {
     Ok(match call.request {
         calls::Request::Flush => json!(leader()?.flush_backups().await?),
         calls::Request::Backlog(nodes) => json!(leader()?.backlog(&nodes).await?),
-        calls::Request::Check(question) => json!(check::answer(state, leader()?, question).await?),
-        calls::Request::Local(topic) => state.local.get().context("it starts")?.answer(&topic),
+        calls::Request::Check(stop_query) => {
+            json!(check::respond(state, leader()?, stop_query).await?)
+        }
+        calls::Request::Local(topic) => state.local.get().context("it starts")?.respond(&topic),
         calls::Request::Choose(chosen) => json!(generation::choose(state, chosen)?),
         calls::Request::TryStart => json!(next_start::try_here(state).await),
         calls::Request::Recover(request) => json!(recovery.step(request).await?),

@@ -43,7 +43,7 @@ pub struct Call {
 
 /// The question whether servers may stop.
 #[derive(Serialize, Deserialize)]
-pub struct Question {
+pub struct StopQuery {
     /// Names of servers or failure domains.
     pub without: Vec<String>,
     /// The most records that the leader reads for an exact answer.
@@ -60,7 +60,7 @@ pub enum Request {
     /// The server takes a step of a recovery, and returns a `RecoveryState`.
     Recover(RecoveryRequest),
     /// The leader says whether servers may stop, as a `Result<Check, UnknownName>`.
-    Check(Question),
+    Check(StopQuery),
     /// The server tells what only its gateway knows.
     Local(Topic),
     /// The server joins or keeps this generation, and says whether that concerns it.
@@ -85,8 +85,8 @@ impl OtherServers for State {
 
     fn host_of(&self, name: &str) -> Option<String> {
         // Its own host name may be unknown to other machines, and missing in its certificate.
-        let own =
-            (name == self.name).then(|| membership::gossip::seen_at(&self.answers.borrow(), name));
+        let own = (name == self.name)
+            .then(|| membership::gossip::seen_at(&self.responses.borrow(), name));
         let address = own
             .flatten()
             .or_else(|| self.roster().addresses.remove(name))?;
@@ -105,10 +105,10 @@ impl OtherServers for State {
 /// Sends a request to a server, which can be this one.
 pub async fn send<T: DeserializeOwned>(state: &State, server: &str, request: Request) -> Result<T> {
     let known = state
-        .book
+        .address_book
         .all()
         .into_iter()
-        .find(|it| it.profile.name == server);
+        .find(|known| known.profile.name == server);
     let run = known
         .with_context(|| format!("there is no server {server:?}"))?
         .profile
@@ -130,7 +130,7 @@ pub async fn send_to<T: DeserializeOwned>(
         .timeout(TIMEOUT);
     let reply = state.gossiper.http.send(address, &ask).await?;
     ensure!(reply.status.is_success(), "{server}: {}", reply.text());
-    serde_json::from_slice::<Result<T, String>>(&reply.body)?.map_err(|it| anyhow!(it))
+    serde_json::from_slice::<Result<T, String>>(&reply.body)?.map_err(|error| anyhow!(error))
 }
 
 /// Lets the leader write the last changes to the disks, so that they are enough after this stop.
@@ -164,57 +164,60 @@ pub async fn find_leader(state: &State) -> Result<(String, Vec<CoordInfo>)> {
     let members = state.leader.admin().coordinators().await?;
     let leader = members
         .iter()
-        .find(|it| it.leader)
-        .and_then(|it| names::server(&it.addr));
+        .find(|member| member.leader)
+        .and_then(|member| names::server(&member.addr));
     Ok((leader.context("no server leads")?.into(), members))
 }
 
 /// Returns whether a server has a version that knows no calls.
 pub fn is_older(state: &State, server: &str) -> bool {
     state
-        .answers
+        .responses
         .borrow()
         .values()
         .flatten()
-        .any(|it| it.profile.name == server && it.report.is_none())
+        .any(|gossip| gossip.profile.name == server && gossip.report.is_none())
 }
 
 /// Waits until too few voters or disks are left. The servers that have stopped before have flushed.
 async fn until_writes_end(state: &State) {
-    let voters = state
-        .leader
-        .own()
-        .map(|it| it.group().members().iter().filter(|it| it.voter).count());
+    let voters = state.leader.own().map(|own| {
+        own.group()
+            .members()
+            .iter()
+            .filter(|member| member.voter)
+            .count()
+    });
     let majority = voters.unwrap_or(state.settings.voters.min(3)) / 2 + 1;
     loop {
         tokio::time::sleep(RETRY).await;
-        let answers = state.gossiper.round().await;
-        let own = state.book.own();
-        let up: Vec<_> = answers
+        let responses = state.gossiper.round().await;
+        let own = state.address_book.own();
+        let up: Vec<_> = responses
             .values()
             .flatten()
-            .map(|it| &it.profile)
+            .map(|gossip| &gossip.profile)
             .chain([&own])
             .collect();
         let mut members: std::collections::BTreeSet<_> =
-            up.iter().filter_map(|it| it.member).collect();
+            up.iter().filter_map(|profile| profile.member).collect();
         if let Some(own) = state.leader.own() {
             members.retain(|id| {
                 own.group()
                     .members()
                     .iter()
-                    .any(|it| it.node == *id && it.voter)
+                    .any(|member| member.node == *id && member.voter)
             });
         }
-        let Some(view) = state.process.objects.get().map(|it| it.view()) else {
+        let Some(view) = state.process.objects.get().map(|objects| objects.view()) else {
             return;
         };
-        let disks = view.nodes.iter().filter(|it| it.incarnation.is_some());
+        let disks = view.nodes.iter().filter(|node| node.incarnation.is_some());
         let usable = disks.clone().filter(|node| {
             node.health != domain::view::Health::Down
                 && up
                     .iter()
-                    .any(|it| names::server(&node.addr) == Some(&it.name))
+                    .any(|profile| names::server(&node.addr) == Some(&profile.name))
         });
         if members.len() < majority || usable.count() < disks.count().clamp(1, 2) {
             return;
@@ -251,7 +254,7 @@ mod tests {
             Request::Choose(5),
             Request::TryStart,
             Request::Local(Topic::Traffic),
-            Request::Check(Question {
+            Request::Check(StopQuery {
                 without: vec!["b".into()],
                 max_units: 9,
             }),

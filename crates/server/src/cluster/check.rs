@@ -20,7 +20,7 @@ use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
-use super::calls::{self, Question};
+use super::calls::{self, StopQuery};
 use super::state::State;
 use super::status;
 use crate::routing::minio_health;
@@ -38,29 +38,29 @@ const PUBLIC_EVERY: Duration = Duration::from_millis(500);
 const PUBLIC_WITHIN: Duration = Duration::from_secs(10);
 
 /// Asks the leader.
-pub async fn ask(state: &State, question: Question) -> Result<Result<Check, UnknownName>> {
+pub async fn ask(state: &State, stop_query: StopQuery) -> Result<Result<Check, UnknownName>> {
     let (leader, _) = calls::find_leader(state).await?;
     ensure!(
         !calls::is_older(state, &leader),
         "the leader {leader} has an older version; use `kvfs ready` until it is upgraded"
     );
-    calls::send(state, &leader, calls::Request::Check(question)).await
+    calls::send(state, &leader, calls::Request::Check(stop_query)).await
 }
 
 /// Answers on the leader.
-pub async fn answer(
+pub async fn respond(
     state: &State,
     leader: &Coordinator,
-    question: Question,
+    stop_query: StopQuery,
 ) -> Result<Result<Check, UnknownName>> {
     let roster = state.roster_of(&state.gossiper.round().await);
     let stopping = roster.addresses.len().saturating_sub(roster.up.len());
     let depth = Depth {
-        domains: question.without.len().max(1) + stopping,
-        max_units: question.max_units,
+        domains: stop_query.without.len().max(1) + stopping,
+        max_units: stop_query.max_units,
     };
     let mut survey = leader.survey(depth).await?;
-    Ok(status::losses(state, &mut survey, &roster).check(&question.without))
+    Ok(status::losses(state, &mut survey, &roster).check(&stop_query.without))
 }
 
 /// Lets the health checks answer `maintenance=true`: 200 if this server may stop, and else 412.
@@ -96,11 +96,12 @@ impl Maintenance {
 
         let begun = Instant::now();
         *self.last.lock() = Some((begun, None));
-        let question = Question {
+        let stop_query = StopQuery {
             without: vec![self.state.name.clone()],
             max_units: MAX_PUBLIC_UNITS,
         };
-        let may_stop = match tokio::time::timeout(PUBLIC_WITHIN, ask(&self.state, question)).await {
+        let may_stop = match tokio::time::timeout(PUBLIC_WITHIN, ask(&self.state, stop_query)).await
+        {
             Ok(Ok(Ok(check))) => check.may_stop,
             // The cluster has neither a disk nor a vote here.
             Ok(Ok(Err(UnknownName(_)))) => true,

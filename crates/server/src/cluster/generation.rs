@@ -9,7 +9,7 @@ use anyhow::Result;
 use api::warning::{Step, Warning, WarningCode};
 use futures_util::future::join_all;
 use membership::generations::{Lineage, MAX_REFUSED};
-use membership::gossip::{Answers, Gossip};
+use membership::gossip::{Gossip, Responses};
 use membership::names;
 
 use super::calls::{self, Request};
@@ -69,10 +69,10 @@ pub fn refresh(state: &State) {
 }
 
 /// Decides about the later generations that this server has met. Returns whether it must restart.
-pub async fn judge(state: &State, answers: &Answers) -> Result<bool> {
+pub async fn judge(state: &State, responses: &Responses) -> Result<bool> {
     refresh(state);
     let own = state.gossiper.lineage();
-    let known = peers(state, answers)
+    let known = peers(state, responses)
         .into_iter()
         .flat_map(|peer| peer.refused);
     refuse(state, known.filter(|refused| *refused > own.generation))?;
@@ -114,7 +114,7 @@ pub async fn judge(state: &State, answers: &Answers) -> Result<bool> {
         };
     }
 
-    let was_serving = is_serving(state, answers) || (own.rival.is_some() && decided.was_serving);
+    let was_serving = is_serving(state, responses) || (own.rival.is_some() && decided.was_serving);
     decide(state, |decided| {
         // The operator may have refused it during the round.
         if !decided.refused.contains(&rival) {
@@ -164,7 +164,7 @@ pub async fn choose_everywhere(state: &State, generation: u64) -> Option<BTreeSe
     if !is_met && own.generation != generation && own.rival != Some(generation) {
         return None;
     }
-    servers.push((names::of_server(&state.name), state.gossiper.greeting()));
+    servers.push((names::of_server(&state.name), state.gossiper.message()));
     Some(tell(state, servers, generation).await)
 }
 
@@ -175,8 +175,8 @@ pub async fn tell(
     mut servers: Vec<(String, Gossip)>,
     generation: u64,
 ) -> BTreeSet<String> {
-    for (address, answer) in state.answers.borrow().clone() {
-        let peer = answer.ok().filter(|peer| peer.profile.name != state.name);
+    for (address, response) in state.responses.borrow().clone() {
+        let peer = response.ok().filter(|peer| peer.profile.name != state.name);
         servers.extend(peer.map(|peer| (address, peer)));
     }
     let told = servers.into_iter().map(|(address, server)| async move {
@@ -186,8 +186,8 @@ pub async fn tell(
             server.profile.run,
             Request::Choose(generation),
         );
-        let answer = tokio::time::timeout(calls::SHORT_TIMEOUT, call).await;
-        matches!(answer, Ok(Ok(true))).then_some(server.profile.name)
+        let response = tokio::time::timeout(calls::SHORT_TIMEOUT, call).await;
+        matches!(response, Ok(Ok(true))).then_some(server.profile.name)
     });
     join_all(told).await.into_iter().flatten().collect()
 }
@@ -285,7 +285,7 @@ fn join(state: &State, generation: u64) -> Result<bool> {
     decide(state, |decided| decided.chosen = Some(generation))?;
     let has_metadata = state.gossiper.lineage().has_metadata;
     if has_metadata {
-        next_metadata::prepare(&state.home, None)?;
+        next_metadata::prepare(&state.data_dir, None)?;
     }
     Ok(has_metadata)
 }
@@ -323,8 +323,8 @@ fn decide(state: &State, change: impl FnOnce(&mut Generations)) -> Result<()> {
     if layout.generations.refused != before.refused {
         tracing::warn!(generations = ?layout.generations.refused, "ignoring recovered copies");
     }
-    if state.home.disk.exists(&state.home.server_file()) {
-        layout.save(&state.home)?;
+    if state.data_dir.disk.exists(&state.data_dir.server_file()) {
+        layout.save(&state.data_dir)?;
     }
     drop(layout);
     refresh(state);
@@ -332,10 +332,10 @@ fn decide(state: &State, change: impl FnOnce(&mut Generations)) -> Result<()> {
 }
 
 /// Returns whether this generation has clients, which a store that needs a recovery does not.
-fn is_serving(state: &State, answers: &Answers) -> bool {
-    let own = state.gossiper.greeting();
+fn is_serving(state: &State, responses: &Responses) -> bool {
+    let own = state.gossiper.message();
     let generation = Lineage::of(&own).generation;
-    let all = answers.values().flatten().chain([&own]);
+    let all = responses.values().flatten().chain([&own]);
     all.filter(|server| Lineage::of(server).generation == generation)
         .filter_map(|server| server.report.as_ref())
         .any(|report| {
@@ -345,16 +345,16 @@ fn is_serving(state: &State, answers: &Answers) -> bool {
 
 /// Returns the strangers that belong to this cluster.
 fn relatives(state: &State) -> Vec<(String, Gossip)> {
-    let own = state.book.own();
+    let own = state.address_book.own();
     let mut strangers = state.gossiper.strangers();
     strangers.retain(|(_, other)| !other.profile.is_foreign_to(&own));
     strangers
 }
 
 /// Returns the other servers of this generation that have answered. For an empty server, all.
-fn peers(state: &State, answers: &Answers) -> Vec<Lineage> {
+fn peers(state: &State, responses: &Responses) -> Vec<Lineage> {
     let own = state.gossiper.lineage().generation;
-    let others = answers
+    let others = responses
         .values()
         .flatten()
         .filter(|other| other.profile.name != state.name);

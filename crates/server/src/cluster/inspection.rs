@@ -8,7 +8,7 @@ use std::time::Duration;
 use api::endpoints::responses::DiskCondition;
 use futures_util::future::join_all;
 
-use super::marks::{LABEL, Marks};
+use super::disk_labels::{DiskLabels, LABEL};
 use crate::data_dir::DataDir;
 use crate::platform::Platform;
 
@@ -28,7 +28,7 @@ pub struct Inspection {
     pub fault: Option<DiskCondition>,
     /// The server and the slot.
     pub label: Option<(String, u32)>,
-    pub marks: Option<Marks>,
+    pub disk_labels: Option<DiskLabels>,
     /// `None` if the directory does not exist.
     pub file_system: Option<u64>,
     pub is_mount_point: bool,
@@ -37,11 +37,11 @@ pub struct Inspection {
 }
 
 /// Inspects these mount points.
-pub async fn all(platform: &Platform, home: &DataDir, paths: BTreeSet<PathBuf>) -> Inspections {
-    let file_system = |path: &Path| home.disk.file_system(path).ok();
+pub async fn all(platform: &Platform, data_dir: &DataDir, paths: BTreeSet<PathBuf>) -> Inspections {
+    let file_system = |path: &Path| data_dir.disk.file_system(path).ok();
     let system = [
         file_system("/".as_ref()),
-        home.path.ancestors().find_map(file_system),
+        data_dir.path.ancestors().find_map(file_system),
     ];
     let inspections = paths.into_iter().map(|path| async move {
         let found = on_disk(platform, &path, move |disk| Inspection::read(disk, &system)).await;
@@ -78,11 +78,14 @@ impl Inspection {
             .parent()
             .and_then(|parent| disk.file_system(parent).ok());
         let label = if_present(api::disk::read(&**disk, &path.join(LABEL)))?;
-        let marks = Marks::read(mount, &path.join(NODE_DIR));
+        let disk_labels = DiskLabels::read(mount, &path.join(NODE_DIR));
         Ok(Self {
-            fault: marks.as_ref().err().map(|error| fault_of(path, error)),
+            fault: disk_labels
+                .as_ref()
+                .err()
+                .map(|error| fault_of(path, error)),
             label: label.and_then(|bytes| parse_label(&String::from_utf8_lossy(&bytes))),
-            marks: marks.unwrap_or_default(),
+            disk_labels: disk_labels.unwrap_or_default(),
             file_system,
             is_mount_point: of_parent != file_system,
             is_on_system_disk: file_system.is_some()

@@ -53,17 +53,17 @@ pub struct Keys {
 impl Given {
     /// Reads the secrets, or generates one. Changes nothing.
     pub fn read(
-        home: &DataDir,
+        data_dir: &DataDir,
         settings: &ClusterConfig,
         secrets: &Secrets,
         entropy: &dyn Entropy,
     ) -> Result<Self> {
-        let stored = read(home, GENERATED)?;
-        let is_new = settings.join.is_empty() && !home.disk.exists(&home.server_file());
+        let stored = read(data_dir, GENERATED)?;
+        let is_new = settings.join.is_empty() && !data_dir.disk.exists(&data_dir.server_file());
         let (text, origin) = match (&secrets.cluster, &stored) {
             (Some(secret), _) => (secret.clone(), Origin::Settings),
             (None, Some(secret)) => (secret.clone(), Origin::DataDirectory),
-            (None, None) if is_new => (Secret::draw(entropy), Origin::New),
+            (None, None) if is_new => (Secret::generate(entropy), Origin::New),
             (None, None) => {
                 bail!(
                     "set KVFS_CLUSTER_SECRET; the other servers have it in their settings, or \
@@ -74,7 +74,7 @@ impl Given {
         Ok(Self {
             forms: forms(&text),
             old: secrets.old.iter().flat_map(forms).collect(),
-            retired: read(home, RETIRED)?,
+            retired: read(data_dir, RETIRED)?,
             text,
             origin,
             stored,
@@ -117,28 +117,29 @@ impl Keys {
     }
 
     /// Stores a new secret. Call it before anything is encrypted with that.
-    pub fn save(&self, home: &DataDir) -> Result<()> {
+    pub fn save(&self, data_dir: &DataDir) -> Result<()> {
         // Kubernetes opens the files of a volume to the pod's group.
-        for name in home.disk.list(&home.secrets())? {
-            home.disk.make_private(&home.secrets().join(name));
+        for name in data_dir.disk.list(&data_dir.secrets())? {
+            data_dir.disk.make_private(&data_dir.secrets().join(name));
         }
         // Older versions have written the certificates to files, which nothing reads.
         for name in ["cluster-ca.pem", "server.pem", "server.key"] {
-            home.disk.remove(&home.secrets().join(name)).ok();
+            data_dir.disk.remove(&data_dir.secrets().join(name)).ok();
         }
         if self.given.origin == Origin::New {
-            write(home, GENERATED, &self.given.text)?;
+            write(data_dir, GENERATED, &self.given.text)?;
         }
         Ok(())
     }
 
     /// Retires a generated secret that is no longer used. Call it when the keys have the new one.
-    pub fn retire(&self, home: &DataDir) -> Result<()> {
-        if read(home, GENERATED)?.is_some_and(|it| it != self.given.text) {
-            let directory = home.secrets();
-            home.disk
+    pub fn retire(&self, data_dir: &DataDir) -> Result<()> {
+        if read(data_dir, GENERATED)?.is_some_and(|stored| stored != self.given.text) {
+            let directory = data_dir.secrets();
+            data_dir
+                .disk
                 .rename(&directory.join(GENERATED), &directory.join(RETIRED))
-                .and_then(|()| home.disk.sync_dir(&directory))
+                .and_then(|()| data_dir.disk.sync_dir(&directory))
                 .with_context(|| format!("retiring the secret in {}", directory.display()))?;
         }
         Ok(())
@@ -146,10 +147,10 @@ impl Keys {
 }
 
 /// Reads a secret of the data directory, whatever its mode is. [`Keys::save`] corrects that.
-pub fn read(home: &DataDir, name: &str) -> Result<Option<Secret>> {
-    let path = home.secrets().join(name);
+pub fn read(data_dir: &DataDir, name: &str) -> Result<Option<Secret>> {
+    let path = data_dir.secrets().join(name);
     let about = || format!("the secret in {}", path.display());
-    match home.read(&path) {
+    match data_dir.read(&path) {
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(None),
         text => Ok(Some(
             Secret::new(&text.with_context(about)?).with_context(about)?,
@@ -158,8 +159,8 @@ pub fn read(home: &DataDir, name: &str) -> Result<Option<Secret>> {
 }
 
 /// Writes a secret of the data directory durably.
-pub fn write(home: &DataDir, name: &str, secret: &Secret) -> Result<()> {
-    home.write(&home.secrets().join(name), secret.expose())
+pub fn write(data_dir: &DataDir, name: &str, secret: &Secret) -> Result<()> {
+    data_dir.write(&data_dir.secrets().join(name), secret.expose())
 }
 
 /// Returns the secret that signs requests to the coordinators of one cluster, and is their admin

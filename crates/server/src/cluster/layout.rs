@@ -14,8 +14,8 @@ use anyhow::{Context, Result, bail, ensure};
 use membership::names;
 use serde::{Deserialize, Serialize};
 
+use super::disk_labels::LABEL;
 use super::inspection::{Inspections, NODE_DIR};
-use super::marks::LABEL;
 use crate::config::ClusterConfig;
 use crate::data_dir::{DataDir, node_name};
 use crate::disks::Location;
@@ -87,8 +87,8 @@ impl Disk {
     }
 
     /// Returns the directory of its node.
-    pub fn directory(&self, home: &DataDir) -> PathBuf {
-        let own = || home.node(&node_name(self.slot));
+    pub fn directory(&self, data_dir: &DataDir) -> PathBuf {
+        let own = || data_dir.node(&node_name(self.slot));
         self.path
             .as_ref()
             .map_or_else(own, |path| path.join(NODE_DIR))
@@ -97,9 +97,9 @@ impl Disk {
 
 impl Layout {
     /// Reads the file, if there is one.
-    pub fn read(home: &DataDir) -> Result<Self> {
-        let path = home.server_file();
-        match home.read(&path) {
+    pub fn read(data_dir: &DataDir) -> Result<Self> {
+        let path = data_dir.server_file();
+        match data_dir.read(&path) {
             Err(error) if error.kind() == ErrorKind::NotFound => Ok(Self::default()),
             read => toml::from_str(&read?).with_context(|| format!("reading {}", path.display())),
         }
@@ -108,7 +108,7 @@ impl Layout {
     /// Adds the `disks` of the settings. `found` has these, and the known ones. Changes nothing.
     pub fn with_disks(
         self,
-        home: &DataDir,
+        data_dir: &DataDir,
         disks: &[PathBuf],
         found: &Inspections,
         settings: &ClusterConfig,
@@ -117,9 +117,9 @@ impl Layout {
         let label_on = |path: &PathBuf| found[path].label.as_ref();
         let has_minio = |path: &PathBuf| match found.get(path) {
             Some(disk) => disk.has_minio,
-            None => home.disk.exists(&path.join(".minio.sys")),
+            None => data_dir.disk.exists(&path.join(".minio.sys")),
         };
-        for path in disks.iter().chain([&home.path]) {
+        for path in disks.iter().chain([&data_dir.path]) {
             ensure!(
                 !has_minio(path),
                 "{0} has the data of MinIO. Start the image kvfs:minio on it; `kvfs server` works \
@@ -131,30 +131,32 @@ impl Layout {
         }
 
         // The nodes of `kvfs up` are registered already.
-        for slot in 1..=home.nodes() {
+        for slot in 1..=data_dir.nodes() {
             layout.slot(slot, None, true);
         }
         // A disk that is left out of the arguments may have the only copies.
-        let given = disks.iter().filter(|path| **path != home.path);
-        let known = layout.disks.iter().filter_map(|it| it.path.clone());
+        let given = disks.iter().filter(|path| **path != data_dir.path);
+        let known = layout.disks.iter().filter_map(|disk| disk.path.clone());
         let mut paths: Vec<PathBuf> = given.cloned().collect();
         let labels: Vec<_> = paths.iter().filter_map(label_on).collect();
-        paths.extend(known.filter(|it| label_on(it).is_some_and(|it| !labels.contains(&it))));
+        paths.extend(
+            known.filter(|path| label_on(path).is_some_and(|label| !labels.contains(&label))),
+        );
         let mut seen = BTreeSet::new();
-        paths.retain(|it| seen.insert(it.clone()));
+        paths.retain(|path| seen.insert(path.clone()));
         layout.add(found, paths, settings)?;
 
-        let is_in_home = |it: &Disk| it.path.is_none();
-        if (layout.disks.is_empty() || disks.contains(&home.path))
-            && !layout.disks.iter().any(is_in_home)
+        let is_in_data_dir = |disk: &Disk| disk.path.is_none();
+        if (layout.disks.is_empty() || disks.contains(&data_dir.path))
+            && !layout.disks.iter().any(is_in_data_dir)
         {
             layout.slot(layout.next_slot(), None, false);
         }
         layout
             .disks
             .iter_mut()
-            .for_each(|it| it.is_used |= is_in_home(it));
-        for disk in layout.disks.iter_mut().filter(|it| it.is_used) {
+            .for_each(|disk| disk.is_used |= is_in_data_dir(disk));
+        for disk in layout.disks.iter_mut().filter(|disk| disk.is_used) {
             let is_there = |path: &&PathBuf| !disk.is_registered || label_on(path).is_some();
             if let Some(path) = disk.path.as_ref().filter(is_there) {
                 disk.is_mounted = found[path].is_mount_point;
@@ -166,34 +168,34 @@ impl Layout {
 
     /// Returns the disks of this start.
     pub fn used(&self) -> impl Iterator<Item = &Disk> {
-        self.disks.iter().filter(|it| it.is_used)
+        self.disks.iter().filter(|disk| disk.is_used)
     }
 
     /// Returns the places of their nodes.
-    pub fn locations(&self, home: &DataDir) -> Vec<Location> {
+    pub fn locations(&self, data_dir: &DataDir) -> Vec<Location> {
         let locate = |disk: &Disk| Location {
             address: names::of_disk(&self.name, disk.slot),
-            directory: disk.directory(home),
+            directory: disk.directory(data_dir),
             mount_point: disk.path.clone(),
         };
         self.used().map(locate).collect()
     }
 
     /// Writes the file, and then the labels of new disks. The others get theirs once they are up.
-    pub fn save_with_labels(&self, home: &DataDir) -> Result<()> {
-        self.save(home)?;
+    pub fn save_with_labels(&self, data_dir: &DataDir) -> Result<()> {
+        self.save(data_dir)?;
         for disk in self.used().filter(|disk| !disk.is_registered) {
             let label = disk.path.as_ref().map(|path| path.join(LABEL));
-            if let Some(label) = label.filter(|label| !home.disk.exists(label)) {
-                home.write(&label, disk.label(&self.name).as_bytes())?;
+            if let Some(label) = label.filter(|label| !data_dir.disk.exists(label)) {
+                data_dir.write(&label, disk.label(&self.name).as_bytes())?;
             }
         }
         Ok(())
     }
 
     /// Writes the file.
-    pub fn save(&self, home: &DataDir) -> Result<()> {
-        home.write(&home.server_file(), toml::to_string(self)?.as_bytes())
+    pub fn save(&self, data_dir: &DataDir) -> Result<()> {
+        data_dir.write(&data_dir.server_file(), toml::to_string(self)?.as_bytes())
     }
 
     fn add(
@@ -230,7 +232,7 @@ impl Layout {
             let is_taken = self
                 .disks
                 .iter()
-                .any(|it| it.slot == slot && (it.is_used || it.path.is_none()));
+                .any(|disk| disk.slot == slot && (disk.is_used || disk.path.is_none()));
             ensure!(
                 !is_taken,
                 "{} is disk {slot} once more; name each disk once",
@@ -242,10 +244,11 @@ impl Layout {
             let known = self
                 .disks
                 .iter()
-                .find(|it| !it.is_used && it.path.as_ref() == Some(&path));
+                .find(|disk| !disk.is_used && disk.path.as_ref() == Some(&path));
             let disk = &found[&path];
-            let is_bare =
-                disk.is_on_system_disk && disk.marks.is_none() && !settings.allows_shared_disk;
+            let is_bare = disk.is_on_system_disk
+                && disk.disk_labels.is_none()
+                && !settings.allows_shared_disk;
             match (known, disk.fault) {
                 (Some(known), fault) if known.is_registered || fault.is_none() => {
                     self.slot(known.slot, Some(path), false)
@@ -280,8 +283,8 @@ impl Layout {
         let mut used = self
             .disks
             .iter()
-            .filter(|it| it.is_used)
-            .filter_map(|it| it.path.as_ref());
+            .filter(|disk| disk.is_used)
+            .filter_map(|disk| disk.path.as_ref());
         match used.find(|other| found[*other].file_system == Some(device)) {
             Some(other) if !allows_shared => bail!(
                 "{} and {} are on the same file system, so their copies would be lost together: \
@@ -294,12 +297,12 @@ impl Layout {
     }
 
     fn next_slot(&self) -> u32 {
-        self.disks.iter().map(|it| it.slot).max().unwrap_or(0) + 1
+        self.disks.iter().map(|disk| disk.slot).max().unwrap_or(0) + 1
     }
 
     /// Uses a slot. `is_registered` counts only if the slot is not known.
     fn slot(&mut self, slot: u32, path: Option<PathBuf>, is_registered: bool) {
-        match self.disks.iter_mut().find(|it| it.slot == slot) {
+        match self.disks.iter_mut().find(|disk| disk.slot == slot) {
             Some(known) if known.path.is_some() && path.is_none() => {}
             Some(known) => (known.path, known.is_used) = (path, true),
             None => self.disks.push(Disk {
@@ -325,7 +328,7 @@ impl Layout {
             "{name:?} cannot be the name of a server; set KVFS_NAME"
         );
         ensure!(
-            settings.name.as_ref().is_none_or(|it| it == name),
+            settings.name.as_ref().is_none_or(|wanted| wanted == name),
             "this server has the name {name}, and KVFS_NAME cannot change it"
         );
         Ok(())
@@ -356,7 +359,7 @@ mod tests {
         let disks = layout
             .disks
             .iter()
-            .map(|it| (it.slot, it.path.as_deref(), it.is_registered));
+            .map(|disk| (disk.slot, disk.path.as_deref(), disk.is_registered));
         assert!(disks.eq([(1, None, true), (4, Some(Path::new("/mnt/d")), false)]));
     }
 }

@@ -30,7 +30,7 @@ const AVOID_FOR: Duration = Duration::from_secs(1);
 pub struct ToLeader(Arc<Shared>);
 
 struct Shared {
-    book: Arc<AddressBook>,
+    address_book: Arc<AddressBook>,
     platform: Platform,
     admin_token: Secret,
     cluster_secret: Secret,
@@ -49,9 +49,9 @@ struct Clients {
 }
 
 impl ToLeader {
-    pub fn new(book: Arc<AddressBook>, platform: Platform, keys: &Keys) -> Self {
+    pub fn new(address_book: Arc<AddressBook>, platform: Platform, keys: &Keys) -> Self {
         Self(Arc::new(Shared {
-            book,
+            address_book,
             platform,
             admin_token: keys.admin.clone(),
             cluster_secret: keys.cluster.clone(),
@@ -76,7 +76,7 @@ impl ToLeader {
         self.0
             .own
             .get()
-            .filter(|it| matches!(it.leader(), Leader::Local))
+            .filter(|own| matches!(own.leader(), Leader::Local))
     }
 
     /// Returns a client for administration.
@@ -113,24 +113,31 @@ impl ToLeader {
 
     /// Returns clients for the coordinators that answer. This server must know its cluster.
     fn clients(&self) -> Arc<Clients> {
-        let Shared { book, platform, .. } = &*self.0;
-        let members = book
+        let Shared {
+            address_book,
+            platform,
+            ..
+        } = &*self.0;
+        let members = address_book
             .all()
             .into_iter()
-            .filter(|it| it.is_up && it.profile.member.is_some());
+            .filter(|server| server.is_up && server.profile.member.is_some());
         let mut addresses: Vec<_> = members
-            .map(|it| names::of_server(&it.profile.name))
+            .map(|server| names::of_server(&server.profile.name))
             .collect();
         if addresses.is_empty() {
-            addresses.push(names::of_server(&book.own().name));
+            addresses.push(names::of_server(&address_book.own().name));
         }
         let mut cached = self.0.clients.lock();
-        if let Some(clients) = cached.as_ref().filter(|it| it.addresses == addresses) {
+        if let Some(clients) = cached
+            .as_ref()
+            .filter(|clients| clients.addresses == addresses)
+        {
             return clients.clone();
         }
         let secret = keys::for_coordinators(
             &self.0.cluster_secret,
-            &book.own().cluster.unwrap_or_default(),
+            &address_book.own().cluster.unwrap_or_default(),
         );
         let http = platform.http_to_coords(Some(&secret));
         let admin = HttpAdmin::new(http.clone(), addresses.clone(), secret.expose_text());

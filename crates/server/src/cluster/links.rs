@@ -6,7 +6,7 @@ use anyhow::Result;
 use bootstrap::Secret;
 use bootstrap::tls::{self, ServerTls};
 use client::TlsConnector;
-use membership::gossip::{Answers, Gossiper};
+use membership::gossip::{Gossiper, Responses};
 use membership::trust::certificates;
 use membership::{AddressBook, ByName, Profile};
 
@@ -35,14 +35,14 @@ impl Links {
         let made = certificates(secret, &layout.name)?;
         let (listener, client) = tls::mutual(&made.authority, &made.certificate, &made.key)?;
         let client = Arc::new(client);
-        let book = Arc::new(AddressBook::new(
+        let address_book = Arc::new(AddressBook::new(
             profile.clone(),
             address.into(),
             layout.servers.clone(),
         ));
         let connector = Arc::new(ByName {
             network: platform.to_coords.clone(),
-            book: book.clone(),
+            address_book: address_book.clone(),
             tls: settings
                 .has_cluster_tls
                 .then(|| TlsConnector::new(move || client.clone())),
@@ -53,7 +53,7 @@ impl Links {
             ..platform.clone()
         };
         let gossiper = Gossiper {
-            book,
+            address_book,
             http: platform.http_to_coords(Some(secret)),
             join: settings.join.clone(),
             port: port_of(address),
@@ -74,11 +74,14 @@ impl Links {
 }
 
 /// Returns whether a server has answered whose secret opens the keys of the store.
-pub fn has_proof(answers: &Answers) -> bool {
-    answers.values().flatten().any(|it| match &it.report {
-        Some(report) => report.has_proven_secret,
-        None => it.profile.member.is_some(),
-    })
+pub fn has_proof(responses: &Responses) -> bool {
+    responses
+        .values()
+        .flatten()
+        .any(|gossip| match &gossip.report {
+            Some(report) => report.has_proven_secret,
+            None => gossip.profile.member.is_some(),
+        })
 }
 
 /// Returns the port of `host:port`.
@@ -86,6 +89,6 @@ pub fn port_of(address: &str) -> u16 {
     address
         .rsplit(':')
         .next()
-        .and_then(|it| it.parse().ok())
+        .and_then(|port| port.parse().ok())
         .unwrap_or_default()
 }

@@ -17,7 +17,7 @@ pub fn fingerprints(state: &State) -> Option<Vec<String>> {
         let purpose = format!("master key {}", domain::id::hex(key));
         fingerprint(&derive(&state.keys.cluster, &purpose))
     };
-    Some(present(state)?.all().map(of_key).collect())
+    Some(current(state)?.all().map(of_key).collect())
 }
 
 /// Tells the object service which servers have other keys. One that is down keeps its last keys.
@@ -80,7 +80,7 @@ pub fn warnings(state: &State) -> Vec<Warning> {
 /// Returns the versions of named keys in `tables` whose master key this server lacks. Returns none
 /// while its key service fails, because that proves no loss.
 pub async fn missing_in(state: &State, tables: &(dyn Tables + Sync)) -> Result<Vec<String>> {
-    let masters = match (present(state), &state.process.config.secrets.key_service) {
+    let masters = match (current(state), &state.process.config.secrets.key_service) {
         (None, Some(service)) => {
             match tokio::time::timeout(calls::SHORT_TIMEOUT, service.master_keys()).await {
                 Ok(Ok(keys)) => keys,
@@ -105,7 +105,7 @@ pub async fn missing_in(state: &State, tables: &(dyn Tables + Sync)) -> Result<V
     Ok(Keyring::open(config, &masters).versions_where(Version::lacks_master_key))
 }
 
-fn present(state: &State) -> Option<&MasterKeys> {
+fn current(state: &State) -> Option<&MasterKeys> {
     let config = &state.process.config;
     let settings = match state.process.objects.get() {
         Some(objects) => objects.settings(),

@@ -14,7 +14,7 @@ use crate::data_dir::DataDir;
 
 /// Describes the disks of a start as if none had a stamp. [`current`] adds the stamps.
 pub fn describe(
-    home: &DataDir,
+    data_dir: &DataDir,
     layout: &Layout,
     found: &Inspections,
     allows_shared: bool,
@@ -32,7 +32,7 @@ pub fn describe(
         }
     };
     let used = layout.used().map(|disk| {
-        let path = disk.path.as_ref().unwrap_or(&home.path);
+        let path = disk.path.as_ref().unwrap_or(&data_dir.path);
         let mount = mount(path, doubt(layout, found, disk, allows_shared));
         Mount {
             slot: disk.slot,
@@ -68,13 +68,19 @@ pub fn current(state: &State) -> Vec<Mount> {
 /// Returns the stamp of a disk, which need not be open.
 pub fn stamp(state: &State, slot: u32) -> Option<NodeIdentity> {
     let open = state.disks.stamp(&names::of_disk(&state.name, slot));
-    open.or(state.marks.get(&slot).map(|marks| marks.stamp))
+    open.or(state
+        .disk_labels
+        .get(&slot)
+        .map(|disk_labels| disk_labels.stamp))
 }
 
 /// Returns the size of a disk in GiB. The nodes in the data directory share theirs.
 pub async fn weight(state: &State, layout: &Layout, disk: &Disk) -> Option<u32> {
-    let sharing = layout.used().filter(|it| it.path == disk.path).count() as u64;
-    let path = disk.path.as_ref().unwrap_or(&state.home.path);
+    let sharing = layout
+        .used()
+        .filter(|other| other.path == disk.path)
+        .count() as u64;
+    let path = disk.path.as_ref().unwrap_or(&state.data_dir.path);
     let space = inspection::on_disk(&state.machine, path, |mount| mount.disk.space(&mount.path));
     Some(((space.await.ok()?.total >> 30) / sharing).clamp(1, MAX_WEIGHT.into()) as u32)
 }
@@ -93,7 +99,7 @@ fn doubt(layout: &Layout, found: &Inspections, disk: &Disk, allows_shared: bool)
     let shares = |other: &&Path| *other != path && found[*other].file_system == own.file_system;
     let other = layout
         .used()
-        .filter_map(|it| it.path.as_deref())
+        .filter_map(|other| other.path.as_deref())
         .find(shares)?;
     (!allows_shared).then(|| format!("{shown} is on the same file system as {}", other.display()))
 }

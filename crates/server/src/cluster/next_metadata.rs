@@ -12,33 +12,37 @@ use api::Clock;
 use crate::data_dir::DataDir;
 
 /// Makes the directory `restored` the next metadata. With `None`, the server gets them from others.
-pub fn prepare(home: &DataDir, restored: Option<&Path>) -> Result<()> {
-    let next = path(home);
+pub fn prepare(data_dir: &DataDir, restored: Option<&Path>) -> Result<()> {
+    let next = path(data_dir);
     match restored {
-        Some(restored) => home.disk.rename(restored, &next),
-        None => home.disk.create_dir_all(&next),
+        Some(restored) => data_dir.disk.rename(restored, &next),
+        None => data_dir.disk.create_dir_all(&next),
     }
-    .and_then(|()| home.disk.sync_dir(&home.path))
+    .and_then(|()| data_dir.disk.sync_dir(&data_dir.path))
     .with_context(|| format!("writing {}", next.display()))
 }
 
 /// Puts the next metadata in place, if there are any.
-pub fn install(home: &DataDir, clock: &dyn Clock) -> Result<()> {
-    let next = path(home);
-    if !home.disk.exists(&next) {
+pub fn install(data_dir: &DataDir, clock: &dyn Clock) -> Result<()> {
+    let next = path(data_dir);
+    if !data_dir.disk.exists(&next) {
         return Ok(());
     }
-    let meta = home.meta();
+    let meta = data_dir.meta();
     let exchange = || {
-        if home.disk.list(&meta).is_ok_and(|it| !it.is_empty()) {
-            let _lock = home.disk.lock(&meta)?;
+        if data_dir
+            .disk
+            .list(&meta)
+            .is_ok_and(|names| !names.is_empty())
+        {
+            let _lock = data_dir.disk.lock(&meta)?;
             let time = domain::timestamp::stamp(clock.wall_ms());
             let kept = meta.with_extension(format!("before-{time}"));
-            home.disk.rename(&meta, &kept)?;
+            data_dir.disk.rename(&meta, &kept)?;
             tracing::warn!(path = %kept.display(), "kept the former metadata");
         }
-        home.disk.rename(&next, &meta)?;
-        home.disk.sync_dir(&home.path)
+        data_dir.disk.rename(&next, &meta)?;
+        data_dir.disk.sync_dir(&data_dir.path)
     };
     exchange().with_context(|| {
         format!(
@@ -50,20 +54,24 @@ pub fn install(home: &DataDir, clock: &dyn Clock) -> Result<()> {
 }
 
 /// Returns a note for the status about each directory with former metadata.
-pub fn notes(home: &DataDir) -> impl Iterator<Item = String> {
+pub fn notes(data_dir: &DataDir) -> impl Iterator<Item = String> {
     // A new server has no data directory yet.
-    let names = home.disk.list(&home.path).unwrap_or_default().into_iter();
+    let names = data_dir
+        .disk
+        .list(&data_dir.path)
+        .unwrap_or_default()
+        .into_iter();
     names
-        .filter(|it| it.starts_with("meta.before-"))
+        .filter(|name| name.starts_with("meta.before-"))
         .map(|name| {
             format!(
                 "a recovery or a rollback has replaced its metadata; changes that only this \
                 server had are left in {}",
-                home.path.join(name).display()
+                data_dir.path.join(name).display()
             )
         })
 }
 
-fn path(home: &DataDir) -> PathBuf {
-    home.meta().with_extension("next")
+fn path(data_dir: &DataDir) -> PathBuf {
+    data_dir.meta().with_extension("next")
 }

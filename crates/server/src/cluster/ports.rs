@@ -47,7 +47,7 @@ impl UnreadyReason {
     /// Returns the reason.
     pub fn get(&self) -> String {
         Some(self.0.lock().clone())
-            .filter(|it| !it.is_empty())
+            .filter(|reason| !reason.is_empty())
             .unwrap_or("the server starts".into())
     }
 
@@ -165,10 +165,10 @@ async fn by_host(port: State<Arc<ClusterPort>>, request: Request) -> Response {
     let host = request
         .headers()
         .get(header::HOST)
-        .and_then(|it| it.to_str().ok());
+        .and_then(|value| value.to_str().ok());
     match host
-        .filter(|it| names::slot(it).is_some())
-        .map(|it| port.disks.router(it))
+        .filter(|host| names::slot(host).is_some())
+        .map(|host| port.disks.router(host))
     {
         None => forward(&port.rest, request).await,
         Some(Some(disk)) if port.admits(&request) => forward(&disk, request).await,

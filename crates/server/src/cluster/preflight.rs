@@ -15,29 +15,29 @@ use bootstrap::Secret;
 use bootstrap::seal::Sealer;
 use consensus::Identity;
 use domain::secret::Sealed;
-use membership::gossip::{Answers, Gossiper};
+use membership::gossip::{Gossiper, Responses};
 use membership::secret::fingerprint;
 use membership::{Profile, conflicts};
 
 use tokio::time::Instant;
 
+use super::disk_labels::DiskLabels;
 use super::keys::{Given, Keys, Origin};
 use super::layout::Layout;
 use super::links::{self, Links};
-use super::marks::Marks;
 use super::{inspection, mounts};
 use crate::config::{ClusterConfig, Config};
 use crate::data_dir::DataDir;
 use crate::platform::Platform;
 
 /// Time in which a cluster greets the machine that has replaced one of its servers.
-const GREETED_WITHIN: Duration = Duration::from_secs(4);
+const CONTACTED_WITHIN: Duration = Duration::from_secs(4);
 
 /// A start that has passed the checks.
 pub struct Checked {
     pub layout: Layout,
     /// The marks of the stamped disks, by slot.
-    pub marks: BTreeMap<u32, Marks>,
+    pub disk_labels: BTreeMap<u32, DiskLabels>,
     pub mounts: Vec<Mount>,
     pub profile: Profile,
     pub keys: Keys,
@@ -51,37 +51,37 @@ pub struct Checked {
 pub async fn check(
     platform: &Platform,
     config: &Config,
-    home: &DataDir,
+    data_dir: &DataDir,
     settings: &ClusterConfig,
 ) -> Result<Checked> {
-    let layout = Layout::read(home)?;
+    let layout = Layout::read(data_dir)?;
     let known = layout.disks.iter().filter_map(|disk| disk.path.as_ref());
-    let given = config.disks.iter().filter(|path| **path != home.path);
+    let given = config.disks.iter().filter(|path| **path != data_dir.path);
     let paths = known.chain(given).cloned().collect();
-    let found = inspection::all(platform, home, paths).await;
-    let mut layout = layout.with_disks(home, &config.disks, &found, settings)?;
+    let found = inspection::all(platform, data_dir, paths).await;
+    let mut layout = layout.with_disks(data_dir, &config.disks, &found, settings)?;
     layout.name_itself(settings, &platform.host_name)?;
-    home.refuse_first_format()?;
+    data_dir.refuse_first_format()?;
     ensure!(
-        !home.disk.exists(&home.ports_file()),
+        !data_dir.disk.exists(&data_dir.ports_file()),
         "{} was made by `kvfs up --processes`; move its buckets with `kvfs import`",
-        home.path.display()
+        data_dir.path.display()
     );
-    let mut marks = BTreeMap::new();
+    let mut disk_labels = BTreeMap::new();
     for disk in layout.used() {
         let of_disk = match &disk.path {
-            Some(path) => found[path].marks.clone(),
+            Some(path) => found[path].disk_labels.clone(),
             // Its node reports the error.
-            None => Marks::read(home, &disk.directory(home)).unwrap_or_default(),
+            None => DiskLabels::read(data_dir, &disk.directory(data_dir)).unwrap_or_default(),
         };
-        marks.extend(of_disk.map(|of_disk| (disk.slot, of_disk)));
+        disk_labels.extend(of_disk.map(|of_disk| (disk.slot, of_disk)));
     }
-    let profile = profile(platform, home, &layout, &marks)?;
-    let given = Given::read(home, settings, &config.secrets, &*platform.entropy)?;
+    let profile = profile(platform, data_dir, &layout, &disk_labels)?;
+    let given = Given::read(data_dir, settings, &config.secrets, &*platform.entropy)?;
 
     // With a supplied secret, this may be the new machine for a first server, which has no --join.
     let wait = if given.origin == Origin::Settings {
-        GREETED_WITHIN
+        CONTACTED_WITHIN
     } else {
         Duration::ZERO
     };
@@ -93,18 +93,18 @@ pub async fn check(
 
     let start = Start {
         platform,
-        home,
+        data_dir,
         settings,
         layout: &layout,
-        marks: &marks,
+        disk_labels: &disk_labels,
         profile: &profile,
         given: &given,
         more,
     };
     let (form, is_proven) = start.choose_form().await?;
     if profile.cluster.is_some() {
-        let (gossiper, answers) = start.greet(&form).await?;
-        if let Some((_, problem)) = second_store(&gossiper, settings, &answers) {
+        let (gossiper, responses) = start.exchange(&form).await?;
+        if let Some((_, problem)) = second_store(&gossiper, settings, &responses) {
             bail!("{problem}. Nothing was changed");
         }
     }
@@ -113,9 +113,9 @@ pub async fn check(
     }
     Ok(Checked {
         keys: Keys::new(given, form, &config.secrets),
-        mounts: mounts::describe(home, &layout, &found, settings.allows_shared_disk),
+        mounts: mounts::describe(data_dir, &layout, &found, settings.allows_shared_disk),
         layout,
-        marks,
+        disk_labels,
         profile,
         is_proven,
         creates_from,
@@ -126,15 +126,15 @@ pub async fn check(
 pub fn second_store(
     gossiper: &Gossiper,
     settings: &ClusterConfig,
-    answers: &Answers,
+    responses: &Responses,
 ) -> Option<(String, String)> {
-    let own = gossiper.greeting();
+    let own = gossiper.message();
     gossiper
         .strangers()
         .into_iter()
         .find_map(|(address, other)| {
             let problem =
-                conflicts::second_store(&own, &other, settings.join.contains(&address), answers)?;
+                conflicts::second_store(&own, &other, settings.join.contains(&address), responses)?;
             Some((address, problem))
         })
 }
@@ -142,24 +142,27 @@ pub fn second_store(
 /// Describes the server. Fails if its data directory and its disks belong to different clusters.
 fn profile(
     platform: &Platform,
-    home: &DataDir,
+    data_dir: &DataDir,
     layout: &Layout,
-    marks: &BTreeMap<u32, Marks>,
+    disk_labels: &BTreeMap<u32, DiskLabels>,
 ) -> Result<Profile> {
-    let identity = Identity::read(&*home.disk, &home.meta())?;
+    let identity = Identity::read(&*data_dir.disk, &data_dir.meta())?;
     let of_metadata = identity
         .as_ref()
-        .map(|it| format!("{:032x}", it.key.cluster));
-    let of_home = of_metadata
+        .map(|identity| format!("{:032x}", identity.key.cluster));
+    let of_data_dir = of_metadata
         .or(layout.cluster.clone())
-        .map(|it| (it, home.path.clone()));
-    let of_disks = layout
-        .used()
-        .filter_map(|disk| Some((marks.get(&disk.slot)?.cluster(), disk.directory(home))));
-    let mut all = of_home.into_iter().chain(of_disks);
+        .map(|cluster| (cluster, data_dir.path.clone()));
+    let of_disks = layout.used().filter_map(|disk| {
+        Some((
+            disk_labels.get(&disk.slot)?.cluster(),
+            disk.directory(data_dir),
+        ))
+    });
+    let mut all = of_data_dir.into_iter().chain(of_disks);
     let first = all.next();
     if let Some((cluster, path)) = &first
-        && let Some((other, other_path)) = all.find(|(it, _)| it != cluster)
+        && let Some((other, other_path)) = all.find(|(id, _)| id != cluster)
     {
         bail!(
             "{} belongs to the cluster {cluster}, and {} to {other}: mount the disks and the data \
@@ -171,9 +174,9 @@ fn profile(
     Ok(Profile {
         name: layout.name.clone(),
         run: platform.entropy.u64(),
-        member: identity.map(|it| it.node),
+        member: identity.map(|identity| identity.node),
         cluster: first.map(|(cluster, _)| cluster),
-        has_cluster: !marks.is_empty() || layout.disks.iter().any(|it| it.is_registered),
+        has_cluster: !disk_labels.is_empty() || layout.disks.iter().any(|disk| disk.is_registered),
     })
 }
 
@@ -182,7 +185,7 @@ fn profile(
 async fn first_caller(platform: &Platform, address: &str) -> Option<String> {
     // The real listener reports why the address cannot be used.
     let listener = platform.listeners.bind(address).await.ok()?;
-    let caller = tokio::time::timeout(GREETED_WITHIN, listener.first_client())
+    let caller = tokio::time::timeout(CONTACTED_WITHIN, listener.first_client())
         .await
         .ok()??;
     Some(SocketAddr::new(caller.ip().to_canonical(), links::port_of(address)).to_string())
@@ -190,10 +193,10 @@ async fn first_caller(platform: &Platform, address: &str) -> Option<String> {
 
 struct Start<'a> {
     platform: &'a Platform,
-    home: &'a DataDir,
+    data_dir: &'a DataDir,
     settings: &'a ClusterConfig,
     layout: &'a Layout,
-    marks: &'a BTreeMap<u32, Marks>,
+    disk_labels: &'a BTreeMap<u32, DiskLabels>,
     profile: &'a Profile,
     given: &'a Given,
     /// Further addresses to greet.
@@ -211,33 +214,36 @@ impl Start<'_> {
         } = self.given;
         // This spares a usual start the look into the tables.
         let recorded = &self.layout.secret_fingerprint;
-        if let Some(form) = forms.iter().find(|it| Some(fingerprint(it)) == *recorded) {
+        if let Some(form) = forms
+            .iter()
+            .find(|form| Some(fingerprint(form)) == *recorded)
+        {
             return Ok((form.clone(), true));
         }
         let evidence = self.evidence();
-        if let Some(form) = forms.iter().find(|it| evidence.accepts(it)) {
+        if let Some(form) = forms.iter().find(|form| evidence.accepts(form)) {
             return Ok((form.clone(), true));
         }
 
         // This server may be new, or may have been off while the secret was changed.
         let mut has_plain_peer = false;
         for form in forms {
-            let (_, answers) = self.greet(form).await?;
-            if links::has_proof(&answers) {
+            let (_, responses) = self.exchange(form).await?;
+            if links::has_proof(&responses) {
                 return Ok((form.clone(), false));
             }
-            has_plain_peer = form == plain && answers.values().any(Result::is_ok);
+            has_plain_peer = form == plain && responses.values().any(Result::is_ok);
         }
 
         let is_change = old
             .iter()
-            .any(|it| evidence.accepts(it) || Some(fingerprint(it)) == *recorded);
+            .any(|secret| evidence.accepts(secret) || Some(fingerprint(secret)) == *recorded);
         let newest = self
-            .marks
+            .disk_labels
             .values()
-            .filter_map(|it| it.backup.as_ref())
-            .max_by_key(|it| it.age());
-        let is_encrypted = newest.is_some_and(|it| it.encrypted);
+            .filter_map(|labels| labels.backup.as_ref())
+            .max_by_key(|backup| backup.age());
+        let is_encrypted = newest.is_some_and(|backup| backup.encrypted);
         let can_stretch = match evidence {
             _ if is_change => self.layout.can_stretch || self.layout.servers.is_empty(),
             Evidence::Keys(_) | Evidence::Directory(_) => bail!(self.other_secret()),
@@ -245,7 +251,7 @@ impl Start<'_> {
                 "the disks belong to a store whose data directory is not {}. Mount that, or set \
                 KVFS_CLUSTER_SECRET to the secret of the store, start again, and run `kvfs cluster \
                 recover`. Nothing was changed",
-                self.home.path.display()
+                self.data_dir.path.display()
             ),
             Evidence::Disks(_) if is_encrypted => bail!(self.other_secret()),
             // The secret was never confirmed, and a recovery can do without it.
@@ -264,7 +270,11 @@ impl Start<'_> {
     /// Returns the best evidence that this server has.
     fn evidence(&self) -> Evidence {
         // Tables that cannot be read prove nothing. The coordinator reports them.
-        let keys = consensus::peek(&self.home.meta(), &*self.home.disk, meta::query::url_keys);
+        let keys = consensus::peek(
+            &self.data_dir.meta(),
+            &*self.data_dir.disk,
+            meta::query::url_keys,
+        );
         let generated = self.given.stored.as_ref().filter(|_| keys.is_ok());
         let recorded = self
             .layout
@@ -277,9 +287,9 @@ impl Start<'_> {
             .map(|(_, row)| row.secret)
             .collect();
         let on_disks: Vec<_> = self
-            .marks
+            .disk_labels
             .values()
-            .filter_map(|it| it.fingerprint.clone())
+            .filter_map(|labels| labels.fingerprint.clone())
             .collect();
         match recorded {
             _ if !keys.is_empty() => Evidence::Keys(keys),
@@ -290,7 +300,7 @@ impl Start<'_> {
     }
 
     /// Greets the known servers once. TLS shows the certificate of `form` only to one that has it.
-    async fn greet(&self, form: &Secret) -> Result<(Gossiper, Answers)> {
+    async fn exchange(&self, form: &Secret) -> Result<(Gossiper, Responses)> {
         let address = &self.settings.cluster_addr;
         let mut gossiper = Links::new(
             self.platform,
@@ -302,12 +312,12 @@ impl Start<'_> {
         )?
         .gossiper;
         gossiper.join.extend(self.more.iter().cloned());
-        let answers = gossiper.round().await;
-        Ok((gossiper, answers))
+        let responses = gossiper.round().await;
+        Ok((gossiper, responses))
     }
 
     fn other_secret(&self) -> String {
-        let file = self.home.secrets().join("cluster");
+        let file = self.data_dir.secrets().join("cluster");
         let problem = match (self.given.origin, &self.given.stored) {
             (Origin::Settings, None) => {
                 "KVFS_CLUSTER_SECRET is not the secret of this store".into()
@@ -342,7 +352,7 @@ impl Evidence {
         match self {
             Self::Keys(keys) => keys
                 .iter()
-                .any(|it| Sealer::new([form.expose()]).is_current(it)),
+                .any(|key| Sealer::new([form.expose()]).is_current(key)),
             Self::Directory(recorded) => *recorded == fingerprint(form),
             Self::Disks(recorded) => recorded.contains(&fingerprint(form)),
             Self::None => false,

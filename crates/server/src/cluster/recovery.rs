@@ -69,15 +69,19 @@ impl Recovery {
             RecoveryRequest::Choose { generation } => return Ok(self.choose(*generation).await),
             RecoveryRequest::Plan(_) => {
                 until_all_are_known(&self.state).await;
-                let best = self.state.reports().into_iter().max_by_key(|(name, it)| {
-                    (
-                        it.log.map(|it| it.generation),
-                        it.leads,
-                        it.log,
-                        !it.stamped.is_empty(),
-                        Reverse(name.clone()),
-                    )
-                });
+                let best = self
+                    .state
+                    .reports()
+                    .into_iter()
+                    .max_by_key(|(name, report)| {
+                        (
+                            report.log.map(|log| log.generation),
+                            report.leads,
+                            report.log,
+                            !report.stamped.is_empty(),
+                            Reverse(name.clone()),
+                        )
+                    });
                 best.context("no server has answered")?.0
             }
         };
@@ -139,7 +143,7 @@ impl Recovery {
         let recovery = self.clone();
         self.state.process.loops.spawn("recovery", async move {
             let planned = recovery.plan(&options).await;
-            let is_staged = planned.as_ref().is_ok_and(|it| it.first_index > 0);
+            let is_staged = planned.as_ref().is_ok_and(|plan| plan.first_index > 0);
             if !is_staged {
                 recovery.clear();
             }
@@ -162,7 +166,8 @@ impl Recovery {
         );
         let working = working_tables(state).await;
         let is_on_hold = |tables| {
-            meta::query::cluster(tables).map(|it| it.is_some_and(|it| it.hold_deletes.is_some()))
+            meta::query::cluster(tables)
+                .map(|row| row.is_some_and(|cluster| cluster.hold_deletes.is_some()))
         };
         if let Some(tables) = &working
             && options.entry.is_none()
@@ -204,7 +209,7 @@ impl Recovery {
     ) -> Result<Source> {
         let dir = self.scratch().join(entry.map_or("newest", |_| "chosen"));
         self.state
-            .home
+            .data_dir
             .disk
             .create_dir_all(&dir)
             .with_context(|| format!("making {}", dir.display()))?;
@@ -267,7 +272,7 @@ impl Recovery {
                 ))
             })
         };
-        let restored = api::disk::run(&*self.state.home.disk, move || Ok(restore())).await??;
+        let restored = api::disk::run(&*self.state.data_dir.disk, move || Ok(restore())).await??;
         self.job.lock().generation = restored.tables.cluster.generation;
         Ok(restored.index)
     }
@@ -278,7 +283,7 @@ impl Recovery {
         let generation = self.job.lock().take(id, works)?;
         // The next start needs a generated secret, which has sealed keys in these metadata.
         state.settle()?;
-        next_metadata::prepare(&state.home, Some(&self.scratch().join("meta")))?;
+        next_metadata::prepare(&state.data_dir, Some(&self.scratch().join("meta")))?;
         self.clear();
 
         // The restart must follow even if the caller hangs up.
@@ -293,12 +298,12 @@ impl Recovery {
     }
 
     fn scratch(&self) -> PathBuf {
-        self.state.home.path.join("meta.planned")
+        self.state.data_dir.path.join("meta.planned")
     }
 
     fn clear(&self) {
         // It usually does not exist. What is left makes the next plan fail with its path.
-        self.state.home.disk.remove_all(&self.scratch()).ok();
+        self.state.data_dir.disk.remove_all(&self.scratch()).ok();
     }
 }
 
@@ -369,7 +374,7 @@ async fn survey(state: &State) -> Survey {
     until_all_are_known(state).await;
     let keys = state.keys.all().map(BackupKey::derive).collect();
     let mut survey = Survey::take(
-        || greetings(state),
+        || messages(state),
         |address| state.disks.unregistered(address),
         keys,
     )
@@ -383,7 +388,7 @@ async fn survey(state: &State) -> Survey {
 /// Waits until a round of gossip finds no further server. The first round to end has begun
 /// before the operator's request.
 async fn until_all_are_known(state: &State) {
-    let mut rounds = state.answers.subscribe();
+    let mut rounds = state.responses.subscribe();
     let mut known = None;
     for _ in 0..MAX_ROUNDS {
         // The state owns the sender.
@@ -398,8 +403,14 @@ async fn until_all_are_known(state: &State) {
     }
 }
 
-fn greetings(state: &State) -> Vec<gossip::Gossip> {
-    let mut all: Vec<_> = state.answers.borrow().values().flatten().cloned().collect();
-    all.push(state.gossiper.greeting());
+fn messages(state: &State) -> Vec<gossip::Gossip> {
+    let mut all: Vec<_> = state
+        .responses
+        .borrow()
+        .values()
+        .flatten()
+        .cloned()
+        .collect();
+    all.push(state.gossiper.message());
     all
 }

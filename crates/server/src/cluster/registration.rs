@@ -19,7 +19,7 @@ use tokio::time::Instant;
 
 use super::layout::Disk;
 use super::state::State;
-use super::{inspection, marks, mounts};
+use super::{disk_labels, inspection, mounts};
 use crate::data_dir::{DataDir, node_name};
 
 /// The failure domain of the nodes in the data directory of a single server. No server has this
@@ -36,7 +36,7 @@ impl State {
         let nodes = admin.fetch(&STATUS).await?.nodes;
         let is_alone = nodes
             .iter()
-            .all(|it| names::server(&it.addr).is_none_or(|it| it == layout.name));
+            .all(|node| names::server(&node.addr).is_none_or(|server| server == layout.name));
         let domain = self
             .settings
             .domain
@@ -55,7 +55,9 @@ impl State {
                 weight: mounts::weight(self, &layout, disk).await,
                 class: None,
             };
-            if disk.path.is_none() && disk.is_registered && nodes.iter().any(|it| it.addr == former)
+            if disk.path.is_none()
+                && disk.is_registered
+                && nodes.iter().any(|node| node.addr == former)
             {
                 label(&admin, &former, &labels).await?;
                 admin
@@ -67,11 +69,12 @@ impl State {
                 self.change_layout(|all| {
                     all.disks
                         .iter_mut()
-                        .for_each(|it| it.is_registered |= it.slot == disk.slot)
+                        .for_each(|known| known.is_registered |= known.slot == disk.slot)
                 })?;
             }
         }
-        self.book.change_own(|it| it.has_cluster = true);
+        self.address_book
+            .change_own(|profile| profile.has_cluster = true);
         Ok(())
     }
 
@@ -81,12 +84,13 @@ impl State {
     pub async fn label_disks(self: Arc<Self>, views: watch::Receiver<Arc<ClusterView>>) {
         let name = self.name.clone();
         let layout = self.layout.lock().clone();
-        let (in_home, on_disks): (Vec<_>, Vec<_>) = layout.used().partition(|it| it.path.is_none());
-        let shares_home = |address: &str| {
+        let (in_data_dir, on_disks): (Vec<_>, Vec<_>) =
+            layout.used().partition(|disk| disk.path.is_none());
+        let shares_data_dir = |address: &str| {
             !on_disks.is_empty()
-                && in_home
+                && in_data_dir
                     .iter()
-                    .any(|it| Some(it.slot) == names::slot(address))
+                    .any(|disk| Some(disk.slot) == names::slot(address))
         };
         let mut alone_since = Instant::now();
         loop {
@@ -94,14 +98,14 @@ impl State {
             let (own, others): (Vec<_>, Vec<_>) = view
                 .nodes
                 .iter()
-                .partition(|it| names::server(&it.addr) == Some(&name));
+                .partition(|node| names::server(&node.addr) == Some(&name));
             if !others.is_empty() || own.is_empty() {
                 alone_since = Instant::now();
             }
             for node in own {
                 let usual = if !others.is_empty() {
                     &name
-                } else if shares_home(&node.addr) {
+                } else if shares_data_dir(&node.addr) {
                     DATA_DIRECTORY
                 } else {
                     ""
@@ -115,7 +119,7 @@ impl State {
                     .domain
                     .clone()
                     .or(usual)
-                    .filter(|it| *it != node.domain);
+                    .filter(|domain| *domain != node.domain);
                 let labels = NodeLabels {
                     domain,
                     ..NodeLabels::default()
@@ -167,9 +171,9 @@ impl State {
             let Some(stamp) = self.disks.stamp(&address) else {
                 continue;
             };
-            let node = view.nodes.iter().find(|it| it.addr == address);
+            let node = view.nodes.iter().find(|node| node.addr == address);
             // A faulty disk cannot record its removal, so it would be registered again.
-            if node.is_some_and(|it| it.health != Health::Up)
+            if node.is_some_and(|node| node.health != Health::Up)
                 || self.disks.fault(&address).is_some()
             {
                 continue;
@@ -183,9 +187,9 @@ impl State {
             };
             let is_absent = node.is_none();
             let was_removed = marked.get(&disk.slot).copied().unwrap_or_else(|| {
-                self.marks
+                self.disk_labels
                     .get(&disk.slot)
-                    .is_some_and(|marks| marks.is_removed)
+                    .is_some_and(|disk_labels| disk_labels.is_removed)
             });
             if is_absent && !was_removed && stamp.generation < view.generation {
                 tracing::warn!(
@@ -197,11 +201,11 @@ impl State {
             } else if marked.get(&disk.slot) != Some(&is_absent) {
                 // A disk that has replaced another one can have another size.
                 if !is_absent
-                    && !self.marks.contains_key(&disk.slot)
+                    && !self.disk_labels.contains_key(&disk.slot)
                     && self
                         .mounts
                         .iter()
-                        .any(|it| it.slot == disk.slot && it.is_replaced)
+                        .any(|mount| mount.slot == disk.slot && mount.is_replaced)
                 {
                     weigh().await?;
                 }
@@ -214,14 +218,17 @@ impl State {
         for node in view
             .nodes
             .iter()
-            .filter(|it| names::server(&it.addr) == Some(&self.name))
+            .filter(|node| names::server(&node.addr) == Some(&self.name))
         {
             let is_used = layout
                 .used()
-                .any(|it| Some(it.slot) == names::slot(&node.addr));
+                .any(|disk| Some(disk.slot) == names::slot(&node.addr));
             if !is_used && node.incarnation.is_none() && node.state == NodeState::Draining {
                 let nodes = admin.fetch(&STATUS).await?.nodes;
-                if nodes.iter().any(|it| it.id == node.id && it.copies == 0) {
+                if nodes
+                    .iter()
+                    .any(|other| other.id == node.id && other.copies == 0)
+                {
                     admin
                         .query(&REMOVE_NODE, &WhichNode::new(&node.addr))
                         .await?;
@@ -235,10 +242,10 @@ impl State {
     async fn mark(&self, disk: &Disk, is_removed: bool) {
         let label = disk.label(&self.name);
         let secret = fingerprint(&self.keys.cluster);
-        let write = move |node: &DataDir| marks::write(node, &label, &secret, is_removed);
+        let write = move |node: &DataDir| disk_labels::write(node, &label, &secret, is_removed);
         if disk.path.is_some()
             && let Err(error) =
-                inspection::on_disk(&self.machine, &disk.directory(&self.home), write).await
+                inspection::on_disk(&self.machine, &disk.directory(&self.data_dir), write).await
         {
             tracing::warn!(slot = disk.slot, %error, "a disk could not be labelled");
         }

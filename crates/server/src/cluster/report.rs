@@ -5,7 +5,7 @@ use std::sync::Arc;
 use anyhow::{Result, bail};
 use api::warning::{Notices, Step, Warning, WarningCode};
 use coord::Coordinator;
-use membership::gossip::{self, Answers};
+use membership::gossip::{self, Responses};
 use membership::{LogEnd, conflicts, names, secret};
 use tokio::time::{Instant, sleep_until, timeout_at};
 
@@ -15,35 +15,35 @@ use super::{generation, master_keys, mounts, preflight, rollback};
 
 /// Greets the other servers every second. Returns when the server must start again, and fails if it
 /// must not serve.
-pub async fn greet(state: Arc<State>) -> Result<()> {
+pub async fn run_gossip(state: Arc<State>) -> Result<()> {
     let mut fast_until = Instant::now();
     loop {
         let begun = Instant::now();
         refresh(&state);
-        let answers = state.gossiper.round().await;
+        let responses = state.gossiper.round().await;
 
         if let Some((address, problem)) =
-            preflight::second_store(&state.gossiper, &state.settings, &answers)
+            preflight::second_store(&state.gossiper, &state.settings, &responses)
         {
             // The next start must ask there before it serves a request.
-            if state.home.disk.exists(&state.home.server_file()) {
-                state.change_layout(|it| it.other_cluster = Some(address))?;
+            if state.data_dir.disk.exists(&state.data_dir.server_file()) {
+                state.change_layout(|layout| layout.other_cluster = Some(address))?;
             }
             bail!(problem);
         }
-        if generation::judge(&state, &answers).await? {
+        if generation::judge(&state, &responses).await? {
             return Ok(());
         }
-        if has_other_form(&state, &answers).await? {
+        if has_other_form(&state, &responses).await? {
             tracing::info!("the other servers use another form of the secret; starting again");
             return Ok(());
         }
 
         let has_started = state.gossiper.report.lock().has_started;
-        if !has_started && conflicts::is_clone(&state.gossiper.greeting(), &answers) {
+        if !has_started && conflicts::is_clone(&state.gossiper.message(), &responses) {
             state.gossiper.report.lock().is_clone = true;
         }
-        state.answers.send_replace(answers);
+        state.responses.send_replace(responses);
         if has_started && let Err(error) = save_peers(&state) {
             tracing::warn!("the addresses of the other servers were not saved: {error:#}");
         }
@@ -54,7 +54,7 @@ pub async fn greet(state: Arc<State>) -> Result<()> {
             coordinator.set_lost_changes(
                 warnings
                     .iter()
-                    .any(|it| it.code == WarningCode::ChangesLost),
+                    .any(|warning| warning.code == WarningCode::ChangesLost),
             );
         }
 
@@ -75,19 +75,22 @@ pub async fn greet(state: Arc<State>) -> Result<()> {
 
 /// Brings the report of this server up to date.
 pub fn refresh(state: &State) {
-    let slots: Vec<_> = state.layout.lock().used().map(|it| it.slot).collect();
+    let slots: Vec<_> = state.layout.lock().used().map(|disk| disk.slot).collect();
     let stamp = |slot: &u32| {
-        let is_removed = state.marks.get(slot).is_some_and(|marks| marks.is_removed);
+        let is_removed = state
+            .disk_labels
+            .get(slot)
+            .is_some_and(|disk_labels| disk_labels.is_removed);
         mounts::stamp(state, *slot).filter(|_| !is_removed)
     };
-    let group = state.leader.own().map(|it| it.group());
+    let group = state.leader.own().map(|own| own.group());
 
     let unready = match state.process.objects.get() {
         Some(objects) if state.process.ready.initialized() => objects.not_readable(),
         _ => Some(state.waiting.get()),
     };
     let nodes = node_addresses(state);
-    let timed_out = state.book.timed_out();
+    let timed_out = state.address_book.timed_out();
     generation::refresh(state);
     let remedy = state
         .gossiper
@@ -107,22 +110,26 @@ pub fn refresh(state: &State) {
     report
         .version
         .get_or_insert_with(|| domain::level::holder(env!("CARGO_PKG_VERSION")));
-    report.leads = group.is_some_and(|it| it.leads_a_majority());
+    report.leads = group.is_some_and(|group| group.leads_a_majority());
     report.voters = state.settings.voters;
     report.stamped = slots
         .iter()
         .copied()
-        .filter(|it| stamp(it).is_some())
+        .filter(|slot| stamp(slot).is_some())
         .collect();
     report.witness = slots
         .iter()
         .filter_map(stamp)
-        .map(|it| it.witness)
+        .map(|stamp| stamp.witness)
         .max()
         .unwrap_or(0);
     report.slots = slots;
     report.mounts = mounts::current(state);
-    report.unsaved = state.marks.values().filter_map(|marks| marks.unsaved).max();
+    report.unsaved = state
+        .disk_labels
+        .values()
+        .filter_map(|disk_labels| disk_labels.unsaved)
+        .max();
     report.master_keys = master_keys::fingerprints(state);
     report.remedy = remedy;
     report.timed_out = timed_out;
@@ -138,7 +145,7 @@ pub fn refresh(state: &State) {
         .process
         .objects
         .get()
-        .is_some_and(|it| it.view().outdated.is_some());
+        .is_some_and(|objects| objects.view().outdated.is_some());
     report.unready = unready.map(|why| {
         if is_outdated {
             "the disks have seen newer metadata".into()
@@ -149,9 +156,9 @@ pub fn refresh(state: &State) {
 
     // The book also keeps the servers that were removed.
     if let Some(nodes) = nodes {
-        let servers = nodes.iter().filter_map(|it| names::server(it));
+        let servers = nodes.iter().filter_map(|address| names::server(address));
         report.expects = servers
-            .filter(|it| *it != state.name)
+            .filter(|name| *name != state.name)
             .map(String::from)
             .collect();
     }
@@ -160,9 +167,9 @@ pub fn refresh(state: &State) {
 
 /// Returns the registered disks: from the view, or without a leader from this server's tables.
 fn node_addresses(state: &State) -> Option<Vec<String>> {
-    let view = state.process.objects.get().map(|it| it.view());
-    if let Some(view) = view.filter(|it| it.cluster_id != 0) {
-        return Some(view.nodes.iter().map(|it| it.addr.clone()).collect());
+    let view = state.process.objects.get().map(|objects| objects.view());
+    if let Some(view) = view.filter(|view| view.cluster_id != 0) {
+        return Some(view.nodes.iter().map(|node| node.addr.clone()).collect());
     }
     let nodes = meta::query::nodes(&state.leader.own()?.group().stale_read().ok()?).ok()?;
     (!nodes.is_empty()).then(|| nodes.into_iter().map(|(_, row)| row.addr).collect())
@@ -176,7 +183,7 @@ fn remember_mounts(state: &State) {
         roster
             .up
             .into_iter()
-            .map(|(name, it)| (name, it.report.mounts)),
+            .map(|(name, peer)| (name, peer.report.mounts)),
     );
     known.retain(|name, _| roster.addresses.contains_key(name));
 }
@@ -191,15 +198,15 @@ pub fn weak_secret(state: &State) -> Option<&'static str> {
 
 /// Returns whether the start would now choose the other form of the secret. Servers that were
 /// silent then can be of an older version, or of a store that has never stretched its secret.
-async fn has_other_form(state: &State, answers: &Answers) -> Result<bool> {
+async fn has_other_form(state: &State, responses: &Responses) -> Result<bool> {
     let given = &state.keys.given;
     let is_settled = state.gossiper.report.lock().has_proven_secret
-        || links::has_proof(answers)
-        || answers.values().all(Result::is_ok);
+        || links::has_proof(responses)
+        || responses.values().all(Result::is_ok);
     let Some(other) = given
         .forms
         .iter()
-        .find(|it| **it != state.keys.cluster && !is_settled)
+        .find(|form| **form != state.keys.cluster && !is_settled)
     else {
         return Ok(false);
     };
@@ -208,36 +215,37 @@ async fn has_other_form(state: &State, answers: &Answers) -> Result<bool> {
         &state.machine,
         &state.settings,
         &layout,
-        &state.book.own(),
+        &state.address_book.own(),
         other,
         &state.settings.cluster_addr,
     )?;
-    let answers = links.gossiper.round().await;
-    Ok(links::has_proof(&answers) || (*other == given.text && answers.values().any(Result::is_ok)))
+    let responses = links.gossiper.round().await;
+    Ok(links::has_proof(&responses)
+        || (*other == given.text && responses.values().any(Result::is_ok)))
 }
 
 /// Saves the addresses and the versions of the other servers for the next start.
 fn save_peers(state: &State) -> Result<()> {
     let known = state.layout.lock().clone();
-    let addresses = state.book.addresses();
+    let addresses = state.address_book.addresses();
     let reports = state.reports();
     let all_report = reports[&state.name]
         .expects
         .iter()
-        .all(|it| reports.contains_key(it));
+        .all(|name| reports.contains_key(name));
     let has_older = state
-        .answers
+        .responses
         .borrow()
         .values()
         .flatten()
-        .any(|it| it.report.is_none());
+        .any(|gossip| gossip.report.is_none());
     let can_stretch = (known.can_stretch || all_report) && !has_older;
     if addresses == known.servers && can_stretch == known.can_stretch {
         return Ok(());
     }
-    state.change_layout(|it| {
-        it.servers = addresses;
-        it.can_stretch = can_stretch;
+    state.change_layout(|layout| {
+        layout.servers = addresses;
+        layout.can_stretch = can_stretch;
     })
 }
 
@@ -269,7 +277,7 @@ fn own_notices(state: &State, has_peers: bool) -> Notices {
         notes: state
             .notices
             .iter()
-            .map(|it| format!("server {name}: {it}"))
+            .map(|note| format!("server {name}: {note}"))
             .collect(),
     }
 }
@@ -286,7 +294,7 @@ pub fn all_notices(state: &State) -> Notices {
     let lineage = state.gossiper.lineage();
     for (address, other) in state.gossiper.strangers() {
         let name = &other.profile.name;
-        let text = if other.profile.is_foreign_to(&state.book.own()) {
+        let text = if other.profile.is_foreign_to(&state.address_book.own()) {
             format!(
                 "the server {name} at {address} has this secret, but belongs to another cluster"
             )

@@ -36,7 +36,7 @@ pub async fn rejoin(state: Arc<State>, group: Group) {
         }
 
         tracing::warn!("joining the cluster again with empty metadata, after a rollback");
-        match next_metadata::prepare(&state.home, None) {
+        match next_metadata::prepare(&state.data_dir, None) {
             Ok(()) => return state.restart.cancel(),
             Err(error) => tracing::warn!("failed to prepare empty metadata, will retry: {error:#}"),
         }
@@ -44,13 +44,17 @@ pub async fn rejoin(state: Arc<State>, group: Group) {
 }
 
 /// Returns the backups in which former coordinators of this server have saved lost changes.
-pub fn lost_changes(home: &DataDir) -> Vec<PathBuf> {
+pub fn lost_changes(data_dir: &DataDir) -> Vec<PathBuf> {
     // A new server has no data directory yet.
-    let names = home.disk.list(&home.path).unwrap_or_default().into_iter();
+    let names = data_dir
+        .disk
+        .list(&data_dir.path)
+        .unwrap_or_default()
+        .into_iter();
     names
         .filter(|name| name.starts_with("meta.before-"))
-        .map(|name| home.path.join(name).join(LOST_CHANGES))
-        .filter(|path| home.disk.exists(path))
+        .map(|name| data_dir.path.join(name).join(LOST_CHANGES))
+        .filter(|path| data_dir.disk.exists(path))
         .collect()
 }
 
@@ -60,14 +64,14 @@ pub fn warnings(state: &State) -> impl Iterator<Item = Warning> {
     let is_withdrawn = state
         .leader
         .own()
-        .is_some_and(|it| it.group().must_be_replaced());
-    let own = is_withdrawn.then(|| state.home.meta().join(LOST_CHANGES));
+        .is_some_and(|own| own.group().must_be_replaced());
+    let own = is_withdrawn.then(|| state.data_dir.meta().join(LOST_CHANGES));
     let kept = state
         .lost_changes
         .iter()
         .cloned()
         .chain(own)
-        .filter(|path| state.home.disk.exists(path));
+        .filter(|path| state.data_dir.disk.exists(path));
     kept.map(|path| {
         let problem = "the cluster has lost acknowledged changes, because a server was set back \
                        to an old copy";
@@ -92,5 +96,5 @@ async fn others_work(state: &State) -> bool {
             .admin()
             .fetch(&STATUS)
             .await
-            .is_ok_and(|it| it.outdated.is_none())
+            .is_ok_and(|status| status.outdated.is_none())
 }

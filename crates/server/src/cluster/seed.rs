@@ -46,8 +46,10 @@ pub async fn register(state: &State) -> Result<()> {
         .find(|key| key.primary);
     let url_key = url_key
         .context("the keys are sealed with another cluster secret; set KVFS_OLD_CLUSTER_SECRET")?;
-    state.change_layout(|it| it.secret_fingerprint = Some(fingerprint(&state.keys.cluster)))?;
-    state.keys.retire(&state.home)?;
+    state.change_layout(|layout| {
+        layout.secret_fingerprint = Some(fingerprint(&state.keys.cluster))
+    })?;
+    state.keys.retire(&state.data_dir)?;
     state.gossiper.report.lock().has_proven_secret = true;
 
     mark_generated_secret(state).await?;
@@ -70,9 +72,9 @@ pub async fn follow_url_key(state: Arc<State>, mut views: watch::Receiver<Arc<Cl
     let mut known = None;
     let revision = |view: &ClusterView| Some((view.generation, view.keys_revision));
     while views.wait_for(|view| revision(view) != known).await.is_ok() {
-        let present = revision(&views.borrow());
+        let current = revision(&views.borrow());
         match replace_removed_url_key(&state).await {
-            Ok(()) => known = present,
+            Ok(()) => known = current,
             Err(error) => tracing::debug!(%error, "failed to update client.toml, will retry"),
         }
         // Each change of an identity is a new revision, too.
@@ -81,7 +83,7 @@ pub async fn follow_url_key(state: Arc<State>, mut views: watch::Receiver<Arc<Cl
 }
 
 async fn replace_removed_url_key(state: &State) -> Result<()> {
-    let file = ClientFile::parse(&state.home.read(&state.home.client_file())?)?;
+    let file = ClientFile::parse(&state.data_dir.read(&state.data_dir.client_file())?)?;
     let keys = state.meta().url_keys().await?;
     let secret = file.secret_bytes()?;
     if keys
@@ -105,11 +107,11 @@ pub async fn admin_key(state: &State) -> Result<Option<AccessKey>> {
     let found = credentials(state)
         .await?
         .into_iter()
-        .find(|it| it.user == ADMIN);
+        .find(|key| key.user == ADMIN);
     let region = state.gateway.front.own_region().into();
-    Ok(found.map(|it| AccessKey {
-        id: it.id,
-        secret: it.secret,
+    Ok(found.map(|key| AccessKey {
+        id: key.id,
+        secret: key.secret,
         region,
     }))
 }
@@ -183,12 +185,12 @@ async fn command_key(state: &State) -> Result<Option<String>> {
     let registered = admin.fetch(&ACCESS_KEYS).await?;
     let mut row = Row::read(state, COMMAND_KEY).await?;
     let id = |key: &Secret| access_key_id(&key.expose_text());
-    let is_enabled = |id: &str| registered.iter().any(|it| it.id == id && it.is_enabled);
+    let is_enabled = |id: &str| registered.iter().any(|key| key.id == id && key.is_enabled);
     let derived = |secret: &Secret| derive(secret, "access key");
     let has_root = state.settings.root.is_some();
     // With a root key, no secret that a person has chosen becomes a second password.
     let new = if has_root {
-        Secret::draw(&*state.platform.entropy)
+        Secret::generate(&*state.platform.entropy)
     } else {
         derived(&state.keys.cluster)
     };
@@ -196,13 +198,13 @@ async fn command_key(state: &State) -> Result<Option<String>> {
     let shared = row
         .secret
         .as_ref()
-        .and_then(|it| Secret::new(&String::from_utf8_lossy(it)).ok());
-    let stored = keys::read(&state.home, ACCESS_KEY)?;
+        .and_then(|bytes| Secret::new(&String::from_utf8_lossy(bytes)).ok());
+    let stored = keys::read(&state.data_dir, ACCESS_KEY)?;
     let mut earlier = stored
         .clone()
         .into_iter()
         .chain(state.keys.all().map(derived));
-    let earlier = earlier.find(|key| registered.iter().any(|it| it.id == id(key)));
+    let earlier = earlier.find(|key| registered.iter().any(|known| known.id == id(key)));
     let Some(mut key) = shared
         .clone()
         .or(earlier)
@@ -224,7 +226,7 @@ async fn command_key(state: &State) -> Result<Option<String>> {
         row.write(state).await?;
     }
 
-    if let Some(replaced) = row.name.filter(|it| is_enabled(it)) {
+    if let Some(replaced) = row.name.filter(|name| is_enabled(name)) {
         let new = NewAccessKey {
             id: id(&key),
             secret: key.expose_text(),
@@ -240,9 +242,9 @@ async fn command_key(state: &State) -> Result<Option<String>> {
         );
     }
     if stored.as_ref() != Some(&key) {
-        keys::write(&state.home, ACCESS_KEY, &key)?;
+        keys::write(&state.data_dir, ACCESS_KEY, &key)?;
     }
-    add_first_key(&admin, &state.home, &key).await
+    add_first_key(&admin, &state.data_dir, &key).await
 }
 
 /// Registers the root key if the setting is new, and removes the one of an earlier start.
@@ -251,8 +253,8 @@ async fn root_key(state: &State, key: &NewAccessKey) -> Result<()> {
     let keyed_hash = |secret: &Secret| derive(secret, &setting).expose_text();
     let layout = state.layout.lock().clone();
     let has_changed_here = match &layout.root_key_hash {
-        Some(last) => state.keys.all().all(|it| keyed_hash(it) != *last),
-        None => state.book.others().is_empty(),
+        Some(last) => state.keys.all().all(|secret| keyed_hash(secret) != *last),
+        None => state.address_book.others().is_empty(),
     };
     let hash = root_key_hash(&key.id, key.secret.as_bytes());
     let known = Row::read(state, ROOT_KEYS)
@@ -260,10 +262,10 @@ async fn root_key(state: &State, key: &NewAccessKey) -> Result<()> {
         .secret
         .unwrap_or_default();
 
-    if has_changed_here || !known.chunks(hash.len()).any(|it| it == hash) {
+    if has_changed_here || !known.chunks(hash.len()).any(|entry| entry == hash) {
         let admin = state.leader.admin();
         admin.send(&PUT_ACCESS_KEY, key).await?;
-        if let Some(earlier) = layout.root_key.filter(|it| *it != key.id) {
+        if let Some(earlier) = layout.root_key.filter(|earlier| *earlier != key.id) {
             match admin
                 .query(&REMOVE_ACCESS_KEY, &WhichAccessKey::new(&earlier))
                 .await
@@ -277,23 +279,23 @@ async fn root_key(state: &State, key: &NewAccessKey) -> Result<()> {
         let known = row.secret.take().unwrap_or_default();
         let others = known
             .chunks(hash.len())
-            .filter(|it| *it != hash)
+            .filter(|entry| *entry != hash)
             .take(KEPT_ROOT_KEYS - 1);
         row.secret = Some(hash.iter().chain(others.flatten()).copied().collect());
         row.write(state).await?;
     } else if !credentials(state)
         .await?
         .iter()
-        .any(|it| it.id == key.id && it.secret == key.secret.as_bytes())
+        .any(|stored| stored.id == key.id && stored.secret == key.secret.as_bytes())
     {
         let problem = "its root key is ignored, because that was changed, disabled or removed \
             since: give it the present KVFS_ROOT_USER and KVFS_ROOT_PASSWORD, or a new password";
         tracing::warn!("{problem}");
         state.warnings.lock().push(problem.into());
     }
-    state.change_layout(|it| {
-        it.root_key = Some(key.id.clone());
-        it.root_key_hash = Some(keyed_hash(&state.keys.cluster));
+    state.change_layout(|layout| {
+        layout.root_key = Some(key.id.clone());
+        layout.root_key_hash = Some(keyed_hash(&state.keys.cluster));
     })
 }
 
@@ -317,18 +319,18 @@ impl Row {
         let value = config
             .rows
             .into_iter()
-            .find(|(it, _, _)| it == path)
+            .find(|(key, _, _)| key == path)
             .map(|(_, _, value)| value);
         let name = value
             .as_ref()
-            .map(|it| serde_json::from_slice(&it.document))
+            .map(|value| serde_json::from_slice(&value.document))
             .transpose()?;
         Ok(Self {
             path: path.into(),
             revision: config.revision,
             exists: value.is_some(),
             name: name.flatten(),
-            secret: value.and_then(|it| it.secret),
+            secret: value.and_then(|value| value.secret),
         })
     }
 

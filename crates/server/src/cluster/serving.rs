@@ -22,8 +22,8 @@ use tokio::time::Instant;
 use super::extension::Added;
 use super::keys::Origin;
 use super::layout::Disk;
-use super::part::Part;
 use super::ports::{CAN_READ, Routers};
+use super::readiness::Readiness;
 use super::state::State;
 use super::store::Store;
 use super::{admin, buckets, master_keys, next_start, report, seed};
@@ -48,7 +48,7 @@ impl Serving {
     pub async fn open_disks(&self, is_wanted: impl Fn(&Disk) -> bool) {
         let state = &self.state;
         let mut opening = Vec::new();
-        for disk in state.layout.lock().used().filter(|it| is_wanted(it)) {
+        for disk in state.layout.lock().used().filter(|disk| is_wanted(disk)) {
             let address = names::of_disk(&state.name, disk.slot);
             let disks = state.disks.clone();
             let (unfinished, finished) = oneshot::channel::<()>();
@@ -68,7 +68,12 @@ impl Serving {
         let state = &self.state;
         let settings = &state.settings;
         let loops = &state.process.loops;
-        let is_new = !state.layout.lock().disks.iter().any(|it| it.is_registered);
+        let is_new = !state
+            .layout
+            .lock()
+            .disks
+            .iter()
+            .any(|disk| disk.is_registered);
         let joining = "waiting for a leader (if most servers have lost their data directories, run \
             `kvfs cluster recover`)";
         self.repeat(joining, || state.register()).await;
@@ -116,9 +121,9 @@ impl Serving {
         // With too few disks for writes, reads still work.
         gateway.serve();
         self.routers.websites.set(gateway.websites());
-        let part = Arc::new(Part::new(state.clone()));
-        loops.spawn("part", part.clone().follow());
-        let readable = read_checks(objects, part);
+        let readiness = Arc::new(Readiness::new(state.clone()));
+        loops.spawn("readiness", readiness.clone().follow());
+        let readable = read_checks(objects, readiness);
         let since = Instant::now();
         let is_writable = || async {
             let Some(reason) = objects.not_ready() else {
@@ -253,15 +258,15 @@ impl Serving {
         let is_there = |name: &&String| {
             view.nodes
                 .iter()
-                .any(|it| names::server(&it.addr) == Some(name) && it.incarnation.is_some())
+                .any(|node| names::server(&node.addr) == Some(name) && node.incarnation.is_some())
         };
-        if let Some(name) = initial_members.iter().find(|it| !is_there(it)) {
+        if let Some(name) = initial_members.iter().find(|name| !is_there(name)) {
             anyhow::bail!("{name} has no disk yet");
         }
         if initial_members.len().min(self.state.settings.voters) >= 3 {
             let members = self.state.leader.admin().coordinators().await?;
             anyhow::ensure!(
-                members.iter().filter(|it| it.voter).count() >= 3,
+                members.iter().filter(|member| member.voter).count() >= 3,
                 "they do not vote yet"
             );
         }
@@ -270,11 +275,11 @@ impl Serving {
 }
 
 /// Returns the health checks that need no writes.
-fn read_checks(objects: &Objects, part: Arc<Part>) -> Router {
+fn read_checks(objects: &Objects, readiness: Arc<Readiness>) -> Router {
     let objects = objects.clone();
     let check = get(async move |uri: Uri| -> Response {
-        let of_part = || part.problem().filter(|_| uri.path() != CAN_READ);
-        match objects.not_readable().or_else(of_part) {
+        let of_readiness = || readiness.problem().filter(|_| uri.path() != CAN_READ);
+        match objects.not_readable().or_else(of_readiness) {
             None => Json(serde_json::json!({ "status": "ready" })).into_response(),
             Some(reason) => failure(api::ErrorCode::Unavailable, &format!("not ready: {reason}")),
         }

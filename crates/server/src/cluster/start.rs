@@ -55,7 +55,7 @@ pub async fn run(
         // The start subscribes to the gossip before its first round.
         biased;
         failed = server.start() => failed,
-        ended = report::greet(state.clone()) => ended.map(|()| Exit::Restart),
+        ended = report::run_gossip(state.clone()) => ended.map(|()| Exit::Restart),
         () = state.restart.cancelled() => Ok(Exit::Restart),
     }
 }
@@ -76,15 +76,15 @@ impl Listening {
         added: Option<Arc<Added>>,
     ) -> Result<Self> {
         let config = &process.config;
-        let home = DataDir {
+        let data_dir = DataDir {
             disk: machine.disk.clone(),
             path: config.data_dir.clone(),
         };
         // The checks must see the metadata that a recovery has prepared.
-        next_metadata::install(&home, &*machine.clock)?;
+        next_metadata::install(&data_dir, &*machine.clock)?;
 
         // This calls the addresses of --join, so it would wait for a port of its own that is bound.
-        let mut checked = preflight::check(machine, config, &home, settings).await?;
+        let mut checked = preflight::check(machine, config, &data_dir, settings).await?;
         let is_alone = checked.layout.servers.is_empty();
         let mut sockets = Sockets::bind(machine, config, settings, is_alone).await?;
 
@@ -92,7 +92,7 @@ impl Listening {
         let name = checked.layout.name.clone();
         let group = &process.coordinator_config()?.group;
         coordinator_mode::grow(machine, group, &names::of_server(&name)).await?;
-        let identity = Identity::read(&*home.disk, &home.meta())?;
+        let identity = Identity::read(&*data_dir.disk, &data_dir.meta())?;
         if let Some(identity) = &identity {
             checked.profile.member = Some(identity.node);
             checked.profile.cluster = Some(id_of(identity.key));
@@ -109,19 +109,19 @@ impl Listening {
             &ports::local(cluster_address),
         )?;
         links.gossiper.report.lock().has_proven_secret = checked.is_proven;
-        links.gossiper.report.lock().generation = identity.map(|it| it.key.generation);
+        links.gossiper.report.lock().generation = identity.map(|identity| identity.key.generation);
         sockets.cluster = sockets.cluster.with_tls(links.listener_tls);
 
-        let book = links.gossiper.book.clone();
+        let address_book = links.gossiper.address_book.clone();
         let state = Arc::new(State {
             name,
             disks: process.add_disks(
                 &links.platform,
-                checked.layout.locations(&home),
+                checked.layout.locations(&data_dir),
                 Some(secret),
             ),
-            leader: ToLeader::new(book.clone(), links.platform.clone(), &checked.keys),
-            book,
+            leader: ToLeader::new(address_book.clone(), links.platform.clone(), &checked.keys),
+            address_book,
             join_address: join_address(settings, &machine.host_name, cluster_address),
             command_address: ports::local(
                 sockets.plain.as_ref().unwrap_or(&sockets.public).address(),
@@ -134,16 +134,16 @@ impl Listening {
             started: Instant::now(),
             waiting: UnreadyReason::default(),
             layout: Mutex::new(checked.layout),
-            answers: Default::default(),
+            responses: Default::default(),
             membership_changed: Default::default(),
             notices: config
                 .notices
                 .iter()
                 .cloned()
-                .chain(next_metadata::notes(&home))
+                .chain(next_metadata::notes(&data_dir))
                 .collect(),
             warnings: Mutex::new(config.warnings.clone()),
-            lost_changes: rollback::lost_changes(&home),
+            lost_changes: rollback::lost_changes(&data_dir),
             restart: CancellationToken::new(),
             settings: settings.clone(),
             gateway: config.gateway.clone().context("a server needs a gateway")?,
@@ -151,8 +151,8 @@ impl Listening {
             machine: machine.clone(),
             platform: links.platform,
             keys: checked.keys,
-            home,
-            marks: checked.marks,
+            data_dir,
+            disk_labels: checked.disk_labels,
             gossiper: links.gossiper,
         });
         // The first response to another server already has the report.
@@ -187,7 +187,7 @@ impl Listening {
 
         // A new disk in a cluster takes no chunk before it has its failure domain.
         self.serving
-            .open_disks(|it| it.is_registered || start == Start::Create)
+            .open_disks(|disk| disk.is_registered || start == Start::Create)
             .await;
 
         let own = names::of_server(&state.name);
@@ -205,9 +205,9 @@ impl Listening {
             _ => id_of(mode.group().await?.key()),
         };
         state
-            .book
-            .change_own(|it| it.cluster = Some(cluster.clone()));
-        state.change_layout(|it| it.cluster = Some(cluster))?;
+            .address_book
+            .change_own(|profile| profile.cluster = Some(cluster.clone()));
+        state.change_layout(|layout| layout.cluster = Some(cluster))?;
 
         // Both run at once: the leader adds a coordinator only when its server has registered.
         tokio::select! {
@@ -220,12 +220,12 @@ impl Listening {
     async fn find_cluster(&self) -> Result<(Start, BTreeSet<String>)> {
         let state = &self.state;
         let join = &state.settings.join;
-        let mut rounds = state.answers.subscribe();
+        let mut rounds = state.responses.subscribe();
         let mut offers_disks = false;
         loop {
             rounds.changed().await?;
-            let answers = rounds.borrow_and_update().clone();
-            let own = state.book.own();
+            let responses = rounds.borrow_and_update().clone();
+            let own = state.address_book.own();
             // The servers of a new cluster usually start together, so their waits end together.
             let now = Instant::now();
             if !own.has_cluster
@@ -235,7 +235,7 @@ impl Listening {
                 state.membership_changed.notify_one();
             }
             let is_clone = state.gossiper.report.lock().is_clone;
-            match start::decide(&own, join, &answers) {
+            match start::decide(&own, join, &responses) {
                 // The other one may only be restarting, so this lasts until an operator acts.
                 _ if is_clone => state.waiting.set(format!(
                     "another server has the name {}, and has had it first. Set KVFS_NAME on an \
@@ -245,17 +245,17 @@ impl Listening {
                 Start::Wait(reason) => state.waiting.set(reason),
                 Start::Recover(reason) => {
                     if !std::mem::replace(&mut offers_disks, true) {
-                        state.home.create()?;
+                        state.data_dir.create()?;
                         state.write_client_file(|_| {})?;
                         self.serving
-                            .open_disks(|disk| state.marks.contains_key(&disk.slot))
+                            .open_disks(|disk| state.disk_labels.contains_key(&disk.slot))
                             .await;
                     }
                     state.waiting.set(reason);
                 }
                 Start::Create if Instant::now() < self.creates_from => {}
                 start if own.has_cluster => return Ok((start, BTreeSet::new())),
-                start => return Ok((start, start::initial_members(&own, join, &answers))),
+                start => return Ok((start, start::initial_members(&own, join, &responses))),
             }
         }
     }
@@ -282,7 +282,9 @@ impl Listening {
         );
         self.serving.routers.coordinator.set(front.router());
         let group = mode.group().await?;
-        state.book.change_own(|it| it.member = Some(group.node()));
+        state
+            .address_book
+            .change_own(|profile| profile.member = Some(group.node()));
 
         let token = keys::for_coordinators(&keys.cluster, &id_of(group.key()));
         let keys = CoordinatorKeys {
@@ -304,12 +306,13 @@ impl Listening {
         state.leader.set_own(coordinator.clone());
         report::refresh(state);
 
-        process
-            .loops
-            .spawn("votes", state.clone().move_votes(state.answers.subscribe()));
+        process.loops.spawn(
+            "votes",
+            state.clone().move_votes(state.responses.subscribe()),
+        );
         process.loops.spawn(
             "leadership",
-            state.clone().move_leadership(state.answers.subscribe()),
+            state.clone().move_leadership(state.responses.subscribe()),
         );
         let rejoin = rollback::rejoin(state.clone(), coordinator.group().clone());
         process.loops.spawn("rollback", rejoin);
@@ -342,7 +345,7 @@ impl Sockets {
         let websites = match config
             .gateway
             .as_ref()
-            .and_then(|it| it.website_addr.as_ref())
+            .and_then(|gateway| gateway.website_addr.as_ref())
         {
             Some(address) => Some(listeners.bind(address).await.context("KVFS_WEBSITE_ADDR")?),
             None => None,
@@ -369,8 +372,8 @@ impl Sockets {
         };
         Ok(Self {
             public: public.with_tls(machine.tls.clone()),
-            second: second.map(|it| it.with_tls(machine.tls.clone())),
-            websites: websites.map(|it| it.with_tls(machine.tls.clone())),
+            second: second.map(|listener| listener.with_tls(machine.tls.clone())),
+            websites: websites.map(|listener| listener.with_tls(machine.tls.clone())),
             plain,
             cluster,
         })

@@ -13,17 +13,17 @@ use bootstrap::client_file::secret_text;
 use bootstrap::client_file::{ClientFile, FIRST_KID};
 use tokio::time::Instant;
 
-use membership::gossip::{Answers, Gossiper};
+use membership::gossip::{Gossiper, Responses};
 use membership::secret::fingerprint;
 use membership::{AddressBook, Report, Roster};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 use tokio_util::sync::CancellationToken;
 
+use super::disk_labels::DiskLabels;
 use super::keys::Keys;
 use super::layout::Layout;
 use super::leader::ToLeader;
-use super::marks::Marks;
 use super::ports::UnreadyReason;
 use crate::config::{ClusterConfig, GatewayConfig, MetricsAccess};
 use crate::data_dir::DataDir;
@@ -42,10 +42,10 @@ pub struct State {
     /// Connects to servers by their names.
     pub platform: Platform,
     pub keys: Keys,
-    pub home: DataDir,
+    pub data_dir: DataDir,
     pub layout: Mutex<Layout>,
     /// The marks of the stamped disks by slot, as the start has found them.
-    pub marks: BTreeMap<u32, Marks>,
+    pub disk_labels: BTreeMap<u32, DiskLabels>,
     /// The disks, as the start has found them.
     pub mounts: Vec<Mount>,
     /// The last disks of each server that has answered since.
@@ -58,10 +58,10 @@ pub struct State {
     /// The step in which the start waits.
     pub waiting: UnreadyReason,
     pub disks: Arc<Disks>,
-    pub book: Arc<AddressBook>,
+    pub address_book: Arc<AddressBook>,
     pub gossiper: Gossiper,
     /// The last round of gossip.
-    pub answers: watch::Sender<Answers>,
+    pub responses: watch::Sender<Responses>,
     /// Notified after a change of the membership. For a second, gossip is then faster.
     pub membership_changed: Notify,
     pub leader: ToLeader,
@@ -99,31 +99,31 @@ impl State {
     pub fn change_layout(&self, change: impl FnOnce(&mut Layout)) -> Result<()> {
         let mut layout = self.layout.lock();
         change(&mut layout);
-        layout.save(&self.home)
+        layout.save(&self.data_dir)
     }
 
     /// Fixes the name, the slots and the secret of a server that has found its cluster. Until then,
     /// the operator can still correct them.
     pub fn settle(&self) -> Result<()> {
-        self.home.create()?;
-        self.keys.save(&self.home)?;
+        self.data_dir.create()?;
+        self.keys.save(&self.data_dir)?;
         let mut layout = self.layout.lock();
         // With metadata of its own, only their keys prove a secret.
-        if self.book.own().member.is_none() {
+        if self.address_book.own().member.is_none() {
             layout
                 .secret_fingerprint
                 .get_or_insert(fingerprint(&self.keys.cluster));
         }
-        layout.save_with_labels(&self.home)
+        layout.save_with_labels(&self.data_dir)
     }
 
     /// Writes the file for commands. It has the admin token before the keys of the store are known,
     /// because a recovery needs that.
     pub fn write_client_file(&self, change: impl FnOnce(&mut ClientFile)) -> Result<()> {
-        let path = self.home.client_file();
+        let path = self.data_dir.client_file();
         // A file that cannot be read is replaced.
         let known = self
-            .home
+            .data_dir
             .read(&path)
             .and_then(|text| ClientFile::parse(&text))
             .ok();
@@ -141,32 +141,36 @@ impl State {
             access_secret,
         };
         change(&mut file);
-        self.home.write(&path, file.to_text()?.as_bytes())
+        self.data_dir.write(&path, file.to_text()?.as_bytes())
     }
 
     /// Returns the servers of the last round.
     pub fn roster(&self) -> Roster {
-        self.roster_of(&self.answers.borrow())
+        self.roster_of(&self.responses.borrow())
     }
 
     /// Returns the servers of a round.
-    pub fn roster_of(&self, answers: &Answers) -> Roster {
-        let mut roster = Roster::new(&self.gossiper.greeting(), self.book.addresses(), answers);
+    pub fn roster_of(&self, responses: &Responses) -> Roster {
+        let mut roster = Roster::new(
+            &self.gossiper.message(),
+            self.address_book.addresses(),
+            responses,
+        );
         roster
             .addresses
             .insert(self.name.clone(), self.join_address.clone());
-        roster.timed_out = self.book.timed_out();
+        roster.timed_out = self.address_book.timed_out();
         roster.mounts = self.known_mounts.lock().clone();
         roster
     }
 
     /// Returns the reports of this server and of those in the last round, by their names.
     pub fn reports(&self) -> BTreeMap<String, Report> {
-        let answers = self.answers.borrow();
-        let others = answers
+        let responses = self.responses.borrow();
+        let others = responses
             .values()
             .flatten()
-            .filter_map(|it| Some((it.profile.name.clone(), it.report.clone()?)));
+            .filter_map(|gossip| Some((gossip.profile.name.clone(), gossip.report.clone()?)));
         others
             .chain([(self.name.clone(), self.gossiper.report.lock().clone())])
             .collect()

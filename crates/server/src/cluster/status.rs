@@ -33,10 +33,10 @@ pub fn attach(state: &Arc<State>, coordinator: &Coordinator) {
 /// Returns what this server knows by itself.
 pub fn local(state: &State) -> LocalStatus {
     let has_cluster = state
-        .book
+        .address_book
         .all()
         .iter()
-        .any(|it| it.is_up && it.profile.has_cluster);
+        .any(|server| server.is_up && server.profile.has_cluster);
     leaderless::status(&state.roster(), has_cluster)
 }
 
@@ -46,14 +46,17 @@ pub fn why_leaderless(state: &State) -> Option<String> {
     let verdict = local.verdict.filter(|_| local.leader.is_none())?;
     let next = verdict
         .next
-        .map_or(String::new(), |it| format!(". Next: {}", it.text));
+        .map_or(String::new(), |step| format!(". Next: {}", step.text));
     Some(verdict.headline + &next)
 }
 
 /// Waits until it is clear that no leader will answer without an operator.
 pub async fn until_stuck(state: &State) {
     tokio::time::sleep(LEADER_WITHIN).await;
-    while local(state).verdict.is_none_or(|it| it.next.is_none()) {
+    while local(state)
+        .verdict
+        .is_none_or(|verdict| verdict.next.is_none())
+    {
         tokio::time::sleep(gossip::EVERY).await;
     }
 }
@@ -63,7 +66,7 @@ pub fn losses(state: &State, survey: &mut Survey, roster: &Roster) -> Losses {
     rename(&mut survey.status, roster);
     let objects = state.process.objects.get();
     let mut store = std::mem::take(&mut survey.store);
-    store.write_quorum = objects.map_or(1, |it| it.largest_quorum());
+    store.write_quorum = objects.map_or(1, |objects| objects.largest_quorum());
     let members = state
         .leader
         .own()
@@ -71,8 +74,8 @@ pub fn losses(state: &State, survey: &mut Survey, roster: &Roster) -> Losses {
         .unwrap_or_default();
     let mut losses = Losses::new(store, &survey.status, &members, roster);
 
-    let has_older = roster.up.values().any(|it| it.report.wall_ms.is_none());
-    if objects.is_none_or(|it| it.view().cluster_id == 0) {
+    let has_older = roster.up.values().any(|peer| peer.report.wall_ms.is_none());
+    if objects.is_none_or(|objects| objects.view().cluster_id == 0) {
         losses.pending = Some("the leader is starting".into());
     } else if has_older && !schemes(state).is_empty() {
         losses.pending = Some("older servers cannot store copies in place of stripes".into());
@@ -95,7 +98,7 @@ fn describe(state: &State, mut survey: Survey) -> ClusterStatus {
         fewest_disks: survey.fewest_disks,
         copies: policies(state)
             .iter()
-            .map(|it| usize::from(it.copies))
+            .map(|policy| usize::from(policy.copies))
             .max()
             .unwrap_or(1),
         schemes: &schemes(state),
@@ -103,11 +106,11 @@ fn describe(state: &State, mut survey: Survey) -> ClusterStatus {
 
     let notices = report::all_notices(state);
     status.warnings = [advice.warnings(), notices.warnings, status.warnings].concat();
-    status.warnings.sort_by_key(|it| urgency(it.code));
+    status.warnings.sort_by_key(|warning| urgency(warning.code));
     if status.outdated.is_some() {
         status
             .warnings
-            .retain(|it| it.code != WarningCode::ServerUnready);
+            .retain(|warning| warning.code != WarningCode::ServerUnready);
     }
     status.notes = notices.notes;
 
@@ -119,7 +122,7 @@ fn describe(state: &State, mut survey: Survey) -> ClusterStatus {
     status.servers = losses
         .servers
         .iter()
-        .map(|it| roster.state_of(it, &members))
+        .map(|name| roster.state_of(name, &members))
         .collect();
     status.data.coordinators_may_fail = Some(losses.now().spare_votes.unwrap_or(0));
     if losses.pending.is_none() {
@@ -128,7 +131,7 @@ fn describe(state: &State, mut survey: Survey) -> ClusterStatus {
     let mut verdict = verdict(&status, &losses);
 
     // Complete chunks are not safe while the votes are still being given out, as in a new cluster.
-    let voters = members.iter().filter(|it| it.voter).count();
+    let voters = members.iter().filter(|member| member.voter).count();
     let up = losses.servers.difference(&losses.down).count();
     let wanted = votes::possible(up, state.settings.voters);
     if verdict.code == VerdictCode::Safe && voters < wanted {
@@ -144,10 +147,13 @@ fn describe(state: &State, mut survey: Survey) -> ClusterStatus {
 fn verdict(status: &ClusterStatus, losses: &Losses) -> Verdict {
     let data = &status.data;
     let mut verdict = Verdict::of_data(data);
-    verdict.copies = status.verdict.as_ref().and_then(|it| it.copies);
+    verdict.copies = status.verdict.as_ref().and_then(|verdict| verdict.copies);
     let step_of = |is_wanted: fn(WarningCode) -> bool| {
-        let mut wanted = status.warnings.iter().filter(|it| is_wanted(it.code));
-        wanted.find_map(|it| it.next.clone())
+        let mut wanted = status
+            .warnings
+            .iter()
+            .filter(|warning| is_wanted(warning.code));
+        wanted.find_map(|warning| warning.next.clone())
     };
     // Outdated metadata refuse the commands of all other steps, and a hold endangers nothing.
     let outdated = status.outdated.as_ref().map(|_| {
@@ -156,15 +162,15 @@ fn verdict(status: &ClusterStatus, losses: &Losses) -> Verdict {
             "kvfs cluster recover",
         )
     });
-    verdict.next = step_of(|it| urgency(it) == 0)
+    verdict.next = step_of(|code| urgency(code) == 0)
         .or(outdated)
         .or(verdict.next)
-        .or(step_of(|it| urgency(it) == 1))
+        .or(step_of(|code| urgency(code) == 1))
         .or(end_of_hold(status))
         .or(end_of_removal(status))
         .or(step_of(|_| true));
 
-    let is_expected = |it: &Reason| matches!(it, Reason::Critical | Reason::TooFewNodes);
+    let is_expected = |reason: &Reason| matches!(reason, Reason::Critical | Reason::TooFewNodes);
     let now = losses.now();
     if status.nodes.len() == 1
         && data.state != DataState::Unreadable
@@ -203,7 +209,7 @@ fn end_of_hold(status: &ClusterStatus) -> Option<Step> {
     }
     let is_loss = ["restored", "recovered", "a rollback"]
         .iter()
-        .any(|it| hold.starts_with(it));
+        .any(|prefix| hold.starts_with(prefix));
     is_loss.then(|| {
         Step::run(
             "deletes are on hold, and `kvfs cluster recover --dry-run` shows what these metadata \
@@ -218,15 +224,15 @@ fn end_of_removal(status: &ClusterStatus) -> Option<Step> {
     let drained = status
         .nodes
         .iter()
-        .find(|it| it.state == NodeState::Draining)?;
+        .find(|node| node.state == NodeState::Draining)?;
     let name = names::server(&drained.addr)?;
     let stays = status
         .nodes
         .iter()
-        .any(|it| it.state == NodeState::In && names::server(&it.addr) == Some(name));
+        .any(|node| node.state == NodeState::In && names::server(&node.addr) == Some(name));
     let disk = names::slot(&drained.addr)
         .filter(|_| stays)
-        .map_or(String::new(), |it| format!(" --disk {it}"));
+        .map_or(String::new(), |slot| format!(" --disk {slot}"));
     Some(Step::run(
         "to complete the removal, run",
         format!("kvfs cluster remove {name}{disk}"),
@@ -246,20 +252,20 @@ fn rename(status: &mut ClusterStatus, roster: &Roster) {
         words.collect::<Vec<_>>().join(" ")
     };
     let without_advice = |text: &str, separator: &str| {
-        let parts = text.split(separator).filter(|it| {
+        let parts = text.split(separator).filter(|part| {
             !["`kvfs node ", "`kvfs coord ", "add a node"]
                 .iter()
-                .any(|advice| it.contains(advice))
+                .any(|advice| part.contains(advice))
         });
         renamed(&parts.collect::<Vec<_>>().join(separator))
     };
 
     for node in &mut status.nodes {
         node.disk = roster.disk_name(&node.addr);
-        let is_up = names::server(&node.addr).is_some_and(|it| roster.up.contains_key(it));
-        node.problem = node.problem.as_ref().map(|it| {
+        let is_up = names::server(&node.addr).is_some_and(|name| roster.up.contains_key(name));
+        node.problem = node.problem.as_ref().map(|problem| {
             if is_up {
-                without_advice(it, "; ")
+                without_advice(problem, "; ")
             } else {
                 "its server does not answer".into()
             }
@@ -284,13 +290,16 @@ fn policies(state: &State) -> Vec<objects::ResolvedPolicy> {
         .process
         .objects
         .get()
-        .map(|it| it.all_policies())
+        .map(|objects| objects.all_policies())
         .unwrap_or_default()
 }
 
 fn schemes(state: &State) -> Vec<Scheme> {
-    let mut schemes: Vec<_> = policies(state).iter().filter_map(|it| it.scheme).collect();
-    schemes.sort_by_key(|it| (it.data(), it.parity()));
+    let mut schemes: Vec<_> = policies(state)
+        .iter()
+        .filter_map(|policy| policy.scheme)
+        .collect();
+    schemes.sort_by_key(|scheme| (scheme.data(), scheme.parity()));
     schemes.dedup();
     schemes
 }

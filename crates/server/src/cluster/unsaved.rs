@@ -10,7 +10,7 @@ use futures_util::future::join_all;
 use membership::names;
 
 use super::state::State;
-use super::{calls, inspection, marks};
+use super::{calls, disk_labels, inspection};
 use crate::process::STEP_TIMEOUT;
 
 /// A change is marked after one to two of these. Its backup usually follows within ten seconds.
@@ -74,9 +74,9 @@ async fn mark(state: &State, first: u64, last: u64) -> Result<()> {
         state.disks.stamp(&address).is_some() && state.disks.fault(&address).is_none()
     });
     join_all(disks.into_iter().map(|disk| async move {
-        let path = disk.directory(&state.home);
+        let path = disk.directory(&state.data_dir);
         let written = inspection::on_disk(&state.machine, &path, move |node| {
-            marks::write_unsaved(node, change.index)
+            disk_labels::write_unsaved(node, change.index)
         });
         if let Err(error) = written.await {
             tracing::warn!(slot = disk.slot, %error, "a failed backup could not be recorded");

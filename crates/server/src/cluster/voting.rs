@@ -6,7 +6,7 @@ use std::time::Duration;
 use api::AdminError;
 use api::admin::CoordChange;
 use coord::Coordinator;
-use membership::gossip::Answers;
+use membership::gossip::Responses;
 use membership::names;
 use membership::votes::{self, Registered, Votes};
 use tokio::sync::watch;
@@ -21,12 +21,12 @@ const BETTER_FOR: Duration = Duration::from_secs(5);
 
 impl State {
     /// Changes the group of coordinators while this server leads it.
-    pub async fn move_votes(self: Arc<Self>, mut answers: watch::Receiver<Answers>) {
-        while answers.changed().await.is_ok() {
+    pub async fn move_votes(self: Arc<Self>, mut responses: watch::Receiver<Responses>) {
+        while responses.changed().await.is_ok() {
             let Some(coordinator) = self.leader.own_leader() else {
                 continue;
             };
-            let latest = answers.borrow_and_update().clone();
+            let latest = responses.borrow_and_update().clone();
             match self.change_votes(coordinator, &latest).await {
                 Ok(false) => continue,
                 Ok(true) => self.membership_changed.notify_one(),
@@ -35,8 +35,8 @@ impl State {
                 }
             }
             // The round that is under way has begun before the change.
-            answers.mark_unchanged();
-            answers.changed().await.ok();
+            responses.mark_unchanged();
+            responses.changed().await.ok();
         }
     }
 
@@ -44,13 +44,15 @@ impl State {
     async fn change_votes(
         &self,
         coordinator: &Coordinator,
-        answers: &Answers,
+        responses: &Responses,
     ) -> Result<bool, AdminError> {
-        let mut servers = self.book.all();
+        let mut servers = self.address_book.all();
         for other in servers.iter_mut().skip(1) {
-            other.is_up = answers
-                .get(&other.address)
-                .is_some_and(|it| it.as_ref().is_ok_and(|it| it.profile == other.profile));
+            other.is_up = responses.get(&other.address).is_some_and(|response| {
+                response
+                    .as_ref()
+                    .is_ok_and(|gossip| gossip.profile == other.profile)
+            });
         }
         let members = coordinator.members();
         if servers.len() == 1 && members.len() == 1 {
@@ -63,7 +65,7 @@ impl State {
             registered: self.registered(
                 nodes
                     .iter()
-                    .map(|it| (&*it.addr, it.incarnation.map(|_| &*it.domain))),
+                    .map(|node| (&*node.addr, node.incarnation.map(|_| &*node.domain))),
             ),
             wanted: self.settings.voters,
         };
@@ -76,7 +78,11 @@ impl State {
             CoordChange::Remove { node } | CoordChange::Replace { old: node, .. } => node == own,
             CoordChange::Add { .. } | CoordChange::Promote { .. } => false,
         };
-        if leaves && members.iter().any(|it| it.voter && it.node != own) {
+        if leaves
+            && members
+                .iter()
+                .any(|member| member.voter && member.node != own)
+        {
             coordinator.group().hand_over().await;
         } else {
             coordinator.change_coordinators(&change).await?;
@@ -96,9 +102,9 @@ impl State {
     }
 
     /// Hands the leadership to a voter that more servers reach, as behind a firewall.
-    pub async fn move_leadership(self: Arc<Self>, mut answers: watch::Receiver<Answers>) {
+    pub async fn move_leadership(self: Arc<Self>, mut responses: watch::Receiver<Responses>) {
         let mut since = None;
-        while answers.changed().await.is_ok() {
+        while responses.changed().await.is_ok() {
             let Some((coordinator, node)) = self.better_leader() else {
                 since = None;
                 continue;
@@ -117,11 +123,11 @@ impl State {
     fn better_leader(&self) -> Option<(&Coordinator, u64)> {
         let coordinator = self.leader.own_leader()?;
         let roster = self.roster();
-        let links = |address: &str| names::server(address).map_or(0, |it| roster.links_of(it));
+        let links = |address: &str| names::server(address).map_or(0, |name| roster.links_of(name));
         let best = coordinator
             .successors()
             .into_iter()
-            .max_by_key(|it| links(&it.address))?;
+            .max_by_key(|successor| links(&successor.address))?;
         (links(&best.address) > roster.links_of(&self.name)).then_some((coordinator, best.node))
     }
 }

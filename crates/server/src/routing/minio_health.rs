@@ -30,7 +30,7 @@ async fn check(State(edge): State<Router>, mut request: Request) -> Response {
         let text = "maintenance=true needs `kvfs server`; `kvfs status` shows what may fail\n";
         return (StatusCode::NOT_IMPLEMENTED, text).into_response();
     }
-    let Some((_, own)) = PATHS.iter().find(|it| it.0 == request.uri().path()) else {
+    let Some((_, own)) = PATHS.iter().find(|entry| entry.0 == request.uri().path()) else {
         return StatusCode::NOT_FOUND.into_response();
     };
     *request.uri_mut() = Uri::from_static(own);

@@ -33,7 +33,7 @@ struct Past {
     large_gets: Window,
     slow: bool,
     full_at: Option<Instant>,
-    answered: Option<Instant>,
+    responded: Option<Instant>,
     /// Number of unfinished reads.
     asked: usize,
     /// Time since which nothing has arrived from the node, if it still has to answer a read.
@@ -93,7 +93,7 @@ impl NodeStats {
     pub fn put_took(&self, took: Duration) {
         let mut past = self.0.lock();
         past.puts.add(took);
-        past.answered = Some(Instant::now());
+        past.responded = Some(Instant::now());
     }
 
     /// Records the start of a read. `pieces` is the number of pieces of replies so far. The read
@@ -118,7 +118,7 @@ impl NodeStats {
     pub fn get_answered(&self) {
         let mut past = self.0.lock();
         let now = Some(Instant::now());
-        past.answered = now;
+        past.responded = now;
         past.silent_since = now;
     }
 
@@ -158,9 +158,9 @@ impl NodeStats {
     /// used.
     pub fn seen(&self, lately: Duration) -> Option<Seen> {
         let past = self.0.lock();
-        match (past.slow, past.answered) {
+        match (past.slow, past.responded) {
             (true, _) => Some(Seen::Silent),
-            (false, Some(answered)) if answered.elapsed() <= lately => Some(Seen::Answers),
+            (false, Some(responded)) if responded.elapsed() <= lately => Some(Seen::Answers),
             (false, _) => None,
         }
     }
@@ -250,10 +250,10 @@ mod tests {
         stats.get_answered();
         assert_eq!(stats.silent_at(time), Instant::now() + time);
 
-        let answered = Instant::now();
+        let responded = Instant::now();
         wait().await;
         assert!(!stats.has_moved(0));
-        assert_eq!(stats.silent_at(time), answered + time);
+        assert_eq!(stats.silent_at(time), responded + time);
         assert!(stats.has_moved(1), "a piece of a reply has arrived");
         assert_eq!(stats.silent_at(time), Instant::now() + time);
         drop(other);

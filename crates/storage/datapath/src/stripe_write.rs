@@ -126,7 +126,7 @@ struct Writing<'a> {
     /// Failure domains of the nodes that have a shard or were asked.
     taken: Vec<(NodeId, String)>,
     sender: mpsc::Sender<ShardAck>,
-    answers: mpsc::Receiver<ShardAck>,
+    responses: mpsc::Receiver<ShardAck>,
     bad: Vec<(NodeId, ChunkError)>,
     /// The nodes that are not a last resort, if any node has a failure domain.
     labelled: Vec<NodeId>,
@@ -193,7 +193,7 @@ impl<'a> Writing<'a> {
         let preferred = order.iter().filter(|(_, last)| has_domains && !last);
         let labelled = preferred.map(|(node, _)| node.id).collect();
         let spare: Vec<_> = order.into_iter().map(spare).collect();
-        let (sender, answers) = mpsc::channel(spare.len().max(1));
+        let (sender, responses) = mpsc::channel(spare.len().max(1));
         let places = request
             .stripe
             .shards
@@ -207,7 +207,7 @@ impl<'a> Writing<'a> {
             places,
             taken: vec![],
             sender,
-            answers,
+            responses,
             bad: vec![],
             labelled,
             domain_limit,
@@ -372,7 +372,7 @@ impl<'a> Writing<'a> {
             let waiting = open.iter().any(|index| !self.places[*index].is_late(now));
             if open.is_empty() || (enough && !waiting) {
                 // Answers that have arrived in the meantime count as well.
-                while let Ok(response) = self.answers.try_recv() {
+                while let Ok(response) = self.responses.try_recv() {
                     self.note(response);
                 }
                 return Ok(());
@@ -393,7 +393,7 @@ impl<'a> Writing<'a> {
                 .min();
             // The view may say meanwhile that a node is down.
             let wake = wake.unwrap_or(now + ASK_MORE_AFTER);
-            if let Ok(Some(response)) = timeout_at(wake, self.answers.recv()).await {
+            if let Ok(Some(response)) = timeout_at(wake, self.responses.recv()).await {
                 self.note(response);
             }
         }
@@ -410,7 +410,7 @@ impl<'a> Writing<'a> {
         let shards = shards.map(|(shard, place)| WrittenShard {
             id: shard.id,
             crc: shard.crc,
-            answers: place.good.clone(),
+            responses: place.good.clone(),
         });
 
         WrittenStripe {
@@ -429,7 +429,7 @@ impl<'a> Writing<'a> {
         let request = self.request.clone();
         let (class, unit) = (request.class, Unit::Stripe(request.stripe.stripe.id));
         send_late(
-            self.answers,
+            self.responses,
             late,
             request.hold.clone(),
             move |(index, node, response)| {

@@ -60,10 +60,10 @@ pub struct LateAck {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum WriteError {
     /// Fewer than W copies are durable.
-    #[error("quorum not reached: {answered}/{quorum} success; {reasons}")]
+    #[error("quorum not reached: {acknowledged}/{quorum} success; {reasons}")]
     QuorumShort {
         /// Number of durable copies.
-        answered: usize,
+        acknowledged: usize,
         /// Required number.
         quorum: u8,
         /// The errors of the other nodes.
@@ -107,12 +107,12 @@ impl Nodes {
             let mut puts = Puts::new(self, &request, view.place(&request.chunk.id, placement));
             reach_quorum(&mut puts, request.copies, request.quorum).await?;
             puts.until_enough_domains().await?;
-            let answers = puts.wait_for_the_rest().await;
+            let responses = puts.wait_for_the_rest().await;
             puts.leave_the_rest(late.clone());
 
             Ok(WrittenChunk {
                 chunk: request.chunk,
-                answers,
+                responses,
                 quorum: request.quorum,
                 copies: request.copies,
             })
@@ -151,13 +151,13 @@ async fn reach_quorum(puts: &mut Puts<'_>, copies: u8, quorum: u8) -> Result<(),
 /// tells what a node has stored. If the channel is full, answers are lost: the replicas exist, but
 /// the metadata does not name them, and the chunk or stripe stays degraded.
 pub(crate) fn send_late<A: Send + 'static>(
-    mut answers: mpsc::Receiver<A>,
+    mut responses: mpsc::Receiver<A>,
     late: mpsc::Sender<LateAck>,
     hold: KeepAlive,
     replica: impl Fn(A) -> Option<LateReplica> + Send + 'static,
 ) {
     tokio::spawn(async move {
-        while let Some(response) = answers.recv().await {
+        while let Some(response) = responses.recv().await {
             if let Some(replica) = replica(response) {
                 let hold = hold.clone();
                 late.try_send(LateAck { replica, hold }).ok();
@@ -174,9 +174,9 @@ pub(crate) fn domain_of(node: &NodeView) -> Domain<'_> {
     (&node.domain, node.domain.is_empty().then_some(node.id))
 }
 
-/// Returns the error of a write: `answered` of `quorum` required copies are durable, and `bad`
+/// Returns the error of a write: `acknowledged` of `quorum` required copies are durable, and `bad`
 /// contains the errors.
-pub(crate) fn failure(bad: &[(NodeId, ChunkError)], answered: usize, quorum: u8) -> WriteError {
+pub(crate) fn failure(bad: &[(NodeId, ChunkError)], acknowledged: usize, quorum: u8) -> WriteError {
     let reasons = if bad.is_empty() {
         "no node of the cluster takes chunks".to_string()
     } else {
@@ -193,7 +193,7 @@ pub(crate) fn failure(bad: &[(NodeId, ChunkError)], answered: usize, quorum: u8)
         WriteError::Busy { reasons }
     } else {
         WriteError::QuorumShort {
-            answered,
+            acknowledged,
             quorum,
             reasons,
         }

@@ -9,7 +9,8 @@
 //! |---|---|
 //! | [`layout`] | Where is a chunk on the disk, and in which order is it written and synced? |
 //! | [`segments`] | How are small chunks written together? |
-//! | [`stamp`] | Which node does this directory belong to? How can the file be written on a full disk? |
+//! | [`stamp`] | Which node does this directory belong to? How can the file be written on a full
+//! disk? |
 //! | [`store`] | Which chunks are durable, and what follows from an error? |
 //! | [`node`] | How do many callers share one store? |
 //! | [`blocks`] | Which parts of a chunk can be verified without the rest? |
@@ -18,7 +19,8 @@
 //! | `bulk` | How do long chunks arrive without copies? |
 //! | `id_map` | How does an entry for each chunk fit into memory? |
 //! | [`directory`] | How do checks and tests access the files without the node? |
-//! | [`poison`], [`room`], [`budget`] | When must a store stop writing: after a failed sync, on a full disk, or with too many requests? |
+//! | [`poison`], [`room`], [`budget`] | When must a store stop writing: after a failed sync, on a
+//! full disk, or with too many requests? |
 
 pub mod blocks;
 pub mod budget;

@@ -294,7 +294,7 @@ async fn discard(mut body: Body) {
     while let Ok(Some(_)) = next(&mut body).await {}
 }
 
-fn broken_off(error: axum::Error) -> Failure {
+fn interrupted(error: axum::Error) -> Failure {
     match error.into_inner().downcast::<OtherBody>() {
         Ok(other) => Failure::Request(StatusCode::UNAUTHORIZED, other.to_string()),
         Err(error) => Failure::bad(format!("the body ended early: {error}")),
@@ -312,7 +312,7 @@ async fn next(body: &mut Body) -> Result<Option<Bytes>, Failure> {
                 ));
             }
             Ok(None) => return Ok(None),
-            Ok(Some(Err(error))) => return Err(broken_off(error)),
+            Ok(Some(Err(error))) => return Err(interrupted(error)),
             Ok(Some(Ok(frame))) => frame,
         };
         match frame.into_data() {

@@ -44,13 +44,13 @@ pub(crate) async fn watch_view(meta: Arc<dyn Metadata>, sender: watch::Sender<Ar
 
 /// Confirms answers that arrived after their commit, in batches. If an answer is lost, the chunk
 /// stays degraded.
-pub(crate) async fn confirm_late(meta: Arc<dyn Metadata>, mut answers: mpsc::Receiver<LateAck>) {
+pub(crate) async fn confirm_late(meta: Arc<dyn Metadata>, mut responses: mpsc::Receiver<LateAck>) {
     let mut batch = Vec::new();
-    while answers.recv_many(&mut batch, CONFIRM_BATCH).await > 0 {
+    while responses.recv_many(&mut batch, CONFIRM_BATCH).await > 0 {
         // If a node is always late, there is an answer for each put, perhaps thousands per second.
         let fill = async {
             while batch.len() < CONFIRM_BATCH
-                && let Some(response) = answers.recv().await
+                && let Some(response) = responses.recv().await
             {
                 batch.push(response);
             }
@@ -135,7 +135,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn late_answers_are_confirmed_under_the_leases_of_their_puts() {
+    fn late_responses_are_confirmed_under_the_leases_of_their_puts() {
         let keeper = LeaseKeeper::new();
         let mut batch = Vec::new();
         for (lease, node) in [(1, 1), (2, 2), (2, 3)] {

@@ -14,7 +14,7 @@ use tokio::sync::{mpsc, oneshot};
 const MAX_LATE: usize = 4096;
 
 /// The late answers for everything that an upload has written since its last commit.
-pub(crate) struct LateAnswers {
+pub(crate) struct LateResponses {
     sender: mpsc::Sender<LateAck>,
     arrived: mpsc::Receiver<LateAck>,
 }
@@ -24,7 +24,7 @@ pub(crate) struct Committing {
     _ended: Option<oneshot::Sender<()>>,
 }
 
-impl LateAnswers {
+impl LateResponses {
     pub fn new() -> Self {
         let (sender, arrived) = mpsc::channel(MAX_LATE);
         Self { sender, arrived }
@@ -37,7 +37,7 @@ impl LateAnswers {
 
     /// Adds the existing answers to `units` before their commit. Later ones are sent to `confirm`
     /// after it.
-    pub fn add_late_answers(
+    pub fn add_late_responses(
         &mut self,
         units: &mut WrittenUnits,
         confirm: &mpsc::Sender<LateAck>,
@@ -51,7 +51,7 @@ impl LateAnswers {
         // Each answer for a stripe is a row, and a command can only change a limited number.
         for _ in units.stripe_rows()..MAX_EXTENT_ROWS {
             match arrived.try_recv() {
-                Ok(late) if add_answer(units, &late.replica) => {}
+                Ok(late) if add_response(units, &late.replica) => {}
                 // An earlier extent has it. If the queue is full, the chunk stays degraded.
                 Ok(late) => drop(confirm.try_send(late)),
                 // All nodes have answered, which is the usual case.
@@ -78,28 +78,28 @@ impl LateAnswers {
 }
 
 /// Adds a replica of one of these chunks or shards. Returns `false` if it belongs to none.
-fn add_answer(units: &mut WrittenUnits, late: &LateReplica) -> bool {
-    let answers = match (units, late.shard.unit) {
+fn add_response(units: &mut WrittenUnits, late: &LateReplica) -> bool {
+    let responses = match (units, late.shard.unit) {
         (WrittenUnits::Chunks(chunks) | WrittenUnits::Copies(_, chunks), Unit::Chunk(id)) => chunks
             .iter_mut()
             .find(|written| written.chunk.id == id)
-            .map(|written| &mut written.answers),
+            .map(|written| &mut written.responses),
         (WrittenUnits::Stripes(_, stripes), Unit::Stripe(id)) => stripes
             .iter_mut()
             .find(|written| written.stripe.id == id)
             .and_then(|written| written.shards.get_mut(usize::from(late.shard.index)))
-            .map(|shard| &mut shard.answers),
+            .map(|shard| &mut shard.responses),
         _ => None,
     };
 
-    let Some(answers) = answers else {
+    let Some(responses) = responses else {
         return false;
     };
 
     // If a body contains a chunk twice, its nodes answer twice.
     let response = (late.node, late.incarnation);
-    if !answers.contains(&response) {
-        answers.push(response);
+    if !responses.contains(&response) {
+        responses.push(response);
     }
     true
 }
@@ -115,9 +115,9 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn commit_takes_late_answers_along_and_confirms_later_ones() {
+    async fn commit_takes_late_responses_along_and_confirms_later_ones() {
         let id = ChunkId::of(b"chunk");
-        let answer = |node| LateAck {
+        let response = |node| LateAck {
             replica: LateReplica {
                 shard: ShardAt {
                     class: ClassId(0),
@@ -136,25 +136,25 @@ mod tests {
                 length: 5,
                 crc: Crc32c(0),
             },
-            answers: vec![(NodeId(1), Incarnation(7))],
+            responses: vec![(NodeId(1), Incarnation(7))],
             quorum: 1,
             copies: 3,
         };
 
         let mut units = WrittenUnits::Chunks(vec![written]);
         let (confirm, mut confirmed) = mpsc::channel(4);
-        let mut late = LateAnswers::new();
+        let mut late = LateResponses::new();
 
         let sender = late.sender();
-        sender.try_send(answer(2)).ok().unwrap();
-        let commit = late.add_late_answers(&mut units, &confirm);
+        sender.try_send(response(2)).ok().unwrap();
+        let commit = late.add_late_responses(&mut units, &confirm);
         let WrittenUnits::Chunks(chunks) = &units else {
             panic!("{units:?}")
         };
-        let nodes: Vec<_> = chunks[0].answers.iter().map(|(node, _)| node.0).collect();
+        let nodes: Vec<_> = chunks[0].responses.iter().map(|(node, _)| node.0).collect();
         assert_eq!(nodes, [1, 2]);
 
-        sender.try_send(answer(3)).ok().unwrap();
+        sender.try_send(response(3)).ok().unwrap();
         tokio::task::yield_now().await;
         assert!(confirmed.try_recv().is_err(), "the chunk has no record yet");
         drop(commit);

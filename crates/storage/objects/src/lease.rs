@@ -77,7 +77,7 @@ struct LeaseState {
     /// The present lease.
     lease: Option<LogPosition>,
     /// Time at which the coordinator last granted or renewed it.
-    answered: Option<Instant>,
+    acknowledged: Option<Instant>,
     /// The highest log index in any answer.
     known: u64,
     /// What each unfinished request relies on, by its number.
@@ -190,11 +190,11 @@ impl LeaseKeeper {
     /// Returns the reason why no change can be committed at present; `None` if one can.
     pub fn problem(&self) -> Option<String> {
         let state = self.state.lock();
-        let Some(answered) = state.answered.filter(|_| state.lease.is_some()) else {
+        let Some(acknowledged) = state.acknowledged.filter(|_| state.lease.is_some()) else {
             return Some("no lease from a coordinator".into());
         };
 
-        let silent = answered.elapsed();
+        let silent = acknowledged.elapsed();
         (silent > UNANSWERED_FOR).then(|| {
             let seconds = silent.as_secs();
             format!("no coordinator has renewed the lease for {seconds} s")
@@ -242,7 +242,7 @@ impl LeaseKeeper {
                 Ok(grant) => {
                     let mut state = self.state.lock();
                     state.known = state.known.max(grant.index);
-                    state.answered = Some(Instant::now());
+                    state.acknowledged = Some(Instant::now());
                     (state.lease, state.request) = (Some(grant.lease), 0);
                     drop(state);
                     self.ready.send_replace(true);
@@ -277,7 +277,7 @@ impl LeaseKeeper {
             };
             match response {
                 Ok(Some(index)) => {
-                    self.state.lock().answered = Some(Instant::now());
+                    self.state.lock().acknowledged = Some(Instant::now());
                     self.learn(index);
                     self.release_floors(&named);
                     self.renewed.send_replace(number);
@@ -613,7 +613,7 @@ mod tests {
         *meta.fault.lock() = Fault::HeldRenewals;
         let mut keeping = Box::pin(keeper.keep(meta.clone(), "test".into()));
         let mut pass = async |time| tokio::time::timeout(time, &mut keeping).await.ok();
-        let lowest = || Vec::from_iter(meta.renewals.lock().iter().map(|it| it.lowest));
+        let lowest = || Vec::from_iter(meta.renewals.lock().iter().map(|renewal| renewal.lowest));
 
         pass(RENEW_AT_ONCE).await;
         let change = (keeper.begin().unwrap().request(), keeper.undecided());

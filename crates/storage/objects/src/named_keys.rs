@@ -154,7 +154,7 @@ impl Objects {
         encryption: &'a Encryption,
     ) -> BoxFuture<'a, Result<(Envelope, [u8; 32]), ObjectError>> {
         Box::pin(async move {
-            let salt = self.key_settings()?.draw();
+            let salt = self.key_settings()?.generate();
             let named = async |name: &str, is_kms| {
                 let (version, key) = self.newest_key(name).await?;
                 let name = name.to_string();
@@ -304,7 +304,7 @@ fn rows_of(
         let root = newest.map_or(settings.root(), |version| version.root);
         Ok(vec![settings.version_row(
             (name, number),
-            settings.draw(),
+            settings.generate(),
             root,
         )?])
     };
@@ -359,7 +359,7 @@ fn rows_without_master_key(
         {
             rows.push(settings.version_row(
                 (name, number + 1),
-                settings.draw(),
+                settings.generate(),
                 settings.root(),
             )?);
         }

@@ -38,7 +38,7 @@ use crate::encryption::{BodyKey, encrypt};
 use crate::error::{BodyError, ObjectError};
 use crate::fallback::{Fallback, WrittenUnit};
 use crate::incoming::{Frames, Incoming};
-use crate::late::LateAnswers;
+use crate::late::LateResponses;
 use crate::lease::FloorGuard;
 use crate::memory::UploadRoom;
 use crate::policy::ResolvedPolicy;
@@ -282,7 +282,7 @@ pub(crate) struct Upload<'a> {
     hash: Option<BodyHash>,
     in_flight: VecDeque<JoinHandle<Result<WrittenUnit, WriteError>>>,
     written: WrittenUnits,
-    pub late: LateAnswers,
+    pub late: LateResponses,
     uncommitted_since: Option<Instant>,
     /// The unpublished body, if the upload is long.
     body: Option<LongBody>,
@@ -321,7 +321,7 @@ impl<'a> Upload<'a> {
             hash: request.hash.clone(),
             in_flight: VecDeque::new(),
             written: WrittenUnits::Chunks(Vec::new()),
-            late: LateAnswers::new(),
+            late: LateResponses::new(),
             uncommitted_since: None,
             body: None,
             envelope: None,
@@ -581,7 +581,7 @@ impl<'a> Upload<'a> {
         let mut units = self.take_written();
         let _committing = self
             .late
-            .add_late_answers(&mut units, &self.objects.inner.late);
+            .add_late_responses(&mut units, &self.objects.inner.late);
         self.append(units).await?;
         self.uncommitted_since = None;
         // The committed chunks have references now, and no other chunk was written.
@@ -649,7 +649,7 @@ impl<'a> Upload<'a> {
         let mut units = self.take_written();
         let _committing = self
             .late
-            .add_late_answers(&mut units, &self.objects.inner.late);
+            .add_late_responses(&mut units, &self.objects.inner.late);
         let body = match &self.body {
             None => NewBody::Whole {
                 class: self.class,

@@ -145,7 +145,7 @@ impl Objects {
     /// Starts a service. `connect` creates connections to the nodes of the cluster view.
     pub fn start(meta: Arc<dyn Metadata>, connect: Arc<dyn Connect>, settings: Settings) -> Self {
         let (view_sender, view) = watch::channel(Arc::new(ClusterView::default()));
-        let (late, late_answers) = mpsc::channel(NOTES);
+        let (late, late_responses) = mpsc::channel(NOTES);
         let (bad, bad_reports) = mpsc::channel(NOTES);
         let (unfinished, bodies) = mpsc::channel(MAX_UNFINISHED);
         let keeper = LeaseKeeper::new();
@@ -156,7 +156,7 @@ impl Objects {
         ));
         background.spawn(essential(
             "late answers",
-            follow::confirm_late(meta.clone(), late_answers),
+            follow::confirm_late(meta.clone(), late_responses),
         ));
         background.spawn(essential(
             "bad copies",

@@ -60,7 +60,7 @@ impl Metadata {
         };
         let written = WrittenChunk {
             chunk,
-            answers: vec![NODE],
+            responses: vec![NODE],
             quorum: 1,
             copies: 1,
         };

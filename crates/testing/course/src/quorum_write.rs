@@ -163,7 +163,7 @@ impl Write {
         };
         let stores = Arc::new(Stores((1..).map(NodeId).zip(nodes).map(store).collect()));
         let (_views, view) = watch::channel(Arc::new(view(chunk.id, nodes.len())));
-        let (late, _late_answers) = mpsc::channel(nodes.len());
+        let (late, _late_responses) = mpsc::channel(nodes.len());
         let request = WriteRequest {
             chunk,
             class: ClassId::default(),

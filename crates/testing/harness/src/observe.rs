@@ -56,10 +56,10 @@ impl Cluster {
     /// Returns a running coordinator that reports to lead. A paused one delays no other.
     pub async fn leader(&self) -> Option<usize> {
         let running = (0..self.coords.len()).filter(|nth| self.coords[*nth].is_some());
-        let mut answers: FuturesUnordered<_> = running
+        let mut responses: FuturesUnordered<_> = running
             .map(|nth| async move { (nth, self.leads(nth).await) })
             .collect();
-        while let Some((nth, leads)) = answers.next().await {
+        while let Some((nth, leads)) = responses.next().await {
             if leads == Some(true) {
                 return Some(nth);
             }

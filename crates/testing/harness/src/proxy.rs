@@ -59,10 +59,10 @@ async fn forward(client: TcpStream, target: String, weather: Arc<RwLock<LinkFaul
     let requests = pump(from_client, to_server, weather.clone(), |weather| {
         weather.lose_requests
     });
-    let answers = pump(from_server, to_client, weather, |weather| {
+    let responses = pump(from_server, to_client, weather, |weather| {
         weather.lose_answers
     });
-    tokio::join!(requests, answers);
+    tokio::join!(requests, responses);
 }
 
 /// Passes bytes on until one side ends. What is lost of a stream cannot be mended, so the rest of

@@ -4,8 +4,8 @@
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, ensure};
+use api::diagnostics::StripeRecord;
 use api::endpoints::STATUS;
-use api::insight::StripeRecord;
 use client::Download;
 use client::HttpRequest;
 use client::native::PutResponse;

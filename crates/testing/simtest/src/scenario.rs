@@ -173,7 +173,7 @@ impl<'a> Scenario<'a> {
         }
 
         let slots = self.make_all(&requests, fault).await?;
-        let events = self.answers(&requests, slots, calm)?;
+        let events = self.responses(&requests, slots, calm)?;
         self.model
             .settle(&events)
             .map_err(|wrong| wrong.to_string())?;
@@ -184,7 +184,7 @@ impl<'a> Scenario<'a> {
     async fn rebirth(&mut self) -> Result<(), String> {
         let requests = Request::rebirth(&mut self.random, &self.keys, &self.contents, &self.model);
         let slots = self.make_all(&requests, None).await?;
-        let events = self.answers(&requests, slots, true)?;
+        let events = self.responses(&requests, slots, true)?;
         self.model
             .settle(&events)
             .map_err(|wrong| wrong.to_string())
@@ -242,7 +242,7 @@ impl<'a> Scenario<'a> {
 
     /// Converts the responses to events for the model. Returns an error if a response is wrong in
     /// itself, or if a request failed although there was no fault (`calm`).
-    fn answers(
+    fn responses(
         &mut self,
         requests: &[Request],
         slots: Vec<Slot>,
@@ -446,7 +446,7 @@ impl<'a> Scenario<'a> {
         let before = self.notes.counts;
         for some in requests.chunks(8) {
             let slots = self.make_all(some, None).await?;
-            let events = self.answers(some, slots, true)?;
+            let events = self.responses(some, slots, true)?;
             self.model
                 .settle(&events)
                 .map_err(|wrong| format!("read back: {wrong}"))?;
@@ -539,7 +539,7 @@ impl<'a> Scenario<'a> {
         for key in keys {
             let request = Request::delete(key);
             let slots = self.make_all(std::slice::from_ref(&request), None).await?;
-            let events = self.answers(std::slice::from_ref(&request), slots, true)?;
+            let events = self.responses(std::slice::from_ref(&request), slots, true)?;
             self.model
                 .settle(&events)
                 .map_err(|wrong| wrong.to_string())?;

@@ -40,7 +40,7 @@ pub enum Fault {
     /// Reads return bytes with a flipped bit, but report no error.
     WrongBytes,
     /// Puts are carried out, but never respond.
-    LoseAnswers,
+    LoseResponses,
 }
 
 /// An in-memory `ChunkStore`.
@@ -165,7 +165,7 @@ impl MemChunkStore {
             | Fault::HungDisk
             | Fault::HangOn(_)
             | Fault::WrongBytes
-            | Fault::LoseAnswers => Ok(()),
+            | Fault::LoseResponses => Ok(()),
         }
     }
 
@@ -179,7 +179,7 @@ impl MemChunkStore {
     }
 
     async fn response(&self) {
-        let lost = matches!(*self.fault.lock(), Fault::LoseAnswers);
+        let lost = matches!(*self.fault.lock(), Fault::LoseResponses);
         if lost {
             std::future::pending().await
         }

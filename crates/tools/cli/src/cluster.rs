@@ -4,10 +4,10 @@
 
 mod check;
 mod choose;
+pub(crate) mod diagnostics;
 pub(crate) mod disk;
 mod disk_name;
 pub(crate) mod go_commands;
-pub(crate) mod insight;
 pub(crate) mod members;
 pub(crate) mod node;
 pub(crate) mod placement_sim;

@@ -128,11 +128,11 @@ pub enum Command {
     /// Show whether this gateway accepts changes, or which one does.
     Role,
     /// Show an object's record: its chunks, and the disks that have them.
-    Inspect(cluster::insight::Inspect),
+    Inspect(cluster::diagnostics::Inspect),
     /// Show whether the data is safe, and the state of the cluster.
     Status(cluster::status::Status),
     /// Show what has happened: lost disks, elections, new keys and buckets.
-    Events(cluster::insight::Events),
+    Events(cluster::diagnostics::Events),
     /// Save the address of a store and an access key, for all other commands.
     Login(session::login::Login),
     /// Forget a saved access key.
@@ -227,8 +227,8 @@ impl Command {
                 Command::User(user) => user.run(session).await,
                 Command::Oidc(oidc) => oidc.run(session).await,
                 Command::Apply(apply) => apply.run(session).await,
-                Command::Heartbeat => cluster::insight::heartbeat(session).await,
-                Command::Role => cluster::insight::role(session).await,
+                Command::Heartbeat => cluster::diagnostics::heartbeat(session).await,
+                Command::Role => cluster::diagnostics::role(session).await,
                 Command::Inspect(inspect) => inspect.run(session).await,
                 Command::Status(status) => status.run(session).await,
                 Command::Events(events) => events.run(session).await,

@@ -94,7 +94,7 @@ routes! {
 
 /// Responds to a request below [`PREFIX`]. `store` is `None` while the server starts.
 pub(crate) async fn respond(store: Option<&Store>, cipher: &Cipher, request: Request) -> Response {
-    let mut response = carry_out(store, cipher, request)
+    let mut response = dispatch(store, cipher, request)
         .await
         .unwrap_or_else(|refusal| {
             let document = json!({"Code": refusal.code, "Message": refusal.message});
@@ -105,7 +105,7 @@ pub(crate) async fn respond(store: Option<&Store>, cipher: &Cipher, request: Req
     response
 }
 
-async fn carry_out(store: Option<&Store>, cipher: &Cipher, request: Request) -> Result<Response> {
+async fn dispatch(store: Option<&Store>, cipher: &Cipher, request: Request) -> Result<Response> {
     let path = request
         .uri()
         .path()

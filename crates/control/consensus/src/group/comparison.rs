@@ -147,7 +147,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_majority_counts_voters_that_have_not_answered() {
+    fn a_majority_counts_voters_that_have_not_responded() {
         let hash = |digit: char| {
             let byte = digit.to_digit(10)? as u8;
             Some(MarkHash {

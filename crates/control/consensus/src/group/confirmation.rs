@@ -55,8 +55,8 @@ impl Group {
             }
             agrees
         };
-        let answers = join_all(self.rest_of_majority(witness)?.into_iter().map(request)).await;
-        (!answers.contains(&false)).then_some(seen.max(first_index))
+        let responses = join_all(self.rest_of_majority(witness)?.into_iter().map(request)).await;
+        (!responses.contains(&false)).then_some(seen.max(first_index))
     }
 
     /// Returns the voters that make a majority with this member and `witness`, and their addresses.

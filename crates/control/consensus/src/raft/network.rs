@@ -82,15 +82,15 @@ impl Connection {
             self.peer.followers.set_round_trip(self.peer.id, took);
             return response;
         }
-        let answers = |peer: &Peer| peer.followers.answers(peer.id);
-        let (begun, before) = (Instant::now(), answers(&self.peer));
+        let responses = |peer: &Peer| peer.followers.responses(peer.id);
+        let (begun, before) = (Instant::now(), responses(&self.peer));
         let timeout = self.timeout.max(ttl);
         let response = self
             .peer
             .send_request(MemberRequest::Append(append), timeout)
             .await;
 
-        let is_alive = response.is_ok() || answers(&self.peer) > before;
+        let is_alive = response.is_ok() || responses(&self.peer) > before;
         let needed = slow_syncs::next_timeout(begun.elapsed(), is_alive);
         // One fast sync does not mean that the next one is fast.
         self.timeout = needed.max(self.timeout / 2);

@@ -49,7 +49,7 @@ pub(crate) struct Followers {
     /// The highest level of commands that each member knows.
     levels: Mutex<BTreeMap<u64, u32>>,
     /// The number of responses of each member to entries and heartbeats.
-    answers: Mutex<BTreeMap<u64, u64>>,
+    responses: Mutex<BTreeMap<u64, u64>>,
     /// The time that the last heartbeat to each member has taken.
     round_trips: Mutex<BTreeMap<u64, Option<Duration>>>,
     /// The highest commit index that was sent to any of them.
@@ -68,7 +68,7 @@ impl Followers {
 
     /// Records the answer of `node` to a request with the vote `ballot`.
     pub(crate) fn note(&self, node: u64, ballot: StoredVote, upto: Option<EntryId>) {
-        *self.answers.lock().entry(node).or_default() += 1;
+        *self.responses.lock().entry(node).or_default() += 1;
         let Some(upto) = upto else { return };
         self.rolled_back.lock().remove(&node);
         let mut acknowledged = self.acknowledged.lock();
@@ -81,8 +81,8 @@ impl Followers {
     }
 
     /// Returns how many requests `node` has answered.
-    pub(crate) fn answers(&self, node: u64) -> u64 {
-        self.answers.lock().get(&node).copied().unwrap_or(0)
+    pub(crate) fn responses(&self, node: u64) -> u64 {
+        self.responses.lock().get(&node).copied().unwrap_or(0)
     }
 
     /// Records how long `node` has taken to answer, or that it has not answered.

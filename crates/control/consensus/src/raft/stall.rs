@@ -96,7 +96,7 @@ pub(crate) fn successor(raft: &Raft) -> Option<u64> {
     let metrics = raft.metrics();
     let now = metrics.borrow_watched();
     let (matched, heard) = (now.replication.as_ref()?, now.heartbeat.as_ref()?);
-    let answers = |id: &u64| {
+    let responds = |id: &u64| {
         let heard = heard.get(id).and_then(Option::as_ref);
         heard.is_some_and(|at| at.elapsed() < 2 * quorum_timeout(raft))
     };
@@ -104,6 +104,6 @@ pub(crate) fn successor(raft: &Raft) -> Option<u64> {
         .membership_config
         .membership()
         .voter_ids()
-        .filter(|id| *id != now.id && answers(id));
+        .filter(|id| *id != now.id && responds(id));
     others.max_by_key(|id| matched.get(id).cloned().flatten())
 }

@@ -18,7 +18,8 @@
 //! | Damage | Found by |
 //! |---|---|
 //! | a changed bit in a frame | the frame's CRC-32C, at most 4 MiB later |
-//! | a missing, repeated or moved frame | its number, which the CRC covers; the order of keys; the number of rows |
+//! | a missing, repeated or moved frame | its number, which the CRC covers; the order of keys; the
+//! number of rows |
 //! | an incomplete stream | the missing trailer or digest |
 //! | several changes that together keep a CRC | the SHA-256 over all bytes |
 //! | parts of another cluster's stream | the row of the cluster must match the header |

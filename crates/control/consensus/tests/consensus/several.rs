@@ -202,7 +202,7 @@ fn a_former_sole_voter_asks_the_others() {
 
 /// A leader that is cut off answers nothing as if it still led: neither reads nor proposals.
 #[test]
-fn a_leader_that_is_cut_off_answers_nothing() {
+fn partitioned_leader_serves_no_requests() {
     life(async {
         let cluster = TestCluster::default();
         let formations = cluster.initialized().await;

@@ -5,11 +5,11 @@
 
 mod backup;
 mod buckets;
+mod diagnostics;
 mod former_keys;
 pub(crate) mod forwarding;
 mod history;
 mod hold;
-mod insight;
 mod key_usage;
 mod keys;
 mod members;
@@ -45,7 +45,7 @@ pub(crate) fn router(coordinator: Coordinator) -> AdminRouter {
     let parts = [
         backup::add_to,
         buckets::add_to,
-        insight::add_to,
+        diagnostics::add_to,
         key_usage::add_to,
         keys::add_to,
         members::add_to,

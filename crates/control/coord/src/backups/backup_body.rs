@@ -67,7 +67,7 @@ pub(super) fn copies(nodes: &[(NodeId, NodeRow)]) -> Option<u8> {
 }
 
 /// The most late answers that wait for the next piece. Each piece has up to two.
-const LATE_ANSWERS: usize = 16;
+const LATE_RESPONSES: usize = 16;
 
 /// Time limit for the last late answers. A put without progress fails after 2 s.
 const LATE_WITHIN: Duration = Duration::from_secs(5);
@@ -160,7 +160,7 @@ impl<'a> Upload<'a> {
     pub(super) async fn begin(core: &'a Core, copies: u8) -> Result<Self, MetaError> {
         check_secret(core, &core.read().await?)?;
         let (view, views) = watch::channel(Arc::new(core.view.borrow().clone()));
-        let (late_sender, late) = mpsc::channel(LATE_ANSWERS);
+        let (late_sender, late) = mpsc::channel(LATE_RESPONSES);
         Ok(Self {
             core,
             copies,
@@ -342,13 +342,13 @@ impl<'a> Upload<'a> {
         // The channel ends with the last unfinished put.
         self.late_sender = None;
         let mut late = Vec::new();
-        let answers = async {
+        let responses = async {
             while let Some(response) = self.late.recv().await {
                 late.push(response.replica);
             }
         };
         // Repair creates the copies that are still missing.
-        let _ = tokio::time::timeout(LATE_WITHIN, answers).await;
+        let _ = tokio::time::timeout(LATE_WITHIN, responses).await;
 
         let lease = self.lease;
         let confirm = self.request(Change::Confirm { late });

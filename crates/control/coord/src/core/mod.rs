@@ -455,11 +455,11 @@ impl Core {
     pub fn successors(&self) -> Vec<MemberStatus> {
         let mut members = self.group.members();
         members.retain(|it| {
-            let answers = it
+            let responds = it
                 .silent_for
                 .is_some_and(|silent| silent < probes::PROBE_TIMEOUT);
             let has_room = it.free_bytes.is_some() && self.has_room(it);
-            it.voter && !it.leader && answers && has_room && it.rolled_back.is_none()
+            it.voter && !it.leader && responds && has_room && it.rolled_back.is_none()
         });
         members
     }

@@ -170,7 +170,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_that_never_answered_has_five_seconds_too() {
+    fn new_node_gets_the_same_grace_period() {
         let mut probe = Probe::default();
         let mut at = |second| {
             probe.missed("silence".into(), Duration::from_secs(second), false);

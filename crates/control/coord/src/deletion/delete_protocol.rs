@@ -53,7 +53,9 @@ pub(crate) async fn ask_tokens(core: &Core, holders: &BTreeMap<NodeId, Vec<Chunk
             let Some(store) = store else { return tokens };
             for page in ids.chunks(IDS) {
                 match store.stat(page).await {
-                    Ok(held) => tokens.extend(held.iter().map(|it| ((node, it.id), it.token))),
+                    Ok(held) => {
+                        tokens.extend(held.iter().map(|stat| ((node, stat.id), stat.token)))
+                    }
                     Err(error) => {
                         tracing::info!(%node, %error, "a node does not answer, its files stay for \
                             now");
@@ -64,8 +66,8 @@ pub(crate) async fn ask_tokens(core: &Core, holders: &BTreeMap<NodeId, Vec<Chunk
             tokens
         }
     };
-    let answers = join_all(holders.iter().map(request)).await;
-    answers.into_iter().flatten().collect()
+    let responses = join_all(holders.iter().map(request)).await;
+    responses.into_iter().flatten().collect()
 }
 
 /// Steps 2 and 3. Returns the index of the barrier. A lease that is not renewed is removed after a

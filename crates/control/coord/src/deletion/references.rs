@@ -60,8 +60,8 @@ impl References {
     async fn compare(&mut self, core: &Core, garbage: &[ClassUnit]) -> Result<(), MetaError> {
         // Each leader begins elsewhere, so that frequent elections leave nothing out.
         let applied = *core.group.applied().borrow();
-        let drawn = || Cursor::at(LogPosition::new(core.entropy.u64() % applied.max(1), 0));
-        let first = self.next.unwrap_or_else(drawn);
+        let generated = || Cursor::at(LogPosition::new(core.entropy.u64() % applied.max(1), 0));
+        let first = self.next.unwrap_or_else(generated);
 
         let (mut at, mut has_wrapped) = (first, false);
         let mut left = SAMPLE + SAMPLE_FOR_EACH * garbage.len();

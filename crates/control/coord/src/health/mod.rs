@@ -182,7 +182,7 @@ fn arriving(core: &Core, tables: &dyn Tables, reduced: u64) -> Result<u64, MetaE
     let now_ms = core.clock.wall_ms();
     let is_young = |since_ms| {
         let age = now_ms.checked_sub(since_ms).map(Duration::from_millis);
-        age.is_some_and(|age| age < reconcile::LATE_ANSWERS.1)
+        age.is_some_and(|age| age < reconcile::LATE_RESPONSES.1)
     };
     let queued = query::repair_page(tables, None, reduced as usize)?.rows;
     let young = queued.iter().filter(|it| {

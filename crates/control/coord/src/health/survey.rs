@@ -65,7 +65,7 @@ pub(crate) async fn take(
                 .cloned()
                 .unwrap_or_default();
             Disk {
-                answers: present.contains(&node.id) && probe.misses == 0,
+                responds: present.contains(&node.id) && probe.misses == 0,
                 has_room: probe.status.is_some_and(|it| !it.is_full()),
                 ..Disk::of(node)
             }
@@ -73,7 +73,7 @@ pub(crate) async fn take(
         .collect();
 
     let margin = facts.margin_of_all();
-    let failed = depth.domains + disks.iter().filter(|it| !it.answers).count();
+    let failed = depth.domains + disks.iter().filter(|it| !it.responds).count();
     let units = tables.count(Table::Chunks)? + tables.count(Table::Stripes)?;
     let is_exact = margin.is_some_and(|it| it <= failed) && units <= depth.max_units;
     let placements = if is_exact {

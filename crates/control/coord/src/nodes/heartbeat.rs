@@ -110,14 +110,14 @@ async fn follow_moves(core: &Core, probed: &[Probed]) -> bool {
     let others: Vec<_> = core.settings.nodes.iter().filter(is_unregistered).collect();
     let statuses = join_all(others.iter().copied().map(request)).await;
     let registered = absent.iter().map(|it| (&it.known.row.addr, &it.status));
-    let answers: Vec<_> = registered
+    let responses: Vec<_> = registered
         .chain(others.into_iter().zip(&statuses))
         .filter_map(|(addr, status)| Some((addr.as_str(), status.as_ref().ok()?)))
         .collect();
 
     let absent: Vec<_> = absent.iter().map(|it| &it.known).collect();
     let mut has_moved = false;
-    for (node, addr) in moves::find(&absent, &answers) {
+    for (node, addr) in moves::find(&absent, &responses) {
         let found = Command::FoundNode {
             node,
             addr: addr.clone(),

@@ -17,9 +17,9 @@ pub(super) fn is_itself(known: &Known, status: &NodeStatus) -> bool {
 }
 
 /// Returns the new addresses of the `absent` nodes that are among `answers`.
-pub(super) fn find(absent: &[&Known], answers: &[(&str, &NodeStatus)]) -> Vec<(NodeId, String)> {
+pub(super) fn find(absent: &[&Known], responses: &[(&str, &NodeStatus)]) -> Vec<(NodeId, String)> {
     let found = |known: &&Known| {
-        let (addr, _) = answers
+        let (addr, _) = responses
             .iter()
             .find(|(_, status)| is_itself(known, status))?;
         Some((known.id, addr.to_string()))

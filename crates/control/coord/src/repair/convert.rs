@@ -234,14 +234,14 @@ impl<'a> Job<'a> {
 
         // The channel ends with the last unfinished put.
         drop(sender);
-        while written.shards.iter().any(|it| it.answers.is_empty()) {
+        while written.shards.iter().any(|it| it.responses.is_empty()) {
             let answer = late
                 .recv()
                 .await
                 .ok_or_else(|| unavailable("a node has not stored its shard"))?
                 .replica;
             let shard = &mut written.shards[usize::from(answer.shard.index)];
-            shard.answers.push((answer.node, answer.incarnation));
+            shard.responses.push((answer.node, answer.incarnation));
         }
         Ok(written)
     }

@@ -83,9 +83,16 @@ impl Task {
             }
         };
         let files: Vec<_> = self.row.files.iter().map(source).collect();
-        let others = (0..=u8::MAX).take(files.len()).filter(|it| *it != index);
+        let others = (0..=u8::MAX)
+            .take(files.len())
+            .filter(|other| *other != index);
         let mut others = rotated(others.collect(), turn);
-        others.sort_by_key(|it| files[usize::from(*it)].counted.first().is_none_or(is_away));
+        others.sort_by_key(|shard| {
+            files[usize::from(*shard)]
+                .counted
+                .first()
+                .is_none_or(is_away)
+        });
         Fetch {
             scheme: self.row.scheme,
             files,
@@ -108,7 +115,7 @@ fn disks(order: &Fetch, target: NodeId) -> BTreeSet<NodeId> {
     let sources = match first(&order.index) {
         Some(source) => vec![source],
         None => shards
-            .take(order.scheme.map_or(0, |it| it.data()))
+            .take(order.scheme.map_or(0, |scheme| scheme.data()))
             .collect(),
     };
     sources.into_iter().chain([target]).collect()
@@ -140,7 +147,7 @@ pub(crate) async fn copy(
         disks: layout.nodes().iter().map(permits).collect(),
         relays: Semaphore::new(at_a_time),
     };
-    let results = join_all(tasks.iter().map(|task| batch.carry_out(task))).await;
+    let results = join_all(tasks.iter().map(|task| batch.execute(task))).await;
 
     let (mut done, mut late, mut reports, mut bytes) = (Vec::new(), Vec::new(), Vec::new(), 0);
     for (task, created) in tasks.iter().zip(results) {
@@ -242,7 +249,7 @@ struct Created {
 
 impl Batch<'_> {
     /// Creates the missing files of a unit.
-    async fn carry_out(&self, task: &Task) -> Created {
+    async fn execute(&self, task: &Task) -> Created {
         let mut created = Created::default();
         for &(index, node) in &task.targets {
             let order = task.order(index, &self.view, self.layout);

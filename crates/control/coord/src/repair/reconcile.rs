@@ -65,7 +65,7 @@ const MAX_POSTPONED: usize = 1 << 16;
 
 /// Time in which the late answers of a write usually arrive: if one copy would be left, and
 /// otherwise.
-pub(crate) const LATE_ANSWERS: (Duration, Duration) =
+pub(crate) const LATE_RESPONSES: (Duration, Duration) =
     (Duration::from_secs(1), Duration::from_secs(5));
 
 /// Time for which a node that refused a file gets no other one.
@@ -376,9 +376,9 @@ impl Reconciler {
             _ => limits.repairs,
         };
         let late = if is_urgent {
-            LATE_ANSWERS.0
+            LATE_RESPONSES.0
         } else {
-            LATE_ANSWERS.1
+            LATE_RESPONSES.1
         };
         let since = entry.entry.since_ms;
         let age = self.core.clock.wall_ms().checked_sub(since);

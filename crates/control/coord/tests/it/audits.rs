@@ -111,7 +111,7 @@ async fn failed_audit_does_not_block_other_nodes() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_check_says_that_a_node_did_not_answer_and_reports_what_it_found() {
+async fn a_check_says_that_a_node_did_not_respond_and_reports_what_it_found() {
     let cluster = Cluster::start().await;
     cluster.write(CHUNKS).await;
     cluster.until_degraded(0).await;

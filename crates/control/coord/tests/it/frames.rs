@@ -109,14 +109,14 @@ async fn changes_share_a_connection_that_needs_the_secret() {
 
     let meta = client(&coordinator, SECRET).await;
     let before = coordinator.0.connections.lock().len();
-    let answers = join_all((0..100).map(|_| change(&meta))).await;
-    assert!(answers.iter().all(Result::is_ok));
+    let responses = join_all((0..100).map(|_| change(&meta))).await;
+    assert!(responses.iter().all(Result::is_ok));
     assert_eq!(coordinator.0.changes.load(SeqCst), 101);
     assert_eq!(coordinator.0.connections.lock().len(), before);
 }
 
 #[tokio::test(start_paused = true)]
-async fn answer_of_any_length_arrives() {
+async fn response_of_any_length_arrives() {
     let meta = client(&Coordinator::default(), SECRET).await;
     for length in [10, 65_530, 65_540, 1 << 20] {
         let response = meta.extent(LogPosition::new(1, 0), length).await;
@@ -129,7 +129,7 @@ async fn answer_of_any_length_arrives() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn change_whose_answer_was_lost_is_not_reported_as_refused() {
+async fn change_whose_response_was_lost_is_not_reported_as_refused() {
     let coordinator = Coordinator::default();
     let meta = client(&coordinator, SECRET).await;
     coordinator.0.is_doomed.store(true, SeqCst);

@@ -55,15 +55,15 @@ async fn store(cluster: &Cluster, bytes: &str) -> WrittenUnits {
         length: bytes.len() as u32,
         crc: Crc32c::of(&bytes),
     };
-    let mut answers = Vec::new();
+    let mut responses = Vec::new();
     for node in &cluster.coordinator.view(0).await.expect("view").nodes {
         let store = cluster.machines.connect(node);
         let stored = store.put(chunk.id, chunk.crc, bytes.clone()).await;
-        answers.push((node.id, stored.expect("put").incarnation));
+        responses.push((node.id, stored.expect("put").incarnation));
     }
     WrittenUnits::Chunks(vec![WrittenChunk {
         chunk,
-        answers,
+        responses,
         quorum: 2,
         copies: 3,
     }])

@@ -111,7 +111,7 @@ async fn pass_over_an_empty_store_verifies_no_later_bytes() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn node_that_answers_is_given_up_only_with_force() {
+async fn node_that_responds_is_given_up_only_with_force() {
     let cluster = Cluster::start().await;
     cluster.write(3).await;
     cluster.until_status("it is safe", is_safe).await;

@@ -303,7 +303,7 @@ impl Cluster {
                 length: bytes.len() as u32,
                 crc: Crc32c::of(&bytes),
             };
-            let mut answers = Vec::new();
+            let mut responses = Vec::new();
             for node in &view.nodes {
                 let stored = self
                     .machines
@@ -311,11 +311,11 @@ impl Cluster {
                     .put(chunk.id, chunk.crc, bytes.clone())
                     .await
                     .expect("put");
-                answers.push((node.id, stored.incarnation));
+                responses.push((node.id, stored.incarnation));
             }
             written.push(WrittenChunk {
                 chunk,
-                answers,
+                responses,
                 quorum: 2,
                 copies: 3,
             });

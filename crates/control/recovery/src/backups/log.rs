@@ -53,7 +53,9 @@ impl Backups<'_> {
             let known = found.len();
             named.retain(|piece| piece.last > backup.info.index);
             found.extend(named.iter().map(|piece| (piece.last, *piece)));
-            let is_complete = named.iter().any(|it| it.first <= backup.info.index + 1);
+            let is_complete = named
+                .iter()
+                .any(|piece| piece.first <= backup.info.index + 1);
             if is_complete || found.len() == known {
                 return found.into_values().collect();
             }

@@ -117,7 +117,7 @@ fn an_empty_body_has_no_chunks_and_a_short_one_has_one() {
 }
 
 /// The rule without any optimisation.
-fn by_the_book(
+fn reference_cuts(
     body: &[u8],
     (min, normal, max): (usize, usize, usize),
     bits: (u32, u32, Option<u32>),
@@ -149,7 +149,7 @@ proptest! {
     /// The fast version gives the cuts of the rule, with any profile. The chunks are the body, and
     /// have the right lengths.
     #[test]
-    fn cuts_are_by_the_book(
+    fn cuts_match_the_reference(
         seed in 0usize..64,
         length in 0usize..60_000,
         (min, more, most) in (1u32..3000, 0u32..3000, 0u32..9000),
@@ -161,7 +161,7 @@ proptest! {
         let profile = relaxed.map_or(profile, |bits| profile.relaxed(bits).unwrap());
         let found = lengths(body, profile);
         let sizes = (min as usize, (min + more) as usize, (min + more + most) as usize);
-        prop_assert_eq!(&found, &by_the_book(body, sizes, (strict, loose, relaxed)));
+        prop_assert_eq!(&found, &reference_cuts(body, sizes, (strict, loose, relaxed)));
         prop_assert_eq!(found.iter().sum::<usize>(), length);
         prop_assert!(found.iter().all(|length| *length <= sizes.2));
         prop_assert!(found.iter().rev().skip(1).all(|length| *length >= sizes.0));

@@ -108,7 +108,10 @@ pub fn place(key: &str, request: PlacementRequest, sites: &[Site]) -> Vec<Ranked
 
     let mut order: Vec<_> = rank(key, sites).into_iter().map(ranked).collect();
     order.sort_by_key(|ranked| ranked.last_resort);
-    let domains: Vec<_> = order.iter().map(|it| sites[it.site].domain).collect();
+    let domains: Vec<_> = order
+        .iter()
+        .map(|position| sites[position.site].domain)
+        .collect();
     let mut order: Vec<_> = spread(&domains).into_iter().map(|at| order[at]).collect();
     // The rounds have mixed the two groups.
     order.sort_by_key(|ranked| ranked.last_resort);

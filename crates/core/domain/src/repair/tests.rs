@@ -142,7 +142,7 @@ fn margin_counts_failure_domains() {
 }
 
 /// Applies a plan as the store does.
-fn carry_out(row: &mut UnitRow, copy: &[(u8, NodeId)], release: &[(u8, NodeId)]) {
+fn execute(row: &mut UnitRow, copy: &[(u8, NodeId)], release: &[(u8, NodeId)]) {
     for (index, node) in copy {
         let replicas = &mut row.files[usize::from(*index)].replicas;
         replicas.retain(|replica| replica.node != *node);
@@ -215,7 +215,7 @@ proptest! {
             prop_assert!(next.missing <= missing || next.missing <= row.copies() - needed);
             missing = next.missing;
             let release = if next.copy.is_empty() { &next.release[..] } else { &[] };
-            carry_out(&mut row, &next.copy, release);
+            execute(&mut row, &next.copy, release);
         }
         let last = plan(CLASS, &unit(), &row, &layout);
         prop_assert!(last.copy.is_empty() && last.release.is_empty(), "{last:?}");
@@ -229,7 +229,7 @@ proptest! {
             return Ok(());
         }
         let mut left = row.clone();
-        carry_out(&mut left, &[], &plan.release);
+        execute(&mut left, &[], &plan.release);
         let good = left.replicas().filter(|(_, _, copy)| layout.counts(copy));
         let nodes: std::collections::BTreeSet<_> = good.map(|(_, _, copy)| copy.node).collect();
         let accepting = |node: &NodeId| layout.node(*node).is_some_and(|node| node.accepts);

@@ -36,7 +36,7 @@ fn a_copy_that_two_classes_name_outlives_one_of_them() {
 
     cluster.change(in_class(1, "fast", b"a")).unwrap();
     let other = WrittenChunk {
-        answers: vec![(NodeId(2), incarnation(2)), (NodeId(4), incarnation(4))],
+        responses: vec![(NodeId(2), incarnation(2)), (NodeId(4), incarnation(4))],
         ..written_by(b'a', &[])
     };
 

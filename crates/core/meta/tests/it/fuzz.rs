@@ -131,7 +131,7 @@ fn samples() -> Vec<Command> {
 
     let written = WrittenChunk {
         chunk,
-        answers: vec![(NodeId(1), Incarnation(1))],
+        responses: vec![(NodeId(1), Incarnation(1))],
         quorum: 1,
         copies: 1,
     };
@@ -155,7 +155,7 @@ fn samples() -> Vec<Command> {
     let shard = |bytes: &[u8], node| WrittenShard {
         id: ChunkId::of(bytes),
         crc: Crc32c::of(bytes),
-        answers: vec![(NodeId(node), Incarnation(1))],
+        responses: vec![(NodeId(node), Incarnation(1))],
     };
 
     let shards = vec![shard(b"hello", 1), shard(b"world", 2)];

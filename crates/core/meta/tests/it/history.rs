@@ -193,7 +193,7 @@ fn changes_from_before_the_level_keep_their_count() {
 }
 
 #[test]
-fn forgotten_objects_leave_no_size_or_entity_tag() {
+fn forgotten_objects_leave_no_size_or_etag() {
     for is_deleted in [true, false] {
         let mut cluster = Cluster::with_history(WEEK);
         cluster.put("e", b"secret").unwrap();

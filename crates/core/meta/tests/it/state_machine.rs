@@ -300,13 +300,13 @@ pub(crate) fn chunk_of(letter: u8) -> ChunkRef {
 }
 
 pub(crate) fn written_by(letter: u8, nodes: &[u32]) -> WrittenChunk {
-    let answers = nodes
+    let responses = nodes
         .iter()
         .map(|&node| (NodeId(node), incarnation(node)))
         .collect();
     WrittenChunk {
         chunk: chunk_of(letter),
-        answers,
+        responses,
         quorum: 2,
         copies: 3,
     }
@@ -333,7 +333,7 @@ pub(crate) fn put(key: &str, body: NewBody, size: usize) -> Change {
 }
 
 #[test]
-fn a_request_sent_twice_is_carried_out_once() {
+fn duplicate_request_is_applied_once() {
     let mut cluster = Cluster::new();
     let first = cluster.put("k", b"ab");
     let again = cluster.change_as(cluster.request, put("k", whole(written(b"ab")), 2));
@@ -367,17 +367,17 @@ fn a_refused_change_leaves_nothing_but_its_reply() {
     let mut cluster = Cluster::new();
     cluster.put("k", b"ab").unwrap();
     let short = WrittenChunk {
-        answers: vec![(NodeId(1), incarnation(1)), (NodeId(2), Incarnation(5))],
+        responses: vec![(NodeId(1), incarnation(1)), (NodeId(2), Incarnation(5))],
         ..written(b"x").remove(0)
     };
 
     let alien = WrittenChunk {
-        answers: vec![(NodeId(9), incarnation(9)); 3],
+        responses: vec![(NodeId(9), incarnation(9)); 3],
         ..written(b"x").remove(0)
     };
 
     let twice = WrittenChunk {
-        answers: vec![(NodeId(1), incarnation(1)); 2],
+        responses: vec![(NodeId(1), incarnation(1)); 2],
         ..written(b"x").remove(0)
     };
 

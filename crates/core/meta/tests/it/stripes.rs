@@ -31,7 +31,7 @@ pub(crate) fn stripe(letters: &[u8; 4], nodes: [u32; 4]) -> WrittenStripe {
     let shard = |(&letter, node): (&u8, u32)| WrittenShard {
         id: chunk_of(letter).id,
         crc: chunk_of(letter).crc,
-        answers: (node > 0)
+        responses: (node > 0)
             .then_some((NodeId(node), incarnation(node)))
             .into_iter()
             .collect(),
@@ -106,7 +106,7 @@ fn sound(cluster: &Cluster) {
 }
 
 #[test]
-fn a_stripe_needs_its_answers_on_nodes_of_their_own() {
+fn stripe_needs_responses_from_distinct_nodes() {
     let good = stripe(b"abcd", [1, 2, 3, 4]);
     let with = |change: fn(&mut WrittenStripe)| {
         let mut stripe = good.clone();
@@ -136,8 +136,8 @@ fn a_stripe_needs_its_answers_on_nodes_of_their_own() {
         (
             "another incarnation does not count",
             with(|s| {
-                s.shards[0].answers[0].1 = Incarnation(5);
-                s.shards[1].answers.clear();
+                s.shards[0].responses[0].1 = Incarnation(5);
+                s.shards[1].responses.clear();
             }),
             Some("2 of 3 shards"),
         ),
@@ -291,7 +291,7 @@ fn a_body_is_of_one_kind() {
 }
 
 #[test]
-fn gaps_are_queued_until_a_late_answer_fills_them() {
+fn gaps_are_queued_until_a_late_response_fills_them() {
     let mut cluster = Cluster::new();
     let queued = |cluster: &Cluster| cluster.queued().0;
     put_stripes(&mut cluster, "k", vec![stripe(b"abcd", [1, 2, 0, 4])]).unwrap();
@@ -539,7 +539,7 @@ proptest! {
                     let at = |stripe: &WrittenStripe| {
                         let shards = stripe.shards.iter();
                         let copies = shards.flat_map(|shard| {
-                            shard.answers.iter().map(|(node, _)| (*node, shard.id))
+                            shard.responses.iter().map(|(node, _)| (*node, shard.id))
                         });
                         Written {
                             stripe: Some(stripe.stripe.id),

@@ -44,14 +44,17 @@ pub struct ByApi([Arc<AtomicU64>; 2]);
 #[rustfmt::skip]
 const METRICS: &[Row<ByteCounters>] = &[
     ("kvfs_received_bytes", "Bytes in the bodies of requests",
-        Counters("api", |it| it.received.by_label())),
+        Counters("api", |bodies| bodies.received.by_label())),
     ("kvfs_sent_bytes", "Bytes in the bodies of responses",
-        Counters("api", |it| it.sent.by_label())),
+        Counters("api", |bodies| bodies.sent.by_label())),
 ];
 
 impl ByApi {
     pub fn total(&self) -> u64 {
-        self.0.iter().map(|it| it.load(Ordering::Relaxed)).sum()
+        self.0
+            .iter()
+            .map(|counter| counter.load(Ordering::Relaxed))
+            .sum()
     }
 
     fn by_label(&self) -> ByLabel {
@@ -188,7 +191,7 @@ mod tests {
             let router = counters.counting(api, Router::new()).into_router();
             let response = forward(&router, Request::default()).await;
             let name = response.extensions().get::<OperationName>();
-            assert_eq!(name.map(|it| it.0), expected);
+            assert_eq!(name.map(|name| name.0), expected);
         }
     }
 }

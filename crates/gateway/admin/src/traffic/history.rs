@@ -126,16 +126,16 @@ mod tests {
             history.add(start + periods * PERIOD, totals(count), Capacity::default());
         }
         let report = history.report(start + 6 * PERIOD, 1_000_000);
-        let rows = report.samples.iter().map(|it| {
+        let rows = report.samples.iter().map(|sample| {
             let rates = [
-                it.s3_requests_per_s,
-                it.native_requests_per_s,
-                it.client_errors_per_s,
-                it.server_errors_per_s,
-                it.received_bytes_per_s,
-                it.sent_bytes_per_s,
+                sample.s3_requests_per_s,
+                sample.native_requests_per_s,
+                sample.client_errors_per_s,
+                sample.server_errors_per_s,
+                sample.received_bytes_per_s,
+                sample.sent_bytes_per_s,
             ];
-            (it.time_ms, it.seconds, rates)
+            (sample.time_ms, sample.seconds, rates)
         });
         let expected = [
             (950_000, 10.0, [10.0, 20.0, 30.0, 40.0, 50.0, 60.0]),
@@ -153,7 +153,7 @@ mod tests {
         }
         assert_eq!(history.samples.len(), 360);
         let report = history.report(start + 1000 * PERIOD, 10_000_000);
-        let times: Vec<_> = report.samples.iter().map(|it| it.time_ms).collect();
+        let times: Vec<_> = report.samples.iter().map(|sample| sample.time_ms).collect();
         assert_eq!((times[0], times[359]), (6_410_000, 10_000_000));
 
         // Samples also expire if no new ones replace them.

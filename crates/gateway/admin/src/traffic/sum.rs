@@ -7,9 +7,10 @@ use api::traffic::{TrafficReport, TrafficSample};
 /// Samples are compared by their age, because clocks differ. Each is shared among the periods that
 /// it overlaps. Percentiles cannot be added, so the highest one is taken.
 pub fn sum(mut reports: Vec<TrafficReport>) -> Option<TrafficReport> {
-    reports.sort_by_key(|it| it.samples.len());
+    reports.sort_by_key(|report| report.samples.len());
     let mut total = reports.pop()?;
-    let age = |now_ms: u64, it: &TrafficSample| now_ms.saturating_sub(it.time_ms) as f64 / 1e3;
+    let age =
+        |now_ms: u64, sample: &TrafficSample| now_ms.saturating_sub(sample.time_ms) as f64 / 1e3;
     for report in reports {
         for (nth, other) in report.samples.iter().rev().enumerate() {
             let start = age(report.now_ms, other) + other.seconds;
@@ -67,7 +68,10 @@ mod tests {
         let one = report(100_000, &[(20, 1.0), (10, 1.0), (0, 1.0)]);
         let other = report(900_000, &[(15, 10.0), (5, 20.0)]);
         let samples = sum(vec![one, other]).unwrap().samples;
-        let rates: Vec<_> = samples.iter().map(|it| it.s3_requests_per_s).collect();
+        let rates: Vec<_> = samples
+            .iter()
+            .map(|sample| sample.s3_requests_per_s)
+            .collect();
         assert_eq!(rates, [6.0, 16.0, 21.0]);
     }
 }

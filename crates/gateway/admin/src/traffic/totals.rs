@@ -49,12 +49,12 @@ impl Totals {
             (*bound, count.saturating_sub(before))
         });
         Self {
-            s3_requests: more(|it| it.s3_requests),
-            native_requests: more(|it| it.native_requests),
-            client_errors: more(|it| it.client_errors),
-            server_errors: more(|it| it.server_errors),
-            received_bytes: more(|it| it.received_bytes),
-            sent_bytes: more(|it| it.sent_bytes),
+            s3_requests: more(|totals| totals.s3_requests),
+            native_requests: more(|totals| totals.native_requests),
+            client_errors: more(|totals| totals.client_errors),
+            server_errors: more(|totals| totals.server_errors),
+            received_bytes: more(|totals| totals.received_bytes),
+            sent_bytes: more(|totals| totals.sent_bytes),
             latencies: latencies.collect(),
         }
     }
@@ -159,7 +159,11 @@ mod tests {
             // Slow requests of an earlier period must not count.
             let earlier = record(&metrics, &[(1000, 3000)]);
             let period = record(&metrics, &requests).since(&earlier);
-            let micros = |share| period.latency(share).map(|it| (it * 1e6).round() as u64);
+            let micros = |share| {
+                period
+                    .latency(share)
+                    .map(|seconds| (seconds * 1e6).round() as u64)
+            };
             assert_eq!(micros(0.5).zip(micros(0.99)), expected, "{case}");
         }
     }

@@ -279,7 +279,7 @@ mod tests {
     use crate::access::acl::Permission;
 
     #[test]
-    fn rights_come_from_owner_acl_and_policy() {
+    fn permissions_come_from_owner_acl_and_policy() {
         let owner = Caller::Account("owner".into());
         let other = Caller::Account("other".into());
         let allow = r#"{"Statement":[{"Effect":"Allow","Principal":"*","Action":"s3:GetObject",

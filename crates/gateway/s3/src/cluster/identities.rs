@@ -280,7 +280,7 @@ impl Identities for Cluster {
         self.clock.wall_ms()
     }
 
-    fn draw(&self) -> [u8; 32] {
+    fn generate(&self) -> [u8; 32] {
         let mut bytes = [0; 32];
         self.entropy.fill(&mut bytes);
         bytes

@@ -7,8 +7,8 @@ use axum::body::Bytes;
 use axum::http::HeaderMap;
 use axum::http::request::Parts;
 
-use super::Front;
-use super::audit::Seen;
+use super::S3Service;
+use super::audit::AuditContext;
 use super::operations::identities::{authenticate, signing};
 use super::origin::Origin;
 use super::signer::Signer;
@@ -29,14 +29,14 @@ pub struct AdminCaller {
     pub key: Option<String>,
     /// Its right.
     pub right: AdminRight,
-    front: Front,
+    front: S3Service,
     origin: Origin,
     headers: HeaderMap,
 }
 
 impl AdminCaller {
     /// Returns the sender of a request whose admin token was checked.
-    pub fn with_token(front: &Front, parts: &Parts) -> Self {
+    pub fn with_token(front: &S3Service, parts: &Parts) -> Self {
         Self {
             caller: Caller::Account(ADMIN.into()),
             key: None,
@@ -53,23 +53,25 @@ impl AdminCaller {
     /// Verifies the signature of a request, unless the console has verified its session. With
     /// `is_urgent`, the last known keys count while no server leads.
     pub async fn verify(
-        front: &Front,
+        front: &S3Service,
         parts: &Parts,
         body: &Bytes,
         is_urgent: bool,
     ) -> Result<Self> {
         let signer = match parts.extensions.get::<SignedIn>() {
-            Some(it) => Signer::verify(front, &it.id, it.token.clone(), |_, _| Ok(()))?.0,
+            Some(session) => {
+                Signer::verify(front, &session.id, session.token.clone(), |_, _| Ok(()))?.0
+            }
             None => {
                 let hash = parts.headers.get("x-amz-content-sha256");
                 if !parts.headers.contains_key("authorization")
-                    || hash.is_some_and(|it| it.len() != 64)
+                    || hash.is_some_and(|hash| hash.len() != 64)
                 {
                     let message =
                         "The admin API needs a signature in a header that covers the body.";
                     return Err(S3Error::new(Code::AccessDenied, message));
                 }
-                authenticate(front, parts, body, &Seen::default()).await?
+                authenticate(front, parts, body, &AuditContext::default()).await?
             }
         };
 

@@ -123,7 +123,12 @@ fn new_acl(call: &RequestContext<'_>, bucket: &Bucket) -> Result<Acl> {
 /// shared. Otherwise, the owner could not read such an object, and its writer would keep it after
 /// losing the right to the bucket.
 fn owns_new_objects(bucket: &Bucket) -> bool {
-    let is_shared = || bucket.policy.as_ref().is_some_and(|it| it.is_managed());
+    let is_shared = || {
+        bucket
+            .policy
+            .as_ref()
+            .is_some_and(|policy| policy.is_managed())
+    };
     bucket.ownership.is_none() && (bucket.owns_objects || is_shared())
 }
 

@@ -9,7 +9,7 @@ use bootstrap::audit::{Action, NamedKey};
 use domain::record::ObjectName;
 use parking_lot::Mutex;
 
-use super::Front;
+use super::S3Service;
 use super::signer::{Signer, SignerSlot};
 use crate::access::Caller;
 use crate::wire::address::{Address, parse_source};
@@ -27,7 +27,7 @@ pub(super) struct Lack {
 
 /// What was found out about a request while it was answered.
 #[derive(Default)]
-pub(super) struct Seen {
+pub(super) struct AuditContext {
     pub operation: OnceLock<Operation>,
     /// The name of an action of IAM or STS, in place of an operation.
     pub action: OnceLock<&'static str>,
@@ -51,7 +51,7 @@ pub(super) struct Seen {
     pub changed: OnceLock<String>,
 }
 
-impl Seen {
+impl AuditContext {
     pub fn note_signer(&self, signer: &Signer, signature: &'static str) {
         *self.signer.lock() = Some(signer.clone());
         // A request has only one signature.
@@ -66,14 +66,14 @@ impl Seen {
 
     /// Returns the name of the operation in metrics and logs.
     pub fn name(&self) -> Option<&'static str> {
-        let operation = self.operation.get().map(|it| it.name());
+        let operation = self.operation.get().map(|operation| operation.name());
         operation.or(self.action.get().copied())
     }
 
     /// Returns what the log says about the request.
     pub fn into_action(
         self,
-        front: &Front,
+        front: &S3Service,
         parts: &Parts,
         error: Option<Code>,
         response: &Response,
@@ -91,10 +91,10 @@ impl Seen {
         };
         let mut pairs = query::pairs(parts.uri.query().unwrap_or_default());
         let version = pairs.find(|(name, _)| name == b"versionId");
-        let answered = response.headers().get("x-amz-version-id");
+        let returned = response.headers().get("x-amz-version-id");
         let version = version
             .map(|(_, id)| id)
-            .or(answered.map(|id| id.as_bytes().to_vec()));
+            .or(returned.map(|id| id.as_bytes().to_vec()));
         let source = text("x-amz-copy-source");
         let source = parse_source(&source).ok();
         let operation = self.name().unwrap_or_default();
@@ -116,7 +116,10 @@ impl Seen {
             signature,
             operation,
             bucket: bucket.map(|bucket| bucket.to_string()),
-            key: self.form_key.into_inner().or(key.map(|it| it.to_string())),
+            key: self
+                .form_key
+                .into_inner()
+                .or(key.map(|key| key.to_string())),
             version: version.map(|id| String::from_utf8_lossy(&id).into_owned()),
             keys: self.keys.into_inner(),
             source: read.map(|name| name.to_string()),

@@ -158,14 +158,14 @@ impl CheckedBody {
         self.length
     }
 
-    /// Reads the whole body, which has at most `most` bytes.
-    pub async fn read(mut self, most: usize) -> Result<Vec<u8>> {
+    /// Reads the whole body, which has at most `max` bytes.
+    pub async fn read(mut self, max: usize) -> Result<Vec<u8>> {
         let outcome = Outcome::default();
         let mut all = Vec::new();
         while let Some(frame) = self.next(&outcome).await? {
-            if all.len() + frame.len() > most {
+            if all.len() + frame.len() > max {
                 let error = S3Error::from(Code::MaxMessageLengthExceeded);
-                return Err(error.detail("MaxMessageLengthBytes", most));
+                return Err(error.detail("MaxMessageLengthBytes", max));
             }
             all.extend_from_slice(&frame);
         }

@@ -36,8 +36,8 @@ pub(super) async fn copy(
     is_written: bool,
 ) -> Result<Content> {
     let known = source.object.checksum.as_ref();
-    let known = known.filter(|it| range.is_none() && !it.is_composite);
-    let known = known.map(|it| it.algorithm);
+    let known = known.filter(|checksum| range.is_none() && !checksum.is_composite);
+    let known = known.map(|checksum| checksum.algorithm);
     let algorithm = algorithm.or(known);
     if algorithm == known && !is_written {
         return Ok(Content::Copy { source, range });

@@ -1,7 +1,7 @@
 //! A request whose signature was checked.
 
 mod conditions;
-mod rights;
+mod permissions;
 
 use std::sync::{Arc, OnceLock};
 
@@ -17,14 +17,14 @@ use domain::{BucketName, ObjectKey};
 use parking_lot::Mutex;
 use percent_encoding::percent_encode;
 
-pub(super) use self::rights::Described;
-use super::audit::Seen;
+pub(super) use self::permissions::Described;
+use super::audit::AuditContext;
 use super::body::CheckedBody;
 use super::budget::DocumentPermit;
 use super::headers::{self, MAX_TAGS};
 use super::origin::{Origin, Place, Signing};
 use super::signer::Signer;
-use super::{Front, Listener};
+use super::{Listener, S3Service};
 use crate::access::acl::Permission;
 use crate::access::arn::is_account;
 use crate::access::lock::ObjectLock;
@@ -58,7 +58,7 @@ pub(super) const EXPECTED_OWNER: &str = "x-amz-expected-bucket-owner";
 
 /// A request whose signature was checked.
 pub(super) struct RequestContext<'a> {
-    pub front: &'a Front,
+    pub front: &'a S3Service,
     pub operation: Operation,
     /// Its headers, together with those in the query.
     pub headers: &'a HeaderMap,
@@ -73,7 +73,7 @@ pub(super) struct RequestContext<'a> {
     /// Taken when it is read.
     body: &'a Mutex<Option<Body>>,
     /// For the audit log.
-    pub seen: &'a Seen,
+    pub audit: &'a AuditContext,
     /// The tags that an object gets, if they are not in a header.
     new_tags: OnceLock<Tags>,
     /// Those in the header. A policy can ask for them for each condition and key.
@@ -98,7 +98,7 @@ impl<'a> RequestContext<'a> {
         parts: &'a Parts,
         headers: &'a HeaderMap,
         body: &'a Mutex<Option<Body>>,
-        seen: &'a Seen,
+        audit: &'a AuditContext,
     ) -> Result<Self> {
         let front = &listener.front;
         let host = headers.get("host").and_then(|host| host.to_str().ok());
@@ -107,7 +107,7 @@ impl<'a> RequestContext<'a> {
         let raw_query = parts.uri.query().unwrap_or_default();
         let operation = operation::identify(&parts.method, &address, raw_query, headers)?;
         // A second attempt finds the same operation.
-        seen.operation.set(operation).ok();
+        audit.operation.set(operation).ok();
         let text = |bytes: Vec<u8>| String::from_utf8_lossy(&bytes).into_owned();
         let query = query::pairs(raw_query).map(|(name, value)| (text(name), text(value)));
         let mut call = Self {
@@ -122,7 +122,7 @@ impl<'a> RequestContext<'a> {
             seed: None,
             signer: None,
             body,
-            seen,
+            audit,
             new_tags: OnceLock::new(),
             header_tags: OnceLock::new(),
             envelope: None,
@@ -207,7 +207,7 @@ impl<'a> RequestContext<'a> {
     pub fn url_of(&self, name: &ObjectName) -> String {
         // Browsers resolve `.` and `..` between slashes.
         let mut segments = name.key.as_bytes().split(|byte| *byte == b'/');
-        let has_dots = segments.any(|it| it == b"." || it == b"..");
+        let has_dots = segments.any(|segment| segment == b"." || segment == b"..");
         let encoded = if has_dots {
             query::ENCODED
         } else {
@@ -226,7 +226,7 @@ impl<'a> RequestContext<'a> {
     }
 
     fn set_caller(&mut self, signer: Signer, signing: Signing) {
-        self.seen.note_signer(&signer, signing.name());
+        self.audit.note_signer(&signer, signing.name());
         self.origin.signing = Some(signing);
         self.caller = signer.caller.clone();
         self.signer = Some(signer);
@@ -243,13 +243,13 @@ impl<'a> RequestContext<'a> {
         headers::check(headers)?;
         if let Some((signer, signing)) = signer {
             // Only the form is signed, not the request.
-            self.seen.note_signer(signer, signing.name());
+            self.audit.note_signer(signer, signing.name());
         }
-        self.seen.form_key.set(key.to_string()).ok();
+        self.audit.form_key.set(key.to_string()).ok();
         Ok(RequestContext {
-            caller: signer.map_or(Caller::Anonymous, |it| it.0.caller.clone()),
+            caller: signer.map_or(Caller::Anonymous, |signed| signed.0.caller.clone()),
             origin: Origin {
-                signing: signer.map(|it| it.1),
+                signing: signer.map(|signed| signed.1),
                 ..self.origin
             },
             ..self.as_put(headers, tags, key)?
@@ -275,7 +275,7 @@ impl<'a> RequestContext<'a> {
             seed: None,
             signer: None,
             body: self.body,
-            seen: self.seen,
+            audit: self.audit,
             new_tags: tags.map_or_else(OnceLock::new, OnceLock::from),
             header_tags: OnceLock::new(),
             envelope: None,
@@ -538,20 +538,20 @@ impl<'a> RequestContext<'a> {
         CheckedBody::new(body, self.headers, digests, self.payload, seed, signer)
     }
 
-    /// Reads a document of at most `most` bytes. A request that is repeated gets the same one.
-    pub async fn document(&self, most: usize) -> Result<&[u8]> {
+    /// Reads a document of at most `max` bytes. A request that is repeated gets the same one.
+    pub async fn document(&self, max: usize) -> Result<&[u8]> {
         if let Some((document, _)) = self.document.get() {
             return Ok(document);
         }
         let body = self.take_body(None)?;
         let bytes = body
             .length()
-            .map_or(most, |it| it.min(most as u64) as usize);
+            .map_or(max, |length| length.min(max as u64) as usize);
         let room = self
             .listener
             .documents
             .reserve(self.caller.account().unwrap_or_default(), bytes)?;
-        let document = body.read(most).await?;
+        let document = body.read(max).await?;
         Ok(&self.document.get_or_init(|| (document, room)).0)
     }
 }

@@ -21,7 +21,10 @@ pub(super) fn of_new(call: &RequestContext<'_>, bucket: &Bucket) -> Result<Optio
     if matches!(wanted, Some(Encryption::Client(_))) {
         must_be_private(call)?;
     }
-    Ok(wanted.or(bucket.encryption.as_ref().map(|it| it.encryption())))
+    Ok(wanted.or(bucket
+        .encryption
+        .as_ref()
+        .map(|setting| setting.encryption())))
 }
 
 /// Returns the encryption of a part, which is that of its upload.
@@ -33,7 +36,7 @@ pub(super) fn of_part(
     let found = with_key(call, upload.envelope.as_ref(), TARGET)?;
     let problem = if found.is_none() && bucket.encryption.is_some() {
         "The bucket encrypts its objects by now, and this upload began before. Begin it again."
-    } else if wire::wanted(call.headers)?.is_some_and(|it| Some(it) != found) {
+    } else if wire::wanted(call.headers)?.is_some_and(|wanted| Some(wanted) != found) {
         "A part cannot have another encryption than its upload."
     } else {
         return Ok(found);
@@ -69,7 +72,7 @@ pub(super) fn of_upload(
     if wire::client_key(call.headers, TARGET)?.is_some() {
         return with_key(call, envelope, TARGET);
     }
-    Ok(envelope.and_then(|it| Encryption::of(it, None)))
+    Ok(envelope.and_then(|envelope| Encryption::of(envelope, None)))
 }
 
 /// Adds the headers of an encryption to a response.
@@ -110,8 +113,9 @@ fn with_key(
     prefix: &str,
 ) -> Result<Option<Encryption>> {
     let key: Option<ClientKey> = wire::client_key(call.headers, prefix)?;
-    let needs_key = envelope.is_some_and(|it| matches!(it.parent, Parent::Client { .. }));
-    let found = envelope.and_then(|it| Encryption::of(it, key.as_ref()));
+    let needs_key =
+        envelope.is_some_and(|envelope| matches!(envelope.parent, Parent::Client { .. }));
+    let found = envelope.and_then(|envelope| Encryption::of(envelope, key.as_ref()));
     let problem = match (needs_key, &key) {
         (false, None) => return Ok(found),
         (true, Some(_)) if found.is_some() => return must_be_private(call).map(|()| found),

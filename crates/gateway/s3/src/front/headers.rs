@@ -88,7 +88,7 @@ pub(super) fn with_query<'h>(headers: &'h HeaderMap, query: &str) -> Result<Cow<
         // botocore moves these to the query of a URL with Signature Version 2.
         let is_moved = ["content-md5", "content-type"]
             .iter()
-            .any(|it| it.as_bytes() == name && !sent.contains_key(*it))
+            .any(|moved| moved.as_bytes() == name && !sent.contains_key(*moved))
             && is_old_url;
         if !(name.starts_with(b"x-amz-") || is_moved) || is_one_of(&OF_SIGNATURE) || is_checksum {
             continue;
@@ -132,12 +132,14 @@ pub(super) fn admit(headers: &HeaderMap, query: &str) -> Result<()> {
 
 /// Returns the token of temporary credentials, from a header or the query.
 pub(super) fn session_token(headers: &HeaderMap, query: &str) -> Option<String> {
-    let in_header = headers.get(SESSION_TOKEN).map(|it| it.as_bytes().to_vec());
+    let in_header = headers
+        .get(SESSION_TOKEN)
+        .map(|value| value.as_bytes().to_vec());
     let in_query =
         query::raw_pairs(query).filter(|(name, _)| name.eq_ignore_ascii_case(SESSION_TOKEN));
     let mut tokens = in_header
         .into_iter()
-        .chain(in_query.map(|(_, it)| query::decode(it)));
+        .chain(in_query.map(|(_, value)| query::decode(value)));
     // Some clients send an empty token if they have none.
     tokens
         .find(|token| !token.is_empty())
@@ -153,7 +155,7 @@ pub(super) fn text(bytes: &[u8]) -> String {
 /// The reverse of [`text`]. Text with other characters, such as a file name in
 /// `response-content-disposition`, becomes UTF-8.
 pub(super) fn bytes(text: &str) -> Vec<u8> {
-    let bytes: Option<Vec<u8>> = text.chars().map(|it| u8::try_from(it).ok()).collect();
+    let bytes: Option<Vec<u8>> = text.chars().map(|ch| u8::try_from(ch).ok()).collect();
     bytes.unwrap_or_else(|| text.as_bytes().to_vec())
 }
 
@@ -181,13 +183,13 @@ pub(super) fn check(headers: &HeaderMap) -> Result<()> {
     }
     if headers
         .get(EXTRACT)
-        .is_some_and(|it| it.as_bytes().eq_ignore_ascii_case(b"true"))
+        .is_some_and(|value| value.as_bytes().eq_ignore_ascii_case(b"true"))
     {
         let message = "This store does not extract archives. Upload each file.";
         return Err(S3Error::new(Code::NotImplemented, message).detail("Header", EXTRACT));
     }
     let namespace = headers.get("x-amz-bucket-namespace");
-    if namespace.is_some_and(|it| it != "global") {
+    if namespace.is_some_and(|value| value != "global") {
         let message = "This store only supports x-amz-bucket-namespace: global.";
         return Err(S3Error::new(Code::NotImplemented, message));
     }
@@ -231,8 +233,8 @@ fn is_whole(range: &HeaderValue) -> bool {
     let rest = range
         .to_str()
         .ok()
-        .and_then(|it| it.strip_prefix("bytes 0-"));
-    let numbers = rest.and_then(|it| it.split_once('/'));
+        .and_then(|text| text.strip_prefix("bytes 0-"));
+    let numbers = rest.and_then(|rest| rest.split_once('/'));
     let numbers = numbers.and_then(|(last, length)| last.parse().ok().zip(length.parse().ok()));
     numbers.is_some_and(|(last, length): (u64, u64)| length.checked_sub(1) == Some(last))
 }
@@ -248,7 +250,7 @@ pub(super) fn stored(headers: &HeaderMap) -> Result<Vec<(String, String)>> {
         } else if name == REDIRECT_LOCATION {
             if !["/", "http://", "https://"]
                 .iter()
-                .any(|it| value.as_bytes().starts_with(it.as_bytes()))
+                .any(|prefix| value.as_bytes().starts_with(prefix.as_bytes()))
             {
                 let message = format!("{name} must begin with /, http:// or https://.");
                 return Err(S3Error::new(Code::InvalidArgument, message));
@@ -259,7 +261,9 @@ pub(super) fn stored(headers: &HeaderMap) -> Result<Vec<(String, String)>> {
         let mut value = text(value.as_bytes());
         if name == "content-encoding" && (value.is_empty() || value.contains("aws-chunked")) {
             let encodings = value.split(',').map(str::trim);
-            let encodings: Vec<&str> = encodings.filter(|it| *it != "aws-chunked").collect();
+            let encodings: Vec<&str> = encodings
+                .filter(|encoding| *encoding != "aws-chunked")
+                .collect();
             value = encodings.join(", ");
             if value.is_empty() {
                 continue;
@@ -276,13 +280,13 @@ pub(super) fn stored(headers: &HeaderMap) -> Result<Vec<(String, String)>> {
         .map(|(name, value)| name.len() + value.len())
         .sum();
     if length > MAX_METADATA || all > MAX_STORED {
-        let (size, most) = if length > MAX_METADATA {
+        let (size, max) = if length > MAX_METADATA {
             (length, MAX_METADATA)
         } else {
             (all, MAX_STORED)
         };
         let error = S3Error::from(Code::MetadataTooLarge);
-        return Err(error.detail("Size", size).detail("MaxSizeAllowed", most));
+        return Err(error.detail("Size", size).detail("MaxSizeAllowed", max));
     }
     Ok(found)
 }

@@ -9,7 +9,7 @@ use bootstrap::proxies::ForwardedTls;
 use bootstrap::server::TlsVersion;
 use domain::timestamp::parse_rfc3339;
 
-use super::Front;
+use super::S3Service;
 use crate::access::time_value;
 
 /// The connection and the signature of a request.
@@ -45,12 +45,12 @@ pub(super) enum Place {
 impl Signing {
     /// Describes Signature Version 4. `stamp` is the time in a URL or a form.
     pub fn v4(place: Place, stamp: Option<&str>) -> Self {
-        let parse = |it: &str| {
-            let (year, month, day) = (it.get(..4)?, it.get(4..6)?, it.get(6..11)?);
+        let parse = |text: &str| {
+            let (year, month, day) = (text.get(..4)?, text.get(4..6)?, text.get(6..11)?);
             parse_rfc3339(&format!(
                 "{year}-{month}-{day}:{}:{}",
-                it.get(11..13)?,
-                it.get(13..)?
+                text.get(11..13)?,
+                text.get(13..)?
             ))
         };
         Self {
@@ -88,20 +88,22 @@ impl Signing {
 }
 
 impl Origin {
-    pub fn of(front: &Front, parts: &Parts) -> Self {
+    pub fn of(front: &S3Service, parts: &Parts) -> Self {
         let peer = parts.extensions.get::<ConnectInfo<SocketAddr>>();
         let forwarded = parts.extensions.get::<ForwardedTls>();
         let version = parts.extensions.get::<TlsVersion>();
         Self {
             peer: peer.map(|peer| peer.0.ip()),
-            is_tls: forwarded.map_or(front.settings.is_tls, |it| it.0),
-            tls_version: version.filter(|_| forwarded.is_none()).map(|it| it.0),
+            is_tls: forwarded.map_or(front.settings.is_tls, |scheme| scheme.0),
+            tls_version: version
+                .filter(|_| forwarded.is_none())
+                .map(|version| version.0),
             signing: None,
         }
     }
 
     /// Returns the value of a condition key that requests of all APIs have.
-    pub fn value(self, front: &Front, key: &str, headers: &HeaderMap) -> Option<Vec<String>> {
+    pub fn value(self, front: &S3Service, key: &str, headers: &HeaderMap) -> Option<Vec<String>> {
         let header = |name| Some(headers.get(name)?.to_str().ok()?.to_string());
         let value = match key {
             "aws:sourceip" => self.peer?.to_string(),

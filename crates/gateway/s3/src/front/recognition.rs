@@ -28,7 +28,9 @@ pub fn is_for_bucket(request: &Request, domain: Option<&str>) -> bool {
     let Some(domain) = domain else {
         return false;
     };
-    let host = headers.get(header::HOST).and_then(|it| it.to_str().ok());
+    let host = headers
+        .get(header::HOST)
+        .and_then(|value| value.to_str().ok());
     let mut parameters = query::raw_pairs(query);
     address::bucket_in(host.unwrap_or_default(), domain).is_some()
         && bearer::token(headers).is_none()

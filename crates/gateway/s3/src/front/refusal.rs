@@ -11,7 +11,7 @@ use axum::http::{HeaderValue, Method, header};
 use axum::response::Response;
 use futures_util::StreamExt;
 
-use super::Front;
+use super::S3Service;
 use crate::wire::address::Address;
 use crate::wire::error::{Code, S3Error};
 use crate::wire::query;
@@ -24,7 +24,7 @@ const DRAINED: usize = 1 << 20;
 const DRAIN_WITHIN: Duration = Duration::from_secs(1);
 
 /// Returns the response for an error. `id` is that of the request.
-pub(super) fn refusal(front: &Front, parts: &Parts, id: &str, mut error: S3Error) -> Response {
+pub(super) fn refusal(front: &S3Service, parts: &Parts, id: &str, mut error: S3Error) -> Response {
     for name in elements_of(error.code) {
         let is_known = error.details.iter().any(|(known, _)| known == name);
         if !is_known && let Some(text) = in_request(front, parts, name) {
@@ -105,12 +105,12 @@ fn elements_of(code: Code) -> &'static [&'static str] {
 }
 
 /// Returns the text of one of these elements, if the request has it.
-fn in_request(front: &Front, parts: &Parts, element: &str) -> Option<String> {
+fn in_request(front: &S3Service, parts: &Parts, element: &str) -> Option<String> {
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
     let header = |name: &str| Some(text(parts.headers.get(name)?.as_bytes()));
     let parameter = |name: &str| {
         let mut pairs = query::pairs(parts.uri.query()?);
-        Some(text(&pairs.find(|it| it.0 == name.as_bytes())?.1))
+        Some(text(&pairs.find(|pair| pair.0 == name.as_bytes())?.1))
     };
     let host = header("host").unwrap_or_default();
     let address = Address::parse(parts.uri.path(), &host, front.settings.domain.as_deref());
@@ -169,7 +169,7 @@ fn document(error: &S3Error, resource: &str, request_id: &str) -> String {
 /// Replaces the characters that XML 1.0 forbids. Clients could not parse a document with them.
 fn readable(text: &str) -> String {
     let is_forbidden =
-        |it| matches!(it, '\0'..' ' | '\u{fffe}' | '\u{ffff}') && !"\t\n\r".contains(it);
+        |ch| matches!(ch, '\0'..' ' | '\u{fffe}' | '\u{ffff}') && !"\t\n\r".contains(ch);
     text.replace(is_forbidden, "\u{fffd}")
 }
 

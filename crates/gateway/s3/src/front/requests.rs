@@ -7,7 +7,7 @@
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
 
-use api::insight::Authorship;
+use api::diagnostics::Authorship;
 use api::trace::{MAX_REQUESTS, Trace, TraceQuery, TracedRequest};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
@@ -57,13 +57,16 @@ impl Requests {
     /// Returns the matching requests. `run` tells the cursors of this process from earlier ones.
     pub fn trace(&self, query: &TraceQuery, run: u64, now_ms: u64) -> Trace {
         let seen = query.after.as_ref().map(|text| {
-            let numbers: Vec<u64> = text.split('.').filter_map(|it| it.parse().ok()).collect();
+            let numbers: Vec<u64> = text
+                .split('.')
+                .filter_map(|number| number.parse().ok())
+                .collect();
             match numbers[..] {
                 [own, first, second, third] if own == run => [first, second, third],
                 _ => [0; 3],
             }
         });
-        let only_errors = query.errors || query.status.is_some_and(|it| it >= 400);
+        let only_errors = query.errors || query.status.is_some_and(|status| status >= 400);
 
         let mut trace = Trace {
             cursor: run.to_string(),
@@ -76,7 +79,7 @@ impl Requests {
                 continue;
             }
             let kept = ring.entries.len() as u64;
-            let new = seen.map_or(kept, |it| ring.count.saturating_sub(it[nth]));
+            let new = seen.map_or(kept, |counts| ring.count.saturating_sub(counts[nth]));
             trace.lost += new.saturating_sub(kept);
             found.extend(
                 ring.entries
@@ -85,7 +88,7 @@ impl Requests {
             );
         }
 
-        found.retain(|it| matches(it, query, now_ms));
+        found.retain(|request| matches(request, query, now_ms));
         trace.requests = found.into_iter().map(Arc::unwrap_or_clone).collect();
         keep_newest(&mut trace, query);
         trace
@@ -117,50 +120,54 @@ impl Requests {
         self.has_changes.notify_one();
     }
 
-    /// Waits for changes, and takes at most `most`.
-    pub async fn next_changes(&self, most: usize) -> Vec<Authorship> {
+    /// Waits for changes, and takes at most `max`.
+    pub async fn next_changes(&self, max: usize) -> Vec<Authorship> {
         while self.changes.lock().is_empty() {
             self.has_changes.notified().await;
         }
         let mut changes = self.changes.lock();
-        let count = changes.len().min(most);
+        let count = changes.len().min(max);
         changes.drain(..count).collect()
     }
 }
 
 /// Sorts the requests, and counts those beyond the limit as lost.
 pub fn keep_newest(trace: &mut Trace, query: &TraceQuery) {
-    trace.requests.sort_by_key(|it| it.time_ms);
+    trace.requests.sort_by_key(|request| request.time_ms);
     let limit = query.limit.unwrap_or(100).min(MAX_REQUESTS);
     let surplus = trace.requests.len().saturating_sub(limit);
     trace.requests.drain(..surplus);
     trace.lost += surplus as u64;
 }
 
-fn matches(it: &TracedRequest, query: &TraceQuery, now_ms: u64) -> bool {
-    let role = it.user.split('/').next().unwrap_or_default();
-    let is_named =
-        |name: &str| [&*it.user, role, &it.access_key].contains(&name) || it.caller() == name;
+fn matches(request: &TracedRequest, query: &TraceQuery, now_ms: u64) -> bool {
+    let role = request.user.split('/').next().unwrap_or_default();
+    let is_named = |name: &str| {
+        [&*request.user, role, &request.access_key].contains(&name) || request.caller() == name
+    };
     // A batch delete has the status 200, even if it is denied.
-    let is_denied = it.error.as_deref() == Some("AccessDenied");
-    let age_ms = now_ms.saturating_sub(it.time_ms);
-    query.since_seconds.is_none_or(|most| age_ms / 1000 < most)
-        && query.bucket.as_ref().is_none_or(|name| *name == it.bucket)
+    let is_denied = request.error.as_deref() == Some("AccessDenied");
+    let age_ms = now_ms.saturating_sub(request.time_ms);
+    query.since_seconds.is_none_or(|max| age_ms / 1000 < max)
+        && query
+            .bucket
+            .as_ref()
+            .is_none_or(|name| *name == request.bucket)
         && query.user.as_deref().is_none_or(is_named)
         && query
             .account
             .as_ref()
-            .is_none_or(|name| *name == it.account)
+            .is_none_or(|name| *name == request.account)
         && query
             .status
-            .is_none_or(|status| status == it.status || status == 403 && is_denied)
+            .is_none_or(|status| status == request.status || status == 403 && is_denied)
         && query
             .slower_ms
-            .is_none_or(|least| it.duration_ms >= least as f64)
+            .is_none_or(|min| request.duration_ms >= min as f64)
         && query
             .id
             .as_ref()
-            .is_none_or(|start| it.id.starts_with(start))
+            .is_none_or(|start| request.id.starts_with(start))
 }
 
 #[cfg(test)]

@@ -8,7 +8,7 @@ use domain::keys_version::KeysVersion;
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 
-use super::Front;
+use super::S3Service;
 use crate::access::Caller;
 use crate::cluster::Cluster;
 use crate::iam::Identities;
@@ -35,7 +35,7 @@ pub(super) struct Signer {
 impl Signer {
     /// Returns the signer with this id, if `verify` accepts the request with its secret.
     pub fn verify<T>(
-        front: &Front,
+        front: &S3Service,
         id: &str,
         token: Option<String>,
         verify: impl FnOnce(&[u8], i64) -> Result<T>,
@@ -84,7 +84,8 @@ impl Signer {
         // The id may have got another secret, or have been given to another user.
         let is_same = credential.secret == self.secret
             && now.account() == self.caller.account()
-            && now.member().map(|it| &it.id) == self.caller.member().map(|it| &it.id);
+            && now.member().map(|member| &member.id)
+                == self.caller.member().map(|member| &member.id);
         is_same
             .then_some(now)
             .ok_or(Code::InvalidAccessKeyId.into())
@@ -127,13 +128,16 @@ impl objects::Credentials for RequestCredentials {
                 .signer
                 .lock()
                 .as_ref()
-                .is_none_or(|it| it.check_still_valid().is_ok()))
+                .is_none_or(|signer| signer.check_still_valid().is_ok()))
         })
     }
 }
 
 /// Verifies a signature. If newer keys could make it valid, reads them and tries again.
-pub(super) async fn with_new_keys<T>(front: &Front, verify: impl Fn() -> Result<T>) -> Result<T> {
+pub(super) async fn with_new_keys<T>(
+    front: &S3Service,
+    verify: impl Fn() -> Result<T>,
+) -> Result<T> {
     let error = match verify() {
         Ok(verified) => return Ok(verified),
         Err(error) => error,

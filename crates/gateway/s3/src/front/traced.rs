@@ -2,15 +2,15 @@
 
 use std::time::Duration;
 
-use api::insight::Authorship;
+use api::diagnostics::Authorship;
 use api::routes::CallerName;
 use api::trace::{Denial, TracedRequest};
 use axum::http::Method;
 use axum::http::request::Parts;
 use axum::response::Response;
 
-use super::Front;
-use super::audit::{Lack, Seen};
+use super::S3Service;
+use super::audit::{AuditContext, Lack};
 use super::origin::Origin;
 use crate::access::{AccessRequest, Caller, Verdict};
 use crate::iam::{ADMIN, Identities, user_keys};
@@ -22,7 +22,7 @@ use crate::wire::operation::Operation;
 const MAX_STATEMENT: usize = 2048;
 const MAX_REASON: usize = 400;
 
-impl Seen {
+impl AuditContext {
     /// Notes a verdict, if it is the first refusal. `owner` has the resource.
     pub fn note_verdict(
         &self,
@@ -41,11 +41,14 @@ impl Seen {
             Verdict::NotTrusted => "trust",
         };
         let mut lack = self.lack.lock();
-        if lack.as_ref().is_some_and(|it| is_minor || !it.is_minor) {
+        if lack
+            .as_ref()
+            .is_some_and(|known| is_minor || !known.is_minor)
+        {
             return;
         }
         let statement = match verdict {
-            Verdict::DeniedBy(it) => it.policy.json_of(it.statement),
+            Verdict::DeniedBy(denial) => denial.policy.json_of(denial.statement),
             _ => None,
         };
         let denial = Denial {
@@ -54,7 +57,7 @@ impl Seen {
             action: access.action.into(),
             resource: access.resource.into(),
             is_own_account: owner.is_some() && owner == access.caller.account(),
-            statement: statement.filter(|it| it.len() <= MAX_STATEMENT),
+            statement: statement.filter(|text| text.len() <= MAX_STATEMENT),
         };
         let reason = match (verdict, access.caller) {
             (Verdict::NotForAccount, Caller::Anonymous) => "the request is not signed".into(),
@@ -70,14 +73,14 @@ impl Seen {
 
 /// Adds a request to the trace. Names the missing right in its error, for the owner's account.
 pub(super) fn record(
-    front: &Front,
+    front: &S3Service,
     parts: &Parts,
-    seen: &Seen,
+    audit: &AuditContext,
     id: &str,
     begun: Duration,
-    answer: &mut Result<Response>,
+    result: &mut Result<Response>,
 ) {
-    let mut request = describe(front, parts, seen);
+    let mut request = describe(front, parts, audit);
     request.id = id.into();
     request.duration_ms = front.clock.monotonic().saturating_sub(begun).as_secs_f64() * 1e3;
     if !request.access_key.is_empty() {
@@ -86,20 +89,20 @@ pub(super) fn record(
             .note_use(&request.access_key, request.time_ms);
     }
 
-    match answer {
+    match result {
         Ok(response) => {
             request.status = response.status().as_u16();
-            if let Some(mut error) = seen.denied_key.lock().take() {
-                add_error(front, seen, &mut error, &mut request);
+            if let Some(mut error) = audit.denied_key.lock().take() {
+                add_error(front, audit, &mut error, &mut request);
             }
-            if let Some(change) = change(parts, seen, &request) {
+            if let Some(change) = change(parts, audit, &request) {
                 front.requests.note_change(change);
             }
         }
         Err(error) => {
             request.status = error.code.status().as_u16();
             if request.status >= 400 {
-                add_error(front, seen, error, &mut request);
+                add_error(front, audit, error, &mut request);
             }
         }
     }
@@ -125,8 +128,8 @@ pub fn name_in_logs(caller: &crate::access::Caller) -> Option<CallerName> {
     Some(CallerName(name))
 }
 
-fn describe(front: &Front, parts: &Parts, seen: &Seen) -> TracedRequest {
-    let name = seen.name().unwrap_or(if parts.method.as_str().len() < 8 {
+fn describe(front: &S3Service, parts: &Parts, audit: &AuditContext) -> TracedRequest {
+    let name = audit.name().unwrap_or(if parts.method.as_str().len() < 8 {
         parts.method.as_str()
     } else {
         ""
@@ -136,11 +139,14 @@ fn describe(front: &Front, parts: &Parts, seen: &Seen) -> TracedRequest {
         operation: name.strip_prefix("s3.").unwrap_or(name).into(),
         client: Origin::of(front, parts)
             .peer
-            .map(|it| it.to_canonical().to_string())
+            .map(|peer| peer.to_canonical().to_string())
             .unwrap_or_default(),
         ..TracedRequest::default()
     };
-    let host = parts.headers.get("host").and_then(|it| it.to_str().ok());
+    let host = parts
+        .headers
+        .get("host")
+        .and_then(|value| value.to_str().ok());
     let domain = front.settings.domain.as_deref();
     match Address::parse(parts.uri.path(), host.unwrap_or_default(), domain) {
         Ok(Address::Object(bucket, key)) => {
@@ -149,11 +155,11 @@ fn describe(front: &Front, parts: &Parts, seen: &Seen) -> TracedRequest {
         }
         Ok(Address::Bucket(bucket)) => {
             request.bucket = bucket.as_str().into();
-            request.key = seen.form_key.get().cloned().unwrap_or_default();
+            request.key = audit.form_key.get().cloned().unwrap_or_default();
         }
         Ok(Address::Service) | Err(_) => {}
     }
-    if let Some((caller, key, _)) = seen.caller.get() {
+    if let Some((caller, key, _)) = audit.caller.get() {
         request.user = caller.name();
         request.account = caller.account().unwrap_or_default().into();
         request.access_key.clone_from(key);
@@ -161,7 +167,12 @@ fn describe(front: &Front, parts: &Parts, seen: &Seen) -> TracedRequest {
     request
 }
 
-fn add_error(front: &Front, seen: &Seen, error: &mut S3Error, request: &mut TracedRequest) {
+fn add_error(
+    front: &S3Service,
+    audit: &AuditContext,
+    error: &mut S3Error,
+    request: &mut TracedRequest,
+) {
     // The messages about a malformed request can quote its headers.
     let usual = S3Error::from(error.code).message;
     let is_denial = error.code == Code::AccessDenied;
@@ -173,16 +184,19 @@ fn add_error(front: &Front, seen: &Seen, error: &mut S3Error, request: &mut Trac
     };
 
     // An unknown id can be a secret that was pasted into the wrong field.
-    let claimed = error.details.iter().find(|it| it.0 == "AWSAccessKeyId");
+    let claimed = error
+        .details
+        .iter()
+        .find(|detail| detail.0 == "AWSAccessKeyId");
     let exists = |id: &str| {
         front.store.access_key(id).is_some()
             || user_keys::find(&front.store.directory(), id, 0).is_some()
     };
-    if let Some((_, id)) = claimed.filter(|it| exists(&it.1)) {
+    if let Some((_, id)) = claimed.filter(|detail| exists(&detail.1)) {
         request.access_key.clone_from(id);
     }
 
-    if let Some(lack) = seen
+    if let Some(lack) = audit
         .lack
         .lock()
         .take()
@@ -221,15 +235,15 @@ fn add_error(front: &Front, seen: &Seen, error: &mut S3Error, request: &mut Trac
 }
 
 /// Returns the event of a successful request, if that has changed a bucket or an identity.
-fn change(parts: &Parts, seen: &Seen, request: &TracedRequest) -> Option<Authorship> {
+fn change(parts: &Parts, audit: &AuditContext, request: &TracedRequest) -> Option<Authorship> {
     use Operation::{CreateBucket, MoveMirror};
     let is_setting = matches!(parts.method, Method::PUT | Method::DELETE)
         && request.key.is_empty()
-        && seen
+        && audit
             .operation
             .get()
-            .is_some_and(|it| !matches!(it, CreateBucket | MoveMirror));
-    let action = seen
+            .is_some_and(|operation| !matches!(operation, CreateBucket | MoveMirror));
+    let action = audit
         .changed
         .get()
         .or(is_setting.then_some(&request.operation))?;

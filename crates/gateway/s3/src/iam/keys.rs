@@ -52,7 +52,7 @@ pub(super) fn create(request: &Request<'_>, xml: &mut XmlWriter) -> Rows {
     let user = user(request)?;
     let (id, secret) = match request.parameters.get("KvfsAccessKeyId") {
         Some(id) => (id.into(), given_secret(request, id)?),
-        None => (request.new_id("AKIA"), hex(&request.store.draw()[..20])),
+        None => (request.new_id("AKIA"), hex(&request.store.generate()[..20])),
     };
     let own = of(request, user);
     let path = rows::path("", "key", &id);

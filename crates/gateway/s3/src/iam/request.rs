@@ -101,7 +101,7 @@ impl<'a> Request<'a> {
     pub(super) fn new_id(&self, prefix: &str) -> String {
         format!(
             "{prefix}{}",
-            hex(&self.store.draw()[..8]).to_ascii_uppercase()
+            hex(&self.store.generate()[..8]).to_ascii_uppercase()
         )
     }
 

@@ -228,12 +228,12 @@ pub(super) fn issue(
     grant: &mut Grant,
     policy: &str,
 ) -> Result<Issued> {
-    let id = domain::id::hex(&store.draw()[..8]).to_ascii_uppercase();
+    let id = domain::id::hex(&store.generate()[..8]).to_ascii_uppercase();
     grant.id = format!("{TEMPORARY}{id}");
     grant.since = credentials::since(directory, grant);
     let mut rows = Vec::new();
     let key = directory.token_key.clone().unwrap_or_else(|| {
-        let key = store.draw().to_vec();
+        let key = store.generate().to_vec();
         let path = rows::path("", "token", "key");
         rows.push(rows::row(path, &serde_json::json!({}), Some(key.clone())));
         key

@@ -99,7 +99,7 @@ fn frames_keep_their_head_and_signature() {
 }
 
 #[test]
-fn greetings_keep_their_json() {
+fn gossip_keeps_its_json() {
     let common = concat!(
         r#""profile":{"name":"a","run":1,"member":2,"has_cluster":true,"cluster":"0f"},"#,
         r#""port":9002,"advertised":"a:9002","others":[{"profile":{"name":"b","run":3,"#,
@@ -118,9 +118,9 @@ fn greetings_keep_their_json() {
     // The release 9fb3279 sends no report.
     for report in ["", report] {
         let json = format!("{{{common}{report}}}");
-        let greeting: Gossip = serde_json::from_str(&json).unwrap();
+        let message: Gossip = serde_json::from_str(&json).unwrap();
         // The release 1db3519 ignores these fields.
-        let known = serde_json::to_string(&greeting)
+        let known = serde_json::to_string(&message)
             .unwrap()
             .replace(r#","lineage":null,"master_keys":null"#, "")
             .replace(r#","condition":"good","is_on_system_disk":false"#, "");

@@ -130,15 +130,15 @@ impl Store {
                     length: bytes.len() as u32,
                     crc: Crc32c::of(&bytes),
                 };
-                let mut answers = Vec::new();
+                let mut responses = Vec::new();
                 for node in &self.view.nodes {
                     let put = self.nodes.connect(node);
                     let stored = put.put(chunk.id, chunk.crc, bytes.clone()).await?;
-                    answers.push((node.id, stored.incarnation));
+                    responses.push((node.id, stored.incarnation));
                 }
                 written.push(WrittenChunk {
                     chunk,
-                    answers,
+                    responses,
                     quorum: 2,
                     copies: 2,
                 });

@@ -71,10 +71,11 @@ impl Server {
             name: NAME.into(),
             ..Profile::default()
         };
-        let book = AddressBook::new(profile, self.cluster_address.clone(), Default::default());
+        let address_book =
+            AddressBook::new(profile, self.cluster_address.clone(), Default::default());
         let connector = Arc::new(ByName {
             network: Arc::new(client::TcpConnector),
-            book: Arc::new(book),
+            address_book: Arc::new(address_book),
             tls: None,
         });
         support::wait(async {

@@ -17,7 +17,7 @@ const SCHEMES: [&str; 2] = ["light", "dark"];
 
 /// Stories with all kinds of elements: several coordinators, stripes, and a broken rule.
 const VIEWS: [(&str, &str); 3] = [
-    ("cut", "story=a-cut-network-makes-no-second-truth&t=1900000"),
+    ("cut", "story=a-partition-causes-no-split-brain&t=1900000"),
     ("shards", "story=any-m-shards-may-be-lost&t=100000"),
     ("bug", "story=alpha&plant=early-answers&t=70000"),
 ];

@@ -9,7 +9,7 @@ use harness::{Scale, binary};
 /// Stories with elections, repairs and erasure coding. Many things happen at the same moment.
 const STORIES: [&str; 4] = [
     "a-group-elects-and-forgets-nothing",
-    "a-cut-network-makes-no-second-truth",
+    "a-partition-causes-no-split-brain",
     "damage-is-repaired",
     "any-k-shards-answer-a-read",
 ];

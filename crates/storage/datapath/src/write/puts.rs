@@ -68,7 +68,7 @@ pub(super) struct Puts<'a> {
     labelled: Vec<Candidate<'a>>,
     waiting: WriteInterest,
     sender: mpsc::Sender<ReplicaAck>,
-    answers: mpsc::Receiver<ReplicaAck>,
+    responses: mpsc::Receiver<ReplicaAck>,
     pending: Vec<(NodeId, Arc<Peer>)>,
     /// Failure domains of the nodes that have the chunk or were asked.
     taken: Vec<(NodeId, &'a str)>,
@@ -98,7 +98,7 @@ impl<'a> Puts<'a> {
         };
 
         let candidates: Vec<_> = order.into_iter().map(candidate).collect();
-        let (sender, answers) = mpsc::channel(candidates.len().max(1));
+        let (sender, responses) = mpsc::channel(candidates.len().max(1));
         let (pending, taken, good, bad) = (vec![], vec![], vec![], vec![]);
         let begun = Instant::now();
         let has_domains = candidates.iter().any(|one| !one.node.domain.is_empty());
@@ -113,7 +113,7 @@ impl<'a> Puts<'a> {
             waiting: WriteInterest::default(),
             candidates,
             sender,
-            answers,
+            responses,
             pending,
             taken,
             good,
@@ -149,9 +149,9 @@ impl<'a> Puts<'a> {
         );
         tokio::spawn(request_id::carry(async move {
             let chunk = (request.chunk.id, request.chunk.crc);
-            let answer = put(&nodes, &peer, chunk, &request.bytes, &is_over).await;
+            let response = put(&nodes, &peer, chunk, &request.bytes, &is_over).await;
             // If the write has failed, the receiver is gone.
-            sender.send((id, answer)).await.ok();
+            sender.send((id, response)).await.ok();
         }));
     }
 
@@ -172,7 +172,7 @@ impl<'a> Puts<'a> {
         up.len().min(self.request.quorum.into())
     }
 
-    fn answered_domains(&self) -> BTreeSet<Domain<'a>> {
+    fn confirmed_domains(&self) -> BTreeSet<Domain<'a>> {
         self.domains(|one| self.good.iter().any(|(id, _)| *id == one.node.id))
     }
 
@@ -228,7 +228,7 @@ impl<'a> Puts<'a> {
     pub async fn next_event(&mut self) -> Event {
         self.start_missing_domains(false);
         // The channel stays open, because `self` has a sender.
-        let Ok(Some(response)) = timeout_at(self.ask_more_at, self.answers.recv()).await else {
+        let Ok(Some(response)) = timeout_at(self.ask_more_at, self.responses.recv()).await else {
             self.ask_more_at = Instant::now() + ASK_MORE_AFTER;
             return Event::Silence;
         };
@@ -243,7 +243,7 @@ impl<'a> Puts<'a> {
     /// Continues a write with W copies until they are in enough failure domains.
     pub async fn until_enough_domains(&mut self) -> Result<(), WriteError> {
         let is_full = |(_, error): &(_, ChunkError)| matches!(error, ChunkError::Full { .. });
-        while self.answered_domains().len() < self.needed_domains() {
+        while self.confirmed_domains().len() < self.needed_domains() {
             self.start_missing_domains(false);
             let may_change = self.begun.elapsed() < DOWN_WITHIN && !self.bad.iter().all(is_full);
             if self.pending.is_empty() && !may_change {
@@ -269,7 +269,7 @@ impl<'a> Puts<'a> {
                 .map(|(_, peer)| extra_wait_for(peer))
                 .max()
                 .unwrap_or_default();
-            match timeout_at(begun + extra_wait, self.answers.recv()).await {
+            match timeout_at(begun + extra_wait, self.responses.recv()).await {
                 Ok(Some(response)) => self.note(response),
                 Ok(None) | Err(_) => break,
             }
@@ -290,7 +290,7 @@ impl<'a> Puts<'a> {
             index: 0,
         };
         send_late(
-            self.answers,
+            self.responses,
             late,
             request.hold.clone(),
             move |(node, response)| {
@@ -306,8 +306,8 @@ impl<'a> Puts<'a> {
     /// Returns the error for the client, with the errors of the nodes.
     pub fn failure(&self) -> WriteError {
         if self.has_copies() {
-            let (answered, needed) = (self.answered_domains().len(), self.needed_domains());
-            return failure(&self.bad, answered, needed as u8);
+            let (acknowledged, needed) = (self.confirmed_domains().len(), self.needed_domains());
+            return failure(&self.bad, acknowledged, needed as u8);
         }
         failure(&self.bad, self.good.len(), self.request.quorum)
     }

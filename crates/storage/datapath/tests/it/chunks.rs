@@ -26,7 +26,7 @@ struct Cluster {
     nodes: Nodes,
     view: watch::Sender<Arc<ClusterView>>,
     late: mpsc::Sender<LateAck>,
-    late_answers: mpsc::Receiver<LateAck>,
+    late_responses: mpsc::Receiver<LateAck>,
 }
 
 fn chunk() -> ChunkRef {
@@ -70,14 +70,14 @@ impl Cluster {
             nodes,
             ..Default::default()
         }));
-        let (late, late_answers) = mpsc::channel(16);
+        let (late, late_responses) = mpsc::channel(16);
         let nodes = Nodes::new(receiver, Arc::new(InMemory(stores.clone())));
         Self {
             stores,
             nodes,
             view,
             late,
-            late_answers,
+            late_responses,
         }
     }
 
@@ -127,7 +127,7 @@ impl Cluster {
 }
 
 fn holders(written: &WrittenChunk) -> Vec<u32> {
-    let mut nodes: Vec<_> = written.answers.iter().map(|(node, _)| node.0).collect();
+    let mut nodes: Vec<_> = written.responses.iter().map(|(node, _)| node.0).collect();
     nodes.sort_unstable();
     nodes
 }
@@ -200,7 +200,7 @@ async fn hanging_node_delays_a_write_briefly_and_acks_late() {
         begun.elapsed()
     );
     let late = cluster
-        .late_answers
+        .late_responses
         .recv()
         .await
         .expect("the answer still comes");
@@ -216,7 +216,7 @@ async fn node_that_is_always_late_is_not_waited_for() {
     cluster.fault(1, Fault::Slow(Duration::from_millis(80)));
     cluster.write(2).await.unwrap();
     cluster
-        .late_answers
+        .late_responses
         .recv()
         .await
         .expect("now its usual time is known");
@@ -228,7 +228,7 @@ async fn node_that_is_always_late_is_not_waited_for() {
         "its answer would not come within the wait"
     );
     cluster
-        .late_answers
+        .late_responses
         .recv()
         .await
         .expect("the answer still comes");
@@ -251,8 +251,8 @@ async fn write_without_a_quorum_adds_nodes_for_hanging_ones() {
 #[tokio::test(start_paused = true)]
 async fn only_received_acks_count() {
     let cluster = Cluster::new(3).await;
-    cluster.fault(0, Fault::LoseAnswers);
-    cluster.fault(1, Fault::LoseAnswers);
+    cluster.fault(0, Fault::LoseResponses);
+    cluster.fault(1, Fault::LoseResponses);
     let write = tokio::time::timeout(Duration::from_secs(60), cluster.write(2)).await;
     assert!(
         write.is_err(),
@@ -270,7 +270,7 @@ async fn too_few_nodes_is_a_distinct_error() {
     assert!(matches!(
         cluster.write(2).await,
         Err(WriteError::QuorumShort {
-            answered: 1,
+            acknowledged: 1,
             quorum: 2,
             ..
         })
@@ -451,7 +451,7 @@ async fn node_that_still_sends_is_not_silent() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_node_that_answers_probes_again_is_used_again() {
+async fn a_node_that_responds_to_probes_again_is_used_again() {
     let cluster = Cluster::new(1).await;
     cluster.write(1).await.unwrap();
     cluster.fault(0, Fault::Hang);
@@ -515,7 +515,7 @@ async fn acks_contain_the_incarnation_of_the_node() {
         .iter()
         .filter_map(|node| node.incarnation)
         .collect();
-    for (node, incarnation) in cluster.write(3).await.unwrap().answers {
+    for (node, incarnation) in cluster.write(3).await.unwrap().responses {
         assert_eq!(incarnation, known[node.0 as usize]);
     }
 }
@@ -645,7 +645,10 @@ async fn one_domain_is_enough_only_if_the_others_are_down() {
 async fn copy_that_is_not_recorded_yet_can_be_read() {
     let cluster = Cluster::new(9).await;
     let written = cluster.write(3).await.unwrap();
-    let recorded: Vec<_> = written.answers[..2].iter().map(|(node, _)| *node).collect();
+    let recorded: Vec<_> = written.responses[..2]
+        .iter()
+        .map(|(node, _)| *node)
+        .collect();
     for node in &recorded {
         cluster.fault(node.0 as usize, Fault::Hang);
     }

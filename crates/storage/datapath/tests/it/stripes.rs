@@ -33,7 +33,7 @@ struct Cluster {
     nodes: Nodes,
     view: watch::Sender<Arc<ClusterView>>,
     late: mpsc::Sender<LateAck>,
-    late_answers: mpsc::Receiver<LateAck>,
+    late_responses: mpsc::Receiver<LateAck>,
 }
 
 fn scheme() -> Scheme {
@@ -86,14 +86,14 @@ impl Cluster {
             nodes,
             ..Default::default()
         }));
-        let (late, late_answers) = mpsc::channel(16);
+        let (late, late_responses) = mpsc::channel(16);
         let nodes = Nodes::new(receiver, Arc::new(InMemory(stores.clone())));
         Self {
             stores,
             nodes,
             view,
             late,
-            late_answers,
+            late_responses,
         }
     }
 
@@ -183,7 +183,7 @@ fn located(written: &WrittenStripe) -> LocatedStripe {
     let shard = |shard: &domain::change::WrittenShard| LocatedShard {
         id: shard.id,
         crc: shard.crc,
-        nodes: shard.answers.iter().map(|(node, _)| *node).collect(),
+        nodes: shard.responses.iter().map(|(node, _)| *node).collect(),
     };
     let shards = written.shards.iter().map(shard).collect();
     LocatedStripe {
@@ -199,7 +199,7 @@ fn holders(written: &WrittenStripe) -> Vec<Option<usize>> {
     written
         .shards
         .iter()
-        .map(|shard| shard.answers.first().map(|(node, _)| node.0 as usize))
+        .map(|shard| shard.responses.first().map(|(node, _)| node.0 as usize))
         .collect()
 }
 
@@ -434,7 +434,7 @@ async fn one_hanging_node_of_six_leaves_a_gap_and_is_waited_for_once() {
         "a node that is known to hang is not waited for"
     );
     let late = cluster
-        .late_answers
+        .late_responses
         .recv()
         .await
         .expect("the answer still comes");
@@ -444,7 +444,7 @@ async fn one_hanging_node_of_six_leaves_a_gap_and_is_waited_for_once() {
         (order[3], Unit::Stripe(written.stripe.id))
     );
     assert!(
-        written.shards[usize::from(at.index)].answers.is_empty(),
+        written.shards[usize::from(at.index)].responses.is_empty(),
         "it is for the gap"
     );
 }
@@ -488,7 +488,7 @@ async fn error_names_refusing_nodes_and_the_quorum() {
         matches!(
             error,
             WriteError::QuorumShort {
-                answered: 4,
+                acknowledged: 4,
                 quorum: 5,
                 ..
             }
@@ -559,7 +559,7 @@ async fn when_all_nodes_seem_slow_no_stripe_is_written_twice() {
 /// Once, a node with two shards of a stripe that answered for one and then hung was not waited for
 /// any more, and never given up either.
 #[tokio::test(start_paused = true)]
-async fn a_node_with_two_shards_that_answers_for_one_does_not_stop_a_read() {
+async fn a_node_with_two_shards_that_responds_for_one_does_not_stop_a_read() {
     let cluster = Cluster::plain(6).await;
     let mut at = located(&cluster.write().await.unwrap());
     let (first, second) = (at.shards[0].nodes[0], at.shards[1].nodes[0]);
@@ -596,7 +596,7 @@ async fn four_shards_are_outside_of_any_domain_although_one_is_slow() {
         for failed in ["a", "b", "c"] {
             let is_left = |(node, _): &(NodeId, _)| domains[node.0 as usize] != failed;
             let left = written.shards.iter();
-            let left = left.filter(|shard| shard.answers.iter().any(is_left));
+            let left = left.filter(|shard| shard.responses.iter().any(is_left));
             assert!(left.count() >= 4, "without {failed}: {written:?}");
         }
     }

@@ -14,12 +14,15 @@
 //!
 //! | Step | What happens |
 //! |---|---|
-//! | Put | The chunk waits while another batch is synced. Then all that wait are written as one batch, with one sync. |
+//! | Put | The chunk waits while another batch is synced. Then all that wait are written as one
+//! batch, with one sync. |
 //! | Get | The index in memory has the position. It costs one read. |
-//! | Delete | A record without bytes is written like a put. So the chunk does not return after a crash. |
+//! | Delete | A record without bytes is written like a put. So the chunk does not return after a
+//! crash. |
 //! | Stop | The open segment gets its index file, so that the next start need not search it. |
 //! | Start | The tables are read and applied in the order in which they were written. |
-//! | Compaction | When a sixth of all bytes are unneeded, the records of the emptiest segment that still count are written again, and the file is removed. |
+//! | Compaction | When a sixth of all bytes are unneeded, the records of the emptiest segment that
+//! still count are written again, and the file is removed. |
 //!
 //! A segment is filled with zeros before it is used. Then a sync only writes data, because the file
 //! system has nothing to record. That halves its time. Long batches gain little from this, and each

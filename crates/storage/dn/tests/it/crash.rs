@@ -201,7 +201,7 @@ async fn acknowledged_chunks_survive_a_crash_at_every_change() {
 }
 
 #[tokio::test]
-async fn the_checker_finds_missing_syncs_and_early_answers() {
+async fn the_checker_finds_missing_syncs_and_early_responses() {
     for planted in [Planted::LyingSyncs, Planted::EarlyAnswers] {
         for options in [no_reserve(), packing()] {
             assert!(first_violation(planted, options).await.is_some());

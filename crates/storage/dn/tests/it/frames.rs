@@ -232,7 +232,7 @@ async fn a_lost_connection_is_given_up() {
 /// Regression test: a gateway that did not read its answers kept the places of its other requests,
 /// and all requests of others waited for them.
 #[tokio::test(start_paused = true)]
-async fn others_continue_while_answers_cannot_be_sent() {
+async fn others_continue_while_responses_cannot_be_sent() {
     let disk = SimDisk::new(1);
     let node = node_on(&disk, packing()).await;
     let (store, connector) = fragile(&node).await;

@@ -316,7 +316,7 @@ impl Keyring {
 
 impl KeySettings {
     /// Returns 32 random bytes, for a salt or a key.
-    pub(crate) fn draw(&self) -> [u8; 32] {
+    pub(crate) fn generate(&self) -> [u8; 32] {
         let mut bytes = [0; 32];
         self.entropy.fill(&mut bytes);
         bytes
@@ -343,7 +343,7 @@ impl KeySettings {
             let missing = || KeyError::Refused("this gateway has no MASTER_KEY_FILE".into());
             let master = self.master_keys.all().next().ok_or_else(missing)?;
             self.master_keys.check_first().map_err(KeyError::Refused)?;
-            let (salt, mut packet) = (self.draw(), bytes.to_vec());
+            let (salt, mut packet) = (self.generate(), bytes.to_vec());
             BodyKey::derive(master, &salt).seal(0, &mut packet);
             document.wrapped = Some(hex(&salt) + &hex(&packet));
         }

@@ -15,7 +15,7 @@ use crate::support::{SECOND, leader, pass, with_calls};
 pub const FIRST_KEY: u8 = 0;
 
 /// The listener of a gateway.
-pub struct Front {
+pub struct S3Service {
     cluster: Cluster,
     gateway: ProcessId,
 }
@@ -29,7 +29,7 @@ pub fn with_apis() -> Options {
     }
 }
 
-impl Front {
+impl S3Service {
     /// Returns the listeners of all gateways, once they know the first key.
     pub async fn start_all(cluster: &Cluster) -> Vec<Self> {
         add_key(cluster, FIRST_KEY).await;

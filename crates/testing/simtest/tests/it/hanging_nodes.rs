@@ -53,7 +53,7 @@ fn stripes_are_acknowledged_with_enough_shards() {
                 panic!("the object has no stripes");
             };
             for stripe in &written {
-                let stored = stripe.shards.iter().filter(|it| !it.answers.is_empty());
+                let stored = stripe.shards.iter().filter(|it| !it.responses.is_empty());
                 assert_eq!(stored.count(), durable);
             }
             let gaps = if durable < scheme.shards() {

@@ -156,7 +156,7 @@ fn long_read_keeps_its_body_and_stops_no_deletes() {
 /// retried. Its chunks are released as soon as the coordinator is reachable, although the lease has
 /// not expired.
 #[test]
-fn upload_that_breaks_off_without_metadata_is_aborted_later() {
+fn interrupted_upload_without_metadata_is_aborted_later() {
     on_one_thread(async {
         let mut options = Options::new(3);
         options.coord.lease_timeout = Duration::from_secs(3600);

@@ -40,7 +40,7 @@ use axum::body::{Body, Bytes, to_bytes};
 use axum::http::{HeaderName, HeaderValue, Request, Response};
 use bootstrap::audit::Audit;
 use s3::cluster::{Cluster, ObjectLookup};
-use s3::front::{Front, MIN_PART_BYTES, Settings, router};
+use s3::front::{MIN_PART_BYTES, S3Service, Settings, router};
 use s3::store::Attribute;
 use s3::wire::error::Code;
 use s3::wire::lifecycle::DAY_MS;
@@ -110,7 +110,7 @@ async fn store_of(
 
 /// A store, and the values that a script has stored.
 struct Run {
-    front: Front,
+    front: S3Service,
     router: Router,
     store: Arc<Cluster>,
     clock: Arc<dyn Clock>,
@@ -168,7 +168,7 @@ impl Run {
         audit: Option<Audit>,
         cluster: Option<sim::cluster::Cluster>,
     ) -> Self {
-        let front = Front {
+        let front = S3Service {
             requests: Arc::default(),
             providers: Some(tokens::providers(clock.clone())),
             store: store.clone(),

@@ -8,7 +8,7 @@ use simtest::requests::put_bytes;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::task::JoinSet;
 
-use crate::front::{FIRST_KEY, Front, head, read_status, with_apis};
+use crate::front::{FIRST_KEY, S3Service, head, read_status, with_apis};
 use crate::support::{SECOND, assert_stored, content, pass, start, timed};
 
 const CLIENTS: usize = 100;
@@ -74,7 +74,7 @@ fn slow_uploads_do_not_delay_short_requests() {
     }
 }
 
-async fn start_gateway(budget_mib: usize) -> (Cluster, Front) {
+async fn start_gateway(budget_mib: usize) -> (Cluster, S3Service) {
     let objects = objects::Settings {
         budget_bytes: budget_mib << 20,
         ..Default::default()
@@ -84,12 +84,12 @@ async fn start_gateway(budget_mib: usize) -> (Cluster, Front) {
         ..with_apis()
     })
     .await;
-    let front = Front::start_all(&cluster).await.remove(0);
+    let front = S3Service::start_all(&cluster).await.remove(0);
     (cluster, front)
 }
 
 /// Starts the readers of a large object. A task ends if its download fails.
-async fn read_slowly(cluster: &Cluster, front: &Front, headers: &str) -> JoinSet<()> {
+async fn read_slowly(cluster: &Cluster, front: &S3Service, headers: &str) -> JoinSet<()> {
     put_bytes(&cluster.objects().unwrap(), b"large", &vec![1; 8 << 20])
         .await
         .unwrap();

@@ -134,14 +134,14 @@ fn written(bytes: &Bytes, replicas: &[String], view: &ClusterView) -> Result<Wri
         Some((node.id, node.incarnation?))
     };
 
-    let answers: Vec<_> = replicas.iter().filter_map(response).collect();
-    let copies = u8::try_from(answers.len()).context("more copies than 255")?;
+    let responses: Vec<_> = replicas.iter().filter_map(response).collect();
+    let copies = u8::try_from(responses.len()).context("more copies than 255")?;
     if copies == 0 {
         bail!("no registered node stores the chunk, according to the gateway: {replicas:?}");
     }
     Ok(WrittenChunk {
         chunk,
-        answers,
+        responses,
         quorum: copies,
         copies,
     })

@@ -18,7 +18,7 @@ use domain::view::NodeView;
 use http::{Method, Request, StatusCode};
 use objects::Objects;
 use s3::cluster::Cluster;
-use s3::front::{Front, Settings, router};
+use s3::front::{S3Service, Settings, router};
 use serde::Serialize;
 use simio::sim_disk::SimDisk;
 use tokio::runtime::Runtime;
@@ -62,7 +62,7 @@ fn measure(effort: Effort) -> Result<Vec<S3FrontResult>> {
         .enable_all()
         .build()?;
     let store = runtime.block_on(start_store(&key, clock.clone()))?;
-    let router = router(Front {
+    let router = router(S3Service {
         requests: Arc::default(),
         providers: None,
         store: Arc::new(store),

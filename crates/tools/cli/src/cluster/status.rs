@@ -342,7 +342,7 @@ mod tests {
     }
 
     #[test]
-    fn first_line_answers_the_question() {
+    fn first_line_says_whether_data_is_safe() {
         let safe = DataReport {
             state: DataState::Safe,
             disks_may_fail: Some(2),

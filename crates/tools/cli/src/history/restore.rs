@@ -112,7 +112,7 @@ impl Restore {
         let attempted = plan.allowed().count();
         if !self.dry_run {
             report.undo_cursor = self.keys.page(&s3, &[]).await?.end;
-            let done = self.carry_out(&s3, &mut plan, progress()).await;
+            let done = self.execute(&s3, &mut plan, progress()).await;
             let cursor = &report.cursor;
             done.with_context(|| {
                 format!("the restore is incomplete; repeat it with --cursor {cursor}")
@@ -160,7 +160,7 @@ impl Restore {
         Ok(())
     }
 
-    async fn carry_out(&self, s3: &S3, plan: &mut RestorePlan, progress: Progress) -> Result<()> {
+    async fn execute(&self, s3: &S3, plan: &mut RestorePlan, progress: Progress) -> Result<()> {
         let patient = s3.clone().with_timeout(COPY_TIMEOUT);
         let total = plan.allowed().count();
         let mut next = 0;

@@ -115,8 +115,8 @@ async fn create(
 ) -> Result<()> {
     let given = existing.key()?.map(|(_, secret)| secret);
     let is_given = given.is_some();
-    let drawn = || String::from_utf8(Secret::draw(&SystemEntropy).expose().to_vec());
-    let secret = given.map_or_else(drawn, Ok)?;
+    let generated = || String::from_utf8(Secret::generate(&SystemEntropy).expose().to_vec());
+    let secret = given.map_or_else(generated, Ok)?;
     let key = NewAccessKey {
         id: existing.id.unwrap_or_else(|| access_key_id(&secret)),
         secret,

@@ -111,12 +111,12 @@ fn secret(given: Option<String>, file: Option<&Path>, kept: bool) -> Result<Stri
     match (given, file) {
         (Some(hex), _) => Ok(hex),
         (None, Some(path)) => {
-            let secret = secrets::read_or_draw(path, &SystemEntropy);
+            let secret = secrets::read_or_generate(path, &SystemEntropy);
             let secret = secret.with_context(|| format!("the secret in {}", path.display()))?;
             crate::secrets::refuse_public(secret.expose(), path)?;
             Ok(hex(secret.expose()))
         }
-        (None, None) if kept => Ok(hex(Secret::draw(&SystemEntropy).expose())),
+        (None, None) if kept => Ok(hex(Secret::generate(&SystemEntropy).expose())),
         (None, None) => Err(anyhow!(NowhereToKeep)),
     }
 }

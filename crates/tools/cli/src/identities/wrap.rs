@@ -47,7 +47,7 @@ impl Wrap {
         }
         let is_new = self.new || keys.is_empty();
         if is_new {
-            keys.insert(0, Secret::draw(&SystemEntropy).expose().into());
+            keys.insert(0, Secret::generate(&SystemEntropy).expose().into());
         }
 
         let mut text = String::from("# Master keys of kvfs, encrypted by Vault. Keep a copy.\n");

@@ -175,7 +175,10 @@ impl Restore {
         let done = done?;
         removed.with_context(|| format!("removing {}", temporary.display()))?;
 
-        let (info, not_asked) = (&found.info, done.nodes.len().saturating_sub(found.answers));
+        let (info, not_asked) = (
+            &found.info,
+            done.nodes.len().saturating_sub(found.responses),
+        );
         let age = Duration::from_millis(now_ms.saturating_sub(info.written_ms));
         let value = json!({
             "from_nodes": found.nodes, "age_seconds": age.as_secs(), "entry": info.index,

@@ -44,8 +44,8 @@ Examples:
   kvfs import --from-dir /mnt/minio s3://                   the volume of a MinIO that is stopped
 
 Versions, delete markers, metadata, tags, object locks, checksums and the settings of buckets are \
-copied, and from MinIO also its quotas and, with s3://, its users. An import can be interrupted and \
-repeated at any time. What clients have written here is \
+copied, and from MinIO also its quotas and, with s3://, its users. An import can be interrupted \
+and repeated at any time. What clients have written here is \
 kept. The exit code is 0 if both sides are equal, and 10 if differences remain.")]
 pub struct Import {
     /// What to copy: s3://BUCKET, s3://BUCKET/PREFIX, or s3:// for all buckets.

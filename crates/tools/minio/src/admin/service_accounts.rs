@@ -30,10 +30,10 @@ pub(super) async fn add(call: &Call<'_>) -> Result<Response> {
     let keys = call.store.buckets();
     let mut key = account.key();
     if key.id.is_empty() {
-        key.id = hex(&keys.draw()[..10]).to_ascii_uppercase();
+        key.id = hex(&keys.generate()[..10]).to_ascii_uppercase();
     }
     if key.secret.is_empty() {
-        key.secret = hex(&keys.draw()[..20]);
+        key.secret = hex(&keys.generate()[..20]);
     }
     // IAM would give the key of that user a new secret.
     if key.id == user || owner_of(call, &key.id).is_some() {

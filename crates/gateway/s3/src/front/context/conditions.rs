@@ -60,14 +60,14 @@ impl RequestContext<'_> {
             "s3:versionid" => target.version?.to_string(),
             "s3:x-amz-copy-source" => {
                 let (source, _) = parse_source(self.header("x-amz-copy-source")?).ok()?;
-                let read = self.seen.source.lock().clone();
+                let read = self.audit.source.lock().clone();
                 read.unwrap_or(source).to_string()
             }
             "s3:objectcreationoperation" => creates_object(self.operation).to_string(),
             // Any other entity tag would let the put replace an object.
             "s3:if-none-match" if creates_object(self.operation) => self
                 .header("if-none-match")
-                .filter(|it| it.trim() == "*")?
+                .filter(|value| value.trim() == "*")?
                 .trim()
                 .into(),
             "s3:if-match" if creates_object(self.operation) || self.operation == DeleteObject => {
@@ -147,7 +147,7 @@ impl RequestContext<'_> {
             retention: both.and_then(|(mode, until)| Retention::new(mode, until).ok()),
             legal_hold: self
                 .header("x-amz-object-lock-legal-hold")
-                .map(|it| it == "ON"),
+                .map(|value| value == "ON"),
         };
         matches!(
             self.operation,

@@ -56,7 +56,9 @@ pub(in crate::front) async fn list(call: &RequestContext<'_>) -> Result<Response
         return Err(S3Error::new(Code::InvalidArgument, message));
     }
     let mut buckets = visible(call, user).await?;
-    let wanted = call.parameter("bucket-region").filter(|it| !it.is_empty());
+    let wanted = call
+        .parameter("bucket-region")
+        .filter(|region| !region.is_empty());
     buckets.retain(|ListedBucket { name, location, .. }| {
         name.as_str().starts_with(prefix)
             && name.as_str() > after
@@ -95,8 +97,12 @@ pub(in crate::front) async fn list(call: &RequestContext<'_>) -> Result<Response
 
 /// Writes the usage of a bucket, if it is in the sorted list and its count is complete.
 fn write_usage(xml: &mut XmlWriter, all: &[BucketUsage], bucket: &str) {
-    let found = all.binary_search_by(|it| it.bucket.as_str().cmp(bucket));
-    let Some(usage) = found.ok().map(|at| &all[at]).filter(|it| it.is_counted) else {
+    let found = all.binary_search_by(|usage| usage.bucket.as_str().cmp(bucket));
+    let Some(usage) = found
+        .ok()
+        .map(|at| &all[at])
+        .filter(|usage| usage.is_counted)
+    else {
         return;
     };
     let numbers = [
@@ -121,8 +127,8 @@ async fn visible(call: &RequestContext<'_>, account: &str) -> Result<Vec<ListedB
     }
     let mut buckets = call.store().buckets_of(account).await?;
     if !right.is_allowed() {
-        buckets.retain(|it| {
-            call.own_right("s3:ListBucket", it.name.as_str())
+        buckets.retain(|bucket| {
+            call.own_right("s3:ListBucket", bucket.name.as_str())
                 .is_allowed()
         });
         if buckets.is_empty() {
@@ -136,7 +142,8 @@ async fn visible(call: &RequestContext<'_>, account: &str) -> Result<Vec<ListedB
 /// store comes first.
 fn region<'a>(call: &RequestContext<'a>, location: &'a Option<String>) -> &'a str {
     let own = call.front.settings.region.as_ref();
-    own.or(location.as_ref()).map_or(DEFAULT_REGION, |it| it)
+    own.or(location.as_ref())
+        .map_or(DEFAULT_REGION, |region| region)
 }
 
 pub(in crate::front) async fn create(call: &RequestContext<'_>) -> Result<Response> {
@@ -144,7 +151,11 @@ pub(in crate::front) async fn create(call: &RequestContext<'_>) -> Result<Respon
     let name = call.bucket_name()?.clone();
     // Conditions need the document. A caller without the right does not learn of its mistakes.
     let new = documents::new_bucket(call.document(MAX_DOCUMENT).await?, MAX_TAGS);
-    if let Some(location) = new.as_ref().ok().and_then(|it| it.location.clone()) {
+    if let Some(location) = new
+        .as_ref()
+        .ok()
+        .and_then(|document| document.location.clone())
+    {
         // A second attempt finds the same one.
         call.location.set(location).ok();
     }
@@ -154,7 +165,8 @@ pub(in crate::front) async fn create(call: &RequestContext<'_>) -> Result<Respon
     };
     if let Err(refusal) = need("s3:CreateBucket") {
         let target = call.target()?;
-        let is_own = |it: Arc<Bucket>| it.acl.owner == user && may_locate(call, &it, target);
+        let is_own =
+            |bucket: Arc<Bucket>| bucket.acl.owner == user && may_locate(call, &bucket, target);
         // If the bucket cannot be read, the refusal still holds.
         let is_own = call.any_bucket().await.is_ok_and(is_own);
         return Err(if is_own {
@@ -228,7 +240,7 @@ pub(in crate::front) async fn create(call: &RequestContext<'_>) -> Result<Respon
         // A client that did not get the first response repeats the request.
         known => {
             if known.is_none() {
-                call.seen.changed.get_or_init(|| "CreateBucket".into());
+                call.audit.changed.get_or_init(|| "CreateBucket".into());
             }
             let mut response = empty(StatusCode::OK);
             set(&mut response, "location", &format!("/{name}"));

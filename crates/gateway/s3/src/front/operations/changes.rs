@@ -46,7 +46,7 @@ pub(in crate::front) async fn list(call: &RequestContext<'_>) -> Result<Response
     let mut begins_at = None;
     if let (Start::Time(since_ms), 0) = (&query.start, page.start.after) {
         let began_ms = call.store().feed_began(call.bucket_name()?).await?;
-        begins_at = began_ms.filter(|it| since_ms < it).map(rfc3339);
+        begins_at = began_ms.filter(|began| since_ms < began).map(rfc3339);
     }
 
     let is_idle = |page: &Page| page.changes.is_empty() && page.end.after == page.newest;
@@ -65,7 +65,7 @@ pub(in crate::front) async fn list(call: &RequestContext<'_>) -> Result<Response
         // The caller may have lost the right in the meantime.
         call.signer
             .as_ref()
-            .map_or(Ok(()), |it| it.check_still_valid())?;
+            .map_or(Ok(()), |signer| signer.check_still_valid())?;
         call.bucket(READ, None).await?;
     }
     json(&ChangesPage {
@@ -104,12 +104,13 @@ async fn open(call: &RequestContext<'_>, bucket: &Bucket) -> Result<()> {
 }
 
 fn start(call: &RequestContext<'_>) -> Result<Start> {
-    let named = ["after", "since", "snapshot", "last"].map(|it| Some((it, call.parameter(it)?)));
+    let named =
+        ["after", "since", "snapshot", "last"].map(|name| Some((name, call.parameter(name)?)));
     match named.into_iter().flatten().collect::<Vec<_>>()[..] {
         [] => Ok(Start::Last(0)),
         [("after", text)] => cursor(text).map(Start::After),
         [("since", text)] => {
-            let ms = parse_rfc3339_ms(text).map(|it| Start::Time(it.max(0) as u64));
+            let ms = parse_rfc3339_ms(text).map(|ms| Start::Time(ms.max(0) as u64));
             ms.ok_or_else(|| invalid("since: expected a time such as 2026-12-24T14:00:00Z.".into()))
         }
         [("snapshot", name)] => Ok(Start::Named(Reader::Snapshot, name.into())),
@@ -133,10 +134,10 @@ fn shown(page: Page) -> ChangesPage {
         }
         .to_string()
     };
-    let object = |it: Summary| ObjectJson {
-        state: format!("{:x}", it.state.0),
-        size: it.size,
-        etag: it.etag,
+    let object = |summary: Summary| ObjectJson {
+        state: format!("{:x}", summary.state.0),
+        size: summary.size,
+        etag: summary.etag,
     };
     let change = |listed: Listed| {
         let (row, key) = (&listed.row, listed.row.key.as_bytes());
@@ -146,11 +147,11 @@ fn shown(page: Page) -> ChangesPage {
             kind: row.kind.name().into(),
             key: String::from_utf8_lossy(key).into(),
             key_hex: std::str::from_utf8(key).is_err().then(|| hex(key)),
-            version: row.version.map(|it| it.to_string()),
+            version: row.version.map(|version| version.to_string()),
             before: row.before.clone().map(object),
             after: row.after.clone().map(object),
             is_kept: listed.is_kept,
-            restored: row.restored.map(|it| format!("{:x}", it.0)),
+            restored: row.restored.map(|position| format!("{:x}", position.0)),
         }
     };
     ChangesPage {

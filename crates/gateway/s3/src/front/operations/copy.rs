@@ -58,7 +58,7 @@ impl Source {
             if other.source.is_ok() || other.exists && other.may_know {
                 found = other;
             } else {
-                call.seen.note_source(&name);
+                call.audit.note_source(&name);
             }
         }
 
@@ -72,7 +72,7 @@ impl Source {
             ConditionResult::Failed => ("If-Match", "If-Unmodified-Since"),
             ConditionResult::NotModified => ("If-None-Match", "If-Modified-Since"),
         };
-        let names = [by_tag, by_time].map(|it| format!("x-amz-copy-source-{it}"));
+        let names = [by_tag, by_time].map(|name| format!("x-amz-copy-source-{name}"));
         let failed = &names[usize::from(call.header(&names[0]).is_none())];
         Err(S3Error::from(Code::PreconditionFailed).detail("Condition", failed))
     }
@@ -83,7 +83,7 @@ impl Source {
         name: &ObjectName,
         version: Option<VersionId>,
     ) -> Result<Lookup> {
-        call.seen.note_source(name);
+        call.audit.note_source(name);
         let (bucket, found) = match call.store().find(name, version).await {
             Err(error) if error.code == Code::NoSuchBucket => {
                 return Err(error.detail("BucketName", &name.bucket));
@@ -209,7 +209,7 @@ pub(in crate::front) async fn object(call: &RequestContext<'_>) -> Result<Respon
         .opened
         .content
         .envelope()
-        .is_some_and(|it| matches!(it.parent, Parent::Client { .. }));
+        .is_some_and(|envelope| matches!(envelope.parent, Parent::Client { .. }));
     let is_written = of_client || (source.name == name && encryption.is_some());
     let content = checksums::copy(source.opened, None, algorithm, is_written).await?;
     let stored = call.store().put(&name, attributes, content, when).await;

@@ -39,8 +39,12 @@ pub(in crate::front) async fn delete(call: &RequestContext<'_>) -> Result<Respon
         bypass: call.bypasses_retention(&bucket, target),
     };
     let (size, time) = (call.header(IF_SIZE), call.header(IF_TIME));
-    let size = size.map(|it| documents::size(IF_SIZE, it)).transpose()?;
-    let time = time.map(|it| documents::date(IF_TIME, it)).transpose()?;
+    let size = size
+        .map(|text| documents::size(IF_SIZE, text))
+        .transpose()?;
+    let time = time
+        .map(|text| documents::date(IF_TIME, text))
+        .transpose()?;
     let Some(deletion) = pinned(call, &name.bucket, deletion, size, time).await? else {
         return Ok(empty(StatusCode::NO_CONTENT));
     };
@@ -103,16 +107,16 @@ pub(in crate::front) async fn delete_many(call: &RequestContext<'_>) -> Result<R
                 error: Some(error.code.name()),
             })
         });
-    *call.seen.keys.lock() = named.chain(denied.take(MAX_DENIED)).collect();
+    *call.audit.keys.lock() = named.chain(denied.take(MAX_DENIED)).collect();
     let done = call
         .store()
         .delete(&name, marker(call, &bucket)?, deletions, bucket.changed_at)
         .await?;
-    for (named, result) in call.seen.keys.lock().iter_mut().zip(&done) {
+    for (named, result) in call.audit.keys.lock().iter_mut().zip(&done) {
         named.error = result.as_ref().err().map(|error| error.code.name());
     }
     let first = results.iter().flatten().chain(&done).find_map(denial);
-    *call.seen.denied_key.lock() = first.cloned();
+    *call.audit.denied_key.lock() = first.cloned();
 
     let mut done = done.into_iter();
     let text = XmlWriter::document("DeleteResult", NAMESPACE, |xml| {
@@ -189,7 +193,7 @@ async fn allowed_deletion(
             if_match: wanted
                 .etag
                 .clone()
-                .map(|it| Vec::from_iter((it != "*").then_some(it))),
+                .map(|etag| Vec::from_iter((etag != "*").then_some(etag))),
             if_none_match: None,
         },
         seen: None,
@@ -224,7 +228,9 @@ async fn pinned(
         ObjectLookup::Object(opened) if needs_pin => {
             let object = opened.object;
             let second = (object.modified_ms / 1000) as i64;
-            if size.is_some_and(|it| it != object.size) || modified.is_some_and(|it| it != second) {
+            if size.is_some_and(|wanted| wanted != object.size)
+                || modified.is_some_and(|wanted| wanted != second)
+            {
                 return Err(Code::PreconditionFailed.into());
             }
             deletion.seen = Some(LogPosition(object.number));
@@ -239,7 +245,7 @@ fn denial(result: &Result<Deleted>) -> Option<&S3Error> {
     result
         .as_ref()
         .err()
-        .filter(|it| it.code == Code::AccessDenied)
+        .filter(|error| error.code == Code::AccessDenied)
 }
 
 fn write_deleted(xml: &mut XmlWriter, wanted: &documents::Deletion, deleted: Deleted) {

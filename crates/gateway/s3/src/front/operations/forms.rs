@@ -71,7 +71,12 @@ pub(in crate::front) async fn post(call: &RequestContext<'_>) -> Result<Response
         Some(_) => Signing::v4(Place::Form, fields.get("x-amz-date")),
         None => Signing::v2(Place::Form),
     };
-    let put = call.in_form(&headers, tags, signer.as_ref().map(|it| (it, signing)), key)?;
+    let put = call.in_form(
+        &headers,
+        tags,
+        signer.as_ref().map(|signer| (signer, signing)),
+        key,
+    )?;
     let bucket = put.bucket("s3:PutObject", Some(Permission::Write)).await?;
     let mut attributes = attributes(&put, &bucket)?;
     attributes.is_from_form = true;
@@ -97,7 +102,7 @@ pub(in crate::front) async fn post(call: &RequestContext<'_>) -> Result<Response
 
 /// Returns who has signed the form, and the lengths that the file can have.
 fn check(call: &RequestContext<'_>, fields: &Fields) -> Result<(Option<Signer>, Lengths)> {
-    let token = fields.get(SESSION_TOKEN).filter(|it| !it.is_empty());
+    let token = fields.get(SESSION_TOKEN).filter(|token| !token.is_empty());
     let Some(id) = form_policy::access_key(fields)? else {
         return token.map_or(Ok((None, 0..=u64::MAX)), |_| Err(stray_token()));
     };
@@ -142,7 +147,10 @@ fn headers(sent: &HeaderMap, fields: &Fields) -> Result<HeaderMap> {
 fn respond_to(response: &mut Response, fields: &Fields, name: &ObjectName, etag: &str, url: &str) {
     set(response, "location", url);
     let page = fields.get("success_action_redirect");
-    if let Some(page) = page.or(fields.get("redirect")).filter(|it| !it.is_empty()) {
+    if let Some(page) = page
+        .or(fields.get("redirect"))
+        .filter(|url| !url.is_empty())
+    {
         let (page, fragment) = page.split_at(page.find('#').unwrap_or(page.len()));
         let mark = if page.contains('?') { '&' } else { '?' };
         let key = encode(name.key.as_bytes());

@@ -16,10 +16,10 @@ use sha2::{Digest, Sha256};
 use crate::access::arn::Arn;
 use crate::access::survey::permission_in_acl;
 use crate::access::{AccessRequest, Caller, Scope, authorize};
-use crate::front::audit::Seen;
+use crate::front::audit::AuditContext;
 use crate::front::origin::{Origin, Place, Signing};
 use crate::front::signer::{Signer, may_be_new, with_new_keys};
-use crate::front::{Front, headers};
+use crate::front::{S3Service, headers};
 use crate::iam::actions::Action;
 use crate::iam::parameters::{Parameters, invalid, shown};
 use crate::iam::request::{Explanation, Request};
@@ -38,10 +38,13 @@ const MAX_BODY: usize = 128 << 10;
 const MAX_BUCKETS: usize = 100;
 
 /// Returns whether a request is for IAM or STS.
-pub(in crate::front) fn is_for(front: &Front, parts: &Parts) -> bool {
+pub(in crate::front) fn is_for(front: &S3Service, parts: &Parts) -> bool {
     let asks =
         parts.method == Method::POST || parts.method == Method::GET && has_action_in_query(parts);
-    let host = parts.headers.get("host").and_then(|it| it.to_str().ok());
+    let host = parts
+        .headers
+        .get("host")
+        .and_then(|value| value.to_str().ok());
     let address = || {
         Address::parse(
             "/",
@@ -53,10 +56,10 @@ pub(in crate::front) fn is_for(front: &Front, parts: &Parts) -> bool {
 }
 
 pub(in crate::front) async fn respond_to(
-    front: &Front,
+    front: &S3Service,
     parts: &Parts,
     body: &Mutex<Option<Body>>,
-    seen: &Seen,
+    audit: &AuditContext,
     request_id: &str,
 ) -> Result<Response> {
     headers::admit(&parts.headers, parts.uri.query().unwrap_or_default())?;
@@ -77,16 +80,17 @@ pub(in crate::front) async fn respond_to(
     };
     let action = Action::named(name).ok_or_else(unknown)?;
     // Nothing else sets these.
-    seen.action.set(action.operation).ok();
+    audit.action.set(action.operation).ok();
 
     let (signer, caller) = if action.name == "AssumeRoleWithWebIdentity" {
         let caller = token_holder(front, &parameters).await?;
-        seen.caller
+        audit
+            .caller
             .set((caller.clone(), String::new(), "token"))
             .ok();
         (None, caller)
     } else {
-        let signer = authenticate(front, parts, &body, seen).await?;
+        let signer = authenticate(front, parts, &body, audit).await?;
         let caller = signer.caller.clone();
         (Some(signer), caller)
     };
@@ -113,21 +117,22 @@ pub(in crate::front) async fn respond_to(
             store: &*front.store,
             directory,
             caller: current.as_ref().unwrap_or(&caller),
-            key_id: signer.as_ref().map(|it| &*it.id),
+            key_id: signer.as_ref().map(|signer| &*signer.id),
             parameters: &parameters,
             values: &|key, _| origin.value(front, key, &parts.headers),
             explain: &|access| explain(&buckets, access),
             now_ms,
         };
-        seen.resource
+        audit
+            .resource
             .get_or_init(|| action.resource(&request).chars().take(700).collect());
         let (rows, response) = action.run(&request, request_id)?;
         let is_root = || has_token || signer.as_ref().is_some_and(Signer::is_root);
-        if rows.iter().any(|it| operators::needs_root(directory, it)) && !is_root() {
+        if rows.iter().any(|row| operators::needs_root(directory, row)) && !is_root() {
             return Err(S3Error::new(Code::AccessDenied, operators::ONLY_ROOT));
         }
         if !rows.is_empty() && action.right.starts_with("iam:") {
-            seen.changed.get_or_init(|| changed(action, &parameters));
+            audit.changed.get_or_init(|| changed(action, &parameters));
         }
         Ok((rows, response))
     };
@@ -157,7 +162,7 @@ fn changed(action: &Action, parameters: &Parameters) -> String {
     ];
     let given = names
         .iter()
-        .filter_map(|it| parameters.get(it)?.rsplit('/').next());
+        .filter_map(|name| parameters.get(name)?.rsplit('/').next());
     format!("{} {}", action.name, given.collect::<Vec<_>>().join(", "))
         .trim_end()
         .into()
@@ -227,16 +232,16 @@ pub(in crate::front) fn signing(parts: &Parts) -> Signing {
     let mut pairs = query::raw_pairs(parts.uri.query().unwrap_or_default());
     Signing::v4(
         Place::Url,
-        pairs.find(|it| it.0 == "X-Amz-Date").map(|it| it.1),
+        pairs.find(|pair| pair.0 == "X-Amz-Date").map(|pair| pair.1),
     )
 }
 
 /// Verifies the signature of a request whose body was read.
 pub(in crate::front) async fn authenticate(
-    front: &Front,
+    front: &S3Service,
     parts: &Parts,
     body: &Bytes,
-    seen: &Seen,
+    audit: &AuditContext,
 ) -> Result<Signer> {
     let request = sigv4::Request {
         method: parts.method.as_str(),
@@ -259,11 +264,11 @@ pub(in crate::front) async fn authenticate(
         Signer::verify(front, signature.access_key(), token, verify)
     };
     let (signer, _) = with_new_keys(front, verify).await?;
-    seen.note_signer(&signer, signing(parts).name());
+    audit.note_signer(&signer, signing(parts).name());
     Ok(signer)
 }
 
-async fn token_holder(front: &Front, parameters: &Parameters) -> Result<Caller> {
+async fn token_holder(front: &S3Service, parameters: &Parameters) -> Result<Caller> {
     let token = parameters.required("WebIdentityToken")?;
     let wrong = |text| {
         invalid(format!(
@@ -291,7 +296,7 @@ fn bucket_of(resource: &str) -> Option<BucketName> {
 
 /// Returns the existing buckets among the resources of a simulation.
 async fn buckets_in(
-    front: &Front,
+    front: &S3Service,
     parameters: &Parameters,
 ) -> Result<BTreeMap<BucketName, Arc<Bucket>>> {
     let mut buckets = BTreeMap::new();
@@ -320,7 +325,7 @@ fn explain(
     let bucket = name.as_ref().and_then(|name| buckets.get(name));
     let grant = bucket.zip(permission_in_acl(access.action));
     let grant = grant.map(|(bucket, permission)| (&bucket.acl, permission));
-    let scope = bucket.map_or(Scope::Account, |it| it.scope());
+    let scope = bucket.map_or(Scope::Account, |bucket| bucket.scope());
     let verdict = authorize(scope, &AccessRequest { grant, ..*access });
     let decision = match verdict {
         _ if verdict.is_denied() => "explicitDeny",
@@ -328,8 +333,9 @@ fn explain(
         _ => "implicitDeny",
     };
 
-    let policy = bucket.and_then(|it| it.policy.as_ref());
-    let earlier = policy.and_then(|it| Some(it.describe(it.for_earlier_holder(access.caller)?)));
+    let policy = bucket.and_then(|bucket| bucket.policy.as_ref());
+    let earlier =
+        policy.and_then(|policy| Some(policy.describe(policy.for_earlier_holder(access.caller)?)));
     let reason = match earlier {
         _ if name.is_some() && bucket.is_none() => {
             format!("{verdict}, and the bucket does not exist")

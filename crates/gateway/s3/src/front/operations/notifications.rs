@@ -18,7 +18,7 @@ use crate::access::{AccessRequest, Budget, Caller, Case, authorize};
 use crate::front::context::RequestContext;
 use crate::front::origin::Origin;
 use crate::front::signer::Signer;
-use crate::front::{Front, document, empty, set};
+use crate::front::{S3Service, document, empty, set};
 use crate::iam::Identities;
 use crate::store::{Bucket, Setting};
 use crate::wire::error::{Code, Result};
@@ -107,7 +107,7 @@ fn query(start: Start) -> PageQuery {
 /// A client that reads the stream.
 struct Watcher {
     _place: Permit,
-    front: Front,
+    front: S3Service,
     signer: Option<Signer>,
     origin: Origin,
     headers: HeaderMap,
@@ -169,7 +169,7 @@ impl Watcher {
             caller: self
                 .signer
                 .as_ref()
-                .map_or(&Caller::Anonymous, |it| &it.caller),
+                .map_or(&Caller::Anonymous, |signer| &signer.caller),
             action: LISTEN,
             resource: &format!("arn:aws:s3:::{}", self.name),
             grant: None,

@@ -29,7 +29,7 @@ use crate::wire::xml::{NAMESPACE, XmlWriter};
 pub(in crate::front) async fn put(call: &RequestContext<'_>) -> Result<Response> {
     // Old settings may allow a put, because the store checks them. They must not refuse one.
     let recent = call.recent_bucket_to_write();
-    let recent = recent.and_then(|it| Some((new_attributes(call, &it).ok()?, it)));
+    let recent = recent.and_then(|bucket| Some((new_attributes(call, &bucket).ok()?, bucket)));
     let (attributes, bucket) = match recent {
         Some(recent) => recent,
         None => {
@@ -268,7 +268,7 @@ pub(in crate::front) async fn get(call: &RequestContext<'_>) -> Result<Response>
                 let message = "Only signed requests can choose headers of the response.";
                 return Err(S3Error::new(Code::InvalidRequest, message));
             }
-            if value.contains(|it: char| it.is_ascii_control() && it != '\t') {
+            if value.contains(|ch: char| ch.is_ascii_control() && ch != '\t') {
                 let message = format!("response-{name} contains a control character.");
                 return Err(S3Error::new(Code::InvalidArgument, message));
             }

@@ -57,7 +57,7 @@ pub(in crate::front) async fn revert(call: &RequestContext<'_>) -> Result<Respon
             let done = restore.revert(&keys, marker(call, &bucket)?).await?;
             Ok((
                 done.into_iter()
-                    .map(|it| it.map(|()| Cost::default()))
+                    .map(|result| result.map(|()| Cost::default()))
                     .collect(),
                 None,
             ))
@@ -70,7 +70,11 @@ pub(in crate::front) async fn revert(call: &RequestContext<'_>) -> Result<Respon
         (results, room) = restore
             .holding(hold, request.is_last && is_whole, work)
             .await?;
-        for (key, result) in named.iter_mut().filter(|it| it.result.is_ok()).zip(results) {
+        for (key, result) in named
+            .iter_mut()
+            .filter(|entry| entry.result.is_ok())
+            .zip(results)
+        {
             key.result = result;
         }
         note_keys(call, &named, request.dry_run);
@@ -84,11 +88,11 @@ pub(in crate::front) async fn revert(call: &RequestContext<'_>) -> Result<Respon
     json(&RevertResponse {
         room,
         costs: checked
-            .map(|it| it.result.as_ref().copied().unwrap_or_default())
+            .map(|entry| entry.result.as_ref().copied().unwrap_or_default())
             .collect(),
         errors: named
             .into_iter()
-            .map(|it| it.result.err().map(shown))
+            .map(|entry| entry.result.err().map(shown))
             .collect(),
     })
 }
@@ -108,13 +112,16 @@ async fn authorize(
 ) -> Result<(Vec<Named>, Vec<Restored>)> {
     let places = changes
         .iter()
-        .map(|it| Ok((cursor(&it.first)?, cursor(&it.last)?)));
+        .map(|change| Ok((cursor(&change.first)?, cursor(&change.last)?)));
     let places: Vec<_> = places.collect::<Result<_>>()?;
-    let firsts = places.iter().map(|it| it.0).collect();
+    let firsts = places.iter().map(|place| place.0).collect();
     let replaced = call.store().replaced(call.bucket_name()?, firsts).await?;
 
     // Plaintext gets the default encryption, and policies judge it by that.
-    let default = bucket.encryption.as_ref().map(|it| it.encryption());
+    let default = bucket
+        .encryption
+        .as_ref()
+        .map(|setting| setting.encryption());
     let envelope = match call.store().new_envelope(default.as_ref()).await {
         Err(error) if error.code == Code::ServiceUnavailable => return Err(error),
         envelope => envelope,
@@ -138,7 +145,7 @@ async fn authorize(
     let mut named = Vec::new();
     let mut keys = Vec::new();
     for ((first, last), old) in places.into_iter().zip(replaced) {
-        let key = old.as_ref().map(|it| it.key.to_string());
+        let key = old.as_ref().map(|old| old.key.to_string());
         let allow = || {
             let mut old = old.ok_or(Code::ChangesGone)?;
             let is_plain = old.body.is_some() && old.envelope.is_none();
@@ -147,7 +154,7 @@ async fn authorize(
             }
             check(call, bucket, &old)?;
             named_key(&old)
-                .and_then(|it| usable.get(it))
+                .and_then(|name| usable.get(name))
                 .cloned()
                 .transpose()?;
             keys.push(Restored {
@@ -178,15 +185,17 @@ fn named_key(old: &Replaced) -> Option<&str> {
 
 /// Names the keys in the audit log. A dry run changes none, so it names only those that fail.
 fn note_keys(call: &RequestContext<'_>, named: &[Named], is_dry_run: bool) {
-    let logged = named.iter().filter(|it| !is_dry_run || it.result.is_err());
-    let logged = logged.filter_map(|it| {
+    let logged = named
+        .iter()
+        .filter(|entry| !is_dry_run || entry.result.is_err());
+    let logged = logged.filter_map(|entry| {
         Some(NamedKey {
-            key: it.key.clone()?,
+            key: entry.key.clone()?,
             version: None,
-            error: it.result.as_ref().err().map(|error| error.code.name()),
+            error: entry.result.as_ref().err().map(|error| error.code.name()),
         })
     });
-    *call.seen.keys.lock() = logged.collect();
+    *call.audit.keys.lock() = logged.collect();
 }
 
 /// Returns the error if the caller may not give a key this state.
@@ -211,7 +220,7 @@ fn check(call: &RequestContext<'_>, bucket: &Bucket, old: &Replaced) -> Result<(
         headers.extend(
             call.headers
                 .get(name)
-                .map(|it| (HeaderName::from_static(name), it.clone())),
+                .map(|value| (HeaderName::from_static(name), value.clone())),
         );
     }
     let object = Described {
@@ -279,16 +288,18 @@ fn missing_right(
         put.front.clock.wall_ms(),
     );
     let is_shared = acl.gives_to_others(&[&acl.owner, &bucket.acl.owner]);
-    let is_retained = lock.retention.is_some_and(|it| it.until_ms > now_ms);
-    let rights = [
+    let is_retained = lock
+        .retention
+        .is_some_and(|retention| retention.until_ms > now_ms);
+    let permissions = [
         (true, "s3:PutObject", write),
         (!tags.is_empty(), "s3:PutObjectTagging", write),
         (is_shared, "s3:PutObjectAcl", write),
         (is_retained, "s3:PutObjectRetention", None),
         (lock.legal_hold == Some(true), "s3:PutObjectLegalHold", None),
     ];
-    let mut needed = rights.into_iter().filter(|it| it.0);
+    let mut needed = permissions.into_iter().filter(|permission| permission.0);
     let missing =
         needed.find(|(_, action, grant)| !put.is_authorized(bucket, action, *grant, target));
-    missing.map(|it| it.1)
+    missing.map(|permission| permission.1)
 }

@@ -370,7 +370,7 @@ fn compare(
     let mut names = call.headers.keys().map(|name| name.as_str());
     let is_unknown = |name: &&str| {
         let about = name.strip_prefix("x-amz-checksum-");
-        about.is_some_and(|it| !["algorithm", "mode", "type"].contains(&it))
+        about.is_some_and(|suffix| !["algorithm", "mode", "type"].contains(&suffix))
             && Algorithm::by_header(name).is_none()
     };
     if let Some(name) = names.find(is_unknown) {
@@ -410,7 +410,7 @@ fn checksum(
         let stored = part
             .checksum
             .as_ref()
-            .filter(|it| it.algorithm == algorithm)?;
+            .filter(|checksum| checksum.algorithm == algorithm)?;
         Some((Checksum::parse(algorithm, &stored.value)?, part.size))
     };
     let found: Vec<(Checksum, u64)> = parts.iter().map(of).collect::<Option<_>>()?;

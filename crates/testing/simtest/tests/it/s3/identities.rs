@@ -401,7 +401,7 @@ impl Case {
         pairs.map(is_authorized).collect()
     }
 
-    fn has_no_more_rights_than(&self, other: &Self) -> bool {
+    fn has_no_more_permissions_than(&self, other: &Self) -> bool {
         self.rights()
             .into_iter()
             .zip(other.rights())
@@ -416,7 +416,7 @@ proptest! {
     fn a_session_policy_adds_no_right(limited in case()) {
         let mut unlimited = limited.clone();
         unlimited.statements[2].clear();
-        prop_assert!(limited.has_no_more_rights_than(&unlimited));
+        prop_assert!(limited.has_no_more_permissions_than(&unlimited));
     }
 
     #[test]
@@ -430,13 +430,13 @@ proptest! {
         }
         let mut after = before.clone();
         after.statements[place].insert(0, denial);
-        prop_assert!(after.has_no_more_rights_than(&before));
+        prop_assert!(after.has_no_more_permissions_than(&before));
     }
 
     #[test]
     fn a_member_has_no_right_that_the_bucket_refuses_to_its_account(mut member in case()) {
         member.statements[0].clear();
         let account = Case { kind: None, statements: Default::default(), ..member.clone() };
-        prop_assert!(member.has_no_more_rights_than(&account));
+        prop_assert!(member.has_no_more_permissions_than(&account));
     }
 }

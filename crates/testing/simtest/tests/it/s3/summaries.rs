@@ -5,9 +5,9 @@ use std::collections::BTreeSet;
 use api::Entropy;
 use api::summary::{HolderKind, ObjectRights, Reach};
 use s3::access::Caller;
+use s3::diagnostics::summary::Subject;
 use s3::front::AdminCaller;
 use s3::iam::Identities;
-use s3::insight::summary::Subject;
 use serde_json::Value;
 use testkit::entropy::SeededEntropy;
 

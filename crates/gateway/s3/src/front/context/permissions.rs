@@ -30,8 +30,8 @@ impl RequestContext<'_> {
         grant: Grant<'_>,
         target: Resource<'_>,
     ) -> bool {
-        !self.is_refused(bucket, action, grant, target, Case::Exact, |it| {
-            !it.is_allowed()
+        !self.is_refused(bucket, action, grant, target, Case::Exact, |verdict| {
+            !verdict.is_allowed()
         })
     }
 
@@ -43,8 +43,8 @@ impl RequestContext<'_> {
         grant: Grant<'_>,
         target: Resource<'_>,
     ) -> bool {
-        !self.is_refused(bucket, action, grant, target, Case::AnyTags, |it| {
-            !it.is_allowed()
+        !self.is_refused(bucket, action, grant, target, Case::AnyTags, |verdict| {
+            !verdict.is_allowed()
         })
     }
 
@@ -73,7 +73,7 @@ impl RequestContext<'_> {
             budget: &self.budget,
         };
         let verdict = authorize(Scope::Account, &access);
-        self.seen
+        self.audit
             .note_verdict(&access, verdict, self.caller.account(), false);
         verdict
     }
@@ -101,16 +101,22 @@ impl RequestContext<'_> {
         // These headers have no effect here, so they must not satisfy a condition.
         let mut others = self.headers.clone();
         for name in self.headers.keys() {
-            if OF_OBJECTS.iter().any(|it| name.as_str().starts_with(it)) {
+            if OF_OBJECTS
+                .iter()
+                .any(|prefix| name.as_str().starts_with(prefix))
+            {
                 others.remove(name);
             }
         }
 
         let envelope = upload.envelope.as_ref();
         // The first request need not have named the default of the bucket.
-        let default = bucket.encryption.as_ref().map(|it| it.encryption());
-        let is_default =
-            default.is_some() && envelope.and_then(|it| Encryption::of(it, None)) == default;
+        let default = bucket
+            .encryption
+            .as_ref()
+            .map(|setting| setting.encryption());
+        let is_default = default.is_some()
+            && envelope.and_then(|envelope| Encryption::of(envelope, None)) == default;
         for envelope in [envelope].into_iter().chain(is_default.then_some(None)) {
             let object = Described {
                 key,
@@ -181,7 +187,7 @@ impl RequestContext<'_> {
         let verdict = authorize(bucket.scope(), &access);
         if refuses(verdict) {
             let is_minor = is_list(action) && target.key.is_some();
-            self.seen
+            self.audit
                 .note_verdict(&access, verdict, Some(&bucket.acl.owner), is_minor);
         }
         refuses(verdict)

@@ -61,8 +61,8 @@ pub struct PeerStatus {
 
 /// The outcome of a greeting.
 #[derive(Clone, Copy)]
-pub(crate) enum Greeted {
-    Answered { is_long: bool },
+pub(crate) enum ExchangeOutcome {
+    Responded { is_long: bool },
     TimedOut,
     Refused,
 }
@@ -144,7 +144,7 @@ impl AddressBook {
         let own = self.own();
         self.others
             .lock()
-            .retain(|_, it| !it.profile.is_foreign_to(&own));
+            .retain(|_, entry| !entry.profile.is_foreign_to(&own));
     }
 
     /// Returns the other servers, by name.
@@ -166,7 +166,9 @@ impl AddressBook {
     /// Returns the addresses of the other servers, by name.
     pub fn addresses(&self) -> BTreeMap<String, String> {
         let others = self.others().into_iter();
-        others.map(|it| (it.profile.name, it.address)).collect()
+        others
+            .map(|server| (server.profile.name, server.address))
+            .collect()
     }
 
     /// Returns the address of a server.
@@ -195,7 +197,7 @@ impl AddressBook {
         entry.seen = Some(Instant::now());
         let silent = others.iter().min_by_key(|(_, entry)| entry.seen);
         if let Some(name) = silent
-            .map(|it| it.0.clone())
+            .map(|oldest| oldest.0.clone())
             .filter(|_| others.len() > MAX_SERVERS)
         {
             others.remove(&name);
@@ -214,7 +216,7 @@ impl AddressBook {
         Some(self.others.lock().get(name)?.link.clone())
     }
 
-    pub(crate) fn needs_long_greeting(&self, address: &str) -> bool {
+    pub(crate) fn needs_long_message(&self, address: &str) -> bool {
         let others = self.others.lock();
         match others.values().find(|entry| entry.address == address) {
             Some(entry) => entry.proven.is_none_or(|at| at.elapsed() >= LONG_EVERY),
@@ -223,7 +225,7 @@ impl AddressBook {
         }
     }
 
-    pub(crate) fn note_outcome(&self, address: &str, outcome: Greeted) {
+    pub(crate) fn note_outcome(&self, address: &str, outcome: ExchangeOutcome) {
         let mut others = self.others.lock();
         for (name, entry) in others
             .iter_mut()
@@ -231,13 +233,13 @@ impl AddressBook {
         {
             let timeouts = &entry.link.0;
             match outcome {
-                Greeted::Answered { is_long: false } => {}
-                Greeted::Answered { is_long: true } => {
+                ExchangeOutcome::Responded { is_long: false } => {}
+                ExchangeOutcome::Responded { is_long: true } => {
                     entry.proven = Some(Instant::now());
                     timeouts.store(0, Ordering::Relaxed);
                 }
-                Greeted::Refused => entry.proven = None,
-                Greeted::TimedOut => {
+                ExchangeOutcome::Refused => entry.proven = None,
+                ExchangeOutcome::TimedOut => {
                     entry.proven = None;
                     if timeouts.fetch_add(1, Ordering::Relaxed) == MAX_TIMEOUTS - 1 {
                         tracing::warn!(
@@ -281,19 +283,19 @@ mod tests {
             name: name.into(),
             ..Profile::default()
         };
-        let book = AddressBook::new(
+        let address_book = AddressBook::new(
             profile("a"),
             "a:1".into(),
             [("b".into(), "old:1".into())].into(),
         );
-        assert_eq!(book.address_of("b").unwrap(), "old:1");
+        assert_eq!(address_book.address_of("b").unwrap(), "old:1");
         for (name, address) in [("b", "new:1"), ("b", "clone:1"), ("a", "clone:2")] {
-            book.note(profile(name), address);
+            address_book.note(profile(name), address);
         }
-        assert_eq!(book.address_of("a").unwrap(), "a:1");
-        assert_eq!(book.address_of("b").unwrap(), "new:1");
+        assert_eq!(address_book.address_of("a").unwrap(), "a:1");
+        assert_eq!(address_book.address_of("b").unwrap(), "new:1");
         tokio::time::advance(DOWN_AFTER).await;
-        book.note(profile("b"), "later:1");
-        assert_eq!(book.address_of("b").unwrap(), "later:1");
+        address_book.note(profile("b"), "later:1");
+        assert_eq!(address_book.address_of("b").unwrap(), "later:1");
     }
 }

@@ -25,13 +25,13 @@ use crate::config::Flaw;
 const LOOK_EVERY: Duration = Duration::from_millis(250);
 
 /// The verdict about this server.
-pub struct Part {
+pub struct Readiness {
     state: Arc<State>,
     /// The disks with which it has caught up, or what it waits for.
     caught_up: Mutex<Result<Vec<NodeView>, String>>,
 }
 
-impl Part {
+impl Readiness {
     pub fn new(state: Arc<State>) -> Self {
         Self {
             state,
@@ -50,7 +50,7 @@ impl Part {
             .process
             .objects
             .get()
-            .map(|it| it.view())
+            .map(|objects| objects.view())
             .unwrap_or_default();
         let is_alone = self.state.gossiper.report.lock().expects.is_empty();
         let disks = match &*self.caught_up.lock() {
@@ -95,7 +95,7 @@ async fn catch_up(state: &State) -> Result<Vec<NodeView>> {
     let registered = state.registered(
         view.nodes
             .iter()
-            .map(|it| (&*it.addr, it.incarnation.map(|_| &*it.domain))),
+            .map(|node| (&*node.addr, node.incarnation.map(|_| &*node.domain))),
     );
     // The only server has no next one to protect, and nothing could take its clients.
     let is_alone = registered.len() == 1;
@@ -109,10 +109,10 @@ async fn catch_up(state: &State) -> Result<Vec<NodeView>> {
     let voters = state
         .reports()
         .get(leader)
-        .map_or(state.settings.voters, |it| it.voters);
+        .map_or(state.settings.voters, |report| report.voters);
     let votes = Votes {
         members,
-        servers: &state.book.all(),
+        servers: &state.address_book.all(),
         registered,
         wanted: voters,
     };
@@ -123,7 +123,7 @@ async fn catch_up(state: &State) -> Result<Vec<NodeView>> {
     let backlog = if calls::is_older(state, leader) {
         backlog_of_cluster(state).await?
     } else {
-        let own = own_nodes(state, &view).map(|it| it.id).collect();
+        let own = own_nodes(state, &view).map(|node| node.id).collect();
         calls::send(state, leader, Request::Backlog(own)).await?
     };
     backlog.map_or(Ok(disks), |reason| Err(anyhow::anyhow!(reason)))
@@ -136,12 +136,12 @@ fn accepted_disks(state: &State, view: &ClusterView, is_alone: bool) -> Result<V
         state.name
     );
     let mut accepted = Vec::new();
-    for node in own_nodes(state, view).filter(|it| it.incarnation.is_some()) {
+    for node in own_nodes(state, view).filter(|node| node.incarnation.is_some()) {
         // After a quick restart, the view can still describe the former process.
         let stamp = state
             .disks
             .stamp(&node.addr)
-            .filter(|it| Some(it.incarnation) == node.incarnation);
+            .filter(|stamp| Some(stamp.incarnation) == node.incarnation);
         match stamp {
             Some(stamp) if node.health == Health::Up && node.boot >= stamp.boot => {
                 accepted.push(node.clone())
@@ -166,11 +166,11 @@ async fn backlog_of_cluster(state: &State) -> Result<Option<String>> {
     let is_checking = data
         .reason_codes
         .iter()
-        .any(|it| matches!(it, Reason::Unplanned | Reason::Unaudited));
+        .any(|reason| matches!(reason, Reason::Unplanned | Reason::Unaudited));
     let can_repair = status
         .warnings
         .iter()
-        .all(|it| it.code != api::warning::WarningCode::RepairWaits);
+        .all(|warning| warning.code != api::warning::WarningCode::RepairWaits);
     let is_repairing = can_repair && data.critical + data.reduced > 0;
     Ok((is_checking || is_repairing).then(|| data.reasons.join("; ")))
 }
@@ -178,5 +178,5 @@ async fn backlog_of_cluster(state: &State) -> Result<Option<String>> {
 fn own_nodes<'a>(state: &'a State, view: &'a ClusterView) -> impl Iterator<Item = &'a NodeView> {
     view.nodes
         .iter()
-        .filter(|it| names::server(&it.addr) == Some(&state.name))
+        .filter(|node| names::server(&node.addr) == Some(&state.name))
 }

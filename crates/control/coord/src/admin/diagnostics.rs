@@ -1,12 +1,12 @@
 //! Details for operators: the heartbeat, the events, and the record of one object.
 
-use api::endpoints::requests::Nothing;
-use api::endpoints::responses::Counts;
-use api::insight::{
+use api::diagnostics::{
     Authorship, ChunkRecord, EnvelopeRecord, EventInfo, Events, Heartbeat, MAX_AUTHORSHIPS,
     MAX_PAGE_EVENTS, MAX_RECORD_CHUNKS, NEVER, NodeHeartbeat, ObjectRecord, PAGE_EVENTS, RoleInfo,
     SchemeRecord, StripeRecord,
 };
+use api::endpoints::requests::Nothing;
+use api::endpoints::responses::Counts;
 use api::metadata::Seen;
 use api::{AdminError, MetaError, endpoints};
 use axum::response::Response;

@@ -1,9 +1,9 @@
 //! `kvfs heartbeat`, `kvfs role`, `kvfs events` and `kvfs inspect`.
 
 use anyhow::Result;
+use api::diagnostics::{Heartbeat, MAX_PAGE_EVENTS, ObjectRecord, RoleInfo};
 use api::endpoints::requests::EventPage;
 use api::endpoints::{EVENTS, HEARTBEAT, ROLE};
-use api::insight::{Heartbeat, MAX_PAGE_EVENTS, ObjectRecord, RoleInfo};
 use clap::Args;
 use domain::record::ObjectName;
 use domain::{BucketName, ObjectKey};

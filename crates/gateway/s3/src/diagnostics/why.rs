@@ -25,7 +25,7 @@ pub async fn explain(
     }
     let (text, fix) = match &request.denial {
         Some(denial) => {
-            let rights = present_rights(store, &request, denial)
+            let rights = current_permissions(store, &request, denial)
                 .await
                 .unwrap_or_default();
             let step = fix(&request, denial, who.caller.account().unwrap_or_default());
@@ -67,7 +67,7 @@ fn of_denial(request: &TracedRequest, denial: &Denial) -> String {
 }
 
 /// Returns a sentence with the rights that a user has in the bucket.
-async fn present_rights(
+async fn current_permissions(
     store: &Cluster,
     request: &TracedRequest,
     denial: &Denial,

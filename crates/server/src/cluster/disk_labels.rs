@@ -26,7 +26,7 @@ const REMOVED: &str = "removed";
 
 /// The marks of a stamped disk.
 #[derive(Clone)]
-pub struct Marks {
+pub struct DiskLabels {
     pub unsaved: Option<u64>,
     pub stamp: NodeIdentity,
     pub fingerprint: Option<String>,
@@ -35,7 +35,7 @@ pub struct Marks {
     pub backup: Option<BackupInfo>,
 }
 
-impl Marks {
+impl DiskLabels {
     /// Reads those of the node in `path`. Returns `None` for a new disk. Blocks.
     pub fn read(files: &DataDir, path: &Path) -> io::Result<Option<Self>> {
         let directory = dn::directory::open(files.disk.clone(), path).map_err(io::Error::other)?;
@@ -44,17 +44,17 @@ impl Marks {
         };
         let list = directory.backups().ok().flatten();
         let list = list
-            .and_then(|it| decode_list(&it).ok())
+            .and_then(|bytes| decode_list(&bytes).ok())
             .unwrap_or_default();
         let fingerprint = files.read(&path.with_extension(FINGERPRINT)).ok();
         Ok(Some(Self {
             unsaved: unsaved(files, path)?.into_iter().max(),
             stamp,
-            fingerprint: fingerprint.map(|it| it.trim().into()),
+            fingerprint: fingerprint.map(|text| text.trim().into()),
             is_removed: files.disk.exists(&path.with_extension(REMOVED)),
             backup: list
                 .into_iter()
-                .map(|it| it.info)
+                .map(|backup| backup.info)
                 .max_by_key(BackupInfo::age),
         }))
     }
@@ -108,7 +108,7 @@ fn unsaved(files: &DataDir, path: &Path) -> io::Result<Vec<u64>> {
 }
 
 fn update(files: &DataDir, path: &Path, content: &str) -> io::Result<()> {
-    if files.read(path).is_ok_and(|it| it == content) {
+    if files.read(path).is_ok_and(|stored| stored == content) {
         return Ok(());
     }
     api::disk::replace(&*files.disk, path, content.as_bytes())

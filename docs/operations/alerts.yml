@@ -40,7 +40,7 @@ groups:
           severity: warning
         annotations:
           summary: The data has not been safe for 30 minutes
-          description: Copies are missing, or nodes do not answer. `kvfs status` shows the reasons.
+          description: Copies are missing, or nodes do not respond. `kvfs status` shows the reasons.
           runbook_url: docs/operations/recover/read-the-status.md#the-status-is-not-safe
 
       - alert: KvfsAuditsOverdue
@@ -120,7 +120,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "{{ $value }} data nodes do not answer, or are not healthy"
+          summary: "{{ $value }} data nodes do not respond, or are not healthy"
           description: After 15 minutes, their copies are created again on other nodes.
           runbook_url: docs/operations/recover/disk-or-server-has-failed.md#server-does-not-answer
 
@@ -203,7 +203,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: A coordinator does not answer
+          summary: A coordinator does not respond
           description: With one more, the store may stop. `kvfs status` names it.
           runbook_url: docs/operations/recover/warnings.md#coordinator-down
 
@@ -253,7 +253,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: Backups of the metadata fail
+          summary: Backups of the metadata fails
           description: A restore would lose all changes since the last one. `kvfs status` shows the error.
           runbook_url: docs/operations/recover/warnings.md#backup-fails
 

@@ -25,7 +25,7 @@ Examples:
 
 Exit codes: 0 done; 1 failed; 2 wrong usage or settings; 3 not found; 4 refused (signature, \
 precondition, conflict); 5 not available, try again; 10 to 12 the data is not safe, see `kvfs \
-status --help`; 74 a disk failed, do not restart before it was looked at."
+status --help`; 74 a disk failed, check it before restarting."
 )]
 pub struct Cli {
     /// The command.
@@ -181,7 +181,7 @@ Examples:
 /// Commands of the lab.
 #[derive(Subcommand)]
 pub enum LabVerb {
-    /// Run a story and print its recording.
+    /// Run a scenario and print its recording.
     Record {
         /// A demo's name or letter.
         name: String,

@@ -129,10 +129,7 @@ async fn run(
         variables::warn_about_unknown();
     }
     api::background::on_panic(|name| {
-        tracing::error!(
-            name,
-            "a background loop has panicked, which is a bug; stopping"
-        );
+        tracing::error!(name, "a background loop panicked, which is a bug; stopping");
         log_queue::flush();
         std::process::exit(api::poison::EXIT_TRY_AGAIN.into());
     });

@@ -98,7 +98,7 @@ impl CoordinatorMode {
             let known = leads || leader.is_some();
             let not_ready = waiting
                 .or(problem)
-                .or_else(|| (!known).then(|| "no coordinator leads at present".into()));
+                .or_else(|| (!known).then(|| "there is currently no leader".into()));
             Health {
                 leads,
                 leader,

@@ -85,7 +85,7 @@ impl DataDir {
         let path = self.path.display();
         ensure!(
             !self.disk.exists(&self.server_file()),
-            "{path} belongs to `kvfs server`; start it so, or choose another --data-dir"
+            "{path} belongs to `kvfs server`; start it that way, or choose another --data-dir"
         );
         self.create()?;
         let secret = |name: &str| self.secret(name, entropy);

@@ -121,7 +121,7 @@ impl<'a> Start<'a> {
         let health = process.mode.get().map(CoordinatorMode::health);
         let coordinator_router = DeferredRouter::new(move || {
             let problem = health.as_ref().and_then(|health| health().not_ready);
-            problem.unwrap_or_else(|| "the coordinator starts".into())
+            problem.unwrap_or_else(|| "the coordinator is starting".into())
         });
         Ok(Self {
             process,

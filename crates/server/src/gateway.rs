@@ -131,7 +131,7 @@ impl<'a> Gateway<'a> {
         });
 
         let loops = &process.loops;
-        loops.spawn("named keys", objects.follow_named_keys());
+        loops.spawn("KMS keys", objects.follow_named_keys());
         if let Some(primary) = &settings.writes_go_to {
             s3 = read_only(s3, primary.clone());
         } else {
@@ -294,6 +294,6 @@ fn until_serving(objects: Objects, auth: Auth) -> DeferredRouter {
     DeferredRouter::new(move || {
         objects
             .not_ready()
-            .unwrap_or_else(|| auth.not_ready().unwrap_or("the store starts").into())
+            .unwrap_or_else(|| auth.not_ready().unwrap_or("the store is starting").into())
     })
 }

@@ -354,7 +354,7 @@ impl Process {
             // One bad disk must not end a recovery. Its marker keeps it read-only.
             (end @ Exit::Restart, _) | (end, None) => Ok(end),
             (_, Some(reason)) => {
-                tracing::error!(reason, "a sync of a data node has failed");
+                tracing::error!(reason, "a sync of a data node failed");
                 Ok(Exit::Poisoned)
             }
         }

@@ -114,7 +114,9 @@ impl Discovery {
         };
         for (member, address) in moved {
             match group.set_address(member, &address).await {
-                Ok(()) => tracing::warn!(member, address, "a coordinator answers at a new address"),
+                Ok(()) => {
+                    tracing::warn!(member, address, "a coordinator responds at a new address")
+                }
                 Err(error) => {
                     tracing::info!(member, %error, "a new address was not recorded, will retry")
                 }

@@ -71,7 +71,7 @@ impl ConsensusError {
 pub enum ProposeError {
     /// Another process leads, or none. Nothing was done. The caller can ask the leader or try again
     /// later.
-    #[error("this process does not lead: {0}; nothing was done, try the leader")]
+    #[error("this process is not the leader: {0}; nothing was done, try the leader")]
     Unavailable(String),
     /// The commands are too large for one entry. Nothing was done. The caller should split them.
     #[error(
@@ -104,7 +104,7 @@ pub enum ProposeError {
     /// The commands may or may not be carried out. The caller should propose them again with the
     /// same session, so that they are carried out once.
     #[error(
-        "no answer to the proposal: {0}; it may have been carried out, ask again under the same \
+        "no response to the proposal: {0}; it may have been executed, ask again under the same \
         session"
     )]
     OutcomeUnknown(String),

@@ -87,7 +87,7 @@ pub fn init(
             .any(|name| ["identity", "tables.redb", "log"].contains(&name.as_str()))
         {
             return Err(io::Error::other(
-                "it holds the metadata of a coordinator already; choose an empty directory",
+                "it already holds the metadata of a coordinator; choose an empty directory",
             ));
         }
         let key = ClusterKey {
@@ -138,8 +138,9 @@ impl Formation {
             config.peers.sort();
             config.peers.dedup();
             Failure::new(&config.settings.dir, config.disk.clone()).check_marker()?;
-            let identity = Self::known(&config)
-                .map_err(ConsensusError::storage("reading who this coordinator is"))?;
+            let identity = Self::known(&config).map_err(ConsensusError::storage(
+                "reading the coordinator's identity",
+            ))?;
             let waiting =
                 FormationState::Waiting("it has not heard from the other coordinators yet".into());
             let formation = Self {
@@ -202,11 +203,11 @@ impl Formation {
             match settled.as_deref() {
                 Ok(FormationState::Member(_, _, group)) => Ok(group.clone()),
                 Ok(FormationState::Failed(why)) => Err(ConsensusError::Raft {
-                    doing: "taking the seat",
+                    doing: "joining the group",
                     why: why.clone(),
                 }),
                 _ => Err(ConsensusError::Raft {
-                    doing: "taking the seat",
+                    doing: "joining the group",
                     why: "it was given up".into(),
                 }),
             }
@@ -283,7 +284,7 @@ impl Formation {
     /// Makes this coordinator the member in `identity`, for good. Can be repeated safely.
     async fn sit(&self, identity: Identity) -> Result<(), ConsensusError> {
         let refused = |why: String| ConsensusError::Raft {
-            doing: "taking the seat",
+            doing: "joining the group",
             why,
         };
 
@@ -307,9 +308,9 @@ impl Formation {
         let write = api::disk::run(&*self.inner.config.disk, move || {
             written.write(disk.as_ref(), &dir)
         });
-        write
-            .await
-            .map_err(ConsensusError::storage("writing who this coordinator is"))?;
+        write.await.map_err(ConsensusError::storage(
+            "writing the coordinator's identity",
+        ))?;
         self.open(identity).await
     }
 
@@ -374,7 +375,7 @@ impl Formation {
             Err(why) => {
                 self.inner.state.send_if_modified(|state| match state {
                     FormationState::Waiting(known) if *known != why => {
-                        tracing::info!(why, "this coordinator waits");
+                        tracing::info!(why, "this coordinator is waiting");
                         *known = why;
                         true
                     }
@@ -444,7 +445,7 @@ impl Formation {
                 }
                 Ok(other) => {
                     _ = problem.get_or_insert(format!(
-                        "{peer} does not answer as a coordinator: {other:?}"
+                        "{peer} does not respond as a coordinator: {other:?}"
                     ))
                 }
                 Err(error) => _ = problem.get_or_insert(error.to_string()),
@@ -453,7 +454,7 @@ impl Formation {
 
         match problem {
             Some(problem) => Err(format!(
-                "all coordinators of the list must answer to initialize the group: {problem}"
+                "all coordinators in the list must respond to initialize the group: {problem}"
             )),
             None if config.peers.first() != Some(&config.own) => Err(format!(
                 "{} initializes the group, because it is first in the list",

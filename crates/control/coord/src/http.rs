@@ -192,7 +192,7 @@ async fn serve_call(
 ) -> Response {
     let body = match axum::body::to_bytes(body, MAX_REQUEST).await {
         Ok(body) => body,
-        Err(error) => return unread(error, "a question has at most 4 MiB"),
+        Err(error) => return unread(error, "a request has at most 4 MiB"),
     };
 
     let response: Result<MetaReply, MetaError> = match domain::codec::decode::<MetaRequest>(&body) {
@@ -200,7 +200,7 @@ async fn serve_call(
         Err(error) => {
             return (
                 StatusCode::BAD_REQUEST,
-                format!("not a question: {error}\n"),
+                format!("invalid request: {error}\n"),
             )
                 .into_response();
         }

@@ -23,7 +23,7 @@ pub(crate) async fn open_lease(core: &Core) -> Result<LogPosition, MetaError> {
     match opened.await? {
         (_, Reply::Lease(lease)) => Ok(lease),
         (_, other) => Err(MetaError::Failed {
-            reason: format!("a lease was answered with {other:?}"),
+            reason: format!("unexpected response to a lease: {other:?}"),
         }),
     }
 }

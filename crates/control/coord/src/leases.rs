@@ -23,7 +23,7 @@ pub(crate) async fn run(core: Arc<Core>) {
     loop {
         tokio::time::sleep(LOOK_EVERY).await;
         if let Err(error) = expire(&core, &mut renewals).await {
-            tracing::warn!(%error, "leases could not be looked at");
+            tracing::warn!(%error, "failed to check the leases");
         }
     }
 }

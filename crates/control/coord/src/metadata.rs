@@ -431,6 +431,6 @@ fn adds_rows(change: &Change) -> bool {
 
 fn unexpected(reply: &Reply) -> MetaError {
     MetaError::Failed {
-        reason: format!("the state machine answered {reply:?}"),
+        reason: format!("the state machine returned {reply:?}"),
     }
 }

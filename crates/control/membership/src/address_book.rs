@@ -245,7 +245,8 @@ impl AddressBook {
                         tracing::warn!(
                             name,
                             address,
-                            "a server times out; if it runs, check the network and its MTU"
+                            "a server is timing out; if it is running, check the network and its \
+                            MTU"
                         );
                     }
                 }

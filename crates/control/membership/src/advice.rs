@@ -55,7 +55,8 @@ impl Advice<'_> {
             .map(|name| self.server_down(name))
             .collect();
         all.extend(self.roster.broken_links().into_iter().map(|[one, other]| {
-            let problem = format!("the servers {one} and {other} do not answer each other in time");
+            let problem =
+                format!("the servers {one} and {other} do not respond to each other in time");
             let step = Step::by_hand("check the network between them, and its MTU");
             Warning::new(Code::ServerDown, format!("{one},{other}"), problem).then(step)
         }));
@@ -90,9 +91,9 @@ impl Advice<'_> {
                 "start {name}. If it is dead, start a new machine with its name"
             ))
         };
-        let mut problem = format!("server {name} does not answer");
+        let mut problem = format!("server {name} does not respond");
         if self.roster.timed_out.contains(name) {
-            problem += " in time (if it runs, check the network and its MTU)";
+            problem += " in time (if it is running, check the network and its MTU)";
         }
         Warning::new(Code::ServerDown, name, problem).then(step)
     }

@@ -55,7 +55,7 @@ impl Connector for ByName {
         let secured = tokio::time::timeout(HANDSHAKE_TIMEOUT, tls.handshake(&expected, stream));
         secured.await?.map_err(|error| {
             let message = format!(
-                "{place} is another server, is no cluster port, or has another \
+                "{place} is another server, is not a cluster port, or has a different \
                  KVFS_CLUSTER_SECRET or KVFS_CLUSTER_TLS"
             );
             tracing::debug!(%error, "{message}");
@@ -66,7 +66,7 @@ impl Connector for ByName {
 
 fn check(link: &Link) -> io::Result<()> {
     if link.is_closed() {
-        let text = "the server times out; if it runs, check the network and its MTU";
+        let text = "the server is timing out; if it is running, check the network and its MTU";
         return Err(io::Error::new(io::ErrorKind::HostUnreachable, text));
     }
     Ok(())

@@ -161,7 +161,7 @@ impl Gossiper {
 
     async fn exchange(&self, address: &str, request: &HttpRequest) -> Result<Gossip, String> {
         let reply = tokio::time::timeout(TIMEOUT, self.http.send(address, request)).await;
-        let reply = reply.map_err(|_| format!("{address} does not answer"))?;
+        let reply = reply.map_err(|_| format!("{address} does not respond"))?;
         let reply = reply.map_err(|error| error.to_string())?;
         let response = serde_json::from_slice::<Gossip>(&reply.body).ok();
         let response = response.filter(|gossip| names::is_name(&gossip.profile.name));

@@ -75,7 +75,10 @@ fn without_leader(roster: &Roster, newest: &Report) -> (String, Option<Step>) {
     if newest.log.is_none() || newest.members.is_empty() {
         let advice = "start all servers with their data directories. If those are lost, run";
         let step = Step::run(advice, "kvfs cluster recover");
-        return ("no server that answers has the metadata".into(), Some(step));
+        return (
+            "no server that responds has the metadata".into(),
+            Some(step),
+        );
     }
 
     let voters = newest
@@ -92,7 +95,10 @@ fn without_leader(roster: &Roster, newest: &Report) -> (String, Option<Step>) {
         ..Store::default()
     };
     let Some(mut cause) = store.without(|_| false).reasons.pop() else {
-        return ("most voters answer, and are electing a leader".into(), None);
+        return (
+            "most voters respond, and are electing a leader".into(),
+            None,
+        );
     };
 
     let mut advice = BTreeSet::new();
@@ -101,7 +107,7 @@ fn without_leader(roster: &Roster, newest: &Report) -> (String, Option<Step>) {
             ("has lost its metadata", "bring the data directories back")
         } else {
             (
-                "does not answer",
+                "does not respond",
                 "start the other servers, or repair the network",
             )
         };

@@ -215,7 +215,7 @@ impl Losses {
             if !outlook.goes_on() {
                 outlook
                     .reasons
-                    .push(format!("{one} and {other} do not reach each other"));
+                    .push(format!("{one} and {other} cannot reach each other"));
             }
         }
 

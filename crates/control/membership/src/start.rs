@@ -51,7 +51,9 @@ pub fn decide(own: &Profile, join: &[String], responses: &Responses) -> Start {
         .collect();
     match clusters.pop_first() {
         Some(cluster) if clusters.is_empty() => return Start::Join(cluster),
-        Some(_) => return Start::Wait("the servers that answer belong to several clusters".into()),
+        Some(_) => {
+            return Start::Wait("the servers that respond belong to several clusters".into());
+        }
         None => {}
     }
 
@@ -62,7 +64,7 @@ pub fn decide(own: &Profile, join: &[String], responses: &Responses) -> Start {
     if own.has_cluster || responded().any(|gossip| gossip.profile.has_cluster) {
         let reason = "there are disks of a cluster, but no server with its metadata was found: \
                       name one with --join and its KVFS_CLUSTER_SECRET, or mount the data \
-                      directory. If the metadata are lost, \
+                      directory. If the metadata is lost, \
                       start all servers and run `kvfs cluster recover`";
         return Start::Recover(format!("{reason}. {problems}").trim_end().into());
     }
@@ -72,7 +74,7 @@ pub fn decide(own: &Profile, join: &[String], responses: &Responses) -> Start {
     match initial_members(own, join, responses).first() {
         _ if join.is_empty() => Start::Create,
         Some(first) if *first == own.name => Start::Create,
-        Some(first) => Start::Wait(format!("the server {first} creates the cluster")),
+        Some(first) => Start::Wait(format!("the server {first} is creating the cluster")),
         None => Start::Wait("no server in --join has a cluster yet".into()),
     }
 }

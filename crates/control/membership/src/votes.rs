@@ -138,12 +138,10 @@ impl Votes<'_> {
                 return Some("its vote still belongs to its former data directory");
             }
             if member.rolled_back.is_some() {
-                return Some(
-                    "its metadata differ after a rollback, and it is about to replace them",
-                );
+                return Some("its metadata differs after a rollback, and is about to be replaced");
             }
             if !member.leader && member.lag.is_none_or(|lag| lag > CLOSE) {
-                return Some("its metadata have not caught up");
+                return Some("its metadata has not caught up");
             }
             own_member = Some(member);
         }
@@ -155,7 +153,7 @@ impl Votes<'_> {
             Some(CoordChange::Remove { .. }) | None => false,
         };
         // Its promotion is not the next change while another server is added or catches up.
-        (is_next || has_no_vote && self.lacks_voters()).then_some("it waits for its vote")
+        (is_next || has_no_vote && self.lacks_voters()).then_some("it is waiting to become a voter")
     }
 
     fn lacks_voters(&self) -> bool {

@@ -298,7 +298,7 @@ impl<'a> Backups<'a> {
 
     /// Reads a chunk from the first node that has it intact.
     async fn get(&self, chunk: &ChunkRef) -> Result<Bytes> {
-        let mut problem = "no node has answered".to_string();
+        let mut problem = "no node has responded".to_string();
         for node in self.nodes.iter().chain(&self.unlisted) {
             match node.get(chunk).await {
                 Ok(bytes) => return Ok(bytes),
@@ -314,7 +314,7 @@ impl<'a> Backups<'a> {
     fn nothing(&self) -> AdminError {
         let problems = self.problems.join("; ");
         if self.nodes.is_empty() {
-            return AdminError::Unavailable(format!("no data node has answered: {problems}"));
+            return AdminError::Unavailable(format!("no data node has responded: {problems}"));
         }
         let nodes: Vec<_> = self.nodes.iter().map(DataNode::name).collect();
         let mut text = format!(

@@ -120,7 +120,7 @@ pub async fn make(
         .filter(|_| options.entry.is_none())
     {
         obstacles.push(format!(
-            "an earlier restore has left out changes up to {}: `kvfs cluster recover --entry {}` \
+            "an earlier restore left out changes up to {}: `kvfs cluster recover --entry {}` \
             restores them",
             crate::describe(other),
             other.newest().index
@@ -132,7 +132,7 @@ pub async fn make(
         obstacles.extend(of_older_backup(source, &replaced).await?);
     } else if unknown_chunks > 0 && (is_unchecked || is_far_behind(planner, survey, &nodes)) {
         obstacles.push(format!(
-            "the store went on after these metadata, and {unknown_chunks} chunks of later objects \
+            "the store went on after this metadata, and {unknown_chunks} chunks of later objects \
             would be deleted: look for a newer data directory or backup"
         ));
     }
@@ -187,7 +187,7 @@ fn of_disks(survey: &Survey) -> impl Iterator<Item = String> {
     };
     let silent = survey.silent_disks.iter().filter(is_unexplained);
     let silent =
-        silent.map(|disk| format!("the disk {disk} does not answer; see the log of its server"));
+        silent.map(|disk| format!("the disk {disk} does not respond; see the log of its server"));
     let unmounted = survey
         .mounts()
         .filter(|(_, mount)| mount.condition == DiskCondition::NotMounted);
@@ -322,7 +322,7 @@ fn of_servers(
         });
         if up.count() > voters.len() / 2 {
             obstacles.push(
-                "most voters answer, so they should elect a leader: wait, or read their logs"
+                "most voters respond, so they should elect a leader: wait, or read their logs"
                     .into(),
             );
         }

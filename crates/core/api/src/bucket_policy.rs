@@ -53,7 +53,7 @@ impl PolicyJson {
     pub fn policy(&self) -> Result<StoragePolicy, String> {
         let keep = match (&self.ec, self.copies) {
             (Some(_), Some(_)) => {
-                return Err("stripes and copies exclude each other: name one of them".into());
+                return Err("stripes and copies are mutually exclusive: specify one".into());
             }
             (Some(scheme), None) => Redundancy::Stripes(
                 scheme

@@ -178,7 +178,8 @@ pub enum ChunkError {
     },
     /// The chunk was used again after the token was drawn, so the node keeps it.
     #[error(
-        "chunk {id} was put or touched since token {named} was drawn; its token is {present} now"
+        "chunk {id} was put or touched since token {named} was generated; its token is {present} \
+        now"
     )]
     Touched {
         /// The chunk.
@@ -192,7 +193,7 @@ pub enum ChunkError {
     #[error(
         "the node's disk is full: {free_bytes} bytes and {free_inodes} inodes are free, \
         {reserve_bytes} and {reserve_inodes} \
-         are kept in reserve; delete objects or add nodes"
+         are kept in reserve; delete objects or add disks"
     )]
     Full {
         /// Bytes free.
@@ -229,7 +230,7 @@ pub enum ChunkError {
         reason: String,
     },
     /// The node did not respond. A put may have succeeded; repeating it is safe.
-    #[error("no answer from the node: {reason}")]
+    #[error("no response from the node: {reason}")]
     Unreachable {
         /// The request and the time it took.
         reason: String,
@@ -245,7 +246,7 @@ pub enum ChunkError {
     /// minutes still runs with the old metadata and must be stopped.
     #[error(
         "asked in the name of metadata generation {named}, and the node obeys generation {obeyed}: \
-        they were restored since"
+        the metadata was restored since"
     )]
     Superseded {
         /// The generation that the caller uses.

@@ -86,12 +86,10 @@ pub fn check_tags(headers: &HeaderMap) -> Result<(), String> {
     for name in [OBJECT.if_match, OBJECT.if_none_match] {
         let texts = headers.get_all(name).iter().map(|value| value.to_str());
         let texts: Result<Vec<&str>, _> = texts.collect();
-        let texts = texts.map_err(|_| format!("{name}: not a list of entity tags"))?;
+        let texts = texts.map_err(|_| format!("{name}: not a list of ETags"))?;
         let mut tags = texts.iter().flat_map(|text| text.split(',')).map(str::trim);
         if !texts.is_empty() && tags.all(str::is_empty) {
-            return Err(format!(
-                "{name}: expected `*` or a list of quoted entity tags"
-            ));
+            return Err(format!("{name}: expected `*` or a list of quoted ETags"));
         }
     }
     Ok(())

@@ -166,13 +166,14 @@ impl NewAccessKey {
         if !is_access_key_id(&self.id) {
             let id = shown(&self.id);
             return Some(format!(
-                "{id:?} is no access key id; expected {ACCESS_KEY_ID_FORM}"
+                "{id:?} is not a valid access key id; expected {ACCESS_KEY_ID_FORM}"
             ));
         }
         if !is_key_name(&self.user) {
             let user = shown(&self.user);
             return Some(format!(
-                "{user:?} is no user name; expected 1 to 64 letters, digits, '.', '_' or '-'"
+                "{user:?} is not a valid user name; expected 1 to 64 letters, digits, '.', '_' or \
+                '-'"
             ));
         }
         let length = self.secret.len();

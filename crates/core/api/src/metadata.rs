@@ -130,10 +130,10 @@ pub enum MetaError {
     },
     /// Another coordinator leads. Nothing was changed; the caller should ask the leader.
     #[error(
-        "this coordinator does not lead; {}",
+        "this coordinator is not the leader; {}",
         leader
             .as_ref()
-            .map_or("no leader is known at present".into(), |leader| format!("{leader} does"))
+            .map_or("no leader is currently known".into(), |leader| format!("{leader} does"))
     )]
     NotLeader {
         /// The leader's address, if it is known.
@@ -153,13 +153,13 @@ pub enum MetaError {
     },
     /// The coordinator's disk is nearly full. It refuses changes that need space, and accepts those
     /// that free space.
-    #[error("the coordinator's disk is full: {reason}; delete objects or give it room")]
+    #[error("the coordinator's disk is full: {reason}; delete objects or free up space")]
     Full {
         /// The free and the required space.
         reason: String,
     },
     /// A data node has seen newer metadata, so changes are refused. Trying again does not help.
-    #[error("the metadata accept no changes: {reason}")]
+    #[error("the metadata accepts no changes: {reason}")]
     Outdated {
         /// The reason, and what the operator can do.
         reason: String,

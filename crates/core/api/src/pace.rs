@@ -63,7 +63,7 @@ impl Pace {
 /// A client was too slow.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "{bytes} bytes came in {} s of waiting; at least {slowest} a second must",
+    "{bytes} bytes arrived in {} s; the minimum is {slowest} per second",
     window.as_secs()
 )]
 pub struct TooSlow {

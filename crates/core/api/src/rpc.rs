@@ -181,7 +181,7 @@ macro_rules! request {
         match $self.0.carry($request).await? {
             $reply => Ok($value),
             other => Err(MetaError::Failed {
-                reason: format!("the coordinator answered another question: {other:?}"),
+                reason: format!("the coordinator sent an unexpected response: {other:?}"),
             }),
         }
     };

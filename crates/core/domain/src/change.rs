@@ -567,7 +567,7 @@ pub enum Refusal {
     )]
     LeaseGone,
     /// A request was repeated after its reply was removed.
-    #[error("request {request} was answered before, and its reply has been forgotten")]
+    #[error("request {request} was already processed, and its reply is no longer stored")]
     Forgotten {
         /// Number of the request.
         request: u64,
@@ -617,7 +617,7 @@ pub enum Refusal {
     },
     /// Too few nodes have confirmed the chunk.
     #[error(
-        "chunk {chunk}: {counted} of {quorum} answers are of registered nodes in their present \
+        "chunk {chunk}: {counted} of {quorum} responses are from registered nodes in their current \
         incarnation"
     )]
     QuorumShort {
@@ -630,7 +630,7 @@ pub enum Refusal {
     },
     /// A chunk with this id exists with another length or checksum.
     #[error(
-        "chunk {chunk} is known with another length or checksum: the bytes were damaged before \
+        "chunk {chunk} is known with a different length or checksum: the bytes were damaged before \
         they were sent"
     )]
     ChunkDiffers {
@@ -656,7 +656,7 @@ pub enum Refusal {
     /// Too few shards of a stripe are on different nodes.
     #[error(
         "stripe {stripe}: {counted} of {needed} shards that must be durable are on registered \
-        nodes in their present incarnation, one on each"
+        nodes in their current incarnation, one on each"
     )]
     StripeShort {
         /// The stripe.
@@ -668,8 +668,8 @@ pub enum Refusal {
     },
     /// A stripe with this id exists with other lengths or checksums.
     #[error(
-        "stripe {stripe} is known with another length or checksum: the bytes were damaged before \
-        they were sent"
+        "stripe {stripe} is known with a different length or checksum: the bytes were damaged \
+        before they were sent"
     )]
     StripeDiffers {
         /// The stripe.
@@ -684,7 +684,7 @@ pub enum Refusal {
         why: String,
     },
     /// The body has the other kind of content, or another scheme.
-    #[error("upload {body} is of another kind than what should be added to it")]
+    #[error("upload {body} is of a different kind than what should be added to it")]
     BodyKind {
         /// Its id.
         body: LogPosition,
@@ -706,7 +706,7 @@ pub enum Refusal {
     #[error("the version is locked")]
     Locked,
     /// The bucket has a default encryption, and the content is not encrypted.
-    #[error("the bucket encrypts its objects by now, and this content was written without that")]
+    #[error("the bucket now encrypts its objects, and this content was written without that")]
     NotEncrypted,
     /// An encrypted body cannot be accepted at present.
     #[error("the object cannot be encrypted yet: {why}")]
@@ -742,6 +742,6 @@ pub enum Refusal {
 fn current(etag: Option<&str>) -> String {
     etag.map_or_else(
         || "there is no such object".into(),
-        |etag| format!("the object's current entity tag is {etag}"),
+        |etag| format!("the object's current ETag is {etag}"),
     )
 }

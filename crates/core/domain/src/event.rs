@@ -172,13 +172,16 @@ impl Event {
             EventKind::LeaderElected if it.is_empty() => {
                 ("leader-elected", "The coordinator has started".into())
             }
-            EventKind::LeaderElected => ("leader-elected", format!("Coordinator {it} leads now")),
+            EventKind::LeaderElected => (
+                "leader-elected",
+                format!("Coordinator {it} is now the leader"),
+            ),
             EventKind::CoordinatorAdded => {
                 ("coordinator-added", format!("Coordinator {it} was added"))
             }
             EventKind::CoordinatorPromoted => (
                 "coordinator-promoted",
-                format!("Coordinator {it} votes now"),
+                format!("Coordinator {it} is now a voter"),
             ),
             EventKind::CoordinatorRemoved => (
                 "coordinator-removed",
@@ -186,14 +189,14 @@ impl Event {
             ),
             EventKind::MetadataOutdated => (
                 "metadata-outdated",
-                "These metadata are not the newest".into(),
+                "This metadata is not the newest".into(),
             ),
             EventKind::NodeAdded => ("node-added", format!("Node {it} was added")),
             EventKind::NodeRemoved => ("node-removed", format!("Node {it} was removed")),
             EventKind::NodeMoved => ("node-moved", format!("Node {it} has a new address")),
             EventKind::NodeLabelled => ("node-labelled", format!("Node {it} has new labels")),
-            EventKind::NodeDown => ("node-down", format!("Node {it} does not answer")),
-            EventKind::NodeUp => ("node-up", format!("Node {it} answers again")),
+            EventKind::NodeDown => ("node-down", format!("Node {it} does not respond")),
+            EventKind::NodeUp => ("node-up", format!("Node {it} responds again")),
             EventKind::NodeLost => (
                 "node-lost",
                 format!("The copies on node {it} are lost, and are created again elsewhere"),

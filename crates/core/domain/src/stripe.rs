@@ -67,7 +67,10 @@ pub enum SchemeError {
         found: String,
     },
     /// The numbers are out of range.
-    #[error("{k}+{m} is no code: both numbers are at least 1, and at most {MAX_SHARDS} together")]
+    #[error(
+        "{k}+{m} is not a valid scheme: both numbers must be at least 1, and at most {MAX_SHARDS} \
+        together"
+    )]
     OutOfRange {
         /// Number of data shards.
         k: u64,
@@ -352,7 +355,8 @@ mod tests {
             ("99999999999999999999+1", "is not of the form"),
             ("0+2", "0+2 is no code"),
             ("4+0", "4+0 is no code"),
-            ("254+2", "254+2 is no code: both numbers are at least 1, and at most 255 together"),
+            ("254+2", "254+2 is not a valid scheme: both numbers must be at least 1, and at most \
+                255 together"),
             ("255+1", "255+1 is no code"),
         ];
         for (text, expected) in bad {

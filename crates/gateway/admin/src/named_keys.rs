@@ -32,7 +32,7 @@ impl KeyService {
 
     pub(crate) async fn change(&self, change: &KeyChange) -> Result<NamedKeys, ErrorResponse> {
         let keyring = self.objects.change_keys(change).await.map_err(failed)?;
-        tracing::info!(?change, "the named keys were changed");
+        tracing::info!(?change, "the KMS keys were changed");
         Ok(self.named(&keyring))
     }
 

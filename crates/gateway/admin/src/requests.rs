@@ -100,9 +100,10 @@ pub async fn why(call: Call, which: WhichRequest, _: Nothing) -> Outcome<Explana
     if which.id.is_some_and(|id| id != request.id)
         && found.requests.iter().any(|other| other.id != request.id)
     {
-        return Err(
-            AdminError::Invalid("several ids begin like this: name more of it".into()).into(),
-        );
+        return Err(AdminError::Invalid(
+            "several ids have this prefix: specify more characters".into(),
+        )
+        .into());
     }
     Ok(s3::diagnostics::why::explain(&call.front.store, &call.who, request).await)
 }

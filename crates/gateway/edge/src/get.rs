@@ -50,7 +50,7 @@ pub(crate) async fn get(edge: &Edge, name: ObjectName, parts: &Parts) -> Result<
         ConditionResult::Failed => {
             return Err(Failure::new(
                 ErrorCode::PreconditionFailed,
-                "the object has another entity tag or date",
+                "the object has a different ETag or date",
             ));
         }
     }

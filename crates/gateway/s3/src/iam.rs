@@ -122,6 +122,6 @@ pub async fn change<T>(
             return Ok(result);
         }
     }
-    let message = "Users and keys are being changed all the time. Try again.";
+    let message = "Users and keys keep changing. Try again.";
     Err(S3Error::new(Code::ServiceUnavailable, message))
 }

@@ -94,7 +94,7 @@ export function createBucket() {
       const name = fields.name.trim();
       if (!/^\w[\w.-]{2,62}$/.test(name)) throw new Error('A name has 3 to 63 small letters, digits, dots and hyphens.');
       // S3 reports success for a bucket that the caller has already. Its history must not be shortened.
-      if (await send('HEAD', name, '').catch(() => false)) throw new Error(`The bucket ${name} exists already.`);
+      if (await send('HEAD', name, '').catch(() => false)) throw new Error(`The bucket ${name} already exists.`);
       await send('PUT', name, '', { headers: { 'x-amz-kvfs-owns-objects': 'true' } });
       try {
         if (fields.undo === 'history') await changeHistory(name, { action: 'keep', seconds: 7 * 86400 });

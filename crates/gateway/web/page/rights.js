@@ -51,7 +51,7 @@ export function split(place) {
 export const rightsOf = async holder => rightsIn(statementsIn(await textOf(holder)));
 
 /**
- * Lets `edit` change the present rights, and stores them. Other statements in the policy stay.
+ * Lets `edit` change the current rights, and stores them. Other statements in the policy stay.
  * @param {Holder} holder
  * @param {(rights: Rights) => void} edit
  */

@@ -84,7 +84,7 @@ fn in_a_network_of_its_own() -> Result<()> {
         .arg(std::env::current_exe()?)
         .args(std::env::args_os().skip(1))
         .env(INSIDE, "1");
-    Err(inside.exec()).context("going on inside a network namespace")
+    Err(inside.exec()).context("continuing inside a network namespace")
 }
 
 async fn perform(script: &Script, sabotage: bool, output: Output) -> Result<DemoReport> {
@@ -105,7 +105,7 @@ async fn perform(script: &Script, sabotage: bool, output: Output) -> Result<Demo
 fn binary() -> Result<PathBuf> {
     match std::env::var_os("KVFS_BIN") {
         Some(path) => Ok(path.into()),
-        None => std::env::current_exe().context("finding this program's own file"),
+        None => std::env::current_exe().context("locating this executable"),
     }
 }
 

@@ -46,7 +46,7 @@ pub async fn run(sources: Sources) -> Result<ExitCode> {
     let home = DataDir::real(settings.config.data_dir.clone());
     if home.meta().exists() && !home.ports_file().exists() {
         bail!(
-            "{} was made by `kvfs up` without --processes; start it so, or choose another \
+            "{} was made by `kvfs up` without --processes; start it that way, or choose another \
             --data-dir",
             home.path.display()
         );
@@ -107,7 +107,7 @@ async fn serve(
     client.write(&home.client_file())?;
     self_test(platform, &client)
         .await
-        .context("the store does not keep its own test object")?;
+        .context("self-test failed: could not write and read back a test object")?;
     println!(
         "kvfs is ready on http://{address} after {} ms: {} processes, data and logs in {}",
         begun.elapsed().as_millis(),
@@ -430,7 +430,7 @@ async fn supervise(
                 Err(ProcessError::Ended { status, .. }) if has_bad_disk(status) => {
                     return drop(news.send(News::Poisoned(launch.name)).await);
                 }
-                Err(error) => tracing::warn!(%error, "a process does not start"),
+                Err(error) => tracing::warn!(%error, "a process failed to start"),
             }
         };
     }
@@ -442,7 +442,7 @@ fn describe(name: &str, process: &Process) -> String {
 
 async fn end(process: Process) {
     if let Err(error) = process.stop().await {
-        tracing::warn!(%error, "a process did not stop as it should");
+        tracing::warn!(%error, "a process did not stop cleanly");
     }
 }
 

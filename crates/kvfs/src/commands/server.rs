@@ -34,7 +34,7 @@ pub fn prepare(sources: Sources, settings_file: Option<&Path>) -> Read {
     Ok((settings, resolved))
 }
 
-/// Runs with the result of [`prepare`] until a signal, or until the metadata fail.
+/// Runs with the result of [`prepare`] until a signal, or until the metadata fails.
 pub fn run(prepared: Read) -> Result<ExitCode> {
     let (mut settings, resolved) = prepared?;
     settings.config.secrets.start_check = Some(Arc::new(settings.inputs.clone()));

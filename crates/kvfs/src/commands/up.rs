@@ -35,7 +35,7 @@ pub async fn run(sources: Sources) -> Result<ExitCode> {
     let home = DataDir::real(&settings.config.data_dir);
     ensure!(
         !home.ports_file().exists(),
-        "{} was made by `kvfs up --processes`; start it so, or choose another --data-dir",
+        "{} was made by `kvfs up --processes`; start it that way, or choose another --data-dir",
         home.path.display()
     );
     let secrets = home.prepare(&SystemEntropy)?;

@@ -86,21 +86,21 @@ const COORDINATOR: &[Setting] = &[
     setting("BUCKET_METRICS", "", "false",
         "Whether /metrics shows the name, the usage and the quota of each bucket"),
     setting("REPAIR_RATE", "", "134217728",
-        "Bytes that repair and rebalancing read and write on each disk in a second at most; 0 \
+        "Maximum bytes per second that repair and rebalancing read and write on each disk; 0 \
         switches both off"),
     setting("REPAIR_CONCURRENCY", "", "8",
         "Files that repairs create on each disk at the same time, 1 to 32. Each needs up to \
         32 MiB of memory on its new server"),
     setting("REBALANCE_CONCURRENCY", "", "2",
         "Files that moves create on each disk at the same time, 1 to 32"),
-    setting("GC_INTERVAL", "", "5s", "Interval between two garbage collections"),
+    setting("GC_INTERVAL", "", "5s", "Interval between garbage collections"),
     setting("SWEEP_INTERVAL", "", "10m",
-        "Interval between two comparisons of a disk's files with the metadata"),
+        "Interval between comparisons of a disk's files with the metadata"),
     setting("SWEEP_DELAY", "", "1h",
         "Time for which a chunk must have been without a record before it is deleted. No delay \
-        while a disk is short of room"),
+        while a disk is low on space"),
     setting("SNAPSHOT_DIR", "snapshot-dir", "", "Directory for scheduled backups of the metadata"),
-    setting("SNAPSHOT_INTERVAL", "", "1h", "Interval between two backups; 0 for none"),
+    setting("SNAPSHOT_INTERVAL", "", "1h", "Interval between backups; 0 for none"),
     setting("SNAPSHOT_KEEP", "", "7", "Number of backups to keep"),
     setting("LOG_KEEP", "", "15m",
         "Time for which log entries are kept for servers that lag, up to 2 GiB. One that \
@@ -118,19 +118,19 @@ pub const MAX_CONCURRENCY: usize = 32;
 #[rustfmt::skip]
 pub const ELECTION: &[Setting] = &[
     setting("ELECTION_HB_INTERVAL", "", "100ms",
-        "Interval between two heartbeats in a group, 10ms to 10s. Must be longer than a round trip \
+        "Interval between heartbeats in a group, 10ms to 10s. Must be longer than a round trip \
         between the servers"),
     setting("ELECTION_TIMEOUT_MIN", "", "300ms",
-        "Shortest election timeout, up to 1m. If it is unset, at least three heartbeat intervals"),
+        "Minimum election timeout, up to 1m. If it is unset, at least three heartbeat intervals"),
     setting("ELECTION_TIMEOUT_MAX", "", "600ms",
-        "Longest election timeout, up to 2m. If it is unset, at least twice the shortest"),
+        "Maximum election timeout, up to 2m. If it is unset, at least twice the shortest"),
 ];
 
 const REPAIR_AFTER: &str =
-    "Time without an answer after which the replicas of a disk are created again on other disks";
+    "Time without a response after which the replicas of a disk are created again on other disks";
 const GC_DELAY: &str =
-    "Time for which garbage is kept for backups. No delay while a disk is short of room";
-const NODE_BACKUPS: &str = "Shortest interval between two full backups of the metadata to the \
+    "Time for which garbage is kept for backups. No delay while a disk is low on space";
+const NODE_BACKUPS: &str = "Minimum interval between two full backups of the metadata to the \
                             disks; 0s for none. In between, the log goes there every 10 s";
 const RESERVE: Setting = setting(
     "RESERVE_BYTES",
@@ -185,7 +185,7 @@ const S3: &[Setting] = &[
     setting("IGNORE_ACL_HEADERS", "", "false",
         "Whether new objects and buckets are private, even with a header such as x-amz-acl"),
     setting("ACL_GRANTS", "", "true",
-        "Whether PutBucketAcl and PutObjectAcl can give rights to others. Existing ACLs stay"),
+        "Whether PutBucketAcl and PutObjectAcl can give permissions to others. Existing ACLs stay"),
     setting("PUBLIC_URL", "", "",
         "URL at which clients reach the store, for `kvfs ui`, `kvfs keys env` and shared links"),
     setting("UI", "", "true", "Whether the console is served at /ui/"),
@@ -249,7 +249,7 @@ pub const SERVER: Role = Role {
             KVFS_BODY_BUDGET and KVFS_TABLE_CACHE_BYTES. Default: a share of the machine or \
             container"),
         setting("DISK_CHECK_INTERVAL", "", "1s",
-            "Interval in which each disk is tested while nothing changes, 1s to 24h. The status \
+            "Interval at which each disk is tested while nothing changes, 1s to 24h. The status \
             can miss the failure of an idle disk for that long"),
         setting("TLS_DIR", "tls-dir", "",
             "Directory with the certificate of the S3 port: public.crt and private.key, or tls.crt \
@@ -321,8 +321,8 @@ pub const COORD: Role = Role {
             "Data nodes to register, host:port, separated by commas. None is removed by leaving \
             it out"),
         setting("PEERS", "peers", "",
-            "All coordinators that found the group, including this one, host:port, separated by \
-            commas. Without it, a group of one"),
+            "All coordinators that initialize the group, including this one, host:port, separated \
+            by commas. Without it, a group of one"),
         setting("SELF_URL", "self-url", "",
             "Address at which the other coordinators reach this one, as in the list"),
         READY_FILE,
@@ -362,7 +362,7 @@ const HOSTED: &[Setting] = &[
     setting("DNS", "dns", "",
         "Data nodes that its own coordinator registers, at least as many as copies"),
     setting("PEERS", "peers", "",
-        "The gateways whose coordinators found the group, host:port, separated by commas"),
+        "The gateways whose coordinators initialize the group, host:port, separated by commas"),
     setting("SELF_URL", "self-url", "", "Address at which those gateways reach this one"),
     setting("GC_DELAY", "", "1h", GC_DELAY),
     setting("REPAIR_AFTER", "", "15m", REPAIR_AFTER),

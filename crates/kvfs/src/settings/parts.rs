@@ -133,7 +133,7 @@ pub fn nodes(reader: &mut RoleReader) -> dn::Options {
     }
 }
 
-/// Reads the settings of a coordinator whose metadata are in `dir`.
+/// Reads the settings of a coordinator whose metadata is in `dir`.
 pub fn coordinator(reader: &mut RoleReader, dir: &Path) -> CoordinatorConfig {
     CoordinatorConfig {
         loops: coord_loops(reader),

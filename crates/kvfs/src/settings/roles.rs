@@ -250,13 +250,13 @@ fn writes_go_to(reader: &mut RoleReader) -> Option<HeaderValue> {
         _ => reader.problem(
             "ROLE",
             &role,
-            "primary, which takes writes, or follower, which refuses them",
+            "primary, which accepts writes, or follower, which refuses them",
         ),
     }
 
     if primary.is_empty() {
         let remedy =
-            "the URL of a gateway that takes writes: EDGE_ROLE=follower sends writers there";
+            "the URL of a gateway that accepts writes: EDGE_ROLE=follower sends writers there";
         reader.problem("PRIMARY_URL", "", remedy);
     }
 

@@ -295,9 +295,13 @@ async fn detach_names_the_permissions_that_remain() -> Result<()> {
     let detach = "user detach app --bucket docs";
     assert!(!root.says(detach, 0, "").contains("still has"));
     root.says("bucket access docs --read app", 0, "");
-    root.says(detach, 1, "app still has rights in docs");
+    root.says(detach, 1, "app still has permissions in docs");
     root.says("user add all --read docs --policy readwrite", 0, "");
-    root.says("user detach all --bucket docs", 0, "all still has rights");
+    root.says(
+        "user detach all --bucket docs",
+        0,
+        "all still has permissions",
+    );
     Ok(())
 }
 
@@ -530,6 +534,6 @@ async fn doctor_warns_of_a_certificate_that_has_expired() -> Result<()> {
     )?;
     std::fs::write(server.dir.join("tls/private.key"), key.serialize_pem())?;
     let found = server.kvfs(&["doctor"]).await?.to_string();
-    assert!(found.contains("has expired at 2020-01-02"), "{found}");
+    assert!(found.contains("expired at 2020-01-02"), "{found}");
     Ok(())
 }

@@ -186,7 +186,7 @@ fn permitted(auth: &AdminAuth, headers: &HeaderMap) -> Result<(), (ErrorCode, &'
     if headers.contains_key(header::ORIGIN) {
         return Err((
             ErrorCode::Forbidden,
-            "the admin API does not answer to pages of other origins",
+            "the admin API does not respond to pages of other origins",
         ));
     }
 

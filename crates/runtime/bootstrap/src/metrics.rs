@@ -100,7 +100,7 @@ impl Metrics {
         );
         registry.register(
             "kvfs_requests_in_flight",
-            "Requests without a response so far",
+            "Requests in progress",
             in_flight.clone(),
         );
         let shared = Shared {

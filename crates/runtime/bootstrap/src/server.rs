@@ -166,7 +166,7 @@ impl Server {
 
         Err(io::Error::new(
             last.kind(),
-            format!("cannot listen at {address:?}: {last}"),
+            format!("cannot listen on {address:?}: {last}"),
         ))
     }
 
@@ -453,7 +453,11 @@ async fn serve_with(
 fn log_failure(error: &hyper::Error, id: Option<&HeaderValue>) {
     if let Some(reason) = reason_of_cut(error) {
         let id = id.and_then(|id| id.to_str().ok());
-        tracing::warn!(id, reason, "cut a download whose client reads too slowly");
+        tracing::warn!(
+            id,
+            reason,
+            "aborted a download whose client reads too slowly"
+        );
     } else {
         tracing::debug!(%error, "connection failed");
     }

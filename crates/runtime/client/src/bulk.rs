@@ -146,7 +146,9 @@ impl BulkClient {
         };
         let length = match &response {
             Ok(Outcome::Part { length, .. }) if *length > MAX_CHUNK_BYTES => {
-                return Err(io::Error::other("an answer is longer than any chunk"));
+                return Err(io::Error::other(
+                    "a response exceeds the maximum chunk size",
+                ));
             }
             Ok(Outcome::Part { length, .. }) => *length as usize,
             _ => 0,

@@ -180,7 +180,9 @@ impl HttpChunkStore {
                 before,
                 after,
             }),
-            Ok((bulk::Outcome::Stored(_), _)) => Err(self.strange("it answered another request")),
+            Ok((bulk::Outcome::Stored(_), _)) => {
+                Err(self.strange("it sent an unexpected response"))
+            }
             Err(error) => Err(error),
         })
     }
@@ -197,7 +199,9 @@ impl HttpChunkStore {
         let response = self.bulk.as_ref()?.send_request(operation, bytes).await?;
         Some(match response {
             Ok((bulk::Outcome::Stored(stored), _)) => Ok(stored),
-            Ok((bulk::Outcome::Part { .. }, _)) => Err(self.strange("it answered another request")),
+            Ok((bulk::Outcome::Part { .. }, _)) => {
+                Err(self.strange("it sent an unexpected response"))
+            }
             Err(error) => Err(error),
         })
     }
@@ -243,7 +247,7 @@ impl HttpChunkStore {
     fn stored_by(&self, outcome: Outcome) -> Result<Stored, ChunkError> {
         match outcome {
             Outcome::Stored(stored) => Ok(stored),
-            Outcome::Bytes(_) => Err(self.strange("it answered another request")),
+            Outcome::Bytes(_) => Err(self.strange("it sent an unexpected response")),
         }
     }
 

@@ -196,7 +196,8 @@ impl Coordinators {
             biased;
             response = self.send_request(address, ask, request) => response,
             () = silent => {
-                let reason = format!("no response from {address}, and no sign that it leads");
+                let reason = format!("no response from {address}, and no sign that it is the \
+                    leader");
                 Err(if request.changes() {
                     MetaError::OutcomeUnknown { reason }
                 } else {
@@ -250,7 +251,7 @@ impl Coordinators {
                 if has_result {
                     return again;
                 }
-                let reason = format!("the answer of {address} was lost");
+                let reason = format!("the response from {address} was lost");
                 Err(MetaError::OutcomeUnknown { reason })
             }
             Err(_) => self.ask_over_http(address, ask, request).await,

@@ -152,7 +152,7 @@ pub enum HttpError {
         waited: Duration,
     },
     /// The connection broke. The request may have been carried out or not.
-    #[error("the connection to {address} broke: {reason}")]
+    #[error("the connection to {address} was lost: {reason}")]
     Broken {
         /// Address of the other process.
         address: String,

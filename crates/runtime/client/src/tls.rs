@@ -100,15 +100,15 @@ pub(crate) fn said(error: &io::Error) -> String {
         }
         Some(Error::InvalidCertificate(why)) => format!(
             "its certificate is refused: {}; expected one that the configured CA signed, \
-                 for this host, in force now",
+                 for this host, currently valid",
             flaw(why)
         ),
         Some(Error::AlertReceived(AlertDescription::CertificateRequired)) => {
-            format!("it demands a client certificate: {CLIENT_CERTIFICATES}")
+            format!("it requires a client certificate: {CLIENT_CERTIFICATES}")
         }
         Some(Error::AlertReceived(alert)) => format!(
             "it ended the TLS connection ({alert:?}), and may expect a client certificate that \
-             its CA has signed, in force now: {CLIENT_CERTIFICATES}"
+             its CA has signed, currently valid: {CLIENT_CERTIFICATES}"
         ),
         Some(other) => format!("TLS: {other}"),
     }

@@ -26,7 +26,7 @@ use super::recovery::Recovery;
 use super::state::State;
 use super::{check, generation, next_start, seed, status};
 
-const NO_LEADER: &str = "no server leads";
+const NO_LEADER: &str = "no server is the leader";
 
 type Outcome<T> = Result<T, AdminError>;
 type Shared<T> = extract::State<Arc<T>>;
@@ -168,7 +168,9 @@ async fn respond_to(recovery: &Arc<Recovery>, call: Call) -> Result<Value> {
         calls::Request::Check(stop_query) => {
             json!(check::respond(state, leader()?, stop_query).await?)
         }
-        calls::Request::Local(topic) => state.local.get().context("it starts")?.respond(&topic),
+        calls::Request::Local(topic) => {
+            state.local.get().context("it is starting")?.respond(&topic)
+        }
         calls::Request::Choose(chosen) => json!(generation::choose(state, chosen)?),
         calls::Request::TryStart => json!(next_start::try_here(state).await),
         calls::Request::Recover(request) => json!(recovery.step(request).await?),

@@ -166,7 +166,7 @@ pub async fn find_leader(state: &State) -> Result<(String, Vec<CoordInfo>)> {
         .iter()
         .find(|member| member.leader)
         .and_then(|member| names::server(&member.addr));
-    Ok((leader.context("no server leads")?.into(), members))
+    Ok((leader.context("no server is the leader")?.into(), members))
 }
 
 /// Returns whether a server has a version that knows no calls.

@@ -34,7 +34,7 @@ impl Respond for Landing {
         let response = if self.process.ready.initialized() {
             Html(PAGE).into_response()
         } else {
-            (StatusCode::SERVICE_UNAVAILABLE, "the server starts\n").into_response()
+            (StatusCode::SERVICE_UNAVAILABLE, "the server is starting\n").into_response()
         };
         Box::pin(std::future::ready(response))
     }

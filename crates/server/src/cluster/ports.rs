@@ -48,7 +48,7 @@ impl UnreadyReason {
     pub fn get(&self) -> String {
         Some(self.0.lock().clone())
             .filter(|reason| !reason.is_empty())
-            .unwrap_or("the server starts".into())
+            .unwrap_or("the server is starting".into())
     }
 
     /// Returns a router that answers with the reason until it is set.
@@ -81,7 +81,7 @@ impl Routers {
             writable: waiting.router(),
             coordinator: waiting.router(),
             // Visitors need not know what the server waits for.
-            websites: DeferredRouter::new(|| "the server starts".into()),
+            websites: DeferredRouter::new(|| "the server is starting".into()),
         }
     }
 

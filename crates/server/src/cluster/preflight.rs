@@ -326,11 +326,13 @@ impl Start<'_> {
                 "KVFS_CLUSTER_SECRET is not the secret of this store, which is in {}",
                 file.display()
             ),
-            _ => "this store has another secret than its data directory: set KVFS_CLUSTER_SECRET"
-                .into(),
+            _ => {
+                "this store has a different secret from its data directory: set KVFS_CLUSTER_SECRET"
+                    .into()
+            }
         };
         format!(
-            "{problem}. To change the secret, put the present one into KVFS_OLD_CLUSTER_SECRET. To \
+            "{problem}. To change the secret, put the current one into KVFS_OLD_CLUSTER_SECRET. To \
             join another cluster, use an empty data directory and empty disks. Nothing was changed"
         )
     }

@@ -35,7 +35,7 @@ impl Readiness {
     pub fn new(state: Arc<State>) -> Self {
         Self {
             state,
-            caught_up: Mutex::new(Err("the server starts".into())),
+            caught_up: Mutex::new(Err("the server is starting".into())),
         }
     }
 
@@ -90,7 +90,7 @@ async fn catch_up(state: &State) -> Result<Vec<NodeView>> {
         .process
         .objects
         .get()
-        .context("the server starts")?
+        .context("the server is starting")?
         .view();
     let registered = state.registered(
         view.nodes

@@ -82,7 +82,7 @@ impl Recovery {
                             Reverse(name.clone()),
                         )
                     });
-                best.context("no server has answered")?.0
+                best.context("no server has responded")?.0
             }
         };
         calls::send(&self.state, &server, Request::Recover(request)).await
@@ -101,14 +101,14 @@ impl Recovery {
 
     async fn choose(&self, chosen: u64) -> RecoveryState {
         let servers = generation::choose_everywhere(&self.state, chosen).await;
-        let unknown = || format!("this server has met no generation {chosen}; see `kvfs status`");
+        let unknown = || format!("this server has not seen generation {chosen}; see `kvfs status`");
         RecoveryState {
             failure: servers.is_none().then(unknown),
             step: match Vec::from_iter(servers.unwrap_or_default())
                 .join(", ")
                 .as_str()
             {
-                "" => "no server that answers waits for this choice".into(),
+                "" => "no responding server is waiting for this choice".into(),
                 names => format!("chose generation {chosen} for {names}"),
             },
             ..RecoveryState::default()
@@ -317,7 +317,7 @@ impl Job {
             .is_some_and(|at| at.elapsed() < VALID_FOR);
         ensure!(
             is_fresh,
-            "this plan cannot be applied, or no longer; make a new one"
+            "this plan is invalid or has expired; create a new one"
         );
         ensure!(
             !works || self.options.entry.is_some(),

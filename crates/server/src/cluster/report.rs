@@ -191,8 +191,8 @@ fn remember_mounts(state: &State) {
 /// Returns the problem of a secret that a person may have chosen.
 pub fn weak_secret(state: &State) -> Option<&'static str> {
     secret::is_guessable(&state.keys.given.text).then_some(
-        "the cluster secret is easy to guess, and gives all rights: change it to the output of \
-        `openssl rand -hex 32`, with the present one in KVFS_OLD_CLUSTER_SECRET",
+        "the cluster secret is easy to guess, and gives all permissions: change it to the output \
+        of `openssl rand -hex 32`, with the current one in KVFS_OLD_CLUSTER_SECRET",
     )
 }
 

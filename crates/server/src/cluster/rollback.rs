@@ -73,8 +73,8 @@ pub fn warnings(state: &State) -> impl Iterator<Item = Warning> {
         .chain(own)
         .filter(|path| state.data_dir.disk.exists(path));
     kept.map(|path| {
-        let problem = "the cluster has lost acknowledged changes, because a server was set back \
-                       to an old copy";
+        let problem = "the cluster has lost acknowledged changes, because a server was rolled \
+                       back to an old copy";
         let step = Step::by_hand(format!(
             "{} has them in the backup {}. Restore it, or move it away to accept the loss",
             state.name,

@@ -267,7 +267,7 @@ impl Serving {
             let members = self.state.leader.admin().coordinators().await?;
             anyhow::ensure!(
                 members.iter().filter(|member| member.voter).count() >= 3,
-                "they do not vote yet"
+                "they are not voters yet"
             );
         }
         Ok(())

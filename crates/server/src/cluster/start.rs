@@ -238,7 +238,7 @@ impl Listening {
             match start::decide(&own, join, &responses) {
                 // The other one may only be restarting, so this lasts until an operator acts.
                 _ if is_clone => state.waiting.set(format!(
-                    "another server has the name {}, and has had it first. Set KVFS_NAME on an \
+                    "another server has the name {}, and had it first. Set KVFS_NAME on an \
                     empty machine, or start this one again when the other is gone for good",
                     own.name
                 )),

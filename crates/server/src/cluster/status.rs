@@ -138,7 +138,7 @@ fn describe(state: &State, mut survey: Survey) -> ClusterStatus {
         status.data.state = DataState::Checking;
         verdict.code = VerdictCode::Checking;
         verdict.headline =
-            format!("all chunks are complete, but the metadata have {voters} of {wanted} voters");
+            format!("all chunks are complete, but the metadata has {voters} of {wanted} voters");
     }
     status.verdict = Some(verdict);
     status
@@ -212,8 +212,8 @@ fn end_of_hold(status: &ClusterStatus) -> Option<Step> {
         .any(|prefix| hold.starts_with(prefix));
     is_loss.then(|| {
         Step::run(
-            "deletes are on hold, and `kvfs cluster recover --dry-run` shows what these metadata \
-             lack. To give that up, run",
+            "deletes are on hold, and `kvfs cluster recover --dry-run` shows what this metadata \
+             lacks. To give that up, run",
             "kvfs cluster recover --force",
         )
     })
@@ -267,7 +267,7 @@ fn rename(status: &mut ClusterStatus, roster: &Roster) {
             if is_up {
                 without_advice(problem, "; ")
             } else {
-                "its server does not answer".into()
+                "its server does not respond".into()
             }
         });
     }

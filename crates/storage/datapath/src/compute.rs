@@ -153,7 +153,7 @@ impl<J: Send, R: Send> Queue<J, R> {
         if !self.push(job, done) {
             self.serve_group();
         }
-        result.await.expect("a job has panicked")
+        result.await.expect("a job panicked")
     }
 
     /// Returns `false` if the system permits no thread.

@@ -128,7 +128,7 @@ impl Nodes {
         if !peer.stats.mark_slow() {
             return;
         }
-        tracing::warn!(node = %peer.addr, "node does not answer; others are asked first until it \
+        tracing::warn!(node = %peer.addr, "node does not respond; others are asked first until it \
         does");
         let peer = Arc::downgrade(peer);
         tokio::spawn(async move {
@@ -140,7 +140,7 @@ impl Nodes {
                     Ok(Ok(_))
                 ) {
                     peer.stats.mark_well();
-                    tracing::info!(node = %peer.addr, "node answers again");
+                    tracing::info!(node = %peer.addr, "node responds again");
                     return;
                 }
             }

@@ -384,7 +384,7 @@ impl<'a> Reading<'a> {
             .map(|(id, error)| format!("{id}: {error}"))
             .collect();
         if !self.asked.is_empty() {
-            reasons.push(format!("{} nodes did not answer", self.asked.len()));
+            reasons.push(format!("{} nodes did not respond", self.asked.len()));
         }
         ReadError::Unreadable {
             chunk: self.chunk.id,

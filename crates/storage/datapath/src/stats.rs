@@ -239,7 +239,7 @@ mod tests {
         assert_eq!(
             stats.silent_at(time),
             first + time,
-            "it has not answered the first get either"
+            "it has not responded the first get either"
         );
         drop(asked);
         assert_eq!(

@@ -372,7 +372,7 @@ impl<'a> Reading<'a> {
         {
             if Crc32c::of(bytes) != self.stripe.shards[usize::from(index)].crc {
                 return Err(format!(
-                    "shard {index} was rebuilt with another checksum than it was written with"
+                    "shard {index} was rebuilt with a different checksum than it was written with"
                 ));
             }
         }
@@ -387,7 +387,7 @@ impl<'a> Reading<'a> {
             .map(|(index, node, error)| format!("shard {index} on {node}: {error}"))
             .collect();
         if !self.asked.is_empty() {
-            reasons.push(format!("{} nodes did not answer", self.asked.len()));
+            reasons.push(format!("{} nodes did not respond", self.asked.len()));
         }
         let nowhere = self
             .stripe

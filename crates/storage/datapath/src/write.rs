@@ -178,7 +178,7 @@ pub(crate) fn domain_of(node: &NodeView) -> Domain<'_> {
 /// contains the errors.
 pub(crate) fn failure(bad: &[(NodeId, ChunkError)], acknowledged: usize, quorum: u8) -> WriteError {
     let reasons = if bad.is_empty() {
-        "no node of the cluster takes chunks".to_string()
+        "no disk in the cluster accepts chunks".to_string()
     } else {
         bad.iter()
             .map(|(id, error)| format!("{id}: {error}"))

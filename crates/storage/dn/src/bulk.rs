@@ -159,7 +159,7 @@ fn whole(bytes: Bytes) -> ChunkPart {
 /// Returns the error for a body that was not received completely. It ends the connection.
 fn broken(error: io::Error) -> ChunkError {
     ChunkError::Unreachable {
-        reason: format!("the connection broke during a put: {error}"),
+        reason: format!("the connection was lost during a put: {error}"),
     }
 }
 

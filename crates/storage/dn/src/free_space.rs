@@ -207,7 +207,7 @@ impl Gauge {
         ask: impl Fn() -> std::io::Result<Space>,
     ) -> Result<Space, ChunkError> {
         let space = ask().map_err(|error| ChunkError::Disk {
-            reason: format!("cannot ask for free space: {error}"),
+            reason: format!("cannot read the free space: {error}"),
         })?;
         self.asked = Some((now, space));
         self.promised = self.unfinished;

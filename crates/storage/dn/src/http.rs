@@ -212,8 +212,8 @@ async fn delete_chunk(
     Named(id): Named,
     query: Parameters,
 ) -> Result<Response, Failure> {
-    let expected = "the chunk's present token, such as 3.17, as HEAD or /chunks/stat gives it: \
-                    a put or touch since then draws another one, and the chunk stays";
+    let expected = "the chunk's current token, such as 3.17, as HEAD or /chunks/stat gives it: \
+                    a put or touch since then generates another one, and the chunk stays";
     node.delete(id, query.need("token", expected)?).await?;
     Ok(StatusCode::NO_CONTENT.into_response())
 }

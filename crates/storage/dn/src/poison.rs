@@ -48,7 +48,7 @@ impl Poison {
         });
         if first {
             tracing::error!(reason, marker = %self.marker.path().display(), "a sync failed: this \
-            store takes no more writes");
+            store accepts no more writes");
             if let Err(error) = self.marker.leave(disk, &reason) {
                 tracing::error!(%error, "could not leave a marker: keep this process from starting \
                 again");
@@ -61,7 +61,7 @@ impl Poison {
 
     /// Lets the store serve reads only, until the next start.
     pub fn set_for_now(&self, reason: String) {
-        tracing::error!(reason, "this store takes no writes");
+        tracing::error!(reason, "this store accepts no writes");
         self.reason.send_replace(Some(reason));
     }
 

@@ -264,7 +264,7 @@ pub async fn body(node: &Node, request: Request, limit: u64) -> Result<(Bytes, S
     };
 
     if length > limit {
-        let text = format!("the body has {length} bytes, at most {limit} are taken here");
+        let text = format!("the body has {length} bytes, at most {limit} are accepted here");
         return Err(Failure::Request(StatusCode::PAYLOAD_TOO_LARGE, text));
     }
 
@@ -308,7 +308,7 @@ async fn next(body: &mut Body) -> Result<Option<Bytes>, Failure> {
             Err(_) => {
                 return Err(Failure::Request(
                     StatusCode::REQUEST_TIMEOUT,
-                    "the body stopped coming".into(),
+                    "the body stopped arriving".into(),
                 ));
             }
             Ok(None) => return Ok(None),

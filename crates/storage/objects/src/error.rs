@@ -58,7 +58,7 @@ pub enum ObjectError {
     #[error("{0}")]
     Scheme(String),
     /// The body arrived too slowly. Nothing was stored.
-    #[error("the body came too slowly: {0}; nothing was stored, send it again")]
+    #[error("the body arrived too slowly: {0}; nothing was stored, send it again")]
     TooSlow(TooSlow),
     /// The body ended early. Nothing was stored.
     #[error("the body ended early: {0}; nothing was stored")]

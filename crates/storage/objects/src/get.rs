@@ -594,9 +594,9 @@ impl Streaming {
             first
         } else if let Some(Prefetch { part, read }) = self.ahead.pop_front() {
             let asked = Instant::now();
-            let (buffers, took) = read
-                .await
-                .map_err(|error| ObjectError::NotReady(format!("a read was cut short: {error}")))?;
+            let (buffers, took) = read.await.map_err(|error| {
+                ObjectError::NotReady(format!("a read was interrupted: {error}"))
+            })?;
             self.window.adjust(asked.elapsed(), took);
             self.piece_of(part, buffers?)
         } else if let Some(part) = self.next_part().await? {

@@ -134,7 +134,7 @@ impl<'a> Incoming<'a> {
             }
         }
         Err(ObjectError::BodyBroken(
-            "more bytes came than were announced".into(),
+            "more bytes arrived than were announced".into(),
         ))
     }
 }

@@ -166,7 +166,7 @@ impl LeaseKeeper {
         loop {
             self.open(meta, holder).await;
             self.renew_while_it_lives(meta).await;
-            tracing::warn!("the lease is gone: what was begun under it fails, a new one is opened");
+            tracing::warn!("the lease is gone: its requests will fail; opening a new one");
         }
     }
 
@@ -178,7 +178,7 @@ impl LeaseKeeper {
         if let Some(lease) = lease
             && let Err(error) = meta.close_lease(lease).await
         {
-            tracing::debug!(%error, "the lease could not be given back and will run out");
+            tracing::debug!(%error, "the lease could not be released and will expire");
         }
     }
 

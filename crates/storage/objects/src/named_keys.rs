@@ -70,7 +70,7 @@ impl Objects {
             let mut views = objects.views();
             loop {
                 if let Err(error) = objects.keyring(false).await {
-                    tracing::debug!(%error, "failed to fetch the named keys, will retry");
+                    tracing::debug!(%error, "failed to fetch the KMS keys, will retry");
                 }
                 // After an error, or without news, the next look is a second later.
                 tokio::time::timeout(Duration::from_secs(1), views.changed())
@@ -116,7 +116,7 @@ impl Objects {
                 return self.keyring(true).await;
             }
         }
-        Err(ObjectError::NotReady("the keys change all the time".into()))
+        Err(ObjectError::NotReady("the keys keep changing".into()))
     }
 
     /// Fails unless all coordinators and gateways know encryption, and keeps older ones out.
@@ -313,7 +313,7 @@ fn rows_of(
             "the name of a key has 1 to 64 letters, digits, '.', '_' or '-'".into(),
         )),
         KeyChange::Create { name } if keyring.keys.contains_key(name) => Err(KeyError::Refused(
-            format!("the key {name:?} exists already"),
+            format!("the key {name:?} already exists"),
         )),
         KeyChange::Create { name } => new_version(name, 1),
         KeyChange::Rotate { name } => new_version(name, keyring.key(name, None)?.0 + 1),

@@ -176,7 +176,7 @@ impl Objects {
         let (outcome, stored) = self.put_body(wanted, body, change).await?;
         let (Outcome::Put { revision, .. }, Some(units)) = (&outcome, stored.body.into_units())
         else {
-            let why = format!("a put was answered with {outcome:?}");
+            let why = format!("unexpected response to a put: {outcome:?}");
             return Err(ObjectError::NotReady(why));
         };
         Ok(PutDone {
@@ -523,9 +523,9 @@ impl<'a> Upload<'a> {
         let Some(oldest) = self.in_flight.pop_front() else {
             return Ok(false);
         };
-        let unit = oldest
-            .await
-            .map_err(|error| ObjectError::NotReady(format!("a write was cut short: {error}")))??;
+        let unit = oldest.await.map_err(|error| {
+            ObjectError::NotReady(format!("a write was interrupted: {error}"))
+        })??;
         match unit {
             WrittenUnit::Chunk(written) => {
                 self.etag.add(&written.chunk.id);
@@ -637,7 +637,7 @@ impl<'a> Upload<'a> {
                 Ok(id)
             }
             other => Err(ObjectError::NotReady(format!(
-                "a new body was answered with {other:?}"
+                "unexpected response to a new body: {other:?}"
             ))),
         }
     }

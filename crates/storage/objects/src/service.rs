@@ -522,7 +522,7 @@ impl Objects {
                 if doubtful.load(Ordering::Relaxed) =>
             {
                 Err(MetaError::OutcomeUnknown {
-                    reason: format!("an earlier try was not answered, and then {gone}"),
+                    reason: format!("an earlier attempt got no response, and then {gone}"),
                 })?
             }
             _ => Ok(changed),
@@ -548,7 +548,7 @@ impl Objects {
                 )) => error,
                 Ok(Err(error)) => return Err(error.into()),
                 Err(_) => MetaError::OutcomeUnknown {
-                    reason: "the coordinators gave no answer within the deadline".into(),
+                    reason: "the coordinators did not respond within the deadline".into(),
                 },
             };
             if matches!(error, MetaError::OutcomeUnknown { .. }) {

@@ -21,7 +21,7 @@ pub const PROPERTIES: &[Property] = &[
     Property {
         name: "the removal waits for the first gateway whose floor is below the barrier",
         reason: "Any upload from before the barrier may have drawn the token that the leader has.\n\
-            A later one draws a new token, so it needs no wait.",
+            A later one generates a new token, so it needs no wait.",
         check: floors_decide,
     },
     Property {

@@ -158,7 +158,7 @@ async fn set_holder(
     wanted: &Entity,
     all: &[(String, String)],
 ) -> Result<()> {
-    // Policies can contain a Deny, so they come before the rights that they limit.
+    // Policies can contain a Deny, so they come before the permissions that they limit.
     let policies = rights::resolve(all, &wanted.policies)?;
     holder.attach(iam, &policies).await?;
     let mut others: Vec<_> = holder.attached(iam).await?.into_keys().collect();

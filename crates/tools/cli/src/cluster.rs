@@ -46,7 +46,7 @@ use crate::session::Session;
 pub enum Cluster {
     /// List the servers and their disks.
     List,
-    /// Say whether a server may stop now, without harm to reads and writes.
+    /// Check whether a server can stop now without disrupting reads and writes.
     Check(check::CheckArgs),
     /// Wait while the store needs this server because another one is missing.
     PreStop(pre_stop::PreStop),

@@ -1,4 +1,4 @@
-//! The commands for users, their rights, and all kinds of keys.
+//! The commands for users, their permissions, and all kinds of keys.
 
 pub(crate) mod account;
 mod grants;

@@ -61,7 +61,7 @@ pub enum Command {
     Import(replication::import::Import),
     /// Keep a copy of a bucket in another S3 store.
     Mirror(replication::mirror::Mirror),
-    /// Put objects back to an earlier time.
+    /// Restore objects to an earlier point in time.
     Restore(history::restore::Restore),
     /// Named states of a bucket that can be restored: create, list, remove.
     #[command(subcommand)]
@@ -150,7 +150,7 @@ pub enum Command {
     Metrics(diagnosis::metrics::Metrics),
     /// Print a link to the console, which shows and administers the store in your browser.
     Ui,
-    /// Repairs: plan, pause, limit, run, check. They run by themselves.
+    /// Repairs: plan, pause, limit, run, check. They run automatically.
     #[command(args_conflicts_with_subcommands = true)]
     Repair {
         /// A command about repairs.
@@ -163,9 +163,9 @@ pub enum Command {
     /// The same as `repair`, for users of the Go version.
     #[command(hide = true)]
     Rebalance(cluster::go_commands::PlanOrApply),
-    /// Show or delete what nothing refers to. This also happens by itself.
+    /// Show or delete what nothing refers to. This also happens automatically.
     Gc(cluster::go_commands::Gc),
-    /// Show what repairs do by themselves.
+    /// Show what repairs do automatically.
     #[command(hide = true)]
     Auto,
     /// Compare nodes and metadata, for users of the Go version.
@@ -178,7 +178,7 @@ pub enum Command {
     Fsck(recovery::fsck::Fsck),
     /// Write all readable objects of a stopped store as files.
     Recover(recovery::fsck::Recover),
-    /// Convert a directory or a backup that the first release has written (format 1).
+    /// Convert a directory or a backup that the first release wrote (format 1).
     Migrate(recovery::migrate::Migrate),
     /// Simulate the placement of chunks, and count how many would move if nodes were added, removed
     /// or relabelled.

@@ -99,7 +99,7 @@ pub(crate) fn read_key_file(path: &Path) -> Result<Vec<u8>> {
     let bytes = key_files::read(path).with_context(|| format!("reading {}", path.display()))?;
     anyhow::ensure!(
         bytes.len() as u64 <= MAX_KEY_FILE_BYTES,
-        "{} has more than 64 KiB, so it is no file with keys",
+        "{} has more than 64 KiB, so it is not a file with keys",
         path.display()
     );
     // A raw key can begin with the bytes of a byte order mark.

@@ -114,7 +114,7 @@ impl InPlace {
         let path = request.uri().path();
         // Set-ups take this check for readiness.
         if path == LIVE && !store.is_some_and(Store::was_ready) {
-            return (StatusCode::SERVICE_UNAVAILABLE, "the server starts\n").into_response();
+            return (StatusCode::SERVICE_UNAVAILABLE, "the server is starting\n").into_response();
         }
         let Some(store) = store else {
             return next.respond(request).await;

@@ -136,7 +136,7 @@ impl FirstStart {
 
         ensure!(
             written == last_write(&self.volume),
-            "MinIO has written to {root} during the copy; stop it, and start kvfs again"
+            "MinIO wrote to {root} during the copy; stop it, and start kvfs again"
         );
         for folder in folders::find(self.volume.root()) {
             store.set_mark(&folders::mark_of(&folder.name), "").await?;
@@ -147,7 +147,7 @@ impl FirstStart {
         tracing::info!(
             versions = amount.versions,
             directories = [&[SYSTEM.into()], &buckets[..]].concat().join(" "),
-            "MinIO's volume is copied, with new version ids; when you no longer need the way back, \
+            "MinIO's volume is copied, with new version ids; when you no longer need to roll back, \
              remove only these directories in {root}"
         );
         Ok(())

@@ -72,7 +72,7 @@ pub(crate) struct ServiceAccount {
 impl Identities {
     /// Reads the response to `export-iam`.
     pub fn in_export(zip: &[u8]) -> Result<Self> {
-        let mut zip = ZipArchive::new(Cursor::new(zip)).context("its export is no ZIP file")?;
+        let mut zip = ZipArchive::new(Cursor::new(zip)).context("its export is not a ZIP file")?;
         Ok(Self {
             policies: exported(&mut zip, "policies")?,
             users: exported(&mut zip, "users")?,

@@ -228,7 +228,7 @@ impl Variables {
         );
         Ok(Some(format!(
             "{MODE} has no effect: this server keeps its objects in {}, and only KVFS_JOIN forms \
-             a cluster. Check that this directory is on a lasting volume",
+             a cluster. Check that this directory is on a persistent volume",
             disks.named[0].display()
         )))
     }

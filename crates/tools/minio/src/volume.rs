@@ -121,7 +121,7 @@ impl Volume {
         let files = tokio::task::spawn_blocking(search).await??;
         Ok((!files.is_empty()).then(|| {
             format!(
-                "keep the directory {bucket}: it has files that are no objects of MinIO and were \
+                "keep the directory {bucket}: it has files that are not MinIO objects and were \
                  not copied, such as {files:?}. `kvfs cp` uploads them"
             )
         }))
@@ -155,7 +155,7 @@ impl Volume {
         let parsed = serde_json::from_slice(&stored).ok();
         parsed
             .map(Some)
-            .with_context(|| format!("{SYSTEM}/{key} is no JSON"))
+            .with_context(|| format!("{SYSTEM}/{key} is not JSON"))
     }
 
     /// Returns the keys of MinIO's own objects below `prefix`.
@@ -182,10 +182,7 @@ impl Volume {
                 .collect::<Result<Vec<_>>>()?
                 .concat();
             let is_whole = etag.len() != 32 || domain::id::hex(&Md5::digest(&content)) == etag;
-            ensure!(
-                is_whole,
-                "it is damaged: its bytes do not match its entity tag"
-            );
+            ensure!(is_whole, "it is damaged: its bytes do not match its ETag");
             Ok(Some(content))
         };
         read().with_context(|| format!("{SYSTEM}/{key}"))

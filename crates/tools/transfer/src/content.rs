@@ -109,7 +109,7 @@ impl Job {
     /// Fails if a version whose bytes do not match its entity tag is damaged.
     fn accept_other_tag(&self) -> Result<()> {
         if self.transfer.options.is_from_files {
-            let message = "it is damaged: its bytes do not match its entity tag";
+            let message = "it is damaged: its bytes do not match its ETag";
             return Err(TransferError::Invalid(message.into()));
         }
         Ok(())

@@ -37,7 +37,7 @@ pub enum TransferError {
     #[error("{0}")]
     Gateway(Arc<NativeError>),
     /// The version has changed since it was listed.
-    #[error("it has changed during the copy")]
+    #[error("it changed during the copy")]
     Changed,
     /// A list is not in byte order. Further lists of this store are sorted here.
     #[error("the list of keys is not in order")]

@@ -237,7 +237,7 @@ impl KeyWork<'_> {
         self.report.copied_bytes += version.bytes;
         job.transfer.tally.moved.lock().add(1, 0);
         if written.etag != version.etag {
-            let message = format!("the entity tag {} is {} here", version.etag, written.etag);
+            let message = format!("the ETag {} is {} here", version.etag, written.etag);
             push(
                 &mut self.report.not_carried,
                 format!("{}/{}: {message}", job.bucket, self.key),

@@ -566,7 +566,9 @@ impl Mirror {
     async fn send_request<T: DeserializeOwned>(&self, request: &Request<'_>) -> Result<T> {
         let source = &self.copier.job.transfer.source;
         let parsed = serde_json::from_slice(&source.fetch(request).await?);
-        parsed.map_err(|_| source.broken("it has no change feeds, so it is no current kvfs".into()))
+        parsed.map_err(|_| {
+            source.broken("it has no change feeds, so it is not a current kvfs".into())
+        })
     }
 }
 

@@ -263,7 +263,7 @@ impl Remote {
         match place.moved(request.bucket, &download, &body) {
             Some(moved) => {
                 self.0.places.lock().insert(request.bucket.into(), moved);
-                Err(self.broken(format!("it redirects {request} again and again")))
+                Err(self.broken(format!("it redirects {request} too many times")))
             }
             None => Err(error),
         }
@@ -330,7 +330,7 @@ impl Remote {
                 self.broken(format!("no byte has arrived for {waited}"))
             }
             HttpError::Connect { reason, .. } | HttpError::Broken { reason, .. } => {
-                self.broken(format!("the connection has failed: {reason}"))
+                self.broken(format!("the connection failed: {reason}"))
             }
             HttpError::Invalid { reason, .. } => {
                 TransferError::Invalid(format!("{}: {reason}", self.0.settings.name))

@@ -63,13 +63,13 @@ pub struct MemberStatus {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum MembersError {
     /// Another process leads, or none.
-    #[error("this process does not lead: {0}; ask the leader")]
+    #[error("this process is not the leader: {0}; ask the leader")]
     NotLeader(String),
     /// The change is not possible.
     #[error("{0}")]
     Refused(String),
     /// The change may have begun. The caller should list the members and try again.
-    #[error("the change of members did not end: {0}; look at the members and ask again")]
+    #[error("the membership change did not complete: {0}; check the members and try again")]
     Unfinished(String),
 }
 
@@ -128,7 +128,7 @@ impl Group {
                     Ok(PeerResponse::State(state)) => state,
                     Ok(other) => {
                         return Err(MembersError::Refused(format!(
-                            "{address} does not answer as a coordinator: {other:?}"
+                            "{address} does not respond as a coordinator: {other:?}"
                         )));
                     }
                     Err(error) => return Err(MembersError::Refused(error.to_string())),
@@ -138,7 +138,7 @@ impl Group {
                 MemberState::Member(key, node) if key == self.key() => {
                     if members.iter().any(|member| member.node == node) {
                         return Err(MembersError::Refused(format!(
-                            "{address} is a member already, by number {node}"
+                            "{address} is already a member, with id {node}"
                         )));
                     }
                     node
@@ -268,7 +268,7 @@ impl Group {
         let lacks = last - self.member(node)?.matched.unwrap_or(0).min(last);
         if lacks > CLOSE {
             Err(MembersError::Refused(format!(
-                "coordinator {node} lacks {lacks} entries yet; wait until it has caught up"
+                "coordinator {node} is still {lacks} entries behind; wait until it has caught up"
             )))
         } else {
             Ok(())

@@ -225,7 +225,7 @@ impl Group {
                 Ok(()) => {}
                 Err(TrySendError::Full(_)) => {
                     return Err(ProposeError::Unavailable(format!(
-                        "{} proposals wait already",
+                        "{} proposals are already queued",
                         proposals::QUEUE
                     )));
                 }

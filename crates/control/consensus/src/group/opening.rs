@@ -221,13 +221,13 @@ pub(crate) async fn lead(raft: &Raft, me: u64) -> Result<(), ConsensusError> {
         .wait(Some(RECOVERY))
         .current_leader(me, "this process leads")
         .await;
-    led.map_err(ConsensusError::raft("waiting for the lead"))?;
+    led.map_err(ConsensusError::raft("waiting for leadership"))?;
     raft.wait_for_recovery(Some(RECOVERY))
         .await
         .map_err(ConsensusError::raft("applying the log"))?;
     raft.ensure_linearizable(ReadPolicy::ReadIndex)
         .await
-        .map_err(ConsensusError::raft("confirming the lead"))?;
+        .map_err(ConsensusError::raft("confirming leadership"))?;
     Ok(())
 }
 

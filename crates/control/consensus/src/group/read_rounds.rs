@@ -55,7 +55,7 @@ impl ReadRounds {
             let mut state = self.0.lock();
             if state.waiting.len() >= QUEUE {
                 return Err(ReadError::Unavailable(format!(
-                    "{QUEUE} reads wait already"
+                    "{QUEUE} reads are already queued"
                 )));
             }
             state.waiting.push(reader);

@@ -124,7 +124,7 @@ impl Group {
         match response.map_err(|error| ReadError::Unavailable(error.to_string()))? {
             PeerResponse::ReadIndex(index) => Ok(index),
             other => Err(ReadError::Unavailable(format!(
-                "the leader answered another question: {other:?}"
+                "the leader sent an unexpected response: {other:?}"
             ))),
         }
     }
@@ -167,8 +167,10 @@ impl Group {
             }
             Err(RaftError::APIError(error)) => {
                 let why = match error {
-                    LinearizableReadError::ForwardToLeader(_) => "this coordinator does not lead",
-                    LinearizableReadError::QuorumNotEnough(_) => "most voters do not answer",
+                    LinearizableReadError::ForwardToLeader(_) => {
+                        "this coordinator is not the leader"
+                    }
+                    LinearizableReadError::QuorumNotEnough(_) => "most voters do not respond",
                 };
                 Err(ReadError::Unavailable(why.into()))
             }

@@ -89,7 +89,7 @@ impl Group {
         Box::pin(async move {
             let (disk, ballast) = (self.inner.disk.clone(), self.inner.ballast.clone());
             let space = disk::run(&*self.inner.disk, move || ballast.tick(disk.as_ref())).await;
-            space.map_err(ConsensusError::storage("tending the ballast"))
+            space.map_err(ConsensusError::storage("maintaining the ballast"))
         })
     }
 }

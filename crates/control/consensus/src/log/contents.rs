@@ -44,7 +44,7 @@ impl Contents {
                     let next = self.last.map_or(at.index, |last| last.index + 1);
                     if at.index < next {
                         return Err(damaged(format!(
-                            "entry {} stands where entry {next} belongs",
+                            "entry {} was found where entry {next} was expected",
                             at.index
                         )));
                     }

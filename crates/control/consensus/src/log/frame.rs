@@ -136,7 +136,7 @@ pub(crate) fn scan(bytes: &[u8], mut number: u64, salt: u64) -> io::Result<Scan>
             Some(valid) if let Some(body) = valid.body(bytes) => {
                 if valid.number != number {
                     return Err(damaged(format!(
-                        "frame {} stands where frame {number} belongs",
+                        "frame {} was found where frame {number} was expected",
                         valid.number
                     )));
                 }

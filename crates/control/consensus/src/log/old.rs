@@ -56,7 +56,7 @@ pub(crate) fn convert(dir: &Path, settings: &Settings, disk: &Arc<dyn Disk>) -> 
     let new = directory.names()?;
     // If an earlier version was started after the conversion, it has created an empty log.
     if is_begun || new.is_empty() {
-        tracing::info!("converting the log, which an earlier version has written");
+        tracing::info!("converting the log, which an earlier version wrote");
         if !is_begun {
             disk.create(&dir.join(CONVERTING))?;
             disk.sync_dir(dir)?;

@@ -134,7 +134,7 @@ fn continue_log(old: &Log, new: &Arc<Log>, applied: &Applied, is_original: bool)
                 from before that start, another member of its group, or a backup"
             };
             return Err(damaged(format!(
-                "it was not stopped in order: its log has {} entries that are not in its tables. \
+                "it was not stopped cleanly: its log has {} entries that are not in its tables. \
                 {remedy}",
                 end - next
             )));

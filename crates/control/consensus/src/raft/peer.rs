@@ -72,7 +72,7 @@ impl Peer {
     pub(crate) fn confused(&self, response: &PeerResponse) -> Unreachable {
         Unreachable {
             to: self.address.clone(),
-            why: format!("it answered another question: {response:?}"),
+            why: format!("it sent an unexpected response: {response:?}"),
         }
     }
 }

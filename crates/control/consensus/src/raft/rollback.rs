@@ -223,9 +223,9 @@ impl RolledBack {
     pub(crate) async fn diverged(&self, store: &Arc<Store>) -> PeerResponse {
         let path = self.dir.join(LOST_CHANGES);
         let why = format!(
-            "the group has lost changes up to log entry {}, because another coordinator was set \
-            back to an old copy. This one saves them in the backup {}. Keep its directory, and \
-            restore that file, or accept the loss with `kvfs coord members replace`",
+            "the group has lost changes up to log entry {}, because another coordinator was \
+            rolled back to an old copy. This one saves them in the backup {}. Keep its directory, \
+            and restore that file, or accept the loss with `kvfs coord members replace`",
             store.applied().index(),
             path.display()
         );
@@ -250,7 +250,7 @@ impl RolledBack {
         save: impl FnOnce(&dyn Disk) -> io::Result<()> + Send + 'static,
     ) -> PeerResponse {
         if self.why.send_replace(Some(why.clone())).is_none() {
-            tracing::error!(why, "this coordinator takes no part any more");
+            tracing::error!(why, "this coordinator no longer participates");
             let marker = Marker::named(&self.dir, MARKER);
             let files = self.disk.clone();
             let text = why.clone();

@@ -24,7 +24,7 @@ pub(crate) async fn stop_on_failure(raft: Raft, failure: Failure) {
     }
 
     if let Err(error) = raft.shutdown().await {
-        tracing::warn!(%error, "consensus did not stop in order");
+        tracing::warn!(%error, "consensus did not stop cleanly");
     }
 }
 

@@ -73,7 +73,7 @@ impl StallCheck {
             if changed && hangs {
                 tracing::error!(
                     ?waited,
-                    "the disk does not respond; this coordinator answers no requests until it does"
+                    "the disk does not respond; this coordinator serves no requests until it does"
                 );
             } else if changed {
                 tracing::warn!("the disk responds again");

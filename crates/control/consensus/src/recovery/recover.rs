@@ -87,7 +87,9 @@ fn survivor(
     let is_member = Identity::read(disk.as_ref(), &settings.dir)?.is_some();
     let has_tables = disk.list(&settings.dir)?.iter().any(|name| name == FILE);
     let problem = match (is_member, own) {
-        (true, None) => Some("it is a member of a group: say with --self-url how others reach it"),
+        (true, None) => {
+            Some("it is a member of a group: specify with --self-url how others reach it")
+        }
         (false, Some(_)) => Some("it is not a member of a group: omit --self-url"),
         (false, None) if !has_tables => {
             Some("it contains no metadata, so there is nothing to recover")

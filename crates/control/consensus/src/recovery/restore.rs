@@ -103,7 +103,7 @@ pub enum RestoreError {
     },
     /// The directory is not empty. It is unchanged.
     #[error(
-        "{} holds metadata already: choose another directory, or have them moved aside (--force)",
+        "{} already holds metadata: choose another directory, or have it moved aside (--force)",
         dir.display()
     )]
     Occupied {

@@ -238,7 +238,7 @@ impl Reader {
         let name = payload
             .split_first()
             .and_then(|(&length, rest)| rest.split_at_checked(length.into()));
-        let (name, rows) = name.ok_or_else(|| self.damaged("the table's name is cut short"))?;
+        let (name, rows) = name.ok_or_else(|| self.damaged("the table's name is truncated"))?;
         let place = Table::ALL
             .iter()
             .position(|table| table.name().as_bytes() == name);
@@ -251,7 +251,7 @@ impl Reader {
         let (table, mut rest, mut count) = (Table::ALL[place], rows, 0);
         while !rest.is_empty() {
             let (key, value, after) =
-                first_row(rest).ok_or_else(|| self.damaged("a row is cut short"))?;
+                first_row(rest).ok_or_else(|| self.damaged("a row is truncated"))?;
             let in_order = self
                 .last
                 .as_ref()

@@ -39,7 +39,7 @@ impl Stream {
             let writer = self
                 .writer
                 .take()
-                .ok_or_else(|| io::Error::other("the snapshot broke off before"))?;
+                .ok_or_else(|| io::Error::other("the snapshot was interrupted before"))?;
             let read = move || {
                 let mut writer = writer;
                 let block = writer.next_block()?;

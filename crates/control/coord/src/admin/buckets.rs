@@ -44,7 +44,7 @@ async fn show(coordinator: Coordinator, which: WhichBucket, _: Nothing) -> Outco
     let bucket = name(&which)?;
     let row = query::bucket(&coordinator.core.read().await?, &bucket)?;
     let row = row.ok_or_else(|| {
-        AdminError::NotFound(format!("bucket {bucket} is not there; make it first"))
+        AdminError::NotFound(format!("bucket {bucket} does not exist; create it first"))
     })?;
     Ok(row.policy.unwrap_or_default().into())
 }

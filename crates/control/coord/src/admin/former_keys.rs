@@ -29,7 +29,7 @@ impl Coordinator {
             "has no key, but it still has users, roles or policies, which would work again; \
              `kvfs account list` shows them"
         } else if query::was_removed(&tables, name)? {
-            "was removed, and its buckets and the rights for its name would pass to this key"
+            "was removed, and its buckets and the permissions for its name would pass to this key"
         } else {
             return Ok(());
         };
@@ -62,7 +62,7 @@ impl Coordinator {
                 Err(error) => return Err(error.into()),
             }
         }
-        let why = "users and keys are being changed all the time; try again";
+        let why = "users and keys keep changing; try again";
         Err(AdminError::Conflict(why.into()))
     }
 

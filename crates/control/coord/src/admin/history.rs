@@ -186,7 +186,7 @@ fn rule(
 ) -> Result<Rule, AdminError> {
     let seconds = seconds.or(known.map(|it| it.keep_ms / 1000));
     let Some(seconds) = seconds.filter(|it| (1..=MAX_KEEP_SECONDS).contains(it)) else {
-        let message = "name how long the history lasts, from a second to a hundred years";
+        let message = "specify how long the history lasts, from a second to a hundred years";
         return Err(AdminError::Invalid(message.into()));
     };
     let known = known.unwrap_or_default();

@@ -85,7 +85,7 @@ pub(crate) async fn release(core: &Core, force: bool) -> Result<HoldAudit, Admin
 /// Returns the reason why the hold must stay, if there is one.
 fn objection(report: &HoldAudit, hold: &str, force: bool) -> Option<String> {
     match report.state {
-        AuditState::Running => return Some("the audit is not over: wait for it".into()),
+        AuditState::Running => return Some("the audit has not finished: wait for it".into()),
         AuditState::Done if report.audited_hold.as_deref() == Some(hold) => {}
         AuditState::Failed => {
             return Some(format!(
@@ -93,7 +93,7 @@ fn objection(report: &HoldAudit, hold: &str, force: bool) -> Option<String> {
                 report.failure.as_deref().unwrap_or("begin it again")
             ));
         }
-        _ => return Some("no audit was made for this hold: begin one first".into()),
+        _ => return Some("no audit has run for this hold: start one first".into()),
     }
 
     if force {
@@ -102,25 +102,25 @@ fn objection(report: &HoldAudit, hold: &str, force: bool) -> Option<String> {
     if report.objects_hurt > 0 {
         return Some(format!(
             "{} objects lack chunks that no node has. Restore a later backup, or remove them; \
-            --force lifts the hold all the same: they stay \
-             unreadable, and chunks that no record knows are then deleted for good",
+            --force lifts the hold anyway: they stay \
+             unreadable, and chunks that no record knows are then deleted permanently",
             report.objects_hurt
         ));
     }
 
     if report.copies_unknown > 0 {
         return Some(format!(
-            "{} copies belong to no object of these metadata. They were written after the backup, \
+            "{} copies belong to no object of this metadata. They were written after the backup, \
             for objects or for other backups. If objects are missing, look for a later backup \
             with `kvfs meta restore --from-nodes` and all nodes. Otherwise --force lifts the hold, \
-            and these copies are deleted for good",
+            and these copies are deleted permanently",
             report.copies_unknown
         ));
     }
 
     (!report.silent_nodes.is_empty()).then(|| {
         format!(
-            "{} nodes did not answer: {}. Bring them back and audit again; --force lifts the hold \
+            "{} nodes did not respond: {}. Bring them back and audit again; --force lifts the hold \
             without knowing what they have",
             report.silent_nodes.len(),
             report.silent_nodes.join(", ")
@@ -162,7 +162,7 @@ async fn compare(core: &Arc<Core>) -> Result<(), MetaError> {
         let audited = match present.get(&node.id) {
             Some(start) => audit_node(core, node.id, *start, &pieces).await,
             None => Err(MetaError::Unavailable {
-                reason: "it does not answer".into(),
+                reason: "it does not respond".into(),
             }),
         };
         done += 1;

@@ -248,7 +248,7 @@ impl Coordinator {
         let store = core.connect.connect(&view);
         let status = tokio::time::timeout(PROBE_TIMEOUT, store.status()).await;
         let status = status.map_err(|_| {
-            AdminError::Unavailable(format!("{addr} does not answer; start it first"))
+            AdminError::Unavailable(format!("{addr} does not respond; start it first"))
         })?;
         let status = status.map_err(|error| AdminError::Unavailable(format!("{addr}: {error}")))?;
         if known.compare(&status) == Recognition::Itself {
@@ -332,7 +332,7 @@ impl Core {
             match self.decide(command).await? {
                 Reply::Node(node) => self.look_again(node).await,
                 other => Err(AdminError::Unavailable(format!(
-                    "the registry answered {other:?}"
+                    "the registry returned {other:?}"
                 ))),
             }
         })

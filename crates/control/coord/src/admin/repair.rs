@@ -113,8 +113,8 @@ impl Coordinator {
         let cause = match health {
             Some(Health::Up) if !force => {
                 return Err(AdminError::Conflict(format!(
-                    "{addr} answers; move its data away with `kvfs node drain {addr} --wait`, or \
-                    use --force if its disk cannot be trusted"
+                    "{addr} is responding; move its data away with `kvfs node drain {addr} \
+                    --wait`, or use --force if its disk cannot be trusted"
                 )));
             }
             Some(Health::Up) if !self.has_copies_to_spare().await? => {

@@ -19,7 +19,9 @@ pub(super) fn render_backup(
     backup: Outcome<impl Stream<Item = Outcome<Bytes>> + Send + 'static>,
 ) -> Response {
     let pieces = match backup {
-        Ok(pieces) => pieces.inspect_err(|error| tracing::warn!(%error, "a backup broke off")),
+        Ok(pieces) => {
+            pieces.inspect_err(|error| tracing::warn!(%error, "a backup was interrupted"))
+        }
         Err(error) => return render::<()>(Err(error)),
     };
     let headers = [

@@ -279,7 +279,7 @@ impl<'a> Upload<'a> {
     pub(super) async fn body_of(&mut self, change: Change) -> Result<LogPosition, MetaError> {
         match self.change(change).await? {
             Outcome::Body(body) => Ok(body),
-            other => Err(failed(format!("a body was answered with {other:?}"))),
+            other => Err(failed(format!("unexpected response to a body: {other:?}"))),
         }
     }
 
@@ -311,7 +311,9 @@ impl<'a> Upload<'a> {
                 reason: refusal.to_string(),
             }),
             Some(Reply::Refused(reason)) => Err(MetaError::Unavailable { reason }),
-            other => Err(failed(format!("a change was answered with {other:?}"))),
+            other => Err(failed(format!(
+                "unexpected response to a change: {other:?}"
+            ))),
         }
     }
 

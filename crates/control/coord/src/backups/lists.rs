@@ -43,7 +43,7 @@ pub(super) async fn publish(core: &Core) -> Result<u32, MetaError> {
             let store = core.store(node).ok_or("it has no directory")?;
             let stored = store_list(&*store, list, held_generation);
             let stored = tokio::time::timeout(LIST_WITHIN, stored).await;
-            let stored = stored.map_err(|_| format!("no answer within {LIST_WITHIN:?}"))?;
+            let stored = stored.map_err(|_| format!("no response within {LIST_WITHIN:?}"))?;
             stored.map_err(|error| error.to_string())
         }
     };

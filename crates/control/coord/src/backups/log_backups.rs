@@ -41,7 +41,7 @@ pub(crate) async fn run(core: Arc<Core>) {
         begun = core.clock.monotonic();
         let error = round(&core, &hold, false).await.err();
         if let Some(error) = &error {
-            tracing::warn!(%error, "the log could not be backed up to the data nodes, will retry");
+            tracing::warn!(%error, "the log could not be backed up to the disks, will retry");
         }
         *core.backups.log_error.lock() = error.map(|error| error.to_string());
     }

@@ -87,7 +87,7 @@ pub(crate) async fn run(core: Arc<Core>) {
                 continue;
             }
             Err(error) => {
-                tracing::warn!(%error, "the metadata could not be backed up to the data nodes, \
+                tracing::warn!(%error, "the metadata could not be backed up to the disks, \
                 will retry");
                 *core.backups.node_error.lock() = Some(error.to_string());
                 let took = core.clock.monotonic().saturating_sub(begun);
@@ -251,11 +251,11 @@ async fn publish(core: &Core, body: LogPosition) -> Result<(), MetaError> {
         Reply::Done => {}
         other => {
             return Err(MetaError::Failed {
-                reason: format!("a backup was answered with {other:?}"),
+                reason: format!("unexpected response to a backup: {other:?}"),
             });
         }
     }
-    tracing::info!(nodes, "the metadata are backed up to the data nodes");
+    tracing::info!(nodes, "the metadata is backed up to the disks");
     *core.backups.node_error.lock() = None;
     Ok(())
 }

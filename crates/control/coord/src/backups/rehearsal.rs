@@ -60,7 +60,7 @@ pub(crate) async fn run(core: Arc<Core>) {
         let problem = rehearse(&core).await.err();
         core.backups.rehearsal.lock().problem.clone_from(&problem);
         if let Some(problem) = problem {
-            tracing::warn!(problem, "the rehearsal of a restore has failed, will retry");
+            tracing::warn!(problem, "the rehearsal of a restore failed, will retry");
             tokio::time::sleep(backoff).await;
             backoff = (backoff * 2).min(EVERY / 24);
         } else {

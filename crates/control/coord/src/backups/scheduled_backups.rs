@@ -57,7 +57,7 @@ async fn once(core: &Core, schedule: &BackupSchedule) {
     runs.last_run_ms = Some(now_ms);
     match written {
         Ok((name, bytes)) => {
-            tracing::info!(name, bytes, "the metadata are backed up");
+            tracing::info!(name, bytes, "the metadata is backed up");
             (runs.last_bytes, runs.last_error) = (Some(bytes), None);
             runs.last_good_ms = Some(now_ms);
         }
@@ -126,7 +126,7 @@ fn verify(disk: &dyn Disk, path: &Path) -> io::Result<u64> {
         offset += piece.len() as u64;
     }
     let wrong = |error: SnapshotError| {
-        io::Error::other(format!("what was written reads back wrong: {error}"))
+        io::Error::other(format!("verification after writing failed: {error}"))
     };
     reader.finish().map(|summary| summary.bytes).map_err(wrong)
 }

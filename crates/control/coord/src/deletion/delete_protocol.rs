@@ -57,7 +57,7 @@ pub(crate) async fn ask_tokens(core: &Core, holders: &BTreeMap<NodeId, Vec<Chunk
                         tokens.extend(held.iter().map(|stat| ((node, stat.id), stat.token)))
                     }
                     Err(error) => {
-                        tracing::info!(%node, %error, "a node does not answer, its files stay for \
+                        tracing::info!(%node, %error, "a node does not respond, its files stay for \
                             now");
                         break;
                     }

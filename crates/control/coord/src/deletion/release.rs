@@ -107,7 +107,7 @@ async fn release_now(core: &Core, passed: &Passed, units: &[ClassUnit]) -> Resul
             Reply::Refused(reason) => return Err(MetaError::Unavailable { reason }),
             other => {
                 return Err(MetaError::Failed {
-                    reason: format!("a release was answered with {other:?}"),
+                    reason: format!("unexpected response to a release: {other:?}"),
                 });
             }
         };

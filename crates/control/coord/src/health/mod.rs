@@ -308,7 +308,7 @@ fn judge(report: &mut DataReport, facts: &Facts, cluster: &ClusterRow, is_planne
         unreadable > 0,
         DataState::Unreadable,
         Reason::Unreadable,
-        format!("{} cannot be read at present", units(unreadable)),
+        format!("{} cannot be read right now", units(unreadable)),
     );
     found(
         facts.margin == Some(0),
@@ -337,7 +337,7 @@ fn judge(report: &mut DataReport, facts: &Facts, cluster: &ClusterRow, is_planne
         DataState::Reduced,
         Reason::TooFewNodes,
         format!(
-            "{} should have more replicas than there are nodes: add a node",
+            "{} should have more replicas than there are disks: add a node",
             units(waiting)
         ),
     );
@@ -346,14 +346,15 @@ fn judge(report: &mut DataReport, facts: &Facts, cluster: &ClusterRow, is_planne
         DataState::Reduced,
         Reason::Unreachable,
         format!(
-            "{} replicas are on nodes that do not answer",
+            "{} replicas are on disks that do not respond",
             facts.unreachable
         ),
     );
     found(
         facts.unreachable > 0 && facts.too_many_away,
-        DataState::Reduced, Reason::HalfAway,
-        "half of the nodes do not answer, so lost replicas are not created again by themselves: if \
+        DataState::Reduced,
+        Reason::HalfAway,
+        "half of the disks do not respond, so lost replicas are not rebuilt automatically: if \
         a node is gone for good, \
          run `kvfs node lose ADDR`"
             .into(),
@@ -362,13 +363,13 @@ fn judge(report: &mut DataReport, facts: &Facts, cluster: &ClusterRow, is_planne
         cluster.outdated.is_some(),
         DataState::Reduced,
         Reason::Outdated,
-        "a data node has seen newer metadata than these".into(),
+        "a data node has seen newer metadata than this".into(),
     );
     found(
         !is_planned,
         DataState::Checking,
         Reason::Unplanned,
-        "the nodes have changed, and not all records were compared with them yet".into(),
+        "the disks have changed, and not all records were compared with them yet".into(),
     );
     found(
         !facts.unaudited.is_empty(),
@@ -401,7 +402,7 @@ fn judge(report: &mut DataReport, facts: &Facts, cluster: &ClusterRow, is_planne
         DataState::Checking,
         Reason::OtherCluster,
         format!(
-            "the directories of {} belong to another cluster: these may be the wrong metadata",
+            "the directories of {} belong to another cluster: this may be the wrong metadata",
             facts.foreign.join(", ")
         ),
     );

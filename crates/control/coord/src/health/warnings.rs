@@ -90,7 +90,7 @@ pub(crate) fn all(
             warnings.push(Warning::new(
                 Code::DrainWaits,
                 addr,
-                format!("the drain of {addr} waits: {why}"),
+                format!("the drain of {addr} is waiting: {why}"),
             ));
         }
     }
@@ -98,7 +98,7 @@ pub(crate) fn all(
         warnings.push(Warning::new(
             Code::RepairWaits,
             "",
-            format!("repairs wait: {why}"),
+            format!("repairs are waiting: {why}"),
         ));
     }
     Ok(warnings)
@@ -124,7 +124,7 @@ pub(crate) fn backup_age(core: &Core, tables: &dyn Tables) -> Result<Option<Dura
 /// Returns why a member takes no part, if so.
 pub(super) fn absence(core: &Core, member: &MemberStatus) -> Option<String> {
     if let Some(why) = &member.rolled_back {
-        return Some(format!("takes no part: {why}"));
+        return Some(format!("is not participating: {why}"));
     }
     let leads_for = core
         .clock
@@ -133,7 +133,7 @@ pub(super) fn absence(core: &Core, member: &MemberStatus) -> Option<String> {
     let silent = member.silent_for.unwrap_or(leads_for);
     (silent >= DOWN_AFTER).then(|| {
         format!(
-            "has not answered for {} s: start it, or read its log",
+            "has not responded for {} s: start it, or read its log",
             silent.as_secs()
         )
     })
@@ -151,7 +151,7 @@ fn of_member(core: &Core, member: &MemberStatus) -> Option<Warning> {
         return Some(warning(Code::CoordinatorDown, &absence));
     }
     if member.differs {
-        let text = "has other metadata than another coordinator";
+        let text = "has different metadata from another coordinator";
         let step = Step::by_hand("keep all their directories");
         return Some(warning(Code::CoordinatorDiffers, text).then(step));
     }
@@ -171,11 +171,11 @@ fn of_backups(core: &Core, tables: &dyn Tables) -> Result<Option<String>, MetaEr
     let to_files = core.backups.runs.lock().last_error.clone();
     if let Some(error) = core.backups.error_on_nodes().or(to_files) {
         return Ok(Some(format!(
-            "the last backup of the metadata has failed: {error}"
+            "the last backup of the metadata failed: {error}"
         )));
     }
     if core.backups.is_damaged(tables)? {
-        let text = "a chunk of a backup on the data nodes is lost; new backups will replace it";
+        let text = "a chunk of a backup on the disks is lost; new backups will replace it";
         return Ok(Some(text.into()));
     }
     let every = core.settings.node_backups;
@@ -187,7 +187,7 @@ fn of_backups(core: &Core, tables: &dyn Tables) -> Result<Option<String>, MetaEr
     let age = backup_age(core, tables)?.unwrap_or(leads_for);
     Ok((!every.is_zero() && age > limit).then(|| {
         let hours = age.as_secs() / 3600;
-        format!("the metadata were not backed up for {hours} hours")
+        format!("the metadata was not backed up for {hours} hours")
     }))
 }
 
@@ -219,7 +219,7 @@ fn of_restores(
         warnings.push(Warning::new(
             Code::RestoreFails,
             "",
-            format!("the rehearsal of a restore from the disks has failed: {problem}"),
+            format!("the rehearsal of a restore from the disks failed: {problem}"),
         ));
     }
     for backup in rehearsal
@@ -228,7 +228,7 @@ fn of_restores(
         .filter(|_| cluster.hold_deletes.is_some())
     {
         let text = format!(
-            "the last restore has left out changes that the disks still have, up to {}",
+            "the last restore left out changes that the disks still have, up to {}",
             recovery::describe(backup)
         );
         let step = Step::run(
@@ -262,7 +262,7 @@ fn of_moves(core: &Core, cluster: &ClusterRow, data: &DataReport) -> Option<Stri
     } else if data.rate == 0 {
         "repairs are switched off by the settings"
     } else if data.waiting > 0 && !core.settings.begins_small {
-        "there are fewer nodes than copies"
+        "there are fewer disks than copies"
     } else {
         return None;
     };
@@ -278,7 +278,7 @@ fn awaited(core: &Core, nodes: &[(NodeId, NodeRow)]) -> Option<String> {
     let obstacles: Vec<_> = obstacles.collect::<Option<_>>()?;
     (!obstacles.is_empty()).then(|| {
         format!(
-            "{}, and no other node can take the copies",
+            "{}, and no other disk can take the copies",
             obstacles.join(", ")
         )
     })

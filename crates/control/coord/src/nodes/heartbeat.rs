@@ -124,7 +124,7 @@ async fn follow_moves(core: &Core, probed: &[Probed]) -> bool {
         };
         match core.decide(found).await {
             Ok(_) => {
-                tracing::warn!(%node, addr, "a data node answers at a new address");
+                tracing::warn!(%node, addr, "a data node responds at a new address");
                 has_moved = true;
             }
             // An older coordinator does not know the command.
@@ -203,7 +203,7 @@ async fn probe(store: &dyn ChunkStore) -> Result<NodeStatus, ProbeError> {
         }
         Ok(status) => status.map_err(|error| ProbeError::Unhealthy(error.to_string())),
         Err(_) => Err(ProbeError::Unhealthy(format!(
-            "no answer within {} s",
+            "no response within {} s",
             PROBE_TIMEOUT.as_secs()
         ))),
     }
@@ -286,13 +286,14 @@ async fn mark_outdated(core: &Arc<Core>, known: &Known, witness: u64) -> Result<
 
     let addr = &known.row.addr;
     let reason = format!(
-        "data node {addr} was used with newer metadata than these: this coordinator was started \
+        "data node {addr} was used with newer metadata than this: this coordinator was started \
         from an old copy of its directory, or a copy of it runs elsewhere. Stop all coordinators, \
-        and copy their directories before anything else: one with newer metadata loses them if it \
-        joins these. Then start only the one with the newest metadata; in a group, run `kvfs coord \
-        members recover` on it first. If there is none, recover these, or use `kvfs meta restore`"
+        and copy their directories before anything else: one with newer metadata loses it by \
+        joining this one. Then start only the one with the newest metadata; in a group, run `kvfs \
+        coord members recover` on it first. If there is none, recover this one, or use `kvfs meta \
+        restore`"
     );
-    tracing::error!(node = %known.id, addr, witness, "these metadata are not the newest: no change \
+    tracing::error!(node = %known.id, addr, witness, "this metadata is not the newest: no change \
     is accepted, nothing is deleted");
     core.propose(Command::MarkOutdated { reason })
         .await
@@ -332,12 +333,12 @@ pub(crate) async fn measure_room(core: &Core) {
                     free_bytes,
                     free_inodes,
                     full,
-                    "room on the coordinator's disk changed"
+                    "free space on the coordinator's disk changed"
                 );
             }
         }
         Err(error) => {
-            tracing::warn!(%error, "the coordinator's disk could not be asked for its room")
+            tracing::warn!(%error, "failed to read the free space of the coordinator's disk")
         }
     }
 }

@@ -188,7 +188,7 @@ fn obeys_no_newer(generation: u64, obeyed: u64) -> Result<(), String> {
     }
     Err(format!(
         "it obeys generation {obeyed} of the metadata and this coordinator has generation \
-        {generation}: the metadata were \
+        {generation}: the metadata was \
          restored elsewhere, stop this coordinator"
     ))
 }
@@ -348,7 +348,7 @@ pub(crate) fn lost(cause: &LossCause, addr: &str) -> String {
     if *cause == LossCause::Silent {
         return format!(
             "{cause}; its replicas are created again on other nodes. It is accepted when it \
-            answers with the same directory; \
+            responds with the same directory; \
              after a new disk, run `kvfs node replace {addr}`, or after the repair `kvfs node \
              remove {addr}`"
         );
@@ -367,7 +367,7 @@ fn stranger(cause: &LossCause, row: &NodeRow) -> String {
     match cause {
         LossCause::OtherCluster { .. } => format!(
             "not this node: {cause}; if this coordinator has lost its metadata, mount or restore \
-            them. Otherwise bring the right directory back. This one may have the only copies of \
+            it. Otherwise bring the right directory back. This one may have the only copies of \
             that cluster, so keep it"
         ),
         LossCause::OtherNode { .. } if row.incarnation.is_none() && !row.witness.adopt => format!(

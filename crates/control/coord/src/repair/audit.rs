@@ -299,7 +299,7 @@ async fn settle(
             return Ok((Differences { missing, ..found }, due));
         }
     }
-    let reason = format!("the records of part {part} of node {node} change all the time");
+    let reason = format!("the records of part {part} of node {node} keep changing");
     Err(MetaError::Unavailable { reason })
 }
 

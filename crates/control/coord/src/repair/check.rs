@@ -91,7 +91,7 @@ async fn check(core: &Arc<Core>) -> Result<(), MetaError> {
         }
         if now.saturating_sub(since) >= STUCK_AFTER {
             let problem = core.repair.lock().report.last_error.clone();
-            let problem = problem.unwrap_or_else(|| "no node can take them".into());
+            let problem = problem.unwrap_or_else(|| "no disk can take them".into());
             let reason = format!("some files cannot be created again: {problem}");
             return Err(MetaError::Unavailable { reason });
         }
@@ -99,7 +99,7 @@ async fn check(core: &Arc<Core>) -> Result<(), MetaError> {
     }
     if unread > 0 {
         let reason = format!(
-            "{unread} files were not read, because their nodes did not answer; repeat the check \
+            "{unread} files were not read, because their disks did not respond; repeat the check \
             when they do"
         );
         return Err(MetaError::Unavailable { reason });

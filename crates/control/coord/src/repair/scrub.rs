@@ -165,7 +165,7 @@ async fn step(core: &Core, scan: &ScanRow, is_paced: bool) -> Result<ScanRow, Me
         return Ok(scan);
     }
     Err(MetaError::Unavailable {
-        reason: "a record changes all the time".into(),
+        reason: "a record keeps changing".into(),
     })
 }
 

@@ -124,7 +124,7 @@ async fn a_check_says_that_a_node_did_not_respond_and_reports_what_it_found() {
         .until_status("the check ends", |status| is_over(status.data.check.state))
         .await;
     let failure = found.data.check.failure.clone().unwrap_or_default();
-    assert!(failure.contains("did not answer"), "{failure}");
+    assert!(failure.contains("did not respond"), "{failure}");
     let reported = found.data.critical + found.data.reduced;
     assert_eq!(reported, u64::from(CHUNKS), "{:?}", found.data);
 }

@@ -18,7 +18,7 @@ async fn refuses(cluster: &Cluster, coordinator: &Coordinator) {
     let status = coordinator.status().await.expect("status");
     let reason = status.outdated.expect("a reason");
     assert!(
-        reason.contains("was used with newer metadata than these"),
+        reason.contains("was used with newer metadata than this"),
         "{reason}"
     );
     assert!(status.hold_deletes.is_some(), "deletes are on hold");

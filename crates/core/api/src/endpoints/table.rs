@@ -85,7 +85,7 @@ macro_rules! endpoints {
 endpoints! {
     /// Returns the state of the data, the nodes and the log.
     STATUS: GET "/v1/admin/status" (Nothing, Nothing) -> ClusterStatus, needs: Monitor;
-    /// Returns who has sent this request.
+    /// Returns the caller of this request.
     CALLER: GET "/v1/admin/caller" (Nothing, Nothing) -> CallerInfo,
         by: Gateway, needs: AdminRight::None;
     /// Lists the buckets that the caller may see or use.
@@ -113,7 +113,7 @@ endpoints! {
     /// Adds events that say who has made changes. Gateways call it.
     RECORD_AUTHORS: POST "/v1/admin/events" (Nothing, Vec<Authorship>) -> Nothing,
         example: r#"[{"who": "ann", "action": "PutBucketPolicy", "subject": "photos"}]"#;
-    /// Returns an object's record, with the nodes of its chunks.
+    /// Returns an object's record, with the disks that hold its chunks.
     OBJECT: GET "/v1/admin/object" (WhichObject, Nothing) -> ObjectRecord, needs: Operate;
     /// Lists the servers with their disks. Only `kvfs server` has this endpoint.
     SERVERS: GET "/v1/admin/servers" (Nothing, Nothing) -> Listing,
@@ -156,7 +156,7 @@ endpoints! {
     /// Moves everything away from a node, or stops that.
     DRAIN_NODE: POST "/v1/admin/dns/drain" (Nothing, NodeDrain) -> NodeInfo,
         example: r#"{"addr": "host:port", "drain": true}"#, needs: Operate;
-    /// Gives up a node that does not answer.
+    /// Gives up a node that does not respond.
     LOSE_NODE: POST "/v1/admin/dns/lose" (Nothing, NodeLoss) -> Lost,
         example: ADDRESS, needs: Operate;
     /// Returns whether the data is safe, and the progress of repairs.
@@ -178,7 +178,7 @@ endpoints! {
         timeout: LONG, needs: Operate;
     /// Returns row counts of the metadata.
     META_INFO: GET "/v1/admin/meta/info" (Nothing, Nothing) -> Counts, needs: Monitor;
-    /// Returns a backup of all metadata. One that breaks off lacks its trailer, and is refused.
+    /// Returns a backup of all metadata. One that is interrupted lacks its trailer, and is refused.
     BACKUP: GET "/v1/admin/meta/snapshot" (Nothing, Nothing) -> Stream,
         by: AnyCoordinator, timeout: Duration::from_secs(60);
     /// Returns the hash of the metadata of the coordinator that responds.
@@ -221,7 +221,7 @@ endpoints! {
     /// Replaces a bucket's quota. An empty object removes it.
     SET_QUOTA: PUT "/v1/admin/bucket/quota" (WhichBucket, QuotaJson) -> QuotaJson,
         example: r#"{"bytes": 1073741824, "objects": 100000}"#, needs: Operate;
-    /// Sets the most buckets that an account may have.
+    /// Sets the maximum number of buckets per account.
     SET_BUCKET_LIMIT: PUT "/v1/admin/bucket/limit" (Nothing, BucketLimit) -> BucketLimit,
         example: r#"{"bucket_limit": 10000}"#, needs: Operate;
     /// Lists the access keys for S3, without their secrets.
@@ -235,14 +235,14 @@ endpoints! {
     /// Adds an access key.
     PUT_ACCESS_KEY: POST "/v1/admin/keys" (Nothing, NewAccessKey) -> Vec<AccessKeyInfo>,
         example: r#"{"id": "...", "secret": "...", "user": "alice"}"#;
-    /// Adds an access key that takes over the users and rights that its name still has.
+    /// Adds an access key that takes over the users and permissions that its name still has.
     INHERIT_ACCOUNT: POST "/v1/admin/keys/inherit" (Nothing, NewAccessKey) -> Vec<AccessKeyInfo>,
         example: r#"{"id": "...", "secret": "...", "user": "alice"}"#;
     /// Enables or disables an access key.
     SWITCH_ACCESS_KEY: PUT "/v1/admin/keys" (AccessKeySwitch, Nothing) -> Vec<AccessKeyInfo>;
     /// Removes an access key.
     REMOVE_ACCESS_KEY: DELETE "/v1/admin/keys" (WhichAccessKey, Nothing) -> Vec<AccessKeyInfo>;
-    /// Returns the buckets in which a user has rights.
+    /// Returns the buckets in which a user has permissions.
     RIGHTS: GET "/v1/admin/rights" (WhichUser, Nothing) -> Rights,
         by: Gateway, needs: Operate;
     /// Lists the accounts that have an enabled key or identities.
@@ -260,13 +260,13 @@ endpoints! {
     /// Returns the token that reads `/metrics`, and the addresses of the servers.
     SCRAPE: GET "/v1/admin/scrape" (Nothing, Nothing) -> Scrape,
         by: Gateway, needs: Monitor;
-    /// Lists the named keys of server-side encryption, and whether this gateway can open them.
+    /// Lists the KMS keys of server-side encryption, and whether this gateway can open them.
     NAMED_KEYS: GET "/v1/admin/kms" (Nothing, Nothing) -> NamedKeys,
         by: Gateway, needs: Monitor;
-    /// Creates, rotates, enables or disables a named key, or changes the root of all.
+    /// Creates, rotates, enables or disables a KMS key, or changes their master key.
     CHANGE_NAMED_KEYS: POST "/v1/admin/kms" (Nothing, KeyChange) -> NamedKeys,
         by: Gateway, example: r#"{"action": "create", "name": "finance"}"#;
-    /// Counts or lists the objects that need each version of a named key. Reads all objects.
+    /// Counts or lists the objects that need each version of a KMS key. Reads all objects.
     KEY_USAGE: GET "/v1/admin/key-usage" (WhichKeyVersion, Nothing) -> KeyUsage,
         timeout: LONG, needs: Operate;
     /// Lists the OIDC issuers that gateways may contact.

@@ -137,7 +137,7 @@ impl Cluster {
                 let (bucket, versions, uploads) =
                     (found.name.as_str(), pass.versions, pass.uploads);
                 if versions + uploads > 0 {
-                    tracing::info!(bucket, versions, uploads, "lifecycle rules have deleted");
+                    tracing::info!(bucket, versions, uploads, "lifecycle rules deleted objects");
                 }
                 if let Err(error) = outcome {
                     tracing::warn!(bucket, %error, "lifecycle rules failed, will retry");

@@ -212,8 +212,9 @@ impl<'a> Subject<'a> {
         );
         #[rustfmt::skip]
         let notes = [
-            (!sees_users, "Users and roles are left out, because you may not check their rights."),
-            (holders.len() == MAX_HOLDERS, "The list is cut, and there can be more."),
+            (!sees_users, "Users and roles are left out, because you may not check their \
+                permissions."),
+            (holders.len() == MAX_HOLDERS, "The list is truncated."),
             (self.budget.is_spent(), "The list is incomplete: the policies take too long."),
             (has_acls, "The ACL of an object can share it with an account."),
             (has_acls && !ignores_public, &of_acls),

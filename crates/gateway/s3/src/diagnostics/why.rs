@@ -61,7 +61,8 @@ fn of_denial(request: &TracedRequest, denial: &Denial) -> String {
         place(denial)
     );
     if denial.action == "s3:ListBucket" && !request.key.is_empty() {
-        return text + " The object does not exist, and without that right the response is 403.";
+        return text
+            + " The object does not exist, and without that permission the response is 403.";
     }
     text
 }
@@ -80,8 +81,8 @@ async fn current_permissions(
     let rights = Subject::new(name.as_str(), &bucket).holder(&user).text;
     let who = request.caller();
     Some(match &*rights {
-        "" => format!(" At present, {who} has no right in {name}."),
-        _ => format!(" At present, {who} has these rights in {name}: {rights}."),
+        "" => format!(" Currently, {who} has no permission in {name}."),
+        _ => format!(" Currently, {who} has these permissions in {name}: {rights}."),
     })
 }
 
@@ -101,7 +102,7 @@ fn fix(request: &TracedRequest, denial: &Denial, own_account: &str) -> Option<St
             .all(is_word)
     });
     Some(match (&*denial.kind, flag, user(request, denial)) {
-        ("explicit", ..) => Step::by_hand("change or remove that statement: no Allow outweighs it"),
+        ("explicit", ..) => Step::by_hand("change or remove that statement: no Allow overrides it"),
         ("session", ..) => {
             Step::by_hand(format!("use credentials whose own policy allows {action}"))
         }
@@ -128,7 +129,7 @@ fn fix(request: &TracedRequest, denial: &Denial, own_account: &str) -> Option<St
             Step::by_hand("give the client an access key")
         }
         ("account", ..) if denial.is_own_account => Step::by_hand(
-            "the object belongs to the account that has written it: set the object ownership of \
+            "the object belongs to the account that wrote it: set the object ownership of \
              the bucket to BucketOwnerEnforced",
         ),
         ("account", Some(flag), _) => Step::run(
@@ -151,9 +152,9 @@ fn of_error(store: &Cluster, request: &TracedRequest) -> (String, Option<Step>) 
     let reason = request.reason.clone().unwrap_or_default();
     let list = Step::run("to see the keys, run", "kvfs keys list");
     match (request.error.as_deref(), end) {
-        (None, _) => ("The request has succeeded.".into(), None),
+        (None, _) => ("The request succeeded.".into(), None),
         (Some("InvalidAccessKeyId"), Some(end)) => (
-            format!("The key {id} has expired at {end}."),
+            format!("The key {id} expired at {end}."),
             Some(Step::by_hand("create a new one with `kvfs user key USER`")),
         ),
         (Some("InvalidAccessKeyId"), _) if key.is_some() => (
@@ -165,7 +166,7 @@ fn of_error(store: &Cluster, request: &TracedRequest) -> (String, Option<Step>) 
             Some(list),
         ),
         (Some("SignatureDoesNotMatch"), _) => (
-            "The access key exists, but the signature does not fit it.".into(),
+            "The access key exists, but the signature does not match.".into(),
             Some(Step::by_hand(
                 "check the secret key. A proxy must not change the header Host or the path",
             )),

@@ -328,7 +328,9 @@ impl<'a> RequestContext<'a> {
     pub fn watcher(&self) -> Result<Permit> {
         let account = self.caller.account().unwrap_or_default();
         let place = self.listener.watchers.try_take(account);
-        place.ok_or_else(|| S3Error::new(Code::SlowDown, "Too many clients wait for changes."))
+        place.ok_or_else(|| {
+            S3Error::new(Code::SlowDown, "Too many clients are waiting for changes.")
+        })
     }
 
     /// Returns the number in a parameter.

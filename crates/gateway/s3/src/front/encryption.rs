@@ -35,9 +35,9 @@ pub(super) fn of_part(
 ) -> Result<Option<Encryption>> {
     let found = with_key(call, upload.envelope.as_ref(), TARGET)?;
     let problem = if found.is_none() && bucket.encryption.is_some() {
-        "The bucket encrypts its objects by now, and this upload began before. Begin it again."
+        "The bucket now encrypts its objects, and this upload started earlier. Restart it."
     } else if wire::wanted(call.headers)?.is_some_and(|wanted| Some(wanted) != found) {
-        "A part cannot have another encryption than its upload."
+        "A part cannot have a different encryption than its upload."
     } else {
         return Ok(found);
     };
@@ -119,11 +119,11 @@ fn with_key(
     let problem = match (needs_key, &key) {
         (false, None) => return Ok(found),
         (true, Some(_)) if found.is_some() => return must_be_private(call).map(|()| found),
-        (true, Some(_)) => "It is encrypted with another key than this one.".into(),
+        (true, Some(_)) => "It is encrypted with a different key than this one.".into(),
         (true, None) => {
-            format!("It is encrypted with a key of the client. Send {prefix}-customer-key.")
+            format!("It is encrypted with a customer-provided key. Send {prefix}-customer-key.")
         }
-        (false, Some(_)) => "It is not encrypted with a key of the client. Send none.".into(),
+        (false, Some(_)) => "It is not encrypted with a customer-provided key. Send none.".into(),
     };
     Err(S3Error::new(Code::InvalidRequest, problem))
 }
@@ -132,7 +132,7 @@ fn must_be_private(call: &RequestContext<'_>) -> Result<()> {
     if call.is_private() {
         return Ok(());
     }
-    let message =
-        "A key of the client needs HTTPS. If a proxy ends TLS, name it in TRUSTED_PROXIES.";
+    let message = "A customer-provided key needs HTTPS. If a proxy terminates TLS, name it in \
+        TRUSTED_PROXIES.";
     Err(S3Error::new(Code::InvalidRequest, message))
 }

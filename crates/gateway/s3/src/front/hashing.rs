@@ -43,7 +43,7 @@ impl Hashing {
             std::future::ready(next.await).boxed()
         } else {
             tokio::spawn(next)
-                .map(|joined| joined.expect("hashing has panicked"))
+                .map(|joined| joined.expect("hashing panicked"))
                 .boxed()
         };
     }

@@ -28,7 +28,8 @@ pub(super) fn sent(call: &RequestContext<'_>, bucket: &Bucket) -> Result<Option<
         return Err(S3Error::new(Code::InvalidArgument, message));
     }
     if !call.is_authorized(bucket, "s3:ReplicateObject", None, call.target()?) {
-        let message = "An import needs the right s3:ReplicateObject, which the bucket's owner has.";
+        let message =
+            "An import needs the permission s3:ReplicateObject, which the bucket's owner has.";
         return Err(S3Error::new(Code::AccessDenied, message));
     }
     Ok(Some(SourceMark::new(id)))

@@ -143,7 +143,7 @@ pub(super) fn note_refusal(token: &WebIdentity) -> Option<&'static str> {
     let has = |name: &str| token.claims.contains_key(name);
     if has("_claim_names.groups") || has("hasgroups") {
         return Some(
-            "The provider has left out the groups, because there are too many (_claim_names). Let \
+            "The provider left out the groups, because there are too many (_claim_names). Let \
              it send only those that are assigned to this application.",
         );
     }

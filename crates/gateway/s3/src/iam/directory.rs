@@ -161,7 +161,7 @@ impl Directory {
             if next.learn(&path, &value).is_none() {
                 tracing::error!(
                     path,
-                    "a row of an identity cannot be read, and gives no rights"
+                    "a row of an identity cannot be read, and gives no permissions"
                 );
             }
             next.rows.insert(path.into(), Arc::new(value));

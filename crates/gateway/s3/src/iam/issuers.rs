@@ -53,7 +53,7 @@ pub async fn put(
         published.authorization_endpoint.is_some() && published.token_endpoint.is_some();
     if issuer.client_id.is_some() && !has_pages {
         return Err(invalid(format!(
-            "{} has no page on which people sign in; add it with --no-console.",
+            "{} has no sign-in page; add it with --no-console.",
             issuer.url
         )));
     }

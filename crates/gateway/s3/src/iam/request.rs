@@ -289,7 +289,7 @@ pub(super) fn missing(what: &str, name: &str) -> S3Error {
 pub(super) fn exists(what: &str, name: &str) -> S3Error {
     S3Error::new(
         Code::EntityAlreadyExists,
-        format!("The {what} {name} exists already."),
+        format!("The {what} {name} already exists."),
     )
 }
 

@@ -200,10 +200,7 @@ impl SignOn for ConsoleSignOn {
             .unwrap_or_default();
         // The browser opens it in the console's tab, where a `javascript:` URL would run.
         if !page.starts_with("https://") && !page.starts_with("http://") {
-            return Err(format!(
-                "{} has no page on which people sign in",
-                issuer.url
-            ));
+            return Err(format!("{} has no sign-in page", issuer.url));
         }
         let scopes = format!("openid {}", issuer.scopes);
         let query = form(&[
@@ -246,7 +243,7 @@ impl SignOn for ConsoleSignOn {
         match self.user_info(attempt, &tokens).await {
             Ok(Some(info)) if info.get("sub") != person.claims.get("sub") => {
                 return Err(
-                    "the provider's UserInfo is about another person than its token".into(),
+                    "the provider's UserInfo is about a different person than its token".into(),
                 );
             }
             Ok(info) => claims::add_user_info(&mut person, info.unwrap_or_default()),

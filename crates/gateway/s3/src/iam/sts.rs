@@ -284,7 +284,7 @@ fn check_dummy(request: &Request<'_>) -> Result<()> {
     if !is_dummy || request.account().named(Kind::Role, last).is_some() {
         return Err(invalid(format!(
             "RoleArn is {}; expected arn:aws:iam::ACCOUNT:role/NAME, or arn:xxx:xxx:xxx:xxxx for \
-             the caller's own rights.",
+             the caller's own permissions.",
             shown(text)
         )));
     }

@@ -66,7 +66,7 @@ codes! {
     InvalidBucketState CONFLICT "The state of the bucket does not allow this request.",
     InvalidDigest BAD_REQUEST "Content-MD5 is not the base64 form of 16 bytes.",
     InvalidLocationConstraint BAD_REQUEST "The location is not the region of this store.",
-    InvalidPart BAD_REQUEST "A part was not uploaded, or has another entity tag.",
+    InvalidPart BAD_REQUEST "A part was not uploaded, or has another ETag.",
     InvalidPartOrder BAD_REQUEST "The parts are not in ascending order.",
     InvalidRange RANGE_NOT_SATISFIABLE "No byte of the object is in the range.",
     InvalidRequest BAD_REQUEST "The request is invalid.",

@@ -219,7 +219,7 @@ const ownFolders = ({ bucket, summary }) => html`<div class="blank"><h2>You may 
 /** @param {Place} place */
 const takeSnapshot = ({ bucket }) => askToChange({
   title: `Take a snapshot of ${bucket}`,
-  body: html`<p>A snapshot names the present state, and copies nothing. Until you remove it, the history keeps everything
+  body: html`<p>A snapshot names the current state, and copies nothing. Until you remove it, the history keeps everything
     after it.</p>${field('name', 'Name', { example: 'before-migration' })}`,
   action: 'Take the snapshot',
   command: ({ name }) => command('kvfs snapshot create', bucket, name || 'NAME'),
@@ -229,7 +229,7 @@ const takeSnapshot = ({ bucket }) => askToChange({
 /** @type {(place: Place, name: string) => void} */
 const removeSnapshot = ({ bucket }, name) => askToChange({
   title: `Remove the snapshot ${visible(name)}?`,
-  body: html`<p>The history gives up what it has kept only for this snapshot. The present files stay.</p>`,
+  body: html`<p>The history gives up what it has kept only for this snapshot. The current files stay.</p>`,
   action: 'Remove',
   command: command('kvfs snapshot remove', bucket, name),
   run: () => changeHistory(bucket, { action: 'remove-snapshot', name }),

@@ -50,7 +50,7 @@ const commandFor = (bucket, it) => (it?.isEnabled && !it.oldKept && 'prefix' in 
   : command('aws s3api put-bucket-lifecycle-configuration --bucket', bucket, '--lifecycle-configuration', 'file://rules.json'));
 
 /**
- * Lets `work` change the present configuration, and stores the result.
+ * Lets `work` change the current configuration, and stores the result.
  * @param {string} bucket
  * @param {(configuration: Element) => void} work
  */

@@ -37,7 +37,7 @@ export function askToMove({ bucket, prefix }, selection) {
   ask({
     title: `Move ${what}`,
     body: html`${field('to', only ? 'New name, with its bucket' : 'Bucket and folder', { value: `${bucket}/${only?.key ?? prefix}` })}
-      <p class="soft small">A file stays where it is if its new name exists already. Old versions do not move.</p>`,
+      <p class="soft small">A file stays where it is if its new name already exists. Old versions do not move.</p>`,
     action: 'Move',
     command: ({ to = '' }) => selection.map(it => {
       const name = target(to, it.key);
@@ -48,7 +48,7 @@ export function askToMove({ bucket, prefix }, selection) {
         const name = target(to, key);
         if (!/^\w[\w.-]{2,}$/.test(name.bucket)) throw new Error(`Begin with the name of a bucket, as in ${bucket}/archive/.`);
         if (name.bucket !== bucket) continue;
-        if (name.key === key) throw new Error('This is the present name. Enter another one.');
+        if (name.key === key) throw new Error('This is the current name. Enter another one.');
         if (isFolder && name.key.startsWith(key)) throw new Error('A folder cannot move into itself.');
       }
       enqueue(`Move ${what}`, job => moveAll(job, bucket, selection, key => target(to, key)));
@@ -90,7 +90,7 @@ async function moveOne(from, to) {
   if (to.key) {
     await send('PUT', to.bucket, to.key, { headers }).catch(error => {
       if (error.status !== 412) throw error;
-      if (!isMarker) throw new Error('Its new name exists already, or it has just changed.');
+      if (!isMarker) throw new Error('Its new name already exists, or it has just changed.');
     });
   } else if (!isMarker) {
     throw new Error('Its new name would be empty.');

@@ -83,7 +83,7 @@ export function upload(place, files, mayReplace = false) {
     await job.each(files, async one => {
       if (!await put(job, place, one, replaces) && !one.key.endsWith('/')) {
         existing.push(one);
-        throw new Error('It exists already, and was not replaced.');
+        throw new Error('It already exists, and was not replaced.');
       }
       rest.delete(one);
       job.result = `Uploaded ${count(files.length - rest.size, 'file')}.`;
@@ -106,7 +106,7 @@ export const askForFolder = ({ bucket, prefix }) => ask({
     if (parts.some(part => /^\.{0,2}$/.test(part.trim()))) throw new Error('The name of a folder cannot be empty, “.” or “..”.');
     const key = `${prefix}${parts.join('/')}/`;
     await send('PUT', bucket, key, { headers: { 'if-none-match': '*' } }).catch(error => {
-      throw error.status === 412 ? new Error('This folder exists already.') : error;
+      throw error.status === 412 ? new Error('This folder already exists.') : error;
     });
     location.assign(addressOf(bucket, key));
   },

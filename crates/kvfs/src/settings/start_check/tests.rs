@@ -117,7 +117,7 @@ async fn certificates_are_read_again() {
     expect(&inputs, "fatal: KVFS_OIDC_CA_FILE").await;
     write("ca", &valid_until(2200));
     write("tls.crt", &valid_until(2001));
-    expect(&inputs, "warning: has expired at 2001").await;
+    expect(&inputs, "warning: expired at 2001").await;
     write(
         "tls.key",
         &rcgen::KeyPair::generate().unwrap().serialize_pem(),

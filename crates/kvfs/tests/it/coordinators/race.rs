@@ -84,7 +84,7 @@ async fn compete(mut group: Cluster, scale: Scale) -> Result<()> {
 
         // Now all of them want to replace what they have read.
         let found = group.natives[0].head(BUCKET, key.as_bytes()).await?;
-        let etag = found.get(header::ETAG).context("it has an entity tag")?;
+        let etag = found.get(header::ETAG).context("it has an ETag")?;
         let unchanged = (header::IF_MATCH, etag.clone());
         let (start, mut writers) = line_up(&group.natives, &key, &unchanged);
         start.wait().await;

@@ -442,7 +442,7 @@ async fn messages(group: &Cluster) -> Result<()> {
         ("another cluster's seat", codec::encode(&Message::Sit((cluster ^ 1, 1), leader.node))),
         ("nothing", Vec::new()),
         ("garbage", vec![0xff; 4096]),
-        ("a message that breaks off", member(cluster, 1, leader.node, &vote)[..12].to_vec()),
+        ("a message that is interrupted", member(cluster, 1, leader.node, &vote)[..12].to_vec()),
     ];
     number("forged messages between coordinators", forged.len());
     for (what, body) in forged {

@@ -91,7 +91,7 @@ async fn run(scale: Scale) -> Result<()> {
     let status = fleet.admin().fetch(&STATUS).await?;
     let reason = status
         .outdated
-        .context("the status does not say that the metadata are outdated")?;
+        .context("the status does not say that the metadata is outdated")?;
     ensure!(status.hold_deletes.is_some(), "deletes are not on hold");
     number("it says", reason.split(':').next().unwrap_or_default());
     let refused = put(fleet.native(), 2 * each)

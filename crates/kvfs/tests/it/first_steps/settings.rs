@@ -178,7 +178,7 @@ const TABLE: &[SettingsCase] = &[
         &["edge"],
         &[SECRET, ("EDGE_ROLE", "leader")],
         "",
-        "primary, which takes writes, or follower",
+        "primary, which accepts writes, or follower",
     ),
     (
         &["edge"],

@@ -155,10 +155,10 @@ fn a_refusal_names_its_cause_and_changes_nothing() {
     };
     #[rustfmt::skip]
     let cases: [(&str, Fault, &str); 13] = [
-        ("",        mixed,                                                 "not stopped in order"),
+        ("",        mixed,                                                 "not stopped cleanly"),
         ("",        linked,                                                "symbolic link"),
         ("meta/format-1", |it| drop(run(it, &["migrate", "meta"])),        "has kept"),
-        ("",        killed,                                                "not stopped in order"),
+        ("",        killed,                                                "not stopped cleanly"),
         ("",        |it| fs::remove_dir_all(it.join("meta/log")).unwrap(), "not belong together"),
         ("",        |it| damage(&it.join("meta/tables.redb"), b"a/b"),     "damaged"),
         ("",        |it| fs::write(it.join("meta/restoring"), "").unwrap(), "kvfs meta restore"),

@@ -401,7 +401,7 @@ fn signatures(native: &Native) -> Vec<Case> {
             "missing exp",
         ),
         (
-            "an expiry that is no number",
+            "an expiry that is not a number",
             format!("GET {path}?sig={sig}&exp=soon&kid=v1"),
             "not a valid unix timestamp",
         ),

@@ -182,7 +182,7 @@ fn code() -> Result<()> {
     let bytes: u64 = text.context("`size` printed no row")?.parse()?;
     number("bytes of code in the binary", bytes);
     at_most("growth", bytes as f64 / KNOWN_CODE_BYTES, 1.05, "times")
-        .context("if new features explain it, set KNOWN_CODE_BYTES to the present size")
+        .context("if new features explain it, set KNOWN_CODE_BYTES to the current size")
 }
 
 fn length(scale: Scale) -> Duration {

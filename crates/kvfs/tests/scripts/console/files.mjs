@@ -113,7 +113,7 @@ async function uploads({ tab, store, step, isLong }) {
     await store.has('plain', { a: 'old', b: 'other' });
     await tab.dialog([]);
     await tab.dialog(['b', 'Move'], { to: 'plain/a' });
-    await tab.ended(/1 failure b Its new name exists already/);
+    await tab.ended(/1 failure b Its new name already exists/);
     await tab.press('Dismiss');
     await eventually(() => store.has('plain', { a: 'new', b: 'other' }));
   });
@@ -232,6 +232,6 @@ async function sessions({ browser, tab, store, step, isLong }) {
     const { url } = JSON.parse(await store.shell('cd alpha; env -i PATH="$PATH" kvfs ui --output json'));
     await tab.load(`/ui/${new URL(url).hash}`);
     await tab.shows('h1', /unprotected/);
-    assert.doesNotMatch(await tab.text('main'), /safe|does not answer/i);
+    assert.doesNotMatch(await tab.text('main'), /safe|does not respond/i);
   });
 }

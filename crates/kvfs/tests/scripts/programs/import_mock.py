@@ -222,7 +222,7 @@ mock.imported("--compare", "s3://far", code=10, variables=temporary)
 mock.imported("s3://far", variables=temporary)
 check("far")
 
-# Only a comparison of the content sees other bytes behind the same entity tag.
+# Only a comparison of the content sees other bytes behind the same ETag.
 BUCKETS["far"][0].body = b"0verwritten"
 mock.imported("--compare", "s3://far", variables=temporary)
 mock.imported("--compare", "--content", "s3://far", code=10, variables=temporary)

@@ -30,7 +30,7 @@ def check_events() -> None:
 
 
 def check_public_once() -> None:
-    """The second bucket gets `:public` when it exists already."""
+    """The second bucket gets `:public` when it already exists."""
     one.settings["KVFS_BUCKETS"] = "site:public,later:public"
     for bucket in "site", "later":
         s3.get_bucket_policy(Bucket=bucket)

@@ -3,7 +3,7 @@
 | Rule | Effect | As in |
 |---|---|---|
 | lock | each put and part needs Content-MD5 | AWS with a default retention |
-| kms | all objects are encrypted, and entity tags are no hashes | AWS with SSE-KMS |
+| kms | all objects are encrypted, and ETags are no hashes | AWS with SSE-KMS |
 | archive | objects cannot be read | AWS with Glacier |
 | short metadata | user metadata has at most 2 KiB | AWS |
 | no tags | tags are refused | R2 |

@@ -74,7 +74,7 @@ impl opentelemetry_http::HttpClient for Poster {
         if let Some(error) = problem.filter(|_| !was_failing) {
             tracing::warn!(
                 error,
-                "the collector takes no traces; they are dropped until it does"
+                "the collector accepts no traces; they are dropped until it does"
             );
         }
         Ok(sent?)

@@ -233,7 +233,7 @@ async fn errors_explain_bad_requests() {
             &[],
             "",
             400,
-            "token must be the chunk's present token",
+            "token must be the chunk's current token",
         ),
         (
             "DELETE",

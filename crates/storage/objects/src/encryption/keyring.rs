@@ -139,7 +139,8 @@ pub enum KeyError {
     Locked(String, &'static str),
     /// The request has no client's key, or another one.
     #[error(
-        "the object is encrypted with a key of the client (SSE-C); read it over S3 with that key"
+        "the object is encrypted with a customer-provided key (SSE-C); read it over S3 with that \
+        key"
     )]
     OfClient,
     /// The change of a key is not possible.

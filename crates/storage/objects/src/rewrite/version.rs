@@ -192,5 +192,5 @@ fn body_of(outcome: Outcome) -> Result<LogPosition, ObjectError> {
 }
 
 fn unexpected() -> ObjectError {
-    ObjectError::NotReady("the coordinator has answered another request".into())
+    ObjectError::NotReady("the coordinator sent an unexpected response".into())
 }

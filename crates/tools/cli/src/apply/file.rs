@@ -148,7 +148,7 @@ fn explain(message: &str, line: &str) -> String {
         let expected = match expected {
             "a boolean" => "true or false, without quotes",
             "u64" => "a whole number of 0 or more, without quotes",
-            "a string" | "path string" => "a text in quotes",
+            "a string" | "path string" => "a quoted string",
             "a sequence" => "a list such as [\"a\", \"b\"]",
             "struct Key" => "a table such as { id = \"app\", secret_env = \"SECRET\" }",
             "struct Policy" => "a table such as { file = \"policy.json\" }",
@@ -276,7 +276,7 @@ mod tests {
             ("[buckets.logs]\nversions = 'yes'",    "expected true or false"),
             ("[buckets.logs]\npolicy = 'a.json'",   "expected a table such as { file"),
             ("[users.ann]\nread = 'logs'",          "expected a list"),
-            ("[users.ann]\nread = [1]",             "expected a text in quotes"),
+            ("[users.ann]\nread = [1]",             "expected a quoted string"),
             ("[users.ann]\nkey = 'sesame'",         "expected a table such as { id"),
             ("[[users]]\nname = 'ann'",             "in single brackets"),
             ("users = 'ann'",                       "expected a table such as [users.NAME]"),

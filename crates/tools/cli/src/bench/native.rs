@@ -329,7 +329,7 @@ impl Objects {
                 }
                 let length = bytes.len().min(expected.len());
                 let same = length > 0 && bytes.split_to(length) == expected.split_to(length);
-                ensure!(same, "object {number} has other bytes than were written");
+                ensure!(same, "object {number} differs from what was written");
             }
         }
         let is_complete = expected.is_empty() && pieces.next().is_none();

@@ -1,8 +1,8 @@
 //! `kvfs bucket access`: who may read and write the objects of a bucket.
 //!
-//! The rights are statements in the bucket's S3 policy. So every S3 client sees them, and there is
-//! only one place that decides. Statements from other sources are kept. While the policy has
-//! one of our statements, new objects belong to the owner of the bucket.
+//! The permissions are statements in the bucket's S3 policy. So every S3 client sees them, and
+//! there is only one place that decides. Statements from other sources are kept. While the policy
+//! has one of our statements, new objects belong to the owner of the bucket.
 
 use std::io::Write;
 
@@ -66,7 +66,7 @@ pub struct Access {
     unblock_public: bool,
 }
 
-/// The rights of a user.
+/// The permissions of a user.
 #[derive(Debug, PartialEq, Eq, Serialize)]
 struct Right {
     user: String,
@@ -257,7 +257,7 @@ impl Access {
             if reach == Reach::None {
                 return Err(AdminError::Conflict(format!(
                     "the statement is saved, but {name} still cannot {verb} {bucket}: a Deny or \
-                     the public access block outweighs it. After a request, `kvfs why` names that"
+                     the public access block overrides it. After a request, `kvfs why` names that"
                 )));
             }
         }
@@ -337,7 +337,7 @@ async fn statements(settings: &Settings<'_>) -> Result<Vec<Value>> {
     })
 }
 
-/// Returns the statement that gives a user rights for a bucket.
+/// Returns the statement that gives a user permissions for a bucket.
 fn statement(bucket: &str, owner: &str, user: &str, can_write: bool) -> Value {
     let objects = format!("arn:aws:s3:::{bucket}/*");
     let sid = format!("{SID}{user}");

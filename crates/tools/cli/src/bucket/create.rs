@@ -24,7 +24,7 @@ pub struct Mb {
     /// Keep old versions of its objects.
     #[arg(long)]
     versions: bool,
-    /// Switch on object lock and versions, for good. See `kvfs bucket lock`.
+    /// Permanently enable object lock and versioning. See `kvfs bucket lock`.
     #[arg(long)]
     lock: bool,
 }

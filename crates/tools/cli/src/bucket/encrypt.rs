@@ -27,7 +27,7 @@ pub struct Encrypt {
     /// Stop encrypting new objects whose requests do not ask for it.
     #[arg(long, group = "action")]
     off: bool,
-    /// Only show the present setting.
+    /// Only show the current setting.
     #[arg(long, group = "action")]
     show: bool,
 }

@@ -37,7 +37,7 @@ Examples:
 pub struct History {
     /// Name of the bucket.
     bucket: String,
-    /// Keep changes for this time, such as 36h or 7d.
+    /// Keep changes for this long, such as 36h or 7d.
     #[arg(long, value_name = "DURATION", value_parser = seconds)]
     keep: Option<u64>,
     /// Keep at most this many changes. Default: ten million.

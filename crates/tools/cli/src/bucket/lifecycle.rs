@@ -27,7 +27,7 @@ replaced
 pub struct Lifecycle {
     /// Name of the bucket.
     bucket: String,
-    /// Beginning of the keys to which the rule applies.
+    /// Key prefix to which the rule applies.
     #[arg(long, default_value = "")]
     prefix: String,
     /// Delete objects this many days after they were written.

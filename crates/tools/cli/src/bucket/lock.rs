@@ -23,7 +23,7 @@ pub struct Lock {
     /// Protect each new version for this number of days.
     #[arg(long, value_parser = clap::value_parser!(u32).range(1..=36_500))]
     days: Option<u32>,
-    /// Choose who can end a retention early. Default: the present mode, or governance.
+    /// Choose who can end a retention early. Default: the current mode, or governance.
     #[arg(long, requires = "days", ignore_case = true)]
     mode: Option<LockMode>,
     /// Remove the default retention.

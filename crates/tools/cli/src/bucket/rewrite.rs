@@ -26,7 +26,7 @@ const NEW_BACKUP: &str = "earlier backup files cannot restore rewritten objects:
 #[command(after_help = "\
 A server writes each object again, also old versions and those in the history, unless it has this \
 redundancy already. Objects \
-stay readable, and keep their entity tags, times, version ids, locks and encryption. The old \
+stay readable, and keep their ETags, times, version ids, locks and encryption. The old \
 copies are deleted like those of deleted objects. Earlier backup files of the metadata know only \
 the old copies, so run `kvfs meta backup` afterwards.
 
@@ -37,7 +37,7 @@ Examples:
 pub struct Rewrite {
     /// Name of the bucket.
     bucket: String,
-    /// Show the progress, and begin nothing.
+    /// Show the progress without starting a rewrite.
     #[arg(long, conflicts_with = "stop")]
     status: bool,
     /// Stop. Objects keep the redundancy that they have by then.
@@ -89,7 +89,7 @@ impl Rewrite {
 fn show(out: &mut dyn Write, bucket: &BucketName, report: &RewriteReport) -> io::Result<()> {
     let state = match report.state {
         RewriteState::None => return writeln!(out, "{bucket}: no rewrite"),
-        RewriteState::Waiting => "waits for a gateway",
+        RewriteState::Waiting => "is waiting for a gateway",
         RewriteState::Running => "runs",
         RewriteState::Done => "is done",
     };

@@ -37,7 +37,7 @@ pub(crate) struct Pages {
     /// Serve the object with this name for its folder.
     #[arg(long, value_name = "NAME")]
     index: Option<String>,
-    /// Serve this object for a missing or forbidden one. An empty text means none.
+    /// Serve this object for a missing or forbidden one. An empty string means none.
     #[arg(long, value_name = "KEY")]
     error: Option<String>,
 }
@@ -90,7 +90,7 @@ impl Serve {
             json!({ "bucket": bucket, "website": site, "url": url, "is_public": is_public });
         session.show(&shown, |out, _| {
             let Some(site) = &site else {
-                return writeln!(out, "{bucket} is no website");
+                return writeln!(out, "{bucket} is not a website");
             };
             let off = "not served: start the servers with KVFS_WEBSITE_ADDR";
             writeln!(out, "website   {}", url.as_deref().unwrap_or(off))?;

@@ -30,15 +30,15 @@ const ASK_EVERY: Duration = Duration::from_secs(1);
 #[command(after_help = "\
 Example: kvfs cluster check --without b --wait 10m && ssh b systemctl restart kvfs@server
 
-The exit code is 0 if reads and writes go on, 10 if writes would fail, 11 if reads would, and 12 \
-if that is not known yet, or a server could not start again or is not ready. \
+The exit code is 0 if reads and writes continue, 10 if writes would fail, 11 if reads would, and \
+12 if that is not known yet, or a server could not start again or is not ready. \
 Without --without, it says whether any one server may stop.")]
 pub struct CheckArgs {
     /// The servers or failure domains that would stop together.
     #[arg(long, value_name = "NAME,…", value_delimiter = ',')]
     #[arg(value_parser = NonEmptyStringValueParser::new())]
     without: Vec<String>,
-    /// Ask again for up to this time, until they may stop.
+    /// Retry for up to this long, until they may stop.
     #[arg(long, default_value = "0s", value_name = "DURATION", value_parser = durations::parse)]
     wait: Duration,
 }

@@ -68,7 +68,7 @@ impl Gc {
         session.show(&status, |out, status| {
             writeln!(
                 out,
-                "{} removed objects and {} chunks wait to be deleted",
+                "{} removed objects and {} chunks are waiting to be deleted",
                 status.trash, status.garbage
             )
         })
@@ -91,7 +91,7 @@ pub enum AntiEntropy {
         /// Accepted without effect: stripes are always repaired.
         #[arg(long)]
         ec: bool,
-        /// At most this many chunks. 0 means all.
+        /// Maximum number of chunks. 0 means all.
         #[arg(long, default_value_t = 0)]
         max_repairs: u64,
     },
@@ -113,7 +113,7 @@ impl AntiEntropy {
     }
 }
 
-/// Shows what repairs do by themselves.
+/// Shows what repairs do automatically.
 pub async fn auto(session: &mut Session<'_>) -> Result<()> {
     let report = session.admin()?.fetch(&STATUS).await?.data;
     session.show(&report, |out, report| status::data(out, report))

@@ -50,11 +50,11 @@ pub enum Members {
     /// Create a new group from one surviving coordinator, after more than half of them were lost
     /// for good. The coordinator must not be running.
     #[command(after_help = "\
-The price: what was acknowledged and did not reach this survivor is gone. If any of the lost ones \
+Acknowledged changes that did not reach this survivor are lost. If any of the lost ones \
 may come back, wait for it instead; if several
 survive, take the one with the highest last log entry. Stop all coordinators, run this on the \
 survivor's directory, start it, move the others' metadata directories away,
-and take them in with `members add --promote`. Deletes stay on hold until `kvfs meta release-hold` \
+and add them with `members add --promote`. Deletes stay on hold until `kvfs meta release-hold` \
 has looked for every copy. For `kvfs server`, use `kvfs cluster recover`.
 
 Example: kvfs coord members recover --data-dir coord-data --self-url a:9000 --accept-loss")]
@@ -70,8 +70,8 @@ Example: kvfs coord members recover --data-dir coord-data --self-url a:9000 --ac
         #[arg(long)]
         accept_loss: bool,
     },
-    /// Replace a lost coordinator by a new one. The new one gets the metadata and the vote, and the
-    /// lost one is removed.
+    /// Replace a lost coordinator with a new one. The new one gets the metadata and the vote, and
+    /// the lost one is removed.
     Replace {
         /// The lost coordinator: its id or its host:port.
         old: String,

@@ -86,15 +86,15 @@ Examples:
         #[arg(long)]
         undo: bool,
     },
-    /// Give up a data node that does not answer. Its copies are created again on other nodes at
+    /// Give up a data node that does not respond. Its copies are created again on other nodes at
     /// once.
     ///
-    /// This happens by itself after some time (REPAIR_AFTER), unless half of the nodes do not
-    /// answer. If the node returns, its copies are used again.
+    /// This happens automatically after some time (REPAIR_AFTER), unless half of the nodes do not
+    /// respond. If the node returns, its copies are used again.
     Lose {
         /// host:port.
         addr: String,
-        /// Give it up even if it answers. It stays lost until `kvfs node replace`.
+        /// Give it up even if it responds. It stays lost until `kvfs node replace`.
         #[arg(long)]
         force: bool,
     },
@@ -341,7 +341,7 @@ fn drain_state(status: &ClusterStatus, node: &NodeInfo, all: u64) -> String {
     format!("draining  {copies} of {all} files left, {bytes}{state}")
 }
 
-/// Gives up a node that does not answer.
+/// Gives up a node that does not respond.
 async fn node_lose(session: &mut Session<'_>, addr: &str, force: bool) -> Result<()> {
     session
         .admin()?

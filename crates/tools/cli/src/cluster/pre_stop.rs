@@ -27,12 +27,12 @@ const DOWN_AFTER: Duration = Duration::from_secs(30);
 #[derive(Args)]
 #[command(after_help = "\
 This is for a hook that runs before a server gets its signal, such as preStop in Kubernetes. It \
-stops nothing itself. It fails at the end of --wait, or if the store gives no answer for 30 s.")]
+stops nothing itself. It fails at the end of --wait, or if the store does not respond for 30 s.")]
 pub struct PreStop {
-    /// Wait for the other servers for up to this time.
+    /// Wait for the other servers for up to this long.
     #[arg(long, default_value = "1h", value_name = "DURATION", value_parser = durations::parse)]
     wait: Duration,
-    /// Then pause for this time, so that load balancers can drop the server.
+    /// Then pause for this long, so that load balancers can drop the server.
     #[arg(long, default_value = "0s", value_name = "DURATION", value_parser = durations::parse)]
     pause: Duration,
 }

@@ -15,13 +15,13 @@ use crate::session::Session;
 
 const ASK_EVERY: Duration = Duration::from_millis(100);
 
-/// Check whether the store accepts writes, and this server does its part.
+/// Check whether the store accepts writes, and this server is ready.
 ///
-/// A server does its part when it has caught up with the metadata, and its disks hold their copies.
+/// A server is ready when it has caught up with the metadata, and its disks hold their copies.
 /// Wait for this before you stop the next server.
 #[derive(Args)]
 pub struct Ready {
-    /// Ask again for up to this time, such as 30s.
+    /// Retry for up to this long, such as 30s.
     #[arg(long, default_value = "0s", value_name = "DURATION", value_parser = durations::parse)]
     wait: Duration,
 }

@@ -84,7 +84,7 @@ impl Recover {
             }
             let completed = complete(session, &plan, force).await;
             completed.context(
-                "the metadata are restored, and deletes are still on hold; run this command again",
+                "the metadata is restored, and deletes are still on hold; run this command again",
             )?;
         }
 
@@ -265,7 +265,7 @@ fn show(out: &mut dyn Write, plan: &RecoveryPlan, server: &str, is_done: bool) -
         RecoverySource::None => {
             return writeln!(
                 out,
-                "the metadata work, so there is nothing to recover; see `kvfs status`"
+                "the metadata works, so there is nothing to recover; see `kvfs status`"
             );
         }
         RecoverySource::Restored => "those that were restored before".into(),

@@ -20,7 +20,7 @@ use crate::session::Session;
 /// Interval between two looks at a running check.
 const LOOK_EVERY: Duration = Duration::from_millis(200);
 
-/// Repairs: what they would do, and how fast. They run by themselves.
+/// Repairs: what they would do, and how fast. They run automatically.
 #[derive(Subcommand)]
 pub enum Repair {
     /// Show what repairs and moves would do, and change nothing.
@@ -46,12 +46,12 @@ Examples:
   kvfs repair limit 32MiB
   kvfs repair limit default        the speed in the settings (REPAIR_RATE)")]
     Limit {
-        /// Bytes in a second, such as 32MiB, or `default`.
+        /// Bytes per second, such as 32MiB, or `default`.
         rate: String,
     },
     /// Repair and move chunks now, also during a pause.
     Run {
-        /// At most this many chunks.
+        /// Maximum number of chunks.
         #[arg(long, value_name = "N")]
         max: Option<u64>,
     },
@@ -129,7 +129,7 @@ fn show_plan(out: &mut dyn Write, plan: &RepairPlan, rate: u64, verbose: bool) -
     if plan.waiting > 0 {
         writeln!(
             out,
-            "waiting   {} chunks should have more copies than there are nodes",
+            "waiting   {} chunks should have more copies than there are disks",
             plan.waiting
         )?;
     }
@@ -221,7 +221,7 @@ async fn check(session: &mut Session<'_>) -> Result<()> {
                     .check
                     .failure
                     .as_deref()
-                    .unwrap_or("another coordinator leads now")
+                    .unwrap_or("the leader has changed")
             ),
             _ => {}
         }

@@ -45,7 +45,7 @@ impl Replace {
         }
         if !server.is_up {
             bail!(AdminError::Unavailable(format!(
-                "{} does not answer; start it, or a new machine with its name",
+                "{} does not respond; start it, or a new machine with its name",
                 self.name
             )));
         }

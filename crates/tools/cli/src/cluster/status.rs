@@ -29,7 +29,7 @@ The first line answers the question \"is my data safe?\":
   safe        every chunk has all its copies, and all disks were compared with the metadata
   reduced     everything can be read, but copies are missing
   unprotected the store has one disk, so each chunk has one copy; --check calls this reduced
-  unreadable  some objects cannot be read at present
+  unreadable  some objects cannot be read right now
   checking    nothing is known to be missing, but not everything was compared yet
   unavailable the server reaches no leader, and shows what it knows; the exit code is 5
 
@@ -203,7 +203,7 @@ fn repairs(out: &mut dyn Write, report: &DataReport) -> io::Result<()> {
     if let Some(seconds) = report.created_again_seconds {
         writeln!(
             out,
-            "          replicas on nodes that do not answer are created again in {}",
+            "          replicas on disks that do not respond are created again in {}",
             span(seconds)
         )?;
     }

@@ -32,7 +32,7 @@ pub struct Trace {
     /// Show only requests that have failed.
     #[arg(long)]
     errors: bool,
-    /// Show only the requests of this last time, such as 10m.
+    /// Show only requests from this recent period, such as 10m.
     #[arg(long, value_parser = durations::parse, value_name = "TIME")]
     since: Option<Duration>,
     /// Show only this bucket.
@@ -44,7 +44,7 @@ pub struct Trace {
     /// Show only this status, such as 403.
     #[arg(long, value_parser = clap::value_parser!(u16).range(100..600))]
     status: Option<u16>,
-    /// Show only requests that took at least this time, such as 200ms.
+    /// Show only requests that took at least this long, such as 200ms.
     #[arg(long, value_parser = durations::parse, value_name = "TIME")]
     slower: Option<Duration>,
     /// Show at most this many of the past requests.
@@ -85,7 +85,7 @@ impl Trace {
             }
             if trace.lost > 0 && query.after.is_some() {
                 eprintln!(
-                    "warning: {} requests came too fast, and are not shown",
+                    "warning: {} requests arrived too fast, and are not shown",
                     trace.lost
                 );
             } else if trace.lost > 0 {

@@ -23,7 +23,7 @@ use crate::session::Session;
 /// The longest wait for a request that writes objects again. One of them can have 5 TiB.
 pub(super) const COPY_TIMEOUT: Duration = Duration::from_secs(86_400);
 
-/// Put objects back to an earlier time.
+/// Restore objects to an earlier point in time.
 #[derive(Args)]
 #[command(after_help = "\
 The bucket needs a history: `kvfs bucket history BUCKET --keep 7d`. The whole plan is checked \

@@ -14,7 +14,7 @@ use crate::session::Session;
 /// Named states of a bucket that can be restored: create, list, remove.
 #[derive(Subcommand)]
 pub enum Snapshot {
-    /// Give the present state of a bucket a name.
+    /// Give the current state of a bucket a name.
     #[command(after_help = "\
 The bucket needs a history. A snapshot copies nothing. Until it is removed, the history keeps all \
 objects that are replaced or deleted after it.

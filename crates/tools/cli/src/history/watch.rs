@@ -37,7 +37,7 @@ pub struct Watch {
     /// Begin at this time, such as "2026-12-24 14:00" or "2h ago".
     #[arg(long, value_name = "TIME", conflicts_with = "after")]
     since: Option<String>,
-    /// End after the newest change.
+    /// Exit after the newest change.
     #[arg(long)]
     no_follow: bool,
 }

@@ -1,4 +1,4 @@
-//! The rights that users have from the policies of buckets, which IAM does not list.
+//! The permissions that users have from the policies of buckets, which IAM does not list.
 
 use std::collections::BTreeMap;
 
@@ -10,7 +10,7 @@ use serde::Serialize;
 use crate::output::terminal::OneLine;
 use crate::session::Session;
 
-/// All rights of a user in a bucket whose policy gives it some.
+/// All permissions of a user in a bucket whose policy gives it some.
 #[derive(Serialize)]
 pub(super) struct Grant {
     pub bucket: String,
@@ -61,7 +61,7 @@ pub(super) async fn by_user(session: &Session<'_>) -> Result<BTreeMap<String, Ve
     }
     if !unknown.is_empty() {
         let names = OneLine(unknown.join(", "));
-        eprintln!("warning: cannot read which rights these buckets give: {names}");
+        eprintln!("warning: cannot read which permissions these buckets give: {names}");
     }
     Ok(grants)
 }

@@ -21,7 +21,7 @@ pub struct NewKey {
     /// Print the key as the settings of a program.
     #[arg(long)]
     format: Option<Format>,
-    /// Let the key stop working after this time, such as 90d.
+    /// Make the key expire after this duration, such as 90d.
     #[arg(long, value_name = "TIME", value_parser = durations::parse)]
     expires: Option<Duration>,
     /// Note the purpose of the key.

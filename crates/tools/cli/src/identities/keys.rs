@@ -63,7 +63,7 @@ account read a bucket of another one.")]
         /// The access key id.
         id: String,
     },
-    /// Remove a key for good. The buckets, objects and permissions of its account stay. A later
+    /// Remove a key permanently. The buckets, objects and permissions of its account stay. A later
     /// key with the same name gets them. `kvfs account remove` prevents that.
     Remove {
         /// The access key id.

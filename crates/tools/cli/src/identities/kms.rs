@@ -1,4 +1,4 @@
-//! `kvfs kms`: the named keys of server-side encryption.
+//! `kvfs kms`: the KMS keys of server-side encryption.
 
 use std::io::{self, Write};
 

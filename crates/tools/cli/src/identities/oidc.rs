@@ -38,7 +38,7 @@ pub enum Oidc {
     /// Let servers contact a provider, and create roles for its groups or subjects.
     #[command(after_help = "\
 PERMISSIONS lists, with commas: readonly, readwrite, admin, the name of a managed policy, \
-read:BUCKET and write:BUCKET. The command can be repeated, and removes no role or right.
+read:BUCKET and write:BUCKET. The command can be repeated, and removes no role or permission.
 In a GROUP or SUBJECT, * stands for any text, and \\* for the character itself.
 At the provider, allow the redirect URI https://YOUR-SERVER/ui/
 Examples:
@@ -223,7 +223,7 @@ impl<'a> Role<'a> {
         // A public provider gives tokens to any person.
         if value.chars().all(|it| it == '*') {
             eprintln!(
-                "warning: {value} alone is no pattern, because it would trust all tokens of the \
+                "warning: {value} alone is not a pattern, because it would trust all tokens of the \
                  provider. Add a fixed part, as in repo:ORG/*"
             );
             return (EQUALS, value);
@@ -251,7 +251,7 @@ impl<'a> Role<'a> {
         ]
     }
 
-    /// Creates the role with a trust policy, and gives it its rights.
+    /// Creates the role with a trust policy, and gives it its permissions.
     async fn set_up(
         self,
         iam: &mut Iam,
@@ -292,7 +292,7 @@ impl<'a> Role<'a> {
                 iam.change(what, "CreateRole", &pairs).await?;
             }
             Some(known) => {
-                // Otherwise, the subjects that it trusts now would get the new rights.
+                // Otherwise, the subjects that it trusts now would get the new permissions.
                 anyhow::ensure!(
                     known == *trust,
                     "the {role} exists with another trust policy; change it with `aws iam`"
@@ -307,8 +307,8 @@ impl<'a> Role<'a> {
         role.attach(iam, &self.policies).await
     }
 
-    /// Names the rights of an existing role that the command line lacks. The role can be that of a
-    /// provider that was removed.
+    /// Names the permissions of an existing role that the command line lacks. The role can be that
+    /// of a provider that was removed.
     async fn warn_about_other_rights(&self, iam: &Iam, role: Holder<'_>) -> Result<()> {
         let mut buckets = role.buckets(iam).await?;
         buckets.retain(|place, right| self.buckets.get(place) < Some(right));

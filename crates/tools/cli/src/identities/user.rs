@@ -65,7 +65,7 @@ Examples:
         #[command(flatten)]
         key: NewKey,
     },
-    /// Take permissions away from a user.
+    /// Remove permissions from a user.
     #[command(group = clap::ArgGroup::new("what").required(true).multiple(true))]
     Detach {
         /// Name of the user.
@@ -361,7 +361,7 @@ fn inline_policy(path: &Path) -> Result<(String, String)> {
     Ok((name, rights::read_policy(path)?))
 }
 
-/// Warns of rights for buckets that do not exist, because a name can be mistyped.
+/// Warns of permissions for buckets that do not exist, because a name can be mistyped.
 async fn warn_about_buckets(iam: &Iam, rights: &BucketRights) {
     let names: BTreeSet<_> = rights
         .keys()
@@ -370,7 +370,9 @@ async fn warn_about_buckets(iam: &Iam, rights: &BucketRights) {
     for name in names {
         let found = Settings::of(&iam.s3, name).get("location").await;
         if found.is_err_and(|it| it.code() == Some(&client::ErrorCode::NoSuchBucket)) {
-            eprintln!("note: there is no bucket {name} yet; `kvfs bucket create {name}` makes it");
+            eprintln!(
+                "note: there is no bucket {name} yet; `kvfs bucket create {name}` creates it"
+            );
         }
     }
 }
@@ -410,7 +412,7 @@ async fn list(session: &mut Session<'_>, iam: &Iam) -> Result<()> {
             }
             // An older store has no summaries, and the list of users does not need them.
             Err(error) => eprintln!(
-                "warning: cannot read which rights buckets give: {}",
+                "warning: cannot read which permissions buckets give: {}",
                 OneLine(error)
             ),
         }
@@ -550,14 +552,14 @@ async fn remaining_rights(session: &Session<'_>, user: &str, place: &str) -> Opt
         .query(&SUMMARY, &which)
         .await
         .ok()?;
-    // The public comes first, and a user is only listed if it has more rights.
+    // The public comes first, and a user is only listed if it has more permissions.
     let holder = summary.access?.into_iter().rfind(|it| match it.kind {
         HolderKind::User => it.name.eq_ignore_ascii_case(user),
         HolderKind::Public => !it.text.is_empty(),
         HolderKind::Account | HolderKind::Role => false,
     })?;
     Some(format!(
-        "{user} still has rights in {bucket}: {}. They come from {}; see \
+        "{user} still has permissions in {bucket}: {}. They come from {}; see \
          `kvfs bucket access {bucket}`",
         holder.text,
         holder.because.join(", ")

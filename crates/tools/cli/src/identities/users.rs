@@ -1,8 +1,8 @@
 //! Warnings about names of accounts.
 //!
-//! An account is only a name in keys, policies and ACLs. So rights can exist before the first key
-//! of a name, and after its last. The warnings need the rights of an operator. Without these, there
-//! is none, and the command still does its work.
+//! An account is only a name in keys, policies and ACLs. So permissions can exist before the first
+//! key of a name, and after its last. The warnings need the permissions of an operator. Without
+//! these, there is none, and the command still does its work.
 
 use std::time::Duration;
 
@@ -54,7 +54,7 @@ pub(crate) async fn warn_about_namesake(session: &Session<'_>, name: &str) {
     }
 }
 
-/// Warns if buckets belong to the name of a new user, or give rights to it.
+/// Warns if buckets belong to the name of a new user, or give permissions to it.
 pub(crate) async fn warn_about_earlier_rights(session: &Session<'_>, user: &str) {
     let Ok(Ok(buckets)) = tokio::time::timeout(WITHIN, buckets_of(session, user)).await else {
         return;

@@ -30,7 +30,7 @@ const ASSOCIATED_DATA: &str = "kvfs master key";
 /// The time for a request.
 const WITHIN: Duration = Duration::from_secs(10);
 
-/// The way to Vault, and the file with the ciphertexts.
+/// The connection to Vault, and the file with the ciphertexts.
 #[derive(Args, Clone, Default)]
 #[command(next_help_heading = "Vault")]
 pub struct VaultOptions {
@@ -144,10 +144,10 @@ impl Vault {
             .await?;
         let line = data["ciphertext"]
             .as_str()
-            .context("Vault has sent no ciphertext")?;
+            .context("Vault sent no ciphertext")?;
         ensure!(
             self.decrypt(line).await? == key,
-            "Vault has returned another key"
+            "Vault returned another key"
         );
         Ok(line.into())
     }
@@ -157,7 +157,7 @@ impl Vault {
         let key = data["plaintext"]
             .as_str()
             .and_then(|it| BASE64_STANDARD.decode(it).ok());
-        key.context("Vault has sent no plaintext")
+        key.context("Vault sent no plaintext")
     }
 
     /// Sends a request, and returns the `data` of its response. The files are read each time,
@@ -186,7 +186,7 @@ impl Vault {
             404 => bail!("Vault has no transit key at {url}"),
             400 if verb == "decrypt" => bail!(
                 "Vault cannot decrypt {}: {said}. It needs the transit key and the version that \
-                 have encrypted it",
+                 encrypted it",
                 self.file.display()
             ),
             503 if said.0.contains("sealed") => bail!("Vault is sealed: unseal it"),

@@ -136,7 +136,7 @@ impl Copying {
         }
         ensure!(
             report.failed == 0,
-            "{} of {} files have failed{}; correct the causes, and run the command again",
+            "{} of {} files failed{}; correct the causes, and run the command again",
             report.failed,
             report.failed + report.copied + report.equal + report.deleted,
             if report.deleted < surplus {

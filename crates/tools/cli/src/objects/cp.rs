@@ -23,9 +23,9 @@ Examples:
   kvfs cp -r a.txt photos s3://backup/       several sources keep their names
 
 Without s3://, a source that exists here is uploaded, and any other one is downloaded.
-Files with the same size and entity tag are skipped, so an interrupted copy continues when you \
+Files with the same size and ETag are skipped, so an interrupted copy continues when you \
 repeat it. Symbolic links, devices, empty directories and the directories of a store are named \
-and left out. A key that is no file name (.., //) is reported and not fetched.")]
+and left out. A key that is not a file name (.., //) is reported and not fetched.")]
 #[command(override_usage = "kvfs cp [OPTIONS] <SOURCE>... <DESTINATION>")]
 pub struct Cp {
     /// Files or directories here, or s3://BUCKET/KEY; `-` is standard input.
@@ -39,10 +39,10 @@ pub struct Cp {
     /// Number of files to copy at the same time.
     #[arg(short, long, default_value_t = 8, value_parser = value_parser!(u16).range(1..=256))]
     jobs: u16,
-    /// Also copy files that are equal already.
+    /// Also copy files that are already identical.
     #[arg(long)]
     force: bool,
-    /// Upload what symbolic links lead to.
+    /// Follow symbolic links when uploading.
     #[arg(short = 'L', long)]
     follow_links: bool,
     #[command(flatten)]
@@ -72,7 +72,7 @@ pub struct SyncFolder {
     /// Number of files to copy at the same time.
     #[arg(short, long, default_value_t = 64, value_parser = value_parser!(u16).range(1..=256))]
     jobs: u16,
-    /// Upload what symbolic links lead to.
+    /// Follow symbolic links when uploading.
     #[arg(short = 'L', long)]
     follow_links: bool,
     #[command(flatten)]

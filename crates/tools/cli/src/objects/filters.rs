@@ -17,9 +17,9 @@ impl Args for Filters {
         command
             .arg(
                 flag("exclude")
-                    .help("Neither copy nor delete such names, as in '*.log' or 'tmp/*'"),
+                    .help("Do not copy or delete matching names, as in '*.log' or 'tmp/*'"),
             )
-            .arg(flag("include").help("Take such names back from an earlier --exclude"))
+            .arg(flag("include").help("Include matching names despite an earlier --exclude"))
     }
 
     fn augment_args_for_update(command: Command) -> Command {

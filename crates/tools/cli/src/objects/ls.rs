@@ -117,7 +117,7 @@ impl Ls {
         };
         let mut objects = list(&target.key_text());
         let mut next = match objects.read().await {
-            // A right for the folder `site/` does not cover the prefix `site`.
+            // A permission for the folder `site/` does not cover the prefix `site`.
             Err(error)
                 if error.status() == Some(StatusCode::FORBIDDEN)
                     && target.folder() != target.key_text() =>

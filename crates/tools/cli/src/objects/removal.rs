@@ -33,7 +33,7 @@ pub(crate) struct Consent {
     /// Show what would happen, and change nothing.
     #[arg(long)]
     pub dry_run: bool,
-    /// Delete without asking. Only a terminal is asked.
+    /// Delete without asking. The prompt only appears on a terminal.
     #[arg(short, long)]
     yes: bool,
 }
@@ -113,7 +113,7 @@ impl Removal<'_> {
         let counted = forecast.counted.as_ref();
         let deletes = listed.map_ok(|mut object| async move {
             if counted.is_some_and(|all| all.binary_search(&fingerprint(&object)).is_err()) {
-                let error = TransferError::Invalid("it was written after the question".into());
+                let error = TransferError::Invalid("it was written after the prompt".into());
                 return Ok((Err(error), object));
             }
             // A condition would need the right to read the object.

@@ -27,7 +27,7 @@ pub struct Rm {
     /// Remove all objects in a folder. Old versions stay.
     #[arg(short, long)]
     recursive: bool,
-    /// Remove this version or delete marker for good.
+    /// Remove this version or delete marker permanently.
     #[arg(long, value_name = "ID", conflicts_with = "recursive")]
     #[arg(value_parser = clap::builder::NonEmptyStringValueParser::new())]
     version: Option<String>,

@@ -29,7 +29,7 @@ Examples:
 pub struct Share {
     /// BUCKET/KEY.
     object: String,
-    /// Keep the link valid for this time, at most 7d.
+    /// Keep the link valid for this long, at most 7d.
     #[arg(long = "for", default_value = "1d", value_name = "DURATION", value_parser = seconds)]
     seconds: u32,
     /// Allow a PUT that creates or replaces the object, and no download.

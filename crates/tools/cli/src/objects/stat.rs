@@ -189,7 +189,7 @@ pub(crate) fn bytes(out: &mut dyn Write, info: &MetaInfo) -> io::Result<()> {
     )?;
     writeln!(
         out,
-        "{:<10} {}, all copies on nodes",
+        "{:<10} {}, all copies on disks",
         "stored",
         human(info.stored_bytes)
     )

@@ -110,7 +110,7 @@ impl Progress {
         Self(self.0.filter(|_| output == Output::Text))
     }
 
-    /// Shows the present state. Without a terminal, it is left out soon after another line.
+    /// Shows the current state. Without a terminal, it is left out soon after another line.
     pub fn show(&self, text: impl Display) {
         self.report(text, LINE_EVERY);
     }

@@ -40,7 +40,7 @@ pub enum Meta {
     Decrypt {
         /// The encrypted backup.
         file: PathBuf,
-        /// A file with the key that has encrypted it.
+        /// A file with the key that encrypted it.
         #[arg(long, value_name = "FILE")]
         key_file: PathBuf,
         /// The file for the plain backup.
@@ -72,7 +72,7 @@ pub enum Meta {
     /// again.
     ///
     /// If chunks are lost or disks do not respond, they are listed and the hold stays. Once the
-    /// hold ends, copies that no record refers to are deleted for good.
+    /// hold ends, copies that no record refers to are deleted permanently.
     ReleaseHold {
         /// End the hold even if something is missing or unknown. The listed objects stay
         /// unreadable, and copies without a record are deleted.
@@ -274,7 +274,7 @@ fn show_audit(out: &mut dyn Write, audit: &HoldAudit) -> io::Result<()> {
     if audit.chunks_unseen > 0 {
         writeln!(
             out,
-            "unchecked  {} chunks whose nodes did not respond",
+            "unchecked  {} chunks whose disks did not respond",
             audit.chunks_unseen
         )?;
     }

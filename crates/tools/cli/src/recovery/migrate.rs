@@ -24,10 +24,10 @@ use crate::session::Session;
 /// Time between two lines about the progress.
 const PROGRESS_EVERY: Duration = Duration::from_secs(2);
 
-/// Convert a directory or a backup that the first release has written (format 1).
+/// Convert a directory or a backup that the first release wrote (format 1).
 ///
 /// Stop the store first. The command can be interrupted and repeated, and keeps the old metadata.
-/// It does not read or write chunks. Anything that has the present format is left as it is.
+/// It does not read or write chunks. Anything that has the current format is left as it is.
 #[derive(Args)]
 #[command(after_help = "\
 Examples:
@@ -58,7 +58,7 @@ trait Prepared {
 /// What has happened to a part.
 #[derive(Default, Serialize)]
 struct Outcome {
-    /// `false` if it had the present format.
+    /// `false` if it had the current format.
     converted: bool,
     /// The old files.
     kept: Option<PathBuf>,
@@ -171,7 +171,7 @@ fn prepare(kind: Kind, path: &Path) -> Result<Box<dyn Prepared>> {
 fn show(out: &mut dyn Write, report: &Report) -> std::io::Result<()> {
     for Part { path, outcome, .. } in &report.parts {
         if !outcome.converted {
-            writeln!(out, "{}: has the present format", path.display())?;
+            writeln!(out, "{}: has the current format", path.display())?;
             continue;
         }
         write!(out, "{}: converted", path.display())?;

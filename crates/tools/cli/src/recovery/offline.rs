@@ -57,7 +57,7 @@ pub async fn decrypt(
     let opened = File::open(file).with_context(reading)?;
     let mut plain = Decrypted::open(opened, &keys).with_context(reading)?;
     let next = async || Ok(plain.next().with_context(reading)?.map(Into::into));
-    let (summary, hash) = save(out, None, next, "the encrypted backup is cut short").await?;
+    let (summary, hash) = save(out, None, next, "the encrypted backup is truncated").await?;
     show(session, out, &summary, hash)
 }
 
@@ -178,7 +178,7 @@ pub fn recover(
     if !accepted {
         let price = "acknowledged changes that did not reach this coordinator are lost, and so are \
             those after damage in its log";
-        return Err(AdminError::Invalid(format!("{price}; say --accept-loss if it is so")).into());
+        return Err(AdminError::Invalid(format!("{price}; pass --accept-loss to confirm")).into());
     }
 
     keep_private();
@@ -219,7 +219,7 @@ pub fn recover(
         } else if own.is_some() {
             writeln!(
                 out,
-                "next: start it, move the others' metadata directories away, and take them in: \
+                "next: start it, move the others' metadata directories away, and add them: \
                 kvfs coord members add ADDR --promote"
             )?;
         }
@@ -267,7 +267,7 @@ pub(crate) fn read(path: &Path) -> Result<(Summary, [u8; 32])> {
     progress.end();
     let summary = ended
         .and_then(|()| reader.finish())
-        .with_context(|| format!("{} is no backup", path.display()))?;
+        .with_context(|| format!("{} is not a backup", path.display()))?;
     Ok((summary, hash.finish()))
 }
 

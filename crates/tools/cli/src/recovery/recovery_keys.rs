@@ -15,7 +15,7 @@ use objects::encryption::{KeyError, Keyring, MasterKeys};
 use crate::secrets::read_key_file;
 use crate::session::Session;
 
-/// The named keys of a backup, and keys of clients.
+/// The KMS keys of a backup, and keys of clients.
 pub struct RecoveryKeys {
     named: Keyring,
     of_clients: Vec<ClientKey>,

@@ -92,7 +92,7 @@ impl Restore {
         let dir = &self.data_dir;
         if dir.join("secrets").exists() {
             bail!(
-                "{} is the directory of a `kvfs up` or `kvfs server`; its metadata are in {}",
+                "{} is the directory of a `kvfs up` or `kvfs server`; its metadata is in {}",
                 dir.display(),
                 dir.join("meta").display()
             );
@@ -113,7 +113,7 @@ impl Restore {
     }
 
     /// Returns the backups on the data nodes that are newer than the restored one. Nodes that do
-    /// not answer are left out: the hold on deletes protects their data anyway.
+    /// not respond are left out: the hold on deletes protects their data anyway.
     async fn later_backups(&self, session: &Session<'_>, done: &Done) -> Vec<BackupRef> {
         // The nodes of `kvfs up` are beside its metadata.
         let beside = std::fs::read_dir(self.data_dir.join("../nodes"));
@@ -192,13 +192,13 @@ impl Restore {
                 writeln!(out, "not used: {skipped}")?;
             }
             for silent in &found.silent_nodes {
-                writeln!(out, "no answer: {silent}")?;
+                writeln!(out, "no response: {silent}")?;
             }
             if not_asked > 0 {
                 writeln!(
                     out,
                     "warning: {not_asked} of the {} data nodes were not asked, or have not \
-                    answered. They may have a later backup: if they still exist, restore again \
+                    responded. They may have a later backup: if they still exist, restore again \
                     with all of them and --force",
                     done.nodes.len()
                 )?;
@@ -400,7 +400,7 @@ fn show_others(out: &mut dyn Write, others: &[BackupRef], done: &Done) -> io::Re
     let restored = done.restored.summary.header.generation;
     for backup in others {
         let relation = match backup.info.generation.cmp(&restored) {
-            Ordering::Equal => "a later backup of these metadata",
+            Ordering::Equal => "a later backup of this metadata",
             Ordering::Less => "from before an earlier restore: it may have what that one left out",
             Ordering::Greater => "from after another restore: it may lack what this one has",
         };

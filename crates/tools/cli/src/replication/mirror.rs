@@ -50,7 +50,7 @@ pub struct Mirror {
     /// The URL of the bucket to copy to. It is created if it is missing.
     #[arg(long, env = "KVFS_MIRROR_TO", value_name = "URL")]
     to: String,
-    /// Pass deletes on.
+    /// Propagate deletes.
     #[arg(long, env = "KVFS_MIRROR_DELETE", value_parser = BoolishValueParser::new())]
     delete: bool,
     /// Leave tags out, for a target that has none.
@@ -59,10 +59,10 @@ pub struct Mirror {
     /// Copy encrypted objects even if the target does not encrypt them.
     #[arg(long, env = "KVFS_MIRROR_ALLOW_PLAINTEXT", value_parser = BoolishValueParser::new())]
     allow_plaintext: bool,
-    /// Beginning of its name in the status of the source. Default: the host of the target.
+    /// Prefix of its name in the status of the source. Default: the host of the target.
     #[arg(long, env = "KVFS_MIRROR_NAME")]
     name: Option<String>,
-    /// End when the target has caught up. The exit code is 10 if any object differs.
+    /// Exit when the target has caught up. The exit code is 10 if any object differs.
     #[arg(long)]
     once: bool,
     /// Compare both buckets first, for example after the target was changed.

@@ -15,7 +15,7 @@ pub(crate) fn in_document(document: &Value) -> Result<Option<u64>> {
         Value::Null => Ok(0),
         value => value
             .as_u64()
-            .ok_or_else(|| Refusal::invalid(format!("{name} is no number."))),
+            .ok_or_else(|| Refusal::invalid(format!("{name} is not a number."))),
     };
     // Newer clients send `size`.
     let bytes = Some(number("size")?)

@@ -54,7 +54,7 @@ pub(super) async fn carry(extras: &Extras, source: &Identities, report: &mut Rep
     if let Err(error) = account.0.iam("ListUsers", &[("MaxItems", "1")]).await
         && error.code() == Some(&ErrorCode::AccessDenied)
     {
-        report.leave_behind(format!("users: this store answers {error}"));
+        report.leave_behind(format!("users: this store returned {error}"));
         return;
     }
     let mut work = Work {
@@ -363,7 +363,7 @@ impl Work<'_> {
             without_user.partition(|it| Some(&*it.1.parent) == root);
         for (id, account) in others {
             self.report.leave_behind(format!(
-                "the service account {id}: {} is no user of MinIO, and not the root key \
+                "the service account {id}: {} is not a user of MinIO, and not the root key \
                  of this import",
                 account.parent
             ));

@@ -66,7 +66,9 @@ pub(super) fn parse(words: &[String]) -> Result<Arguments> {
                     Some(concat!("kvfs ", env!("CARGO_PKG_VERSION"), ", in place of MinIO").into());
             }
             _ if WITHOUT_EFFECT.contains(&name) => {}
-            _ => bail!("kvfs lacks the flag --{name} of MinIO; `minio --help` lists the others"),
+            _ => bail!(
+                "kvfs does not support the flag --{name} of MinIO; `minio --help` lists the others"
+            ),
         }
     }
     arguments.certs_dir = arguments
@@ -79,7 +81,7 @@ pub(super) fn parse(words: &[String]) -> Result<Arguments> {
         Some((command, directories)) => {
             ensure!(
                 command == "server",
-                "kvfs lacks the command {command:?} of MinIO; expected `server`"
+                "kvfs does not support the command {command:?} of MinIO; expected `server`"
             );
             arguments.directories = directories.into();
         }

@@ -23,7 +23,9 @@ pub(super) fn set(
         "download" => (true, false),
         "upload" => (false, true),
         "public" => (true, true),
-        _ => bail!("{permission:?} is no permission; expected private, download, upload or public"),
+        _ => bail!(
+            "{permission:?} is not a valid permission; expected private, download, upload or public"
+        ),
     };
     let bucket = format!("arn:aws:s3:::{bucket}");
     let objects = format!("{bucket}/{prefix}*");

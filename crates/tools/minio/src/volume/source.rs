@@ -196,7 +196,7 @@ fn version(place: PathBuf, request: &Parts, query: &Query) -> Result<Response> {
             .ok()
             .zip(HeaderValue::from_bytes(value).ok());
         let (name, value) =
-            header.with_context(|| format!("its metadata {name:?} is no header"))?;
+            header.with_context(|| format!("its metadata {name:?} is not a header"))?;
         headers.insert(name, value);
     }
     if let Some((name, value)) = &object.checksum {

@@ -94,7 +94,7 @@ pub(crate) fn parse(file: &Bytes) -> Result<Vec<Version>> {
     for _ in 0..count {
         next(&mut listed)?;
         let map = next(&mut listed)?;
-        let mut map = bytes(&map).context("a version is no binary")?;
+        let mut map = bytes(&map).context("a version is not binary")?;
         versions.extend(version(file, &next(&mut map)?, &inline)?);
     }
     Ok(versions)
@@ -102,7 +102,7 @@ pub(crate) fn parse(file: &Bytes) -> Result<Vec<Version>> {
 
 /// Reads a value of MessagePack.
 pub(crate) fn next<'a>(rest: &mut &'a [u8]) -> Result<ValueRef<'a>> {
-    rmpv::decode::read_value_ref_with_max_depth(rest, MAX_DEPTH).context("it is no MessagePack")
+    rmpv::decode::read_value_ref_with_max_depth(rest, MAX_DEPTH).context("it is not MessagePack")
 }
 
 /// Returns the entries of a map whose keys and values are texts or binaries.
@@ -164,7 +164,7 @@ fn object(file: &Bytes, map: &ValueRef<'_>) -> Result<Object> {
     let numbers = |name: &str| -> Result<Vec<u64>> {
         let items = field(map, name)?.as_array().map_or(&[][..], |it| it);
         let all: Option<_> = items.iter().map(ValueRef::as_u64).collect();
-        all.with_context(|| format!("{name} is no list of numbers"))
+        all.with_context(|| format!("{name} is not a list of numbers"))
     };
     let (size, block_bytes) = (number(map, "Size")?, number(map, "EcBSize")?);
     let (part_numbers, lengths) = (numbers("PartNums")?, numbers("PartSizes")?);
@@ -243,12 +243,12 @@ fn field<'m, 'a>(map: &'m ValueRef<'a>, name: &str) -> Result<&'m ValueRef<'a>> 
 fn number(map: &ValueRef<'_>, name: &str) -> Result<u64> {
     field(map, name)?
         .as_u64()
-        .with_context(|| format!("{name} is no number"))
+        .with_context(|| format!("{name} is not a number"))
 }
 
 fn uuid(map: &ValueRef<'_>, name: &str) -> Result<String> {
     let id = bytes(field(map, name)?).filter(|it| it.len() == 16);
-    let id = id.with_context(|| format!("{name} is no UUID"))?;
+    let id = id.with_context(|| format!("{name} is not a UUID"))?;
     Ok([0..4, 4..6, 6..8, 8..10, 10..16]
         .map(|it| hex(&id[it]))
         .join("-"))

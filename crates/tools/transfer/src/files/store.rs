@@ -168,5 +168,5 @@ fn from_hex(hex: &str) -> Result<Vec<u8>> {
 }
 
 fn invalid_key() -> TransferError {
-    TransferError::Invalid("the gateway has listed an invalid key".into())
+    TransferError::Invalid("the gateway listed an invalid key".into())
 }

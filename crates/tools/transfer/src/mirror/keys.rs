@@ -193,7 +193,7 @@ impl Copier {
         // Some stores accept what they do not keep.
         let copy = self.copy_in_target(key).await?;
         let copy = copy.filter(|it| length(it).is_none_or(|bytes| bytes == version.bytes));
-        let copy = copy.ok_or_else(|| invalid("the target has not kept its content"))?;
+        let copy = copy.ok_or_else(|| invalid("the target did not keep its content"))?;
         self.check(&original, &copy)
             .inspect_err(|_| task.known.is_altered = true)?;
         if !tags.is_empty() && self.tags_of_copy(key).await? != tags {

@@ -8,7 +8,7 @@ type Field = (&'static str, bool, fn(&Value) -> bool, &'static str);
 /// The most characters of a wrong value in a message.
 const MAX_QUOTED: usize = 80;
 
-const TEXTS: &str = "a text or a list of texts";
+const TEXTS: &str = "a string or a list of strings";
 
 #[rustfmt::skip]
 const DOCUMENT: &[Field] = &[

@@ -381,7 +381,8 @@ pub(in crate::front) async fn sent_acl(
     if !call.front.settings.allows_acl_grants
         && acl.gives_to_others(&[owner, bucket.acl.owner.as_str()])
     {
-        let message = "ACLs give no rights here. Use a bucket policy, or set KVFS_ACL_GRANTS=true.";
+        let message =
+            "ACLs give no permissions here. Use a bucket policy, or set KVFS_ACL_GRANTS=true.";
         return Err(S3Error::new(Code::NotImplemented, message));
     }
     Ok(acl)

@@ -93,8 +93,8 @@ pub(in crate::front) async fn first_page(
 async fn open(call: &RequestContext<'_>, bucket: &Bucket) -> Result<()> {
     if !call.is_authorized(bucket, CONFIGURE, None, call.target()?) {
         let message = format!(
-            "The bucket has no change feed, and switching it on needs the right {CONFIGURE}. Its \
-             owner can do that with `kvfs watch BUCKET --no-follow`."
+            "The bucket has no change feed, and switching it on needs the permission {CONFIGURE}. \
+             Its owner can do that with `kvfs watch BUCKET --no-follow`."
         );
         return Err(S3Error::new(Code::NoSuchFeed, message));
     }
@@ -173,7 +173,7 @@ pub(in crate::front) async fn mirror(call: &RequestContext<'_>) -> Result<Respon
     let account = call.caller.account().ok_or(Code::AccessDenied)?;
     if account != bucket.acl.owner && !call.is_authorized(&bucket, CONFIGURE, None, call.target()?)
     {
-        let message = format!("A mirror of another account needs the right {CONFIGURE}.");
+        let message = format!("A mirror of another account needs the permission {CONFIGURE}.");
         return Err(S3Error::new(Code::AccessDenied, message));
     }
 

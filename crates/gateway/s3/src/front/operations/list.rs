@@ -97,7 +97,7 @@ fn query(call: &RequestContext<'_>, what: Listed) -> Result<ListRequest> {
     };
     let after_place = after_place.filter(|place| !place.is_empty());
     let place = after_place.map(|text| {
-        let message = format!("{text} is no marker of this list.");
+        let message = format!("{text} is not a valid marker of this list.");
         let place = match what {
             Listed::Uploads => upload_place(text),
             Listed::Current | Listed::Versions => parse_place(text),

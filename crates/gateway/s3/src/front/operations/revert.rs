@@ -265,8 +265,8 @@ fn check_read(
         // The owner of the bucket can also bring back what other accounts have written.
         if !is_authorized(own) && !is_authorized(None) {
             let message = format!(
-                "The policies do not allow {action} of this object. A right that depends on its \
-                 tags or ACL is enough only for the owner."
+                "The policies do not allow {action} of this object. A permission that depends on \
+                 its tags or ACL is enough only for the owner."
             );
             return Err(S3Error::new(Code::AccessDenied, message));
         }

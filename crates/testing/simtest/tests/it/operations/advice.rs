@@ -86,7 +86,7 @@ fn two_servers_shrink_to_one_disk() {
             0,
             "kvfs cluster replace server2",
             5,
-            "server2 does not answer",
+            "server2 does not respond",
         )
         .await;
         follow(&site, 0, WarningCode::ServerDown).await;

@@ -1,4 +1,5 @@
-//! Gives users, groups and roles their rights. Each step compares first, so it can be repeated.
+//! Gives users, groups and roles their permissions. Each step compares first, so it can be
+//! repeated.
 //!
 //! Rights for buckets are statements of one inline policy, [`BUCKETS`]. So only policies decide,
 //! and every IAM client sees them. The `Sid` of a statement says which right it stands for.
@@ -15,7 +16,7 @@ use serde_json::{Value, json};
 
 use super::{Iam, has_code};
 
-/// The name of the inline policy with the rights for buckets.
+/// The name of the inline policy with the permissions for buckets.
 pub(crate) const BUCKETS: &str = "kvfs-buckets";
 
 /// Attempts of a change. Each one fails only if another change has succeeded.
@@ -33,7 +34,7 @@ const ALIASES: [(&str, &[&str]); 7] = [
     ("consoleAdmin", &["AdministratorAccess"]),
 ];
 
-/// A right for a bucket.
+/// A permission for a bucket.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub(crate) enum Right {
@@ -148,14 +149,14 @@ impl<'a> Holder<'a> {
             .await
     }
 
-    /// Returns its rights for buckets.
+    /// Returns its permissions for buckets.
     pub async fn buckets(self, iam: &Iam) -> Result<BucketRights> {
         Ok(rights_in(
             &self.inline(iam, BUCKETS).await?.unwrap_or_default(),
         ))
     }
 
-    /// Adds rights for buckets. A right to write stays.
+    /// Adds permissions for buckets. A permission to write stays.
     pub async fn add_buckets(self, iam: &mut Iam, new: &BucketRights) -> Result<()> {
         self.edit_buckets(iam, |rights| {
             for (place, right) in new {
@@ -167,8 +168,8 @@ impl<'a> Holder<'a> {
         .await
     }
 
-    /// Changes its rights for buckets. Other statements in that policy stay, and so do the changes
-    /// that other clients make at the same time.
+    /// Changes its permissions for buckets. Other statements in that policy stay, and so do the
+    /// changes that other clients make at the same time.
     pub async fn edit_buckets(
         self,
         iam: &mut Iam,
@@ -204,7 +205,7 @@ impl<'a> Holder<'a> {
                 done => return done,
             }
         }
-        bail!("the permissions of the {self} are being changed all the time; try again")
+        bail!("the permissions of the {self} keep changing; try again")
     }
 
     /// Returns the ARNs of its attached policies, by their names.
@@ -270,7 +271,7 @@ pub(crate) fn has_name<'a>(names: impl IntoIterator<Item = &'a String>, name: &s
     names.into_iter().any(|it| it.eq_ignore_ascii_case(name))
 }
 
-/// Returns the rights in two lists of `BUCKET` or `BUCKET/PREFIX`.
+/// Returns the permissions in two lists of `BUCKET` or `BUCKET/PREFIX`.
 pub(crate) fn bucket_rights(read: &[String], write: &[String]) -> Result<BucketRights> {
     let read = read.iter().map(|it| (it, Right::Read));
     let all = read.chain(write.iter().map(|it| (it, Right::Write)));

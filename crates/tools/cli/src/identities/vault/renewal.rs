@@ -72,7 +72,7 @@ impl Vault {
             .call_about_token("renew-self", Some("{}".into()))
             .await?;
         let seconds = response["auth"]["lease_duration"].as_u64();
-        seconds.context("Vault has sent no lease")
+        seconds.context("Vault sent no lease")
     }
 
     async fn call_about_token(&self, verb: &str, body: Option<String>) -> Result<Value> {

@@ -24,7 +24,7 @@ const NEW: &str = "new";
 pub(super) struct Backup {
     file: PathBuf,
     scratch: Scratch,
-    /// `None` if it has the present format.
+    /// `None` if it has the current format.
     converted: Option<Converted>,
     _lock: File,
 }

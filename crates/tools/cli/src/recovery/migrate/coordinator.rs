@@ -34,7 +34,7 @@ pub(super) struct Coordinator {
 }
 
 enum State {
-    /// It has the present format.
+    /// It has the current format.
     Current,
     /// The new files are ready.
     Ready(Scratch, Converted),

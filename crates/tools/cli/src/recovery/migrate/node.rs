@@ -16,7 +16,7 @@ use super::{Outcome, Prepared};
 pub(super) struct Node {
     stamp: PathBuf,
     old: Vec<u8>,
-    /// `None` if the stamp has the present format.
+    /// `None` if the stamp has the current format.
     new: Option<Vec<u8>>,
     _lock: Box<dyn Send + Sync>,
 }

@@ -182,7 +182,7 @@ impl World {
     /// Replaces the metadata by a backup of them. Only cursors change.
     pub(super) async fn restore_metadata(&mut self) -> Checked {
         self.steps
-            .push("the metadata are restored from a backup".into());
+            .push("the metadata is restored from a backup".into());
         self.paused.clear();
         simtest::metadata_restore::from_new_backup(&self.cluster).await?;
         for nth in 0..GATEWAYS {

@@ -5,7 +5,7 @@
 //! 1. It compares its settings with its directory, its disks and its cluster, and writes nothing if
 //!    they disagree ([`preflight`]).
 //! 2. It listens, and gossips with the other servers until it knows whether to create or join a
-//!    cluster. If the metadata are lost, it waits for a [`recovery`].
+//!    cluster. If the metadata is lost, it waits for a [`recovery`].
 //! 3. It registers its new disks. Its coordinator starts when the leader has added it.
 //! 4. It creates the root key and the buckets of the settings, and serves objects ([`serving`]).
 //! 5. It catches up, until it is ready ([`readiness`]).

@@ -27,7 +27,7 @@ pub struct Config {
     pub objects: Option<objects::Settings>,
     /// The APIs in front of the object service. Without them, only the handle can use that.
     pub gateway: Option<GatewayConfig>,
-    /// The way to find the other processes.
+    /// How to discover the other processes.
     pub peers: Peers,
     /// The secrets that the operator has given.
     pub secrets: Secrets,

@@ -21,7 +21,7 @@ use crate::config::Config;
 use crate::platform::Platform;
 use crate::routing::deferred::DeferredRouter;
 
-/// Time between two attempts to open a disk.
+/// Interval between attempts to open a disk.
 const RETRY: Duration = Duration::from_secs(5);
 
 /// The disks of this process, and connections to all others.
@@ -40,7 +40,7 @@ pub struct Disks {
 pub struct Location {
     pub address: String,
     pub directory: PathBuf,
-    /// A directory that must exist already, so that a node never fills the disk below it.
+    /// A directory that must already exist, so that a node never fills the disk below it.
     pub mount_point: Option<PathBuf>,
 }
 

@@ -25,7 +25,7 @@ use crate::process::{
 use crate::routing::deferred::DeferredRouter;
 use crate::routing::paths::PathRouter;
 
-/// Starts all parts, and runs until the metadata fail.
+/// Starts all parts, and runs until the metadata fails.
 pub async fn run(process: &Arc<Process>, platform: &Platform, peers: &FixedPeers) -> Result<Exit> {
     let config = &process.config;
     // A used port is reported at once, and not after a long replay of the log.
@@ -244,7 +244,7 @@ impl<'a> Start<'a> {
         }
     }
 
-    /// Adds to the health of the group that the metadata are outdated, or not those of the nodes.
+    /// Adds to the health of the group that the metadata is outdated, or not those of the nodes.
     fn health(&self, mode: &CoordinatorMode) -> HealthCheck {
         let of_group = mode.health();
         let process = self.process.clone();

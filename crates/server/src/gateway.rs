@@ -45,7 +45,7 @@ pub struct Administration {
     pub others: Option<Arc<dyn OtherServers>>,
 }
 
-/// A gateway. It answers requests about objects with 503 until [`Self::serve`] is called.
+/// A gateway. It responds to requests about objects with 503 until [`Self::serve`] is called.
 pub struct Gateway<'a> {
     process: &'a Process,
     platform: &'a Platform,

@@ -25,7 +25,7 @@ impl Handle {
         self.0.ready.wait().await
     }
 
-    /// Begins a stop in order.
+    /// Starts a graceful shutdown.
     pub fn stop(&self) {
         self.0.stop.cancel();
     }

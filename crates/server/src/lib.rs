@@ -11,7 +11,7 @@
 //! | `coord` | | yes | | fixed |
 //! | `edge` | | optional | yes | fixed |
 //!
-//! The way to find peers determines the order of a start. The steps themselves, all listeners and
+//! Peer discovery determines the order of a start. The steps themselves, all listeners and
 //! the stop are in `process`.
 
 mod cluster;
@@ -43,7 +43,7 @@ use crate::process::{KillOnDrop, Process};
 
 /// Returns a handle, and the future that runs the process until it has stopped.
 ///
-/// [`Handle::stop`] stops it in order. Dropping the future ends it at once, like `kill -9`.
+/// [`Handle::stop`] stops it gracefully. Dropping the future ends it at once, like `kill -9`.
 pub fn start(config: Config, platform: Platform) -> (Handle, BoxFuture<'static, Result<Exit>>) {
     start_with(config, platform, None)
 }
@@ -87,7 +87,7 @@ async fn run(
         state.gossiper.report.lock().is_stopping = true;
     }
 
-    // After a failure or a recovery, these metadata must not become the newest backup.
+    // After a failure or a recovery, this metadata must not become the newest backup.
     let member = member.get().filter(|_| matches!(end, Ok(Exit::Stopped)));
     process
         .close(end, member.map(|state| cluster::flush_backups(state)))

@@ -170,7 +170,7 @@ const NODES: &[Row<NodeSample>] = &[
         Gauge(|disks| Some(disks.worst.as_ref()?.poisoned.is_some().into()))),
 ];
 
-/// The most buckets in the metrics. Each has up to six time series.
+/// Maximum number of buckets in the metrics. Each has up to six time series.
 const MAX_MEASURED_BUCKETS: usize = 10_000;
 
 /// Adds the metrics that an alert needs to notice a start that waits. `serving` returns the object

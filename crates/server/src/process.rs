@@ -44,7 +44,7 @@ pub enum Exit {
     Stopped,
     /// It must be started again at once, with recovered metadata or another form of the secret.
     Restart,
-    /// Its metadata have failed, and a restart may help.
+    /// Its metadata has failed, and a restart may help.
     Failed,
     /// A sync has failed. An operator must check the disk before a restart.
     Poisoned,
@@ -262,7 +262,7 @@ impl Process {
         Ok(self.objects.get_or_init(|| objects))
     }
 
-    /// Waits until the metadata of this process fail. Without any, it never returns.
+    /// Waits until the metadata of this process fails. Without any, it never returns.
     pub async fn until_failed(&self) -> Exit {
         let Some(mode) = self.mode.get() else {
             return std::future::pending().await;

@@ -3,7 +3,7 @@
 //! The membership in the log has an address for each member. If most of them change at once, there
 //! is no leader that could record the new ones. So while a member misses others, it asks the
 //! addresses of its settings and of the membership who they are, and sends its messages where they
-//! answer. The leader then records these addresses.
+//! respond. The leader then records these addresses.
 //!
 //! A wrong address does no harm, because each message names its cluster and its receiver.
 
@@ -20,10 +20,10 @@ use crate::group::Group;
 use crate::raft::transport::{self, Transport, Unreachable};
 use crate::wire::{MemberState, Message, PeerResponse};
 
-/// Time between two searches, and the timeout of each request.
+/// Interval between searches, and the timeout of each request.
 const EVERY: Duration = Duration::from_secs(1);
 
-/// A transport that knows where the members answer.
+/// A transport that knows where the members respond.
 pub(crate) struct Discovery {
     transport: Arc<dyn Transport>,
     /// Has all members, because openraft keeps the address with which it has first connected.
@@ -95,7 +95,7 @@ impl Discovery {
             }
         }
         for (id, entry) in self.book.lock().iter_mut() {
-            // A member that answers at its recorded address stays there, whatever else has its id.
+            // A member that responds at its recorded address stays there, whatever else has its id.
             let Some(addresses) = answering.get(id) else {
                 continue;
             };

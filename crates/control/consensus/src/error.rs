@@ -101,8 +101,8 @@ pub enum ProposeError {
         upgrade it first"
     )]
     OldVoter(u64),
-    /// The commands may or may not be carried out. The caller should propose them again with the
-    /// same session, so that they are carried out once.
+    /// The commands may or may not be executed. The caller should propose them again with the
+    /// same session, so that they are executed once.
     #[error(
         "no response to the proposal: {0}; it may have been executed, ask again under the same \
         session"

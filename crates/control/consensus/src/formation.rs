@@ -42,7 +42,7 @@ use crate::raft::transport::{self, Transport};
 use crate::settings::Settings;
 use crate::wire::{self, ClusterKey, MemberState, Message, PeerResponse};
 
-/// Time between two requests of an empty coordinator to the others.
+/// Interval between requests of an empty coordinator to the others.
 const ASK_EVERY: Duration = Duration::from_millis(250);
 
 /// Time in which they must respond.
@@ -214,7 +214,7 @@ impl Formation {
         })
     }
 
-    /// Answers a message of another coordinator. Errors are returned as a refusal with a reason.
+    /// Handles a message of another coordinator. Errors are returned as a refusal with a reason.
     pub fn handle(&self, bytes: Bytes) -> BoxFuture<'_, Bytes> {
         Box::pin(async move {
             let response = match wire::decode::<Message>(&bytes) {

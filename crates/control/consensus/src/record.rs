@@ -193,9 +193,9 @@ impl Members {
 pub(crate) struct Applied {
     /// The last applied entry.
     pub(crate) last: Option<EntryId>,
-    /// The entry with the present membership.
+    /// The entry with the current membership.
     pub(crate) members_at: Option<EntryId>,
-    /// The present membership.
+    /// The current membership.
     pub(crate) members: Members,
 }
 

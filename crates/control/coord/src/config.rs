@@ -55,7 +55,7 @@ impl Core {
         }
     }
 
-    /// Seals the secrets of an earlier cluster secret with the present one. Those that cannot be
+    /// Seals the secrets of an earlier cluster secret with the current one. Those that cannot be
     /// opened stay as they are, because their secret may still be found.
     pub async fn reseal_config(&self) -> Result<(), MetaError> {
         loop {

@@ -1,4 +1,4 @@
-//! Records events that only the leader can see: elections, nodes that do not answer, and chunks
+//! Records events that only the leader can see: elections, nodes that do not respond, and chunks
 //! that lack copies.
 //!
 //! All other events are changes of the metadata, which the state machine records by itself (see
@@ -17,7 +17,7 @@ use meta::{Command, Tables, events, totals};
 
 use crate::core::Core;
 
-/// Time between two comparisons.
+/// Interval between comparisons.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 
 /// Chunks lack copies for at least this long before it is an event. A slow node confirms its copy a
@@ -27,7 +27,7 @@ const REDUCED_AFTER: Duration = Duration::from_secs(10);
 /// What the events say about the present.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct Recorded {
-    /// Nodes that did not answer.
+    /// Nodes that did not respond.
     down: Vec<String>,
     /// Whether chunks lacked copies.
     is_reduced: bool,
@@ -70,7 +70,7 @@ pub(crate) async fn run(core: Arc<Core>) {
     }
 }
 
-/// Records how the present differs from the events. Reads the list only the first time.
+/// Records how the current differs from the events. Reads the list only the first time.
 async fn look(
     core: &Core,
     elected: &mut Option<Event>,
@@ -113,7 +113,7 @@ pub(crate) async fn record(core: &Core, events: Vec<Event>) -> Result<(), MetaEr
     recorded.await.map(drop)
 }
 
-/// Returns the events of nodes that were `down` and answer, or the other way round.
+/// Returns the events of nodes that were `down` and respond, or the other way round.
 fn changed_nodes(core: &Core, down: &[String]) -> Vec<Event> {
     let problem = |id| core.probes.lock().get(&id)?.problem.clone();
     let change = |node: &NodeView| match (node.health, down.contains(&node.addr)) {

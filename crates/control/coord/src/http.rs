@@ -57,7 +57,7 @@ pub struct Health {
     pub not_ready: Option<String>,
 }
 
-/// Returns the present state of the coordinator.
+/// Returns the current state of the coordinator.
 pub type HealthCheck = Arc<dyn Fn() -> Health + Send + Sync>;
 
 /// Returns the routes that need no credentials.

@@ -79,7 +79,7 @@ impl Core {
         }))
     }
 
-    /// Seals the secrets of an earlier sealing key again with the present one, so that coordinators
+    /// Seals the secrets of an earlier sealing key again with the current one, so that coordinators
     /// without the earlier key can open them.
     pub async fn reseal_url_keys(&self) -> Result<(), MetaError> {
         let rows = query::url_keys(&self.read().await?)?;

@@ -26,10 +26,10 @@ use crate::{events, leases, usage};
 /// Delay before a leader that could not begin tries again. A guess: much shorter than an election.
 const RETRY: Duration = Duration::from_millis(100);
 
-/// Time between two looks of a follower at its tables, and of a leader at foreign nodes.
+/// Interval between looks of a follower at its tables, and of a leader at foreign nodes.
 const FOLLOW_EVERY: Duration = Duration::from_secs(1);
 
-/// Time between two attempts to record the level. Upgrades take minutes.
+/// Interval between attempts to record the level. Upgrades take minutes.
 const LEVEL_RETRY: Duration = Duration::from_secs(1);
 
 /// Runs the leader's loops whenever this coordinator is the leader. Returns on shutdown.
@@ -141,7 +141,7 @@ pub(crate) async fn begin_alone(core: &Arc<Core>) -> Result<(), MetaError> {
     let begun = async {
         loop {
             match begin(core, core.group.leadership().term).await {
-                // The process must answer, to tell the reason.
+                // The process must respond, to tell the reason.
                 Err(_) if core.refusal.lock().is_some() => return Ok(()),
                 Err(error @ (MetaError::Unavailable { .. } | MetaError::OutcomeUnknown { .. })) => {
                     tracing::debug!(%error, "not ready to lead yet, will retry");
@@ -187,7 +187,7 @@ async fn begin(core: &Arc<Core>, term: u64) -> Result<(), MetaError> {
 }
 
 /// Fails if there is no cluster yet, and a node of the settings has chunks of another one. Then the
-/// metadata are probably lost or not mounted, and a new cluster would say that no object exists.
+/// metadata is probably lost or not mounted, and a new cluster would say that no object exists.
 async fn refuse_foreign_nodes(core: &Core) -> Result<(), MetaError> {
     let cluster = query::cluster(&core.read_any().await?)?;
     let reason = match cluster {

@@ -14,7 +14,7 @@ use crate::core::Core;
 /// The name of these leases.
 pub(crate) const HOLDER: &str = "repair by the leader";
 
-/// Opens a lease. It protects files that are written from now on. Its floor is the present log
+/// Opens a lease. It protects files that are written from now on. Its floor is the current log
 /// index, so that it does not delay deletes that are already waiting.
 pub(crate) async fn open_lease(core: &Core) -> Result<LogPosition, MetaError> {
     let known = *core.group.applied().borrow();

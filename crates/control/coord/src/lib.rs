@@ -10,12 +10,12 @@
 //!
 //! | Module | Contents |
 //! |---|---|
-//! | `core` | the shared state, and how the metadata are read and changed |
+//! | `core` | the shared state, and how the metadata is read and changed |
 //! | `nodes` | probes of the data nodes, and their stamps |
 //! | `backups` | backups of the metadata |
 //! | `deletion` | garbage collection, and the protocol of deletes |
 //! | `repair` | audits, scrubbing, repairs and moves |
-//! | `health` | the answer to "is my data safe?" |
+//! | `health` | the response to "is my data safe?" |
 //! | `leader`, `service` | start and stop the loops |
 //! | `metadata`, `admin`, `http` | the interfaces for gateways and operators |
 

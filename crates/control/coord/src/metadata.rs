@@ -125,7 +125,7 @@ impl Metadata for Coordinator {
         Ok(query::buckets(&tables, after, limit.min(MAX_BUCKETS))?)
     }
 
-    /// Only the leader answers, since it probes the nodes. A long poll ends when it stops leading.
+    /// Only the leader responds, since it probes the nodes. A long poll ends when it stops leading.
     async fn view(&self, known: u64) -> Result<ClusterView, MetaError> {
         let mut view = self.core.view.subscribe();
         let mut leader_term = self.core.leader_term.subscribe();

@@ -120,7 +120,7 @@ impl Coordinator {
         self.core.refusal.lock().clone()
     }
 
-    /// Returns why the metadata accept no changes, if so. Followers know it from their tables.
+    /// Returns why the metadata accepts no changes, if so. Followers know it from their tables.
     pub fn outdated(&self) -> Option<String> {
         let tables = self.core.group.stale_read().ok()?;
         query::cluster(&tables).ok()??.outdated

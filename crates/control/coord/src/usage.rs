@@ -16,7 +16,7 @@ use crate::core::Core;
 /// Rows that one command counts. A guess: the writes behind it wait for about a millisecond.
 const ROWS: u16 = 1024;
 
-/// Time between two attempts. Upgrades take minutes.
+/// Interval between attempts. Upgrades take minutes.
 const RETRY: Duration = Duration::from_secs(1);
 
 /// Counts all buckets, as soon as the level is recorded. New buckets need no count.

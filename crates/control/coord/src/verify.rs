@@ -13,7 +13,7 @@ use crate::core::Core;
 pub(crate) struct Verified {
     /// Replicas that are absent or damaged.
     pub bad: Vec<BadCopy>,
-    /// Number of replicas that could not be read, because their nodes did not answer.
+    /// Number of replicas that could not be read, because their nodes did not respond.
     pub unread: u64,
 }
 

@@ -30,7 +30,7 @@ pub struct Records {
     pub cluster_id: u128,
     /// The registered nodes.
     pub nodes: BTreeMap<NodeId, NodeRow>,
-    /// The configuration, which has the named keys.
+    /// The configuration, which has the KMS keys.
     pub config: Vec<(String, ConfigRow)>,
     /// The newest version of each object.
     pub(crate) objects: BTreeMap<ObjectName, ObjectRow>,

@@ -1,4 +1,4 @@
-//! The address book: which server has last answered at which address.
+//! The address book: which server has last responded at which address.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -9,16 +9,17 @@ use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
-/// The most servers in a book. The one that has been silent for the longest time makes room.
+/// Maximum number of servers in an address book. The one that has been silent for the longest time
+/// makes room.
 pub const MAX_SERVERS: usize = 256;
 
-/// A server that has not answered for this time is down, and another process can take its name.
+/// A server that has not responded for this time is down, and another process can take its name.
 pub(crate) const DOWN_AFTER: Duration = Duration::from_secs(4);
 
-/// Interval between two long greetings of a server that answers.
+/// Interval between two long gossip messages of a server that responds.
 const LONG_EVERY: Duration = Duration::from_secs(5);
 
-/// Greetings in a row that must time out before a link is closed.
+/// Gossip messages in a row that must time out before a link is closed.
 const MAX_TIMEOUTS: u32 = 3;
 
 /// The description that a server gives of itself.
@@ -51,15 +52,15 @@ impl Profile {
 /// A server, as another one has seen it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PeerStatus {
-    /// Its last answer.
+    /// Its last response.
     pub profile: Profile,
     /// The address of its cluster port.
     pub address: String,
-    /// Whether it answers.
+    /// Whether it responds.
     pub is_up: bool,
 }
 
-/// The outcome of a greeting.
+/// The outcome of a gossip message.
 #[derive(Clone, Copy)]
 pub(crate) enum ExchangeOutcome {
     Responded { is_long: bool },
@@ -67,12 +68,12 @@ pub(crate) enum ExchangeOutcome {
     Refused,
 }
 
-/// Counts the greetings of a server that have timed out in a row. Clones share the number.
+/// Counts the gossip messages of a server that have timed out in a row. Clones share the number.
 #[derive(Clone, Default)]
 pub(crate) struct Link(Arc<AtomicU32>);
 
 impl Link {
-    /// Returns whether nothing but greetings may be sent.
+    /// Returns whether nothing but gossip may be sent.
     pub fn is_closed(&self) -> bool {
         self.0.load(Ordering::Relaxed) >= MAX_TIMEOUTS
     }
@@ -81,7 +82,7 @@ impl Link {
 #[derive(Default)]
 struct Entry {
     link: Link,
-    /// When a long greeting was last answered. `None` after any failure.
+    /// When a long gossip message last got a response. `None` after any failure.
     proven: Option<Instant>,
     profile: Profile,
     address: String,
@@ -104,8 +105,8 @@ pub struct AddressBook {
 }
 
 impl AddressBook {
-    /// Creates the book of a server that reaches itself at `address`. `saved` is an earlier result
-    /// of [`Self::addresses`].
+    /// Creates the address book of a server that reaches itself at `address`. `saved` is an earlier
+    /// result of [`Self::addresses`].
     pub fn new(profile: Profile, address: String, saved: BTreeMap<String, String>) -> Self {
         let entry = |(name, address): (String, String)| {
             let profile = Profile {
@@ -180,7 +181,7 @@ impl AddressBook {
             .or_else(other)
     }
 
-    /// Records an answer. While a server answers at its address, that stays.
+    /// Records a response. While a server responds at its address, that stays.
     pub(crate) fn note(&self, profile: Profile, address: &str) {
         if profile.name == self.own().name {
             return;
@@ -204,7 +205,7 @@ impl AddressBook {
         }
     }
 
-    /// Returns the names of the servers whose greetings keep timing out.
+    /// Returns the names of the servers whose gossip messages keep timing out.
     pub fn timed_out(&self) -> BTreeSet<String> {
         let others = self.others.lock();
         let closed = others.iter().filter(|(_, entry)| entry.link.is_closed());
@@ -266,7 +267,7 @@ impl AddressBook {
         }
     }
 
-    /// Returns the addresses to greet next.
+    /// Returns the addresses to contact next.
     pub(crate) fn take_addresses(&self) -> BTreeSet<String> {
         let mut addresses = std::mem::take(&mut *self.hints.lock());
         addresses.extend(self.addresses().into_values());

@@ -30,7 +30,7 @@ pub struct Advice<'a> {
     pub nodes: &'a [NodeInfo],
     /// The number of disks that the widest stripe needs.
     pub fewest_disks: usize,
-    /// The most copies that a bucket wants.
+    /// Maximum number of copies that a bucket wants.
     pub copies: usize,
     /// The schemes of the settings and of the buckets.
     pub schemes: &'a [Scheme],

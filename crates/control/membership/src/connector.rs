@@ -1,7 +1,7 @@
 //! Connects to servers by their names.
 //!
-//! While the greetings of a server time out, all connections by its name fail. So a link that half
-//! works becomes a partition, which elections, leases and repairs already deal with.
+//! While the gossip messages of a server time out, all connections by its name fail. So a link that
+//! half works becomes a partition, which elections, leases and repairs already deal with.
 
 use std::io;
 use std::pin::Pin;

@@ -2,7 +2,7 @@
 //!
 //! A recovery begins a new generation. That is usually the successor of the store, but it can also
 //! be a drill on a copied disk, or one side of a partition. So servers of two generations exchange
-//! only greetings, until the earlier one has decided:
+//! only gossip, until the earlier one has decided:
 //!
 //! | It finds | It does |
 //! |---|---|
@@ -12,7 +12,7 @@
 //! | none of these | joins the later one |
 //!
 //! Example: a copy of the disk of `c` is recovered, and gets a network. `a` sees that the real `c`
-//! still answers with this disk, and keeps serving. If `c` is down, `a` stops until it returns.
+//! still responds with this disk, and keeps serving. If `c` is down, `a` stops until it returns.
 //!
 //! **Guarantee:** only an operator gives up changes that were acknowledged after a recovery.
 //! **Limit:** both generations accept changes until they meet.
@@ -56,7 +56,7 @@ impl Lineage {
         self.has_metadata && (1..self.generation).contains(&other.generation)
     }
 
-    /// Returns whether two servers must exchange nothing but greetings.
+    /// Returns whether two servers must exchange nothing but gossip.
     pub fn is_apart_from(&self, other: &Self) -> bool {
         let shuns = |one: &Self, other: &Self| {
             one.is_after(other) || one.refused.contains(&other.generation)
@@ -66,7 +66,7 @@ impl Lineage {
 
     /// Returns whether its disks serve a caller of this generation, which is 0 for none.
     pub fn admits(&self, caller: u64) -> bool {
-        // Outdated metadata learn from the disks of a server without any that they are outdated.
+        // Outdated metadata learns from the disks of a server without any that it is outdated.
         let is_outdated = caller < self.generation && !self.refused_by.contains(&caller);
         let is_open = !self.has_metadata && (self.generation == 0 || is_outdated);
         !self.refused.contains(&caller) && (caller == 0 || caller == self.generation || is_open)
@@ -82,8 +82,8 @@ impl Lineage {
         !recoveries.contains_key(&self.generation) && !recoveries.iter().all(is_shared)
     }
 
-    /// Returns the disks that it has, or was recovered from. None of them can still answer with the
-    /// generation `earlier`, unless it was copied.
+    /// Returns the disks that it has, or was recovered from. None of them can still respond with
+    /// the generation `earlier`, unless it was copied.
     pub fn sources(&self, earlier: u64) -> impl Iterator<Item = Incarnation> {
         let recorded = self
             .successions

@@ -1,11 +1,13 @@
-//! Servers greet each other, to learn who has which address.
+//! Servers gossip with each other, to learn who has which address.
 //!
-//! A greeting and its answer both contain the sender, and the servers that it has seen. Those are
-//! only hints. A book gets an address when its own server has had an answer there. So one address
-//! of one running server is enough to find all others, and for all others to find the caller.
+//! A gossip message and its response both contain the sender, and the servers that it has seen.
+//! Those are only hints. An address book gets an address when its own server has had a response
+//! there. So one address of one running server is enough to find all others, and for all others to
+//! find the caller.
 //!
-//! A link with a wrong MTU carries heartbeats, but no chunks. So some greetings are longer than any
-//! packet, and after a failure all are. A server counts as up only while these get through.
+//! A link with a wrong MTU carries heartbeats, but no chunks. So some gossip messages are longer
+//! than any packet, and after a failure all are. A server counts as up only while these get
+//! through.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -30,22 +32,22 @@ use crate::{AddressBook, MAX_SERVERS, PeerStatus, Profile, Report, names};
 /// The path on the cluster port.
 pub const PATH: &str = "/v1/servers/greeting";
 
-/// Time between two rounds of gossip.
+/// Interval between rounds of gossip.
 pub const EVERY: Duration = Duration::from_secs(1);
 
-/// Time between two rounds while a cluster forms, because each step of that waits for a round.
+/// Interval between rounds while a cluster forms, because each step of that waits for a round.
 pub const FAST_EVERY: Duration = Duration::from_millis(50);
 
-/// Time in which a server must answer.
+/// Time in which a server must respond.
 const TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The length of a long greeting and of its answer: more than a jumbo frame.
+/// The length of a long gossip message and of its response: more than a jumbo frame.
 const PADDED_BYTES: usize = 10_000;
 
-/// The header that asks for a long answer.
+/// The header that asks for a long response.
 const PADDED: &str = "x-kvfs-padded";
 
-/// A greeting, or its answer.
+/// A gossip message, or its response.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct Gossip {
     /// The sender.
@@ -72,7 +74,7 @@ impl Gossip {
 }
 
 impl Lineage {
-    /// Returns that of a greeting. Older versions send only the generation of their metadata.
+    /// Returns that of a gossip message. Older versions send only the generation of their metadata.
     pub fn of(message: &Gossip) -> Self {
         let Some(report) = &message.report else {
             return Self::default();
@@ -89,7 +91,7 @@ impl Lineage {
     }
 }
 
-/// The answers of a round, or why there was none, by address.
+/// The responses of a round, or why there was none, by address.
 pub type Responses = BTreeMap<String, Result<Gossip, String>>;
 
 /// Returns the address at which another server reaches the server `name`.
@@ -102,7 +104,7 @@ pub fn seen_at(responses: &Responses, name: &str) -> Option<String> {
     Some(found.address.clone())
 }
 
-/// Greets other servers, and answers them.
+/// Gossips with other servers, and responds to them.
 #[derive(Clone)]
 pub struct Gossiper {
     /// Gets what is learned.
@@ -129,7 +131,7 @@ impl Gossiper {
             .with_state(self.clone())
     }
 
-    /// Greets all known addresses once.
+    /// Gossips with all known addresses once.
     pub async fn round(&self) -> Responses {
         let mut addresses = self.address_book.take_addresses();
         addresses.extend(self.join.iter().cloned());
@@ -182,7 +184,7 @@ impl Gossiper {
             .collect()
     }
 
-    /// Fails for a server that must not get into the book, and remembers it.
+    /// Fails for a server that must not get into the address book, and remembers it.
     fn refuse_stranger(&self, message: &Gossip, address: &str) -> Result<(), String> {
         let problem = if message.profile.is_foreign_to(&self.address_book.own()) {
             format!("{address} belongs to another cluster with the same secret")
@@ -214,7 +216,7 @@ impl Gossiper {
         self.report.lock().lineage.clone().unwrap_or_default()
     }
 
-    /// Returns the greeting of this server.
+    /// Returns the gossip message of this server.
     pub fn message(&self) -> Gossip {
         let mut others = self.address_book.others();
         others.retain(|server| server.is_up);

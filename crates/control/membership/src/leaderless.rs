@@ -9,7 +9,7 @@ use domain::outlook::{Store, Voter};
 
 use crate::{Report, Roster, names};
 
-/// Returns the status. `has_cluster` says whether any server that answers has belonged to one.
+/// Returns the status. `has_cluster` says whether any server that responds has belonged to one.
 pub fn status(roster: &Roster, has_cluster: bool) -> LocalStatus {
     let none = Report::default();
     let own = roster

@@ -1,10 +1,10 @@
 //! How the servers of a cluster find and trust each other, and which of them vote.
 //!
-//! The metadata contains no network address of a server, only its name ([`names`]). Servers greet
-//! each other every second ([`gossip`]), and note who answers where in an [`AddressBook`]. Each
-//! connection looks its name up there, and checks it against the certificate of the other side
-//! ([`trust`]). So addresses can change, even all at once, without a change of the metadata, and a
-//! request never reaches the wrong server.
+//! The metadata contains no network address of a server, only its name ([`names`]). Servers
+//! gossip with each other every second ([`gossip`]), and note who responds where in an
+//! [`AddressBook`]. Each connection looks its name up there, and checks it against the certificate
+//! of the other side ([`trust`]). So addresses can change, even all at once, without a change of
+//! the metadata, and a request never reaches the wrong server.
 //!
 //! Every server has a coordinator, which waits until the leader adds it to the group ([`votes`]).
 //!
@@ -12,7 +12,7 @@
 //! on the leader, and [`leaderless`] on any server.
 //!
 //! Cost: each server sends each other one a small request per second, and one of 10 kB every five
-//! seconds. A book has room for [`MAX_SERVERS`].
+//! seconds. An address book has room for [`MAX_SERVERS`].
 
 mod address_book;
 pub mod advice;

@@ -27,7 +27,7 @@ pub struct Losses {
     domains: BTreeMap<String, BTreeSet<String>>,
     /// Why the records may promise more copies than there are.
     pub pending: Option<String>,
-    /// Whether the metadata lack changes, and refuse further ones.
+    /// Whether the metadata lacks changes, and refuses further ones.
     is_outdated: bool,
 }
 
@@ -99,7 +99,7 @@ impl Losses {
         }
     }
 
-    /// Returns what works at present.
+    /// Returns what works right now.
     pub fn now(&self) -> Outlook {
         self.without(&BTreeSet::new())
     }

@@ -1,4 +1,4 @@
-//! The state that a server tells the others in each greeting.
+//! The state that a server tells the others in each gossip message.
 
 use std::collections::BTreeSet;
 
@@ -19,12 +19,12 @@ pub struct Report {
     /// The end of its log, if its coordinator runs.
     pub log: Option<LogEnd>,
     /// The generation that its start has found on the disk. Unlike `log`, it is known while the
-    /// metadata are being opened.
+    /// metadata is being opened.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub generation: Option<u64>,
     /// Its place among the generations of the store. Older versions send none.
     pub lineage: Option<Lineage>,
-    /// The log index of a change whose backup has failed, from the marks on its disks.
+    /// The log index of a change whose backup has failed, from the labels on its disks.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub unsaved: Option<u64>,
     /// The fingerprints of its master keys, once it has them. The first key encrypts.
@@ -32,7 +32,7 @@ pub struct Report {
     /// Why its next start would fail, if so.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub cannot_start: Option<String>,
-    /// The servers whose greetings keep timing out.
+    /// The servers whose gossip messages keep timing out.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub timed_out: BTreeSet<String>,
     /// Whether a majority follows its coordinator.
@@ -66,7 +66,7 @@ pub struct Report {
     /// The step that would end `unready`, if it knows one.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub remedy: Option<Step>,
-    /// Why it does not do its part, if so.
+    /// Why it is not ready, if so.
     pub lacks: Option<String>,
     /// Whether the server was told to stop.
     pub is_stopping: bool,

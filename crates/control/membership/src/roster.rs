@@ -14,29 +14,30 @@ use crate::{Report, names};
 pub struct Roster {
     /// The name of the server that has asked.
     pub own: String,
-    /// The servers that have answered and do not stop, including this one.
+    /// The servers that have responded and do not stop, including this one.
     pub up: BTreeMap<String, Peer>,
     /// The last addresses of all servers.
     pub addresses: BTreeMap<String, String>,
-    /// The servers whose greetings keep timing out.
+    /// The servers whose gossip messages keep timing out.
     pub timed_out: BTreeSet<String>,
     /// Their last disks, also if they are down.
     pub mounts: BTreeMap<String, Vec<Mount>>,
 }
 
-/// A server that has answered.
+/// A server that has responded.
 #[derive(Default)]
 pub struct Peer {
     /// The id of its coordinator, if that belongs to a group.
     pub member: Option<u64>,
     /// Has only the version if the server runs 0.3.
     pub report: Report,
-    /// The other servers that answer it.
+    /// The other servers that respond to it.
     pub reaches: BTreeSet<String>,
 }
 
 impl Roster {
-    /// Takes each server's answer from its address in the book, so that a clone does not count.
+    /// Takes each server's response from its address in the address book, so that a clone does not
+    /// count.
     pub fn new(own: &Gossip, addresses: BTreeMap<String, String>, responses: &Responses) -> Self {
         let others = addresses.iter().filter_map(|(name, address)| {
             responses
@@ -77,7 +78,7 @@ impl Roster {
             .count()
     }
 
-    /// Returns the pairs of servers that are up, but do not answer each other in time.
+    /// Returns the pairs of servers that are up, but do not respond to each other in time.
     pub fn broken_links(&self) -> BTreeSet<[String; 2]> {
         let links = self.up.iter().flat_map(|(name, peer)| {
             let silent = peer
@@ -90,7 +91,7 @@ impl Roster {
         links.collect()
     }
 
-    /// Returns whether the server of a member answers, and still has that member's metadata.
+    /// Returns whether the server of a member responds, and still has that member's metadata.
     pub fn has(&self, member: &CoordInfo) -> bool {
         let server = names::server(&member.addr).and_then(|name| self.up.get(name));
         server.is_some_and(|peer| peer.member == Some(member.node))

@@ -2,7 +2,7 @@
 //!
 //! A second cluster would say that no object exists. So a server that has ever been part of one
 //! never creates another, and a list in `--join` leads to a new cluster only if all of its servers
-//! answer and are empty.
+//! respond and are empty.
 
 use std::collections::BTreeSet;
 

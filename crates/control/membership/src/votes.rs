@@ -6,7 +6,7 @@
 //!   copies do, when the server is removed, or when it returns without its metadata.
 //! - A vote moves to another failure domain if fewer domains can then stop the store.
 //!
-//! A server that has had a vote stays a learner, so that its metadata never grow old.
+//! A server that has had a vote stays a learner, so that its metadata never becomes stale.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,7 +15,7 @@ use domain::outlook::{Store, Voter};
 
 use crate::{PeerStatus, Profile, names};
 
-/// The most entries that a learner may lack when it gets a vote.
+/// Maximum number of entries that a learner may lack when it gets a vote.
 const CLOSE: u64 = 1000;
 
 /// The servers with a disk in the cluster, and the failure domain of each. That is `None` if the
@@ -26,7 +26,7 @@ pub type Registered<'a> = BTreeMap<&'a str, Option<&'a str>>;
 pub struct Votes<'a> {
     /// The members, as the leader lists them.
     pub members: &'a [CoordInfo],
-    /// The servers, which must have answered after the last change.
+    /// The servers, which must have responded after the last change.
     pub servers: &'a [PeerStatus],
     /// See [`registered`].
     pub registered: Registered<'a>,

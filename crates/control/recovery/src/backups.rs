@@ -82,9 +82,9 @@ pub struct LoadedBackup {
     pub nodes: usize,
     /// The reasons why newer backups were not used.
     pub skipped: Vec<String>,
-    /// The errors of the nodes that have not answered. They may have a later backup.
+    /// The errors of the nodes that have not responded. They may have a later backup.
     pub silent_nodes: Vec<String>,
-    /// Number of nodes that have answered.
+    /// Number of nodes that have responded.
     pub responses: usize,
     /// Whether the nodes list later changes, which could not be read.
     pub lacks_changes: bool,
@@ -94,7 +94,7 @@ pub struct LoadedBackup {
 
 /// Backups on data nodes.
 pub struct Backups<'a> {
-    /// The nodes that have answered.
+    /// The nodes that have responded.
     nodes: Vec<DataNode<'a>>,
     /// The nodes whose lists cannot be read. Their chunks may be intact.
     unlisted: Vec<DataNode<'a>>,

@@ -1,4 +1,4 @@
-//! Compares metadata with the disks and the secret, to show what a restore of them would lose.
+//! Compares metadata with the disks and the secret, to show what restoring it would lose.
 //!
 //! Only the names of files are compared. Where a record places a file does not matter: after a
 //! restore, the audits record each copy where they find it.
@@ -17,13 +17,13 @@ use crate::{Result, about};
 /// Records that are read at once.
 const PAGE: usize = 1024;
 
-/// The most ids that `ChunkStore::stat` takes.
+/// Maximum number of ids that `ChunkStore::stat` takes.
 const STAT_IDS: usize = 4096;
 
-/// The most names of objects that are kept.
+/// Maximum number of names of objects that are kept.
 const MAX_NAMES: usize = 100;
 
-/// The most unreadable chunks and stripes that are kept in memory: 34 MiB.
+/// Maximum number of unreadable chunks and stripes that are kept in memory: 34 MiB.
 const MAX_UNITS: usize = 1 << 20;
 
 /// Returns the number of objects and versions whose chunks are on none of the disks, and the first

@@ -42,7 +42,7 @@ pub struct Planner<'a> {
     pub witness_every: Duration,
 }
 
-/// Returns the plan for these metadata. `replaced` are the newest, if the operator has chosen
+/// Returns the plan for this metadata. `replaced` are the newest, if the operator has chosen
 /// others.
 pub async fn make(
     planner: &Planner<'_>,
@@ -199,7 +199,7 @@ fn of_disks(survey: &Survey) -> impl Iterator<Item = String> {
     }))
 }
 
-/// Returns the obstacles for changes that the newest metadata are known to lack.
+/// Returns the obstacles for changes that the newest metadata is known to lack.
 async fn of_later_changes(
     planner: &Planner<'_>,
     survey: &Survey,
@@ -330,7 +330,7 @@ fn of_servers(
     obstacles
 }
 
-/// Asks for `--lost` if the store may have gone on without the disks that answer. Nothing on these
+/// Asks for `--lost` if the store may have gone on without the disks that respond. Nothing on these
 /// would show that, and a disk that is not mounted looks the same as a new one.
 fn of_absent_disks(
     planner: &Planner<'_>,
@@ -390,7 +390,7 @@ fn is_own_hold(tables: &dyn Tables) -> Result<bool> {
     Ok(hold.is_some_and(|reason| reason.contains("kvfs cluster recover")))
 }
 
-/// Returns whether the disks were in use for longer after these metadata than working backups
+/// Returns whether the disks were in use for longer after this metadata than working backups
 /// explain. The leader gives each disk a new witness in a fixed interval.
 fn is_far_behind(planner: &Planner<'_>, survey: &Survey, nodes: &[NodeRow]) -> bool {
     // An idle store sends its log only as often as a full backup may be written.

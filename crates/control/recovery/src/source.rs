@@ -1,4 +1,4 @@
-//! Chooses the metadata with which a store continues: the newest that exist.
+//! Chooses the metadata with which a store continues: the newest that exists.
 
 use std::time::Duration;
 
@@ -109,7 +109,7 @@ impl Source {
         })
     }
 
-    /// Returns the metadata to restore. `None` if the present ones stay.
+    /// Returns the metadata to restore. `None` if the current metadata stays.
     pub fn into_candidate(self) -> Option<Candidate> {
         self.candidate
     }

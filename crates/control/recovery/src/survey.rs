@@ -13,19 +13,19 @@ use membership::{Profile, Report, gossip, names};
 
 use crate::{Backups, DataNode, Result};
 
-/// Time in which a disk must open and answer. Its server may have just started.
+/// Time in which a disk must open and respond. Its server may have just started.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// A disk with an older operation answers from memory, and may hang.
+/// A disk with an older operation responds from memory, and may hang.
 const SLOW_DISK_MS: u64 = 500;
 
-/// The servers and disks that answer.
+/// The servers and disks that respond.
 pub struct Survey {
     /// The servers, including this one. Older versions have no report.
     pub servers: BTreeMap<String, (Profile, Option<Report>)>,
     /// The stamped disks by their addresses.
     pub disks: BTreeMap<String, (Arc<dyn ChunkStore>, NodeIdentity)>,
-    /// The addresses of the stamped disks that do not answer, although their servers do.
+    /// The addresses of the stamped disks that do not respond, although their servers do.
     pub silent_disks: Vec<String>,
     /// All keys that may open a backup.
     pub keys: Vec<BackupKey>,
@@ -44,7 +44,7 @@ impl Survey {
             silent_disks: Vec::new(),
             keys,
         };
-        // A server can start while the disks are asked, and their answers can uncover faults.
+        // A server can start while the disks are asked, and their responses can uncover faults.
         loop {
             for server in servers() {
                 survey
@@ -128,7 +128,7 @@ impl Survey {
     }
 }
 
-/// Waits for two good answers in a row. The first request only starts a check of the device.
+/// Waits for two good responses in a row. The first request only starts a check of the device.
 async fn until_open(store: Arc<dyn ChunkStore>) -> (Arc<dyn ChunkStore>, NodeIdentity) {
     let mut last = None;
     loop {

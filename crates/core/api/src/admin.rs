@@ -100,7 +100,7 @@ pub struct ClusterStatus {
     /// Upper bound for the number of chunks with fewer good copies than wanted. A chunk that is
     /// counted in `unreachable` may have lacked a copy before.
     pub degraded: u64,
-    /// Number of these chunks that have a copy on a node that does not respond at present.
+    /// Number of these chunks that have a copy on a node that does not respond right now.
     #[serde(default)]
     pub unreachable: u64,
     /// Chunks with copies where placement does not want them.
@@ -112,7 +112,7 @@ pub struct ClusterStatus {
     /// The reason why the metadata accepts no changes, if a data node has seen newer metadata.
     #[serde(default)]
     pub outdated: Option<String>,
-    /// The reason why no chunk is deleted at present.
+    /// The reason why no chunk is deleted right now.
     pub hold_deletes: Option<String>,
     /// Results of garbage collection.
     pub gc: GcReport,

@@ -102,7 +102,7 @@ pub enum RewriteState {
     /// There was none since the redundancy of the bucket has changed, or it was stopped.
     #[default]
     None,
-    /// No gateway works on it at present.
+    /// No gateway works on it right now.
     Waiting,
     /// A gateway works on it.
     Running,

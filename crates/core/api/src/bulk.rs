@@ -68,7 +68,7 @@ impl Operation {
     }
 }
 
-/// The answer to a request.
+/// The response to a request.
 pub type BulkResponse = Result<Outcome, ChunkError>;
 
 /// The result of an operation that succeeded.

@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-/// A right for the admin API. Each one includes those before it.
+/// A permission for the admin API. Each one includes those before it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 #[serde(rename_all = "lowercase")]
@@ -20,7 +20,7 @@ pub enum AdminRight {
 }
 
 impl AdminRight {
-    /// Returns who has this right, for messages.
+    /// Returns who has this permission, for messages.
     pub fn holders(self) -> &'static str {
         match self {
             Self::None => "an access key",
@@ -41,7 +41,7 @@ pub struct CallerInfo {
     pub account: String,
     /// The id of its access key. `null` for the admin token.
     pub access_key: Option<String>,
-    /// Its right for the admin API.
+    /// Its permission for the admin API.
     pub admin: AdminRight,
     /// Whether it may create at least some buckets.
     pub may_create_buckets: bool,

@@ -14,7 +14,7 @@ pub struct ChangesPage {
     pub cursor: String,
     /// The cursor after the newest change of the bucket.
     pub end: String,
-    /// Whether the next page exists already.
+    /// Whether the next page already exists.
     pub more: bool,
     /// The time of the store.
     pub now: String,
@@ -58,7 +58,7 @@ pub struct ObjectJson {
     pub state: String,
     /// Length in bytes.
     pub size: u64,
-    /// Entity tag, without quotes.
+    /// ETag, without quotes.
     pub etag: String,
 }
 
@@ -107,7 +107,7 @@ pub struct RevertResponse {
 pub struct Cost {
     /// The change of the bucket's usage.
     pub growth: Growth,
-    /// The bytes that are written again, for the present redundancy or encryption of the bucket.
+    /// The bytes that are written again, for the current redundancy or encryption of the bucket.
     pub copied_bytes: u64,
 }
 

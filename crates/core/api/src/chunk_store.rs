@@ -16,12 +16,12 @@ use serde::{Deserialize, Serialize};
 
 use self::fetch::{Fetch, Fetched};
 
-/// The answer of a node that has made a chunk durable, or that has the chunk already.
+/// The response of a node that has made a chunk durable, or that has the chunk already.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Stored {
     /// The incarnation of the node's directory. After a disk was wiped, it is different.
     pub incarnation: Incarnation,
-    /// The chunk's token, drawn for this answer.
+    /// The chunk's token, generated for this answer.
     pub token: Token,
     /// `true` if the node had a good copy already.
     pub present: bool,
@@ -34,7 +34,7 @@ pub struct Held {
     pub id: ChunkId,
     /// Its length on disk, in bytes.
     pub length: u64,
-    /// Its present token.
+    /// Its current token.
     pub token: Token,
 }
 
@@ -186,7 +186,7 @@ pub enum ChunkError {
         id: ChunkId,
         /// The token in the request.
         named: Token,
-        /// The chunk's present token.
+        /// The chunk's current token.
         present: Token,
     },
     /// Too little space is free. Deletes still work.
@@ -238,7 +238,7 @@ pub enum ChunkError {
     /// The node and the caller have different cluster secrets.
     #[error("the node refused the request: {reason}")]
     Refused {
-        /// The answer of the node.
+        /// The response of the node.
         reason: String,
     },
     /// The caller uses metadata that was replaced by a restored backup. It cannot write or delete.
@@ -291,14 +291,15 @@ impl ChunkPart {
 /// The chunks of one node, in one directory.
 ///
 /// When [`put`](Self::put) or [`touch`](Self::touch) returns `Ok`, the chunk is durable: its bytes
-/// and its name are synced to the disk. Only [`delete`](Self::delete) with the present token
+/// and its name are synced to the disk. Only [`delete`](Self::delete) with the current token
 /// removes a chunk.
 #[async_trait]
 pub trait ChunkStore: Send + Sync + 'static {
     /// Stores `bytes` under `id`; `crc` is their CRC-32C. A new chunk is only compared with `crc`,
     /// not with `id`. Can be repeated safely. Replaces a damaged copy.
     async fn put(&self, id: ChunkId, crc: Crc32c, bytes: Bytes) -> Result<Stored, ChunkError>;
-    /// Draws a new token for a chunk, so that deletes that were planned with the old token fail.
+    /// Generates a new token for a chunk, so that deletes that were planned with the old token
+    /// fail.
     async fn touch(&self, id: ChunkId) -> Result<Stored, ChunkError>;
     /// Returns the bytes of a chunk after comparing them with `crc`, or with the id if no `crc` is
     /// given.
@@ -336,7 +337,7 @@ pub trait ChunkStore: Send + Sync + 'static {
     /// Returns length and token of each chunk in `ids` that the node has. Reads no chunk. `ids` can
     /// contain up to 4,096 ids.
     async fn stat(&self, ids: &[ChunkId]) -> Result<Vec<Held>, ChunkError>;
-    /// Removes the chunk if `token` is its present token. Otherwise returns
+    /// Removes the chunk if `token` is its current token. Otherwise returns
     /// [`ChunkError::Touched`].
     async fn delete(&self, id: ChunkId, token: Token) -> Result<(), ChunkError>;
     /// Returns up to `limit` ids after `after`, in order. Does not use the disk.
@@ -377,16 +378,16 @@ pub trait ChunkStore: Send + Sync + 'static {
         generation: u64,
         node: NodeId,
     ) -> Result<NodeIdentity, ChunkError>;
-    /// Stores a witness in the stamp if it is larger than the present one. The witness is durable
+    /// Stores a witness in the stamp if it is larger than the current one. The witness is durable
     /// when this returns `Ok`. See `domain::registry`.
     async fn witness(&self, witness: u64) -> Result<NodeIdentity, ChunkError>;
-    /// Gives a directory of this cluster a new incarnation if its present one is `was`. Its chunks
+    /// Gives a directory of this cluster a new incarnation if its current one is `was`. Its chunks
     /// stay, but no record relies on them. With `was: None`, stamps a directory that has no stamp,
     /// even if it contains chunk files. The new boot counter is larger than `boot`, so that tokens
     /// are never repeated.
     async fn restamp(&self, stamp: Restamp) -> Result<NodeIdentity, ChunkError>;
     /// Stores the list of the backups of the metadata, of at most [`MAX_BACKUP_LIST_BYTES`]. It
-    /// replaces the present one, and is durable when this returns `Ok`. See `domain::backup`.
+    /// replaces the current one, and is durable when this returns `Ok`. See `domain::backup`.
     async fn set_backups(&self, list: Bytes) -> Result<(), ChunkError>;
     /// Returns that list, unverified; `None` if there is none.
     async fn backups(&self) -> Result<Option<Bytes>, ChunkError>;
@@ -401,13 +402,13 @@ pub struct Restamp {
     pub generation: u64,
     /// The id of the node.
     pub node: NodeId,
-    /// The present incarnation; `None` if the directory has no stamp.
+    /// The current incarnation; `None` if the directory has no stamp.
     pub was: Option<Incarnation>,
     /// The last boot counter that the registry knows.
     pub boot: u64,
 }
 
-/// The longest list of backups, in bytes. Each takes about a KiB, whatever its size.
+/// Maximum size of a list of backups, in bytes. Each takes about a KiB, whatever its size.
 pub const MAX_BACKUP_LIST_BYTES: usize = 1 << 20;
 
 /// Returns an error if a list of backups is too long.

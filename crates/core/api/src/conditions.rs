@@ -80,7 +80,7 @@ pub fn evaluate(
     }
 }
 
-/// Fails if a header with entity tags has none that could match. The native API refuses such a
+/// Fails if a header with ETags has none that could match. The native API refuses such a
 /// request. For S3, the tags just do not match.
 pub fn check_tags(headers: &HeaderMap) -> Result<(), String> {
     for name in [OBJECT.if_match, OBJECT.if_none_match] {
@@ -190,7 +190,7 @@ impl ReadPart {
     }
 }
 
-/// Returns the entity tags of a header, without quotes. An empty list stands for `*`, and `None`
+/// Returns the ETags of a header, without quotes. An empty list stands for `*`, and `None`
 /// for a missing header.
 fn tags(headers: &HeaderMap, name: &str) -> Option<Vec<String>> {
     let values = headers.get_all(name).iter();

@@ -32,7 +32,7 @@ pub struct NodeHeartbeat {
     pub latency_ms: u64,
     /// Number of failed probes since the last successful one.
     pub consec_fails: u32,
-    /// Number of probes by the present leader.
+    /// Number of probes by the current leader.
     pub total_probes: u64,
     /// The resulting state: up, suspect or down.
     pub health: Health,
@@ -102,7 +102,7 @@ pub struct ObjectRecord {
     pub size: u64,
     /// Its media type.
     pub content_type: String,
-    /// Its entity tag.
+    /// Its ETag.
     pub etag: String,
     /// Number of times the key was written.
     pub version: u64,
@@ -127,7 +127,7 @@ pub struct ObjectRecord {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 pub struct EnvelopeRecord {
-    /// The named key and its version, as in `default/1`. `None` for the key of a client.
+    /// The KMS key and its version, as in `default/1`. `None` for the key of a client.
     pub key: Option<String>,
     /// The salt, in hex. Each part of a multipart upload has another one.
     pub salt: String,
@@ -171,13 +171,13 @@ pub struct ChunkRecord {
     pub replicas: Vec<String>,
 }
 
-/// The most chunks that a record shows: 40 GiB of fixed chunks.
+/// Maximum number of chunks that a record shows: 40 GiB of fixed chunks.
 pub const MAX_RECORD_CHUNKS: usize = 10_240;
 
 /// Events in one answer, if the request does not say otherwise.
 pub const PAGE_EVENTS: u64 = 100;
 
-/// The most events in one answer.
+/// Maximum number of events in one answer.
 pub const MAX_PAGE_EVENTS: u64 = 1000;
 
 /// What has happened to the cluster.
@@ -206,7 +206,7 @@ pub struct EventInfo {
     pub text: String,
 }
 
-/// The most entries in one call of `RECORD_AUTHORS`.
+/// Maximum number of entries in one call of `RECORD_AUTHORS`.
 pub const MAX_AUTHORSHIPS: usize = 100;
 
 /// A change of a setting, and who has made it.

@@ -82,7 +82,7 @@ pub trait Disk: Send + Sync + 'static {
     fn spawn(&self, job: Box<dyn FnOnce() + Send>);
 }
 
-/// The longest note of a file.
+/// Maximum size of a note of a file.
 pub const MAX_NOTE_BYTES: usize = 256;
 
 /// An open file.

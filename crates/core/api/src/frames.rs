@@ -53,13 +53,13 @@ const SIGNED_BYTES: usize = 128;
 pub type Call = Bytes;
 
 /// The body of the response to a [`Call`]. `None` if it is too long for a frame, or if only HTTP
-/// can say what is wrong. The call may have been carried out.
+/// can say what is wrong. The call may have been executed.
 pub type CallResult = Option<Bytes>;
 
 /// A request.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FrameRequest<O = Operation> {
-    /// Is repeated in the answer.
+    /// Is repeated in the response.
     pub number: u32,
     /// Id of the client's request, for the logs.
     pub request_id: Option<String>,
@@ -86,14 +86,14 @@ pub enum Operation {
         /// The expected checksum.
         crc: Crc32c,
     },
-    /// Draws a new token for a chunk.
+    /// Generates a new token for a chunk.
     Touch {
         /// Its id.
         id: ChunkId,
     },
 }
 
-/// The answer to a question.
+/// The response to a question.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FrameResponse<R = Result<Outcome, ChunkError>> {
     /// Number of the question.

@@ -49,7 +49,7 @@ pub struct GivingUp {
 }
 
 impl GivingUp {
-    /// The most changes whose objects are counted.
+    /// Maximum number of changes whose objects are counted.
     pub const MAX_COUNTED: u64 = 100_000;
 }
 
@@ -88,11 +88,11 @@ pub enum HistoryChange {
     Keep {
         /// The time for which a change is kept. A new history needs this.
         seconds: Option<u64>,
-        /// The most changes.
+        /// Maximum number of changes.
         max_changes: Option<u64>,
         /// Whether changes of the bucket are refused at that limit.
         is_strict: Option<bool>,
-        /// The most bytes that it keeps. 0 removes this limit.
+        /// Maximum number of bytes that it keeps. 0 removes this limit.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         max_bytes: Option<u64>,
         /// `true` to give up at once what a stricter rule no longer keeps, not after ten minutes.

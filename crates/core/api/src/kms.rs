@@ -1,8 +1,8 @@
-//! The named keys of server-side encryption, as operators see them. No type here has a secret.
+//! The KMS keys of server-side encryption, as operators see them. No type here has a secret.
 
 use serde::{Deserialize, Serialize};
 
-/// All named keys, as one gateway sees them.
+/// All KMS keys, as one gateway sees them.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 pub struct NamedKeys {
@@ -14,7 +14,7 @@ pub struct NamedKeys {
     pub is_secret_with_data: bool,
 }
 
-/// A named key.
+/// A KMS key.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 pub struct NamedKeyInfo {
@@ -32,7 +32,7 @@ pub struct NamedKeyInfo {
     pub problem: Option<String>,
 }
 
-/// What protects a named key.
+/// What protects a KMS key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 #[serde(rename_all = "lowercase")]
@@ -43,7 +43,7 @@ pub enum Root {
     File,
 }
 
-/// A change of the named keys.
+/// A change of the KMS keys.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 #[serde(tag = "action", rename_all = "lowercase", deny_unknown_fields)]
@@ -86,7 +86,7 @@ pub struct WhichKeyVersion {
     pub version: Option<String>,
 }
 
-/// The objects that need the versions of named keys.
+/// The objects that need the versions of KMS keys.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 pub struct KeyUsage {
@@ -96,7 +96,7 @@ pub struct KeyUsage {
     pub names: Vec<String>,
 }
 
-/// The use of one version of a named key.
+/// The use of one version of a KMS key.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 pub struct VersionUsage {

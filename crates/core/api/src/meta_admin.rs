@@ -65,7 +65,7 @@ pub struct BackupHistory {
     /// Directory of the backups.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub dir: Option<String>,
-    /// Time between two backups, as in `1h`.
+    /// Interval between backups, as in `1h`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub interval: Option<String>,
     /// Number of backups that are kept.

@@ -28,7 +28,7 @@ pub struct Grant {
     pub index: u64,
 }
 
-/// The answer to a change.
+/// The response to a change.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Changed {
     /// Log index of the command.
@@ -102,7 +102,7 @@ pub struct ListQuery {
     pub limit: usize,
 }
 
-/// The most entries in one page of a list.
+/// Maximum number of entries in one page of a list.
 pub const MAX_LIST: usize = 1000;
 
 /// A page of a list, in byte order of the keys.
@@ -167,7 +167,7 @@ pub enum MetaError {
     /// The caller has another cluster secret, or is too old for a lease.
     #[error("the coordinator refused the request: {reason}")]
     Refused {
-        /// The answer of the coordinator.
+        /// The response of the coordinator.
         reason: String,
     },
 }
@@ -189,7 +189,7 @@ impl From<StorageError> for MetaError {
 pub trait Metadata: Send + Sync + 'static {
     /// Opens a lease.
     async fn open_lease(&self, holder: &str) -> Result<Grant, MetaError>;
-    /// Renews a lease and reports what its holder relies on. Returns the present log index, or
+    /// Renews a lease and reports what its holder relies on. Returns the current log index, or
     /// `None` if the lease has ended.
     async fn renew_lease(
         &self,
@@ -198,7 +198,7 @@ pub trait Metadata: Send + Sync + 'static {
     ) -> Result<Option<u64>, MetaError>;
     /// Ends a lease. Its unfinished bodies go to the trash.
     async fn close_lease(&self, lease: LogPosition) -> Result<(), MetaError>;
-    /// Makes a change. A request number is carried out once at most.
+    /// Makes a change. A request number is executed once at most.
     async fn change(&self, session: Session, change: Change) -> Result<Changed, MetaError>;
     /// Returns the current version of an object, without the settings of its bucket.
     async fn lookup(&self, name: &ObjectName) -> Result<LookupResult, MetaError> {
@@ -257,7 +257,7 @@ pub enum Seen {
 /// The largest number of nodes in a report.
 pub const MAX_SEEN: usize = 256;
 
-/// Time between two reports of a gateway, while it doubts a node.
+/// Interval between reports of a gateway, while it doubts a node.
 pub const REPORT_EVERY: Duration = Duration::from_secs(1);
 
 /// Time for which a report is valid: three times [`REPORT_EVERY`].

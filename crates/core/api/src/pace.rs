@@ -32,7 +32,7 @@ impl Pace {
         }
     }
 
-    /// Returns the rest of the present window.
+    /// Returns the rest of the current window.
     pub fn left(&self) -> Duration {
         self.window.saturating_sub(self.waited)
     }

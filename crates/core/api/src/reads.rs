@@ -86,10 +86,11 @@ pub enum Read {
 /// Stands for the known settings of a reader who needs none.
 pub const NO_SETTINGS: LogPosition = LogPosition(u64::MAX);
 
-/// The most buckets in the answer to [`Read::Buckets`]. Each can have 256 KiB of settings.
+/// Maximum number of buckets in the response to [`Read::Buckets`]. Each can have 256 KiB of
+/// settings.
 pub const MAX_BUCKETS: usize = 100;
 
-/// The answer to a [`Read`], in the same order.
+/// The response to a [`Read`], in the same order.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[expect(missing_docs, reason = "the variants of `Read` have the same names")]
 pub enum ReadResponse {
@@ -124,7 +125,7 @@ pub enum ReadResponse {
     FeedBegan(u64),
 }
 
-/// The answer to [`Read::Redundancy`].
+/// The response to [`Read::Redundancy`].
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BodyRedundancy {
     /// The schemes of its stripes, each once.
@@ -135,7 +136,7 @@ pub struct BodyRedundancy {
     pub longest_chunk: u32,
 }
 
-/// The answer to [`Read::Cluster`].
+/// The response to [`Read::Cluster`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClusterFacts {
     /// The level that all voters know.
@@ -159,8 +160,8 @@ pub struct FoundBucket {
     pub attributes: Option<Vec<u8>>,
 }
 
-/// A bucket and a version in it, as of the same moment. So the rights of a reader are those that
-/// the bucket gives to this version.
+/// A bucket and a version in it, as of the same moment. So the permissions of a reader are those
+/// that the bucket gives to this version.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FoundObject {
     /// The bucket, if it exists.

@@ -52,7 +52,7 @@ pub struct RecoveryJob {
 pub struct RecoveryState {
     /// The job, for further requests.
     pub job: RecoveryJob,
-    /// Its present step, for people.
+    /// Its current step, for people.
     pub step: String,
     /// Bytes of metadata that it has read.
     pub bytes: u64,
@@ -77,11 +77,11 @@ pub struct RecoveryPlan {
     pub first_index: u64,
     /// Number of objects in them.
     pub objects: u64,
-    /// The disks of this store that have answered.
+    /// The disks of this store that have responded.
     pub disks: Vec<String>,
     /// Empty disks in the place of registered ones. They will be accepted as new.
     pub new_disks: Vec<String>,
-    /// Registered disks that have not answered. Their copies will be created again.
+    /// Registered disks that have not responded. Their copies will be created again.
     pub missing_disks: Vec<String>,
     /// A sentence about each disk that is read-only, has failed or hangs.
     pub faulty_disks: Vec<String>,
@@ -104,7 +104,7 @@ pub struct RecoveryPlan {
 #[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 #[serde(rename_all = "lowercase")]
 pub enum RecoverySource {
-    /// The metadata work, so there is nothing to recover.
+    /// The metadata works, so there is nothing to recover.
     #[default]
     None,
     /// They were restored already, and deletes are still on hold.

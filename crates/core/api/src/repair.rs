@@ -16,7 +16,7 @@ pub enum DataState {
     Checking,
     /// Everything can be read, but something is missing.
     Reduced,
-    /// Some objects cannot be read at present.
+    /// Some objects cannot be read right now.
     Unreadable,
 }
 
@@ -27,7 +27,7 @@ pub enum DataState {
 pub enum Reason {
     /// Chunks cannot be read.
     Unreadable,
-    /// All copies of a chunk can be on nodes that do not answer.
+    /// All copies of a chunk can be on nodes that do not respond.
     MayBeUnreadable,
     /// The next disk failure can destroy chunks.
     Critical,
@@ -35,13 +35,13 @@ pub enum Reason {
     Reduced,
     /// Chunks should have more replicas than there are nodes.
     TooFewNodes,
-    /// Replicas are on nodes that do not answer.
+    /// Replicas are on nodes that do not respond.
     Unreachable,
-    /// Half of the nodes do not answer, so their replicas are not created again.
+    /// Half of the nodes do not respond, so their replicas are not created again.
     HalfAway,
     /// A data node has seen newer metadata.
     Outdated,
-    /// Not all records were compared with the present nodes.
+    /// Not all records were compared with the current nodes.
     Unplanned,
     /// A node was not compared with the metadata since its start.
     Unaudited,
@@ -56,11 +56,11 @@ pub enum Reason {
     Unknown,
 }
 
-/// The answer to the question "is my data safe?".
+/// The response to the question "is my data safe?".
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 pub struct DataReport {
-    /// The answer.
+    /// The response.
     pub state: DataState,
     /// The reasons why it is not `safe`, in full sentences.
     pub reasons: Vec<String>,
@@ -77,7 +77,7 @@ pub struct DataReport {
     pub chunks: u64,
     /// Number of stripes that objects refer to.
     pub stripes: u64,
-    /// Chunks and stripes that cannot be read at present.
+    /// Chunks and stripes that cannot be read right now.
     pub unreadable: u64,
     /// Those that the next failure can destroy.
     pub critical: u64,
@@ -103,7 +103,7 @@ pub struct DataReport {
     pub bytes_per_second: u64,
     /// The time until everything is copied at this speed.
     pub seconds_left: Option<u64>,
-    /// The time until the replicas of a node that does not answer are created again on others.
+    /// The time until the replicas of a node that does not respond are created again on others.
     /// `None` if there is no such node, or if this does not happen by itself.
     pub created_again_seconds: Option<u64>,
     /// The time until chunks move. They wait until the nodes have not changed for a while. `None`
@@ -112,7 +112,7 @@ pub struct DataReport {
     /// Time since the node with the oldest audit was compared with the metadata. `None` if a node
     /// was not compared since its last start.
     pub audit_age_seconds: Option<u64>,
-    /// Share of the bytes on all nodes that were read and verified in the present pass or in a
+    /// Share of the bytes on all nodes that were read and verified in the current pass or in a
     /// complete one within the scrub period, in percent.
     pub verified_percent: u8,
     /// Number of objects that cannot be read. `None` while they are searched for.
@@ -226,7 +226,7 @@ pub struct PlannedStep {
     pub bytes: u64,
 }
 
-/// The most steps in a plan.
+/// Maximum number of steps in a plan.
 pub const MAX_STEPS: usize = 1000;
 
 /// Changes of the repairs. `None` changes nothing.

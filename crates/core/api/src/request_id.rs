@@ -1,4 +1,4 @@
-//! The id of the present request. It appears in the logs of every process that handles the request.
+//! The id of the current request. It appears in the logs of every process that handles the request.
 //!
 //! The server draws an id, or uses the one in the request, and runs the handler in its [`scope`].
 //! Clients add [`current`] to the requests that they send. The id belongs to the future: it is
@@ -14,7 +14,7 @@ thread_local! {
     static CURRENT: RefCell<Option<Arc<str>>> = const { RefCell::new(None) };
 }
 
-/// Returns the id of the present request.
+/// Returns the id of the current request.
 pub fn current() -> Option<Arc<str>> {
     CURRENT.with_borrow(Clone::clone)
 }
@@ -27,7 +27,7 @@ pub fn scope<F: Future>(id: Option<Arc<str>>, work: F) -> Scoped<F> {
     }
 }
 
-/// Runs `work` with the id of the present request. Use it around futures that are spawned.
+/// Runs `work` with the id of the current request. Use it around futures that are spawned.
 pub fn carry<F: Future>(work: F) -> Scoped<F> {
     scope(current(), work)
 }

@@ -83,5 +83,5 @@ pub const HEADER_ERROR: &str = "x-kvfs-error";
 /// Media type of replies and errors as records of `domain::codec`. Used between kvfs processes.
 pub const MEDIA_RECORD: &str = "application/x-kvfs-record";
 
-/// The health check of `kvfs server` for rolling updates: it can read, and does its part.
+/// The health check of `kvfs server` for rolling updates: it can read, and is ready.
 pub const SERVING: &str = "/v1/health/serving";

@@ -169,7 +169,7 @@ pub async fn respond_to(meta: &dyn Metadata, request: MetaRequest) -> Result<Met
 #[async_trait]
 pub trait Transport: Send + Sync + 'static {
     /// Sends `request` and returns its reply. The error tells whether the request may have been
-    /// carried out.
+    /// executed.
     async fn carry(&self, request: MetaRequest) -> Result<MetaReply, MetaError>;
 }
 

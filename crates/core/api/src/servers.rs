@@ -13,7 +13,7 @@ pub struct ServerState {
     pub name: String,
     /// The address at which it was last seen.
     pub address: Option<String>,
-    /// Whether it answers.
+    /// Whether it responds.
     pub is_up: bool,
     /// Its share in the metadata.
     pub role: ServerRole,
@@ -76,7 +76,7 @@ pub struct Without {
     pub without: String,
 }
 
-/// The answer to "may these servers stop now?".
+/// The response to "may these servers stop now?".
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 pub struct Check {

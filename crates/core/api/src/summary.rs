@@ -5,10 +5,10 @@ use serde::{Deserialize, Serialize};
 use crate::bucket_policy::PolicyJson;
 use crate::usage::QuotaJson;
 
-/// The most entries in [`BucketSummary::access`].
+/// Maximum number of entries in [`BucketSummary::access`].
 pub const MAX_HOLDERS: usize = 1000;
 
-/// For how many of the possible requests a right is given.
+/// For how many of the possible requests a permission is given.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 #[serde(rename_all = "lowercase")]
@@ -22,7 +22,7 @@ pub enum Reach {
     All,
 }
 
-/// The rights for the objects below a prefix. They leave out the ACLs of single objects.
+/// The permissions for the objects below a prefix. They leave out the ACLs of single objects.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 pub struct ObjectRights {
@@ -36,13 +36,13 @@ pub struct ObjectRights {
     pub delete: Reach,
 }
 
-/// A prefix with more rights than the rest of its bucket.
+/// A prefix with more permissions than the rest of its bucket.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 pub struct Folder {
     /// The prefix, such as `site/`.
     pub prefix: String,
-    /// The rights below it.
+    /// The permissions below it.
     pub rights: ObjectRights,
 }
 
@@ -61,7 +61,7 @@ pub enum HolderKind {
     Role,
 }
 
-/// Somebody with rights in a bucket.
+/// Somebody with permissions in a bucket.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 pub struct Holder {
@@ -69,11 +69,11 @@ pub struct Holder {
     pub kind: HolderKind,
     /// Its name. The public has the name `public`, and `*` stands for every other account.
     pub name: String,
-    /// Its rights in the whole bucket.
+    /// Its permissions in the whole bucket.
     pub rights: ObjectRights,
     /// The folders in which it has more.
     pub folders: Vec<Folder>,
-    /// These rights in words, such as `list and read; write in site/`.
+    /// These permissions in words, such as `list and read; write in site/`.
     pub text: String,
     /// Their sources, such as `statement 2 of the bucket policy`.
     pub because: Vec<String>,
@@ -103,7 +103,7 @@ pub struct BucketBrief {
     pub is_locked: bool,
     /// Whether it has the setting of a website.
     pub is_website: bool,
-    /// The rights of the caller.
+    /// The permissions of the caller.
     pub own: Holder,
 }
 
@@ -146,7 +146,8 @@ pub struct BucketSummary {
     /// The actions that the caller may take on the bucket, or on some keys with the prefix, such as
     /// `s3:PutObject`.
     pub actions: Vec<String>,
-    /// The public, and everybody with further rights. Another account stands for its users too.
+    /// The public, and everybody with further permissions. Another account stands for its users
+    /// too.
     pub access: Option<Vec<Holder>>,
     /// What `access` leaves out, in sentences.
     pub access_notes: Vec<String>,

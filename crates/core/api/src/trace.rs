@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::warning::Step;
 
-/// The most requests in a [`Trace`].
+/// Maximum number of requests in a [`Trace`].
 pub const MAX_REQUESTS: usize = 1000;
 
 /// Selects requests. All given fields must match.
@@ -30,7 +30,7 @@ pub struct TraceQuery {
     pub id: Option<String>,
     /// The `cursor` of an earlier response. Only later requests are returned.
     pub after: Option<String>,
-    /// The most requests: by default 100, and at most 1,000. The newest ones are returned.
+    /// Maximum number of requests: by default 100, and at most 1,000. The newest ones are returned.
     pub limit: Option<usize>,
 }
 
@@ -81,7 +81,7 @@ pub struct TracedRequest {
     pub error: Option<String>,
     /// Why it was refused, such as `no statement allows it`.
     pub reason: Option<String>,
-    /// The right that it has lacked.
+    /// The permission that it has lacked.
     pub denial: Option<Denial>,
 }
 
@@ -97,7 +97,7 @@ impl TracedRequest {
     }
 }
 
-/// A right that a request has lacked.
+/// A permission that a request has lacked.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 pub struct Denial {

@@ -23,7 +23,7 @@ pub struct UsageReport {
     pub buckets: Vec<BucketUsage>,
     /// The `after` of the next page. `null` on the last one.
     pub next: Option<String>,
-    /// The most buckets that an account may have.
+    /// Maximum number of buckets that an account may have.
     pub bucket_limit: u64,
 }
 
@@ -81,9 +81,9 @@ impl BucketUsage {
 #[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 #[serde(default, deny_unknown_fields)]
 pub struct QuotaJson {
-    /// The most bytes.
+    /// Maximum number of bytes.
     pub bytes: Option<u64>,
-    /// The most versions.
+    /// Maximum number of versions.
     pub objects: Option<u64>,
 }
 
@@ -104,6 +104,6 @@ impl From<QuotaJson> for Quota {
 #[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct BucketLimit {
-    /// The most buckets that an account may have. One that has more keeps them.
+    /// Maximum number of buckets that an account may have. One that has more keeps them.
     pub bucket_limit: u64,
 }

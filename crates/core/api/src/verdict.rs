@@ -1,4 +1,4 @@
-//! The verdict: the answer to "is my data safe?", and the next step. Clients only show it.
+//! The verdict: the response to "is my data safe?", and the next step. Clients only show it.
 
 use domain::record::Paused;
 use serde::{Deserialize, Serialize};
@@ -14,7 +14,7 @@ pub struct Verdict {
     pub code: VerdictCode,
     /// The state, for people.
     pub headline: String,
-    /// The number of copies that a new chunk gets at present, unless its bucket has a policy.
+    /// The number of copies that a new chunk gets right now, unless its bucket has a policy.
     pub copies: Option<u8>,
     /// The most urgent step of an operator, if there is one.
     pub next: Option<Step>,
@@ -31,7 +31,7 @@ pub enum VerdictCode {
     Unprotected,
     /// Everything can be read, but copies are missing.
     Reduced,
-    /// Some objects cannot be read at present.
+    /// Some objects cannot be read right now.
     Unreadable,
     /// The server that responds reaches no leader.
     Unavailable,

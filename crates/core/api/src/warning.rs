@@ -95,7 +95,7 @@ pub enum WarningCode {
     CoordinatorFull,
     /// The tables of a coordinator differ from those of another one.
     CoordinatorDiffers,
-    /// Backups of the metadata fail or are overdue.
+    /// Backups of the metadata fails or are overdue.
     BackupFails,
     /// A data node accepts no more chunks.
     NodeFull,
@@ -126,7 +126,7 @@ pub enum WarningCode {
     ServerConflict,
     /// A recovery has given up an encryption key, so its objects cannot be read.
     KeyLost,
-    /// A server does not answer.
+    /// A server does not respond.
     ServerDown,
     /// A server answers the others, but serves no clients.
     ServerUnready,

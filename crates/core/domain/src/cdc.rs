@@ -3,11 +3,11 @@
 //! Cut a body every 4 MiB, and insert one byte at its front. Then every cut is one byte earlier in
 //! the content, every chunk has another hash, and the two versions share nothing. If the *content*
 //! decides where to cut instead, equal bytes give equal cuts, wherever they are. Then one chunk is
-//! new, and all others exist already.
+//! new, and all others already exist.
 //!
 //! **The rule.** A rolling hash reads one byte after the other: `fp = fp · 2 + GEAR[byte]`, modulo
 //! 2⁶⁴. `GEAR` has a random number for each byte value. Each step shifts the older bytes one bit
-//! up, so the lowest *b* bits depend on the last *b* bytes only. There is a cut behind each byte at
+//! up, so the lowest *b* bits depend on the last *b* bytes only. There is a cut after each byte at
 //! which the lowest *b* bits are all 0. In random content that happens once in 2ᵇ bytes. Example:
 //! with *b* = 2 and the bytes `x y z`, the lowest two bits after `z` are those of `GEAR[y]·2 +
 //! GEAR[z]`, for any `x`.
@@ -20,7 +20,7 @@
 //!   no cut        strict: 22 bits         loose: 20 bits       relaxed bits    cut
 //! ```
 //!
-//! Up to `min` there is no cut. From `min` to `normal` a cut is rare, and behind `normal` it is
+//! Up to `min` there is no cut. From `min` to `normal` a cut is rare, and after `normal` it is
 //! four times as likely. So most chunks have about the `normal` size (*normalised chunking*). At
 //! `max` the chunk ends in any case. The content has not chosen such a cut, so an inserted byte
 //! shifts it. A third region with fewer bits can make these cuts rarer. It is off by default. The
@@ -29,7 +29,7 @@
 //!
 //! **Invariants.** The chunks follow each other without a gap, and together they are the body. All
 //! but the last have `min` to `max` bytes. The cuts depend on the body alone, and not on the pieces
-//! in which it arrives ([`Cutter`]). A cut depends only on the bytes behind the cut before it. So
+//! in which it arrives ([`Cutter`]). A cut depends only on the bytes after the cut before it. So
 //! after a change, the cuts of two versions agree again as soon as one of them is at the same
 //! content.
 //!
@@ -144,7 +144,7 @@ const fn mask(bits: u32) -> u64 {
 enum Region {
     /// They are skipped.
     Skip,
-    /// They are hashed, and there is no cut behind them.
+    /// They are hashed, and there is no cut after them.
     Warm,
     /// They are hashed, and there is a cut where the bits of this mask are 0.
     Test(u64),
@@ -155,7 +155,7 @@ enum Region {
 #[derive(Clone, Debug)]
 pub struct Cutter {
     profile: Profile,
-    /// Bytes of the present chunk so far.
+    /// Bytes of the current chunk so far.
     at: u32,
     hash: u64,
 }
@@ -170,9 +170,9 @@ impl Cutter {
         }
     }
 
-    /// Reads the next bytes of the body. `Some(n)`: the chunk ends behind the first `n` of them (n
+    /// Reads the next bytes of the body. `Some(n)`: the chunk ends after the first `n` of them (n
     /// ≥ 1). The caller must feed the rest again, as the beginning of the next chunk. `None`: all
-    /// of them belong to the present chunk.
+    /// of them belong to the current chunk.
     ///
     /// When the body ends, the bytes since the last cut are its last chunk.
     pub fn feed(&mut self, bytes: &[u8]) -> Option<usize> {
@@ -200,7 +200,7 @@ impl Cutter {
         None
     }
 
-    /// Returns the length of the present chunk so far. It is less than `max`.
+    /// Returns the length of the current chunk so far. It is less than `max`.
     pub fn pending(&self) -> u32 {
         self.at
     }

@@ -1,7 +1,7 @@
 //! The changes that a gateway requests, and their results.
 //!
 //! The same values are sent in requests and stored in the log, so they are never translated. Each
-//! change has a lease and a request number, and is carried out only once, even if it is sent twice.
+//! change has a lease and a request number, and is executed only once, even if it is sent twice.
 
 mod body;
 pub mod dated;
@@ -52,16 +52,16 @@ pub struct Renewal {
     /// The log index that the gateway knew when the oldest request began that relies on the
     /// metadata as it was then.
     pub floor: u64,
-    /// The lowest request number without an answer. Lower ones were given up; one that arrives late
-    /// is refused.
+    /// The lowest request number without a response. Lower ones were given up; one that arrives
+    /// late is refused.
     pub lowest: u64,
     /// Bodies that long reads still need, at most [`MAX_NAMED_BODIES`]. They replace those of the
     /// last renewal.
     pub bodies: Vec<LogPosition>,
 }
 
-/// The most bodies that one renewal may name. A guess: 8 KiB in each renewal, and more slow
-/// downloads than most gateways have.
+/// Maximum number of bodies that one renewal may name. A guess: 8 KiB in each renewal, and more
+/// slow downloads than most gateways have.
 pub const MAX_NAMED_BODIES: usize = 1024;
 
 /// A chunk that a gateway has written, and the nodes that have confirmed it.
@@ -206,7 +206,7 @@ pub struct PutObject {
     pub body: NewBody,
     /// Length in bytes. It must match the body.
     pub size: u64,
-    /// Entity tag, without quotes.
+    /// ETag, without quotes.
     pub etag: String,
     /// Media type.
     pub content_type: String,
@@ -256,7 +256,7 @@ pub struct PutPart {
     pub body: NewBody,
     /// Length in bytes. It must match the body.
     pub size: u64,
-    /// Entity tag, without quotes.
+    /// ETag, without quotes.
     pub etag: String,
     /// Attributes for gateways.
     pub attributes: Vec<u8>,
@@ -518,7 +518,7 @@ impl Change {
     }
 }
 
-/// The result of a change that was carried out.
+/// The result of a change that was executed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Outcome {
     /// Done.
@@ -596,7 +596,7 @@ pub enum Refusal {
     /// The object does not satisfy the condition.
     #[error("precondition failed: {}", current(etag.as_deref()))]
     Precondition {
-        /// The present entity tag. `None` if there is no such object.
+        /// The present ETag. `None` if there is no such object.
         etag: Option<String>,
     },
     /// This lease has no such body under construction.
@@ -708,7 +708,7 @@ pub enum Refusal {
     /// The bucket has a default encryption, and the content is not encrypted.
     #[error("the bucket now encrypts its objects, and this content was written without that")]
     NotEncrypted,
-    /// An encrypted body cannot be accepted at present.
+    /// An encrypted body cannot be accepted right now.
     #[error("the object cannot be encrypted yet: {why}")]
     CannotEncrypt {
         /// The reason, and what to do.

@@ -7,7 +7,7 @@
 
 use std::ops::Range;
 
-/// The way in which a body is cut.
+/// How a body is split into chunks.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum ChunkMode {
     /// Pieces of the same length.

@@ -15,13 +15,13 @@ use crate::LogPosition;
 /// Offsets that differ by no more than this are the same. Synchronized clocks differ by less.
 const TOLERANCE_MS: u64 = 5 * 60 * 1000;
 
-/// The most offsets that are kept. The row has at most 20 KiB.
+/// Maximum number of offsets that are kept. The row has at most 20 KiB.
 const MAX_OFFSETS: usize = 1000;
 
 /// The cluster ticks, and the offsets that the wall clock has had.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClockHistory {
-    /// The present ticks.
+    /// The current ticks.
     pub ticks_ms: u64,
     /// Each offset with the position from which it holds, oldest first. The first one also holds
     /// for all earlier positions. Empty before the enforcing level.

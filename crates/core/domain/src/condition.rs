@@ -1,20 +1,20 @@
-//! Conditions for changes: the entity tags that an object must or must not have.
+//! Conditions for changes: the ETags that an object must or must not have.
 
 use serde::{Deserialize, Serialize};
 
 /// A condition for a change of a key.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Precondition {
-    /// The object must exist. Unless the list is empty (`*`), it must have one of these entity
-    /// tags.
+    /// The object must exist. Unless the list is empty (`*`), it must have one of these
+    /// ETags.
     pub if_match: Option<Vec<String>>,
     /// The object must not exist if the list is empty (`*`). Otherwise it must not have one of
-    /// these entity tags.
+    /// these ETags.
     pub if_none_match: Option<Vec<String>>,
 }
 
 impl Precondition {
-    /// Returns whether an object with the entity tag `etag` satisfies the condition. `etag` is
+    /// Returns whether an object with the ETag `etag` satisfies the condition. `etag` is
     /// `None` if there is no object.
     pub fn holds(&self, etag: Option<&str>) -> bool {
         let hits = |tags: &[String]| {

@@ -11,19 +11,19 @@ use serde::{Deserialize, Serialize};
 
 use crate::secret::Sealed;
 
-/// The most rows besides identities. With [`MAX_ROW_BYTES`], they have at most 16 MiB.
+/// Maximum number of rows besides identities. With [`MAX_ROW_BYTES`], they have at most 16 MiB.
 pub const MAX_ROWS: usize = 4096;
 
-/// The most bytes of the path, the document and the sealed secret of a row.
+/// Maximum number of bytes of the path, the document and the sealed secret of a row.
 pub const MAX_ROW_BYTES: usize = 4096;
 
-/// The most rows in one change.
+/// Maximum number of rows in one change.
 pub const MAX_CHANGED_ROWS: usize = 256;
 
-/// The beginning of the paths of named keys for encryption.
+/// The prefix of the paths of KMS keys for encryption.
 pub const NAMED_KEYS: &str = "kms/";
 
-/// The document of a version of a named key whose cluster secret a recovery did not have.
+/// The document of a version of a KMS key whose cluster secret a recovery did not have.
 pub const LOST_KEY: &[u8] = br#"{"lost":true}"#;
 
 /// The path of a row that names a generated cluster secret of which nobody may have a copy. Its
@@ -44,28 +44,29 @@ pub fn root_key_hash(id: &str, secret: &[u8]) -> [u8; 32] {
     *crate::ChunkId::of(&setting).as_bytes()
 }
 
-/// The beginning of the paths of identities.
+/// The prefix of the paths of identities.
 pub const IDENTITIES: &str = "iam/";
 
-/// The beginning of the paths of users' access keys. The id of the key follows.
+/// The prefix of the paths of users' access keys. The id of the key follows.
 pub const USER_KEYS: &str = "iam//key/";
 
-/// The beginning of the paths of the targets of notifications. The name of the target follows.
+/// The prefix of the paths of the targets of notifications. The name of the target follows.
 pub const TARGETS: &str = "iam//target/";
 
-/// The beginning of the paths of rows that only keep older gateways out. The level follows.
+/// The prefix of the paths of rows that only keep older gateways out. The level follows.
 pub const REQUIRED_LEVELS: &str = "iam//level/";
 
-/// The beginning of the paths of names that were given up: see [`crate::former`].
+/// The prefix of the paths of names that were given up: see [`crate::former`].
 pub const FORMER_NAMES: &str = "iam//former/";
 
-/// The beginning of the paths of revoked tokens of the console. The hash of the token follows.
+/// The prefix of the paths of revoked tokens of the console. The hash of the token follows.
 pub const REVOKED_TOKENS: &str = "iam//revoked/";
 
-/// The most rows, identities included. Gateways also limit their bytes.
+/// Maximum number of rows, identities included. Gateways also limit their bytes.
 pub const MAX_ALL_ROWS: usize = 1 << 17;
 
-/// The most bytes of a row of an identity. It has room for five versions of the longest policy.
+/// Maximum number of bytes of a row of an identity. It has room for five versions of the longest
+/// policy.
 pub const MAX_IDENTITY_BYTES: usize = 128 << 10;
 
 /// A row as it is stored.

@@ -6,8 +6,8 @@
 //!
 //! | Kind | Parent |
 //! |---|---|
-//! | SSE-S3 | the named key `default` |
-//! | SSE-KMS | a named key that the request chooses |
+//! | SSE-S3 | the KMS key `default` |
+//! | SSE-KMS | a KMS key that the request chooses |
 //! | SSE-C | a key that the client sends with each request, and that is never stored |
 
 use hmac::{Hmac, KeyInit, Mac};
@@ -30,7 +30,7 @@ pub struct Envelope {
     pub cipher: Cipher,
     /// The key from which that of the body is derived.
     pub parent: Parent,
-    /// Drawn for each attempt to write a body, so that no key encrypts two.
+    /// Generated for each attempt to write a body, so that no key encrypts two.
     pub salt: Salt,
     /// The length of the plaintext, in bytes.
     pub plain_bytes: u64,
@@ -63,7 +63,7 @@ pub enum Parent {
 }
 
 impl Parent {
-    /// Returns whether parts with both parents can be in one object. The versions of a named key
+    /// Returns whether parts with both parents can be in one object. The versions of a KMS key
     /// can differ, because it can be rotated during an upload.
     pub fn is_like(&self, other: &Self) -> bool {
         match (self, other) {
@@ -74,7 +74,7 @@ impl Parent {
     }
 }
 
-/// Returns the path of a version of a named key in the [configuration](crate::config).
+/// Returns the path of a version of a KMS key in the [configuration](crate::config).
 pub fn key_path(name: &str, version: u32) -> String {
     format!("kms/{name}/{version}")
 }
@@ -120,7 +120,7 @@ impl ClientKey {
         self.mac(b"kvfs key check", salt)
     }
 
-    /// Returns the entity tag that stands for an MD5. It does not identify the content.
+    /// Returns the ETag that stands for an MD5. It does not identify the content.
     pub fn hide_etag(&self, md5: &str) -> String {
         hex(&self.mac(b"kvfs entity tag", md5.as_bytes())[..16])
     }

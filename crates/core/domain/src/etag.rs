@@ -1,4 +1,4 @@
-//! The entity tag of an object, computed from the ids of its chunks.
+//! The ETag of an object, computed from the ids of its chunks.
 //!
 //! An object with one chunk has the SHA-256 of that chunk. An object with several chunks has the
 //! SHA-256 over their ids, in order, and their number: `<64 hex digits>-<n>`. An empty object has
@@ -14,7 +14,7 @@ use crate::ChunkId;
 use crate::id::hex;
 use crate::stripe::StripeRef;
 
-/// Computes an entity tag, chunk by chunk.
+/// Computes an ETag, chunk by chunk.
 #[derive(Clone, Default)]
 pub struct EtagHasher {
     first: Option<ChunkId>,

@@ -23,7 +23,7 @@ pub enum EventKind {
     CoordinatorPromoted,
     /// A coordinator left the group.
     CoordinatorRemoved,
-    /// These metadata are not the newest.
+    /// This metadata is not the newest.
     MetadataOutdated,
     /// A data node was registered.
     NodeAdded,
@@ -33,9 +33,9 @@ pub enum EventKind {
     NodeMoved,
     /// Class, domain or weight of a data node were changed.
     NodeLabelled,
-    /// A data node does not answer, or with another directory.
+    /// A data node does not respond, or with another directory.
     NodeDown,
-    /// A data node answers again.
+    /// A data node responds again.
     NodeUp,
     /// The replicas of a data node do not count any more.
     NodeLost,
@@ -69,7 +69,7 @@ pub enum EventKind {
     KeyRemoved,
     /// The history of a bucket has reached its limit, and loses its oldest changes.
     HistoryShortened,
-    /// A target, an OIDC issuer, a named key or a limit of the store was created or changed.
+    /// A target, an OIDC issuer, a KMS key or a limit of the store was created or changed.
     SettingChanged,
     /// A target or an OIDC issuer was removed.
     SettingRemoved,

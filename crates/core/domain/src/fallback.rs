@@ -52,8 +52,8 @@ impl CodedExtent {
     }
 }
 
-/// Returns the most chunks in an extent of copies. One command can record all their stripes, even
-/// if two nodes have confirmed each shard.
+/// Returns the maximum number of chunks in an extent of copies. One command can record all their
+/// stripes, even if two nodes have confirmed each shard.
 pub fn max_chunks(scheme: Scheme) -> usize {
     MAX_CHUNKS.min(MAX_EXTENT_ROWS / rows_of(2 * scheme.shards()))
 }

@@ -26,13 +26,14 @@ pub use self::safeguards::{HOLD_MS, Hold, Safeguards};
 use crate::version::VersionId;
 use crate::{LogPosition, ObjectKey};
 
-/// The most changes in a page, in a step of trimming, and in a request to revert.
+/// Maximum number of changes in a page, in a step of trimming, and in a request to revert.
 pub const MAX_CHANGES: usize = 1000;
 
-/// The most snapshots of a bucket. It can have as many targets, and as many mirrors.
+/// Maximum number of snapshots of a bucket. It can have as many targets, and as many mirrors.
 pub const MAX_CURSORS_OF_KIND: usize = 100;
 
-/// The most cursors of a store, beyond which only snapshots are added. The status reads all.
+/// Maximum number of cursors of a store, beyond which only snapshots are added. The status reads
+/// all.
 pub const MAX_CURSORS: u64 = 10_000;
 
 /// The longest description of a reader's problem, in characters.
@@ -51,7 +52,7 @@ pub struct Rule {
     pub keep_ms: u64,
     /// Whether the feed is a history, which keeps the versions that were replaced.
     pub keeps_data: bool,
-    /// The most changes. Beyond that, the oldest are removed, even if a cursor needs them.
+    /// Maximum number of changes. Beyond that, the oldest are removed, even if a cursor needs them.
     pub max_changes: u64,
     /// Whether a full history refuses changes of its bucket instead.
     pub is_strict: bool,
@@ -136,7 +137,7 @@ pub struct Time {
     pub ticks_ms: u64,
 }
 
-/// The present moment.
+/// The current moment.
 #[derive(Clone, Copy, Debug)]
 pub struct Now {
     /// Wall clock.
@@ -220,7 +221,7 @@ pub struct Summary {
     pub state: LogPosition,
     /// Length in bytes.
     pub size: u64,
-    /// Entity tag, as it is stored.
+    /// ETag, as it is stored.
     pub etag: String,
 }
 

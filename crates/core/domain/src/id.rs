@@ -212,7 +212,8 @@ impl fmt::Debug for NodeId {
     }
 }
 
-/// The incarnation of a node's directory: a random number, drawn when the directory was formatted.
+/// The incarnation of a node's directory: a random number, generated when the directory was
+/// formatted.
 ///
 /// After a disk is replaced, the node has another incarnation, and the replicas on the old disk
 /// count as missing.

@@ -1,5 +1,5 @@
 //! The version of all that gateways keep to check requests: access keys, URL keys, identities and
-//! named keys.
+//! KMS keys.
 
 use serde::{Deserialize, Serialize};
 

@@ -1,7 +1,7 @@
 //! The nodes as plans see them: which of them accept files, and whose replicas count.
 //!
 //! A replica is recorded with the *incarnation* of the directory that confirmed it. It **counts**
-//! while this is the node's present incarnation. So when a directory is lost, all its replicas stop
+//! while this is the node's current incarnation. So when a directory is lost, all its replicas stop
 //! counting with one change of the node's row, and they count again when the same directory is
 //! back. No record of a chunk has to change for that.
 
@@ -158,7 +158,7 @@ impl Layout {
             .collect()
     }
 
-    /// Returns the number of nodes that do not leave the cluster, whether or not they answer.
+    /// Returns the number of nodes that do not leave the cluster, whether or not they respond.
     pub fn members(&self) -> usize {
         self.nodes.iter().filter(|node| !node.draining).count()
     }

@@ -71,8 +71,8 @@ pub const CURSOR_SHARES_LEVEL: u32 = 11;
 /// From this level on, a restore does not replace an old version without an id.
 pub const KEPT_NULL_LEVEL: u32 = 11;
 
-/// From this level on, [former names](crate::former) are recorded, which binds sessions and rights
-/// to their holders. Gateways need it too, as soon as there is one.
+/// From this level on, [former names](crate::former) are recorded, which binds sessions and
+/// permissions to their holders. Gateways need it too, as soon as there is one.
 pub const BOUND_LEVEL: u32 = 12;
 
 /// From this level on, a quota also limits delete markers and unfinished uploads.

@@ -25,7 +25,7 @@ use crate::{NodeId, Scheme};
 pub struct Store {
     /// The disks whose copies count, and that were up when `margin` was computed.
     pub disks: Vec<Disk>,
-    /// Empty if the caller knows that the metadata work.
+    /// Empty if the caller knows that the metadata works.
     pub voters: Vec<Voter>,
     /// The number of copies that a put must make durable.
     pub write_quorum: u8,

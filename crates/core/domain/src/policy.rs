@@ -11,7 +11,7 @@ use crate::Scheme;
 /// The largest number of replicas.
 pub const MAX_COPIES: u8 = 16;
 
-/// The most buckets with a policy, because all policies are part of the view.
+/// Maximum number of buckets with a policy, because all policies are part of the view.
 pub const MAX_POLICIES: usize = 1000;
 
 /// The redundancy of an object.

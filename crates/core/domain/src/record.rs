@@ -30,7 +30,7 @@ pub struct BucketRow {
 pub struct ObjectRow {
     /// Bytes in the object.
     pub size: u64,
-    /// Its entity tag, without quotes.
+    /// Its ETag, without quotes.
     pub etag: String,
     /// Its media type, as the client specified it.
     pub content_type: String,
@@ -102,8 +102,8 @@ pub struct StripeExtent {
     pub stripes: Vec<StripeRef>,
 }
 
-/// The most references in one extent: 4 GiB of fixed chunks. This is well below the number of rows
-/// that one command may change.
+/// Maximum number of references in one extent: 4 GiB of fixed chunks. This is well below the number
+/// of rows that one command may change.
 pub const MAX_EXTENT_CHUNKS: usize = 1024;
 
 /// The state of a replica.
@@ -178,7 +178,7 @@ pub struct ShardRow {
     pub id: ChunkId,
     /// CRC-32C of its bytes.
     pub crc: Crc32c,
-    /// Its replicas. Usually there is one. There are more while it moves, or if a late answer
+    /// Its replicas. Usually there is one. There are more while it moves, or if a late response
     /// arrived after it was replaced.
     pub replicas: Vec<Replica>,
 }
@@ -305,7 +305,7 @@ impl StripeRow {
     }
 }
 
-/// A lease: the right of a gateway to commit and to rely on what it has read.
+/// A lease: the permission of a gateway to commit and to rely on what it has read.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LeaseRow {
     /// The gateway's name, for people.
@@ -323,7 +323,7 @@ pub struct LeaseRow {
 /// The row of the cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClusterRow {
-    /// Drawn when the cluster was initialized.
+    /// Generated when the cluster was initialized.
     pub cluster_id: u128,
     /// Grows with every restore.
     pub generation: u64,
@@ -335,7 +335,7 @@ pub struct ClusterRow {
     pub next_node: u32,
     /// The reason for a hold on deletes, if there is one.
     pub hold_deletes: Option<String>,
-    /// The reason why these metadata are not the newest, if a data node has shown that. Changes are
+    /// The reason why this metadata is not the newest, if a data node has shown that. Changes are
     /// refused until a new generation begins.
     pub outdated: Option<String>,
     /// Time with a leader, in milliseconds, summed over all leaders. Timeouts use this clock.
@@ -452,7 +452,7 @@ pub struct ScanRow {
     /// Bytes of the files that were verified in this pass. Only the pass that verifies files counts
     /// them.
     pub bytes: u64,
-    /// Number of files that could not be read in this pass, because their nodes did not answer.
+    /// Number of files that could not be read in this pass, because their nodes did not respond.
     pub unread: u64,
 }
 
@@ -510,7 +510,7 @@ impl ScanRow {
 /// What an operator has decided about repairs.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RepairSettings {
-    /// What does not run at present.
+    /// What does not run right now.
     pub paused: Paused,
     /// Bytes that are copied in a second at most. `None` for the value in the settings.
     pub rate: Option<u64>,

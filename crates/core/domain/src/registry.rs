@@ -7,7 +7,7 @@
 //!
 //! 1. The leader commits the new number to the node's row, which also keeps the one before.
 //! 2. It gives the number to the node, which writes it into its stamp.
-//! 3. Once the node has it, the row forgets the one before. Only then is the next number drawn.
+//! 3. Once the node has it, the row forgets the one before. Only then is the next number generated.
 //!
 //! So a node always shows a number that is in its row. Otherwise something was rolled back:
 //!
@@ -22,8 +22,8 @@
 //! [`compare`] makes the decision. It does not notice a rollback by less than one number, which is
 //! ten seconds at most.
 //!
-//! If another node, another cluster or an empty directory answers, that says nothing about the
-//! directory that should have answered. So the node only counts as down until the right one is
+//! If another node, another cluster or an empty directory responds, that says nothing about the
+//! directory that should have responded. So the node only counts as down until the right one is
 //! back.
 
 use serde::{Deserialize, Serialize};
@@ -82,7 +82,7 @@ pub struct Stamp {
     pub cluster_id: u128,
     /// The node that it belongs to.
     pub node: NodeId,
-    /// Drawn when it was formatted.
+    /// Generated when it was formatted.
     pub incarnation: Incarnation,
     /// Number of times the directory was opened.
     pub boot: u64,
@@ -170,10 +170,10 @@ pub enum LossCause {
         /// The one in the row.
         known: u64,
     },
-    /// An operator has given it up, although it answers.
+    /// An operator has given it up, although it responds.
     #[error("an operator has given its directory up")]
     Replaced,
-    /// It did not answer for too long, so its replicas are created again on other nodes.
+    /// It did not respond for too long, so its replicas are created again on other nodes.
     #[error("it did not answer for too long")]
     Silent,
 }
@@ -198,7 +198,7 @@ pub enum Recognition {
     Blank,
     /// A directory of this node. Its incarnation is not in the row yet.
     Stamped(Incarnation),
-    /// The metadata were restored, and the node got another directory since the backup. Its files
+    /// The metadata was restored, and the node got another directory since the backup. Its files
     /// must be verified before they count.
     Replaced,
     /// The directory that was stamped for it was formatted again or rolled back.
@@ -260,7 +260,7 @@ pub fn compare(cluster_id: u128, id: NodeId, row: &NodeRow, found: Option<Stamp>
     }
 }
 
-/// Returns whether `found` is the directory of a node that was lost because it did not answer, and
+/// Returns whether `found` is the directory of a node that was lost because it did not respond, and
 /// nothing else is wrong with it.
 pub fn has_returned(cluster_id: u128, id: NodeId, row: &NodeRow, found: &Stamp) -> bool {
     let was_silent = row.lost.filter(|loss| loss.cause == LossCause::Silent);
@@ -323,10 +323,10 @@ pub enum NodeState {
 pub struct NodeRow {
     /// Its first address. It decides the placement, and never changes.
     pub name: String,
-    /// Its present address.
+    /// Its current address.
     pub addr: String,
-    /// The incarnation whose answers count. `None` until the directory is stamped, and after it is
-    /// lost.
+    /// The incarnation whose responses count. `None` until the directory is stamped, and after it
+    /// is lost.
     pub incarnation: Option<Incarnation>,
     /// The smallest boot counter that its directory can have.
     pub boot: u64,

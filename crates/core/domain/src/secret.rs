@@ -31,7 +31,7 @@ pub struct UrlKeyRow {
 pub enum CredentialState {
     /// Valid.
     Active,
-    /// Not valid at present.
+    /// Not valid right now.
     Disabled,
 }
 
@@ -48,10 +48,10 @@ pub struct CredentialRow {
     pub state: CredentialState,
 }
 
-/// The most URL keys.
+/// Maximum number of URL keys.
 pub const MAX_URL_KEYS: usize = 64;
 
-/// The most S3 credentials.
+/// Maximum number of S3 credentials.
 pub const MAX_CREDENTIALS: usize = 4096;
 
 /// The longest sealed secret, in bytes.

@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 /// How urgent the work on a chunk or stripe is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum Rank {
-    /// It cannot be read at present.
+    /// It cannot be read right now.
     Unreadable,
     /// Something is missing, and the next failure can destroy it.
     Critical,

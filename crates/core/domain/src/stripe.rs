@@ -35,7 +35,7 @@ pub const DEFAULT_PAYLOAD_BYTES: u32 = 8 << 20;
 /// about them.
 pub const SMALL_BODY_BYTES: u64 = 64 << 10;
 
-/// The most shards of a stripe.
+/// Maximum number of shards of a stripe.
 pub const MAX_SHARDS: u16 = 255;
 
 /// Shards of full stripes have a multiple of this length: whole pages of a disk, and whole blocks
@@ -275,12 +275,12 @@ pub struct StripeRef {
     pub length: u32,
 }
 
-/// The most rows that the stripes of one command may change ([`rows_of`]): 2 GiB at 4+2. A command
-/// may change 4,096 rows in total.
+/// Maximum number of rows that the stripes of one command may change ([`rows_of`]): 2 GiB at 4+2. A
+/// command may change 4,096 rows in total.
 pub const MAX_EXTENT_ROWS: usize = 3072;
 
 /// Returns how many rows a stripe with `answers` changes: its own, one in the garbage table,
-/// one in each queue, and one for each answer.
+/// one in each queue, and one for each response.
 pub const fn rows_of(responses: usize) -> usize {
     4 + responses
 }

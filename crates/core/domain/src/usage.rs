@@ -15,8 +15,8 @@ use crate::record::ObjectName;
 /// The account that owns the buckets whose settings name no owner: those of the native API.
 pub const NATIVE_OWNER: &str = "admin";
 
-/// The most buckets of an account, unless the operator sets another limit. AWS has the same
-/// default. The state machine uses it, so a change needs a new level.
+/// Maximum number of buckets of an account, unless the operator sets another limit. AWS has the
+/// same default. The state machine uses it, so a change needs a new level.
 pub const DEFAULT_BUCKET_LIMIT: u64 = 10_000;
 
 /// The `what` of [`Refusal::TooMany`](crate::change::Refusal::TooMany) for an account with too many

@@ -23,13 +23,13 @@ use crate::{ClassId, LogPosition, ObjectKey};
 /// The longest `attributes`, in bytes. All settings of a bucket fit, with the longest policy.
 pub const MAX_ATTRIBUTES: usize = 256 << 10;
 
-/// The most deletes in one command.
+/// Maximum number of deletes in one command.
 pub const MAX_DELETIONS: usize = 1000;
 
 /// The longest object, in bytes: 5 TiB, as in S3.
 pub const MAX_OBJECT_BYTES: u64 = 5 << 40;
 
-/// The most parts of an object.
+/// Maximum number of parts of an object.
 pub const MAX_PARTS: usize = 10_000;
 
 /// The id of a version of an object.
@@ -184,7 +184,7 @@ pub struct PartRow {
     pub class: ClassId,
     /// Length in bytes.
     pub size: u64,
-    /// Its entity tag, without quotes.
+    /// Its ETag, without quotes.
     pub etag: String,
     /// Wall clock at its commit, in milliseconds.
     pub created_ms: u64,

@@ -12,11 +12,11 @@ use crate::{BucketName, ChunkId, ClassId, Incarnation, NodeId, StripeId};
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 pub enum Health {
-    /// It answers, with the right directory.
+    /// It responds, with the right directory.
     Up,
     /// It has missed two probes.
     Suspect,
-    /// It has not answered for five seconds, or another directory answers.
+    /// It has not responded for five seconds, or another directory responds.
     Down,
 }
 
@@ -146,7 +146,7 @@ pub struct ClusterView {
     pub keys_revision: u64,
     /// The policies of buckets that have one, by name.
     pub policies: Vec<(BucketName, StoragePolicy)>,
-    /// The reason why the metadata accept no changes, if a data node has seen newer ones.
+    /// The reason why the metadata accepts no changes, if a data node has seen newer ones.
     pub outdated: Option<String>,
 }
 

@@ -19,7 +19,7 @@ mod stream;
 use self::kernel::{Algorithm, Kernel};
 use self::stream::Stream;
 
-/// The most messages that are hashed at once. Further ones follow in groups.
+/// Maximum number of messages that are hashed at once. Further ones follow in groups.
 pub const LANES: usize = 8;
 
 /// The MD5 of bytes that arrive in pieces.

@@ -11,7 +11,7 @@ use crate::machine::{self, CommandError, Machine};
 use crate::tables::{StorageError, Table, TablesMut};
 use crate::totals;
 
-/// The most commands of an entry, because each needs its own position.
+/// Maximum number of commands of an entry, because each needs its own position.
 pub const MAX_COMMANDS: usize = 1 << 16;
 
 /// Ticks are written once they have grown by this much, in milliseconds.
@@ -115,7 +115,7 @@ impl Machine<'_> {
         Ok(())
     }
 
-    /// Carries a command out. If it finds rows that contradict each other, none of its changes
+    /// Executes a command. If it finds rows that contradict each other, none of its changes
     /// remain, deletes are put on hold until an operator has looked, and the command is refused.
     /// All coordinators do the same, because they have the same rows.
     fn execute(&mut self, command: &Command) -> Result<Reply, StorageError> {

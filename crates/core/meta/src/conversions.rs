@@ -18,7 +18,7 @@ use crate::keys;
 use crate::machine::{self, CommandError, Machine, contradiction, damaged_key, decode};
 use crate::tables::{Row, StorageError, Table, Tables};
 
-/// The most bodies with copies that one command gives up. Each changes three rows.
+/// Maximum number of bodies with copies that one command gives up. Each changes three rows.
 const DROPPED: usize = 1024;
 
 /// An extent that waits for its conversion.
@@ -124,7 +124,7 @@ impl Machine<'_> {
         self.put(Table::Cluster, keys::UNCONVERTED_SUM, &sum)
     }
 
-    /// Carries out [`Change::Convert`](domain::change::Change::Convert).
+    /// Executes [`Change::Convert`](domain::change::Change::Convert).
     pub(crate) fn convert(
         &mut self,
         mark: Mark,
@@ -165,7 +165,7 @@ impl Machine<'_> {
         self.put(Table::Cluster, &kept_key(self.at), &())
     }
 
-    /// Carries out [`Command::DropCopies`](crate::Command::DropCopies).
+    /// Executes [`Command::DropCopies`](crate::Command::DropCopies).
     pub(crate) fn drop_copies(&mut self, until: u64) -> Result<Reply, CommandError> {
         let kept = kept_copies(&*self.tables, DROPPED)?;
         for body in kept.into_iter().take_while(|it| it.index() <= until) {

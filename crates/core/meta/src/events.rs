@@ -2,7 +2,7 @@
 //!
 //! Most events are changes of the metadata. The state machine records them in the same transaction,
 //! so all coordinators have the same list, and it survives a new leader. What only the leader can
-//! see, such as a node that does not answer, it records with [`Command::Record`].
+//! see, such as a node that does not respond, it records with [`Command::Record`].
 //!
 //! Events have the numbers 1, 2, 3, and so on. Each new one replaces the oldest, once there are
 //! [`MAX_EVENTS`]. Users can cause that many in a minute, by creating buckets. So the newest
@@ -61,7 +61,7 @@ pub fn after(
 
 impl Machine<'_> {
     /// Returns the event that the command is, if it changes anything. Call this before the command
-    /// is carried out, because it can remove the rows with the names.
+    /// is executed, because it can remove the rows with the names.
     pub fn event_of(&self, command: &Command) -> Result<Option<Event>, CommandError> {
         use EventKind as Kind;
 
@@ -139,7 +139,7 @@ impl Machine<'_> {
         Ok(row.map_or_else(|| node.to_string(), |row| row.addr))
     }
 
-    /// Records the event of a command that was carried out, unless nothing has changed.
+    /// Records the event of a command that was executed, unless nothing has changed.
     pub fn record_change(&mut self, event: Event, reply: &Reply) -> Result<(), CommandError> {
         let is_refused = matches!(
             reply,
@@ -151,7 +151,7 @@ impl Machine<'_> {
         self.record(event)
     }
 
-    /// Returns whether the present command has changed a row.
+    /// Returns whether the current command has changed a row.
     fn has_changed(&self) -> Result<bool, StorageError> {
         for (table, key, before) in &self.undo {
             if self.tables.get(*table, key)? != *before {

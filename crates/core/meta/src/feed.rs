@@ -201,7 +201,7 @@ impl Machine<'_> {
         Err(Problem::Full.because(why).into())
     }
 
-    /// Carries out [`Change::Feed`](domain::change::Change::Feed) for the holder of `lease`.
+    /// Executes [`Change::Feed`](domain::change::Change::Feed) for the holder of `lease`.
     pub(crate) fn change_feed(
         &mut self,
         lease: LogPosition,
@@ -265,7 +265,7 @@ impl Machine<'_> {
         }
     }
 
-    /// Returns the present time, and notes it in the feed.
+    /// Returns the current time, and notes it in the feed.
     fn time_in(&self, feed: &mut FeedRow) -> Time {
         feed.highest_ms = feed.highest_ms.max(self.now_ms);
         Time {

@@ -1,4 +1,4 @@
-//! Leases: a gateway's right to commit, its floor, and the replies to its changes.
+//! Leases: a gateway's permission to commit, its floor, and the replies to its changes.
 //!
 //! A change is refused once its lease has ended. So deletes need not wait for a gateway without
 //! one. Each change has a number under its lease, so a retry gets the first reply and changes
@@ -14,12 +14,12 @@ use crate::keys;
 use crate::machine::{self, CommandError, Machine, contradiction};
 use crate::tables::Table;
 
-/// The most old replies that one command removes. This is more than it adds, so they cannot
-/// accumulate.
+/// Maximum number of old replies that one command removes. This is more than it adds, so they
+/// cannot accumulate.
 const FORGET_REPLIES: usize = 16;
 
 impl Machine<'_> {
-    /// Carries a change out once. If it is repeated, the recorded reply is returned.
+    /// Executes a change once. If it is repeated, the recorded reply is returned.
     pub(crate) fn once(
         &mut self,
         session: Session,

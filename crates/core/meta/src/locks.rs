@@ -130,7 +130,7 @@ impl Machine<'_> {
                 until_ticks: old.until_ticks.saturating_add(longer),
                 ..new
             }),
-            // The gateway has checked the right to bypass it.
+            // The gateway has checked the permission to bypass it.
             _ if old.can_bypass => Ok(self.timed(new)),
             _ => Err(Refusal::Locked.into()),
         }

@@ -221,7 +221,7 @@ pub fn damaged_key(table: Table) -> StorageError {
     StorageError(format!("table {}: a key is damaged", table.name()))
 }
 
-/// The reason why a command was not carried out.
+/// The reason why a command was not executed.
 #[derive(Debug)]
 pub(crate) enum CommandError {
     /// It is refused. Other commands of the entry are not affected.
@@ -285,7 +285,7 @@ pub(crate) struct Machine<'a> {
     /// The key before which a lease has no replies, once that is known. Otherwise each command
     /// would scan over the same deleted rows of a write buffer.
     pub first_replies: BTreeMap<LogPosition, Vec<u8>>,
-    /// The changes of the present command: table, key, and the value before.
+    /// The changes of the current command: table, key, and the value before.
     pub undo: Vec<(Table, Vec<u8>, Option<Vec<u8>>)>,
 }
 
@@ -362,7 +362,7 @@ impl<'a> Machine<'a> {
         Ok(())
     }
 
-    /// Undoes the changes of the present command.
+    /// Undoes the changes of the current command.
     pub fn take_back(&mut self) -> Result<(), CommandError> {
         self.first_replies.clear();
         while let Some((table, key, before)) = self.undo.pop() {

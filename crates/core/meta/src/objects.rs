@@ -26,16 +26,16 @@ use crate::machine::{self, CommandError, Machine, contradiction};
 use crate::tables::Table;
 use crate::unsized_rows::Unsized;
 
-/// The most bodies that a lease may have under construction. Removing the lease must clear them in
-/// one command.
+/// Maximum number of bodies that a lease may have under construction. Removing the lease must clear
+/// them in one command.
 pub const MAX_UPLOADS: usize = 1024;
 
-/// The most late confirmations in one command. Each of them can change the stripe, the list of its
-/// node, and both queues.
+/// Maximum number of late confirmations in one command. Each of them can change the stripe, the
+/// list of its node, and both queues.
 pub const MAX_CONFIRM: usize = 512;
 
 impl Machine<'_> {
-    /// Carries out `change` for the holder of `lease`.
+    /// Executes `change` for the holder of `lease`.
     pub fn change(&mut self, lease: LogPosition, change: &Change) -> Result<Outcome, CommandError> {
         match change {
             Change::CreateBucket { bucket } => self.create_bucket(bucket)?,

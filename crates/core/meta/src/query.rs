@@ -158,7 +158,7 @@ pub fn files_on(tables: &dyn Tables, node: NodeId) -> Result<HoldingRow, Storage
     Ok(sum)
 }
 
-/// The most stripes with the same shard that [`use_of`] looks at.
+/// Maximum number of stripes with the same shard that [`use_of`] looks at.
 const MAX_EQUAL_SHARDS: usize = 256;
 
 /// Returns the records of all chunks and stripes that contain a file with these bytes.

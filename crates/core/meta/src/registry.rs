@@ -14,7 +14,7 @@ use crate::machine::{CommandError, Machine};
 use crate::query;
 use crate::tables::Table;
 
-/// The most storage classes, including the default one. An id has 8 bits.
+/// Maximum number of storage classes, including the default one. An id has 8 bits.
 const MAX_CLASSES: usize = 256;
 
 impl Machine<'_> {
@@ -163,7 +163,7 @@ impl Machine<'_> {
         Ok(Reply::Node(id))
     }
 
-    /// Carries out [`Command::FoundNode`](crate::Command::FoundNode). Any order of addresses can be
+    /// Executes [`Command::FoundNode`](crate::Command::FoundNode). Any order of addresses can be
     /// reached by such exchanges.
     pub fn found_node(&mut self, id: NodeId, addr: &str) -> Result<Reply, CommandError> {
         let Some(mut row) = self.node(id)? else {

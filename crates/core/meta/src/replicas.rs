@@ -17,7 +17,7 @@ use crate::keys;
 use crate::machine::{CommandError, Machine};
 use crate::tables::Table;
 
-/// The most chunks and stripes in one command that reviews or releases them.
+/// Maximum number of chunks and stripes in one command that reviews or releases them.
 pub const MAX_UNITS: usize = 256;
 
 impl Machine<'_> {
@@ -107,7 +107,7 @@ impl Machine<'_> {
         Ok(Reply::Done)
     }
 
-    /// Records the answers that count as replicas of a file.
+    /// Records the responses that count as replicas of a file.
     pub(crate) fn hold(
         &mut self,
         file: &mut ShardRow,

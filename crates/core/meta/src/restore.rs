@@ -19,7 +19,7 @@ use crate::machine::{self, CommandError, Machine};
 use crate::tables::{StorageError, Table, Tables, TablesMut};
 use crate::totals;
 
-/// The most generations that are remembered. The nodes list the backups of fewer.
+/// Maximum number of generations that are remembered. The nodes list the backups of fewer.
 const MAX_ANCESTORS: usize = 16;
 
 /// The result of a restore.

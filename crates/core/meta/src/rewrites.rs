@@ -42,7 +42,7 @@ pub fn all(tables: &dyn Tables) -> Result<Vec<(BucketName, RewriteRow)>, Storage
 }
 
 impl Machine<'_> {
-    /// Carries out [`Command::SetRewrite`](crate::Command::SetRewrite).
+    /// Executes [`Command::SetRewrite`](crate::Command::SetRewrite).
     pub(crate) fn set_rewrite(
         &mut self,
         bucket: &BucketName,

@@ -60,7 +60,7 @@ impl Machine<'_> {
         Ok(machine::unit(&*self.tables, at)?)
     }
 
-    /// Writes the record of a chunk or stripe. `before` is the present one, and `cause` says why it
+    /// Writes the record of a chunk or stripe. `before` is the current one, and `cause` says why it
     /// changes.
     pub fn put_unit(
         &mut self,

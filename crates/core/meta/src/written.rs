@@ -1,7 +1,7 @@
 //! Commits chunks and stripes that a gateway has written: checks them, and adds their references
 //! and replicas to the records.
 //!
-//! Only answers of registered nodes in their present incarnation count. A chunk needs W of them,
+//! Only responses of registered nodes in their current incarnation count. A chunk needs W of them,
 //! and a stripe needs K + ⌈M/2⌉ shards on different nodes.
 
 use std::collections::BTreeMap;
@@ -23,7 +23,7 @@ struct Write {
     /// Its record without references and replicas, in case it is new.
     row: UnitRow,
     references: u64,
-    /// The answers for each of its files.
+    /// The responses for each of its files.
     responses: Vec<Responses>,
 }
 
@@ -141,8 +141,8 @@ impl Machine<'_> {
         self.put_unit(at, known.as_ref(), row, RepairCause::ShortWrite)
     }
 
-    /// Returns the answers that count: those of registered nodes in their present incarnation, one
-    /// for each node.
+    /// Returns the responses that count: those of registered nodes in their current incarnation,
+    /// one for each node.
     pub fn counting(
         &mut self,
         responses: &[(NodeId, Incarnation)],

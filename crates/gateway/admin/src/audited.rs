@@ -17,7 +17,7 @@ use bootstrap::audit::{Action, Audit, reserve, to_its_end};
 use bootstrap::respond::Respond;
 use futures_util::future::BoxFuture;
 
-/// The most characters of a path in a line. All routes are shorter.
+/// Maximum number of characters of a path in a line. All routes are shorter.
 const MAX_PATH: usize = 200;
 
 /// The routes of a gateway that has an audit log.

@@ -18,7 +18,7 @@ use crate::local::{Setup, Topic};
 /// The notice before a certificate or a key expires. Clients of ACME renew earlier than this.
 const NOTICE_MS: u64 = 21 * 86_400_000;
 
-/// The most findings with one code.
+/// Maximum number of findings with one code.
 const MAX_OF_KIND: usize = 100;
 
 pub async fn findings(call: Call, _: Nothing, _: Nothing) -> Outcome<Findings> {

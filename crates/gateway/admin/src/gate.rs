@@ -1,7 +1,7 @@
 //! Lets access keys call the admin API.
 //!
 //! All handlers check only the admin token. This layer verifies a signature or a session, compares
-//! the caller's right with the one that the endpoint declares, and only then adds the token.
+//! the caller's permission with the one that the endpoint declares, and only then adds the token.
 
 use api::caller::{AdminRight, HEADER_ADMIN_TOKEN, SignedIn, UsedKey, WithAdminToken};
 use api::diagnostics::Authorship;
@@ -23,7 +23,7 @@ use subtle::ConstantTimeEq;
 
 use crate::named_keys::KeyService;
 
-/// The longest body. It is read before its signature is checked.
+/// Maximum size of a body. It is read before its signature is checked.
 const MAX_BODY: usize = 128 << 10;
 
 /// The fields that name the subject of a change. None of them is secret.
@@ -130,7 +130,7 @@ impl Gate {
         response
     }
 
-    /// Passes a request on with the admin token, if its caller has the right.
+    /// Passes a request on with the admin token, if its caller has the permission.
     async fn forward(
         &self,
         route: &Route,

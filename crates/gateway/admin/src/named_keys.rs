@@ -12,10 +12,10 @@ use bootstrap::admin_router::ErrorResponse;
 use objects::encryption::{Keyring, NamedKey};
 use objects::{ObjectError, Objects};
 
-/// The longest time for which the keys delay a status.
+/// Maximum time for which the keys delay a status.
 const KEYS_WITHIN: Duration = Duration::from_secs(2);
 
-/// The named keys, as this gateway sees them.
+/// The KMS keys, as this gateway sees them.
 #[derive(Clone)]
 pub struct KeyService {
     /// Has the keyring.

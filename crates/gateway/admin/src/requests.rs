@@ -18,7 +18,7 @@ use s3::front::requests::{Requests, keep_newest};
 use crate::context::{Call, Outcome};
 use crate::local::Topic;
 
-/// The least time between two log entries with authors, so that many changes share one.
+/// Minimum time between two log entries with authors, so that many changes share one.
 const PAUSE: Duration = Duration::from_millis(50);
 
 /// Merges the traces of all servers. The cursor has a part `NAME_CURSOR` for each.

@@ -17,7 +17,7 @@ use tokio::sync::watch;
 
 use crate::path;
 
-/// The longest wait for newer keys, before a wrong signature is refused.
+/// Maximum wait for newer keys, before a wrong signature is refused.
 const NEWS_WITHIN: Duration = Duration::from_secs(1);
 
 /// The current URL keys.

@@ -68,7 +68,7 @@ async fn handle(edge: Edge, request: Request) -> Response {
     }
 }
 
-/// Answers a request. Sets `signature` if it has a valid one.
+/// Handles a request. Sets `signature` if it has a valid one.
 async fn dispatch(
     edge: &Edge,
     parts: &Parts,

@@ -1,13 +1,13 @@
 //! Decides who may do what.
 //!
-//! Permissions come from three places. The *ACL* of a bucket or object grants a few rights to users
-//! or groups. The *policy* of a bucket allows or denies single operations, with conditions. The
-//! *public access block* limits the rights of the public, so that one mistake does not publish a
-//! bucket.
+//! Permissions come from three places. The *ACL* of a bucket or object grants a few permissions to
+//! users or groups. The *policy* of a bucket allows or denies single operations, with conditions.
+//! The *public access block* limits the permissions of the public, so that one mistake does not
+//! publish a bucket.
 //!
 //! A request is allowed if no statement of the policy denies it, and if the owner, the ACL or the
-//! policy allows it. These rights belong to accounts. A user or role within an account also needs
-//! a policy of its own: see [`caller`]. One function decides all requests: [`authorize`].
+//! policy allows it. These permissions belong to accounts. A user or role within an account also
+//! needs a policy of its own: see [`caller`]. One function decides all requests: [`authorize`].
 
 pub mod acl;
 pub mod arn;
@@ -36,7 +36,7 @@ pub type Values<'a> = &'a dyn Fn(&str, bool) -> Option<Vec<String>>;
 pub struct PublicAccess {
     /// Refuse new public ACLs.
     pub block_acls: bool,
-    /// Ignore the public rights in ACLs.
+    /// Ignore the public permissions in ACLs.
     pub ignore_acls: bool,
     /// Refuse new public policies.
     pub block_policy: bool,
@@ -99,7 +99,7 @@ impl Ownership {
 pub struct AccessRequest<'c, 'a> {
     /// Who sends it.
     pub caller: &'c Caller,
-    /// The name of the right in policies, for example `s3:GetObject`.
+    /// The name of the permission in policies, for example `s3:GetObject`.
     pub action: &'a str,
     /// The bucket or object, for example `arn:aws:s3:::bucket/key`.
     pub resource: &'a str,

@@ -6,7 +6,8 @@
 //! The coordinators decide about everything that two gateways could do at the same time:
 //! conditions, versions, locks, and whether an upload is complete. Each change names the settings
 //! of the bucket with which it was allowed, and fails if they have changed (see
-//! [`domain::change::guarded`]). The front then repeats the request from the check of its rights.
+//! [`domain::change::guarded`]). The front then repeats the request from the check of its
+//! permissions.
 //!
 //! Buckets that were created through the native API belong to the user [`ADMIN`].
 

@@ -1,4 +1,4 @@
-//! Answers S3 requests.
+//! Handles S3 requests.
 //!
 //! Each request goes through the same steps: find the address and the operation, check the
 //! signature, check the permission, and then read the body. A request that is refused before its
@@ -75,7 +75,7 @@ pub struct Settings {
     pub cors: Vec<cors::Rule>,
     /// Whether new objects and buckets are private, whatever their headers say.
     pub ignores_acl_headers: bool,
-    /// Whether `PutBucketAcl` and `PutObjectAcl` can give rights to others than the owners.
+    /// Whether `PutBucketAcl` and `PutObjectAcl` can give permissions to others than the owners.
     pub allows_acl_grants: bool,
     /// The minimum size of a part. Only simulations use less than [`MIN_PART_BYTES`].
     pub min_part_bytes: u64,
@@ -117,7 +117,7 @@ impl From<Unwritable> for S3Error {
 /// Attempts of a request while others change the same bucket. Each time, one of them succeeds.
 const ATTEMPTS: usize = 20;
 
-/// The most requests that wait for changes. Each reads its feed five times a second.
+/// Maximum number of requests that wait for changes. Each reads its feed five times a second.
 /// One account gets at most half of them.
 const MAX_WATCHERS: usize = 512;
 
@@ -131,7 +131,7 @@ struct Listener {
     turn: tokio::sync::Mutex<()>,
 }
 
-/// Returns the router of an S3 listener. It answers every path.
+/// Returns the router of an S3 listener. It responds to every path.
 pub fn router(front: S3Service) -> Router {
     Router::new()
         .fallback(accept)
@@ -210,7 +210,7 @@ async fn handle(listener: Arc<Listener>, request: Request) -> Response {
     }
 }
 
-/// Answers with keys that are as new as the metadata that the request reads or changes.
+/// Responds with keys that are as new as the metadata that the request reads or changes.
 async fn respond_to(
     listener: &Listener,
     parts: &axum::http::request::Parts,
@@ -400,7 +400,7 @@ async fn cors_headers(
     cors::allow(rules, origin, method, headers)
 }
 
-/// Answers the question of a browser whether a site may send a request.
+/// Handles a CORS preflight request.
 fn preflight(parts: &axum::http::request::Parts, is_allowed: bool) -> Result<Response> {
     let names = ["origin", "access-control-request-method"];
     if names.iter().any(|name| !parts.headers.contains_key(*name)) {

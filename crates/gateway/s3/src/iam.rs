@@ -1,9 +1,9 @@
 //! Users, groups, roles and temporary credentials, with the IAM and STS APIs of AWS.
 //!
 //! All identities are rows of the configuration ([`rows`]). Each gateway keeps a parsed copy, the
-//! [`Directory`], so a request needs no round trip to find its rights. An action of the API is a
-//! pure function from a directory and parameters to new rows and a response ([`actions`]). The rows
-//! are committed only if the directory is still the newest. Otherwise the action runs again.
+//! [`Directory`], so a request needs no round trip to find its permissions. An action of the API is
+//! a pure function from a directory and parameters to new rows and a response ([`actions`]). The
+//! rows are committed only if the directory is still the newest. Otherwise the action runs again.
 //!
 //! Temporary credentials are not stored: see [`credentials`].
 //!

@@ -4,7 +4,7 @@
 //! and XML. [`access`] decides who may do what. Both are pure: there is no runtime, socket, file,
 //! clock or random source, so that fuzz tests reach every line. [`front`] connects them with the
 //! store in [`cluster`]. [`iam`] has users, roles and temporary credentials. [`diagnostics`]
-//! explains rights and refusals to people, and [`website`] serves buckets to browsers.
+//! explains permissions and refusals to people, and [`website`] serves buckets to browsers.
 
 pub mod access;
 pub mod cluster;

@@ -39,7 +39,7 @@ pub struct Bucket {
     pub versioning: Versioning,
     /// Its policy, which can allow and deny more than the ACL.
     pub policy: Option<Policy>,
-    /// Limits for the public rights in the ACL and the policy.
+    /// Limits for the public permissions in the ACL and the policy.
     pub public_access: Option<PublicAccess>,
     /// Who owns new objects.
     pub ownership: Option<Ownership>,
@@ -203,7 +203,7 @@ pub enum Attribute {
     Acl(Acl),
     /// Replaces the tags.
     Tags(Tags),
-    /// Replaces the retention, if the present one allows it.
+    /// Replaces the retention, if the current one allows it.
     Retention {
         /// The new one. `None` removes it.
         retention: Option<Retention>,
@@ -286,7 +286,7 @@ pub struct Object {
     pub number: u64,
     /// Length in bytes.
     pub size: u64,
-    /// Entity tag, without quotes.
+    /// ETag, without quotes.
     pub etag: String,
     /// Its checksum, if the client has sent one.
     pub checksum: Option<StoredChecksum>,
@@ -302,7 +302,7 @@ pub type Body = BoxStream<'static, std::result::Result<Bytes, String>>;
 /// The digests of a body that has arrived.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Summary {
-    /// Entity tag, without quotes.
+    /// ETag, without quotes.
     pub etag: String,
     /// Its checksum, if the client has sent one.
     pub checksum: Option<StoredChecksum>,
@@ -344,7 +344,7 @@ pub struct Stored {
     pub size: u64,
     /// Wall clock when it was written, in milliseconds.
     pub modified_ms: u64,
-    /// Entity tag, without quotes.
+    /// ETag, without quotes.
     pub etag: String,
     /// Its checksum, if the client has sent one.
     pub checksum: Option<StoredChecksum>,
@@ -467,7 +467,7 @@ pub struct Part {
     pub number: u16,
     /// Length in bytes.
     pub size: u64,
-    /// Entity tag, without quotes.
+    /// ETag, without quotes.
     pub etag: String,
     /// Its checksum, if the client has sent one.
     pub checksum: Option<StoredChecksum>,
@@ -482,10 +482,10 @@ pub struct Completion {
     pub name: ObjectName,
     /// The upload.
     pub id: String,
-    /// The numbers and entity tags of the parts that the object consists of, in order. If one was
+    /// The numbers and ETags of the parts that the object consists of, in order. If one was
     /// replaced in the meantime, the upload is not completed.
     pub parts: Vec<(u16, String)>,
-    /// Its entity tag and its checksum.
+    /// Its ETag and its checksum.
     pub summary: Summary,
     /// Its source mark.
     pub source: Option<SourceMark>,

@@ -8,8 +8,8 @@
 //! | `/v1/admin/…` | names the verified access key, or sends the admin token |
 //! | other paths | signs the request for S3, with an access key of the user |
 //!
-//! So both APIs check the same rights as for every other client, and the page never knows a secret.
-//! There are no cookies: other sites cannot send requests in the user's name.
+//! So both APIs check the same permissions as for every other client, and the page never knows a
+//! secret. There are no cookies: other sites cannot send requests in the user's name.
 //!
 //! The files of the page are in `page`, and run as they are: there is no build step. `console.js`
 //! comes first.

@@ -1,4 +1,4 @@
-//! Answers the console's own requests, and translates those that carry a session.
+//! Handles the console's own requests, and translates those that carry a session.
 
 mod archive;
 mod guesses;
@@ -53,7 +53,7 @@ pub const PROVIDER: &str = "/v1/session/provider";
 /// Prefix of the page.
 const PAGE: &str = "/ui/";
 
-/// The longest body of the requests above, in bytes. The path of an object has up to 3 KiB.
+/// Maximum size of a body of the requests above, in bytes. The path of an object has up to 3 KiB.
 const MOST_BYTES: usize = 16 << 10;
 
 /// The validity of a signature on a request that is sent at once, in seconds.
@@ -84,7 +84,7 @@ pub struct Console {
     pub sign_on: Option<Arc<dyn SignOn>>,
     /// The region for S3.
     pub region: String,
-    /// The domain whose subdomains are buckets. The console does not answer there.
+    /// The domain whose subdomains are buckets. The console does not respond there.
     pub domain: Option<String>,
     /// Clock for the validity of sessions and links.
     pub clock: Arc<dyn Clock>,

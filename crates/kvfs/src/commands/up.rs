@@ -23,7 +23,7 @@ use server::{Config, Handle, Platform};
 use super::serve;
 use crate::settings::{Settings, roles};
 
-/// Time between two messages about a start that waits.
+/// Interval between messages about a start that waits.
 const SAY_EVERY: Duration = Duration::from_secs(5);
 
 /// Runs until ctrl-c.

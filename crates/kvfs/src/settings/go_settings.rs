@@ -150,7 +150,7 @@ fn pass_on(reader: &mut RoleReader, name: &str, counterpart: &str, kind: Kind) {
 /// The meaning of a value in the Go version.
 #[derive(Clone, Copy)]
 enum Kind {
-    /// Time between two runs. 0 or less meant "never" or "the default". Here it would mean
+    /// Interval between runs. 0 or less meant "never" or "the default". Here it would mean
     /// "always".
     Interval,
     /// Time before which no unused chunk is deleted. It only lengthens a delay: restored backups

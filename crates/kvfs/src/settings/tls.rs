@@ -15,7 +15,7 @@ use cli::link::{Link, pair};
 use server::Platform;
 use tokio::signal::unix::{SignalKind, signal};
 
-/// Time between two looks at the files. A kubelet replaces them without a signal.
+/// Interval between looks at the files. A kubelet replaces them without a signal.
 const LOOK_EVERY: Duration = Duration::from_secs(5);
 
 /// The TLS files of a process.

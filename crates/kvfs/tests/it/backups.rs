@@ -45,7 +45,7 @@ fn a_backup_is_taken_and_verified_while_the_store_runs() {
     );
     assert!(!store.dir.join("one.kvfs.tmp").exists());
 
-    // Leases are renewed now and then, and each renewal is another state: so until two answers
+    // Leases are renewed now and then, and each renewal is another state: so until two responses
     // agree.
     let mut deadline = harness::Deadline::default();
     loop {

@@ -1,4 +1,4 @@
-//! The native API, by its exact answers.
+//! The native API, by its exact responses.
 
 use harness::Cluster;
 

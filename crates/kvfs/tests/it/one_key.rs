@@ -1,4 +1,4 @@
-//! `kvfs login`, the rights of keys in the admin API, and the commands that explain.
+//! `kvfs login`, the permissions of keys in the admin API, and the commands that explain.
 
 use std::os::unix::fs::PermissionsExt;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! The demos with real processes: what they answer, and what they leave behind.
+//! The demos with real processes: what they respond, and what they leave behind.
 //!
 //! The tests run only those that the simulator cannot (see `lab` in `simtest`), and the one of the
 //! README. The soak tests run all, also with their sabotage.

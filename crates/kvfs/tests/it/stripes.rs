@@ -25,7 +25,7 @@ fn get(store: &Cluster, key: &str) -> HttpResponse {
     store.send_request("GET", &format!("/v1/o/b/{key}"), &[], &[])
 }
 
-/// The ids of the shards of stripe `index` of a put's answer, data first.
+/// The ids of the shards of stripe `index` of a put's response, data first.
 fn shards(put: &Value, index: usize) -> Vec<String> {
     let shards = put["stripes"][index]["shards"].as_array().unwrap();
     shards

@@ -212,7 +212,7 @@ pub fn send(address: &str, request: &[u8]) -> HttpResponse {
     stream
         .set_read_timeout(Some(Duration::from_secs(120)))
         .unwrap();
-    // A server may answer and close before it has read everything.
+    // A server may respond and close before it has read everything.
     stream.write_all(request).ok();
     let mut response = Vec::new();
     stream.read_to_end(&mut response).ok();

@@ -38,7 +38,7 @@ impl Stage {
         self.command_answer(ran, done)
     }
 
-    /// `snapshot NAME`: names the present state of the bucket.
+    /// `snapshot NAME`: names the current state of the bucket.
     pub(crate) async fn snapshot(&mut self, words: &Words) -> Result<String, DemoError> {
         let name = words.word(1)?;
         let ran = self

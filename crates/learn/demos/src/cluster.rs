@@ -128,7 +128,7 @@ pub type GatewaySettings = BTreeMap<String, String>;
 /// Why a line of a demo failed.
 #[derive(Debug, thiserror::Error)]
 pub enum DemoError {
-    /// The line cannot be carried out. Correct the script.
+    /// The line cannot be executed. Correct the script.
     #[error("{0}")]
     Usage(String),
     /// The cluster is not in the expected state.
@@ -157,7 +157,7 @@ pub enum DemoError {
 }
 
 impl DemoError {
-    /// Returns the error for a line that cannot be carried out.
+    /// Returns the error for a line that cannot be executed.
     pub fn usage(problem: impl Into<String>) -> Self {
         DemoError::Usage(problem.into())
     }

@@ -17,7 +17,7 @@
 //! ```
 //!
 //! Each demo must be able to fail. So every script names a sabotage, which `kvfs demo NAME --break`
-//! carries out, and the line marked `[break]` must then fail. A test does that for all scripts.
+//! executes, and the line marked `[break]` must then fail. A test does that for all scripts.
 //!
 //! Scripts run on a [`Cluster`]. [`Processes`] implements it with real processes of the `kvfs`
 //! binary in a temporary directory. Dropping it kills the processes and deletes the directory.

@@ -14,7 +14,7 @@ use crate::cluster::DemoError;
 use crate::content::Content;
 use crate::requests::{Upload, Uploaded, fetch, joined, send};
 
-/// Time between two rounds. The machine also runs the cluster.
+/// Interval between rounds. The machine also runs the cluster.
 const PAUSE: Duration = Duration::from_millis(20);
 
 /// First seed of the contents, so that they differ from those of the script.

@@ -16,7 +16,7 @@ pub struct DemoReport {
     pub alias: String,
     /// Whether every answer was as expected and all oracles succeeded.
     pub passed: bool,
-    /// Name of the sabotage, if one was carried out.
+    /// Name of the sabotage, if one was executed.
     pub sabotage: Option<String>,
     /// Number of the line at which the sabotage must show.
     pub break_line: Option<usize>,
@@ -24,7 +24,7 @@ pub struct DemoReport {
     pub failed_line: Option<usize>,
     /// Duration.
     pub seconds: f64,
-    /// All lines that were carried out.
+    /// All lines that were executed.
     pub lines: Vec<Done>,
     /// Results of the oracles. Empty if a line failed.
     pub oracles: Vec<OracleResult>,
@@ -64,7 +64,7 @@ impl Done {
 pub enum Heard<'a> {
     /// A comment of the script.
     Prose(&'a str),
-    /// A line was carried out.
+    /// A line was executed.
     Done(&'a Done),
 }
 

@@ -14,8 +14,8 @@ use crate::script::{Line, Script, Step};
 use crate::servers::Servers;
 use crate::stage::Stage;
 
-/// Runs `script` on `cluster` until the first unexpected answer. If `sabotage` is set, also carries
-/// out the `plant` lines.
+/// Runs `script` on `cluster` until the first unexpected answer. If `sabotage` is set, also
+/// executes the `plant` lines.
 ///
 /// Returns an error only if writing to the audience fails. Dropping the future ends the demo and
 /// all processes of the cluster.

@@ -18,7 +18,7 @@ use crate::cluster::DemoError;
 use crate::content::Content;
 use crate::words::Words;
 
-/// The verbs that [`Servers::perform`] carries out.
+/// The verbs that [`Servers::perform`] executes.
 pub const VERBS: [&str; 8] = [
     "start",
     "kill",

@@ -287,7 +287,7 @@ fn with_titles(events: Vec<Event>) -> Vec<Event> {
     joined
 }
 
-/// Carries out the faults of the reader.
+/// Executes the faults of the reader.
 async fn execute(begun: Instant, mut actions: Vec<Action>, shared: Shared) {
     actions.sort_by_key(|action| action.at);
     for Action { at, fault, who } in actions {

@@ -1,6 +1,6 @@
 //! A simulated network that delays, loses, repeats and blocks messages.
 //!
-//! A message is a call of a trait. The request travels to its destination, is carried out, and the
+//! A message is a call of a trait. The request travels to its destination, is executed, and the
 //! response travels back. Both can be lost, and the caller cannot tell which: after two seconds
 //! without a response, it gets an error. Lossy networks also deliver some messages a second time,
 //! later.
@@ -355,7 +355,7 @@ impl Network {
         })
     }
 
-    /// Draws random numbers for a message.
+    /// Generates random numbers for a message.
     pub(crate) fn draw<T>(
         &self,
         from: ProcessId,

@@ -187,7 +187,7 @@ impl Power {
     }
 
     /// Cuts the power of `machines` at the `n`-th change of any of their disks, counted from 1.
-    /// That change is not carried out.
+    /// That change is not executed.
     pub fn cut_at_change(&self, machines: &[ProcessId], n: u64) {
         *self.fuse.lock() = Some(Fuse {
             left: n,

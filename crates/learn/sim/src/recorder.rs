@@ -117,7 +117,7 @@ pub enum What {
         /// The rest.
         text: String,
     },
-    /// A line of the script was carried out.
+    /// A line of the script was executed.
     Line {
         /// The line.
         text: String,

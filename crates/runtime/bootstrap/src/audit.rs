@@ -1,7 +1,7 @@
 //! The audit log of a gateway: one line of JSON for each request, through S3 or the native API.
 //!
 //! A line is written when the response has ended, so it contains the bytes that were really sent.
-//! Its place in the queue is reserved before the request is carried out. So a store that must not
+//! Its place in the queue is reserved before the request is executed. So a store that must not
 //! do anything without a record can refuse the request, instead of finding out too late.
 //!
 //! Queries are left out, because they can contain signatures.

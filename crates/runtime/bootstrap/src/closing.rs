@@ -13,7 +13,7 @@ use std::time::Duration;
 use tokio::io::{AsyncRead, ReadBuf};
 use tokio::time::{Instant, Sleep};
 
-/// The longest time for that, and the longest pause of the client. nginx has the same defaults.
+/// Maximum time for that, and the longest pause of the client. nginx has the same defaults.
 const LINGER: Duration = Duration::from_secs(30);
 const PAUSE: Duration = Duration::from_secs(5);
 

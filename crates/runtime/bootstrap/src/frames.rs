@@ -34,10 +34,10 @@ use crate::metrics::operation;
 use crate::peer_layer::SignedOpening;
 use crate::server::Takeover;
 
-/// The most requests of a connection at the same time. More wait in its buffers.
+/// Maximum number of requests of a connection at the same time. More wait in its buffers.
 const MAX_AT_ONCE: usize = 1024;
 
-/// Answers are sent when there are this many bytes, even if more are ready.
+/// Responses are sent when there are this many bytes, even if more are ready.
 const MAX_OUTPUT_BYTES: usize = 256 << 10;
 
 /// Free memory for each read, so that one system call can take many requests.
@@ -129,7 +129,7 @@ pub fn accept_calls<F: Future<Output = CallResult> + Send>(
         .unwrap_or_else(|why| (StatusCode::UPGRADE_REQUIRED, why).into_response())
 }
 
-/// Answers questions until the other side closes the connection. After `shutdown`, only answers
+/// Handles questions until the other side closes the connection. After `shutdown`, only answers
 /// those that have arrived. `answer` gets the id of the client's request as well.
 pub async fn serve<O: DeserializeOwned, R: Serialize, F: Future<Output = R>>(
     opened: Opened,
@@ -181,7 +181,7 @@ pub async fn serve<O: DeserializeOwned, R: Serialize, F: Future<Output = R>>(
         tokio::select! {
             Some(answer) = work.next() => sent.encode(&answer, &mut output),
             read = connection.read_buf(&mut input), if !is_ending && work.len() < MAX_AT_ONCE => {
-                // After the end, no answer can be sent.
+                // After the end, no response can be sent.
                 if !matches!(read, Ok(1..)) {
                     return Ok(());
                 }
@@ -195,7 +195,7 @@ pub async fn serve<O: DeserializeOwned, R: Serialize, F: Future<Output = R>>(
 /// Time without requests after which the connection is closed, as over HTTP.
 pub const IDLE_LIMIT: Duration = Duration::from_secs(10);
 
-/// Time in which the other side must take some answers.
+/// Time in which the other side must take some responses.
 pub const SEND_WITHIN: Duration = Duration::from_secs(10);
 
 /// Sends all of `bytes`. Fails if that takes longer than [`SEND_WITHIN`].

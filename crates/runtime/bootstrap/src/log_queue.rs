@@ -14,7 +14,7 @@ use parking_lot::{Condvar, Mutex};
 /// The size of the queue: about 5,000 lines of the access log.
 const MAX_BYTES: usize = 1 << 20;
 
-/// The longest time that an exit or a panic waits for stderr. A guess.
+/// Maximum time that an exit or a panic waits for stderr. A guess.
 const FLUSH_WITHIN: Duration = Duration::from_secs(2);
 
 /// Linux does not mix a write of this size to a pipe with those of other processes (`PIPE_BUF`).

@@ -2,7 +2,7 @@
 //!
 //! A site can change the address of its own name to 127.0.0.1 while somebody looks at it (*DNS
 //! rebinding*). The browser then sends the requests of its pages to the programs of that person,
-//! and shows the answers to the site. But it also sends the site's name as `Host`. Addresses, and
+//! and shows the responses to the site. But it also sends the site's name as `Host`. Addresses, and
 //! names without a dot, cannot belong to a site.
 
 use std::net::IpAddr;

@@ -79,7 +79,7 @@ impl Sealer {
         Self(secrets.into_iter().map(Key::derive).collect())
     }
 
-    /// Returns a sealer that only has the present key.
+    /// Returns a sealer that only has the current key.
     pub fn without_old_keys(&self) -> Self {
         Self(self.0.iter().take(1).cloned().collect())
     }
@@ -140,7 +140,7 @@ impl Sealer {
             .map_err(|_| SealError::Damaged)
     }
 
-    /// Returns whether `sealed` was sealed with the present key.
+    /// Returns whether `sealed` was sealed with the current key.
     pub fn is_current(&self, sealed: &Sealed) -> bool {
         self.0
             .first()

@@ -24,12 +24,12 @@ use crate::request::{HttpError, HttpRequest, Reply};
 /// Number of searches for the leader during an election, which takes about two seconds.
 const ROUNDS: u32 = 50;
 
-/// Time between two searches for the leader.
+/// Interval between searches for the leader.
 const BETWEEN_ROUNDS: Duration = Duration::from_millis(100);
 
-/// Why no leader responded. The request was not carried out, or its outcome is unknown.
+/// Why no leader responded. The request was not executed, or its outcome is unknown.
 enum NoLeader {
-    /// A coordinator reports that it does not lead. The request was not carried out.
+    /// A coordinator reports that it does not lead. The request was not executed.
     Election(String),
     /// No coordinator can be reached, or one did not respond in time.
     Unreachable(String),
@@ -192,7 +192,7 @@ impl HttpAdmin {
                 Err(error @ HttpError::Connect { .. }) => {
                     search.failed(address, error.to_string(), None)
                 }
-                // The request may have been carried out, so do not retry it.
+                // The request may have been executed, so do not retry it.
                 Err(error) => return Err(NoLeader::Unreachable(error.to_string())),
             }
         }

@@ -22,7 +22,7 @@ use tokio::time::{Instant, timeout};
 use crate::frames::{FrameConnection, RETRY_AFTER, open};
 use crate::http::Http;
 
-/// Free memory for reading an answer. What arrives together with it must be copied.
+/// Free memory for reading a response. What arrives together with it must be copied.
 const RESPONSE_BYTES: usize = 512;
 
 /// Nodes close a connection after 10 s without requests.
@@ -67,8 +67,8 @@ impl BulkClient {
         }
     }
 
-    /// Sends a request with `body`, and returns the answer with the bytes that follow it. `None` if
-    /// HTTP should be used.
+    /// Sends a request with `body`, and returns the response with the bytes that follow it. `None`
+    /// if HTTP should be used.
     pub async fn send_request(
         &self,
         operation: Operation,
@@ -112,7 +112,7 @@ impl BulkClient {
         })
     }
 
-    /// Sends a request and receives its answer. Fails if nothing moves for [`CHUNK_TIMEOUT`].
+    /// Sends a request and receives its response. Fails if nothing moves for [`CHUNK_TIMEOUT`].
     async fn exchange(
         &self,
         line: &mut Line,

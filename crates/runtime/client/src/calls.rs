@@ -18,7 +18,7 @@ const SILENCE: Silence = Silence {
     close_after: Duration::from_secs(10),
 };
 
-/// The most connections. Requests to further addresses close those that are not in use.
+/// Maximum number of connections. Requests to further addresses close those that are not in use.
 const MAX_CONNECTIONS: usize = 1024;
 
 /// Connections for the requests to one path.

@@ -26,10 +26,10 @@ use crate::transport::{Payload, PoolSettings, Transport};
 /// An idle connection is closed after this time. Many servers close theirs after 5 s.
 const IDLE: Duration = Duration::from_secs(2);
 
-/// The most addresses whose connections are kept.
+/// Maximum number of addresses whose connections are kept.
 const MAX_ADDRESSES: usize = 256;
 
-/// The most redirects of one request.
+/// Maximum number of redirects of one request.
 const MAX_REDIRECTS: usize = 5;
 
 /// The limits for reading a body that is ignored. Both are guesses at the cost of a new connection.

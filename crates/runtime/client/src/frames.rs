@@ -26,10 +26,10 @@ use tokio::time::{Instant, timeout};
 use crate::http::Http;
 use crate::request::HttpRequest;
 
-/// The most requests that wait for answers. Further ones use HTTP.
+/// Maximum number of requests that wait for responses. Further ones use HTTP.
 const MAX_WAITING: usize = 1024;
 
-/// The most bytes that wait to be sent.
+/// Maximum number of bytes that wait to be sent.
 const MAX_UNSENT_BYTES: usize = 4 << 20;
 
 /// Free memory for each read, so that one system call can take many answers.
@@ -48,18 +48,18 @@ pub(crate) struct Silence {
     pub close_after: Duration,
 }
 
-/// Why a request has no answer.
+/// Why a request has no response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum NoResponse {
     /// It was not sent. Use HTTP.
     NotSent,
-    /// It may have been carried out. Use HTTP if it can be repeated.
+    /// It may have been executed. Use HTTP if it can be repeated.
     Lost,
     /// The time is over.
     Late,
 }
 
-/// The connection to a process that answers with an `R`.
+/// The connection to a process that responds with an `R`.
 pub(crate) struct FrameClient<R> {
     http: Http,
     address: String,
@@ -104,7 +104,7 @@ impl<R: DeserializeOwned + Send + 'static> FrameClient<R> {
         })
     }
 
-    /// Sends a request and returns its answer.
+    /// Sends a request and returns its response.
     pub async fn send_request(
         self: &Arc<Self>,
         operation: impl Serialize,
@@ -149,7 +149,7 @@ impl<R: DeserializeOwned + Send + 'static> FrameClient<R> {
         None
     }
 
-    /// Opens a connection. `None` if the other side does not support frames, or does not answer.
+    /// Opens a connection. `None` if the other side does not support frames, or does not respond.
     async fn open(&self) -> Option<ConnectionState<R>> {
         let opened = open(&self.http, &self.address, &self.target, PROTOCOL).await?;
         let line = Arc::new(Line::new(opened.sent, self.silence));
@@ -173,7 +173,7 @@ pub(crate) struct FrameConnection {
     pub received: Frames,
 }
 
-/// Opens a connection for `protocol`. `None` if the other side refuses it, or does not answer.
+/// Opens a connection for `protocol`. `None` if the other side refuses it, or does not respond.
 pub(crate) async fn open(
     http: &Http,
     address: &str,
@@ -209,12 +209,12 @@ struct Unsent {
     bytes: Vec<u8>,
 }
 
-/// The requests without an answer, by number.
+/// The requests without a response, by number.
 struct PendingRequests<R> {
     last: u32,
     /// A broken connection wakes them in this order, so that a simulation can be repeated.
     callers: BTreeMap<u32, oneshot::Sender<R>>,
-    /// Number of requests whose answers have not arrived, including those of callers that have
+    /// Number of requests whose responses have not arrived, including those of callers that have
     /// gone.
     unanswered: u64,
     /// Since when nothing has arrived, if there are such requests.
@@ -222,7 +222,7 @@ struct PendingRequests<R> {
     is_over: bool,
 }
 
-/// A request without an answer. If it is dropped, its answer is ignored.
+/// A request without a response. If it is dropped, its response is ignored.
 struct Pending<'a, R> {
     line: &'a Line<R>,
     number: u32,
@@ -312,7 +312,7 @@ impl<R: DeserializeOwned> Line<R> {
     }
 
     /// Waits for the next bytes. Returns `false` if the connection has ended, or if a request had
-    /// no answer for too long while nothing arrived.
+    /// no response for too long while nothing arrived.
     async fn receive(&self, reader: &mut (impl AsyncRead + Unpin), input: &mut BytesMut) -> bool {
         loop {
             let is_asked = self.waiting.lock().unanswered > 0;
@@ -324,7 +324,7 @@ impl<R: DeserializeOwned> Line<R> {
         }
     }
 
-    /// Passes answers to those who wait for them.
+    /// Passes responses to those who wait for them.
     async fn read_from(
         self: Arc<Self>,
         mut reader: impl AsyncRead + Unpin,
@@ -355,7 +355,7 @@ impl<R: DeserializeOwned> Line<R> {
         self.end();
     }
 
-    /// Ends the connection. The answers of those who wait are lost.
+    /// Ends the connection. The responses of those who wait are lost.
     fn end(&self) {
         let mut waiting = self.waiting.lock();
         waiting.is_over = true;

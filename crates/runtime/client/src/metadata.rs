@@ -52,7 +52,7 @@ pub struct Coordinators {
     calls: Option<Calls>,
     known: Mutex<Vec<String>>,
     leader: watch::Sender<String>,
-    /// The coordinator that was last asked whether it leads, when, and its answer.
+    /// The coordinator that was last asked whether it leads, when, and its response.
     asked: tokio::sync::Mutex<Option<(String, Instant, bool)>>,
 }
 
@@ -207,7 +207,7 @@ impl Coordinators {
         }
     }
 
-    /// Asks a coordinator whether it leads. Requests that wait at the same time share the answer.
+    /// Asks a coordinator whether it leads. Requests that wait at the same time share the response.
     async fn says_it_leads(&self, address: &str) -> bool {
         let mut asked = self.asked.lock().await;
         if let Some((known, at, leads)) = &*asked
@@ -243,7 +243,7 @@ impl Coordinators {
                 let (address, waited) = (address.into(), ask.timeout);
                 Err(lost(&HttpError::Silent { address, waited }, request))
             }
-            // Its number protects the change from being carried out twice. But the failure of the
+            // Its number protects the change from being executed twice. But the failure of the
             // second attempt does not show that nothing was changed.
             Err(NoResponse::Lost) if request.changes() => {
                 let again = self.ask_over_http(address, ask, request).await;
@@ -289,7 +289,7 @@ impl Coordinators {
     }
 }
 
-/// Returns whether a request is frequent and has a short answer. Renewals are not among them: a
+/// Returns whether a request is frequent and has a short response. Renewals are not among them: a
 /// renewal must be able to overtake a change that is delayed, to have it refused.
 fn uses_frames(request: &MetaRequest) -> bool {
     use Read::{Admission, Bucket, PartsOfBody, Upload, Version};

@@ -1,11 +1,12 @@
 //! Looks up host names, on threads of their own and with a cache.
 //!
 //! The system's lookup blocks, cannot be cancelled, and takes ten seconds if a name server does not
-//! answer. Raft connects to a dead member ten times a second. On tokio's threads for blocking work,
-//! these lookups would leave none for the disk. So each name has at most one lookup at a time.
+//! respond. Raft connects to a dead member ten times a second. On tokio's threads for blocking
+//! work, these lookups would leave none for the disk. So each name has at most one lookup at a
+//! time.
 //!
 //! Each connection starts a lookup unless one runs, because containers change their addresses. If
-//! that takes long or fails, the last answer is used.
+//! that takes long or fails, the last response is used.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -16,10 +17,11 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
-/// Time for which a lookup is awaited if there is an earlier answer.
+/// Time for which a lookup is awaited if there is an earlier response.
 const WAIT_IF_KNOWN: Duration = Duration::from_millis(100);
 
-/// The most names in the cache, and so the most threads. A cluster has one for each process.
+/// Maximum number of names in the cache, and so the most threads. A cluster has one for each
+/// process.
 const MAX_NAMES: usize = 4096;
 
 /// The names of this process.
@@ -37,7 +39,7 @@ pub(crate) struct Names {
 #[derive(Default)]
 struct Name {
     is_pending: bool,
-    /// The last answer. Empty if there was none.
+    /// The last response. Empty if there was none.
     addresses: Vec<SocketAddr>,
     /// The error of the last lookup.
     problem: String,
@@ -63,7 +65,7 @@ impl Names {
         } else {
             Duration::MAX
         };
-        // After a timeout, the last answer is used.
+        // After a timeout, the last response is used.
         drop(tokio::time::timeout(limit, name.wait_for(|name| !name.is_pending)).await);
 
         let name = name.borrow();

@@ -45,7 +45,7 @@ pub struct PutResponse {
     pub size: u64,
     /// Number of the new version.
     pub version: u64,
-    /// Entity tag, without quotes.
+    /// ETag, without quotes.
     pub etag: String,
     /// Chunks in order. For very long objects, only the last ones.
     #[serde(default)]
@@ -92,7 +92,7 @@ pub struct ListedObject {
     pub version: u64,
     /// Media type.
     pub content_type: String,
-    /// Entity tag, without quotes.
+    /// ETag, without quotes.
     pub etag: String,
     /// Time of the put.
     pub created_at: String,

@@ -143,7 +143,7 @@ pub enum HttpError {
         /// Cause.
         reason: String,
     },
-    /// The timeout expired. The request may have been carried out or not.
+    /// The timeout expired. The request may have been executed or not.
     #[error("no response from {address} for {waited:?}")]
     Silent {
         /// Address of the other process.
@@ -151,7 +151,7 @@ pub enum HttpError {
         /// The timeout.
         waited: Duration,
     },
-    /// The connection broke. The request may have been carried out or not.
+    /// The connection broke. The request may have been executed or not.
     #[error("the connection to {address} was lost: {reason}")]
     Broken {
         /// Address of the other process.

@@ -63,7 +63,7 @@ pub struct Settings {
     pub session_token: Option<String>,
     /// Whether the signature is in the URL, and not in the header `Authorization`.
     pub is_presigned: bool,
-    /// The longest time without a byte.
+    /// Maximum time without a byte.
     pub timeout: Duration,
 }
 

@@ -5,7 +5,7 @@
 //!   a slow connection succeeds, but a stopped process is still noticed.
 //! - **A pooled connection may have been closed** since its last use. If a connection breaks, the
 //!   request is sent once more on a new one. [`HttpRequest::once`] disables that for requests that
-//!   must not be carried out twice.
+//!   must not be executed twice.
 //! - **A response that is read into memory has a size limit.**
 //!
 //! All timers are those of tokio, so they follow the paused clock of a simulation.

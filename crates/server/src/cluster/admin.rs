@@ -1,4 +1,4 @@
-//! The requests that a server answers itself: those of operators about servers, and the calls of
+//! The requests that a server handles itself: those of operators about servers, and the calls of
 //! other servers.
 
 use std::sync::Arc;

@@ -41,12 +41,12 @@ pub struct Call {
     pub request: Request,
 }
 
-/// The question whether servers may stop.
+/// A request to check whether servers may stop.
 #[derive(Serialize, Deserialize)]
 pub struct StopQuery {
     /// Names of servers or failure domains.
     pub without: Vec<String>,
-    /// The most records that the leader reads for an exact answer.
+    /// Maximum number of records that the leader reads for an exact response.
     pub max_units: u64,
 }
 

@@ -1,7 +1,8 @@
-//! Answers "may these servers stop now?", for `kvfs cluster check` and MinIO's `maintenance=true`.
+//! Decides "may these servers stop now?", for `kvfs cluster check` and MinIO's `maintenance=true`.
 //!
-//! The leader greets all servers and probes all disks for each answer, so one that was stopped a
-//! moment ago counts as down. An answer reserves nothing: two callers can both get a yes.
+//! The leader gossips with all servers and probes all disks for each response, so one that was
+//! stopped a moment ago counts as down. A response reserves nothing: two callers can both get a
+//! yes.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -25,7 +26,7 @@ use super::state::State;
 use super::status;
 use crate::routing::minio_health;
 
-/// The most records that are read for an operator. That takes a few seconds.
+/// Maximum number of records that are read for an operator. That takes a few seconds.
 pub const MAX_UNITS: u64 = 2_000_000;
 
 /// The same for a caller without credentials.
@@ -34,7 +35,7 @@ const MAX_PUBLIC_UNITS: u64 = 4096;
 /// The shortest time between two checks for such callers.
 const PUBLIC_EVERY: Duration = Duration::from_millis(500);
 
-/// Time in which they get an answer.
+/// Time in which they get a response.
 const PUBLIC_WITHIN: Duration = Duration::from_secs(10);
 
 /// Asks the leader.
@@ -47,7 +48,7 @@ pub async fn ask(state: &State, stop_query: StopQuery) -> Result<Result<Check, U
     calls::send(state, &leader, calls::Request::Check(stop_query)).await
 }
 
-/// Answers on the leader.
+/// Responds on the leader.
 pub async fn respond(
     state: &State,
     leader: &Coordinator,
@@ -63,7 +64,7 @@ pub async fn respond(
     Ok(status::losses(state, &mut survey, &roster).check(&stop_query.without))
 }
 
-/// Lets the health checks answer `maintenance=true`: 200 if this server may stop, and else 412.
+/// Lets the health checks handle `maintenance=true`: 200 if this server may stop, and else 412.
 pub fn with_maintenance(state: Arc<State>, checks: Router) -> Router {
     Maintenance {
         state,
@@ -78,7 +79,7 @@ struct Maintenance {
     state: Arc<State>,
     checks: Router,
     turn: Semaphore,
-    /// When the last check has begun, and its result. That is `None` if its caller has hung up.
+    /// When the last check has begun, and its result. That is `None` if its caller disconnected.
     last: Mutex<Option<(Instant, Option<bool>)>>,
 }
 

@@ -1,4 +1,4 @@
-//! The files with which a disk says where it belongs, when the data directory is lost.
+//! Disk labels: the files that identify a disk's server and cluster if the data directory is lost.
 //!
 //! | File | Contents |
 //! |---|---|
@@ -24,7 +24,7 @@ const UNSAVED: &str = "unsaved-";
 const FINGERPRINT: &str = "fingerprint";
 const REMOVED: &str = "removed";
 
-/// The marks of a stamped disk.
+/// The labels of a stamped disk.
 #[derive(Clone)]
 pub struct DiskLabels {
     pub unsaved: Option<u64>,
@@ -78,7 +78,7 @@ pub fn write_unsaved(files: &DataDir, index: u64) -> io::Result<()> {
     files.disk.sync_dir(&files.path)
 }
 
-/// Brings the marks beside the directory of a node up to date. Blocks.
+/// Updates the labels beside the directory of a node. Blocks.
 pub fn write(files: &DataDir, label: &str, fingerprint: &str, is_removed: bool) -> io::Result<()> {
     let path = &files.path;
     // An empty directory can be the mount point of a disk that is no longer mounted.

@@ -1,7 +1,7 @@
 //! Lets the caller of [`start_with`](crate::start_with) add paths, and steps of the start.
 //!
 //! An extension is a client inside the process. It calls S3, IAM and the admin API like any other,
-//! so all rights are checked and all requests are audited.
+//! so all permissions are checked and all requests are audited.
 
 use std::sync::{Arc, OnceLock};
 

@@ -1,4 +1,4 @@
-//! Carries out the rules of `membership::generations`, after each round of gossip.
+//! Executes the rules of `membership::generations`, after each round of gossip.
 //!
 //! A server that meets a later generation stops before it looks for changes in its log, so that it
 //! acknowledges none after that look. Its decisions are in `server.toml`, and need no majority.
@@ -22,7 +22,7 @@ use crate::process::Exit;
 /// Servers that return after a recovery can form a majority before they meet the recovered one.
 const RETURN_SECONDS: u64 = 20;
 
-/// Brings the lineage in the report up to date.
+/// Updates the lineage in the report.
 pub fn refresh(state: &State) {
     let decided = state.layout.lock().generations.clone();
     let slots = state.mounts.iter().map(|mount| mount.slot);
@@ -98,7 +98,7 @@ pub async fn judge(state: &State, responses: &Responses) -> Result<bool> {
         sources.extend(decided.rival_disks);
     }
 
-    // An answer from before the contact could be that of the recovered server itself.
+    // A response from before the contact could be that of the recovered server itself.
     let peers = peers(state, &state.gossiper.round().await);
     let mut disks = peers.iter().chain([&own]).flat_map(|peer| &peer.disks);
     if disks.any(|disk| sources.contains(&disk.to_string())) {
@@ -133,7 +133,7 @@ pub async fn judge(state: &State, responses: &Responses) -> Result<bool> {
     join_or_ask(state, &later, &peers).await
 }
 
-/// Opens only the log, for [`judge`]. Returns if the metadata fail.
+/// Opens only the log, for [`judge`]. Returns if the metadata fails.
 pub async fn stay_stopped(state: &State) -> Result<Exit> {
     state
         .waiting
@@ -351,7 +351,7 @@ fn relatives(state: &State) -> Vec<(String, Gossip)> {
     strangers
 }
 
-/// Returns the other servers of this generation that have answered. For an empty server, all.
+/// Returns the other servers of this generation that have responded. For an empty server, all.
 fn peers(state: &State, responses: &Responses) -> Vec<Lineage> {
     let own = state.gossiper.lineage().generation;
     let others = responses

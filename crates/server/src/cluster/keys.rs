@@ -96,7 +96,7 @@ impl Keys {
         }
     }
 
-    /// Returns all secrets that may open a key or a backup, the present one first.
+    /// Returns all secrets that may open a key or a backup, the current one first.
     pub fn all(&self) -> impl Iterator<Item = &Secret> {
         let Given {
             forms,

@@ -1,4 +1,4 @@
-//! The way from a server to the leader of the coordinators, whichever servers have one.
+//! Routes a server's requests to the current metadata leader.
 
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -91,7 +91,7 @@ impl ToLeader {
 
     /// Reads from the tables of this server, which follows. That is as linearizable as a read at
     /// the leader, and all reads that wait share one message to it. `None` if the leader should
-    /// answer, because these tables are behind or have failed.
+    /// respond, because these tables are behind or have failed.
     async fn read_here(&self, request: &MetaRequest) -> Option<Result<MetaReply, MetaError>> {
         let own = self.0.own.get()?;
         if self
@@ -111,7 +111,7 @@ impl ToLeader {
         }
     }
 
-    /// Returns clients for the coordinators that answer. This server must know its cluster.
+    /// Returns clients for the coordinators that respond. This server must know its cluster.
     fn clients(&self) -> Arc<Clients> {
         let Shared {
             address_book,

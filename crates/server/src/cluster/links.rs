@@ -73,7 +73,7 @@ impl Links {
     }
 }
 
-/// Returns whether a server has answered whose secret opens the keys of the store.
+/// Returns whether a server has responded whose secret opens the keys of the store.
 pub fn has_proof(responses: &Responses) -> bool {
     responses
         .values()

@@ -39,7 +39,7 @@ pub fn compare(state: &State) {
     }
 }
 
-/// Returns the step for a server that cannot open a named key.
+/// Returns the step for a server that cannot open a KMS key.
 pub fn remedy(state: &State) -> Option<Step> {
     versions(state, Version::lacks_master_key).first()?;
     let name = &state.name;
@@ -77,7 +77,7 @@ pub fn warnings(state: &State) -> Vec<Warning> {
     differs.into_iter().chain(lost).collect()
 }
 
-/// Returns the versions of named keys in `tables` whose master key this server lacks. Returns none
+/// Returns the versions of KMS keys in `tables` whose master key this server lacks. Returns none
 /// while its key service fails, because that proves no loss.
 pub async fn missing_in(state: &State, tables: &(dyn Tables + Sync)) -> Result<Vec<String>> {
     let masters = match (current(state), &state.process.config.secrets.key_service) {

@@ -48,7 +48,7 @@ pub fn describe(
     used.chain(unmounted).chain(unreadable).collect()
 }
 
-/// Returns the disks in their present conditions.
+/// Returns the disks in their current conditions.
 pub fn current(state: &State) -> Vec<Mount> {
     let mut mounts = state.mounts.clone();
     for mount in &mut mounts {

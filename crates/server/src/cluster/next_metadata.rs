@@ -11,7 +11,7 @@ use api::Clock;
 
 use crate::data_dir::DataDir;
 
-/// Makes the directory `restored` the next metadata. With `None`, the server gets them from others.
+/// Makes the directory `restored` the next metadata. With `None`, the server gets it from others.
 pub fn prepare(data_dir: &DataDir, restored: Option<&Path>) -> Result<()> {
     let next = path(data_dir);
     match restored {
@@ -22,7 +22,7 @@ pub fn prepare(data_dir: &DataDir, restored: Option<&Path>) -> Result<()> {
     .with_context(|| format!("writing {}", next.display()))
 }
 
-/// Puts the next metadata in place, if there are any.
+/// Puts the next metadata in place, if there is any.
 pub fn install(data_dir: &DataDir, clock: &dyn Clock) -> Result<()> {
     let next = path(data_dir);
     if !data_dir.disk.exists(&next) {

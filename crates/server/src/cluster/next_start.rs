@@ -7,7 +7,7 @@ use api::warning::{Step, Warning, WarningCode};
 
 use super::state::State;
 
-/// Time between two trials. Each is a few requests to the key service.
+/// Interval between trials. Each is a few requests to the key service.
 const TRY_EVERY: Duration = Duration::from_secs(60);
 
 /// Keeps the report up to date, until it is dropped.

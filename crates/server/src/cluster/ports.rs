@@ -1,4 +1,4 @@
-//! The listeners of a server. They answer from its first moment, and say what it waits for.
+//! The listeners of a server. They respond from its first moment, and say what it waits for.
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
@@ -51,7 +51,7 @@ impl UnreadyReason {
             .unwrap_or("the server is starting".into())
     }
 
-    /// Returns a router that answers with the reason until it is set.
+    /// Returns a router that responds with the reason until it is set.
     pub fn router(&self) -> DeferredRouter {
         let waiting = self.clone();
         DeferredRouter::new(move || waiting.get())

@@ -30,13 +30,13 @@ use crate::config::{ClusterConfig, Config};
 use crate::data_dir::DataDir;
 use crate::platform::Platform;
 
-/// Time in which a cluster greets the machine that has replaced one of its servers.
+/// Time in which a cluster gossips with the machine that has replaced one of its servers.
 const CONTACTED_WITHIN: Duration = Duration::from_secs(4);
 
 /// A start that has passed the checks.
 pub struct Checked {
     pub layout: Layout,
-    /// The marks of the stamped disks, by slot.
+    /// The labels of the stamped disks, by slot.
     pub disk_labels: BTreeMap<u32, DiskLabels>,
     pub mounts: Vec<Mount>,
     pub profile: Profile,
@@ -199,7 +199,7 @@ struct Start<'a> {
     disk_labels: &'a BTreeMap<u32, DiskLabels>,
     profile: &'a Profile,
     given: &'a Given,
-    /// Further addresses to greet.
+    /// Further addresses to contact.
     more: BTreeSet<String>,
 }
 
@@ -299,7 +299,8 @@ impl Start<'_> {
         }
     }
 
-    /// Greets the known servers once. TLS shows the certificate of `form` only to one that has it.
+    /// Gossips with the known servers once. TLS shows the certificate of `form` only to one that
+    /// has it.
     async fn exchange(&self, form: &Secret) -> Result<(Gossiper, Responses)> {
         let address = &self.settings.cluster_addr;
         let mut gossiper = Links::new(

@@ -1,8 +1,9 @@
-//! Decides whether a server *does its part*, so that a rolling update may stop the next one.
+//! Readiness: decides whether a server has caught up, so that a rolling update may stop the next
+//! one.
 //!
-//! It does when the cluster accepts its disks, when they hold the copies that are assigned to them,
-//! and when it has caught up as a voter or learner. From then on, only its own faults revoke this.
-//! Otherwise the failure of one server would take all others out of a load balancer.
+//! It is ready when the cluster accepts its disks, when they hold the copies that are assigned to
+//! them, and when it has caught up as a voter or learner. From then on, only its own faults revoke
+//! this. Otherwise the failure of one server would take all others out of a load balancer.
 //!
 //! Nothing waits for this: joining, repair and administration work on a server that is not ready.
 
@@ -21,10 +22,10 @@ use super::calls::{self, Request};
 use super::state::State;
 use crate::config::Flaw;
 
-/// Time between two looks.
+/// Polling interval.
 const LOOK_EVERY: Duration = Duration::from_millis(250);
 
-/// The verdict about this server.
+/// The readiness of this server.
 pub struct Readiness {
     state: Arc<State>,
     /// The disks with which it has caught up, or what it waits for.
@@ -39,7 +40,7 @@ impl Readiness {
         }
     }
 
-    /// Returns why the server does not do its part.
+    /// Returns why the server is not ready.
     pub fn problem(&self) -> Option<String> {
         if self.state.settings.flaw == Some(Flaw::ReadyWithoutCopies) {
             return None;
@@ -57,7 +58,7 @@ impl Readiness {
             Ok(disks) => disks.clone(),
             Err(reason) => return Some(reason.clone()),
         };
-        // A disk that an operator has removed is no fault.
+        // A disk that an operator has removed is not a fault.
         let pairs = disks
             .iter()
             .filter_map(|then| Some((then, view.node(then.id)?)));
@@ -70,7 +71,7 @@ impl Readiness {
         self.state.leader.own()?.group().problem()
     }
 
-    /// Lets the verdict follow the state of the server, until it is dropped.
+    /// Keeps the readiness up to date, until it is dropped.
     pub async fn follow(self: Arc<Self>) {
         loop {
             if self.problem().is_some() {

@@ -3,8 +3,8 @@
 //! 1. The request goes to the server with the newest log, so that two operators cannot begin two
 //!    generations.
 //! 2. That server asks all disks ([`Survey`]), reads the newest metadata ([`Source`]), and finds
-//!    what they lack ([`plan`]). It restores them into a second directory.
-//! 3. When the operator applies the plan, it starts again with them, as the only voter of a new
+//!    what it lacks ([`plan`]). It restores it into a second directory.
+//! 3. When the operator applies the plan, it restarts with it, as the only voter of a new
 //!    generation. It has told the others that number, so they put their metadata aside and join.
 
 use std::cmp::Reverse;
@@ -34,7 +34,7 @@ const VALID_FOR: Duration = Duration::from_secs(60);
 /// the time in which a change reaches the backup.
 const LAST_CHANGES_MS: u64 = 30_000;
 
-/// The most rounds of gossip that a recovery waits for.
+/// Maximum number of rounds of gossip that a recovery waits for.
 const MAX_ROUNDS: usize = 10;
 
 /// The recoveries of this server, one at a time.
@@ -62,7 +62,7 @@ impl Recovery {
         }
     }
 
-    /// Sends the request of an operator to the server that carries it out.
+    /// Sends the request of an operator to the server that executes it.
     pub async fn route(&self, request: RecoveryRequest) -> Result<RecoveryState> {
         let server = match &request {
             RecoveryRequest::Show(job) | RecoveryRequest::Apply(job) => job.server.clone(),
@@ -88,7 +88,7 @@ impl Recovery {
         calls::send(&self.state, &server, Request::Recover(request)).await
     }
 
-    /// Carries a request out.
+    /// Executes a request.
     pub async fn step(self: &Arc<Self>, request: RecoveryRequest) -> Result<RecoveryState> {
         match request {
             RecoveryRequest::Plan(options) => self.begin(options)?,
@@ -281,12 +281,12 @@ impl Recovery {
         let state = &self.state;
         let works = working_tables(state).await.is_some();
         let generation = self.job.lock().take(id, works)?;
-        // The next start needs a generated secret, which has sealed keys in these metadata.
+        // The next start needs a generated secret, which has sealed keys in this metadata.
         state.settle()?;
         next_metadata::prepare(&state.data_dir, Some(&self.scratch().join("meta")))?;
         self.clear();
 
-        // The restart must follow even if the caller hangs up.
+        // The restart must follow even if the caller disconnects.
         let _restart = state.restart.clone().drop_guard();
         generation::tell(state, Vec::new(), generation).await;
 

@@ -132,7 +132,7 @@ impl State {
         }
     }
 
-    /// Keeps the registry and the marks on the disks in step with the disks of this start.
+    /// Keeps the registry and the labels on the disks in step with the disks of this start.
     pub async fn follow_registry(self: Arc<Self>, mut views: watch::Receiver<Arc<ClusterView>>) {
         let mut marked = BTreeMap::new();
         let mut disks = self.layout.lock().used().count();
@@ -154,7 +154,7 @@ impl State {
         }
     }
 
-    /// `marked` has the slots whose marks are written, and whether they say that it was removed.
+    /// `marked` has the slots whose labels are written, and whether they say that it was removed.
     async fn compare_registry(
         self: &Arc<Self>,
         view: &ClusterView,
@@ -238,7 +238,7 @@ impl State {
         Ok(())
     }
 
-    /// The nodes in the data directory need no marks.
+    /// The nodes in the data directory need no disk labels.
     async fn mark(&self, disk: &Disk, is_removed: bool) {
         let label = disk.label(&self.name);
         let secret = fingerprint(&self.keys.cluster);

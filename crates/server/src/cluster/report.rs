@@ -1,4 +1,4 @@
-//! The rounds of gossip: what this server reports in them, and what follows from the answers.
+//! The rounds of gossip: what this server reports in them, and what follows from the responses.
 
 use std::sync::Arc;
 
@@ -13,8 +13,8 @@ use super::links::{self, Links};
 use super::state::State;
 use super::{generation, master_keys, mounts, preflight, rollback};
 
-/// Greets the other servers every second. Returns when the server must start again, and fails if it
-/// must not serve.
+/// Gossips with the other servers every second. Returns when the server must start again, and fails
+/// if it must not serve.
 pub async fn run_gossip(state: Arc<State>) -> Result<()> {
     let mut fast_until = Instant::now();
     loop {
@@ -73,7 +73,7 @@ pub async fn run_gossip(state: Arc<State>) -> Result<()> {
     }
 }
 
-/// Brings the report of this server up to date.
+/// Updates the report of this server.
 pub fn refresh(state: &State) {
     let slots: Vec<_> = state.layout.lock().used().map(|disk| disk.slot).collect();
     let stamp = |slot: &u32| {
@@ -154,7 +154,7 @@ pub fn refresh(state: &State) {
         }
     });
 
-    // The book also keeps the servers that were removed.
+    // The address book also keeps the servers that were removed.
     if let Some(nodes) = nodes {
         let servers = nodes.iter().filter_map(|address| names::server(address));
         report.expects = servers

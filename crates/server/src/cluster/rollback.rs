@@ -1,4 +1,4 @@
-//! Gives a server its vote back after a rollback has ended the part of its coordinator.
+//! Gives a server its vote back after a rollback has excluded its coordinator.
 //!
 //! That coordinator must never vote again under its id. So the server moves its metadata aside and
 //! starts again. The leader then replaces the member, as after the loss of a data directory.
@@ -17,8 +17,8 @@ use crate::data_dir::DataDir;
 
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 
-/// The cluster must work for this many looks in a row. Meanwhile its leader probes the disks of
-/// this server, which may prove that the cluster's metadata are the outdated ones.
+/// The cluster must work for this many checks in a row. Meanwhile its leader probes the disks of
+/// this server, which may prove that the cluster's metadata is outdated.
 const LOOKS: u32 = 5;
 
 /// Waits until `group` must be replaced and the other servers work without it. Then restarts.

@@ -26,13 +26,13 @@ use super::keys::{self, Origin};
 use super::state::State;
 use crate::data_dir::{ACCESS_KEY, add_first_key};
 
-/// The beginning of the paths of all these rows.
+/// The prefix of the paths of all these rows.
 pub const ROWS: &str = "servers/";
 
 /// Its secret is the access key of `kvfs keys env`. Its document can name a key that this replaces.
 const COMMAND_KEY: &str = "servers/access-key";
 
-/// The most hashes in [`ROOT_KEYS`].
+/// Maximum number of hashes in [`ROOT_KEYS`].
 const KEPT_ROOT_KEYS: usize = 32;
 
 /// Registers the keys, and completes the file for commands. Can be repeated.

@@ -88,7 +88,7 @@ impl Listening {
         let is_alone = checked.layout.servers.is_empty();
         let mut sockets = Sockets::bind(machine, config, settings, is_alone).await?;
 
-        // The metadata of `kvfs up` and of `kvfs meta restore` belong to no group yet.
+        // The metadata of `kvfs up` and of `kvfs meta restore` belongs to no group yet.
         let name = checked.layout.name.clone();
         let group = &process.coordinator_config()?.group;
         coordinator_mode::grow(machine, group, &names::of_server(&name)).await?;
@@ -173,7 +173,7 @@ impl Listening {
         })
     }
 
-    /// Starts all other parts. Returns when the metadata fail.
+    /// Starts all other parts. Returns when the metadata fails.
     async fn start(&self) -> Result<Exit> {
         let state = &self.state;
         let (start, initial_members) = self.find_cluster().await?;
@@ -181,7 +181,7 @@ impl Listening {
             return generation::stay_stopped(state).await;
         }
         state.waiting.clear();
-        // The secret must be durable before the metadata seal a key with it.
+        // The secret must be durable before the metadata seals a key with it.
         state.settle()?;
         state.gossiper.report.lock().has_started = true;
 
@@ -197,7 +197,7 @@ impl Listening {
             .process
             .open_metadata(&state.platform, Some(&member), Some(&state.keys.cluster))
             .await?;
-        // The metadata are locked now, so this is not the file of another process.
+        // The metadata is locked now, so this is not the file of another process.
         state.write_client_file(|_| {})?;
 
         let cluster = match start {

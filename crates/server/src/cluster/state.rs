@@ -44,11 +44,11 @@ pub struct State {
     pub keys: Keys,
     pub data_dir: DataDir,
     pub layout: Mutex<Layout>,
-    /// The marks of the stamped disks by slot, as the start has found them.
+    /// The labels of the stamped disks by slot, as the start has found them.
     pub disk_labels: BTreeMap<u32, DiskLabels>,
     /// The disks, as the start has found them.
     pub mounts: Vec<Mount>,
-    /// The last disks of each server that has answered since.
+    /// The last disks of each server that has responded since.
     pub known_mounts: Mutex<BTreeMap<String, Vec<Mount>>>,
     /// The fingerprints of the master keys that each other server has last reported.
     pub known_master_keys: Mutex<BTreeMap<String, Vec<String>>>,
@@ -108,7 +108,7 @@ impl State {
         self.data_dir.create()?;
         self.keys.save(&self.data_dir)?;
         let mut layout = self.layout.lock();
-        // With metadata of its own, only their keys prove a secret.
+        // With metadata of its own, only its keys prove a secret.
         if self.address_book.own().member.is_none() {
             layout
                 .secret_fingerprint

@@ -1,4 +1,4 @@
-//! Completes the status of the leader with what the servers know, and answers without a leader.
+//! Completes the status of the leader with what the servers know, and responds without a leader.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,7 +21,7 @@ use super::state::State;
 /// Time for which a request waits for a leader, even if most voters seem to be down.
 const LEADER_WITHIN: Duration = Duration::from_secs(3);
 
-/// Lets each status of this coordinator speak of servers.
+/// Makes the status of this coordinator name servers and disks.
 pub fn attach(state: &Arc<State>, coordinator: &Coordinator) {
     let state = Arc::downgrade(state);
     coordinator.describe_with(Box::new(move |survey| match state.upgrade() {
@@ -50,7 +50,7 @@ pub fn why_leaderless(state: &State) -> Option<String> {
     Some(verdict.headline + &next)
 }
 
-/// Waits until it is clear that no leader will answer without an operator.
+/// Waits until it is clear that no leader will respond without an operator.
 pub async fn until_stuck(state: &State) {
     tokio::time::sleep(LEADER_WITHIN).await;
     while local(state)
@@ -155,7 +155,7 @@ fn verdict(status: &ClusterStatus, losses: &Losses) -> Verdict {
             .filter(|warning| is_wanted(warning.code));
         wanted.find_map(|warning| warning.next.clone())
     };
-    // Outdated metadata refuse the commands of all other steps, and a hold endangers nothing.
+    // Outdated metadata refuses the commands of all other steps, and a hold endangers nothing.
     let outdated = status.outdated.as_ref().map(|_| {
         Step::run(
             "if there is no newer data directory to mount, run",

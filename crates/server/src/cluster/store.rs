@@ -23,7 +23,7 @@ use crate::routing::metrics_route;
 /// The address in the requests of these clients. No connection goes there.
 const ADDRESS: &str = "127.0.0.1:9000";
 
-/// Time between two looks at the store, while it cannot write.
+/// Polling interval while the store cannot write.
 const LOOK_EVERY: Duration = Duration::from_millis(100);
 
 /// The APIs of a server. They work before it serves other clients.
@@ -38,7 +38,7 @@ pub struct Store {
 }
 
 impl Store {
-    /// Returns the buckets and the identities, without a check of any right.
+    /// Returns the buckets and the identities, without a check of any permission.
     pub fn buckets(&self) -> &Cluster {
         &self.buckets
     }

@@ -54,7 +54,7 @@ async fn mark(state: &State, first: u64, last: u64) -> Result<()> {
         .loops
         .node_backups
         .is_zero();
-    // Outdated metadata refuse the changes in their log.
+    // Outdated metadata refuses the changes in its log.
     let Some(own) = state
         .leader
         .own()

@@ -34,7 +34,7 @@ impl State {
                     tracing::warn!(%error, "the coordinators were not changed, will retry")
                 }
             }
-            // The round that is under way has begun before the change.
+            // The round that is in progress has begun before the change.
             responses.mark_unchanged();
             responses.changed().await.ok();
         }

@@ -120,7 +120,7 @@ fn update_each(jobs: Vec<(Md5, Vec<Bytes>)>) -> Vec<Md5> {
 struct Queue<J, R> {
     state: Mutex<Waiting<J, R>>,
     arrived: Condvar,
-    /// The most jobs that a thread takes at once.
+    /// Maximum number of jobs that a thread takes at once.
     group: usize,
     max_threads: usize,
     /// Returns the result of each job.

@@ -16,7 +16,7 @@ use parking_lot::Mutex;
 
 use crate::Connect;
 
-/// Carries out `order`: reads with `connect`, and stores the file in `target`.
+/// Executes `order`: reads with `connect`, and stores the file in `target`.
 pub fn fetch<'a>(
     connect: &'a dyn Connect,
     target: &'a dyn ChunkStore,

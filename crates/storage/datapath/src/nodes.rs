@@ -34,7 +34,7 @@ pub trait Connect: Send + Sync + 'static {
     }
 }
 
-/// Time between two probes of a slow node.
+/// Interval between probes of a slow node.
 const PROBE_EVERY: Duration = Duration::from_millis(500);
 
 /// All nodes. Clones share their state.
@@ -75,7 +75,7 @@ impl Nodes {
         }
     }
 
-    /// Returns the present view.
+    /// Returns the current view.
     pub fn view(&self) -> Arc<ClusterView> {
         self.view.borrow().clone()
     }
@@ -123,7 +123,7 @@ impl Nodes {
         }
     }
 
-    /// Marks a node as slow, and probes it until it answers.
+    /// Marks a node as slow, and probes it until it responds.
     pub(crate) fn mark_slow_and_probe(&self, peer: &Arc<Peer>) {
         if !peer.stats.mark_slow() {
             return;

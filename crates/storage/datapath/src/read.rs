@@ -2,10 +2,10 @@
 //!
 //! Nodes that are not known to be slow or down are asked first: those in this process, and then in
 //! the order that the metadata gives for the chunk. If the first one takes longer than 95 % of its
-//! earlier answers, another node is asked as well (a *hedge*), and the first good copy is used. At
-//! most 5 % of all reads are hedged, so that hedges cannot double the load. If a node does not
+//! earlier responses, another node is asked as well (a *hedge*), and the first good copy is used.
+//! At most 5 % of all reads are hedged, so that hedges cannot double the load. If a node does not
 //! respond for 50 ms, another node is asked in any case, and the first one is slow from then on. To
-//! detect this, its answer is still awaited when another copy was used.
+//! detect this, its response is still awaited when another copy was used.
 //!
 //! A node does not respond if it has unfinished reads and *nothing* arrives from it, not even a
 //! part of a reply. With many reads, a chunk of 4 MiB takes longer than 50 ms, but parts of it
@@ -170,7 +170,7 @@ impl Nodes {
 /// own would cost more than the request.
 pub(crate) type Requests<T> = FuturesUnordered<BoxFuture<'static, T>>;
 
-/// An unanswered request.
+/// A pending request.
 pub(crate) struct PendingRead {
     /// Index of the shard; 0 for a chunk.
     pub shard: u8,
@@ -199,8 +199,8 @@ pub(crate) fn suspect_silent(nodes: &Nodes, waiting: &mut Vec<PendingRead>) -> b
     !silent.is_empty()
 }
 
-/// Waits in the background for nodes whose answers are not needed, until each has answered or is
-/// slow. Drops their answers.
+/// Waits in the background for nodes whose responses are not needed, until each has responded or is
+/// slow. Drops their responses.
 pub(crate) fn listen_on<T: Send + 'static>(
     nodes: &Nodes,
     mut asked: Requests<T>,

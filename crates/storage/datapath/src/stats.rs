@@ -149,7 +149,7 @@ impl NodeStats {
         self.0.lock().gets(bytes).quantile(95)
     }
 
-    /// Returns `true` if the node did not respond in time and has not answered a probe since.
+    /// Returns `true` if the node did not respond in time and has not responded a probe since.
     pub fn is_slow(&self) -> bool {
         self.0.lock().slow
     }

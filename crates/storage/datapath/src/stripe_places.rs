@@ -1,4 +1,4 @@
-//! Counts the shards that the nodes can take at present, so that no write waits for a quorum that
+//! Counts the shards that the nodes can take right now, so that no write waits for a quorum that
 //! cannot come.
 
 use std::collections::BTreeMap;

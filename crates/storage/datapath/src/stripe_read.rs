@@ -4,9 +4,9 @@
 //! a lost shard depends only on the bytes *i* of the others. So the same range of other shards is
 //! enough to rebuild it. If a shard is missing, damaged or late, or its node is slow, more shards
 //! are requested until K can be expected: first data shards, then parity. With K shards, only the
-//! missing ones are computed. The rules for late answers are the same as for chunks: a hedge after
-//! the 95th percentile, within the limit, and another request after 50 ms without a response, or
-//! 250 ms for a long shard.
+//! missing ones are computed. The rules for late responses are the same as for chunks: a hedge
+//! after the 95th percentile, within the limit, and another request after 50 ms without a response,
+//! or 250 ms for a long shard.
 //!
 //! Each shard is compared with the CRC-32C in the metadata, and so are shards that were rebuilt
 //! completely.

@@ -15,7 +15,7 @@
 //! destroys.
 //!
 //! Each node is asked at most once for a stripe, so that all shards are on different nodes. Late
-//! answers go to the caller's channel.
+//! responses go to the caller's channel.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -44,13 +44,13 @@ const ASK_MORE_AFTER: Duration = Duration::from_secs(1);
 pub struct StripeWrite {
     /// The stripe.
     pub stripe: Stripe,
-    /// Storage class, for late answers.
+    /// Storage class, for late responses.
     pub class: ClassId,
     /// The protection that the write must reach while nodes are missing.
     pub spread: Spread,
     /// Kept until the last put of this stripe has ended. It reserves the memory of the bytes.
     pub room: KeepAlive,
-    /// Kept until each late answer is confirmed.
+    /// Kept until each late response is confirmed.
     pub hold: KeepAlive,
 }
 
@@ -66,7 +66,7 @@ pub enum Spread {
     /// In addition, K shards are outside of any one domain, and no shard is left out for which a
     /// repair would find no room. With 4+2 in three domains, this takes all six.
     Required {
-        /// The longest wait for that, once K + ⌈M/2⌉ shards are durable.
+        /// Maximum wait for that, once K + ⌈M/2⌉ shards are durable.
         within: Duration,
     },
 }
@@ -130,7 +130,7 @@ struct Writing<'a> {
     bad: Vec<(NodeId, ChunkError)>,
     /// The nodes that are not a last resort, if any node has a failure domain.
     labelled: Vec<NodeId>,
-    /// The most shards in one domain, whichever nodes fail.
+    /// Maximum number of shards in one domain, whichever nodes fail.
     domain_limit: Option<usize>,
     waiting: WriteInterest,
 }
@@ -152,14 +152,14 @@ struct ShardNodes {
 }
 
 impl ShardNodes {
-    /// Returns `true` if no answer can be expected soon.
+    /// Returns `true` if no response can be expected soon.
     fn is_late(&self, now: Instant) -> bool {
         self.pending
             .iter()
             .all(|(_, peer, since)| peer.stats.is_slow() || now >= *since + ASK_MORE_AFTER)
     }
 
-    /// Returns `true` if all nodes that were asked had enough time to answer.
+    /// Returns `true` if all nodes that were asked had enough time to respond.
     fn is_overdue(&self, now: Instant) -> bool {
         self.pending
             .iter()
@@ -371,7 +371,7 @@ impl<'a> Writing<'a> {
             }
             let waiting = open.iter().any(|index| !self.places[*index].is_late(now));
             if open.is_empty() || (enough && !waiting) {
-                // Answers that have arrived in the meantime count as well.
+                // Responses that have arrived in the meantime count as well.
                 while let Ok(response) = self.responses.try_recv() {
                     self.note(response);
                 }

@@ -2,10 +2,10 @@
 //!
 //! With N = 3 and W = 2, one node may be slow or dead during the write, and one disk may fail right
 //! after it. A node that fails is replaced by the next one in the order of the placement. A node
-//! that does not respond is replaced as well, but its answer still counts.
+//! that does not respond is replaced as well, but its response still counts.
 //!
-//! [`puts`] chooses the nodes, requires answers from several failure domains, and collects the
-//! answers that come after the quorum.
+//! [`puts`] chooses the nodes, requires responses from several failure domains, and collects the
+//! responses that come after the quorum.
 //!
 //! Source: Gifford, "Weighted Voting for Replicated Data", SOSP 1979.
 
@@ -44,15 +44,16 @@ pub struct WriteRequest {
     pub quorum: u8,
     /// Kept until the last put of this chunk has ended. It reserves the memory of the bytes.
     pub room: KeepAlive,
-    /// Kept until each late answer is confirmed. `objects` also takes the lease of the put from it.
+    /// Kept until each late response is confirmed. `objects` also takes the lease of the put from
+    /// it.
     pub hold: KeepAlive,
 }
 
-/// An answer that arrived after the chunk or stripe was reported as written.
+/// A response that arrived after the chunk or stripe was reported as written.
 pub struct LateAck {
     /// The new replica.
     pub replica: LateReplica,
-    /// Kept until the answer is confirmed.
+    /// Kept until the response is confirmed.
     pub hold: KeepAlive,
 }
 
@@ -81,7 +82,7 @@ pub enum WriteError {
         /// The error.
         reason: String,
     },
-    /// Too few nodes accept more bytes at present.
+    /// Too few nodes accept more bytes right now.
     #[error("the cluster is busy: {reasons}")]
     Busy {
         /// The errors of the nodes.
@@ -147,9 +148,9 @@ async fn reach_quorum(puts: &mut Puts<'_>, copies: u8, quorum: u8) -> Result<(),
     Ok(())
 }
 
-/// Sends late answers to the metadata's channel, for a write that is reported already. `shard_of`
-/// tells what a node has stored. If the channel is full, answers are lost: the replicas exist, but
-/// the metadata does not name them, and the chunk or stripe stays degraded.
+/// Sends late responses to the metadata's channel, for a write that is reported already. `shard_of`
+/// tells what a node has stored. If the channel is full, responses are lost: the replicas exist,
+/// but the metadata does not name them, and the chunk or stripe stays degraded.
 pub(crate) fn send_late<A: Send + 'static>(
     mut responses: mpsc::Receiver<A>,
     late: mpsc::Sender<LateAck>,

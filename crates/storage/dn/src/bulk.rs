@@ -20,7 +20,7 @@ use crate::wire::situation;
 /// Free memory for reading a request. What arrives together with it must be copied.
 const REQUEST_BYTES: usize = 512;
 
-/// Answers one request after the other until the other side closes the connection.
+/// Handles one request after the other until the other side closes the connection.
 pub(crate) async fn serve(
     node: &Node,
     log: Option<&AccessLog>,
@@ -88,7 +88,8 @@ impl<C: AsyncRead + Unpin> Body<'_, C> {
         Ok(body.finish())
     }
 
-    /// Receives all bytes and forgets them. The other side reads the answer after it has sent all.
+    /// Receives all bytes and forgets them. The other side reads the response after it has sent
+    /// all.
     async fn skip(mut self) -> io::Result<()> {
         const STEP: usize = 64 << 10;
         self.length -= self.early.split_to(self.early.len().min(self.length)).len();
@@ -104,8 +105,8 @@ impl<C: AsyncRead + Unpin> Body<'_, C> {
     }
 }
 
-/// Answers one request, and logs it like a request over HTTP. Returns the bytes that follow the
-/// answer as well.
+/// Handles one request, and logs it like a request over HTTP. Returns the bytes that follow the
+/// response as well.
 async fn respond_to(
     node: &Node,
     log: Option<&AccessLog>,

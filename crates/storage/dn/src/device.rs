@@ -1,6 +1,6 @@
 //! What the node knows about its device: whether it works, and which copies on it are damaged.
 //!
-//! The kernel answers from memory long after a device has failed: free space, names, lengths and
+//! The kernel responds from memory long after a device has failed: free space, names, lengths and
 //! cached bytes. So only I/O with the device counts. Once a second by default, while a caller asks
 //! for its status, the node reads its stamp past the page cache.
 //!
@@ -21,8 +21,8 @@ use parking_lot::Mutex;
 /// The shortest interval between two checks, and between two errors in the log.
 const EVERY: Duration = Duration::from_secs(1);
 
-/// The most damaged copies that are remembered, 2 MiB. Others are found again by their next read
-/// from the device.
+/// Maximum number of damaged copies that are remembered, 2 MiB. Others are found again by their
+/// next read from the device.
 const MAX_DAMAGED: usize = 1 << 16;
 
 /// The state of a device.

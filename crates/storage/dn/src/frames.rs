@@ -1,4 +1,4 @@
-//! Answers requests in frames (see [`api::frames`]).
+//! Handles requests in frames (see [`api::frames`]).
 //!
 //! Chunks that are in memory are read at once, and small chunks are written together. So most
 //! requests need no other thread.
@@ -51,7 +51,7 @@ pub async fn open(
     accepted.map_err(|why| Failure::Request(StatusCode::UPGRADE_REQUIRED, why))
 }
 
-/// Answers one question.
+/// Handles one question.
 async fn respond_to(
     node: &Node,
     log: Option<&AccessLog>,

@@ -18,7 +18,7 @@ use parking_lot::Mutex;
 /// The smallest default reserve of a disk of at least 10 GiB.
 const LEAST_RESERVE_BYTES: u64 = 1 << 30;
 
-/// Time for which an answer of the system is used.
+/// Time for which a response of the system is used.
 const FRESH: Duration = Duration::from_secs(1);
 
 /// If less than this is free above the reserve, every put asks the system. It is more than a
@@ -183,7 +183,7 @@ impl FreeSpace {
         is_admitted
     }
 
-    /// Returns the last answer of the system, if it is recent and far from the reserve.
+    /// Returns the last response of the system, if it is recent and far from the reserve.
     fn plenty(&self, gauge: &Gauge, cost: Need, now: Duration) -> Option<Space> {
         let near = Need {
             bytes: NEAR_BYTES,

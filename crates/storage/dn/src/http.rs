@@ -142,7 +142,7 @@ async fn put_chunk(
         .into_response())
 }
 
-/// `POST /chunk/{id}/touch`: draws a new token.
+/// `POST /chunk/{id}/touch`: generates a new token.
 async fn touch_chunk(
     NodeForCaller(node): NodeForCaller,
     Named(id): Named,
@@ -206,7 +206,7 @@ async fn head_chunk(
     Ok((length, [(HEADER_TOKEN, held.token.to_string())]).into_response())
 }
 
-/// `DELETE /chunk/{id}?token=`: removes the chunk if this is its present token.
+/// `DELETE /chunk/{id}?token=`: removes the chunk if this is its current token.
 async fn delete_chunk(
     NodeForCaller(node): NodeForCaller,
     Named(id): Named,

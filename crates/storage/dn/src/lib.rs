@@ -1,7 +1,7 @@
 //! The data node: a directory of chunks with an HTTP interface.
 //!
 //! A data node decides nothing. It stores chunks durably, returns them verified, and removes a
-//! chunk only if the request contains the chunk's present token. Gateways choose the nodes of a
+//! chunk only if the request contains the chunk's current token. Gateways choose the nodes of a
 //! chunk by placement, and the coordinator records them. For a repair, the leader tells it which
 //! file to fetch from which other nodes.
 //!

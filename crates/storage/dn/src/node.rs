@@ -40,15 +40,15 @@ use crate::free_space::Purpose;
 use crate::segments::SegmentSizes;
 use crate::store::{Callback, FilesStore};
 
-/// The most disk jobs of one node at the same time. Each has a thread, also while the disk
+/// Maximum number of disk jobs of one node at the same time. Each has a thread, also while the disk
 /// hangs.
 const MAX_JOBS: usize = 16;
 
 /// The most of these jobs for background requests.
 const BACKGROUND_JOBS: u32 = 4;
 
-/// The most files that are fetched at the same time: the largest number that a leader can be set
-/// to. Each needs up to 32 MiB.
+/// Maximum number of files that are fetched at the same time: the largest number that a leader can
+/// be set to. Each needs up to 32 MiB.
 const MAX_FETCHES: usize = 32;
 /// If an operation takes longer than this, the disk is not asked for its free space. A sync takes
 /// milliseconds.
@@ -61,7 +61,7 @@ const CLOSE_TIMEOUT: Duration = Duration::from_secs(10);
 /// at once.
 const LOCKS: usize = 1024;
 
-/// The most ids that one `stat` over HTTP may ask for.
+/// Maximum number of ids that one `stat` over HTTP may ask for.
 pub const MAX_STAT_IDS: usize = 4096;
 
 /// Limits of a node.

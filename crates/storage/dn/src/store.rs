@@ -9,7 +9,7 @@
 //!   the device. If they differ, the id decides: a damaged copy is replaced, and wrong bytes in the
 //!   request are refused.
 //! - **A damaged copy stays damaged** until it is written again, whatever the page cache has.
-//! - **Each answer has a new token** (see `tokens`).
+//! - **Each response has a new token** (see `tokens`).
 //! - **A failed sync ends the store** (see [`crate::poison`]). Other errors only fail their
 //!   operation.
 //!

@@ -271,7 +271,7 @@ pub async fn body(node: &Node, request: Request, limit: u64) -> Result<(Bytes, S
     match node.reserve(length) {
         Ok(share) => Ok((collect(request.into_body(), length as usize).await?, share)),
         Err(busy) => {
-            // A caller that is still sending would miss the answer.
+            // A caller that is still sending would miss the response.
             discard(request.into_body()).await;
             Err(busy.into())
         }

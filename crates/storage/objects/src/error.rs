@@ -48,7 +48,7 @@ pub enum ObjectError {
         the limit raised with `kvfs bucket limit`"
     )]
     TooManyBuckets {
-        /// The most buckets of an account.
+        /// Maximum number of buckets of an account.
         limit: u64,
     },
     /// The requested quorum is not possible.
@@ -107,7 +107,7 @@ pub enum ObjectError {
     /// Encrypted bytes match their checksum, but not their tag.
     #[error("the object cannot be decrypted: its stored bytes or its envelope were changed")]
     Forged,
-    /// Newer keys give the request other rights than those with which it began.
+    /// Newer keys give the request other permissions than those with which it began.
     #[error("the key of the request was removed or changed")]
     Revoked,
 }

@@ -36,9 +36,9 @@ pub(crate) struct FakeMetadata {
     pub found: Mutex<Option<LookupResult>>,
     /// The nodes. A view with revision 0 is never sent.
     pub view: Mutex<ClusterView>,
-    /// The present fault.
+    /// The current fault.
     pub fault: Mutex<Fault>,
-    /// The changes that were carried out, in order.
+    /// The changes that were executed, in order.
     pub changes: Mutex<Vec<Change>>,
     /// The renewals that have arrived, in order.
     pub renewals: Mutex<Vec<Renewal>>,

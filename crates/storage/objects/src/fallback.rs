@@ -1,6 +1,6 @@
 //! Writes a stripe, or its bytes as copies if it gets no quorum (see [`domain::fallback`]).
 //!
-//! The stripe is computed in both cases. So the entity tag does not depend on which nodes were up.
+//! The stripe is computed in both cases. So the ETag does not depend on which nodes were up.
 //! The shards of a failed attempt have no record. An audit deletes them.
 
 use datapath::{LateAck, Nodes, Spread, StripeWrite, WriteError, WriteRequest, compute};

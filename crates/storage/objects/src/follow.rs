@@ -1,4 +1,4 @@
-//! Background tasks: they receive the cluster view, confirm late answers, and report damaged
+//! Background tasks: they receive the cluster view, confirm late responses, and report damaged
 //! copies.
 
 use std::collections::BTreeMap;
@@ -15,10 +15,10 @@ use tokio::sync::{mpsc, watch};
 
 use crate::lease::{FloorGuard, LeaseKeeper};
 
-/// Longest time until late answers are confirmed.
+/// Longest time until late responses are confirmed.
 const CONFIRM_EVERY: Duration = Duration::from_secs(1);
 
-/// Largest number of answers in one command.
+/// Largest number of responses in one command.
 const CONFIRM_BATCH: usize = 512;
 
 /// Pause after a failed request for the view.
@@ -42,12 +42,12 @@ pub(crate) async fn watch_view(meta: Arc<dyn Metadata>, sender: watch::Sender<Ar
     }
 }
 
-/// Confirms answers that arrived after their commit, in batches. If an answer is lost, the chunk
+/// Confirms responses that arrived after their commit, in batches. If a response is lost, the chunk
 /// stays degraded.
 pub(crate) async fn confirm_late(meta: Arc<dyn Metadata>, mut responses: mpsc::Receiver<LateAck>) {
     let mut batch = Vec::new();
     while responses.recv_many(&mut batch, CONFIRM_BATCH).await > 0 {
-        // If a node is always late, there is an answer for each put, perhaps thousands per second.
+        // If a node is always late, there is a response for each put, perhaps thousands per second.
         let fill = async {
             while batch.len() < CONFIRM_BATCH
                 && let Some(response) = responses.recv().await
@@ -55,7 +55,7 @@ pub(crate) async fn confirm_late(meta: Arc<dyn Metadata>, mut responses: mpsc::R
                 batch.push(response);
             }
         };
-        // If no more answers arrive, the existing ones are confirmed after this time.
+        // If no more responses arrive, the existing ones are confirmed after this time.
         tokio::time::timeout(CONFIRM_EVERY, fill).await.ok();
         for (guard, change) in confirmations(&batch) {
             tell(&*meta, guard, change).await;
@@ -65,7 +65,7 @@ pub(crate) async fn confirm_late(meta: Arc<dyn Metadata>, mut responses: mpsc::R
     }
 }
 
-/// Converts late answers to changes, each with a request number of the lease of its puts.
+/// Converts late responses to changes, each with a request number of the lease of its puts.
 ///
 /// Confirming them with a later lease would be wrong: after the lease of a put has ended, garbage
 /// collection may delete its chunks. With the old lease, the coordinator refuses the confirmation

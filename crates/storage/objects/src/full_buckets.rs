@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use domain::BucketName;
 use parking_lot::Mutex;
 
-/// The most buckets that a gateway remembers. Their names need 64 KiB.
+/// Maximum number of buckets that a gateway remembers. Their names need 64 KiB.
 const MAX_FULL: usize = 1024;
 
 #[derive(Default)]

@@ -186,7 +186,7 @@ impl Objects {
         Box::pin(async move { Ok(head_of(&self.look_up(name).await?)) })
     }
 
-    /// Asks the coordinators, or returns a cached answer if this is permitted.
+    /// Asks the coordinators, or returns a cached response if this is permitted.
     async fn look_up(&self, name: &ObjectName) -> Result<LookupResult, ObjectError> {
         if let Some(found) = self.inner.lookups.get(name) {
             return Ok(found);
@@ -276,7 +276,7 @@ impl ObjectReader {
         })
     }
 
-    /// Returns whether the body or one of its parts has an earlier version of a named key.
+    /// Returns whether the body or one of its parts has an earlier version of a KMS key.
     async fn has_older_key(&self, newest: &Parent) -> Result<bool, ObjectError> {
         let Parent::Named {
             version: newest @ 2..,
@@ -481,7 +481,7 @@ struct Streaming {
     range: Range<u64>,
     parts: VecDeque<WantedPart>,
     next_extent: Option<NextExtent>,
-    /// The bodies after the present one. Empty unless the object was uploaded in parts.
+    /// The bodies after the current one. Empty unless the object was uploaded in parts.
     spans: VecDeque<BodySpan>,
     /// The first part, until the client asks for it.
     first: Option<Piece>,

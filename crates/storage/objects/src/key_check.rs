@@ -1,7 +1,7 @@
 //! Checks a request against keys that are as new as the metadata that it reads or changes.
 //!
 //! A gateway checks signatures with its own copy of the keys, which is old if it was paused or cut
-//! off. So each lookup of a request returns the present version of the keys, and each commit names
+//! off. So each lookup of a request returns the current version of the keys, and each commit names
 //! the version of the check. If there is a newer one, the gateway fetches those keys and checks the
 //! request again. This is optimistic concurrency control.
 //!
@@ -39,7 +39,7 @@ tokio::task_local! {
 
 /// The credentials of a request.
 pub trait Credentials: Send + Sync + 'static {
-    /// Returns whether they give the same rights with keys of at least this version.
+    /// Returns whether they give the same permissions with keys of at least this version.
     fn recheck(&self, version: KeysVersion) -> BoxFuture<'_, Result<bool, MetaError>>;
 }
 
@@ -57,7 +57,7 @@ struct State {
     version: KeysVersion,
     /// Whether a lookup or commit has compared the version.
     is_compared: bool,
-    /// Whether a change was carried out. A later lookup must not turn that into a refusal.
+    /// Whether a change was executed. A later lookup must not turn that into a refusal.
     has_committed: bool,
     is_revoked: bool,
 }
@@ -77,7 +77,7 @@ impl KeyCheck {
         CURRENT.scope(self.clone(), work)
     }
 
-    /// Returns whether newer keys have changed the rights of the request.
+    /// Returns whether newer keys have changed the permissions of the request.
     pub fn is_revoked(&self) -> bool {
         self.state().is_revoked
     }
@@ -92,7 +92,7 @@ impl KeyCheck {
 }
 
 impl Objects {
-    /// Compares the keys of the present request, unless one of its lookups or commits has.
+    /// Compares the keys of the current request, unless one of its lookups or commits has.
     pub fn confirm_keys(&self) -> BoxFuture<'_, Result<(), ObjectError>> {
         Box::pin(async move {
             if KeyCheck::current().is_some_and(|it| !it.state().is_compared) {
@@ -102,7 +102,7 @@ impl Objects {
         })
     }
 
-    /// Reads the present version of the keys. Older coordinators have it only in the view.
+    /// Reads the current version of the keys. Older coordinators have it only in the view.
     pub fn keys_version(&self) -> BoxFuture<'_, Result<KeysVersion, ObjectError>> {
         Box::pin(async move {
             if self.has_level(KEYED_LEVEL).await? {
@@ -115,7 +115,7 @@ impl Objects {
         })
     }
 
-    /// Returns the newest version that the view, a reply or the present request has shown.
+    /// Returns the newest version that the view, a reply or the current request has shown.
     pub(crate) fn newest_keys(&self) -> KeysVersion {
         let of_request = KeyCheck::current().map(|it| it.state().version);
         KeysVersion::from(&*self.view())
@@ -123,7 +123,7 @@ impl Objects {
             .max(of_request.unwrap_or_default())
     }
 
-    /// Sends a read with retries, and checks the present request with the keys of that moment.
+    /// Sends a read with retries, and checks the current request with the keys of that moment.
     pub(crate) async fn checked_read(&self, read: &Read) -> Result<ReadResponse, ObjectError> {
         let meta = &self.inner.meta;
         let Some(check) = self
@@ -138,7 +138,7 @@ impl Objects {
         Ok(response)
     }
 
-    /// Sends a change, which is carried out only if the keys still allow the present request.
+    /// Sends a change, which is executed only if the keys still allow the current request.
     pub(crate) async fn checked_change(
         &self,
         request: &ChangeNumber,
@@ -173,7 +173,7 @@ impl Objects {
         }
     }
 
-    /// Returns the check of the present request. `None` for background work, and during an upgrade.
+    /// Returns the check of the current request. `None` for background work, and during an upgrade.
     async fn key_check(&self) -> Result<Option<KeyCheck>, ObjectError> {
         let Some(check) = KeyCheck::current() else {
             return Ok(None);

@@ -31,7 +31,7 @@ type Fetching<T> = BoxFuture<'static, Result<Vec<T>, MetaError>>;
 
 impl<T: Send + Sync + 'static> FollowedKeys<T> {
     /// Fetches keys whenever `view` reports a change, and at regular intervals, until the result is
-    /// dropped. If `needs_one`, an empty answer is replaced soon, and never used.
+    /// dropped. If `needs_one`, an empty response is replaced soon, and never used.
     pub fn start(
         mut view: watch::Receiver<Arc<ClusterView>>,
         needs_one: bool,

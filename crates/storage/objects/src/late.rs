@@ -1,7 +1,7 @@
-//! Late answers: a node has stored its copy after the write was reported as successful.
+//! Late responses: a node has stored its copy after the write was reported as successful.
 //!
 //! The metadata can record a copy only if the chunk has a record, which the next commit of the
-//! upload creates. So late answers wait in [`LateAnswers`]. The commit contains those that have
+//! upload creates. So late responses wait in [`LateAnswers`]. The commit contains those that have
 //! arrived. Later ones are confirmed by separate changes (see `follow::confirm_late`).
 
 use datapath::LateAck;
@@ -9,11 +9,11 @@ use domain::change::{LateReplica, WrittenUnits};
 use domain::stripe::{MAX_EXTENT_ROWS, Unit};
 use tokio::sync::{mpsc, oneshot};
 
-/// The largest number of late answers that wait for a commit: four for each chunk of an extent.
+/// The largest number of late responses that wait for a commit: four for each chunk of an extent.
 /// Further ones are lost, and these chunks stay degraded.
 const MAX_LATE: usize = 4096;
 
-/// The late answers for everything that an upload has written since its last commit.
+/// The late responses for everything that an upload has written since its last commit.
 pub(crate) struct LateResponses {
     sender: mpsc::Sender<LateAck>,
     arrived: mpsc::Receiver<LateAck>,
@@ -30,12 +30,12 @@ impl LateResponses {
         Self { sender, arrived }
     }
 
-    /// Returns the channel for late answers of the next commit.
+    /// Returns the channel for late responses of the next commit.
     pub fn sender(&self) -> mpsc::Sender<LateAck> {
         self.sender.clone()
     }
 
-    /// Adds the existing answers to `units` before their commit. Later ones are sent to `confirm`
+    /// Adds the existing responses to `units` before their commit. Later ones are sent to `confirm`
     /// after it.
     pub fn add_late_responses(
         &mut self,
@@ -48,13 +48,13 @@ impl LateResponses {
         } = std::mem::replace(self, Self::new());
         drop(sender);
 
-        // Each answer for a stripe is a row, and a command can only change a limited number.
+        // Each response for a stripe is a row, and a command can only change a limited number.
         for _ in units.stripe_rows()..MAX_EXTENT_ROWS {
             match arrived.try_recv() {
                 Ok(late) if add_response(units, &late.replica) => {}
                 // An earlier extent has it. If the queue is full, the chunk stays degraded.
                 Ok(late) => drop(confirm.try_send(late)),
-                // All nodes have answered, which is the usual case.
+                // All nodes have responded, which is the usual case.
                 Err(mpsc::error::TryRecvError::Disconnected) => return Committing { _ended: None },
                 Err(mpsc::error::TryRecvError::Empty) => break,
             }
@@ -66,7 +66,7 @@ impl LateResponses {
             // Returns an error when the sender is dropped, which is the end of the commit.
             commit.await.ok();
             while let Some(late) = arrived.recv().await {
-                // If the queue is full, the answer is lost, and the chunk stays degraded.
+                // If the queue is full, the response is lost, and the chunk stays degraded.
                 confirm.try_send(late).ok();
             }
         });

@@ -12,8 +12,8 @@
 //!
 //! **Invariant:** from before its lookup until its end, a read is protected by the floor of its
 //! lease, or by a committed renewal that names its body. So the floor of a read is released only
-//! after a renewal with its body was answered, and each later renewal names the body until the read
-//! has ended. These cases are covered:
+//! after a renewal with its body was acknowledged, and each later renewal names the body until the
+//! read has ended. These cases are covered:
 //!
 //! - *A renewal fails, or its outcome is unknown.* The reads that it names for the first time keep
 //!   their floors, and the next renewal names them again.
@@ -43,19 +43,19 @@ use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 
-/// Time between two renewals.
+/// Interval between renewals.
 pub const RENEW_EVERY: Duration = Duration::from_secs(5);
 
 /// Shortest time between two renewals. After a change was given up, the next renewal starts within
-/// this time. Before it, the change can still be carried out, for example after a network failure,
+/// this time. Before it, the change can still be executed, for example after a network failure,
 /// and overwrite later changes of others.
 const RENEW_AT_ONCE: Duration = Duration::from_millis(500);
 
-/// The metadata is unavailable if no renewal was answered for this long. Three renewals must fail
-/// in a row, so an election does not cause it.
+/// The metadata is unavailable if no renewal was acknowledged for this long. Three renewals must
+/// fail in a row, so an election does not cause it.
 const UNANSWERED_FOR: Duration = Duration::from_secs(15);
 
-/// Time between two attempts to open a lease.
+/// Interval between attempts to open a lease.
 const RETRY_EVERY: Duration = Duration::from_millis(200);
 
 /// A read that takes longer names its body. This is the time of two renewals, and most reads end
@@ -67,18 +67,18 @@ const LONG_READ: Duration = Duration::from_secs(10);
 pub struct LeaseKeeper {
     state: Arc<Mutex<LeaseState>>,
     ready: watch::Sender<bool>,
-    /// Number of the last renewal that was answered.
+    /// Number of the last renewal that was acknowledged.
     renewed: watch::Sender<u64>,
     closed: Arc<Notify>,
 }
 
 #[derive(Debug, Default)]
 struct LeaseState {
-    /// The present lease.
+    /// The current lease.
     lease: Option<LogPosition>,
     /// Time at which the coordinator last granted or renewed it.
     acknowledged: Option<Instant>,
-    /// The highest log index in any answer.
+    /// The highest log index in any response.
     known: u64,
     /// What each unfinished request relies on, by its number.
     begun: BTreeMap<u64, Reliance>,
@@ -88,7 +88,7 @@ struct LeaseState {
     renewal: u64,
     /// Last request number of this lease.
     request: u64,
-    /// Request numbers without an answer.
+    /// Request numbers without a response.
     open: BTreeMap<u64, LogPosition>,
     /// Notified when a change is given up.
     given_up: Arc<Notify>,
@@ -109,14 +109,14 @@ struct BodyRead {
     since: Instant,
 }
 
-/// A request that relies on the present metadata until this is dropped.
+/// A request that relies on the current metadata until this is dropped.
 pub struct FloorGuard {
     keeper: LeaseKeeper,
     lease: LogPosition,
     number: u64,
 }
 
-/// An unanswered request number. It counts as answered when this is dropped.
+/// A pending request number. It counts as completed when this is dropped.
 pub struct ChangeNumber {
     keeper: LeaseKeeper,
     lease: LogPosition,
@@ -144,7 +144,7 @@ impl LeaseKeeper {
         self.ready.subscribe()
     }
 
-    /// Returns a channel that changes with each renewal that was answered. The metadata is
+    /// Returns a channel that changes with each renewal that was acknowledged. The metadata is
     /// available then.
     pub fn renewals(&self) -> watch::Receiver<u64> {
         self.renewed.subscribe()
@@ -182,12 +182,12 @@ impl LeaseKeeper {
         }
     }
 
-    /// Returns the present lease.
+    /// Returns the current lease.
     pub fn lease(&self) -> Option<LogPosition> {
         self.state.lock().lease
     }
 
-    /// Returns the reason why no change can be committed at present; `None` if one can.
+    /// Returns the reason why no change can be committed right now; `None` if one can.
     pub fn problem(&self) -> Option<String> {
         let state = self.state.lock();
         let Some(acknowledged) = state.acknowledged.filter(|_| state.lease.is_some()) else {
@@ -207,7 +207,7 @@ impl LeaseKeeper {
         self.state.lock().lease = Some(lease);
     }
 
-    /// Begins a request that relies on the present metadata, and holds the floor there. Returns
+    /// Begins a request that relies on the current metadata, and holds the floor there. Returns
     /// `None` without a lease.
     pub fn begin(&self) -> Option<FloorGuard> {
         let mut state = self.state.lock();
@@ -229,7 +229,7 @@ impl LeaseKeeper {
         }
     }
 
-    /// Records a log index from an answer.
+    /// Records a log index from a response.
     pub fn learn(&self, index: u64) {
         let mut state = self.state.lock();
         state.known = state.known.max(index);
@@ -382,7 +382,7 @@ impl FloorGuard {
         self.lease
     }
 
-    /// Holds the floor at the present log index, unless the request has one already.
+    /// Holds the floor at the current log index, unless the request has one already.
     pub fn hold_floor(&self) {
         let mut state = self.keeper.state.lock();
         let known = state.known;
@@ -409,7 +409,7 @@ impl FloorGuard {
         }
     }
 
-    /// Returns the next request number. It counts as answered when the result is dropped.
+    /// Returns the next request number. It counts as completed when the result is dropped.
     pub fn request(&self) -> ChangeNumber {
         let mut state = self.keeper.state.lock();
         state.request += 1;

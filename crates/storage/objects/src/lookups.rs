@@ -33,11 +33,11 @@ struct Kept {
     /// Cached names, oldest first. Some may have been removed from the cache.
     ages: VecDeque<(ObjectName, Instant)>,
     references: usize,
-    /// Number of changes. An answer is not cached if there was a change during the lookup.
+    /// Number of changes. A response is not cached if there was a change during the lookup.
     changes: u64,
 }
 
-/// The start of a lookup. It is needed to cache the answer.
+/// The start of a lookup. It is needed to cache the response.
 pub(crate) struct Begun(u64);
 
 impl Lookups {
@@ -48,7 +48,7 @@ impl Lookups {
         }
     }
 
-    /// Returns the cached answer for `name`, if it is new enough.
+    /// Returns the cached response for `name`, if it is new enough.
     pub fn get(&self, name: &ObjectName) -> Option<LookupResult> {
         let kept = self.kept.lock();
         let (found, since) = kept.found.get(name)?;
@@ -60,7 +60,7 @@ impl Lookups {
         Begun(self.kept.lock().changes)
     }
 
-    /// Caches an answer, unless there was a change since the start of the lookup.
+    /// Caches a response, unless there was a change since the start of the lookup.
     pub fn put(&self, name: &ObjectName, found: &LookupResult, begun: Begun) {
         if self.time_to_live.is_zero() {
             return;

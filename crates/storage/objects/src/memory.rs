@@ -155,7 +155,8 @@ impl Memory {
         self.reads.reserve(bytes, 0).await
     }
 
-    /// Returns the right to give a piece to a connection without a copy, if few others have it.
+    /// Returns the permission to give a piece to a connection without a copy, if few others have
+    /// it.
     pub fn lend(&self, bytes: usize) -> Option<Reservation> {
         if bytes > self.lent.capacity() {
             return None;

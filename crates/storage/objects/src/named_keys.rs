@@ -1,4 +1,4 @@
-//! Finds the keys of requests, and changes named keys.
+//! Finds the keys of requests, and changes KMS keys.
 //!
 //! The gateway keeps a copy of the keys, and reads them again when the view has a later revision. A
 //! change names the revision that it is based on. So of two gateways that create `default` at once,
@@ -26,12 +26,12 @@ use crate::service::Objects;
 /// Each attempt fails only if another change of keys has succeeded.
 const ATTEMPTS: usize = 20;
 
-/// Returns the rows to write, from the present keys.
+/// Returns the rows to write, from the current keys.
 type Plan<'a> =
     dyn Fn(&Keyring, &KeySettings) -> Result<Vec<(String, Value)>, KeyError> + Sync + 'a;
 
 impl Objects {
-    /// Returns the named keys. With `is_fresh`, they contain all changes that were acknowledged.
+    /// Returns the KMS keys. With `is_fresh`, they contain all changes that were acknowledged.
     pub fn keyring(&self, is_fresh: bool) -> BoxFuture<'_, Result<Arc<Keyring>, ObjectError>> {
         Box::pin(async move {
             let newest = self.newest_keys();
@@ -53,7 +53,7 @@ impl Objects {
         })
     }
 
-    /// Returns the named keys as they were last read.
+    /// Returns the KMS keys as they were last read.
     pub fn known_keyring(&self) -> Option<Arc<Keyring>> {
         Some(self.inner.keys.lock().as_ref()?.keyring.clone())
     }
@@ -80,7 +80,7 @@ impl Objects {
         })
     }
 
-    /// Changes the named keys. Returns them afterwards.
+    /// Changes the KMS keys. Returns them afterwards.
     pub fn change_keys<'a>(
         &'a self,
         change: &'a KeyChange,

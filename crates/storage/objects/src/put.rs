@@ -63,7 +63,7 @@ pub struct PutRequest {
     pub content_type: String,
     /// Further headers of the client.
     pub user_metadata: Vec<(String, String)>,
-    /// Condition for the present state of the key.
+    /// Condition for the current state of the key.
     pub when: Precondition,
     /// Redundancy, if it differs from the bucket's policy. With erasure coding, small objects are
     /// still stored as copies, see [`domain::stripe`].
@@ -81,7 +81,7 @@ pub struct PutRequest {
 pub struct PutDone {
     /// Bytes stored.
     pub size: u64,
-    /// Entity tag, without quotes.
+    /// ETag, without quotes.
     pub etag: String,
     /// Number of the version; the first version of a key is 1.
     pub revision: u64,
@@ -97,7 +97,7 @@ fn fills_extent(written: &WrittenUnits, in_flight: usize) -> bool {
         WrittenUnits::Chunks(chunks) => chunks.len() + in_flight >= MAX_EXTENT_CHUNKS,
         WrittenUnits::Copies(scheme, chunks) => chunks.len() + in_flight >= max_chunks(*scheme),
         WrittenUnits::Stripes(scheme, _) => {
-            // A shard may have two answers if its first node was slow.
+            // A shard may have two responses if its first node was slow.
             let further = (in_flight + 1) * rows_of(2 * scheme.shards());
             written.stripe_rows() + further > MAX_EXTENT_ROWS
         }
@@ -134,7 +134,7 @@ pub struct StoredBody {
     pub body: NewBody,
     /// Length in bytes.
     pub size: u64,
-    /// The entity tag of the native API, without quotes.
+    /// The ETag of the native API, without quotes.
     pub etag: String,
 }
 
@@ -499,7 +499,7 @@ impl<'a> Upload<'a> {
         Ok(())
     }
 
-    /// Returns a floor for the writes of a piece. A late answer keeps it until it is confirmed,
+    /// Returns a floor for the writes of a piece. A late response keeps it until it is confirmed,
     /// even if this upload has ended.
     pub fn new_floor(&self) -> Result<KeepAlive, ObjectError> {
         Ok(Arc::new(self.objects.begin()?))
@@ -547,7 +547,7 @@ impl<'a> Upload<'a> {
         Ok(true)
     }
 
-    /// Adds one unit to the present extent. If it does not fit, commits that and begins the next.
+    /// Adds one unit to the current extent. If it does not fit, commits that and begins the next.
     async fn add(&mut self, unit: WrittenUnits) -> Result<(), ObjectError> {
         use WrittenUnits::{Chunks, Copies, Stripes};
         match (&mut self.written, unit) {
@@ -557,7 +557,7 @@ impl<'a> Upload<'a> {
                 all.extend(new)
             }
             (present, unit) => {
-                // The floor and the late answers stay, because the new unit has no record yet.
+                // The floor and the late responses stay, because the new unit has no record yet.
                 let full = std::mem::replace(present, unit);
                 if !full.is_empty() {
                     self.append(full).await?;

@@ -16,7 +16,7 @@ use crate::service::Objects;
 /// A longer body takes far more time than one read of the metadata.
 const LONG_BODY_BYTES: u64 = 1 << 20;
 
-/// The longest wait for the coordinator. During an election, the body is received meanwhile.
+/// Maximum wait for the coordinator. During an election, the body is received meanwhile.
 const ASK_WITHIN: Duration = Duration::from_secs(1);
 
 impl Objects {

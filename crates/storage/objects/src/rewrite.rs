@@ -32,7 +32,7 @@ const PAGE: usize = 64;
 /// Versions that are written at the same time. A guess: enough for the latency of small ones, and
 /// few enough to leave most of a gateway to its clients.
 const AT_A_TIME: usize = 4;
-/// Time between two looks at rewrites that are not done.
+/// Interval between looks at rewrites that are not done.
 const LOOK_EVERY: Duration = Duration::from_secs(2);
 /// The pause after a failed write doubles up to this, because each attempt can leave garbage.
 const LONGEST_PAUSE: Duration = Duration::from_secs(30);
@@ -279,7 +279,7 @@ impl Job<'_> {
     }
 
     /// Repeats a task while disks are full or missing. The room that earlier tasks have freed comes
-    /// back some seconds later. `saved` is the progress before the present page.
+    /// back some seconds later. `saved` is the progress before the current page.
     async fn until_written(
         &self,
         task: &Task<'_>,

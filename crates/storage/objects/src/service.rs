@@ -30,7 +30,7 @@ use crate::lookups::Lookups;
 use crate::memory::Memory;
 use crate::unfinished::{MAX_UNFINISHED, Unfinished, abort_unfinished};
 
-/// Largest number of late answers and reports that wait.
+/// Largest number of late responses and reports that wait.
 const NOTES: usize = 4096;
 
 /// Pause before a request to the metadata is repeated.
@@ -205,7 +205,7 @@ impl Objects {
         }
     }
 
-    /// Returns the reason why no writes are possible at present; `None` if they are.
+    /// Returns the reason why no writes are possible right now; `None` if they are.
     pub fn not_ready(&self) -> Option<String> {
         let view = self.inner.view.borrow();
         if let Some(reason) = &view.outdated {
@@ -227,7 +227,7 @@ impl Objects {
             .or_else(|| self.not_readable())
     }
 
-    /// Returns the reason why this gateway cannot read at present, whichever nodes are up.
+    /// Returns the reason why this gateway cannot read right now, whichever nodes are up.
     pub fn not_readable(&self) -> Option<String> {
         if let Some(reason) = &self.inner.view.borrow().outdated {
             return Some(reason.clone());
@@ -269,12 +269,12 @@ impl Objects {
         self.inner.view.clone()
     }
 
-    /// Returns the present cluster view.
+    /// Returns the current cluster view.
     pub fn view(&self) -> Arc<ClusterView> {
         self.inner.view.borrow().clone()
     }
 
-    /// Returns the id of the present lease, if there is one.
+    /// Returns the id of the current lease, if there is one.
     pub fn lease(&self) -> Option<domain::LogPosition> {
         self.inner.keeper.lease()
     }
@@ -459,7 +459,7 @@ impl Objects {
     }
 
     /// Makes a change. Repeats the request until the deadline; its number ensures that it is
-    /// carried out once.
+    /// executed once.
     pub(crate) async fn change(
         &self,
         guard: &FloorGuard,

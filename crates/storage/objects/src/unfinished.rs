@@ -7,7 +7,7 @@
 //! of the lease, because the metadata is available then.
 //!
 //! It may also be unknown whether the body was created. The request is then repeated with its old
-//! number. If it was carried out before, the coordinator returns the recorded answer with the id of
+//! number. If it was executed before, the coordinator returns the recorded response with the id of
 //! the body.
 
 use std::collections::VecDeque;
@@ -37,8 +37,8 @@ pub(crate) struct Unfinished {
 }
 
 enum Begun {
-    /// The request that creates the body has no answer yet. Its answer is recorded as long as the
-    /// request number is in use.
+    /// The request that creates the body has no response yet. Its response is recorded as long as
+    /// the request number is in use.
     Perhaps(Arc<ChangeNumber>, Box<Change>),
     /// The body has this id.
     Yes(LogPosition),
@@ -139,7 +139,7 @@ pub(crate) async fn abort_unfinished(
                 Ok(()) => {}
                 // Aborting the others frees space, so they must not wait for this one.
                 Err(MetaError::Full { .. }) => refused.push_back(next),
-                // The others would get no answer either.
+                // The others would get no response either.
                 Err(_) => {
                     waiting.push_front(next);
                     break;

@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-/// The most parts in flight. Each has a connection of its own.
+/// Maximum number of parts in flight. Each has a connection of its own.
 const MAX_PARTS: usize = 16;
 
 /// No further part is requested while this many bytes are in flight. It matters for stripes.

@@ -51,7 +51,7 @@ struct Sides {
     /// The parts whose sum on the disk is `damaged_sum`.
     damaged: Vec<u8>,
     damaged_sum: HoldingRow,
-    /// The most sums in a response of the node.
+    /// Maximum number of sums in a response of the node.
     page: usize,
     /// The number of the call that fails, from 1.
     fails_at: Option<usize>,

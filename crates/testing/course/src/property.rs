@@ -7,7 +7,7 @@ use std::sync::mpsc::{self, RecvTimeoutError};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-/// The most lines of a story. Only an endless loop has more.
+/// Maximum number of lines of a story. Only an endless loop has more.
 const MAX_LINES: usize = 40;
 
 /// The result of a check. The error is the last sentence of the story.

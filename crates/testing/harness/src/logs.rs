@@ -9,7 +9,8 @@ use std::io::{self, Read, Seek};
 use std::path::{Path, PathBuf};
 use std::sync::Once;
 
-/// The most logs that are held. A soak test starts hundreds of clusters, and the last one fails.
+/// Maximum number of logs that are held. A soak test starts hundreds of clusters, and the last one
+/// fails.
 const MAX_LOGS: usize = 32;
 
 /// Lines of each log in the report.

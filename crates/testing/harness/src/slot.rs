@@ -13,7 +13,7 @@ use anyhow::Result;
 /// A cluster waits for most of its time.
 const SLOTS_PER_CORE: usize = 3;
 
-/// The right to run clusters. Dropping it frees the slot.
+/// The permission to run clusters. Dropping it frees the slot.
 pub struct Slot {
     _lock: File,
 }

@@ -145,7 +145,7 @@ pub fn node_at(cluster: &Cluster, address: &str) -> Result<usize> {
     found.with_context(|| format!("no node listens at {address}"))
 }
 
-/// Takes the files of these shards of a stripe away until the answer is dropped.
+/// Takes the files of these shards of a stripe away until the response is dropped.
 pub fn lose(cluster: &Cluster, stripe: &StripeRecord, shards: &[usize]) -> Result<Away> {
     let mut away = Away(Vec::new());
     for shard in shards.iter().map(|shard| &stripe.shards[*shard]) {

@@ -12,13 +12,13 @@ use std::process::{Command, Stdio};
 /// A requirement of a test.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Need {
-    /// The right to mount a file system from a file.
+    /// The permission to mount a file system from a file.
     Mounts,
-    /// The right to mount with FUSE, and `bindfs`.
+    /// The permission to mount with FUSE, and `bindfs`.
     Fuse,
     /// Namespaces for networks and processes, with bridges and virtual links.
     Namespaces,
-    /// The right to trace another process, and `strace`.
+    /// The permission to trace another process, and `strace`.
     Tracing,
     /// Docker Compose, version 2 or later.
     Compose,

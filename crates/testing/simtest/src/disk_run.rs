@@ -1,4 +1,4 @@
-//! Simulations of devices that fail below the file system, while the page cache still answers.
+//! Simulations of devices that fail below the file system, while the page cache still responds.
 //!
 //! Each run stores objects, and then lets one device after the other die, become read-only, flip a
 //! bit, or get a bad sector, in any kind of file. Whenever the status says that the data is safe

@@ -59,7 +59,7 @@ impl Fault {
                 } else {
                     When::draw(random, 60)
                 },
-                // The longest time is longer than the gateway retries requests to a coordinator.
+                // Maximum time is longer than the gateway retries requests to a coordinator.
                 for_ms: *random.pick(&[0, 10, 500, 3000, 15_000]),
             },
             70..80 => Self::Loss(10 + random.below(200)),

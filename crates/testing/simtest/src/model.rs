@@ -31,7 +31,7 @@ pub struct Version {
     pub bytes: Bytes,
     /// Version number, starting at 1 when the key is created.
     pub revision: u64,
-    /// Entity tag.
+    /// ETag.
     pub etag: String,
 }
 
@@ -45,7 +45,7 @@ pub enum Asked {
     Put {
         /// Content.
         bytes: Bytes,
-        /// Entity tag of the content.
+        /// ETag of the content.
         etag: String,
         /// Condition for the current version.
         when: Precondition,
@@ -72,13 +72,13 @@ pub enum Answered {
     Read(Bytes),
     /// The object does not exist.
     Absent,
-    /// The precondition failed. Contains the current entity tag.
+    /// The precondition failed. Contains the current ETag.
     Refused(Option<String>),
     /// The object exists.
     Seen {
         /// Size in bytes.
         size: u64,
-        /// Entity tag.
+        /// ETag.
         etag: String,
         /// Version number.
         revision: u64,
@@ -251,7 +251,7 @@ fn effect(state: &KeyVersion, asked: &Asked) -> Option<KeyVersion> {
     }
 }
 
-/// Returns the entity tag of `bytes`: the SHA-256 of its only chunk, or the SHA-256 over the ids of
+/// Returns the ETag of `bytes`: the SHA-256 of its only chunk, or the SHA-256 over the ids of
 /// all chunks followed by their number.
 pub fn etag_of(bytes: &[u8], chunk_bytes: usize) -> String {
     let ids: Vec<_> = bytes.chunks(chunk_bytes).map(ChunkId::of).collect();
@@ -351,7 +351,7 @@ pub fn show(when: &Precondition) -> String {
     tags("if-match", &when.if_match) + &tags("if-none-match", &when.if_none_match)
 }
 
-/// Returns the first characters of an entity tag.
+/// Returns the first characters of an ETag.
 pub fn short(etag: &str) -> &str {
     &etag[..etag.len().min(8)]
 }

@@ -101,7 +101,7 @@ impl ServerClient {
         }
     }
 
-    /// Waits until the server accepts writes and does its part, for at most five minutes.
+    /// Waits until the server accepts writes and is ready, for at most five minutes.
     pub async fn until_serving(&self) -> Result<(), String> {
         let mut problem = String::new();
         for _ in 0..600 {

@@ -39,7 +39,7 @@ pub enum Fault {
     Trickle(Duration),
     /// Reads return bytes with a flipped bit, but report no error.
     WrongBytes,
-    /// Puts are carried out, but never respond.
+    /// Puts are executed, but never respond.
     LoseResponses,
 }
 

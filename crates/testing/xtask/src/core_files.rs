@@ -7,13 +7,13 @@ use crate::source::Source;
 /// The page with the table.
 pub const PAGE: &str = "docs/guide/README.md";
 
-/// The most lines of code in the core, so that it can be read in an afternoon.
+/// Maximum number of lines of code in the core, so that it can be read in an afternoon.
 const MAX_LINES: usize = 5_000;
 
 /// The beginning of the table's last row.
 const TOTAL: &str = "| **In all** |";
 
-/// Returns the page with the present counts in the last column. `read` returns the text of a file.
+/// Returns the page with the current counts in the last column. `read` returns the text of a file.
 pub fn refresh(page: &str, read: &dyn Fn(&str) -> Result<String>) -> Result<String> {
     let mut lines: Vec<_> = page.lines().map(String::from).collect();
     let mut total = 0;

@@ -16,7 +16,7 @@ use crate::identities::user::{key_ids, set_key, show_changes};
 use crate::output::terminal::OneLine;
 use crate::session::Session;
 
-/// The most versions that a managed policy can have.
+/// Maximum number of versions that a managed policy can have.
 const MAX_VERSIONS: usize = 5;
 
 /// Set up the buckets, policies, groups, users and keys of a file.

@@ -30,7 +30,7 @@ use crate::errors::{NoAccessKey, NoKey, NoStore};
 use crate::link::{self, Link};
 use crate::output::Output;
 
-/// The longest wait for the public URL. Commands also print keys and links without a store.
+/// Maximum wait for the public URL. Commands also print keys and links without a store.
 const URL_WITHIN: Duration = Duration::from_secs(5);
 
 /// The address of the store and the output format.

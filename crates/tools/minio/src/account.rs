@@ -7,8 +7,9 @@
 //! | a service account | a further key of its user |
 //! | a service account of the root key | a key of the user [`OF_ROOT`] |
 //!
-//! Each step is an action of IAM, with the rights of the client. A step that takes rights away
-//! comes first, and a key comes last. So an interrupted change never gives more than was meant.
+//! Each step is an action of IAM, with the permissions of the client. A step that takes permissions
+//! away comes first, and a key comes last. So an interrupted change never gives more than was
+//! meant.
 
 use client::iam::Node;
 use client::{ErrorCode, S3};
@@ -25,7 +26,7 @@ const DISABLED: &str = "minio-disabled";
 
 const BUILT_IN: &str = "arn:aws:iam::aws:policy/";
 
-/// The most versions of a managed policy.
+/// Maximum number of versions of a managed policy.
 const MAX_VERSIONS: usize = 5;
 
 /// The account of a client's key.
@@ -397,7 +398,7 @@ pub(crate) fn policy_name(arn: &str) -> &str {
     canned.map_or_else(|| arn.rsplit('/').next().unwrap_or(arn), |it| it.0)
 }
 
-/// In MinIO, `Ann` and `ann` are two users. Here one would get the rights of the other.
+/// In MinIO, `Ann` and `ann` are two users. Here one would get the permissions of the other.
 fn check_case(found: &str, wanted: &str) -> Result<()> {
     if found == wanted {
         return Ok(());

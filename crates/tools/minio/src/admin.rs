@@ -1,7 +1,7 @@
 //! The calls of MinIO's admin API that init scripts use.
 //!
 //! A call about identities becomes actions of IAM, which are signed with the caller's key. So IAM
-//! checks the rights, and the audit log has each action. The other calls need the root key.
+//! checks the permissions, and the audit log has each action. The other calls need the root key.
 
 mod call;
 mod cipher;

@@ -154,7 +154,7 @@ impl InPlace {
         Ok(())
     }
 
-    /// Creates the named key and the targets, which buckets can refer to.
+    /// Creates the KMS key and the targets, which buckets can refer to.
     async fn apply_variables(&self, store: &Store) -> Result<()> {
         self.create_named_key(store).await?;
         for webhook in &self.webhooks {

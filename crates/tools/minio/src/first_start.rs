@@ -39,7 +39,7 @@ const GUARDED: &str = "import/guarded";
 /// it does not accept later runs too.
 pub(crate) const KEEP: &str = "KVFS_IMPORT_KEEP";
 
-/// Time between two looks for writes of MinIO. Each reads the times of two directories.
+/// Interval between looks for writes of MinIO. Each reads the times of two directories.
 const WATCH_EVERY: Duration = Duration::from_secs(2);
 
 const START_AGAIN: &str = "remove the directory .kvfs, which no client has used yet";
@@ -47,13 +47,13 @@ const START_AGAIN: &str = "remove the directory .kvfs, which no client has used 
 /// Keys that are copied at the same time. Their commits share their syncs.
 const JOBS: usize = 32;
 
-/// Time between two lines about the progress.
+/// Interval between lines about the progress.
 const REPORT_EVERY: Duration = Duration::from_secs(5);
 
 /// The space of a version besides its bytes: its rows, the log, and their backups. It is a guess.
 const VERSION_BYTES: u64 = 4096;
 
-/// The most differences that an error names.
+/// Maximum number of differences that an error names.
 const MAX_NAMED: usize = 20;
 
 /// The import of a volume.

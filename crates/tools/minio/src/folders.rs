@@ -22,10 +22,11 @@ use crate::volume::SYSTEM;
 /// The directories of a store that uses a disk itself, and not its `.kvfs`.
 const OWN: [&str; 4] = ["kvfs", "meta", "nodes", "secrets"];
 
-/// The most directories that are looked at on a disk. Each gets a row of the configuration.
+/// Maximum number of directories that are looked at on a disk. Each gets a row of the
+/// configuration.
 const MAX_FOLDERS: usize = 1000;
 
-/// The most buckets that are remembered to exist.
+/// Maximum number of buckets that are remembered to exist.
 const MAX_KNOWN: usize = 10_000;
 
 /// A directory with the name of a bucket.

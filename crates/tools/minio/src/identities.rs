@@ -196,7 +196,7 @@ fn is_enabled(status: &str) -> bool {
     ["on", "enabled", ""].contains(&status)
 }
 
-/// Returns the policy of a service account, or `Some(None)` if it has all rights of its user.
+/// Returns the policy of a service account, or `Some(None)` if it has all permissions of its user.
 #[expect(
     clippy::option_option,
     reason = "an unreadable token must not count as one without limits"

@@ -39,7 +39,7 @@ const SWITCHES: [&str; 10] = [
     "disable-pager",
 ];
 
-/// Time between two checks of `mc ready`.
+/// Interval between checks of `mc ready`.
 const CHECK_EVERY: Duration = Duration::from_millis(250);
 
 struct Mc {

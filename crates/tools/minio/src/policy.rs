@@ -70,7 +70,7 @@ fn statements_mut(policy: &mut Value) -> Vec<&mut Value> {
     }
 }
 
-/// Denies all of IAM if a policy denies any of MinIO's actions on identities. The rights that
+/// Denies all of IAM if a policy denies any of MinIO's actions on identities. The permissions that
 /// remain could give the denied one back.
 fn deny_administration(policy: &mut Value) {
     const SUBJECTS: [&str; 6] = ["*", "User", "Group", "Polic", "ServiceAccount", "IAM"];
@@ -185,7 +185,7 @@ pub(crate) fn allows_administration(policy: &Value) -> bool {
 
 /// Returns the policy of a key that has these limits. `None` if it has none.
 pub(crate) fn of_key(policy: Option<Value>, expiration: Option<&str>) -> Option<Value> {
-    // Clients send an empty policy for a key with all rights of its user.
+    // Clients send an empty policy for a key with all permissions of its user.
     let policy = policy.filter(|it| !it.is_null() && *it != json!({}) && !is_blank(it));
     let policy = policy.map(translate);
     // Go writes a missing time as the year 1, and MinIO as the year 1970.

@@ -168,7 +168,7 @@ struct Round<'a> {
 impl Round<'_> {
     async fn run(&mut self, prefix: &str) -> Result<()> {
         let listed = self.list(prefix).await;
-        // The keys that are under way end first, even if a list has failed.
+        // The keys that are in progress end first, even if a list has failed.
         let finished = self.finish_until(0).await;
         listed.and(finished)
     }
@@ -259,7 +259,7 @@ impl Round<'_> {
         });
     }
 
-    /// Waits until at most `most` keys are under way. Fails if a store seems to be down.
+    /// Waits until at most `most` keys are in progress. Fails if a store seems to be down.
     async fn finish_until(&mut self, most: usize) -> Result<()> {
         while self.working.len() > most {
             let Some(done) = self.working.join_next().await else {

@@ -1,6 +1,6 @@
 //! Copies and compares the bytes and the headers of a version.
 //!
-//! An object in parts is copied in the same parts, so that it keeps its entity tag. Where that tag
+//! An object in parts is copied in the same parts, so that it keeps its ETag. Where that tag
 //! is a hash of the content, it is checked before the copy becomes visible. If it does not fit, the
 //! source is read again: a tag can be something else, but two reads must agree. In the files of a
 //! store, such a version is damaged.
@@ -106,7 +106,7 @@ impl Job {
         }
     }
 
-    /// Fails if a version whose bytes do not match its entity tag is damaged.
+    /// Fails if a version whose bytes do not match its ETag is damaged.
     fn accept_other_tag(&self) -> Result<()> {
         if self.transfer.options.is_from_files {
             let message = "it is damaged: its bytes do not match its ETag";
@@ -394,7 +394,7 @@ impl Job {
     }
 
     /// Returns whether a version in the source and one here have the same headers and bytes. With
-    /// `trusts_tags`, equal entity tags stand for equal bytes, and encryption is ignored.
+    /// `trusts_tags`, equal ETags stand for equal bytes, and encryption is ignored.
     pub async fn is_same_content(
         &self,
         key: &str,

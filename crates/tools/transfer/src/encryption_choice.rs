@@ -19,7 +19,7 @@ impl Job {
     }
 
     /// Returns the encryption for an imported copy: that of its original, unless the default here
-    /// has a named key.
+    /// has a KMS key.
     pub fn imported_encryption(&self, original: &HeaderMap) -> Encryption {
         let theirs = Encryption::of_object(original);
         if self.must_encrypt(original) && (theirs.is_kms() || !self.encryption.is_kms()) {
@@ -29,7 +29,7 @@ impl Job {
         }
     }
 
-    /// Returns the encryption to try after this store has refused a copy. It may lack the named
+    /// Returns the encryption to try after this store has refused a copy. It may lack the KMS
     /// key, or its policy may demand a header.
     pub fn other_encryption(&self) -> Encryption {
         if self.encryption.is_some() {
@@ -53,7 +53,7 @@ impl Job {
                 .target
                 .call(&self.request(Method::HEAD, key), b"")
                 .await;
-            // Without the right to delete, the object stays, and comparisons ignore it.
+            // Without the permission to delete, the object stays, and comparisons ignore it.
             self.delete_copy(key).await.ok();
             if Encryption::of_object(&found?).is_some() {
                 return Ok(Some(encryption));

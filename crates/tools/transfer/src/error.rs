@@ -16,7 +16,7 @@ pub enum TransferError {
         /// The cause.
         reason: String,
     },
-    /// The store has answered with an error.
+    /// The store has responded with an error.
     #[error(
         "{store} answers {request} with {code}{}{message}",
         if message.is_empty() { "" } else { ": " }

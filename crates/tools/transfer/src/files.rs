@@ -1,7 +1,7 @@
 //! Copies between directories and folders of one kvfs, for `cp`, `sync`, `mv`, `put` and `get`.
 //!
 //! A [`Plan`] lists both sides to their end before anything changes. A file is equal to an object
-//! if it has its size and its entity tag, so an interrupted copy continues when it is repeated.
+//! if it has its size and its ETag, so an interrupted copy continues when it is repeated.
 //! Timestamps decide nothing.
 //!
 //! **Guarantees:** no key leads to a path outside of the directory (see `directory`). Nothing is
@@ -39,7 +39,7 @@ pub use upload::Uploader;
 
 use crate::error::{Result, TransferError};
 
-/// The most files or objects on one side of a copy. Each takes about 400 bytes.
+/// Maximum number of files or objects on one side of a copy. Each takes about 400 bytes.
 const MAX_ENTRIES: usize = 10_000_000;
 
 /// A file or an object in a list.

@@ -16,7 +16,7 @@ use crate::report::Tally;
 /// The header with the source mark of a copy.
 pub(crate) const MARK: &str = "x-amz-kvfs-source";
 
-/// The most bytes of objects that wait in memory for their digest.
+/// Maximum number of bytes of objects that wait in memory for their digest.
 const BUFFER_BYTES: usize = 64 << 20;
 
 /// Two stores, and what to do with them.
@@ -46,7 +46,7 @@ pub struct Options {
     /// Whether the source replaces what clients have written or set here.
     pub overwrites: bool,
     /// Whether the source is the files of a store. Nothing has checked them, so each version must
-    /// match its entity tag. The copies replace that store, so they keep their times.
+    /// match its ETag. The copies replace that store, so they keep their times.
     pub is_from_files: bool,
     /// The things that are neither copied nor compared.
     pub skipped: Vec<Skipped>,

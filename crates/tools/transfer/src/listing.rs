@@ -19,10 +19,10 @@ use crate::properties::Properties;
 use crate::remote::{Remote, Request, text};
 use crate::stamp::is_own_key;
 
-/// The most keys that are sorted in memory. Each takes about 500 bytes.
+/// Maximum number of keys that are sorted in memory. Each takes about 500 bytes.
 const MAX_SORTED: usize = 200_000;
 
-/// The most keys that are not UTF-8 and are reported by name.
+/// Maximum number of keys that are not UTF-8 and are reported by name.
 const MAX_UNNAMED: usize = 1000;
 
 /// Why such a key is not copied.

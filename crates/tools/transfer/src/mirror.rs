@@ -39,7 +39,7 @@ use crate::remote::{Remote, Request};
 use crate::report::Amount;
 use crate::stamp;
 
-/// The most replaced objects that are remembered for a key. Its copy is one of the first.
+/// Maximum number of replaced objects that are remembered for a key. Its copy is one of the first.
 const MAX_REPLACED: usize = 8;
 
 /// The keys that one round compares. After an error, only they are compared again.
@@ -175,7 +175,7 @@ impl Mirror {
     pub async fn drops_locks(&self) -> bool {
         let job = &self.copier.job;
         let request = job.request(Method::GET, "").with("object-lock", "");
-        // This only decides about a warning, and a mirror needs no right to read the setting.
+        // This only decides about a warning, and a mirror needs no permission to read the setting.
         let theirs = job.transfer.source.fetch(&request).await;
         if !theirs.is_ok_and(|it| BucketLock::parse(&it).is_ok()) {
             return false;
@@ -503,7 +503,7 @@ impl Mirror {
             .send_request(&request, b"", "ListAllMyBucketsResult", created_ms)
             .await
         {
-            // A mirror needs no right to list buckets.
+            // A mirror needs no permission to list buckets.
             Err(error) if !error.is_transient() => Ok(stamp::timeline(cursor, None)),
             found => Ok(stamp::timeline(cursor, found?)),
         }

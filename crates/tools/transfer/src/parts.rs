@@ -22,7 +22,7 @@ pub(crate) const USUAL_PART: u64 = 64 << 20;
 /// The longest object that is copied in one request. An error repeats all of it.
 pub(crate) const MAX_WHOLE: u64 = 5 << 30;
 
-/// The id and the entity tag of a new version.
+/// The id and the ETag of a new version.
 pub struct Written {
     /// `None` in a bucket without versions.
     pub id: Option<String>,
@@ -104,7 +104,7 @@ async fn abort(store: &Remote, bucket: &str, key: &str, id: &str) {
     store.call(&request, b"").await.ok();
 }
 
-/// Returns whether the entity tag can be a hash of the content. With some encryption it is not.
+/// Returns whether the ETag can be a hash of the content. With some encryption it is not.
 pub(crate) fn is_hashed(headers: &HeaderMap) -> bool {
     text(headers, "x-amz-server-side-encryption").is_none_or(|it| it == "AES256")
 }
@@ -120,7 +120,7 @@ pub(crate) fn written(headers: &HeaderMap) -> Written {
     }
 }
 
-/// Returns the entity tag of an object whose parts have these.
+/// Returns the ETag of an object whose parts have these.
 pub(crate) fn tag_of_parts(tags: &[String]) -> String {
     let mut all = Md5::new();
     for tag in tags {

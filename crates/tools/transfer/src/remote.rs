@@ -33,10 +33,10 @@ use request::Place;
 const ATTEMPTS: u32 = 9;
 const FIRST_PAUSE: Duration = Duration::from_millis(100);
 
-/// Attempts while a store has never answered. Its address is probably wrong.
+/// Attempts while a store has never responded. Its address is probably wrong.
 const FIRST_ATTEMPTS: u32 = 3;
 
-/// The longest document, in bytes. A page of a list with metadata has up to 12 MiB.
+/// Maximum size of a document, in bytes. A page of a list with metadata has up to 12 MiB.
 const MAX_DOCUMENT: usize = 64 << 20;
 
 /// The address of a store, and how to use it.
@@ -55,7 +55,7 @@ pub struct Settings {
     pub is_virtual: Option<bool>,
     /// The bucket that all requests go to, whichever they name.
     pub bucket: Option<String>,
-    /// The longest time without a byte.
+    /// Maximum time without a byte.
     pub timeout: Duration,
 }
 
@@ -66,7 +66,7 @@ pub struct Remote(Arc<Shared>);
 struct Shared {
     settings: Settings,
     transport: Transport,
-    /// The place of each bucket that the store has answered about.
+    /// The place of each bucket that the store has responded about.
     places: Mutex<HashMap<String, Place>>,
     clock: Arc<SystemClock>,
     is_unordered: AtomicBool,
@@ -254,7 +254,7 @@ impl Remote {
             return Ok(download);
         }
 
-        // The status alone is an answer too.
+        // The status alone is a response too.
         let body = download.bytes(MAX_ERROR_BYTES).await.unwrap_or_default();
         let error = self.refusal(request, download.status, &body);
         if error.is_one_of(&[ErrorCode::ExpiredToken]) {

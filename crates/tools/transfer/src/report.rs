@@ -7,7 +7,7 @@ use serde::Serialize;
 
 use crate::error::TransferError;
 
-/// The most messages in a list of a report. Further ones are only counted.
+/// Maximum number of messages in a list of a report. Further ones are only counted.
 const MAX_MESSAGES: usize = 1000;
 
 /// The result for a bucket. Differences are those that the last round has found.
@@ -39,7 +39,7 @@ pub struct Report {
     pub problems: Vec<String>,
     /// The other differences.
     pub differences: Vec<String>,
-    /// Features of the source that kvfs lacks, and copies with another entity tag.
+    /// Features of the source that kvfs lacks, and copies with another ETag.
     pub not_carried: Vec<String>,
     /// Settings here that were replaced or removed.
     pub replaced: Vec<String>,

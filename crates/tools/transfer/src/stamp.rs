@@ -1,7 +1,7 @@
 //! The records of a mirror in its target: a stamp on each copy, and objects of its own.
 //!
 //! A stamp is user metadata such as `g1-2a0000.1a2b3c4d5e6/ETAG`. It names the *timeline* of the
-//! source, and the entity tag of the original. A timeline is the generation of the metadata, the
+//! source, and the ETag of the original. A timeline is the generation of the metadata, the
 //! feed and, if the key may list it, the creation time of the bucket. Within a timeline, the source
 //! is never older than a copy. A restore of the metadata or a new store begins a new one.
 
@@ -18,7 +18,7 @@ const OWN: &str = ".kvfs-mirror.";
 pub(crate) struct Stamp<'a> {
     /// `None` for the object of a client, or a copy by an earlier release.
     timeline: Option<&'a str>,
-    /// The entity tag of the original, or else that of the copy.
+    /// The ETag of the original, or else that of the copy.
     pub etag: &'a str,
 }
 
@@ -33,7 +33,7 @@ impl<'a> Stamp<'a> {
     }
 
     /// Returns whether the original is known to have other bytes than an object of kvfs with this
-    /// entity tag. Only the tags of objects without parts depend on the bytes alone.
+    /// ETag. Only the tags of objects without parts depend on the bytes alone.
     pub fn rules_out(&self, etag: &str) -> bool {
         self.timeline.is_some()
             && self.etag != etag

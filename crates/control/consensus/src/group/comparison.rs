@@ -39,7 +39,7 @@ pub(crate) struct Comparison {
     pub(crate) dir: PathBuf,
     pub(crate) failure: Failure,
     pub(crate) own: Mutex<Option<MarkHash>>,
-    /// The last report of each member that has answered the last request.
+    /// The last report of each member that has responded the last request.
     pub(crate) reports: Mutex<BTreeMap<u64, MemberReport>>,
 }
 
@@ -111,7 +111,7 @@ impl Comparison {
                         .await
                     {
                         Ok(PeerResponse::Report(report)) => Some((peer.id, report)),
-                        // The heartbeats show who does not answer.
+                        // The heartbeats show who does not respond.
                         _ => None,
                     }
                 });

@@ -13,7 +13,7 @@
 //! - the highest commit index that it has sent, up to which followers may have applied entries;
 //! - the read index that openraft has confirmed once in this term, which covers earlier terms.
 //!
-//! In the first read of a term, during a change of the voters, and if a member does not answer at
+//! In the first read of a term, during a change of the voters, and if a member does not respond at
 //! once, openraft is asked. Source: D. Ongaro, "Consensus: Bridging Theory and Practice", 6.4.
 
 use std::time::Duration;

@@ -32,7 +32,7 @@ const DRAWN: u64 = 1_000;
 /// Time in which a new coordinator must respond.
 const PEER_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Time between two looks at the level of a new coordinator.
+/// Interval between looks at the level of a new coordinator.
 const LOOK_EVERY: Duration = Duration::from_millis(20);
 
 /// A member, as the leader knows it.

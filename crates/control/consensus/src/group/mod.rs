@@ -172,7 +172,7 @@ impl Group {
     /// committed and applied.
     ///
     /// Concurrent proposals share syncs. If the future is dropped while the proposal waits, the
-    /// proposal is dropped too. If the proposal is already in an entry, it will be carried out.
+    /// proposal is dropped too. If the proposal is already in an entry, it will be executed.
     pub fn propose(&self, commands: Vec<Command>) -> BoxFuture<'_, Result<Proposed, ProposeError>> {
         Box::pin(async move { self.propose_in(None, commands).await })
     }
@@ -293,7 +293,7 @@ impl Group {
         self.inner.store.watch()
     }
 
-    /// Returns the present leader, as far as this member knows.
+    /// Returns the current leader, as far as this member knows.
     pub fn leadership(&self) -> Leadership {
         self.inner.leadership.borrow().clone()
     }

@@ -41,7 +41,7 @@ struct RoundState {
 }
 
 impl ReadRounds {
-    /// Returns the result of a round that began after this call. `request` carries out a round. It
+    /// Returns the result of a round that began after this call. `request` executes a round. It
     /// may also be called for later reads.
     pub(crate) async fn next<F>(
         self: &Arc<Self>,

@@ -87,8 +87,8 @@ impl Group {
             tokio::select! {
                 biased;
                 index = self.ask_leader(leader, address, deadline) => return index,
-                // The former leader may never answer, and later reads wait for this answer as well.
-                // So ask the new one.
+                // The former leader may never respond, and later reads wait for this answer as
+                // well. So ask the new one.
                 Ok(_) = has_new_leader => {}
             }
         }

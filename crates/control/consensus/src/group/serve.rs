@@ -1,4 +1,4 @@
-//! Answers the messages of other members.
+//! Handles the messages of other members.
 
 use openraft::raft::TransferLeaderRequest;
 
@@ -12,7 +12,7 @@ use crate::record::{EntryId, StoredVote};
 use crate::wire::{MemberRequest, PeerResponse};
 
 impl Group {
-    /// Answers a message of member `from`.
+    /// Handles a message of member `from`.
     pub(crate) async fn respond_to(&self, from: u64, request: MemberRequest) -> PeerResponse {
         if let Some(why) = self.inner.failure.get() {
             return PeerResponse::Refused(format!("storage failed here: {why}"));

@@ -159,7 +159,7 @@ async fn open(
         Err(error) => Err(error),
     };
     files.or_else(|error| {
-        // If a sync failed, that error explains more than the present one.
+        // If a sync failed, that error explains more than the current one.
         failure.check_poisoned()?;
         let doing = format!("opening {}", settings.dir.display());
         Err(ConsensusError::storage(doing)(error))

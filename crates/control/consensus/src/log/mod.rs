@@ -90,7 +90,7 @@ struct LogState {
     /// Whether a job is going to write them.
     has_job: bool,
     is_closed: bool,
-    /// The start times of the oldest operation in the present frame and of the oldest that waits.
+    /// The start times of the oldest operation in the current frame and of the oldest that waits.
     since: (Option<Instant>, Option<Instant>),
     last_batch: u64,
     file_bytes: u64,

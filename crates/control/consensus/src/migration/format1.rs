@@ -1,7 +1,7 @@
 //! The rows of format 1, which commit d6a45aa wrote, and what each of them becomes.
 //!
 //! Only the records that differ from format 5 are declared here. The others are decoded with their
-//! present types, which cannot change (see `docs/adr/121-format-rule.md`).
+//! current types, which cannot change (see `docs/adr/121-format-rule.md`).
 
 use std::io;
 

@@ -51,7 +51,7 @@ impl OldTables {
             row.map(|row| row.value().to_vec()).unwrap_or_default()
         };
         if position.first() != Some(&FIRST_FORMAT) {
-            // This fails unless the tables have the present format.
+            // This fails unless the tables have the current format.
             return tables::read_applied(&database).map(|_| None);
         }
 

@@ -5,7 +5,7 @@
 //! this, and only `a` can notice it.
 //!
 //! Each leader has all committed entries (Raft, §5.4), and terms never fall along a log. So an
-//! entry of the present leader that is out of order with the last applied one proves a loss. The
+//! entry of the current leader that is out of order with the last applied one proves a loss. The
 //! member then saves its tables, and takes no more part (see [`rollback`](super::rollback)).
 //!
 //! Two small files keep the evidence. If one is missing or damaged, less is detected.

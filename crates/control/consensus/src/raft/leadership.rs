@@ -1,4 +1,4 @@
-//! The present leader, and its clock.
+//! The current leader, and its clock.
 
 use std::time::Duration;
 
@@ -93,7 +93,7 @@ pub(crate) struct Ticks {
 }
 
 impl Ticks {
-    /// Returns the present ticks of a leader in `term`.
+    /// Returns the current ticks of a leader in `term`.
     pub(crate) fn now(
         &self,
         term: u64,

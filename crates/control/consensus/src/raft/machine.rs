@@ -42,7 +42,7 @@ impl fmt::Debug for SnapshotSource {
     }
 }
 
-/// The start time of the present apply, if there is one.
+/// The start time of the current apply, if there is one.
 #[derive(Clone, Default)]
 pub(crate) struct Applying(Arc<Mutex<Option<Instant>>>);
 
@@ -53,7 +53,7 @@ impl Applying {
         ApplyGuard(self.clone())
     }
 
-    /// Returns how long the present apply takes already.
+    /// Returns how long the current apply takes already.
     pub(crate) fn elapsed(&self) -> Duration {
         self.0
             .lock()

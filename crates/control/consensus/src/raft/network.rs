@@ -137,8 +137,8 @@ impl RaftNetworkV2<TypeConfig> for Connection {
         let append = Append::of(request);
         let sent = append.previous..=append.last();
         let asked = Asked::of(&append);
-        // The answer may be old, so it is only compared with entries that were acknowledged before
-        // the request.
+        // The response may be old, so it is only compared with entries that were acknowledged
+        // before the request.
         let before = self
             .peer
             .followers

@@ -53,7 +53,7 @@ impl Peer {
             .map(drop)
     }
 
-    /// Returns the present address of the member, and the message for a request.
+    /// Returns the current address of the member, and the message for a request.
     fn envelope(&self, ask: MemberRequest) -> (String, Message) {
         let message = Message::Member {
             key: self.key,

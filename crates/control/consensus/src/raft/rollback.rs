@@ -66,7 +66,7 @@ impl Followers {
             .map(|(_, upto)| upto)
     }
 
-    /// Records the answer of `node` to a request with the vote `ballot`.
+    /// Records the response of `node` to a request with the vote `ballot`.
     pub(crate) fn note(&self, node: u64, ballot: StoredVote, upto: Option<EntryId>) {
         *self.responses.lock().entry(node).or_default() += 1;
         let Some(upto) = upto else { return };
@@ -80,17 +80,17 @@ impl Followers {
         };
     }
 
-    /// Returns how many requests `node` has answered.
+    /// Returns how many requests `node` has responded.
     pub(crate) fn responses(&self, node: u64) -> u64 {
         self.responses.lock().get(&node).copied().unwrap_or(0)
     }
 
-    /// Records how long `node` has taken to answer, or that it has not answered.
+    /// Records how long `node` has taken to respond, or that it has not responded.
     pub(crate) fn set_round_trip(&self, node: u64, took: Option<Duration>) {
         self.round_trips.lock().insert(node, took);
     }
 
-    /// Returns how long `node` takes to answer, if it does.
+    /// Returns how long `node` takes to respond, if it does.
     pub(crate) fn round_trip(&self, node: u64) -> Option<Duration> {
         self.round_trips.lock().get(&node).copied().flatten()
     }
@@ -155,7 +155,7 @@ impl Asked {
         self.ballot
     }
 
-    /// Returns the last entry that the follower has, according to its answer.
+    /// Returns the last entry that the follower has, according to its response.
     pub(crate) fn acknowledged(&self, response: &Appended) -> Option<EntryId> {
         match response {
             Appended::All => self.last,
@@ -164,8 +164,8 @@ impl Asked {
         }
     }
 
-    /// Returns `true` if the answer shows that the follower lacks an entry that it had acknowledged
-    /// `before` the request.
+    /// Returns `true` if the response shows that the follower lacks an entry that it had
+    /// acknowledged `before` the request.
     pub(crate) fn contradicts(&self, response: &Appended, before: Option<EntryId>) -> bool {
         matches!(response, Appended::Conflict) && before.is_some() && self.previous <= before
     }

@@ -42,7 +42,7 @@ pub(crate) struct Follower<'a> {
 }
 
 impl Follower<'_> {
-    /// Gives a request to openraft, and returns the answer.
+    /// Gives a request to openraft, and returns the response.
     pub(crate) async fn append(&self, append: Append) -> Result<Appended, String> {
         let (asked, is_heartbeat) = (Asked::of(&append), append.is_empty());
         let (ballot, previous) = (append.ballot, append.previous);
@@ -71,7 +71,7 @@ impl Follower<'_> {
 }
 
 /// Returns the timeout for the next entries, after a request that has taken `took`. `is_alive` says
-/// whether the follower has answered it, or a heartbeat meanwhile.
+/// whether the follower has responded it, or a heartbeat meanwhile.
 pub(crate) fn next_timeout(took: Duration, is_alive: bool) -> Duration {
     if is_alive {
         (took * 3).min(MAX_TIMEOUT)

@@ -4,7 +4,7 @@
 //! connection to a storage network. Raft does not notice: the leader sends heartbeats without its
 //! disk, so it stays the leader, but requests that need its tables are not answered.
 //!
-//! So a task checks the oldest write of the log and the present apply. If one of them takes longer
+//! So a task checks the oldest write of the log and the current apply. If one of them takes longer
 //! than [`LIMIT`] and no sync ends meanwhile, the disk hangs. This member then answers no requests
 //! and does not take part in the group. If it leads, it hands the leadership over. A group of one
 //! can only report the fault. When the disk responds again, everything continues.
@@ -32,10 +32,10 @@ const LIMIT: Duration = Duration::from_millis(2_500);
 /// if the log begins a new file.
 const LIMIT_WITH_PROGRESS: Duration = LIMIT.saturating_mul(4);
 
-/// Time between two checks.
+/// Interval between checks.
 const CHECK_EVERY: Duration = Duration::from_millis(250);
 
-/// The answer to requests while the disk hangs.
+/// The response to requests while the disk hangs.
 pub(crate) const HANGS: &str = "the disk of this coordinator does not respond";
 
 /// Checks the disk of one member.

@@ -137,7 +137,7 @@ impl Sender {
     }
 }
 
-/// Sends the present tables to `peer`, with the leader's `vote`.
+/// Sends the current tables to `peer`, with the leader's `vote`.
 pub(crate) async fn send(
     sender: &Sender,
     peer: &Peer,

@@ -17,11 +17,11 @@ pub struct Unreachable {
     pub why: String,
 }
 
-/// Sends a request to a coordinator and returns its answer. Requests may be lost, repeated and
+/// Sends a request to a coordinator and returns its response. Requests may be lost, repeated and
 /// reordered, but not changed.
 #[async_trait]
 pub trait Transport: Send + Sync + 'static {
-    /// Sends `request` to the coordinator at `address`. Fails if there is no answer within
+    /// Sends `request` to the coordinator at `address`. Fails if there is no response within
     /// `timeout`.
     async fn call(
         &self,
@@ -30,7 +30,7 @@ pub trait Transport: Send + Sync + 'static {
         timeout: Duration,
     ) -> Result<Bytes, Unreachable>;
 
-    /// Returns where a member answers, if that is known better than from the membership.
+    /// Returns where a member responds, if that is known better than from the membership.
     fn address_of(&self, _member: u64) -> Option<String> {
         None
     }
@@ -50,7 +50,7 @@ impl Transport for Alone {
     }
 }
 
-/// Sends a message and decodes its answer. A refusal is an error.
+/// Sends a message and decodes its response. A refusal is an error.
 pub(crate) async fn send_request(
     transport: &dyn Transport,
     address: &str,

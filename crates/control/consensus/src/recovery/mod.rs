@@ -1,4 +1,4 @@
-//! Ways to continue after metadata are lost: restore a backup, continue with a single survivor, or
+//! Ways to continue after metadata is lost: restore a backup, continue with a single survivor, or
 //! replay the audit log.
 
 mod merge;

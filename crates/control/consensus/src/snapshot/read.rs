@@ -39,11 +39,11 @@ impl<'a> Block<'a> {
 /// [`finish`](Self::finish) succeeds.
 pub struct Reader {
     expect: Expect,
-    /// The received part of the present item.
+    /// The received part of the current item.
     item: Vec<u8>,
     /// Its position in the stream.
     offset: u64,
-    /// Position and number of the present frame.
+    /// Position and number of the current frame.
     frame: u64,
     ordinal: u64,
     digest: Sha256,

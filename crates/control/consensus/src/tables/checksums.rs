@@ -99,7 +99,7 @@ impl Checksums {
         Ok(())
     }
 
-    /// Writes the checksums that have changed, for the present header of `tables`.
+    /// Writes the checksums that have changed, for the current header of `tables`.
     pub(super) fn save(&mut self, tables: &dyn DiskFile) -> io::Result<()> {
         if self.saved_in.is_some() {
             self.set(0, header_crc(tables)?);

@@ -128,7 +128,7 @@ pub(crate) fn read_applied(database: &Database) -> io::Result<Applied> {
     Ok(SavedRows::read(database, Arc::default())?.applied)
 }
 
-/// Returns the present rows of `database`, which must outlive them.
+/// Returns the current rows of `database`, which must outlive them.
 pub(crate) fn read_rows(database: &Database) -> io::Result<Snapshot> {
     SavedRows::read(database, Arc::default()).map(Snapshot::of)
 }

@@ -69,7 +69,7 @@ pub(crate) struct Store {
     state: Mutex<State>,
     /// Held during a checkpoint, and while the file is replaced. `None` once closed.
     file: Mutex<Option<File>>,
-    /// Held from reading the present rows until they are replaced. It is taken after `file`.
+    /// Held from reading the current rows until they are replaced. It is taken after `file`.
     writing: Mutex<()>,
     /// The size of a full write buffer.
     buffer_bytes: usize,
@@ -102,7 +102,7 @@ impl File {
     }
 }
 
-/// The present rows, and the log positions in memory and on disk.
+/// The current rows, and the log positions in memory and on disk.
 struct State {
     /// `None` once closed.
     rows: Option<Snapshot>,
@@ -235,7 +235,7 @@ impl Store {
         Ok(replies)
     }
 
-    /// Returns a copy of the present rows to change. The caller must hold `writing`.
+    /// Returns a copy of the current rows to change. The caller must hold `writing`.
     fn layers(&self) -> io::Result<Layers> {
         Ok(Layers::clone(&self.snapshot()?.0))
     }
@@ -376,7 +376,7 @@ impl Store {
         Ok(())
     }
 
-    /// Returns a snapshot of the present tables.
+    /// Returns a snapshot of the current tables.
     pub(crate) fn snapshot(&self) -> io::Result<Snapshot> {
         self.state.lock().rows.clone().ok_or_else(closed)
     }

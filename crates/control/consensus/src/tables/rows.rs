@@ -58,7 +58,7 @@ pub(super) struct SavedRows {
 pub(crate) type Retired = Mutex<Option<Database>>;
 
 impl SavedRows {
-    /// Returns the present rows of `database`.
+    /// Returns the current rows of `database`.
     pub fn read(database: &Database, file: Arc<Retired>) -> io::Result<Self> {
         let transaction = database.begin_read().map_err(io::Error::other)?;
         let table = transaction.open_table(RAFT).map_err(io::Error::other)?;

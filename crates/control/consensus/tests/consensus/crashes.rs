@@ -8,14 +8,14 @@ use testkit::sim_disk::SimDisk;
 
 use crate::common::*;
 
-/// The answers that a client got.
+/// The responses that a client got.
 #[derive(Default)]
 struct Known {
     /// Answered: name → index.
     answered: BTreeMap<String, u64>,
     /// Asked for and not answered.
     unanswered: BTreeSet<String>,
-    /// Every log id that an answer ever named.
+    /// Every log id that a response ever named.
     log_ids: BTreeSet<(u64, LogPosition)>,
 }
 

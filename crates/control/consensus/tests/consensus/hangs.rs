@@ -19,7 +19,7 @@ fn leadership_leaves_a_disk_that_hangs() {
         let before = insist(&all, "before").await;
         let hung = leader(&all).await;
         formations[hung].0.hang();
-        // Nothing can be applied there from here on, so this has no answer.
+        // Nothing can be applied there from here on, so this has no response.
         let proposed = propose(all[hung], "unanswered").await;
         assert!(
             matches!(proposed, Err(ProposeError::OutcomeUnknown(_))),

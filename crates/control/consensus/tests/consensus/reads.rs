@@ -168,7 +168,7 @@ fn leader_and_follower_read_only_if_they_reach_a_majority() {
     }
 }
 
-/// The leader disappears, and a follower already waits for its answer. Later reads wait for this
+/// The leader disappears, and a follower already waits for its response. Later reads wait for this
 /// one, so it must not take the whole time.
 #[test]
 fn read_continues_with_the_next_leader() {

@@ -32,7 +32,7 @@ struct Inner {
     formations: BTreeMap<String, Formation>,
     /// From, to.
     cut: BTreeSet<(String, String)>,
-    /// Callers of these members disconnect at once, unless there is an answer already.
+    /// Callers of these members disconnect at once, unless there is a response already.
     hasty: BTreeSet<String>,
     /// Messages to and from these members are lost, and their senders notice nothing.
     silent: BTreeSet<String>,
@@ -228,12 +228,12 @@ impl TestCluster {
         }
     }
 
-    /// Makes callers of member `nth` disconnect before it answers.
+    /// Makes callers of member `nth` disconnect before it responds.
     pub fn hang_up_on(&self, nth: u32) {
         self.inner.lock().hasty.insert(address(nth));
     }
 
-    /// Loses all messages to and from member `nth`. Their senders wait for an answer.
+    /// Loses all messages to and from member `nth`. Their senders wait for a response.
     pub fn silence(&self, nth: u32) {
         self.inner.lock().silent.insert(address(nth));
     }
@@ -272,7 +272,7 @@ pub async fn leader(groups: &[&Group]) -> usize {
     }
 }
 
-/// Proposes a mark to the present leader until it is answered. If an answer was lost, the mark may
+/// Proposes a mark to the current leader until it is answered. If a response was lost, the mark may
 /// exist twice, so its name contains the number of the attempt.
 pub async fn insist(groups: &[&Group], name: &str) -> String {
     let deadline = tokio::time::Instant::now() + Duration::from_secs(60);

@@ -106,7 +106,7 @@ impl Coordinator {
 
     /// Lifts the hold on deletes. Refused before an audit for this hold is over, and, without
     /// `force`, if it found objects without their chunks, copies without a record, or nodes that do
-    /// not answer.
+    /// not respond.
     pub async fn release_hold(&self, force: bool) -> Result<HoldAudit, AdminError> {
         hold::release(&self.core, force).await
     }

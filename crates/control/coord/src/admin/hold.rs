@@ -28,7 +28,7 @@ use crate::repair::{audit, damaged_objects, scan};
 /// Records that are read at once.
 const PAGE: usize = 1024;
 
-/// Returns the result of the last audit, and the present hold.
+/// Returns the result of the last audit, and the current hold.
 pub(crate) async fn report(core: &Core) -> Result<HoldAudit, AdminError> {
     let hold = present_hold(core).await?;
     let mut report = core.backups.audit.lock().clone();

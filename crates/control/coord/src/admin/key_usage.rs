@@ -1,4 +1,4 @@
-//! Finds the objects that need each version of a named key.
+//! Finds the objects that need each version of a KMS key.
 //!
 //! No table has this, so a request reads all [`holders`], with at most half of one core. It reads
 //! them as of one moment, because an object that moves between two tables could be missed.
@@ -20,7 +20,7 @@ use crate::service::Coordinator;
 /// Rows between two pauses.
 const PAGE: usize = 1024;
 
-/// The most names in a response.
+/// Maximum number of names in a response.
 const MAX_NAMES: usize = 10_000;
 
 /// The name of a key, and the number of a version.

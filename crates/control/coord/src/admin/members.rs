@@ -56,7 +56,7 @@ fn list(group: &Group) -> Vec<CoordInfo> {
     group.members().into_iter().map(info).collect()
 }
 
-/// Carries a change out. Only the leader can.
+/// Executes a change. Only the leader can.
 async fn change(group: &Group, change: &CoordChange) -> Result<Vec<CoordInfo>, AdminError> {
     if group.is_alone() {
         return Err(AdminError::Conflict(

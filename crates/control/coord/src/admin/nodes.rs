@@ -1,5 +1,5 @@
 //! The commands of operators about data nodes. After each of them the nodes are probed, so that the
-//! answer shows the result.
+//! response shows the result.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -102,8 +102,8 @@ impl Coordinator {
         self.data().await
     }
 
-    /// Gives up a node that does not answer: its replicas are created again elsewhere at once. With
-    /// `force`, also one that answers. It then stays lost until it is replaced.
+    /// Gives up a node that does not respond: its replicas are created again elsewhere at once.
+    /// With `force`, also one that responds. It then stays lost until it is replaced.
     pub async fn lose_node(&self, addr: &str, force: bool) -> Result<(), AdminError> {
         let (cluster, nodes) = self.core.registered().await?;
         let found = nodes.iter().find(|(_, row)| row.addr == addr);

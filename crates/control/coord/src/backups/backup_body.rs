@@ -51,13 +51,13 @@ pub(super) const PIECE_BYTES: usize = (8 << 20) - OVERHEAD_BYTES;
 /// Version of this program, as recorded in backups.
 pub(crate) const PROGRAM: &str = env!("CARGO_PKG_VERSION");
 
-/// The most copies of each piece.
+/// Maximum number of copies of each piece.
 const COPIES: usize = 3;
 
 /// A full backup of up to this many bytes is repeated in each interval, whatever has changed.
 pub(super) const SMALL_BYTES: u64 = 1 << 20;
 
-/// Returns the number of copies of each piece. `None` if too few nodes accept chunks at present.
+/// Returns the number of copies of each piece. `None` if too few nodes accept chunks right now.
 pub(super) fn copies(nodes: &[(NodeId, NodeRow)]) -> Option<u8> {
     let is_expected = |(_, row): &&(_, NodeRow)| row.state == NodeState::In && row.lost.is_none();
     let expected = nodes.iter().filter(is_expected).count();
@@ -66,10 +66,10 @@ pub(super) fn copies(nodes: &[(NodeId, NodeRow)]) -> Option<u8> {
     (ready >= usize::from(quorum::default_write(copies))).then_some(copies)
 }
 
-/// The most late answers that wait for the next piece. Each piece has up to two.
+/// Maximum number of late responses that wait for the next piece. Each piece has up to two.
 const LATE_RESPONSES: usize = 16;
 
-/// Time limit for the last late answers. A put without progress fails after 2 s.
+/// Time limit for the last late responses. A put without progress fails after 2 s.
 const LATE_WITHIN: Duration = Duration::from_secs(5);
 
 /// Writes a backup with `copies` copies of each piece. Returns its body.
@@ -150,7 +150,7 @@ pub(super) struct Upload<'a> {
     lease: LogPosition,
     /// Number of the last request under the lease, and of its last renewal.
     request: u64,
-    /// Answers of nodes that were slower than the others.
+    /// Responses of nodes that were slower than the others.
     late: mpsc::Receiver<LateAck>,
     /// `None` after the last piece.
     late_sender: Option<mpsc::Sender<LateAck>>,
@@ -283,7 +283,7 @@ impl<'a> Upload<'a> {
         }
     }
 
-    /// Makes a change, confirms late answers, and renews the lease, in one log entry.
+    /// Makes a change, confirms late responses, and renews the lease, in one log entry.
     async fn change(&mut self, change: Change) -> Result<Outcome, MetaError> {
         let mut late = Vec::new();
         while let Ok(response) = self.late.try_recv() {
@@ -339,7 +339,7 @@ impl<'a> Upload<'a> {
         outcome
     }
 
-    /// Waits for the last late answers, confirms them, and closes the lease.
+    /// Waits for the last late responses, confirms them, and closes the lease.
     async fn finish(mut self) -> Result<(), MetaError> {
         // The channel ends with the last unfinished put.
         self.late_sender = None;

@@ -1,6 +1,6 @@
 //! The secrets that a backup on the data nodes depends on.
 //!
-//! A backup counts only if the present secrets restore it, and must not give way to a secret that
+//! A backup counts only if the current secrets restore it, and must not give way to a secret that
 //! was retired. So each one records a digest of its key and of the wrapped encryption keys in it.
 //! When that digest changes, both listed backups are replaced (ADR 150).
 

@@ -12,7 +12,7 @@ use meta::{Tables, backups, query};
 use super::backup_body::{PIECE_BYTES, copies};
 use crate::core::Core;
 
-/// The most backups of earlier generations in a list: those of four restores in a row.
+/// Maximum number of backups of earlier generations in a list: those of four restores in a row.
 const KEPT_EARLIER: usize = 4 * KEPT_BACKUPS;
 /// Time limit for a node to store its list. It only has to write and sync a small file.
 const LIST_WITHIN: Duration = Duration::from_secs(10);

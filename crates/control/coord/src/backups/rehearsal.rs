@@ -24,7 +24,7 @@ use recovery::{Backups, DataNode, Progress, RecoveryError, Workspace};
 use super::dependencies::Dependencies;
 use crate::core::{Core, Rehearsal};
 
-/// Time between two rehearsals if nothing changes.
+/// Interval between rehearsals if nothing changes.
 const EVERY: Duration = Duration::from_secs(24 * 3600);
 
 /// Interval between two looks at the tables.
@@ -79,7 +79,7 @@ pub(crate) fn age(core: &Core) -> Option<Duration> {
     Some(core.clock.monotonic().saturating_sub(worked_at))
 }
 
-/// Waits until a rehearsal is due, and the nodes have a backup with the present keys.
+/// Waits until a rehearsal is due, and the nodes have a backup with the current keys.
 async fn until_due(core: &Core, rehearsed: Option<&KeyState>) -> Result<KeyState, MetaError> {
     let mut due = None;
     loop {
@@ -172,7 +172,7 @@ async fn rehearse(core: &Core) -> Result<(), String> {
     Err(problems.join("; "))
 }
 
-/// Returns the nodes that answer.
+/// Returns the nodes that respond.
 fn nodes(core: &Core) -> Vec<DataNode<'static>> {
     let nodes = core.view.borrow().nodes.clone();
     let up = nodes.into_iter().filter(|it| it.health == Health::Up);

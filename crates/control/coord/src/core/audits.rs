@@ -90,7 +90,7 @@ impl FirstSeen {
     }
 }
 
-/// The most files that are remembered, about 60 MiB. Further ones wait for a later audit.
+/// Maximum number of files that are remembered, about 60 MiB. Further ones wait for a later audit.
 const MAX_FILES: usize = 1 << 19;
 
 #[cfg(test)]

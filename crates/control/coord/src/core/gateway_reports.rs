@@ -11,7 +11,7 @@ use api::metadata::{MAX_SEEN, SEEN_FOR, Seen};
 use domain::{LogPosition, NodeId};
 use parking_lot::Mutex;
 
-/// The most gateways whose reports are kept.
+/// Maximum number of gateways whose reports are kept.
 const MAX_REPORTERS: usize = 1024;
 
 /// The last report of each gateway, by its lease.

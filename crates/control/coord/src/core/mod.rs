@@ -59,7 +59,7 @@ pub struct Settings {
     pub witness_every: Duration,
     /// The same while nothing changes, if it is longer.
     pub idle_witness_every: Duration,
-    /// Time without an answer after which the replicas of a node are created again elsewhere.
+    /// Time without a response after which the replicas of a node are created again elsewhere.
     pub repair_after: Duration,
     /// Time without a change of the nodes after which replicas move to the nodes that placement
     /// wants.
@@ -308,7 +308,7 @@ impl Core {
             })
     }
 
-    /// Returns whether half of the nodes are lost or do not answer. Then the network has probably
+    /// Returns whether half of the nodes are lost or do not respond. Then the network has probably
     /// failed.
     pub fn too_many_nodes_are_away(&self, nodes: &[(NodeId, NodeRow)]) -> bool {
         let probes = self.probes.lock();

@@ -7,13 +7,13 @@ use api::admin::WrongDirectory;
 use domain::Incarnation;
 use domain::view::Health;
 
-/// A probe without an answer after this long is a miss.
+/// A probe without a response after this long is a miss.
 pub(crate) const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Missed probes in a row after which a node is suspect.
 pub(crate) const SUSPECT_MISSES: u32 = 2;
 
-/// Time without an answer after which a node is down.
+/// Time without a response after which a node is down.
 pub(crate) const DOWN_AFTER: Duration = Duration::from_secs(5);
 
 /// The results of one node's probes.
@@ -21,19 +21,19 @@ pub(crate) const DOWN_AFTER: Duration = Duration::from_secs(5);
 pub(crate) struct Probe {
     /// Number of all probes.
     pub probes: u64,
-    /// Number of probes in a row without a good answer.
+    /// Number of probes in a row without a good response.
     pub misses: u32,
-    /// Monotonic time of the last good answer, or of the first probe.
+    /// Monotonic time of the last good response, or of the first probe.
     pub last_good: Option<Duration>,
-    /// Wall clock of the last good answer, in milliseconds.
+    /// Wall clock of the last good response, in milliseconds.
     pub seen_ms: Option<u64>,
-    /// Duration of the last good answer.
+    /// Duration of the last good response.
     pub latency: Duration,
     /// The problem of the last probe, if it had one.
     pub problem: Option<String>,
     /// What answered instead of the node's own directory, at the last probe.
     pub directory: Option<WrongDirectory>,
-    /// The cluster of the last directory that has answered, if it is another one.
+    /// The cluster of the last directory that has responded, if it is another one.
     pub other_cluster: Option<u128>,
     /// The last status that the node returned.
     pub status: Option<NodeStatus>,
@@ -41,7 +41,7 @@ pub(crate) struct Probe {
     pub health: Option<Health>,
     /// Monotonic time at which it got its last witness.
     pub witnessed: Option<Duration>,
-    /// Whether a task writes its stamp at present. The task may wait for the node's disk.
+    /// Whether a task writes its stamp right now. The task may wait for the node's disk.
     pub stamping: bool,
     /// The failure domain in the node's settings.
     pub domain: Option<String>,
@@ -50,7 +50,7 @@ pub(crate) struct Probe {
 }
 
 impl Probe {
-    /// Records a good answer at `now` (monotonic) and `wall_ms`, which took `latency`.
+    /// Records a good response at `now` (monotonic) and `wall_ms`, which took `latency`.
     pub fn answered(&mut self, status: NodeStatus, now: Duration, wall_ms: u64, latency: Duration) {
         *self = Self {
             probes: self.probes + 1,
@@ -70,7 +70,7 @@ impl Probe {
         };
     }
 
-    /// Records a probe without a good answer. Returns whether the node's health changed. A node
+    /// Records a probe without a good response. Returns whether the node's health changed. A node
     /// that a gateway can reach is not down.
     pub fn missed(&mut self, problem: String, now: Duration, reached: bool) -> bool {
         self.probes += 1;
@@ -90,14 +90,15 @@ impl Probe {
         self.health.replace(health) != Some(health)
     }
 
-    /// Records that the node has answered, and that its disk has failed. Returns whether its health
-    /// changed. Gateways may still get bytes from its page cache, so their reports do not count.
+    /// Records that the node has responded, and that its disk has failed. Returns whether its
+    /// health changed. Gateways may still get bytes from its page cache, so their reports do not
+    /// count.
     pub fn failed(&mut self, problem: String, now: Duration) -> bool {
         self.misses = self.misses.max(SUSPECT_MISSES - 1);
         self.missed(problem, now, false)
     }
 
-    /// Records an answer from another directory. Returns whether the node's health changed. The
+    /// Records a response from another directory. Returns whether the node's health changed. The
     /// node is down even if gateways reach the address.
     pub fn impersonated(
         &mut self,
@@ -136,7 +137,7 @@ mod tests {
     #[test]
     fn two_misses_make_suspect_five_seconds_down_unless_a_gateway_reaches_it() {
         use Health::{Down, Suspect, Up};
-        // Second, whether a gateway reaches the node (`None` for a good answer), and the health
+        // Second, whether a gateway reaches the node (`None` for a good response), and the health
         // that follows.
         let table = [
             (0, None, Up),

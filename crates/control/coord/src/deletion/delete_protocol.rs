@@ -14,9 +14,9 @@
 //!
 //! Why a put is safe whose commit is still to come: if it began before its gateway knew of *b*, its
 //! floor is below *b*. Step 3 then waits for the commit, and step 4 sees it. If it began later, it
-//! drew a new token after step 1, and the node refuses step 5. Tokens never repeat, so a delayed
-//! delete does no harm. If one step is left out or two are swapped, there is a sequence of events
-//! that loses a chunk.
+//! generated a new token after step 1, and the node refuses step 5. Tokens never repeat, so a
+//! delayed delete does no harm. If one step is left out or two are swapped, there is a sequence of
+//! events that loses a chunk.
 //!
 //! A floor can be late by the time that a request takes. So many barriers wait at the same time,
 //! and one slow request does not stop the others.
@@ -32,7 +32,7 @@ use meta::{Command, query};
 
 use crate::core::Core;
 
-/// The most deletions of one batch at the same time, for each [`Core::width`].
+/// Maximum number of deletions of one batch at the same time, for each [`Core::width`].
 const DELETES: usize = 32;
 
 /// Interval at which the floors are read.
@@ -41,10 +41,10 @@ const FLOORS_EVERY: Duration = Duration::from_millis(100);
 /// Ids in one request for tokens.
 const IDS: usize = 1024;
 
-/// The present tokens of files on nodes.
+/// The current tokens of files on nodes.
 pub(crate) type Tokens = BTreeMap<(NodeId, ChunkId), Token>;
 
-/// Step 1. A node that does not answer keeps its files. An audit finds them when it is back.
+/// Step 1. A node that does not respond keeps its files. An audit finds them when it is back.
 pub(crate) async fn ask_tokens(core: &Core, holders: &BTreeMap<NodeId, Vec<ChunkId>>) -> Tokens {
     let request = |(&node, ids): (&NodeId, &Vec<ChunkId>)| {
         let (store, ids) = (core.store(node), ids.clone());

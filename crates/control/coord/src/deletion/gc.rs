@@ -23,16 +23,16 @@ use crate::deletion::delete_protocol::pass_barrier;
 use crate::deletion::references::References;
 use crate::deletion::release::release;
 
-/// The most chunks and stripes in one batch. They share one barrier.
+/// Maximum number of chunks and stripes in one batch. They share one barrier.
 const BATCH_UNITS: usize = 4096;
 
-/// The most batches that wait for their barriers or delete files.
+/// Maximum number of batches that wait for their barriers or delete files.
 const BATCHES: usize = 16;
 
-/// The most bodies that are emptied before the next batch.
+/// Maximum number of bodies that are emptied before the next batch.
 const PASS_BODIES: usize = 4096;
 
-/// The most references that are given back in one log entry, roughly.
+/// Maximum number of references that are given back in one log entry, roughly.
 const ENTRY_REFERENCES: u64 = 4096;
 
 /// The largest log index: a `LogPosition` has 48 bits for it.

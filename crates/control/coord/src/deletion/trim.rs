@@ -8,7 +8,7 @@ use meta::{Command, Reply, feed};
 
 use crate::core::Core;
 
-/// Time between two looks at all feeds. The ticks of an idle store advance about as often.
+/// Interval between looks at all feeds. The ticks of an idle store advance about as often.
 const LOOK_EVERY: Duration = Duration::from_secs(5);
 
 /// Trims all feeds until it is dropped.

@@ -96,11 +96,11 @@ pub(crate) async fn of(core: &Core, own: &[NodeId]) -> Result<Option<String>, Me
 struct Server<'a> {
     own: &'a [NodeId],
     layout: &'a Layout,
-    /// The same, if only the copies on nodes that answer count.
+    /// The same, if only the copies on nodes that respond count.
     reachable: Layout,
-    /// The nodes of the cluster that answer.
+    /// The nodes of the cluster that respond.
     present: BTreeSet<NodeId>,
-    /// Those to which repair copies at present.
+    /// Those to which repair copies right now.
     takers: BTreeSet<NodeId>,
 }
 

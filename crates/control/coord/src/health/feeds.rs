@@ -17,10 +17,10 @@ const MISSED_FOR_MS: u64 = 86_400_000;
 /// A warning begins at this share of the limit of a history, in percent.
 const WARN_PERCENT: u64 = 90;
 
-/// The most readers in the status, and the most warnings of each kind.
+/// Maximum number of readers in the status, and the most warnings of each kind.
 const MAX_LISTED: usize = 100;
 
-/// Describes a cursor of `feed`. `wall_ms` is the present time.
+/// Describes a cursor of `feed`. `wall_ms` is the current time.
 pub(crate) fn info(
     tables: &dyn Tables,
     feed: &FeedRow,

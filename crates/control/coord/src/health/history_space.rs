@@ -6,7 +6,7 @@ use meta::{Tables, feed, totals};
 
 use crate::core::Core;
 
-/// The most warnings. They name the largest histories.
+/// Maximum number of warnings. They name the largest histories.
 const MAX_LISTED: usize = 10;
 
 /// Returns the warnings about the space of all histories.
@@ -41,7 +41,7 @@ pub(super) fn warnings(core: &Core, tables: &dyn Tables) -> Result<Vec<Warning>,
     Ok(warnings)
 }
 
-/// Returns the room on all file systems. `None` before any node has answered.
+/// Returns the room on all file systems. `None` before any node has responded.
 fn free_bytes(core: &Core) -> Option<u128> {
     let probes = core.probes.lock();
     let known = probes.values().filter_map(|it| it.status.as_ref());

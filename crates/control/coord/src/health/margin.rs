@@ -1,4 +1,4 @@
-//! Finds how many more failure domains may fail, while some nodes do not answer.
+//! Finds how many more failure domains may fail, while some nodes do not respond.
 //!
 //! The state machine counts units by their margin, which includes copies on such nodes. A complete
 //! unit loses one for each domain that is away. A unit that was written meanwhile has no copy
@@ -26,7 +26,7 @@ const PAGE: usize = 512;
 /// Shortest pause between two passes.
 const LOOK_EVERY: Duration = Duration::from_millis(500);
 
-/// Returns the smallest margin of the readable units on the nodes that answer. `None` if there are
+/// Returns the smallest margin of the readable units on the nodes that respond. `None` if there are
 /// no such units.
 pub(super) fn smallest(
     core: &Core,
@@ -130,7 +130,7 @@ fn read_page(
     Ok((margin, page.next))
 }
 
-/// Returns the nodes whose copies count, and that do not answer.
+/// Returns the nodes whose copies count, and that do not respond.
 fn away(core: &Core) -> BTreeSet<NodeId> {
     let present: BTreeSet<_> = audit::present(core).into_iter().map(|(id, _)| id).collect();
     let view = core.view.borrow();

@@ -1,4 +1,4 @@
-//! The health report: the answer to "is my data safe?".
+//! The health report: the response to "is my data safe?".
 //!
 //! It is computed from the tables, the probes and the audits, and never from what a repair says
 //! that it has done. It says `safe` only if all of these hold:
@@ -6,10 +6,10 @@
 //! | Condition | Source |
 //! |---|---|
 //! | no chunk or stripe lacks a replica or shard | the numbers that the state machine keeps |
-//! | all records were planned with the present nodes | the placement scan |
+//! | all records were planned with the current nodes | the placement scan |
 //! | every node with files answers | a complete round of probes |
 //! | every node was compared with the records since its last start | the inventory audits |
-//! | the metadata are the newest, and no count is wrong | the witnesses, and the hold on deletes |
+//! | the metadata is the newest, and no count is wrong | the witnesses, and the hold on deletes |
 //! | no registered node belongs to another cluster | the probes |
 //!
 //! A put is acknowledged before its last copy is durable. For a few seconds, such a chunk counts as
@@ -45,16 +45,17 @@ use meta::{Tables, query, totals};
 use crate::core::Core;
 use crate::repair::{audit, damaged_objects, reconcile};
 
-/// The most entries of the queue of repairs that a report reads. With more, puts are not the cause.
+/// Maximum number of entries of the queue of repairs that a report reads. With more, puts are not
+/// the cause.
 const MAX_ARRIVING: u64 = 1 << 16;
 
 /// Everything that the report is computed from.
 struct Facts {
     totals: TotalsRow,
     placement: ScanRow,
-    /// Files on nodes that do not answer.
+    /// Files on nodes that do not respond.
     unreachable: u64,
-    /// Nodes with files that do not answer, and their failure domains.
+    /// Nodes with files that do not respond, and their failure domains.
     away: BTreeMap<NodeId, String>,
     /// See [`margin::smallest`].
     margin: Option<usize>,
@@ -174,7 +175,8 @@ pub(crate) fn report(
     Ok(report)
 }
 
-/// Returns how many of the first `reduced` entries of the queue wait for the late answer of a put.
+/// Returns how many of the first `reduced` entries of the queue wait for the late response of a
+/// put.
 fn arriving(core: &Core, tables: &dyn Tables, reduced: u64) -> Result<u64, MetaError> {
     if reduced == 0 || reduced > MAX_ARRIVING {
         return Ok(0);
@@ -282,7 +284,7 @@ pub(crate) fn has_copies_to_spare(core: &Core, tables: &dyn Tables) -> Result<bo
     Ok(facts.placement.is_complete(epoch) && facts.margin.is_none_or(|margin| margin > 1))
 }
 
-/// Returns the number of files on nodes that do not answer.
+/// Returns the number of files on nodes that do not respond.
 pub(crate) fn unreachable(
     core: &Core,
     tables: &dyn Tables,

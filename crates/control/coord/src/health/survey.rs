@@ -16,10 +16,10 @@ use crate::repair::audit;
 /// Records that are read at once.
 const PAGE: usize = 1024;
 
-/// The most different placements in a survey. They need about 20 MiB.
+/// Maximum number of different placements in a survey. They need about 20 MiB.
 const MAX_PLACEMENTS: usize = 1 << 15;
 
-/// The most entries that a voter may lack. It gets them in a fraction of a second.
+/// Maximum number of entries that a voter may lack. It gets them in a fraction of a second.
 const MAX_LAG: u64 = 2000;
 
 /// The leader's facts about the store.

@@ -1,10 +1,10 @@
-//! The heartbeat: checks each second whether each node answers, and with the right directory.
+//! The heartbeat: checks each second whether each node responds, and with the right directory.
 //!
-//! After two missed probes a node is suspect. After five seconds without an answer it is down,
+//! After two missed probes a node is suspect. After five seconds without a response it is down,
 //! unless a gateway reaches it: perhaps only the cable between it and this coordinator is broken.
 //! After 15 minutes (a setting) it is lost, and repair creates its replicas again elsewhere.
-//! A node whose disk has failed counts like one that does not answer, whoever reaches it.
-//! If another directory answers, the node is down at once, and the status says why: see
+//! A node whose disk has failed counts like one that does not respond, whoever reaches it.
+//! If another directory responds, the node is down at once, and the status says why: see
 //! [`crate::nodes::identity`].
 
 use std::sync::Arc;
@@ -59,7 +59,7 @@ pub(crate) async fn round(core: &Arc<Core>) -> Result<(), MetaError> {
     )
     .await;
 
-    // A node may know that these metadata are not the newest. Then nothing that follows from them
+    // A node may know that this metadata is not the newest. Then nothing that follows from them
     // is written.
     let ahead = probed.iter().find_map(Probed::ahead_of_metadata);
     if let (Some((known, witness)), None) = (ahead, &cluster.outdated) {
@@ -134,10 +134,10 @@ async fn follow_moves(core: &Core, probed: &[Probed]) -> bool {
     has_moved
 }
 
-/// Records nodes as lost that did not answer for too long, so that their replicas are created again
-/// elsewhere.
+/// Records nodes as lost that did not respond for too long, so that their replicas are created
+/// again elsewhere.
 ///
-/// If half of the nodes do not answer, the problem is probably the network or this coordinator.
+/// If half of the nodes do not respond, the problem is probably the network or this coordinator.
 /// Then nothing is recorded.
 async fn lose_silent(core: &Core, cluster: &ClusterRow, nodes: &[(NodeId, NodeRow)]) {
     let now = core.clock.monotonic();
@@ -168,7 +168,7 @@ struct Probed {
 }
 
 impl Probed {
-    /// Returns the node and its witness if these metadata did not draw that witness.
+    /// Returns the node and its witness if this metadata did not draw that witness.
     fn ahead_of_metadata(&self) -> Option<(&Known, u64)> {
         match self.known.compare(self.status.as_ref().ok()?) {
             Recognition::AheadOfMetadata(witness) => Some((&self.known, witness)),
@@ -209,7 +209,7 @@ async fn probe(store: &dyn ChunkStore) -> Result<NodeStatus, ProbeError> {
     }
 }
 
-/// Returns whether a node without a stamp answers at `addr`.
+/// Returns whether a node without a stamp responds at `addr`.
 pub(crate) async fn is_empty_node(core: &Core, addr: &str) -> bool {
     let store = core.connect.connect(&NodeView::unregistered(addr));
     probe(&*store)
@@ -272,7 +272,7 @@ async fn judge(core: &Arc<Core>, probed: Probed, settled: bool) {
 /// Stops changes and deletes, because a node shows a witness that is not in its row.
 ///
 /// The row may have changed since it was read: another leader may have drawn the witness. So it is
-/// read again. If it is the same as before the probe, then no leader of these metadata has drawn
+/// read again. If it is the same as before the probe, then no leader of this metadata has drawn
 /// the witness.
 async fn mark_outdated(core: &Arc<Core>, known: &Known, witness: u64) -> Result<(), MetaError> {
     let nodes = query::nodes(&core.read().await?)?;

@@ -9,7 +9,7 @@
 //!   nothing changes, a setting can make that rarer.
 //! - A directory that was rolled back or formatted again is lost: its replicas stop counting in the
 //!   same command, and only an operator accepts it again.
-//! - If another directory answers, the node is down for as long as that lasts.
+//! - If another directory responds, the node is down for as long as that lasts.
 //!
 //! Stamps and witnesses are written by a task for each node, because its disk may hang.
 
@@ -51,7 +51,7 @@ impl Known {
         registry::compare(self.cluster_id, self.id, &self.row, stamp)
     }
 
-    /// Returns whether a node that did not answer for too long is back with its own directory.
+    /// Returns whether a node that did not respond for too long is back with its own directory.
     pub fn has_returned(&self, status: &NodeStatus) -> bool {
         let stamp = status.identity.map(|identity| identity.stamp());
         stamp.is_some_and(|stamp| {
@@ -62,9 +62,9 @@ impl Known {
 
 /// The reason why a response does not count.
 pub(crate) enum ProbeError {
-    /// Another directory has answered. `None` if it will be accepted.
+    /// Another directory has responded. `None` if it will be accepted.
     WrongIdentity(String, Option<WrongDirectory>),
-    /// The right directory has answered, but the node cannot be used.
+    /// The right directory has responded, but the node cannot be used.
     Unhealthy(String),
     /// The disk of the node has failed, hangs, or takes no writes.
     Disk(String),
@@ -401,7 +401,7 @@ async fn join(core: &Core, node: NodeId, incarnation: Incarnation) -> Result<(),
     }
 }
 
-/// Lets the replicas of a node that answers again count.
+/// Lets the replicas of a node that responds again count.
 async fn take_back(core: &Core, known: &Known) {
     let Some(loss) = &known.row.lost else { return };
     let (node, incarnation) = (known.id, loss.was);
@@ -421,7 +421,7 @@ async fn take_back(core: &Core, known: &Known) {
     }
 }
 
-/// Accepts a directory that the node got after the backup from which the metadata were restored.
+/// Accepts a directory that the node got after the backup from which the metadata was restored.
 /// Its files count once an audit has verified them. Runs in a separate task, because the disk may
 /// hang.
 fn accept_replacement(

@@ -1,4 +1,4 @@
-//! The data nodes: whether they answer, and with the right directory.
+//! The data nodes: whether they respond, and with the right directory.
 
 pub(crate) mod domains;
 pub(crate) mod heartbeat;

@@ -1,9 +1,9 @@
 //! Finds data nodes whose addresses have changed, as those of containers do.
 //!
-//! The stamp of a directory says which node it is. If a node does not answer at its own address,
-//! and its directory answers at that of another node or at one of the settings, the node has moved.
-//! The stamp must have the right incarnation and witness, so an old copy of a directory moves
-//! nothing.
+//! The stamp of a directory says which node it is. If a node does not respond at its own address,
+//! and its directory responds at that of another node or at one of the settings, the node has
+//! moved. The stamp must have the right incarnation and witness, so an old copy of a directory
+//! moves nothing.
 
 use api::NodeStatus;
 use domain::NodeId;

@@ -52,12 +52,14 @@ const LOOK_EVERY: Duration = Duration::from_secs(1);
 /// Interval between two audits while a node is short of room.
 const URGENT_EVERY: Duration = Duration::from_secs(15);
 
-/// The most names that audits read on a node in a second, on average. They take 400 KB of its disk.
+/// Maximum number of names that audits read on a node in a second, on average. They take 400 KB of
+/// its disk.
 const FILES_PER_S: u64 = 5_000;
 
 /// Records that are read at once.
 const PAGE: usize = 1024;
-/// The most nodes that are audited at the same time. Each needs the list of 1/256 of its files.
+/// Maximum number of nodes that are audited at the same time. Each needs the list of 1/256 of its
+/// files.
 const MAX_AT_A_TIME: usize = 32;
 /// Files that are verified under one lease: 256 MiB of whole chunks, which even a slow disk reads
 /// within the lease's minute.
@@ -72,14 +74,15 @@ pub(crate) struct Differences {
     pub unrecorded: u64,
 }
 
-/// The most comparisons of one part of a directory in an audit.
+/// Maximum number of comparisons of one part of a directory in an audit.
 const LOOKS: usize = 10;
 
 /// Files whose other copies are read before the first of them is deleted. The fewer they are, the
 /// less time a disk has to damage a copy that was good a moment ago.
 const DELETED: usize = 256;
 
-/// The most deletions that wait for their barriers at the same time, for each [`Core::width`].
+/// Maximum number of deletions that wait for their barriers at the same time, for each
+/// [`Core::width`].
 const DELETIONS: usize = 4;
 
 /// Audits the nodes until it is dropped.
@@ -123,7 +126,7 @@ pub(crate) async fn run(core: Arc<Core>) {
     }
 }
 
-/// Audits all nodes that answer, and deletes what they do not need. If a node cannot be audited,
+/// Audits all nodes that respond, and deletes what they do not need. If a node cannot be audited,
 /// the others are, and then this fails.
 pub(crate) async fn all(core: &Arc<Core>) -> Result<(), MetaError> {
     let mut outcome = Ok(());
@@ -152,7 +155,7 @@ pub(crate) async fn attempt(
     audited
 }
 
-/// Returns the nodes that answer, and their last start.
+/// Returns the nodes that respond, and their last start.
 pub(crate) fn present(core: &Core) -> Vec<(NodeId, NodeStart)> {
     let view = core.view.borrow().clone();
     let probes = core.probes.lock();
@@ -435,8 +438,8 @@ fn forget_unrecorded(core: &Core, node: NodeId, first: u8) {
 
 /// Records those of these files that are intact.
 ///
-/// The order is verify, touch, confirm. The touch draws a new token, so a delete that was planned
-/// earlier is refused. The lease keeps later deletes back until the file is confirmed.
+/// The order is verify, touch, confirm. The touch generates a new token, so a delete that was
+/// planned earlier is refused. The lease keeps later deletes back until the file is confirmed.
 async fn claim(
     core: &Core,
     node: NodeId,

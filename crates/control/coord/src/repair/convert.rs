@@ -29,7 +29,7 @@ use crate::backups::node_backups;
 use crate::core::Core;
 use crate::lease::{change_and_close, open_lease};
 
-/// Time between two passes over the marks.
+/// Interval between passes over the marks.
 const LOOK_EVERY: Duration = Duration::from_secs(2);
 
 /// The pause after failures doubles up to this.

@@ -121,7 +121,7 @@ fn disks(order: &Fetch, target: NodeId) -> BTreeSet<NodeId> {
     sources.into_iter().chain([target]).collect()
 }
 
-/// Carries out tasks under one lease, and records the new files. Returns a result for each task
+/// Executes tasks under one lease, and records the new files. Returns a result for each task
 /// that was started.
 pub(crate) async fn copy(
     core: &Core,
@@ -367,9 +367,9 @@ impl Created {
     }
 }
 
-/// Returns the answer of a node that has the file already, and intact.
+/// Returns the response of a node that has the file already, and intact.
 async fn find(store: &dyn ChunkStore, file: &ShardRow) -> Option<Stored> {
-    // The touch draws a new token, so a delete that was planned earlier is refused.
+    // The touch generates a new token, so a delete that was planned earlier is refused.
     let stored = store.touch(file.id).await.ok()?;
     store.verify(file.id, true).await.ok()?;
     Some(stored)

@@ -21,10 +21,10 @@ use crate::core::{Core, Damaged};
 /// Objects in one page.
 const PAGE: usize = 256;
 
-/// The most names of damaged objects that are kept.
+/// Maximum number of names of damaged objects that are kept.
 const MAX_NAMES: usize = 1000;
 
-/// The most unreadable units that are kept in memory: 34 MiB.
+/// Maximum number of unreadable units that are kept in memory: 34 MiB.
 pub(crate) const MAX_UNITS: usize = 1 << 20;
 
 /// Interval between two looks at the queue.

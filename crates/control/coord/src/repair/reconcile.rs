@@ -42,9 +42,9 @@ const PAGE: usize = 256;
 /// never wait long.
 const DISK_FILES: u64 = 256;
 const DISK_BYTES: u64 = 64 << 20;
-/// The most units under one lease, on all disks. Their records need about 10 MiB.
+/// Maximum number of units under one lease, on all disks. Their records need about 10 MiB.
 const BATCH_UNITS: usize = 16_384;
-/// Units that cannot be read at present, in one batch. Each attempt can take until a timeout, and
+/// Units that cannot be read right now, in one batch. Each attempt can take until a timeout, and
 /// must not hold up the others.
 const BATCH_UNREADABLE: usize = 16;
 
@@ -60,10 +60,11 @@ const LOOK_EVERY: Duration = Duration::from_secs(2);
 /// First and longest delay before a unit is tried again.
 const RETRY: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(60));
 
-/// The most units whose delay is remembered, about 8 MiB. If there are more, all are tried again.
+/// Maximum number of units whose delay is remembered, about 8 MiB. If there are more, all are tried
+/// again.
 const MAX_POSTPONED: usize = 1 << 16;
 
-/// Time in which the late answers of a write usually arrive: if one copy would be left, and
+/// Time in which the late responses of a write usually arrive: if one copy would be left, and
 /// otherwise.
 pub(crate) const LATE_RESPONSES: (Duration, Duration) =
     (Duration::from_secs(1), Duration::from_secs(5));
@@ -93,9 +94,9 @@ pub(crate) async fn run(core: Arc<Core>) {
     }
 }
 
-/// The kinds of work that are allowed at present.
+/// The kinds of work that are allowed right now.
 struct Limits {
-    /// Whether an operator has asked for this pass. Then nothing waits for late answers.
+    /// Whether an operator has asked for this pass. Then nothing waits for late responses.
     is_ordered: bool,
     /// Whether chunks and stripes are repaired that can lose another file.
     repairs: bool,
@@ -125,7 +126,7 @@ enum Step {
 pub(crate) struct Reconciler {
     core: Arc<Core>,
     postponed: BTreeMap<ClassUnit, Postponed>,
-    /// The nodes that have answered before the last pass, each with its boot counter.
+    /// The nodes that have responded before the last pass, each with its boot counter.
     present: BTreeSet<(NodeId, u64)>,
     releases: JoinSet<Released>,
     /// Units that are being released.
@@ -135,7 +136,7 @@ pub(crate) struct Reconciler {
     /// The last unreadable unit that was tried. The next pass continues after it.
     last_unreadable: Option<ClassUnit>,
     /// The monotonic time at which the last batch began that was not urgent, and its bytes on the
-    /// busiest disk. Only urgent repairs run before they should have been copied at the present
+    /// busiest disk. Only urgent repairs run before they should have been copied at the current
     /// limit.
     paced: (Duration, u64),
     /// Number of units for which files were created or released.

@@ -52,7 +52,7 @@ pub(crate) async fn run(core: Arc<Core>) {
     }
 }
 
-/// Scans until all records were planned with the present nodes.
+/// Scans until all records were planned with the current nodes.
 pub(crate) async fn complete(core: &Core) -> Result<(), MetaError> {
     let mut unsaved = 0;
     let mut scan = query::placement_scan(&core.read().await?)?;

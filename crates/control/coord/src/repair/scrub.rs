@@ -23,7 +23,7 @@ use crate::core::Core;
 use crate::lease::change_under_lease;
 use crate::verify::verify;
 
-/// The most times that the files of one record are read in a row.
+/// Maximum number of times that the files of one record are read in a row.
 const LOOKS: usize = 10;
 
 /// Number of records that a check verifies at the same time. A node runs up to four background
@@ -75,7 +75,7 @@ pub(crate) async fn run(core: Arc<Core>) {
 }
 
 /// Verifies all files once, as fast as possible. Calls `progress` with the bytes so far. Returns
-/// the number of files that could not be read, because their nodes did not answer.
+/// the number of files that could not be read, because their nodes did not respond.
 pub(crate) async fn all(core: &Core, progress: impl Fn(u64)) -> Result<u64, MetaError> {
     let mut scan = ScanRow::default();
     while !scan.complete {

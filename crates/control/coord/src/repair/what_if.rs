@@ -1,4 +1,4 @@
-//! Plans what repairs and moves would do, for the present nodes or for others, and changes nothing.
+//! Plans what repairs and moves would do, for the current nodes or for others, and changes nothing.
 
 use std::collections::BTreeMap;
 

@@ -26,7 +26,7 @@ const SECRET: &str = "the secret of this cluster";
 struct Network {
     connections: Mutex<JoinSet<()>>,
     changes: AtomicUsize,
-    /// The coordinator ends after its next change, before the answer.
+    /// The coordinator ends after its next change, before the response.
     is_doomed: AtomicBool,
 }
 

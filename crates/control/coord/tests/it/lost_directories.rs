@@ -1,5 +1,5 @@
 //! A directory that is not what it was. If it was rolled back or formatted again, it is lost, and
-//! its replicas count as missing. If another directory answers, the node is down until the right
+//! its replicas count as missing. If another directory responds, the node is down until the right
 //! one is back.
 
 use api::AdminError;

@@ -81,7 +81,7 @@ async fn slow_nodes_raise_no_alarm() {
     cluster.write(CHUNKS).await;
     for _ in 0..20 {
         cluster.witnessed(&addr(1)).await;
-        // Answers of earlier rounds arrive late, and nodes restart between two witnesses.
+        // Responses of earlier rounds arrive late, and nodes restart between two witnesses.
         cluster.run(&addr(2), "2").await;
     }
     assert_eq!(cluster.coordinator.outdated(), None);

@@ -28,7 +28,7 @@ use testkit::entropy::SeededEntropy;
 use testkit::mem_chunk_store::{Fault, MemChunkStore};
 use testkit::sim_disk::SimDisk;
 
-/// Time between two looks at a condition. It is half of the time between two probes.
+/// Interval between looks at a condition. It is half of the time between two probes.
 pub const LOOK_EVERY: Duration = Duration::from_millis(50);
 
 /// The node that runs at each address.

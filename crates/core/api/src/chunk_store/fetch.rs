@@ -41,7 +41,7 @@ pub struct SourceFile {
 /// The result of a [`Fetch`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Fetched {
-    /// The answer of the node that has stored the file.
+    /// The response of the node that has stored the file.
     pub stored: Result<Stored, FetchError>,
     /// Replicas that count, and are absent or damaged: the index of the file, and its node.
     pub bad: Vec<(u8, NodeId, RepairCause)>,
@@ -53,7 +53,7 @@ pub enum FetchError {
     /// Too few good files exist.
     #[error("{0}")]
     Unreadable(String),
-    /// Nodes with the files did not answer. Another process may reach them.
+    /// Nodes with the files did not respond. Another process may reach them.
     #[error("{0}")]
     CutOff(String),
     /// The node has refused the file.

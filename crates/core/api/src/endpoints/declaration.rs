@@ -28,7 +28,7 @@ pub struct Route {
     pub path: &'static str,
     /// The process that responds.
     pub by: ServedBy,
-    /// The right that a caller with an access key needs.
+    /// The permission that a caller with an access key needs.
     pub needs: AdminRight,
     /// An example of its body, for errors and the documentation. Empty if it has no body.
     pub example: &'static str,

@@ -8,7 +8,7 @@
 //!
 //! Every handler needs the admin token. It is checked before the path is looked up, so a new
 //! endpoint cannot be open by mistake. A gateway adds the token for an access key that has the
-//! right in [`Route::needs`], which is that of the root key unless a line says otherwise.
+//! permission in [`Route::needs`], which is that of the root key unless a line says otherwise.
 
 mod declaration;
 #[cfg(feature = "openapi")]

@@ -100,7 +100,7 @@ impl NodeDrain {
 pub struct NodeLoss {
     /// The address of the node, as `host:port`.
     pub addr: String,
-    /// Whether to give it up although it answers.
+    /// Whether to give it up although it responds.
     pub force: bool,
 }
 
@@ -151,7 +151,7 @@ impl From<bool> for Force {
 #[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct Most {
-    /// The most chunks and stripes. Without it, there is no limit.
+    /// Maximum number of chunks and stripes. Without it, there is no limit.
     pub max: Option<u64>,
 }
 
@@ -162,7 +162,7 @@ pub struct Most {
 pub struct EventPage {
     /// The number of the last event that the caller has. Without it, the newest are returned.
     pub after: Option<u64>,
-    /// The most events.
+    /// Maximum number of events.
     pub limit: Option<u64>,
 }
 

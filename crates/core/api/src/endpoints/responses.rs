@@ -152,7 +152,7 @@ pub struct UrlKeyAdded {
     pub is_primary: bool,
 }
 
-/// The rights of a name.
+/// The permissions of a name.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 pub struct Rights {
@@ -180,7 +180,7 @@ pub struct Server {
     pub name: String,
     /// The address at which it was last seen.
     pub address: Option<String>,
-    /// Whether it answers.
+    /// Whether it responds.
     pub is_up: bool,
     /// Its coordinator, if that belongs to the group.
     pub coordinator: Option<CoordInfo>,

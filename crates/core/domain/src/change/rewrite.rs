@@ -2,7 +2,7 @@
 //!
 //! A body never changes, because readers and copies share it. So a gateway reads the stored bytes,
 //! writes them as a new body, and then lets the version point at that one. The old body goes to the
-//! trash like that of a deleted object, and stays there while a client reads it. The entity tag,
+//! trash like that of a deleted object, and stays there while a client reads it. The ETag,
 //! the time, the version id and the lock stay the same. Ciphertext is copied as it is, so no key is
 //! needed.
 //!
@@ -16,9 +16,10 @@ use crate::policy::Redundancy;
 use crate::record::ObjectName;
 use crate::{BucketName, LogPosition};
 
-/// The most buckets whose rewrites are recorded.
+/// Maximum number of buckets whose rewrites are recorded.
 pub const MAX_REWRITES: usize = 1000;
-/// The most parts that one [`RewriteStep::Swap`] replaces. Each swap copies the list of all parts.
+/// Maximum number of parts that one [`RewriteStep::Swap`] replaces. Each swap copies the list of
+/// all parts.
 pub const MAX_SWAPPED: usize = 64;
 
 /// The rewrite of a bucket.

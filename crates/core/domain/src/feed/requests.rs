@@ -128,7 +128,7 @@ pub struct PageQuery {
     pub start: Start,
     /// Only the changes of keys that begin with these bytes.
     pub prefix: Vec<u8>,
-    /// The most changes that are looked at, up to [`MAX_CHANGES`](super::MAX_CHANGES).
+    /// Maximum number of changes that are looked at, up to [`MAX_CHANGES`](super::MAX_CHANGES).
     pub limit: usize,
     /// Whether the request fails unless the state at `start` can be restored.
     pub is_for_restore: bool,

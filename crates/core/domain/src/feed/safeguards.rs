@@ -16,15 +16,15 @@ use crate::codec::{self, CodecError};
 /// The duration of a hold, in cluster ticks.
 pub const HOLD_MS: u64 = 10 * 60 * 1000;
 
-/// The most changes that clients can add to a full history while a restore holds it. A guess:
-/// minutes of writes at full speed.
+/// Maximum number of changes that clients can add to a full history while a restore holds it. A
+/// guess: minutes of writes at full speed.
 const MAX_HELD_CHANGES: u64 = 1_000_000;
 
 /// Restores delay the expiry of a change by at most a day. Otherwise, any writer could keep deleted
 /// data forever.
 const MAX_DELAY_MS: u64 = 86_400_000;
 
-/// The most holds of restores in a history. Further ones are merged.
+/// Maximum number of holds of restores in a history. Further ones are merged.
 const MAX_HOLDS: usize = 16;
 
 /// The smallest allowance for the changes of restores.

@@ -27,7 +27,7 @@ pub struct ChangedNodes<'a> {
 }
 
 impl<'a> ChangedNodes<'a> {
-    /// Takes the present layout, and all nodes that were different at any time since then.
+    /// Takes the current layout, and all nodes that were different at any time since then.
     pub fn new(layout: &'a Layout, changed: BTreeSet<NodeId>) -> Self {
         let mut unchanged = BTreeMap::new();
         for node in layout.nodes() {

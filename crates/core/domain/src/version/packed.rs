@@ -1,6 +1,6 @@
 //! The packed form of a version, from [`SCALE_LEVEL`](crate::level::SCALE_LEVEL) on.
 //!
-//! A store has one such row for each object. So an entity tag of 32 hex digits takes 16 bytes, a
+//! A store has one such row for each object. So an ETag of 32 hex digits takes 16 bytes, a
 //! common media type one, and what few versions have takes no room in the others. The first byte
 //! tells this form from the plain one, and both are read.
 

@@ -16,7 +16,7 @@ use crate::{backups, keys};
 /// A piece costs at least this many bytes: its rows, and a request in a restore. So an idle store
 /// does not collect pieces without end.
 const MIN_COST_BYTES: u64 = 16 << 10;
-/// The most pieces that one command gives up.
+/// Maximum number of pieces that one command gives up.
 const TRIMMED: usize = 1024;
 
 #[derive(Serialize, Deserialize)]
@@ -79,7 +79,7 @@ impl Machine<'_> {
         Ok(Outcome::Body(row.body))
     }
 
-    /// Carries out [`Command::ConfirmBackupLog`](crate::Command::ConfirmBackupLog).
+    /// Executes [`Command::ConfirmBackupLog`](crate::Command::ConfirmBackupLog).
     pub(crate) fn confirm_log(&mut self, last: u64) -> Result<Reply, CommandError> {
         let mut head = head(&*self.tables)?;
         let Some(piece) = head.newest.iter().find(|piece| piece.last == last) else {

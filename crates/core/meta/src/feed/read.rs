@@ -44,7 +44,7 @@ fn decode_feed(bytes: &[u8]) -> Result<FeedRow, StorageError> {
     FeedRow::decode(bytes).map_err(|error| StorageError(format!("table feeds: {error}")))
 }
 
-/// Returns the time since which a feed has recorded all changes. `wall_ms` is the present time.
+/// Returns the time since which a feed has recorded all changes. `wall_ms` is the current time.
 pub fn began_ms(
     tables: &dyn Tables,
     bucket: &BucketName,
@@ -185,7 +185,7 @@ pub fn rows_before(
     places.iter().take(MAX_CHANGES).map(read).collect()
 }
 
-/// Returns a page of the feed of a bucket. `wall_ms` is the present time.
+/// Returns a page of the feed of a bucket. `wall_ms` is the current time.
 pub fn page(
     tables: &dyn Tables,
     bucket: &BucketName,

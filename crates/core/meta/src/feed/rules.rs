@@ -1,4 +1,4 @@
-//! Switches feeds and histories on and off, and carries out what only operators may do.
+//! Switches feeds and histories on and off, and executes what only operators may do.
 
 use domain::BucketName;
 use domain::change::Refusal;
@@ -40,7 +40,7 @@ pub(crate) fn describe(action: &Action) -> String {
 }
 
 impl Machine<'_> {
-    /// Carries out [`Command::SetFeed`](crate::Command::SetFeed).
+    /// Executes [`Command::SetFeed`](crate::Command::SetFeed).
     pub(crate) fn set_feed(
         &mut self,
         bucket: &BucketName,
@@ -108,7 +108,7 @@ impl Machine<'_> {
         }
     }
 
-    /// Erases the size and the entity tag of each object in a change, except the current one.
+    /// Erases the size and the ETag of each object in a change, except the current one.
     fn erase_summaries(
         &self,
         bucket: &BucketName,
@@ -179,7 +179,7 @@ impl Machine<'_> {
         self.put_feed(bucket, &feed)
     }
 
-    /// Carries out [`Action::Limit`].
+    /// Executes [`Action::Limit`].
     fn limit(
         &mut self,
         bucket: &BucketName,

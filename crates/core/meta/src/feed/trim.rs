@@ -121,7 +121,7 @@ impl Limits {
 }
 
 impl Machine<'_> {
-    /// Carries out [`Command::TrimFeed`](crate::Command::TrimFeed).
+    /// Executes [`Command::TrimFeed`](crate::Command::TrimFeed).
     pub(crate) fn trim_feed(
         &mut self,
         bucket: &BucketName,

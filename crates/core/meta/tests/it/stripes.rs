@@ -20,7 +20,7 @@ use crate::state_machine::{
     whole, written_by,
 };
 
-/// Two data shards and two that may be lost, on the four nodes there are: three must answer.
+/// Two data shards and two that may be lost, on the four nodes there are: three must respond.
 fn scheme() -> Scheme {
     "2+2".parse().unwrap()
 }

@@ -103,7 +103,7 @@ fn an_imported_version_keeps_a_time_in_the_past() {
     assert_eq!(Vec::from_iter(listed.entries.iter().map(time)), expected);
 }
 
-/// All versions of a key, newest first: the id, and the entity tag unless it is a delete marker.
+/// All versions of a key, newest first: the id, and the ETag unless it is a delete marker.
 type Versions = Vec<(VersionId, Option<String>)>;
 
 #[derive(Clone, Debug)]

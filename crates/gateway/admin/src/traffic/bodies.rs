@@ -19,7 +19,7 @@ use bootstrap::respond::Respond;
 use futures_util::future::BoxFuture;
 use http_body::{Frame, SizeHint};
 
-/// The longest body that is counted at once. It fits into the buffer of a socket.
+/// Maximum size of a body that is counted at once. It fits into the buffer of a socket.
 const SHORT_BYTES: u64 = 64 << 10;
 
 /// An API of a gateway.

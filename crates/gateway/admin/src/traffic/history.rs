@@ -14,14 +14,14 @@ pub const PERIOD: Duration = Duration::from_secs(10);
 /// The time for which a sample is shown.
 const KEPT: Duration = Duration::from_secs(3600);
 
-/// The most samples in memory. They take about 50 KiB.
+/// Maximum number of samples in memory. They take about 50 KiB.
 const MAX_SAMPLES: usize = (KEPT.as_secs() / PERIOD.as_secs()) as usize;
 
 /// A ring of samples. Their times are monotonic, so a step of the wall clock changes no rate.
 pub struct History {
     /// Each sample with the end of its period, oldest first.
     samples: VecDeque<(Instant, TrafficSample)>,
-    /// The start of the present period, and the totals at that time.
+    /// The start of the current period, and the totals at that time.
     last: (Instant, Totals),
 }
 
@@ -55,7 +55,7 @@ impl History {
         }
     }
 
-    /// Ends the present period at `now`. An empty period continues, because it has no rates.
+    /// Ends the current period at `now`. An empty period continues, because it has no rates.
     pub fn add(&mut self, now: Instant, totals: Totals, capacity: Capacity) {
         let (start, earlier) = &self.last;
         if now <= *start {

@@ -9,7 +9,7 @@ use super::Caller;
 use crate::wire::error::{Code, Result, S3Error};
 use crate::wire::xml::{Element, XmlWriter};
 
-/// The most grants in an ACL.
+/// Maximum number of grants in an ACL.
 const MAX_GRANTS: usize = 100;
 
 /// The names that `x-amz-acl` can have.
@@ -85,12 +85,12 @@ impl Permission {
 pub struct Acl {
     /// The user who owns the bucket or object. Empty if it was written without S3.
     pub owner: String,
-    /// The rights.
+    /// The permissions.
     pub grants: Vec<(Grantee, Permission)>,
 }
 
 impl Acl {
-    /// Returns the ACL that gives all rights to the owner, and none to others.
+    /// Returns the ACL that gives all permissions to the owner, and none to others.
     pub fn private(owner: &str) -> Self {
         Self {
             owner: owner.to_string(),
@@ -251,7 +251,7 @@ impl Acl {
         });
     }
 
-    /// Returns whether the list gives a right to the caller. Without `public`, only grants to
+    /// Returns whether the list gives a permission to the caller. Without `public`, only grants to
     /// single users count.
     pub fn grants(&self, caller: &Caller, permission: Permission, public: bool) -> bool {
         self.grants.iter().any(|(grantee, granted)| {
@@ -265,7 +265,7 @@ impl Acl {
         })
     }
 
-    /// Returns whether the list gives a right to other users, or to the public.
+    /// Returns whether the list gives a permission to other users, or to the public.
     pub fn gives_to_others(&self, users: &[&str]) -> bool {
         self.grants.iter().any(|(grantee, _)| match grantee {
             Grantee::User(name) => !users.contains(&name.as_str()),
@@ -279,7 +279,7 @@ impl Acl {
         self.owner == user || self.grants.iter().any(|(grantee, _)| is_user(grantee))
     }
 
-    /// Returns whether the list gives a right to a group.
+    /// Returns whether the list gives a permission to a group.
     pub fn is_public(&self) -> bool {
         let mut grantees = self.grants.iter().map(|(grantee, _)| grantee);
         grantees.any(|grantee| !matches!(grantee, Grantee::User(_)))

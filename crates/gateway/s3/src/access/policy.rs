@@ -46,8 +46,8 @@ use crate::wire::error::{Code, Result, S3Error};
 /// The longest policy, in bytes.
 pub const MAX_BYTES: usize = 20 << 10;
 
-/// The most wildcards and variables in the texts with `?` or variables. Each costs a pass over a
-/// value of the request.
+/// Maximum number of wildcards and variables in the texts with `?` or variables. Each costs a pass
+/// over a value of the request.
 const MAX_SPECIAL: usize = 256;
 
 /// Beginning of the `Sid` of the statements that `kvfs bucket access` and the console write.
@@ -267,7 +267,7 @@ impl Policy {
         })
     }
 
-    /// Returns whether the policy gives a right to the public.
+    /// Returns whether the policy gives a permission to the public.
     pub fn is_public(&self) -> bool {
         self.statements().iter().any(|it| {
             it.effect == Effect::Allow

@@ -10,7 +10,7 @@ use super::{
     AccessRequest, BucketRules, Budget, Caller, Case, MemberKind, Scope, Verdict, authorize,
 };
 
-/// The most folders of a caller that are named.
+/// Maximum number of folders of a caller that are named.
 const MAX_FOLDERS: usize = 100;
 
 /// A prefix that stands for the keys outside of all folders.
@@ -36,7 +36,7 @@ pub struct Survey<'a> {
 }
 
 impl<'a> Survey<'a> {
-    /// Returns the rights of the caller, and their sources.
+    /// Returns the permissions of the caller, and their sources.
     pub fn holder(self) -> Holder {
         let rights = self.rights("");
         let mut folders = Vec::new();
@@ -55,7 +55,7 @@ impl<'a> Survey<'a> {
             because.extend(VERBS.iter().filter_map(|it| self.source(it.1, prefix)));
         }
         if text.is_empty() {
-            // The right to change the policy or the ACL is enough to get all others.
+            // The permission to change the policy or the ACL is enough to get all others.
             let others = self.actions("");
             because.extend(others.iter().filter_map(|it| self.source(it, "")));
             text = others.join(", ");
@@ -164,7 +164,7 @@ impl<'a> Survey<'a> {
     }
 }
 
-/// Returns whether one of the rights reaches further than in `other`.
+/// Returns whether one of the permissions reaches further than in `other`.
 pub fn exceeds(rights: ObjectRights, other: ObjectRights) -> bool {
     reaches(rights)
         .into_iter()
@@ -189,7 +189,7 @@ fn reaches(rights: ObjectRights) -> [Reach; 4] {
     [rights.list, rights.read, rights.write, rights.delete]
 }
 
-/// Returns a text such as `list, read; write in site/`. Empty without any right.
+/// Returns a text such as `list, read; write in site/`. Empty without any permission.
 fn describe(whole: ObjectRights, outside: ObjectRights, folders: &[Folder]) -> String {
     let whole = reaches(whole);
     let outside = reaches(outside);

@@ -222,10 +222,10 @@ pub(super) fn object(at: LogPosition, row: &VersionRow) -> Result<Object> {
     })
 }
 
-/// The length of an entity tag of the native API for one chunk.
+/// The length of an ETag of the native API for one chunk.
 const NATIVE: usize = 64;
 
-/// Returns the entity tag as S3 shows it. Clients take a tag without a dash for the MD5 of the
+/// Returns the ETag as S3 shows it. Clients take a tag without a dash for the MD5 of the
 /// object, and those of the native API are no MD5.
 pub(super) fn shown_etag(etag: &str) -> String {
     if etag.len() == NATIVE {

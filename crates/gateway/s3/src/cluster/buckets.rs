@@ -21,7 +21,7 @@ use crate::store::{Bucket, DecidedAt, ListRequest, Listed, ListedBucket, Setting
 use crate::wire::error::{Code, Result};
 use crate::wire::lifecycle::Rule;
 
-/// The most buckets that a gateway remembers. Most have less than 1 KiB of settings.
+/// Maximum number of buckets that a gateway remembers. Most have less than 1 KiB of settings.
 const MAX_RECENT: usize = 4096;
 
 impl Cluster {

@@ -57,7 +57,7 @@ impl Cluster {
     }
 
     /// Returns whether the state machine knows guards and default retentions. It does unless an
-    /// upgrade of the coordinators is under way.
+    /// upgrade of the coordinators is in progress.
     async fn is_enforced(&self) -> Result<bool> {
         self.has_level(ENFORCING_LEVEL).await
     }

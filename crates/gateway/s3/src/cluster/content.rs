@@ -42,7 +42,7 @@ pub enum Content {
     Copy {
         /// The object.
         source: Box<Opened>,
-        /// The bytes. `None` for all, and then the copy has the same entity tag.
+        /// The bytes. `None` for all, and then the copy has the same ETag.
         range: Option<Range<u64>>,
     },
 }

@@ -33,7 +33,7 @@ use crate::wire::lifecycle::{self, Due, Now, Seen};
 /// Passes in a day. Rules count whole days, so an object can stay for an hour more.
 const PASSES: u32 = 24;
 
-/// The most entries in a page of a list.
+/// Maximum number of entries in a page of a list.
 const PAGE: usize = 1000;
 
 /// Time before the first pass. A gateway that restarts each hour must apply the rules, too.

@@ -17,7 +17,7 @@ impl Cluster {
         self.step(bucket, Step::Open, decided_at).await.map(drop)
     }
 
-    /// Returns some changes. Their entity tags are those that clients see.
+    /// Returns some changes. Their ETags are those that clients see.
     pub async fn changes(&self, bucket: &BucketName, query: &PageQuery) -> Result<Page> {
         let query = Query::changes(bucket.clone(), query.clone());
         let page = self.query(query).await?;

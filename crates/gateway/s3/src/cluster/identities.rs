@@ -27,10 +27,10 @@ const PAUSE: Duration = Duration::from_millis(200);
 /// The interval of reads if the view reports no change.
 const POLL_EVERY: Duration = Duration::from_secs(30);
 
-/// The longest wait of a request for the directory. An election takes less.
+/// Maximum wait of a request for the directory. An election takes less.
 const READ_WITHIN: Duration = Duration::from_secs(10);
 
-/// The least time between two searches for former names that are no longer needed.
+/// Minimum time between two searches for former names that are no longer needed.
 const FORGET_EVERY_MS: u64 = 3600 * 1000;
 
 /// A gateway's copy of the directory.

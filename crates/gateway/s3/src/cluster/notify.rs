@@ -31,7 +31,7 @@ use crate::iam::Identities;
 use crate::wire::error::Result;
 use crate::wire::notification::Source;
 
-/// Time between two looks for events. A round that has caught up waits as long.
+/// Interval between looks for events. A round that has caught up waits as long.
 const LOOK_EVERY: Duration = Duration::from_millis(200);
 
 /// The pause after a failure doubles up to this time.

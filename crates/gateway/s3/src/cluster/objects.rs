@@ -167,7 +167,7 @@ impl Cluster {
     }
 
     /// Changes an attribute of a version that was found. Fails if another one has replaced it,
-    /// because the caller may have no rights on that.
+    /// because the caller may have no permissions on that.
     pub async fn set_object(
         &self,
         name: &ObjectName,
@@ -185,7 +185,7 @@ impl Cluster {
             checksum,
             ..
         } = attributes::object(opened.at, &opened.row)?;
-        // The rights of the caller depend on its ACL and its tags.
+        // The permissions of the caller depend on its ACL and its tags.
         if attributes != object.attributes {
             return Err(Code::OperationAborted.into());
         }
@@ -319,7 +319,7 @@ fn with_stored_tags(when: Precondition) -> Precondition {
     }
 }
 
-/// Reads bytes of an object, to write them again. All of them keep their entity tag and checksum.
+/// Reads bytes of an object, to write them again. All of them keep their ETag and checksum.
 async fn copied(source: Opened, range: Option<std::ops::Range<u64>>) -> Result<Incoming> {
     let object = source.object;
     let wanted = range.clone().unwrap_or(0..object.size);

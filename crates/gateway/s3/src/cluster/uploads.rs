@@ -146,7 +146,7 @@ impl Cluster {
             decided_at,
         } = completion;
         let mut upload = self.upload(&name, &id).await?;
-        // The decision to complete it is new, and based on the present settings.
+        // The decision to complete it is new, and based on the current settings.
         upload.attributes.decided_at = decided_at;
         upload.attributes.source = source;
         upload.attributes.original_ms = original_ms;

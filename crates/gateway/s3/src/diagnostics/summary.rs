@@ -38,17 +38,17 @@ impl<'a> Subject<'a> {
         }
     }
 
-    /// Returns the rights of a caller.
+    /// Returns the permissions of a caller.
     pub fn holder(&self, caller: &Caller) -> Holder {
         self.survey(caller).holder()
     }
 
-    /// Returns the rights of callers without a key, if they have any.
+    /// Returns the permissions of callers without a key, if they have any.
     pub fn public(&self) -> Option<Holder> {
         Some(self.holder(&Caller::Anonymous)).filter(|it| !it.text.is_empty())
     }
 
-    /// Returns the smallest step that ends the rights of callers without a key.
+    /// Returns the smallest step that ends the permissions of callers without a key.
     pub fn step_to_private(&self) -> Step {
         let policy = self.policy_without_public();
         let anonymous = Caller::Anonymous;
@@ -75,7 +75,7 @@ impl<'a> Subject<'a> {
     pub fn listed(&self, who: &AdminCaller, has_history: bool) -> Option<BucketBrief> {
         let right = who.decide(Scope::Account, "s3:ListAllMyBuckets", "arn:aws:s3:::*");
         let brief = self.brief(who, has_history);
-        // A right that everybody has must not give away the name of a bucket.
+        // A permission that everybody has must not give away the name of a bucket.
         let is_for_caller = || {
             let anybody = self.holder(&Caller::Account(ANY_ACCOUNT.into()));
             brief.own.rights != ObjectRights::default()
@@ -133,7 +133,7 @@ impl<'a> Subject<'a> {
         Ok(summary)
     }
 
-    /// Returns the public, the owner, and everybody who has more rights than these imply.
+    /// Returns the public, the owner, and everybody who has more permissions than these imply.
     async fn holders(&self, store: &dyn Identities, sees_users: bool) -> Result<Vec<Holder>> {
         let directory = store.fresh_directory().await?;
         let owner = &self.bucket.acl.owner;
@@ -285,7 +285,7 @@ impl<'a> Subject<'a> {
     }
 }
 
-/// Returns whether a holder can have a right that `other` lacks.
+/// Returns whether a holder can have a permission that `other` lacks.
 fn has_more(holder: &Holder, other: &Holder) -> bool {
     has_more_reach(holder, other) || holder.because.iter().any(|it| !other.because.contains(it))
 }

@@ -67,7 +67,7 @@ fn of_denial(request: &TracedRequest, denial: &Denial) -> String {
     text
 }
 
-/// Returns a sentence with the rights that a user has in the bucket.
+/// Returns a sentence with the permissions that a user has in the bucket.
 async fn current_permissions(
     store: &Cluster,
     request: &TracedRequest,
@@ -106,7 +106,7 @@ fn fix(request: &TracedRequest, denial: &Denial, own_account: &str) -> Option<St
         ("session", ..) => {
             Step::by_hand(format!("use credentials whose own policy allows {action}"))
         }
-        // The command would give the right to a user of the same name in the reader's account.
+        // The command would give the permission to a user of the same name in the reader's account.
         ("member", ..) if request.account != own_account => Step::by_hand(format!(
             "with a key of the account {}, give its {} a policy that allows {action} on {}",
             request.account, request.user, denial.resource

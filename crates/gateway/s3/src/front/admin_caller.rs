@@ -27,7 +27,7 @@ pub struct AdminCaller {
     pub caller: Caller,
     /// The id of its access key. `None` for the admin token.
     pub key: Option<String>,
-    /// Its right.
+    /// Its permission.
     pub right: AdminRight,
     front: S3Service,
     origin: Origin,
@@ -96,7 +96,7 @@ impl AdminCaller {
         Ok(found)
     }
 
-    /// Decides a request of this caller for S3 or IAM, with the conditions of the present one.
+    /// Decides a request of this caller for S3 or IAM, with the conditions of the current one.
     pub fn decide<'a>(&'a self, scope: Scope<'a>, action: &str, resource: &str) -> Verdict<'a> {
         let acl = match scope {
             Scope::Bucket(rules) => Some(rules.acl),

@@ -1,4 +1,4 @@
-//! The attributes of a new object, and the rights that they need.
+//! The attributes of a new object, and the permissions that they need.
 
 use super::context::RequestContext;
 use super::headers::{sorted, stored};
@@ -99,7 +99,7 @@ fn new_acl(call: &RequestContext<'_>, bucket: &Bucket) -> Result<Acl> {
     let acl = Acl::in_headers(call.headers, writer, owner, &is_user)?;
     let acl = acl.filter(|_| !call.front.settings.ignores_acl_headers);
     refuse_public(bucket, acl.as_ref())?;
-    // The right to upload does not include the right to publish.
+    // The permission to upload does not include the permission to publish.
     let needs_right = acl
         .as_ref()
         .is_some_and(|acl| acl.gives_to_others(&[writer, owner]));
@@ -121,7 +121,7 @@ fn new_acl(call: &RequestContext<'_>, bucket: &Bucket) -> Result<Acl> {
 /// Returns whether the objects that other users write belong to the owner of the bucket, although
 /// ACLs work. That holds for the buckets that `kvfs` commands or the console have created or
 /// shared. Otherwise, the owner could not read such an object, and its writer would keep it after
-/// losing the right to the bucket.
+/// losing the permission to the bucket.
 fn owns_new_objects(bucket: &Bucket) -> bool {
     let is_shared = || {
         bucket

@@ -17,7 +17,7 @@ use crate::wire::error::{Code, S3Error};
 use crate::wire::operation::Operation;
 use crate::wire::query;
 
-/// The first right that a request has lacked.
+/// The first permission that a request has lacked.
 pub(super) struct Lack {
     pub denial: Denial,
     pub reason: String,
@@ -25,7 +25,7 @@ pub(super) struct Lack {
     pub is_minor: bool,
 }
 
-/// What was found out about a request while it was answered.
+/// Facts collected about a request while it was handled.
 #[derive(Default)]
 pub(super) struct AuditContext {
     pub operation: OnceLock<Operation>,
@@ -35,7 +35,7 @@ pub(super) struct AuditContext {
     pub resource: OnceLock<String>,
     /// The caller, the id of its key, and how the request was signed.
     pub caller: OnceLock<(Caller, String, &'static str)>,
-    /// The signer in the present attempt.
+    /// The signer in the current attempt.
     pub signer: SignerSlot,
     /// The key of a form, which is not in the path.
     pub form_key: OnceLock<String>,
@@ -45,7 +45,7 @@ pub(super) struct AuditContext {
     pub keys: Mutex<Vec<NamedKey>>,
     /// The error of the first of these that was denied. The response still has the status 200.
     pub denied_key: Mutex<Option<S3Error>>,
-    /// The right that it has lacked.
+    /// The permission that it has lacked.
     pub lack: Mutex<Option<Lack>>,
     /// The text for its event, if it creates a bucket or changes an identity.
     pub changed: OnceLock<String>,

@@ -1,7 +1,8 @@
 //! Limits the memory of the documents that requests send, such as lists of keys to delete.
 //!
-//! A document is read whole, and often before the rights of the request are known, because they
-//! depend on it. So each caller has a share, and all anonymous clients together are one caller.
+//! A document is read whole, and often before the permissions of the request are known, because
+//! they depend on it. So each caller has a share, and all anonymous clients together are one
+//! caller.
 
 use std::collections::HashMap;
 use std::sync::Arc;

@@ -28,7 +28,7 @@ pub(super) fn wanted(call: &RequestContext<'_>) -> Result<Option<Algorithm>> {
 
 /// Returns the content of a copy that has a checksum of `algorithm`. Unless the source has that
 /// checksum, its bytes are read to compute it. With `is_written`, they are in any case, and the
-/// copy shares neither the body nor the entity tag.
+/// copy shares neither the body nor the ETag.
 pub(super) async fn copy(
     source: Box<Opened>,
     range: Option<Range<u64>>,

@@ -42,7 +42,7 @@ use crate::wire::query;
 use crate::wire::sigv2::SigV2;
 use crate::wire::sigv4::{Payload, Request, Seed, Signature};
 
-/// The bucket or object that a right is for.
+/// The bucket or object that a permission is for.
 #[derive(Clone, Copy)]
 pub(super) struct Resource<'a> {
     pub bucket: &'a BucketName,
@@ -362,7 +362,7 @@ impl<'a> RequestContext<'a> {
         self.headers.get(name)?.to_str().ok()
     }
 
-    /// Returns the truth value of a header, or `false` if there is none.
+    /// Returns the boolean value of a header, or `false` if there is none.
     pub fn flag(&self, name: &str) -> Result<bool> {
         let value = self.header(name).unwrap_or("false").to_ascii_lowercase();
         value.parse().map_err(|_| {
@@ -429,7 +429,7 @@ impl<'a> RequestContext<'a> {
         Ok(api::conditions::precondition(self.headers))
     }
 
-    /// A condition with an entity tag tells whether the object has it. So this fails unless the
+    /// A condition with an ETag tells whether the object has it. So this fails unless the
     /// caller can read the object.
     pub async fn allow_tag_condition(
         &self,
@@ -447,7 +447,7 @@ impl<'a> RequestContext<'a> {
             tags: &attributes.tags,
         };
         let read = Some((&attributes.acl, Permission::Read));
-        // The owner of the bucket sees all entity tags in its list.
+        // The owner of the bucket sees all ETags in its list.
         let is_authorized = |grant| self.is_authorized(&bucket, "s3:GetObject", grant, target);
         if is_authorized(read) || is_authorized(None) {
             Ok(())
@@ -456,8 +456,8 @@ impl<'a> RequestContext<'a> {
         }
     }
 
-    /// Returns the bucket, if the caller has this right. The permission is that in the ACL of the
-    /// bucket.
+    /// Returns the bucket, if the caller has this permission. The permission is that in the ACL of
+    /// the bucket.
     pub async fn bucket(
         &self,
         action: &'static str,
@@ -482,7 +482,8 @@ impl<'a> RequestContext<'a> {
     /// Returns the error if a bucket does not belong to the user in this header.
     pub fn check_owner(&self, bucket: &Bucket, header: &str) -> Result<()> {
         match self.header(header) {
-            // A message of its own would confirm the owner's name to callers without any right.
+            // A message of its own would confirm the owner's name to callers without any
+            // permission.
             Some(owner) if !is_account(&bucket.acl.owner, owner) => Err(Code::AccessDenied.into()),
             _ => Ok(()),
         }

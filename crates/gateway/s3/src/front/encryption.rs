@@ -12,7 +12,7 @@ use crate::wire::encryption::{self as wire, TARGET};
 use crate::wire::error::{Code, Result, S3Error};
 use crate::wire::operation::Operation;
 
-/// The longest document with a default encryption, in bytes.
+/// Maximum size of a document with a default encryption, in bytes.
 const MAX_DOCUMENT: usize = 8 << 10;
 
 /// Returns the encryption of a new object or upload: that of the request, or the bucket's default.

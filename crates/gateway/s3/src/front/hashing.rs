@@ -10,7 +10,7 @@ use crate::wire::digests::Digests;
 /// The bytes of one job. A body has at most two of these in memory, besides its chunks.
 const PIECE_BYTES: usize = 256 << 10;
 
-/// The most frames in one job, because each can hold a whole buffer of its connection.
+/// Maximum number of frames in one job, because each can hold a whole buffer of its connection.
 const PIECE_FRAMES: usize = 32;
 
 /// The digests of a body that arrives.

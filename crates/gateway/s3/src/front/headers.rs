@@ -18,20 +18,20 @@ use crate::wire::operation::Operation;
 use crate::wire::query;
 use crate::wire::website::REDIRECT_LOCATION;
 
-/// The most bytes of the headers and the query of a request. AWS allows 8 KiB of headers. Twice
-/// that has room for the longest metadata, 10 tags and the longest source of a copy together.
+/// Maximum number of bytes of the headers and the query of a request. AWS allows 8 KiB of headers.
+/// Twice that has room for the longest metadata, 10 tags and the longest source of a copy together.
 const MAX_REQUEST: usize = 16 << 10;
 
 /// The header or parameter with the token of temporary credentials.
 pub(super) const SESSION_TOKEN: &str = "x-amz-security-token";
 
-/// The most bytes of headers that begin with `x-amz-meta-`, without that prefix.
+/// Maximum number of bytes of headers that begin with `x-amz-meta-`, without that prefix.
 const MAX_METADATA: usize = 2 << 10;
 
-/// The most bytes of all stored headers. Lists read them together with the keys.
+/// Maximum number of bytes of all stored headers. Lists read them together with the keys.
 const MAX_STORED: usize = 8 << 10;
 
-/// The most tags of an object.
+/// Maximum number of tags of an object.
 pub(super) const MAX_TAGS: usize = 10;
 
 /// Headers that are stored and returned as they are.
@@ -55,7 +55,7 @@ const REFUSED: [&str; 3] = [
 /// With `true`, this asks to store the files of a tar archive in its place.
 const EXTRACT: &str = "x-amz-meta-snowball-auto-extract";
 
-/// Beginnings of headers whose empty value is not the same as no header.
+/// Prefixes of headers whose empty value is not the same as no header.
 const NEVER_DROPPED: [&str; 3] = ["x-amz-copy-source", "x-amz-if-", "x-amz-meta-"];
 
 /// Parameters of a presigned URL that are not headers.

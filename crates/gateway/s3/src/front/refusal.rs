@@ -1,4 +1,4 @@
-//! Answers to requests that are refused.
+//! Responses to requests that are refused.
 //!
 //! Errors have the further elements of AWS, because some clients read them. Those that repeat a
 //! part of the request are added here. The others are added where the error is found.
@@ -20,7 +20,7 @@ use crate::wire::xml::XmlWriter;
 /// The bytes that are read from a body after the request was refused.
 const DRAINED: usize = 1 << 20;
 
-/// The longest time for that.
+/// Maximum time for that.
 const DRAIN_WITHIN: Duration = Duration::from_secs(1);
 
 /// Returns the response for an error. `id` is that of the request.

@@ -17,7 +17,7 @@ use crate::iam::credentials::TEMPORARY;
 /// The entries of each ring. A usual one has 500 bytes, and the largest denial 6 KiB.
 const SIZES: [usize; 3] = [4096, 1024, 2048];
 
-/// The most changes that wait for their event.
+/// Maximum number of changes that wait for their event.
 const MAX_WAITING: usize = 10_000;
 
 /// What a gateway remembers of its requests. A restart empties it.

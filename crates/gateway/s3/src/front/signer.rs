@@ -15,7 +15,7 @@ use crate::iam::Identities;
 use crate::iam::credentials::{identify, revocation_mark};
 use crate::wire::error::{Code, Result, S3Error};
 
-/// The longest wait for newer keys, before a wrong signature is refused.
+/// Maximum wait for newer keys, before a wrong signature is refused.
 const SECRET_WITHIN: Duration = Duration::from_secs(1);
 
 /// The access key id of a request, and its caller.
@@ -76,7 +76,7 @@ impl Signer {
         Ok(())
     }
 
-    /// Returns the caller with its present policies, if the credentials still exist.
+    /// Returns the caller with its current policies, if the credentials still exist.
     pub fn current_caller(&self) -> Result<Caller> {
         let credential = identify(&*self.store, &self.id, self.token.as_deref(), self.begun_ms)?;
         self.check_mark()?;

@@ -14,11 +14,11 @@ pub(super) const HEADER: &str = "x-amz-kvfs-source";
 /// The header with the time of the original, in Unix milliseconds.
 const TIME: &str = "x-amz-kvfs-source-time";
 
-/// The longest mark, in bytes. A version id of AWS can have 1,024.
+/// Maximum size of a mark, in bytes. A version id of AWS can have 1,024.
 const MAX_BYTES: usize = 1200;
 
-/// Returns the mark in a request. An import deletes what has a mark, so the right to write is not
-/// enough to set one.
+/// Returns the mark in a request. An import deletes what has a mark, so the permission to write is
+/// not enough to set one.
 pub(super) fn sent(call: &RequestContext<'_>, bucket: &Bucket) -> Result<Option<SourceMark>> {
     let Some(id) = call.header(HEADER) else {
         return Ok(None);
@@ -35,8 +35,8 @@ pub(super) fn sent(call: &RequestContext<'_>, bucket: &Bucket) -> Result<Option<
     Ok(Some(SourceMark::new(id)))
 }
 
-/// Returns the time that a new version keeps. It needs a mark, whose right [`sent`] checks: with an
-/// early time, a writer could have lifecycle rules delete the older versions.
+/// Returns the time that a new version keeps. It needs a mark, whose permission [`sent`] checks:
+/// with an early time, a writer could have lifecycle rules delete the older versions.
 pub(super) fn original_ms(call: &RequestContext<'_>) -> Result<Option<u64>> {
     let Some(text) = call.header(TIME) else {
         return Ok(None);

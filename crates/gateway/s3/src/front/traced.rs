@@ -18,7 +18,7 @@ use crate::wire::address::Address;
 use crate::wire::error::{Code, Result, S3Error};
 use crate::wire::operation::Operation;
 
-/// The longest statement that is kept, in bytes, and the longest reason, in characters.
+/// Maximum size of a statement that is kept, in bytes, and the longest reason, in characters.
 const MAX_STATEMENT: usize = 2048;
 const MAX_REASON: usize = 400;
 
@@ -71,7 +71,7 @@ impl AuditContext {
     }
 }
 
-/// Adds a request to the trace. Names the missing right in its error, for the owner's account.
+/// Adds a request to the trace. Names the missing permission in its error, for the owner's account.
 pub(super) fn record(
     front: &S3Service,
     parts: &Parts,

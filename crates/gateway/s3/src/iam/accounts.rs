@@ -11,7 +11,7 @@ use super::rows::{self, Kind};
 use super::{ADMIN, Directory, Identities, change};
 use crate::wire::error::{Code, Result, S3Error};
 
-/// The most identities that one change removes. Each also needs a row for its former name.
+/// Maximum number of identities that one change removes. Each also needs a row for its former name.
 const BATCH: usize = MAX_CHANGED_ROWS / 2;
 
 /// Returns the accounts that have an enabled key or identities, in the order of their names.

@@ -8,7 +8,7 @@ use crate::wire::error::{Code, Result};
 use crate::wire::query::encode;
 use crate::wire::xml::XmlWriter;
 
-/// The most inline policies of an entity, and the most attached ones.
+/// Maximum number of inline policies of an entity, and the most attached ones.
 pub(super) const MAX_POLICIES: usize = 20;
 
 /// The longest name of a policy, in characters.
@@ -96,7 +96,8 @@ pub(super) fn attached(request: &Request<'_>, kind: Kind, xml: &mut XmlWriter) -
 }
 
 /// With `KvfsOldDocument`, an inline policy must still have this text, or not exist if it is empty.
-/// Otherwise a client that reads, changes and writes it could bring back a right that was removed.
+/// Otherwise a client that reads, changes and writes it could bring back a permission that was
+/// removed.
 fn check_unchanged(request: &Request<'_>, old: Option<String>) -> Result<()> {
     match request.parameters.raw("KvfsOldDocument") {
         Some(seen) if seen != old.unwrap_or_default() => Err(Code::ConcurrentModification.into()),

@@ -27,7 +27,7 @@ use crate::access::caller::WebIdentity;
 /// The longest path of a nested claim, in bytes. It bounds the memory for the paths of a token.
 const MAX_PATH_BYTES: usize = 255;
 
-/// The most names of claims in a log line.
+/// Maximum number of names of claims in a log line.
 const MAX_LOGGED: usize = 50;
 
 /// Claims that describe a token and not a person, so that UserInfo cannot add them.

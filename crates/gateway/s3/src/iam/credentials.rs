@@ -9,9 +9,9 @@
 //! secret = HMAC(token key, "secret", that HMAC)
 //! ```
 //!
-//! The token names identities, and contains no rights. Each request looks up the present policies.
-//! So the credentials end with their user, their role, their provider, or the key that has
-//! requested them. They do not return with a new one of the same name: see [`since`].
+//! The token names identities, and contains no permissions. Each request looks up the current
+//! policies. So the credentials end with their user, their role, their provider, or the key that
+//! has requested them. They do not return with a new one of the same name: see [`since`].
 //!
 //! An account without an enabled key of its own is suspended, and so are its users and roles.
 

@@ -11,10 +11,10 @@ use crate::wire::error::{Code, Result, S3Error};
 use crate::wire::query::encode;
 use crate::wire::xml::XmlWriter;
 
-/// The most users, groups or roles of an account, each.
+/// Maximum number of users, groups or roles of an account, each.
 const MAX_ENTITIES: usize = 20_000;
 
-/// The most groups of a user. Each request evaluates the policies of all of them.
+/// Maximum number of groups of a user. Each request evaluates the policies of all of them.
 const MAX_GROUPS: usize = 20;
 
 /// The longest name, in characters.
@@ -114,7 +114,7 @@ pub(super) fn rename(request: &Request<'_>, kind: Kind) -> Rows {
         if let Some(path) = request.parameters.path("NewPath")? {
             entity.path = path.into();
         }
-        // Policies give rights by name, so the new name needs the permission too.
+        // Policies give permissions by name, so the new name needs the permission too.
         request.authorize(
             &format!("iam:Update{}", kind.title()),
             &request.arn_of(entity),

@@ -10,7 +10,7 @@ use super::rows::{self, host_of};
 use super::{Identities, change};
 use crate::wire::error::{Code, Result, S3Error};
 
-/// The most issuers.
+/// Maximum number of issuers.
 const MAX_ISSUERS: usize = 64;
 
 /// The longest client id, secret or list of scopes, in characters.

@@ -21,7 +21,7 @@ use crate::wire::error::{Code, Result, S3Error};
 use crate::wire::query::encode;
 use crate::wire::xml::XmlWriter;
 
-/// The most keys of a user.
+/// Maximum number of keys of a user.
 pub(super) const MAX_KEYS: usize = 1000;
 
 /// Returns the keys of a user, in the order of their ids.
@@ -132,7 +132,7 @@ pub(super) fn delete(request: &Request<'_>, _: &mut XmlWriter) -> Rows {
 }
 
 /// Gives a key the policy, end and description in a request. Without them, it keeps its own, so no
-/// repeated request widens its rights. Returns whether it has changed.
+/// repeated request widens its permissions. Returns whether it has changed.
 fn describe(request: &Request<'_>, key: &mut UserKey) -> Result<bool> {
     let before = key.clone();
     if let Some(text) = request.parameters.get("KvfsPolicy") {

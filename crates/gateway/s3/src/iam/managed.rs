@@ -11,7 +11,7 @@ use crate::wire::error::{Code, Result, S3Error};
 use crate::wire::query::encode;
 use crate::wire::xml::XmlWriter;
 
-/// The most versions of a policy, as in AWS.
+/// Maximum number of versions of a policy, as in AWS.
 const MAX_VERSIONS: usize = 5;
 
 /// Returns the rows that change the policy in `PolicyArn`.

@@ -42,7 +42,7 @@ const MAX_AGE: Duration = Duration::from_secs(3600);
 const PAUSE: Duration = Duration::from_secs(60);
 const FIRST_PAUSE: Duration = Duration::from_secs(2);
 
-/// Reads the present token of the gateway's own service account.
+/// Reads the current token of the gateway's own service account.
 pub type OwnToken = Box<dyn Fn() -> std::io::Result<String> + Send + Sync>;
 
 /// The providers that a gateway has contacted.

@@ -1,4 +1,4 @@
-//! The rights of users and roles for the admin API.
+//! The permissions of users and roles for the admin API.
 //!
 //! Many policies allow `*`, and many users may write policies. Neither must lead to the disks and
 //! the keys of the store. So there are three rules:
@@ -26,7 +26,7 @@ const POLICIES: [&str; 2] = ["aws/kvfsoperator", "aws/kvfsmonitor"];
 pub const ONLY_ROOT: &str = "Only the root key and the admin token can give the policies \
     KvfsMonitor and KvfsOperator, change their holders, or create keys for these.";
 
-/// Returns the right that the policies of a caller give.
+/// Returns the permission that the policies of a caller give.
 pub fn right_of(caller: &Caller, values: Values<'_>) -> AdminRight {
     let has_token = caller
         .session()

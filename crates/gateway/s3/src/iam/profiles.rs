@@ -1,7 +1,7 @@
 //! Instance profiles: named containers for one role, with which EC2 gives that role to a machine.
 //!
-//! They give no rights here. They are stored because Ansible creates one with each role by default,
-//! and reads it back.
+//! They give no permissions here. They are stored because Ansible creates one with each role by
+//! default, and reads it back.
 
 use super::request::{Request, Rows, at_most, exists, members, missing, write_created};
 use super::rows::{self, Kind, Profile};
@@ -9,7 +9,7 @@ use super::{entities, tags};
 use crate::wire::error::{Code, Result, S3Error};
 use crate::wire::xml::XmlWriter;
 
-/// The most instance profiles of an account: one for each role.
+/// Maximum number of instance profiles of an account: one for each role.
 const MAX_PROFILES: usize = 20_000;
 
 /// The longest name, in characters, as in AWS.

@@ -9,7 +9,7 @@ use super::tags;
 use crate::wire::error::Result;
 use crate::wire::xml::XmlWriter;
 
-/// The most client ids of a provider, and the most thumbprints.
+/// Maximum number of client ids of a provider, and the most thumbprints.
 const MAX_IN_LIST: usize = 100;
 
 /// Returns the error unless a text is the URL of an issuer.

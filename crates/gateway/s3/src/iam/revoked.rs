@@ -13,8 +13,8 @@ use super::{Directory, Identities, change};
 use crate::access::Caller;
 use crate::wire::error::{Code, Result, S3Error};
 
-/// The most rows of a user, a role, or the own keys of an account, so that none of them fills the
-/// room of the account. It is a guess at the people who share a role.
+/// Maximum number of rows of a user, a role, or the own keys of an account, so that none of them
+/// fills the room of the account. It is a guess at the people who share a role.
 pub const MAX_REVOKED: usize = 500;
 
 /// Returns whether a token is on the list.

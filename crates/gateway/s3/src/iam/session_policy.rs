@@ -16,7 +16,7 @@ use crate::wire::error::Result;
 /// The longest `Policy`, in bytes. Each request carries it in a header.
 const MAX_INLINE_BYTES: usize = 4 << 10;
 
-/// The most managed policies, as in AWS.
+/// Maximum number of managed policies, as in AWS.
 const MAX_MANAGED: usize = 10;
 
 /// The name of a managed policy in its account, and its id.

@@ -12,7 +12,7 @@ use subtle::ConstantTimeEq;
 
 use crate::access::Caller;
 
-/// The most tokens. Each has at most 7 KiB, and most have less than one.
+/// Maximum number of tokens. Each has at most 7 KiB, and most have less than one.
 const MAX_SESSIONS: usize = 1024;
 
 /// Verified credentials by their access key id.

@@ -28,10 +28,10 @@ use super::{Identities, change, credentials, revoked, sts};
 use crate::access::{Caller, time_value};
 use crate::wire::query::encode;
 
-/// The most roles that a person is offered.
+/// Maximum number of roles that a person is offered.
 const MAX_ROLES: usize = 50;
 
-/// The longest wait for a revocation. It is short, because a link also signs in without a leader.
+/// Maximum wait for a revocation. It is short, because a link also signs in without a leader.
 const REVOKE_WITHIN: Duration = Duration::from_secs(6);
 
 /// The identities of a store, as the console needs them.

@@ -1,6 +1,6 @@
 //! `SimulatePrincipalPolicy`: how a request of a user or role would be decided, and why.
 //!
-//! It uses the same code as real requests, with the present policy of the bucket. An object is
+//! It uses the same code as real requests, with the current policy of the bucket. An object is
 //! taken to be private and without tags, and the signature to be in a header. Conditions see the
 //! values in `ContextEntries`, and otherwise those of this request.
 
@@ -14,7 +14,7 @@ use crate::access::{AccessRequest, Budget, Case, Values};
 use crate::wire::error::Result;
 use crate::wire::xml::XmlWriter;
 
-/// The most pairs of an action and a resource.
+/// Maximum number of pairs of an action and a resource.
 const MAX_RESULTS: usize = 100;
 
 pub(super) fn simulate(request: &Request<'_>, xml: &mut XmlWriter) -> Rows {

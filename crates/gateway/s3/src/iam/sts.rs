@@ -61,7 +61,7 @@ pub(super) fn caller_identity(request: &Request<'_>, xml: &mut XmlWriter) -> Row
     }
     xml.text("UserId", request.caller.id().unwrap_or_default());
     xml.text("Account", number);
-    // A presigned URL ends with its key, and a user may lack the right to list its keys.
+    // A presigned URL ends with its key, and a user may lack the permission to list its keys.
     let key = request.key_id.and_then(|id| request.directory.keys.get(id));
     if let Some(end_ms) = key.and_then(|it| it.0.expires_ms) {
         xml.text("KvfsExpires", rfc3339(end_ms));
@@ -259,8 +259,8 @@ fn allow_for_self(request: &Request<'_>, action: &str) -> Result<()> {
 
 /// Returns the error unless `RoleArn`, which names no active account, is missing or a dummy.
 ///
-/// Clients for MinIO send these, and get the caller's own rights. Any other text may stand for a
-/// narrow role, so it must not give these rights.
+/// Clients for MinIO send these, and get the caller's own permissions. Any other text may stand for
+/// a narrow role, so it must not give these permissions.
 fn check_dummy(request: &Request<'_>) -> Result<()> {
     let Some(text) = request.parameters.get("RoleArn") else {
         return Ok(());

@@ -10,7 +10,7 @@ use super::rows::{self, StoredTarget};
 use super::{Directory, Identities, change};
 use crate::wire::error::Result;
 
-/// The most targets, and the most accounts of each.
+/// Maximum number of targets, and the most accounts of each.
 const MAX_TARGETS: usize = 1000;
 const MAX_ACCOUNTS: usize = 100;
 

@@ -32,7 +32,7 @@ use super::sigv4::Seed;
 /// The longest line outside of the data. Signatures and checksums need 100 bytes.
 const MAX_LINE: usize = 1024;
 
-/// The most lines in a trailer.
+/// Maximum number of lines in a trailer.
 const MAX_TRAILERS: usize = 16;
 
 const TRAILER_SIGNATURE: &str = "x-amz-trailer-signature";

@@ -9,10 +9,10 @@ use super::pattern::matches;
 use super::xml::{Element, XmlWriter, malformed};
 use serde::{Deserialize, Serialize};
 
-/// The most rules of a bucket.
+/// Maximum number of rules of a bucket.
 const MAX_RULES: usize = 100;
 
-/// The most headers that a site can ask for. Each is compared with all patterns.
+/// Maximum number of headers that a site can ask for. Each is compared with all patterns.
 const MAX_HEADERS: usize = 100;
 
 const METHODS: [&str; 5] = ["GET", "PUT", "POST", "DELETE", "HEAD"];

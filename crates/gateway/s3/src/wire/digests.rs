@@ -2,8 +2,8 @@
 //!
 //! A client can send up to three digests: `Content-MD5`, the hash in its signature, and a checksum
 //! in a header or behind the body. All are compared before the end of the body is reported, so a
-//! damaged body is never committed. The MD5 is computed in any case, because it becomes the entity
-//! tag.
+//! damaged body is never committed. The MD5 is computed in any case, because it becomes the
+//! ETag.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -40,7 +40,7 @@ enum Expected {
 /// The digests of a complete body.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Digested {
-    /// The entity tag, without quotes.
+    /// The ETag, without quotes.
     pub md5: String,
     /// The hash that was computed for the signature.
     pub sha256: Option<[u8; 32]>,

@@ -4,10 +4,10 @@ use super::checksum::{Algorithm, Checksum};
 use super::error::{Code, Result, S3Error};
 use super::xml::{Element, malformed};
 
-/// The most keys in one `DeleteObjects`.
+/// Maximum number of keys in one `DeleteObjects`.
 pub const MAX_DELETES: usize = 1000;
 
-/// The most parts of an upload.
+/// Maximum number of parts of an upload.
 pub const MAX_PARTS: usize = 10_000;
 
 /// A version that `DeleteObjects` names.
@@ -17,7 +17,7 @@ pub struct Deletion {
     pub key: String,
     /// The version. `None` deletes the current one.
     pub version: Option<String>,
-    /// The object is deleted only if it has this entity tag.
+    /// The object is deleted only if it has this ETag.
     pub etag: Option<String>,
     /// The same for its length in bytes.
     pub size: Option<u64>,
@@ -76,7 +76,7 @@ pub fn deletions(document: &[u8]) -> Result<(Vec<Deletion>, bool)> {
 pub struct NamedPart {
     /// Its number, from 1.
     pub number: u16,
-    /// Its entity tag, without quotes.
+    /// Its ETag, without quotes.
     pub etag: String,
     /// Its checksum.
     pub checksum: Option<Checksum>,

@@ -16,7 +16,7 @@ use percent_encoding::percent_decode_str;
 
 use super::error::{Code, Result, S3Error};
 
-/// The most bytes in front of the file. A policy can have 20 KiB.
+/// Maximum number of bytes in front of the file. A policy can have 20 KiB.
 const MAX_FIELDS: usize = 64 << 10;
 
 /// The longest boundary that the RFC allows.

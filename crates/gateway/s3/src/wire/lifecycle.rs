@@ -20,7 +20,7 @@ use super::xml::{Element, XmlWriter, malformed};
 /// A day in milliseconds.
 pub const DAY_MS: u64 = 86_400_000;
 
-/// The most rules of a bucket.
+/// Maximum number of rules of a bucket.
 const MAX_RULES: usize = 1000;
 
 /// The longest name of a rule.

@@ -12,7 +12,7 @@ use super::pattern::matches;
 use super::query::ENCODED_PATH;
 use super::xml::{Element, NAMESPACE, XmlWriter, malformed};
 
-/// The most rules of a bucket.
+/// Maximum number of rules of a bucket.
 const MAX_RULES: usize = 100;
 
 /// The longest id, prefix or suffix, in bytes.

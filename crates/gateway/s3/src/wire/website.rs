@@ -8,7 +8,7 @@ use super::xml::{Element, NAMESPACE, XmlWriter};
 /// The header that makes an object a redirect.
 pub const REDIRECT_LOCATION: &str = "x-amz-website-redirect-location";
 
-/// The most routing rules, as on AWS.
+/// Maximum number of routing rules, as on AWS.
 const MAX_RULES: usize = 50;
 
 /// The longest key, prefix or host name, in bytes.

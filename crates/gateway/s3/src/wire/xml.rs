@@ -114,7 +114,7 @@ impl<'a> Element<'a> {
         self.children.iter().filter(move |child| child.name == name)
     }
 
-    /// Returns the truth value of the only child with this name, or `false` if there is none.
+    /// Returns the boolean value of the only child with this name, or `false` if there is none.
     pub fn flag(&self, name: &str) -> Result<bool> {
         match self.text_of(name)?.map(str::trim) {
             None => Ok(false),
@@ -317,7 +317,7 @@ impl XmlWriter {
         self.element(name, |xml| xml.content(value));
     }
 
-    /// Writes the text of the present element.
+    /// Writes the text of the current element.
     pub fn content(&mut self, value: impl Display) {
         // Writing to a string cannot fail.
         write!(Escaped(&mut self.out), "{value}").ok();

@@ -1,8 +1,8 @@
 //! Streams objects as a ZIP file.
 //!
-//! Each object is read with an ordinary request of the user, so all rights and the audit log apply.
-//! Objects that are refused or gone are listed in a last file. After any other failure the response
-//! breaks off, so that the browser does not save a part as if it were all.
+//! Each object is read with an ordinary request of the user, so all permissions and the audit log
+//! apply. Objects that are refused or gone are listed in a last file. After any other failure the
+//! response is interrupted, so that the browser does not save a part as if it were all.
 
 use std::collections::HashSet;
 use std::io::{self, Write};
@@ -22,10 +22,11 @@ use zip::write::{SimpleFileOptions, StreamWriter, ZipWriter};
 use super::{Refusal, Server};
 use crate::session::Subject;
 
-/// The most archives that a gateway sends at the same time. One account gets at most half.
+/// Maximum number of archives that a gateway sends at the same time. One account gets at most half.
 pub(super) const MAX_AT_ONCE: usize = 16;
 
-/// The most objects in an archive, and the most bytes of their names. Its index is in memory.
+/// Maximum number of objects in an archive, and the most bytes of their names. Its index is in
+/// memory.
 const MAX_OBJECTS: usize = 100_000;
 const MAX_NAME_BYTES: usize = 8 << 20;
 

@@ -14,7 +14,7 @@ const COST: Duration = Duration::from_secs(1);
 /// Allows ten attempts at once, which is more than a person mistypes.
 const MAX_DEBT: Duration = Duration::from_secs(9);
 
-/// The most addresses. They need less than 1 MiB.
+/// Maximum number of addresses. They need less than 1 MiB.
 const MAX_ADDRESSES: usize = 10_000;
 
 /// The monotonic time at which each address has paid off its debt.

@@ -21,7 +21,8 @@ use crate::session::{self, Kind, SigningKey, Subject};
 /// The allowed difference between the time of a signature and the clock, as in S3.
 const MAX_SKEW_S: u64 = 15 * 60;
 
-/// The most used links that are remembered: far more than people open in their two minutes.
+/// Maximum number of used links that are remembered: far more than people open in their two
+/// minutes.
 const MAX_USED_LINKS: usize = 4096;
 
 /// A request to sign in.

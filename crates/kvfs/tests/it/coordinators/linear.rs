@@ -1,21 +1,21 @@
 //! Checks whether a history is linearizable. Each key is a register and is checked separately.
 //!
 //! A history contains the requests and answers of clients with their times. It is *linearizable* if
-//! each operation can have an effect at a single moment between its request and its answer, so that
-//! all answers are right in the order of these moments (Herlihy & Wing, 1990).
+//! each operation can have an effect at a single moment between its request and its response, so
+//! that all responses are right in the order of these moments (Herlihy & Wing, 1990).
 //!
-//! The search goes through all requests and answers in the order of time. It keeps every
+//! The search goes through all requests and responds in the order of time. It keeps every
 //! *configuration* that explains them so far: the value of the register, and the open operations
-//! that have had their effect already (Lowe, "Testing for linearizability", 2017). At an answer,
+//! that have had their effect already (Lowe, "Testing for linearizability", 2017). At a response,
 //! open operations can have had their effect in any order before it. Configurations in which the
-//! answer is wrong are removed. If none is left, the history is not linearizable.
+//! response is wrong are removed. If none is left, the history is not linearizable.
 //!
 //! Without further ideas, this is exponential: ten open writes can have had their effects in any
 //! order. Three ideas reduce the number of configurations:
 //!
 //! - *A value that is overwritten at once is never read.* Whenever a plain write has its effect,
 //!   all other open plain writes may have had theirs just before. They become *free*: at its
-//!   answer, a free write need not change the register, but it can. So the order of writes before
+//!   response, a free write need not change the register, but it can. So the order of writes before
 //!   the last one does not matter.
 //! - *A configuration with more possibilities replaces one with fewer.* With the same register, a
 //!   configuration in which a write is free can do everything that another one can, in which the
@@ -49,7 +49,7 @@ pub enum Asked {
     Get,
 }
 
-/// An answer.
+/// A response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Answered {
     /// Success.
@@ -64,16 +64,16 @@ pub enum Answered {
     Unknown,
 }
 
-/// An operation on a key, with the times of its request and answer in any unit.
+/// An operation on a key, with the times of its request and respond in any unit.
 #[derive(Clone, Copy, Debug)]
 pub struct Operation {
     /// Time of the request.
     pub begun: u64,
-    /// Time of the answer, or when the client gave up.
+    /// Time of the response, or when the client gave up.
     pub ended: u64,
     /// The request.
     pub asked: Asked,
-    /// The answer.
+    /// The response.
     pub answered: Answered,
 }
 
@@ -245,7 +245,7 @@ pub fn check(history: &[Operation]) -> Result<()> {
     Ok(())
 }
 
-/// Stands for all values that no answer contains and no request names.
+/// Stands for all values that no response contains and no request names.
 const UNSEEN: u64 = u64::MAX - 7;
 
 /// Returns `history` with equal values for all that cannot be distinguished.
@@ -276,13 +276,13 @@ fn with_one_value_for_all_unseen(history: &[Operation]) -> Vec<Operation> {
         .collect()
 }
 
-/// Returns `true` for a read without an answer, which has no effect.
+/// Returns `true` for a read without a response, which has no effect.
 fn is_idle(operation: &Operation) -> bool {
     operation.asked == Asked::Get && operation.answered == Answered::Unknown
 }
 
 /// Returns the configurations in which the operation with the bit `answered` has had its effect and
-/// its answer is right.
+/// its response is right.
 fn answered(open: &Open, before: Vec<Configuration>, answered: u128) -> Result<Vec<Configuration>> {
     let (unknown, writes) = (open.unknown(), open.writes());
     let (mut seen, mut after) = (Frontier::new(unknown), Frontier::new(unknown));
@@ -326,7 +326,7 @@ fn answered(open: &Open, before: Vec<Configuration>, answered: u128) -> Result<V
     Ok(after.kept.into_values().flatten().collect())
 }
 
-/// Lets all open operations have their effect that do not change the register and whose answer is
+/// Lets all open operations have their effect that do not change the register and whose response is
 /// right now. This never removes a possibility.
 fn with_onlookers(open: &Open, one: Configuration) -> Configuration {
     let looks = |(_, operation): &(u128, &Operation)| {
@@ -340,7 +340,7 @@ fn with_onlookers(open: &Open, one: Configuration) -> Configuration {
     Configuration { had, ..one }
 }
 
-/// Returns the register after `operation`; `None` if its answer would be wrong.
+/// Returns the register after `operation`; `None` if its response would be wrong.
 fn step(state: Register, operation: &Operation) -> Option<Register> {
     let effect = match operation.asked {
         Asked::Put(value) => Some(Some(value)),
@@ -545,7 +545,7 @@ mod tests {
         }
     }
 
-    /// Creates histories of a correct register with many overlapping operations. Some answers are
+    /// Creates histories of a correct register with many overlapping operations. Some responses are
     /// lost.
     fn honest(seed: u64, count: u64) -> Vec<Operation> {
         let mut random = seed * 31 + 7;
@@ -631,7 +631,7 @@ mod tests {
         for seed in 0..3_000 {
             let mut history = honest(seed, 7);
             let mut random = seed;
-            // Half of the histories may have a wrong answer.
+            // Half of the histories may have a wrong response.
             if split_mix(&mut random).is_multiple_of(2) {
                 let nth = split_mix(&mut random) as usize % history.len();
                 history[nth].answered = match history[nth].answered {

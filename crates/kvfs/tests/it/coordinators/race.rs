@@ -132,7 +132,7 @@ async fn write(native: &Native, key: &str, writer: usize, when: Condition) -> Re
     let id = format!("{key}-{writer}-{}", when.0);
     headers.insert("amz-sdk-invocation-id", id.parse()?);
     headers.insert(when.0.clone(), when.1);
-    // The second winner must not write what the first one has written: the entity tag would be the
+    // The second winner must not write what the first one has written: the ETag would be the
     // same, and a third one could win.
     let again = if when.0 == header::IF_MATCH {
         " again"

@@ -43,7 +43,7 @@ struct Shared {
     values: AtomicU64,
     /// For each server, the acknowledged writes.
     writes: Vec<AtomicU64>,
-    /// For each server, the reads that have ended, with or without an answer.
+    /// For each server, the reads that have ended, with or without a response.
     reads: Vec<AtomicU64>,
     history: Mutex<BTreeMap<u64, Vec<Operation>>>,
 }
@@ -142,7 +142,7 @@ struct Client {
     server: usize,
     only_reads: bool,
     random: u64,
-    /// The last entity tag and value that it knows, for each key.
+    /// The last ETag and value that it knows, for each key.
     seen: BTreeMap<u64, (http::HeaderValue, u64)>,
 }
 

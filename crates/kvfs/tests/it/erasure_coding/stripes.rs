@@ -98,7 +98,7 @@ async fn one(scheme: &str, k: usize, m: usize, scale: Scale) -> Result<()> {
     Ok(())
 }
 
-/// With K − 1 shards left there is an error: in place of an answer, or in the middle of one, and
+/// With K − 1 shards left there is an error: in place of a response, or in the middle of one, and
 /// never other bytes.
 ///
 /// Has an object of its own: the other one is still being repaired, and a repair could put a shard

@@ -11,7 +11,7 @@ use needs::Need;
 use crate::mount::Mount;
 use crate::workload;
 
-/// The most time without a successful put or get. Detection alone takes up to 2.75 s.
+/// Maximum time without a successful put or get. Detection alone takes up to 2.75 s.
 const MOST_WITHOUT_SERVICE: Duration = Duration::from_secs(5);
 
 #[test]

@@ -128,7 +128,7 @@ async fn node_alone(home: &Path) -> Result<()> {
     store.format(7, 1, NodeId(1)).await?;
 
     let idle = join_all((0..IDLE).map(|_| TcpStream::connect(&address))).await;
-    // This uses the connection that exists already. It may fail.
+    // This uses the connection that already exists. It may fail.
     let stamped = store.witness(1).await;
     number(
         "a new stamp meanwhile",

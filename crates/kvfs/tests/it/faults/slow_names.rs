@@ -1,6 +1,6 @@
 //! One of three coordinators is dead, and each lookup of its name times out. No put may fail.
 //!
-//! The test has its own `/etc/hosts`, and a name server on loopback that never answers.
+//! The test has its own `/etc/hosts`, and a name server on loopback that never responds.
 
 use std::path::Path;
 use std::time::Duration;

@@ -1,7 +1,7 @@
 //! Addresses that change as those of containers do, nodes that share a host, and a node directory
 //! that is missing at a start.
 //!
-//! A wrong answer says who answered. It is no evidence that the right directory is lost.
+//! A wrong response says who answered. It is no evidence that the right directory is lost.
 
 use std::time::Duration;
 
@@ -73,7 +73,7 @@ async fn changed_addresses() -> Result<()> {
     put(fleet.native(), OBJECTS).await
 }
 
-/// Waits until the cluster has exactly its present addresses, and all nodes are up.
+/// Waits until the cluster has exactly its current addresses, and all nodes are up.
 async fn until_complete(fleet: &Cluster) -> Result<()> {
     let operator = fleet.operator();
     let is_complete = |status: &ClusterStatus| {

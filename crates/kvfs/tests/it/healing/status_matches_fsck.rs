@@ -61,7 +61,7 @@ enum Fault {
     Restart,
     /// A node is away until its copies were created again.
     Away,
-    /// A node does not answer for some seconds.
+    /// A node does not respond for some seconds.
     Stopped,
     /// The disk of a node is full for some seconds.
     FullDisk,

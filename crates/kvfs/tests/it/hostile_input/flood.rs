@@ -22,7 +22,7 @@ use tokio::net::TcpStream;
 
 use super::wire::{RawResponse, request, respond_to};
 
-/// The most memory that a flood may take, above that of the idle store.
+/// Maximum memory that a flood may take, above that of the idle store.
 const MOST_MIB: u64 = 256;
 
 /// Connections in each flood.

@@ -1,9 +1,9 @@
-//! Sends every case of the table, compares the answers, and then sends them a hundred thousand
+//! Sends every case of the table, compares the responses, and then sends them a hundred thousand
 //! times.
 //!
-//! After each case the store must still give a good answer. In the long run it must end up with the
-//! memory and the file descriptors with which it began: what a wrong request takes, it must give
-//! back.
+//! After each case the store must still give a good response. In the long run it must end up with
+//! the memory and the file descriptors with which it began: what a wrong request takes, it must
+//! give back.
 
 use anyhow::{Context, Result, ensure};
 use harness::report::number;
@@ -150,7 +150,7 @@ async fn send(fleet: &Cluster, cases: &[&Case], count: usize) -> Result<()> {
         // That a listener is at its bound for a moment is no failure of this test's; a dead
         // process is.
         let response = exchange(address(fleet, case.to)?, &case.bytes, case.then).await?;
-        // Who closes early may be gone before the answer is.
+        // Who closes early may be gone before the response is.
         let same =
             response.status == case.status || (case.then == Then::Closes && response.status == 0);
         ensure!(

@@ -114,7 +114,7 @@ pub fn cases(native: &Native) -> Vec<Case> {
         ),
     ];
     let case = |(what, bytes, status, says): (&str, Vec<u8>, u16, &'static str)| Case {
-        // A sender that closes is taken for one that has gone, so those who want an answer from a
+        // A sender that closes is taken for one that has gone, so those who want a response from a
         // handler wait.
         then: if says.is_empty() {
             Then::Closes

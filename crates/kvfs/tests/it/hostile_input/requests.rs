@@ -25,7 +25,7 @@ pub struct Case {
     pub then: Then,
     /// The status that must come back; 0 if nothing may.
     pub status: u16,
-    /// Text that the answer must contain.
+    /// Text that the response must contain.
     pub says: &'static str,
 }
 
@@ -42,7 +42,7 @@ pub fn cases(native: &Native) -> Vec<Case> {
     cases
 }
 
-/// A case for the gateway, whose sender waits for the answer.
+/// A case for the gateway, whose sender waits for the response.
 pub fn gateway(what: impl Into<String>, bytes: Vec<u8>, status: u16, says: &'static str) -> Case {
     Case {
         what: what.into(),

@@ -10,10 +10,10 @@ use domain::peer_auth::Signed;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
-/// Time limit for an answer. It is longer than all limits of the store.
+/// Time limit for a response. It is longer than all limits of the store.
 const TIMEOUT: Duration = Duration::from_secs(100);
 
-/// The answer: its status (0 if the connection ended without one) and its text.
+/// The response: its status (0 if the connection ended without one) and its text.
 #[derive(Clone, Debug)]
 pub struct RawResponse {
     /// HTTP status, or 0.
@@ -25,7 +25,7 @@ pub struct RawResponse {
 /// What the client does after its last byte.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Then {
-    /// Waits for the answer.
+    /// Waits for the response.
     Waits,
     /// Closes its sending half, and waits.
     Closes,
@@ -36,7 +36,7 @@ pub enum Then {
 /// Sends `bytes` to `address` and collects what comes back until the connection ends.
 pub async fn exchange(address: &str, bytes: &[u8], then: Then) -> Result<RawResponse> {
     let mut stream = TcpStream::connect(address).await.context("connecting")?;
-    // The other side may have answered and gone before it has everything.
+    // The other side may have responded and gone before it has everything.
     let sent = stream.write_all(bytes).await;
     match then {
         Then::Leaves => {
@@ -55,7 +55,7 @@ pub async fn exchange(address: &str, bytes: &[u8], then: Then) -> Result<RawResp
 pub async fn respond_to(stream: &mut TcpStream) -> RawResponse {
     let mut bytes = Vec::new();
     let mut piece = vec![0; 16 << 10];
-    // A reset after an answer is an end as well.
+    // A reset after a response is an end as well.
     while let Ok(Ok(count @ 1..)) = tokio::time::timeout(TIMEOUT, stream.read(&mut piece)).await {
         bytes.extend_from_slice(&piece[..count]);
     }
@@ -67,8 +67,8 @@ pub async fn respond_to(stream: &mut TcpStream) -> RawResponse {
     RawResponse { status, text }
 }
 
-/// A request head and body as bytes. The connection ends with the answer, so that the answer has an
-/// end.
+/// A request head and body as bytes. The connection ends with the response, so that the response
+/// has an end.
 pub fn request(line: &str, headers: &[(&str, &str)], body: &[u8]) -> Vec<u8> {
     let mut text = format!("{line} HTTP/1.1\r\nHost: kvfs\r\nConnection: close\r\n");
     for (name, value) in headers {

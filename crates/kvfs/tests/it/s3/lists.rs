@@ -45,7 +45,7 @@ async fn run() -> Result<()> {
         ratio <= 2.0,
     );
 
-    // Another client writes all the time, before and behind the present page.
+    // Another client writes all the time, before and behind the current page.
     let writer = s3.clone();
     let writing = tokio::spawn(async move {
         for nth in 0_u64.. {

@@ -173,7 +173,7 @@ impl Bucket {
         }
     }
 
-    /// Returns the entity tag of the part.
+    /// Returns the ETag of the part.
     async fn upload_part(
         &self,
         key: &str,

@@ -88,7 +88,7 @@ async fn cold_starts() -> Result<()> {
     try_join_all([1, 2, 5].map(run)).await.map(drop)
 }
 
-/// Two of three disks are lost. That ends writes, and is no fault of the third server.
+/// Two of three disks are lost. That ends writes, and is not a fault of the third server.
 async fn reads_only() -> Result<()> {
     let mut servers = Servers::started(3, 1).await?;
     put(&servers[0], 0..10).await?;

@@ -286,7 +286,7 @@ async fn follow(procedure: Procedure, servers: &mut Servers, secret: &mut String
     Ok(())
 }
 
-/// Waits until the backups have the present keys. Returns the log index.
+/// Waits until the backups have the current keys. Returns the log index.
 async fn until_replaced(machine: &Machine) -> Result<u64> {
     let status = machine.until("the backups are replaced", |it| {
         let codes = [WarningCode::BackupOutdated, WarningCode::RestoreFails];

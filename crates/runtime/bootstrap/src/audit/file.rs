@@ -15,7 +15,7 @@ use super::Audit;
 /// Lines that wait for the disk. At 400 bytes each, they take 4 MB.
 const MAX_WAITING: usize = 10_000;
 
-/// Time between two attempts to write, if the disk is full for example.
+/// Interval between attempts to write, if the disk is full for example.
 const RETRY_AFTER: Duration = Duration::from_secs(1);
 
 /// Returns an audit log whose lines are appended to the file at `path`.

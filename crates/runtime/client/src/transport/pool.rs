@@ -25,14 +25,14 @@ use crate::connect::{Connecting, Connector, Liveness};
 /// An error of hyper, or a lost request.
 pub(super) type SendError = Box<dyn Error + Send + Sync>;
 
-/// Time between two checks of the connection of an unanswered request.
+/// Interval between checks of the connection of an unanswered request.
 const CHECK_EVERY: Duration = Duration::from_secs(1);
 
 /// Maximum number of bytes to read from a connection at once. Large enough to read a shard with few
 /// system calls, small enough for many connections.
 const READ_BYTES: usize = 128 << 10;
 
-/// The most addresses with connections. A further one closes those that are not in use.
+/// Maximum number of addresses with connections. A further one closes those that are not in use.
 const MAX_ADDRESSES: usize = 1024;
 
 /// The limits for idle connections.
@@ -40,7 +40,7 @@ const MAX_ADDRESSES: usize = 1024;
 pub(crate) struct PoolSettings {
     /// An idle connection is closed after this time.
     pub idle_timeout: Duration,
-    /// The most idle connections to one address.
+    /// Maximum number of idle connections to one address.
     pub max_idle: usize,
     /// Whether a request moves to another connection if its own closes before a byte is sent.
     pub moves_unsent: bool,
@@ -176,7 +176,7 @@ mod tests {
     use super::*;
     use crate::Stream;
 
-    /// A server that never answers, and closes each connection after ten and a half seconds.
+    /// A server that never responds, and closes each connection after ten and a half seconds.
     struct Closing;
 
     #[async_trait::async_trait]

@@ -1,13 +1,13 @@
-//! The puts of one write: which nodes are asked, and what they have answered.
+//! The puts of one write: which nodes are asked, and what they have responded.
 //!
 //! Nodes that are known to be slow or down are only used if there are no others. A replacement is
-//! from the same failure domain if possible. After W durable answers, the others get three times
+//! from the same failure domain if possible. After W durable responses, the others get three times
 //! their usual time, but at most 50 ms, to be part of the same commit. The write does not wait for
-//! nodes that usually need longer. Late answers go to the caller's channel and are confirmed
+//! nodes that usually need longer. Late responses go to the caller's channel and are confirmed
 //! together.
 //!
 //! **The quorum counts failure domains.** Two disks of one machine must not acknowledge a write
-//! while another machine is only slow. So the answers must come from W domains, or from all that
+//! while another machine is only slow. So the responses must come from W domains, or from all that
 //! have a node which is not down, if these are fewer. Only the coordinator's view says what is
 //! down. So if a domain fails that a write needs, the write waits some seconds for that verdict.
 
@@ -28,7 +28,7 @@ use super::{Domain, LateAck, WriteError, WriteRequest, domain_of, failure, send_
 use crate::nodes::{Nodes, Peer, doubt};
 use crate::put::{WriteInterest, put};
 
-/// The longest time that a successful write waits for more answers.
+/// Maximum time that a successful write waits for more responses.
 const MAX_EXTRA_WAIT: Duration = Duration::from_millis(50);
 
 /// If a put takes this long without a quorum, one more node is asked for each unanswered put.
@@ -161,7 +161,7 @@ impl<'a> Puts<'a> {
         nodes.map(|one| domain_of(one.node)).collect()
     }
 
-    /// Returns the number of domains that must answer, by the present view.
+    /// Returns the number of domains that must respond, by the current view.
     fn needed_domains(&self) -> usize {
         if self.labelled.is_empty() {
             return 0;
@@ -219,12 +219,12 @@ impl<'a> Puts<'a> {
         self.good.len() >= usize::from(self.request.quorum)
     }
 
-    /// Returns the number of puts that have not answered.
+    /// Returns the number of puts that have not responded.
     pub fn pending(&self) -> usize {
         self.pending.len()
     }
 
-    /// Waits for the next answer, or until more nodes should be asked.
+    /// Waits for the next response, or until more nodes should be asked.
     pub async fn next_event(&mut self) -> Event {
         self.start_missing_domains(false);
         // The channel stays open, because `self` has a sender.

@@ -32,7 +32,7 @@ use crate::framed;
 /// Size of a block in bytes.
 pub(super) const BLOCK: u64 = 4096;
 
-/// The most blocks that are read at once in the search for further batches.
+/// Maximum number of blocks that are read at once in the search for further batches.
 const MAX_BLOCKS: u64 = 256;
 
 /// The longest table of a batch in bytes.
@@ -131,8 +131,8 @@ pub(super) fn encode(
     Ok((batch, bytes))
 }
 
-/// The most unreadable blocks in a segment. With more, the disk has failed as a whole, and each
-/// further attempt can take many seconds.
+/// Maximum number of unreadable blocks in a segment. With more, the disk has failed as a whole, and
+/// each further attempt can take many seconds.
 const MAX_BAD_BLOCKS: u32 = 64;
 
 /// The batches of a segment.

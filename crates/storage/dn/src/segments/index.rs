@@ -153,7 +153,7 @@ impl Index {
         }
     }
 
-    /// Counts the present record of a chunk as an old one.
+    /// Counts the current record of a chunk as an old one.
     fn retire(&mut self, id: ChunkId) {
         if let Some(Indexed { place, .. }) = self.places.remove(&id) {
             self.need_less(place.segment, RECORD_BYTES + u64::from(place.length));
@@ -242,7 +242,7 @@ impl Index {
         lost.len()
     }
 
-    /// Returns whether the present bytes of a chunk are in `segment`.
+    /// Returns whether the current bytes of a chunk are in `segment`.
     pub fn has_chunks(&self, segment: u32) -> bool {
         let usage = self.segments.get(&segment);
         usage.is_some_and(|usage| usage.chunks > 0)

@@ -8,7 +8,7 @@ use parking_lot::Mutex;
 use super::format::Change;
 use crate::error::DiskError;
 
-/// The most changes in a batch. Further ones wait for the next one.
+/// Maximum number of changes in a batch. Further ones wait for the next one.
 pub(super) const MAX_CHANGES: usize = 1024;
 
 /// Receives the result of a change.

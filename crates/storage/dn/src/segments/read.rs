@@ -11,7 +11,7 @@ use domain::ChunkId;
 use super::format::{self, Batch};
 use super::{Segments, path};
 
-/// The most segments that are kept open for reads.
+/// Maximum number of segments that are kept open for reads.
 const MAX_OPEN: usize = 256;
 
 impl Segments {

@@ -79,7 +79,7 @@ impl Segments {
         }
     }
 
-    /// Returns the largest size of a segment for the present chunks: two to four times their bytes.
+    /// Returns the largest size of a segment for the current chunks: two to four times their bytes.
     pub(super) fn size_limit(&self) -> u64 {
         let needed = self.index().map_or(0, |index| index.needed());
         let sizes = self.sizes();
@@ -197,7 +197,7 @@ impl Segments {
         offsets.try_for_each(|at| file.allocate(at, step.min(end - at) as usize))
     }
 
-    /// Returns the present size of the ballast.
+    /// Returns the current size of the ballast.
     fn ballast(&self) -> u64 {
         self.disk.len(&self.dir.join(BALLAST)).unwrap_or(0)
     }

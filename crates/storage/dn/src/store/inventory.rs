@@ -13,7 +13,7 @@ use super::{FilesStore, StoreState};
 /// Files that one request adds up, roughly. That takes about 100 ms.
 const TALLY_FILES: u64 = 1 << 15;
 
-/// The most known lengths in a bucket that a tally reads again: 8,192 on a disk.
+/// Maximum number of known lengths in a bucket that a tally reads again: 8,192 on a disk.
 const MEASURED_FILES: usize = 32;
 
 impl FilesStore {

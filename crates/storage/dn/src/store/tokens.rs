@@ -1,7 +1,7 @@
 //! Tokens: the node's part of the delete protocol.
 //!
-//! Each put and touch draws a new token for its chunk, and a delete must present the last one. So a
-//! delete fails if anything has relied on the chunk since the delete was planned.
+//! Each put and touch generates a new token for its chunk, and a delete must present the last one.
+//! So a delete fails if anything has relied on the chunk since the delete was planned.
 //!
 //! A token consists of the boot counter and a number, so none occurs twice. The numbers are only in
 //! memory: a chunk that was not used since the start has the number 0.
@@ -16,7 +16,7 @@ use super::{Callback, FilesStore, OwnFile, bucket_of};
 use crate::error::DiskError;
 
 impl FilesStore {
-    /// Draws a new token for a chunk without reading it.
+    /// Generates a new token for a chunk without reading it.
     pub fn touch(&self, id: ChunkId) -> Result<Stored, ChunkError> {
         let identity = self.identity()?;
         self.poison.check()?;
@@ -40,7 +40,7 @@ impl FilesStore {
         }
     }
 
-    /// Removes the chunk if `token` is its present token.
+    /// Removes the chunk if `token` is its current token.
     pub fn delete(&self, id: ChunkId, token: Token) -> Result<(), ChunkError> {
         self.check_token(id, token)?;
         let removed = self.layout.remove(id);
@@ -58,7 +58,7 @@ impl FilesStore {
         self.layout.segments().begin_remove(id, Box::new(removed));
     }
 
-    /// Fails if the node does not have the chunk, or if `token` is not its present token.
+    /// Fails if the node does not have the chunk, or if `token` is not its current token.
     fn check_token(&self, id: ChunkId, token: Token) -> Result<(), ChunkError> {
         let identity = self.identity()?;
         self.poison.check()?;

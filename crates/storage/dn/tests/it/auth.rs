@@ -157,7 +157,7 @@ async fn body_is_compared_with_its_signature_before_use() {
     }
 }
 
-/// A caller of ours that is still sending might miss an answer that comes too early, and what it
+/// A caller of ours that is still sending might miss a response that comes too early, and what it
 /// says about our time.
 #[tokio::test]
 async fn only_signed_bodies_are_read_before_a_refusal() {

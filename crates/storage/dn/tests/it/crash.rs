@@ -2,7 +2,7 @@
 //! nothing by halves.
 //!
 //! A checker that finds nothing proves nothing until it has found something: the same one is run
-//! over a disk whose syncs lie and over a store that answers too early, and must object to both.
+//! over a disk whose syncs lie and over a store that responds too early, and must object to both.
 
 use std::collections::BTreeSet;
 use std::path::Path;

@@ -1,4 +1,4 @@
-//! Devices that fail while the page cache still answers, and disks without any free byte.
+//! Devices that fail while the page cache still responds, and disks without any free byte.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;

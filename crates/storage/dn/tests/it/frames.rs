@@ -55,7 +55,7 @@ impl Breakable {
         std::mem::take(&mut self.connections.lock().closed).cancel();
     }
 
-    /// From now on, nothing arrives from the other side of the present connections.
+    /// From now on, nothing arrives from the other side of the current connections.
     fn lose_all(&self) {
         let lost = std::mem::take(&mut self.connections.lock().is_lost);
         lost.store(true, Ordering::Relaxed);
@@ -218,10 +218,10 @@ async fn a_lost_connection_is_given_up() {
     connector.lose_all();
     let bytes = Bytes::from_static(b"bytes");
     let (id, crc) = (ChunkId::of(&bytes), Crc32c::of(&bytes));
-    // Its caller goes before the answer is late.
+    // Its caller goes before the response is late.
     let hasty = tokio::time::timeout(Duration::from_millis(50), store.get_small(id, crc));
     assert!(hasty.await.is_err());
-    // waits: until the answer is late, on a paused clock
+    // waits: until the response is late, on a paused clock
     tokio::time::sleep(Duration::from_secs(5)).await;
     assert!(!store.uses_frames());
     // waits: until the connections of HTTP are not used again either
@@ -229,8 +229,8 @@ async fn a_lost_connection_is_given_up() {
     store.put(id, crc, bytes).await.unwrap();
 }
 
-/// Regression test: a gateway that did not read its answers kept the places of its other requests,
-/// and all requests of others waited for them.
+/// Regression test: a gateway that did not read its responses kept the places of its other
+/// requests, and all requests of others waited for them.
 #[tokio::test(start_paused = true)]
 async fn others_continue_while_responses_cannot_be_sent() {
     let disk = SimDisk::new(1);
@@ -247,7 +247,7 @@ async fn others_continue_while_responses_cannot_be_sent() {
     let touch = |n: u8| ChunkId::of(&[n]);
     let mut stuck: Vec<_> = (0..40).map(|n| store.touch(touch(n))).collect();
     let mut reads: Vec<_> = (0..10).map(|_| store.get_small(id, crc)).collect();
-    // They are sent when they are first polled, and their answers never arrive.
+    // They are sent when they are first polled, and their responses never arrive.
     stuck
         .iter_mut()
         .for_each(|request| assert!(request.now_or_never().is_none()));
@@ -257,7 +257,7 @@ async fn others_continue_while_responses_cannot_be_sent() {
     while disk.held_jobs() < 16 {
         tokio::task::yield_now().await;
     }
-    // waits: until the first answers fill the connection, on a paused clock
+    // waits: until the first responses fill the connection, on a paused clock
     tokio::time::sleep(Duration::from_millis(10)).await;
     disk.respond();
     let status = tokio::time::timeout(Duration::from_secs(1), node.status()).await;

@@ -72,7 +72,7 @@ async fn a_lower_generation_changes_nothing() {
     );
 }
 
-/// Once the node has answered that it obeys the new generation, nothing that was let in under the
+/// Once the node has responded that it obeys the new generation, nothing that was let in under the
 /// old one is still to come.
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 async fn new_generation_waits_for_admitted_changes() {

@@ -668,7 +668,7 @@ async fn parts_from_nodes_of_the_last_version_are_compared() {
 /// The other end of a connection.
 type Peer = fn(DuplexStream) -> BoxFuture<'static, ()>;
 
-/// Answers one request, reads the next one and is gone.
+/// Handles one request, reads the next one and is gone.
 fn answer_then_hang_up(mut stream: DuplexStream) -> BoxFuture<'static, ()> {
     Box::pin(async move {
         read_head(&mut stream).await;

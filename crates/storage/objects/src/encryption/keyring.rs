@@ -1,4 +1,4 @@
-//! The named keys, and their rows in the configuration.
+//! The KMS keys, and their rows in the configuration.
 //!
 //! `kms/NAME/VERSION` has a version of a key. With the cluster secret as its root, the key is the
 //! secret of the row, which the coordinator seals. With a master key, the gateway encrypts it into
@@ -148,7 +148,7 @@ pub enum KeyError {
     Refused(String),
 }
 
-/// The named keys.
+/// The KMS keys.
 #[derive(Clone, Default)]
 pub struct Keyring {
     /// The revision at which they were read.
@@ -159,7 +159,7 @@ pub struct Keyring {
     pub keys: BTreeMap<String, NamedKey>,
 }
 
-/// A named key.
+/// A KMS key.
 #[derive(Clone, Default)]
 pub struct NamedKey {
     /// Whether requests that need it are refused.
@@ -168,7 +168,7 @@ pub struct NamedKey {
     pub versions: BTreeMap<u32, Version>,
 }
 
-/// A version of a named key.
+/// A version of a KMS key.
 #[derive(Clone)]
 pub struct Version {
     /// Wall clock at its creation, in milliseconds.

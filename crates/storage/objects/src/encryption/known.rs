@@ -1,4 +1,4 @@
-//! A gateway's copy of the named keys.
+//! A gateway's copy of the KMS keys.
 
 use std::sync::Arc;
 

@@ -2,12 +2,12 @@
 //!
 //! ```text
 //! root          the cluster secret, or a master key in a file
-//!  └ named key  32 random bytes for each version, stored encrypted by its root
-//!     └ body key  derived from the named key, or a client's key, and the salt of the body
+//!  └ KMS key  32 random bytes for each version, stored encrypted by its root
+//!     └ body key  derived from the KMS key, or a client's key, and the salt of the body
 //! ```
 //!
 //! Data nodes, repair and scrubbing see only ciphertext, and need no key. A new root encrypts the
-//! few named keys again, and no object. Equal objects get different chunks, so only copies share
+//! few KMS keys again, and no object. Equal objects get different chunks, so only copies share
 //! them. `docs/internals/encryption-format.md` has the format.
 
 mod cipher;

@@ -15,7 +15,7 @@ use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::net::TcpListener;
 use tokio::process::{Child, Command};
 
-/// The answer to a put.
+/// The response to a put.
 const STORED: &str = r#"{"bucket":"b","key":"k","size":0,"version":1,"etag":""}"#;
 
 /// A running server. It ends when it is dropped.

@@ -26,7 +26,7 @@ const OBJECTS: u64 = 300_000;
 const BUCKET: &str = "growth";
 /// Requests at the same time.
 const CLIENTS: usize = 64;
-/// The most puts and deletes whose rates are measured.
+/// Maximum number of puts and deletes whose rates are measured.
 const SAMPLE: u64 = 40_000;
 /// Time limit for each wait.
 const WITHIN: Duration = Duration::from_secs(3600);

@@ -103,7 +103,7 @@ impl Load {
         self.write(nth, "probe/once", Some(SIZES[0])).await
     }
 
-    /// Reads each key. A failed request is repeated for a while, and a wrong answer is not.
+    /// Reads each key. A failed request is repeated for a while, and a wrong response is not.
     pub async fn read_all(&self, nth: usize) -> Result<(), String> {
         let begun = Instant::now();
         let keys: Vec<_> = self.writes.borrow().keys().cloned().collect();

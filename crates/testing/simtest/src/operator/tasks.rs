@@ -10,7 +10,7 @@ use sim::process_id::ProcessId::Server;
 use super::{Operator, pass};
 use crate::site::{MACHINES, Machine, REPAIR_AFTER};
 
-/// The most steps of two seconds until something that a task waits for.
+/// Maximum number of steps of two seconds until something that a task waits for.
 const MAX_STEPS: usize = 150;
 
 /// A change or a failure that the operator deals with.
@@ -78,7 +78,7 @@ const TASKS: [Task; 26] = {
 };
 
 impl Operator<'_> {
-    /// Draws tasks until the store and the hardware allow one.
+    /// Generates tasks until the store and the hardware allow one.
     pub(super) async fn do_task(&mut self, wanted: Option<Task>) -> Result<(), String> {
         for _ in 0..MAX_STEPS {
             let task = wanted.unwrap_or(*self.random.pick(&TASKS));
@@ -92,7 +92,7 @@ impl Operator<'_> {
         Err("no task is possible".into())
     }
 
-    /// Stops any server, if the check allows that in the present state.
+    /// Stops any server, if the check allows that in the current state.
     pub(super) async fn stop_another(&mut self) -> Result<(), String> {
         if let Ok(nth) = self.any_running() {
             self.stop_if_allowed(&[nth]).await?;

@@ -1,4 +1,4 @@
-//! A server that has missed a change of the keys does not answer from its old ones.
+//! A server that has missed a change of the keys does not respond from its old ones.
 
 use api::keys::{NewAccessKey, Rotation};
 use api::kms::KeyChange;

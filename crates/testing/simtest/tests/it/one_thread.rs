@@ -152,9 +152,9 @@ fn long_read_keeps_its_body_and_stops_no_deletes() {
     });
 }
 
-/// An upload breaks off while the gateway cannot reach the coordinator for longer than a request is
-/// retried. Its chunks are released as soon as the coordinator is reachable, although the lease has
-/// not expired.
+/// An upload is interrupted while the gateway cannot reach the coordinator for longer than a
+/// request is retried. Its chunks are released as soon as the coordinator is reachable, although
+/// the lease has not expired.
 #[test]
 fn interrupted_upload_without_metadata_is_aborted_later() {
     on_one_thread(async {

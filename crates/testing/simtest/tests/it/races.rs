@@ -65,7 +65,7 @@ async fn create_and_replace(is_missed_by: Option<fn(ProcessId) -> bool>) {
     race(&cluster, "replaced", unchanged).await;
 }
 
-/// Checks that there is one winner, and returns its entity tag.
+/// Checks that there is one winner, and returns its ETag.
 async fn race(cluster: &Cluster, verb: &str, when: Precondition) -> String {
     let gateways = gateways(cluster);
     let writers = (0..WRITERS)

@@ -1,4 +1,4 @@
-//! Servers whose metadata are set back to an earlier copy.
+//! Servers whose metadata is set back to an earlier copy.
 
 use std::path::{Path, PathBuf};
 

@@ -78,7 +78,7 @@ fn group_survives_lost_and_isolated_leaders() {
     assert!(terms.len() >= 3, "{terms:?}");
 }
 
-/// Not only the answers are equal, but the order of all messages.
+/// Not only the responses are equal, but the order of all messages.
 #[test]
 fn equal_seeds_give_equal_recordings() {
     for seed in 0..5 {

@@ -17,7 +17,7 @@ use crate::exercises::Exercise;
 use crate::files;
 use crate::steps::cargo;
 
-/// The most lines of a report, with what the reader's code prints.
+/// Maximum number of lines of a report, with what the reader's code prints.
 const MAX_LINES: usize = 300;
 
 /// The result of the checks or of a story.

@@ -190,7 +190,7 @@ impl NativeBench {
 struct Plan {
     begun: Instant,
     length: Duration,
-    /// Time between two requests.
+    /// Interval between requests.
     interval: Option<Duration>,
     gets: u8,
     /// Number of objects that can be read.

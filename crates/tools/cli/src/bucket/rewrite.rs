@@ -15,7 +15,7 @@ use crate::output::progress::Progress;
 use crate::output::terminal::OneLine;
 use crate::session::Session;
 
-/// Time between two looks at the progress.
+/// Interval between looks at the progress.
 const LOOK_EVERY: Duration = Duration::from_millis(250);
 
 const NEW_BACKUP: &str = "earlier backup files cannot restore rewritten objects: run `kvfs meta \

@@ -29,7 +29,7 @@ pub enum Disk {
         /// Wait until the disk is empty, and show the progress.
         #[arg(long, conflicts_with = "undo")]
         wait: bool,
-        /// Stop a drain that is under way, and use the disk again.
+        /// Stop a drain that is in progress, and use the disk again.
         #[arg(long)]
         undo: bool,
     },

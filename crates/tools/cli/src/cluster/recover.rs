@@ -25,13 +25,13 @@ use crate::output::progress::Progress;
 use crate::output::terminal::OneLine;
 use crate::session::Session;
 
-/// Time between two requests for the progress.
+/// Interval between requests for the progress.
 const LOOK_EVERY: Duration = Duration::from_millis(250);
 
 /// Time in which the servers must start again, and accept their disks.
 const START_WITHIN: Duration = Duration::from_secs(300);
 
-/// The most names of objects or keys in the text.
+/// Maximum number of names of objects or keys in the text.
 const SHOWN_NAMES: usize = 10;
 
 /// The arguments.

@@ -22,7 +22,7 @@ use crate::output::human;
 use crate::output::progress::Progress;
 use crate::session::Session;
 
-/// Time between two looks at a server that is being removed.
+/// Interval between looks at a server that is being removed.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 
 /// Looks in which the votes must settle. The leader needs two rounds of gossip for a change.

@@ -19,7 +19,7 @@ use crate::output::terminal::OneLine;
 use crate::output::{Table, human, span};
 use crate::session::Session;
 
-/// The most targets and mirrors in the text.
+/// Maximum number of targets and mirrors in the text.
 const SHOWN_READERS: usize = 10;
 
 /// Show whether the data is safe, and the state of the cluster.

@@ -20,7 +20,7 @@ use crate::output::Output;
 use crate::output::progress::Progress;
 use crate::session::Session;
 
-/// The longest wait for a request that writes objects again. One of them can have 5 TiB.
+/// Maximum wait for a request that writes objects again. One of them can have 5 TiB.
 pub(super) const COPY_TIMEOUT: Duration = Duration::from_secs(86_400);
 
 /// Restore objects to an earlier point in time.

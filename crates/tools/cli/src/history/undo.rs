@@ -150,7 +150,7 @@ impl Undo {
                 changed_ms = version.modified_ms;
                 continue;
             }
-            // A copy needs no right to delete versions, and works with object lock.
+            // A copy needs no permission to delete versions, and works with object lock.
             if !self.dry_run {
                 store
                     .copy(&target.bucket, &version, &target.bucket, &key)

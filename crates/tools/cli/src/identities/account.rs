@@ -17,7 +17,7 @@ use crate::output::Table;
 use crate::output::terminal::OneLine;
 use crate::session::Session;
 
-/// The most names of one kind in a line. JSON has all.
+/// Maximum number of names of one kind in a line. JSON has all.
 const MAX_SHOWN: usize = 10;
 
 /// Accounts with their users and roles: list, remove.

@@ -14,10 +14,10 @@ use api::endpoints::{
 
 use crate::session::Session;
 
-/// The longest time for which a warning delays a command.
+/// Maximum time for which a warning delays a command.
 const WITHIN: Duration = Duration::from_secs(5);
 
-/// The most buckets that a warning names.
+/// Maximum number of buckets that a warning names.
 const MAX_SHOWN: usize = 10;
 
 /// Returns the names of all accounts, or `None` if the caller cannot list them.

@@ -109,7 +109,7 @@ impl Put {
             note_new_bucket(&target.bucket);
         }
 
-        // Without the right to read, only the put itself shows that the object exists.
+        // Without the permission to read, only the put itself shows that the object exists.
         if self.caution.no_clobber
             && !self.create
             && let Err(error) = &stored

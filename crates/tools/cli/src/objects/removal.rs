@@ -21,10 +21,10 @@ use crate::session::Session;
 /// Deletes that are sent at the same time, so that they share a commit.
 const DELETES_AT_ONCE: usize = 64;
 
-/// The most problems in a report. Further ones are only counted.
+/// Maximum number of problems in a report. Further ones are only counted.
 const MAX_PROBLEMS: usize = 20;
 
-/// The most keys that a dry run names.
+/// Maximum number of keys that a dry run names.
 const MAX_KEYS: usize = 1000;
 
 // The flags of a command that deletes many objects.
@@ -116,7 +116,7 @@ impl Removal<'_> {
                 let error = TransferError::Invalid("it was written after the prompt".into());
                 return Ok((Err(error), object));
             }
-            // A condition would need the right to read the object.
+            // A condition would need the permission to read the object.
             object.etag.clear();
             match self.store.delete(self.bucket, &object).await {
                 Err(error) if error.is_transient() => Err(error),

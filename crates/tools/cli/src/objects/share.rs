@@ -97,7 +97,7 @@ impl Share {
             Err(error) if error.status().is_some_and(|it| it == 404) => {
                 Err(NotFound(format!("bucket {} not found", target.bucket)).into())
             }
-            // A writer needs no right to see the bucket.
+            // A writer needs no permission to see the bucket.
             _ => Ok(()),
         }
     }

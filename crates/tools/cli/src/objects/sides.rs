@@ -162,7 +162,7 @@ impl Sides {
                     let Err(error) = self.add_file(&mut plan, source).await else {
                         continue;
                     };
-                    // Without the right to list, the error stays as it is.
+                    // Without the permission to list, the error stays as it is.
                     let may_be_folder = error.is::<NotFound>() || path.key.ends_with(b"/");
                     if may_be_folder
                         && store

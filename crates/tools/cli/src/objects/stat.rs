@@ -65,7 +65,8 @@ async fn one(session: &mut Session<'_>, target: &RemotePath) -> Result<()> {
             .to_string()
     };
 
-    // Only S3 has tags and metadata. Without a key or a right for them, the rest is still shown.
+    // Only S3 has tags and metadata. Without a key or a permission for them, the rest is still
+    // shown.
     let mut of_s3 = session.uses_s3()?.then(|| headers.clone());
     let mut tags = None;
     if let Ok(store) = own_store(session) {

@@ -21,7 +21,7 @@ use serde::Serialize;
 use crate::recovery::offline::keep_private;
 use crate::session::Session;
 
-/// Time between two lines about the progress.
+/// Interval between lines about the progress.
 const PROGRESS_EVERY: Duration = Duration::from_secs(2);
 
 /// Convert a directory or a backup that the first release wrote (format 1).

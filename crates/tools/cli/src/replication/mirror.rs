@@ -21,7 +21,7 @@ use crate::output::{Output, human};
 use crate::remotes::{OtherStore, kvfs_at, own_endpoint, own_store};
 use crate::session::Session;
 
-/// Time between two lines of progress, and the pause after an error.
+/// Interval between lines of progress, and the pause after an error.
 const PAUSE: Duration = Duration::from_secs(5);
 
 const UNLOCKED: &str = "the source has object lock, but retentions and legal holds are not \

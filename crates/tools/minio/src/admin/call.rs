@@ -19,7 +19,7 @@ use super::cipher::Cipher;
 use crate::account::Account;
 use crate::error::{Refusal, Result};
 
-/// The longest body, in bytes. It has room for the longest policy.
+/// Maximum size of a body, in bytes. It has room for the longest policy.
 const MAX_BODY: usize = 128 << 10;
 
 /// A call.

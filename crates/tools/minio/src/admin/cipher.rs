@@ -22,7 +22,7 @@ const HEADER_BYTES: usize = SALT_BYTES + 1 + 8;
 const PIECE_BYTES: usize = 16 << 10;
 const TAG_BYTES: usize = 16;
 
-/// The most bodies that wait for their key.
+/// Maximum number of bodies that wait for their key.
 const MAX_WAITING: usize = 64;
 
 /// Derives one key at a time, because each takes 64 MiB.

@@ -173,7 +173,7 @@ async fn policies(call: &Call<'_>, holder: Holder<'_>) -> Result<String> {
     Ok(names.join(","))
 }
 
-/// A user that takes its own rights away could not finish the change.
+/// A user that takes its own permissions away could not finish the change.
 fn refuse_own(call: &Call<'_>, name: &str) -> Result<()> {
     if call.caller.member().is_some_and(|it| it.name == name) {
         return Err(Refusal::invalid("A user cannot disable or remove itself."));

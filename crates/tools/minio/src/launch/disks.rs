@@ -24,7 +24,7 @@ pub const MINIO_DISKS: [&str; 2] = ["MINIO_VOLUMES", "MINIO_DATA_DIR"];
 /// It is no mark in the metadata, because settings are read before that is open.
 const DEFAULTS: &str = "minio-defaults";
 
-/// The most directories that patterns can stand for.
+/// Maximum number of directories that patterns can stand for.
 const MAX_DISKS: usize = 256;
 
 /// The places of a store.
@@ -87,7 +87,7 @@ impl Disks {
         })
     }
 
-    /// Returns whether the store was created with the present defaults.
+    /// Returns whether the store was created with the current defaults.
     pub fn has_new_defaults(&self) -> bool {
         self.is_new
             || self

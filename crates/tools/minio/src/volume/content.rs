@@ -1,6 +1,6 @@
 //! Reads the bytes of a version. Each part consists of blocks, and each block follows its hash.
 //!
-//! These hashes are skipped. The entity tag covers the same bytes, and the copy is compared
+//! These hashes are skipped. The ETag covers the same bytes, and the copy is compared
 //! with it.
 
 use std::fs::File;

@@ -12,10 +12,10 @@ use super::versions;
 use super::walk::{self, Keys};
 use super::xl_meta::{HOLD, MODE, TAGS, UNTIL, Version};
 
-/// The most versions in a page.
+/// Maximum number of versions in a page.
 const PAGE: usize = 1000;
 
-/// The most lists that are kept open. An import has two: one counts, and one copies.
+/// Maximum number of lists that are kept open. An import has two: one counts, and one copies.
 const MAX_OPEN: usize = 4;
 
 /// A request for a page.

@@ -16,7 +16,7 @@ pub const OTHER_WAY: &str = "MinIO's files are unchanged. Copy from the running 
   2. beside kvfs, set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY to MinIO's root key, and run
      kvfs import --from http://MINIO:9000 s3://";
 
-/// The most problems that are named. Further ones are only counted.
+/// Maximum number of problems that are named. Further ones are only counted.
 const MAX_NAMED: usize = 20;
 
 #[derive(Default)]

@@ -1,4 +1,4 @@
-//! Answers the requests of an import with the files of a volume. Only this process can send them.
+//! Handles the requests of an import with the files of a volume. Only this process can send them.
 
 use std::collections::HashMap;
 use std::path::PathBuf;
@@ -25,7 +25,7 @@ use super::xl_meta::{HOLD, MODE, Object, TAGS, UNTIL};
 use super::{Volume, versions, walk};
 use crate::policy;
 
-/// The longest time without a byte. A page of a list reads a thousand files, perhaps over NFS.
+/// Maximum time without a byte. A page of a list reads a thousand files, perhaps over NFS.
 const TIMEOUT: Duration = Duration::from_secs(600);
 
 /// The subresources of a bucket, and the names of their documents in its settings.
@@ -165,7 +165,7 @@ impl Source {
     }
 }
 
-/// Answers a request about a version of the key with this directory.
+/// Handles a request about a version of the key with this directory.
 fn version(place: PathBuf, request: &Parts, query: &Query) -> Result<Response> {
     if query.contains_key("uploadId") || !place.join(walk::META).try_exists()? {
         return Ok(missing("NoSuchKey"));

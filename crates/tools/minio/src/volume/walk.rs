@@ -17,10 +17,10 @@ pub(crate) const META: &str = "xl.meta";
 /// In the name of a directory, this stands for the slash at the end of a key.
 const SLASH: &str = "__XLDIR__";
 
-/// The most names of a directory in memory. Each takes about 100 bytes.
+/// Maximum number of names of a directory in memory. Each takes about 100 bytes.
 const WINDOW: usize = 20_000;
 
-/// The most plain files that are named for a bucket.
+/// Maximum number of plain files that are named for a bucket.
 const MAX_PLAIN: usize = 5;
 
 /// The keys of a bucket.

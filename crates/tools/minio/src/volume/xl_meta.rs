@@ -42,7 +42,7 @@ pub(crate) struct Version {
 /// The content and the metadata of a version.
 pub(crate) struct Object {
     pub size: u64,
-    /// The headers of its author, its entity tag, tags and locks. The names are in lower case.
+    /// The headers of its author, its ETag, tags and locks. The names are in lower case.
     pub metadata: BTreeMap<String, Bytes>,
     /// The header and the value of its checksum.
     pub checksum: Option<(&'static str, String)>,

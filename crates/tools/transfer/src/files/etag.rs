@@ -1,4 +1,4 @@
-//! Finds out whether a file has the entity tag of an object.
+//! Finds out whether a file has the ETag of an object.
 //!
 //! The tag depends on the API, and on how the object was split into chunks or parts. The usual
 //! sizes are tried. With another size, the file counts as different and is copied.

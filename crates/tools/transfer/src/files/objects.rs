@@ -30,7 +30,7 @@ pub struct Listed {
     pub modified_ms: u64,
     pub is_marker: bool,
     pub is_latest: bool,
-    /// Only known after [`Objects::with_types`], and with the right to read the object.
+    /// Only known after [`Objects::with_types`], and with the permission to read the object.
     pub content_type: Option<String>,
 }
 
@@ -148,7 +148,7 @@ impl Remote {
         })
     }
 
-    /// Deletes an object. If that has an entity tag, a replacement with another tag stays.
+    /// Deletes an object. If that has an ETag, a replacement with another tag stays.
     pub fn delete<'a>(&'a self, bucket: &'a str, object: &'a Listed) -> BoxFuture<'a, Result<()>> {
         Box::pin(async move {
             let mut request = object.request(Method::DELETE, bucket);

@@ -188,7 +188,7 @@ impl Plan {
         }
         match side.list(&self.store, &self.rules.filter).await {
             Err(error) if error.is_not_found() => Ok(Contents::default()),
-            // Without the right to list, everything is copied.
+            // Without the permission to list, everything is copied.
             Err(error) if !deletes && error.is_one_of(&[client::ErrorCode::AccessDenied]) => {
                 Ok(Contents::default())
             }

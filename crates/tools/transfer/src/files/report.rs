@@ -6,10 +6,10 @@ use serde::Serialize;
 
 use crate::error::TransferError;
 
-/// The most problems in a report. Further ones are only counted.
+/// Maximum number of problems in a report. Further ones are only counted.
 const MAX_PROBLEMS: usize = 20;
 
-/// The most entries of [`CopyReport::changes`].
+/// Maximum number of entries of [`CopyReport::changes`].
 const MAX_CHANGES: usize = 1000;
 
 /// The result of a copy, or in a dry run its forecast.

@@ -1,4 +1,4 @@
-//! Carries out a plan, several files at a time.
+//! Executes a plan, several files at a time.
 
 use std::mem::take;
 use std::sync::Arc;

@@ -34,7 +34,7 @@ impl Store {
                     store.call(&request(Method::PUT), b"").await.map(|_| true)
                 }
                 Err(error) if error.is_transient() => Err(error),
-                // A writer needs no right to see the bucket.
+                // A writer needs no permission to see the bucket.
                 _ => Ok(false),
             }
         })

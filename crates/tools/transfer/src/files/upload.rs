@@ -18,7 +18,7 @@ use crate::remote::{Remote, Request};
 /// The length of parts, as in MinIO's client. Shorter files need one request.
 const PART: u64 = 16 << 20;
 
-/// The most bytes in memory, unless a single part is longer.
+/// Maximum number of bytes in memory, unless a single part is longer.
 const BUFFER_BYTES: u32 = 256 << 20;
 
 type Reader = Box<dyn Read + Send>;
@@ -90,7 +90,7 @@ impl Uploader {
         })
     }
 
-    /// Returns the entity tags of the parts.
+    /// Returns the ETags of the parts.
     fn send_parts<'a>(
         &'a self,
         upload: &'a Upload<'a>,

@@ -18,7 +18,7 @@ use crate::error::Result;
 use crate::job::Job;
 use crate::stamp::is_same_timeline;
 
-/// The most keys in the list. Further ones are counted, and a comparison finds them again.
+/// Maximum number of keys in the list. Further ones are counted, and a comparison finds them again.
 pub(super) const MAX_KEYS: usize = 1000;
 
 /// The pause before failed keys are tried again. It doubles up to the limit.
@@ -32,7 +32,7 @@ const PAUSE_FACTOR: u32 = 10;
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub(super) struct Known {
-    /// The entity tags of objects that clients have replaced in the source.
+    /// The ETags of objects that clients have replaced in the source.
     pub replaced: Vec<String>,
     /// Whether the feed has shown a delete.
     pub is_deleted: bool,
@@ -86,7 +86,7 @@ pub(super) struct Failures {
     saved: List,
     pause: Duration,
     next_pass: Instant,
-    /// The start of the present pass over the list.
+    /// The start of the current pass over the list.
     pass: Option<Instant>,
 }
 
@@ -194,7 +194,7 @@ impl Failures {
         if self.list == self.saved {
             return Ok(());
         }
-        // Without the right to delete, an empty list stays.
+        // Without the permission to delete, an empty list stays.
         if self.list != List::default() || job.delete_copy(&self.key).await.is_err() {
             let text = serde_json::to_vec_pretty(&self.list).expect("all keys are strings");
             match job.put_own(&self.key, &text, &Encryption::default()).await {

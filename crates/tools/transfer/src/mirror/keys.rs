@@ -218,7 +218,7 @@ impl Copier {
         let is_md5 = |etag: &str, headers| !etag.contains('-') && is_hashed(headers);
         let is_suspect =
             etag != version.etag && is_md5(etag, copy) && is_md5(&version.etag, original);
-        // After a change, another entity tag almost always means other bytes.
+        // After a change, another ETag almost always means other bytes.
         let is_changed = !task.known.replaced.is_empty() && !stamp.may_be_newer(&self.timeline);
         if stamp.etag == version.etag && !is_suspect {
             return Ok(true);

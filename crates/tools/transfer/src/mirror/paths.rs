@@ -44,7 +44,7 @@ impl Copier {
         if self.copy_in_target(&task.key).await?.is_some()
             && !self.has_exact_name(&task.key).await?
         {
-            // Without the right to delete, the copy stays under a name that was free.
+            // Without the permission to delete, the copy stays under a name that was free.
             self.job.delete_copy(&task.key).await.ok();
             task.known.is_altered = true;
             return Err(invalid(RENAMED));

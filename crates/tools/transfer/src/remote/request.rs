@@ -65,7 +65,7 @@ impl<'a> Request<'a> {
         self.header("content-md5", &STANDARD.encode(md5))
     }
 
-    /// Sets a header. A store can list an entity tag that no header can contain.
+    /// Sets a header. A store can list an ETag that no header can contain.
     pub fn header(mut self, name: &'static str, value: &str) -> Result<Self> {
         let invalid = |_| TransferError::Invalid(format!("{value:?} cannot be sent as {name}"));
         self.headers

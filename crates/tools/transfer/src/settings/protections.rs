@@ -48,7 +48,7 @@ impl Job {
     async fn carry_encryption(&mut self) -> Result<()> {
         let theirs = self.setting_there(ENCRYPTION).await?;
         let theirs = Encryption::of_bucket(&theirs.unwrap_or_default());
-        // SSE-S3 comes first, so that the bucket encrypts even if the named key is missing.
+        // SSE-S3 comes first, so that the bucket encrypts even if the KMS key is missing.
         if theirs.is_some() && !self.encryption.is_some() {
             self.tighten(ENCRYPTION, &Encryption::managed().document())
                 .await?;

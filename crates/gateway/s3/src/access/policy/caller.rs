@@ -27,7 +27,7 @@ pub enum Caller {
     Token(Arc<WebIdentity>),
 }
 
-/// A caller whose rights can be fewer than those of its account.
+/// A caller whose permissions can be fewer than those of its account.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Identity {
     /// The name of the account.
@@ -45,7 +45,7 @@ pub struct Identity {
 /// The revisions at which a policy meant a member by a name: see [`domain::former`].
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct NameHistory {
-    /// The first revision for its present name.
+    /// The first revision for its current name.
     pub since: u64,
     /// Its earlier names.
     pub former: Vec<(String, Range<u64>)>,
@@ -116,7 +116,7 @@ pub(in crate::access) enum IdentityDecision<'a> {
     ImplicitDeny,
     /// A statement allows it.
     Allowed(Source<'a>),
-    /// The caller is no member, so it has the rights of its account.
+    /// The caller is no member, so it has the permissions of its account.
     OfAccount,
 }
 
@@ -132,7 +132,8 @@ pub struct Source<'a> {
 }
 
 impl Caller {
-    /// Returns the account that owns what the caller creates. This says nothing about its rights.
+    /// Returns the account that owns what the caller creates. This says nothing about its
+    /// permissions.
     pub fn account(&self) -> Option<&str> {
         match self {
             Self::Anonymous | Self::Token(_) => None,

@@ -33,7 +33,7 @@ pub(super) enum Principal {
 /// The ways in which a statement can be about a caller, from the weakest to the strongest.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum PrincipalMatch {
-    /// It names the caller's account. A user of it still needs a right of its own.
+    /// It names the caller's account. A user of it still needs a permission of its own.
     AsAccount,
     /// It is for all callers.
     AsAnybody,

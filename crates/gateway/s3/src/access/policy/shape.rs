@@ -5,7 +5,7 @@ use serde_json::Value;
 /// A field, whether it is required, and its valid values.
 type Field = (&'static str, bool, fn(&Value) -> bool, &'static str);
 
-/// The most characters of a wrong value in a message.
+/// Maximum number of characters of a wrong value in a message.
 const MAX_QUOTED: usize = 80;
 
 const TEXTS: &str = "a string or a list of strings";

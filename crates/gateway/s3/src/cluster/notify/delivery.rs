@@ -24,7 +24,7 @@ use crate::wire::notification::{Rule, Source};
 /// A round begins no request after this time, so that a failover repeats little.
 const ROUND: Duration = Duration::from_secs(1);
 
-/// The most open requests of a round.
+/// Maximum number of open requests of a round.
 const MAX_REQUESTS: usize = 16;
 
 /// The longest `Retry-After` that is obeyed, in seconds. After this lag, the status warns.
@@ -73,7 +73,7 @@ impl Pauses {
     }
 }
 
-/// The way from a bucket to a target.
+/// Delivers a bucket's events to a webhook.
 pub(super) struct Delivery<'a> {
     pub store: &'a Cluster,
     pub client: &'a dyn HttpClient,

@@ -64,7 +64,7 @@ impl RequestContext<'_> {
                 read.unwrap_or(source).to_string()
             }
             "s3:objectcreationoperation" => creates_object(self.operation).to_string(),
-            // Any other entity tag would let the put replace an object.
+            // Any other ETag would let the put replace an object.
             "s3:if-none-match" if creates_object(self.operation) => self
                 .header("if-none-match")
                 .filter(|value| value.trim() == "*")?
@@ -96,7 +96,7 @@ impl RequestContext<'_> {
         let has_effect = match self.operation {
             ListObjects | ListObjectsV2 | ListObjectVersions => true,
             ListMultipartUploads => name != "max-keys",
-            // A restore checks the rights for each of its keys.
+            // A restore checks the permissions for each of its keys.
             ListChanges | MoveMirror | RevertChanges => name == "prefix",
             _ => false,
         };
@@ -139,7 +139,8 @@ impl RequestContext<'_> {
         })
     }
 
-    /// Returns the lock of a new object. Invalid headers are refused after the check of the rights.
+    /// Returns the lock of a new object. Invalid headers are refused after the check of the
+    /// permissions.
     fn lock_in_headers(&self) -> Option<ObjectLock> {
         let mode = self.header("x-amz-object-lock-mode");
         let both = mode.zip(self.header("x-amz-object-lock-retain-until-date"));

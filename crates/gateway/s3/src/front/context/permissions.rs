@@ -12,17 +12,18 @@ use crate::access::{AccessRequest, Case, Scope, Verdict, authorize};
 use crate::store::{Attributes, Bucket, STORAGE_CLASS, Upload};
 use crate::wire::error::{Code, Result, S3Error};
 
-/// The ACL that can give a right, and the name of the right there.
+/// The ACL that can give a permission, and the name of the permission there.
 type Grant<'a> = Option<(&'a Acl, Permission)>;
 
-/// The beginnings of the headers that describe a new object, and that conditions can ask for.
+/// The prefixes of the headers that describe a new object, and that conditions can ask for.
 #[rustfmt::skip]
 const OF_OBJECTS: [&str; 4] = [
     "x-amz-acl", "x-amz-grant-", "x-amz-server-side-encryption", STORAGE_CLASS,
 ];
 
 impl RequestContext<'_> {
-    /// Returns whether the caller has a right. The ACL in `grant` can give it, if there is one.
+    /// Returns whether the caller has a permission. The ACL in `grant` can give it, if there is
+    /// one.
     pub fn is_authorized(
         &self,
         bucket: &Bucket,
@@ -35,7 +36,7 @@ impl RequestContext<'_> {
         })
     }
 
-    /// Returns whether the caller has a right, whichever tags the object has.
+    /// Returns whether the caller has a permission, whichever tags the object has.
     pub fn is_authorized_with_any_tags(
         &self,
         bucket: &Bucket,

@@ -71,7 +71,7 @@ pub(in crate::front) async fn policy(call: &RequestContext<'_>) -> Result<Respon
                 ));
             }
             let policy = policy.bound(bucket.policy.as_ref(), &*call.store().directory());
-            // A change would make the puts that are under way fail.
+            // A change would make the puts that are in progress fail.
             if bucket.policy.as_ref() == Some(&policy) {
                 return Ok(empty(StatusCode::NO_CONTENT));
             }

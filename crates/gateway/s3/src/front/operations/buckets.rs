@@ -21,16 +21,16 @@ use crate::wire::operation::Operation;
 use crate::wire::xml::{Element, NAMESPACE, XmlWriter, malformed};
 use crate::wire::{cors, documents, lifecycle};
 
-/// The longest document with a setting, in bytes.
+/// Maximum size of a document with a setting, in bytes.
 pub(super) const MAX_DOCUMENT: usize = 64 << 10;
 
-/// The longest document with lifecycle rules, in bytes. It has room for a thousand of them.
+/// Maximum size of a document with lifecycle rules, in bytes. It has room for a thousand of them.
 const MAX_LIFECYCLE: usize = 512 << 10;
 
-/// The most buckets in a page.
+/// Maximum number of buckets in a page.
 const MAX_PAGE: usize = 10_000;
 
-/// The most tags of a bucket.
+/// Maximum number of tags of a bucket.
 const MAX_TAGS: usize = 50;
 
 const OWNERSHIPS: &str = "BucketOwnerEnforced, BucketOwnerPreferred or ObjectWriter";
@@ -149,7 +149,7 @@ fn region<'a>(call: &RequestContext<'a>, location: &'a Option<String>) -> &'a st
 pub(in crate::front) async fn create(call: &RequestContext<'_>) -> Result<Response> {
     let user = call.caller.account().ok_or(Code::AccessDenied)?.to_string();
     let name = call.bucket_name()?.clone();
-    // Conditions need the document. A caller without the right does not learn of its mistakes.
+    // Conditions need the document. A caller without the permission does not learn of its mistakes.
     let new = documents::new_bucket(call.document(MAX_DOCUMENT).await?, MAX_TAGS);
     if let Some(location) = new
         .as_ref()
@@ -258,7 +258,8 @@ pub(in crate::front) async fn delete(call: &RequestContext<'_>) -> Result<Respon
 }
 
 /// Returns whether a user, a role or a session may know that a bucket exists. Many clients check
-/// that first, and a right for one folder allows them neither to list nor to create the bucket.
+/// that first, and a permission for one folder allows them neither to list nor to create the
+/// bucket.
 fn may_locate(call: &RequestContext<'_>, bucket: &Bucket, target: Resource<'_>) -> bool {
     matches!(call.caller, Caller::Within(_))
         && call.is_authorized(bucket, "s3:GetBucketLocation", None, target)

@@ -17,16 +17,16 @@ use crate::front::{empty, json};
 use crate::store::Bucket;
 use crate::wire::error::{Code, Result, S3Error};
 
-/// The right to read the feed. It shows as much as a list of versions.
+/// The permission to read the feed. It shows as much as a list of versions.
 pub(in crate::front) const READ: &str = "s3:ListBucketVersions";
 
-/// The right to switch the feed on.
+/// The permission to switch the feed on.
 pub(in crate::front) const CONFIGURE: &str = "s3:PutBucketNotification";
 
-/// Time between two looks of a request that waits.
+/// Polling interval of a long poll.
 pub(in crate::front) const LOOK_EVERY: Duration = Duration::from_millis(200);
 
-/// The longest wait, in seconds.
+/// Maximum wait, in seconds.
 const MAX_WAIT: usize = 30;
 
 pub(in crate::front) async fn list(call: &RequestContext<'_>) -> Result<Response> {
@@ -62,7 +62,7 @@ pub(in crate::front) async fn list(call: &RequestContext<'_>) -> Result<Response
             page = call.store().changes(call.bucket_name()?, &query).await?;
         }
         page.start = start;
-        // The caller may have lost the right in the meantime.
+        // The caller may have lost the permission in the meantime.
         call.signer
             .as_ref()
             .map_or(Ok(()), |signer| signer.check_still_valid())?;

@@ -98,7 +98,7 @@ impl Source {
             let missing = |code| S3Error::from(code).detail("Key", &name.key);
             let error = match version {
                 _ if !may_know => {
-                    // This lets the message name the same right as for a key that exists.
+                    // This lets the message name the same permission as for a key that exists.
                     call.is_authorized(&bucket, "s3:GetObject", None, target(name, version, &[]));
                     Code::AccessDenied.into()
                 }
@@ -147,8 +147,8 @@ impl Source {
         call.is_authorized(&self.bucket, action, grant, target)
     }
 
-    /// Returns the tags for the copy. They are more than its content, and need a right of their
-    /// own.
+    /// Returns the tags for the copy. They are more than its content, and need a permission of
+    /// their own.
     fn tags(&self, call: &RequestContext<'_>) -> Result<Tags> {
         let tags = &self.opened.object.attributes.tags;
         if tags.is_empty() || self.is_authorized(call, "s3:GetObjectTagging", None) {
@@ -203,7 +203,7 @@ pub(in crate::front) async fn object(call: &RequestContext<'_>) -> Result<Respon
     }
     let when = call.precondition().await?;
     let (version, tags) = (source.shown_version(), attributes.tags.clone());
-    // A copy onto itself moves an object to the newest version of its key. And the entity tag of
+    // A copy onto itself moves an object to the newest version of its key. And the ETag of
     // SSE-C depends on the key.
     let of_client = source
         .opened
@@ -245,7 +245,8 @@ fn keeps(call: &RequestContext<'_>, name: &str) -> Result<bool> {
 }
 
 pub(in crate::front) async fn part(call: &RequestContext<'_>) -> Result<Response> {
-    // Conditions on the right to write need the name of the source, but its errors come second.
+    // Conditions on the permission to write need the name of the source, but its errors come
+    // second.
     let source = Source::find(call).await;
     let bucket = super::uploads::bucket_of_upload(call).await?;
     let source = source?;

@@ -16,10 +16,11 @@ use crate::wire::documents;
 use crate::wire::error::{Code, Result, S3Error};
 use crate::wire::xml::{NAMESPACE, XmlWriter};
 
-/// The longest list of keys, in bytes.
+/// Maximum size of a list of keys, in bytes.
 const MAX_DOCUMENT: usize = 2 << 20;
 
-/// The most denied keys in a line of the audit log. Callers without any right can send them.
+/// Maximum number of denied keys in a line of the audit log. Callers without any permission can
+/// send them.
 const MAX_DENIED: usize = 10;
 
 const IF_SIZE: &str = "x-amz-if-match-size";
@@ -145,8 +146,8 @@ pub(in crate::front) fn marker(call: &RequestContext<'_>, bucket: &Bucket) -> Re
     })
 }
 
-/// Returns the error if the caller cannot delete an object. An ACL only gives the right to hide it
-/// behind a newer version, not to destroy it.
+/// Returns the error if the caller cannot delete an object. An ACL only gives the permission to
+/// hide it behind a newer version, not to destroy it.
 pub(in crate::front) fn check_deletion(
     call: &RequestContext<'_>,
     bucket: &Bucket,
@@ -235,7 +236,7 @@ async fn pinned(
             }
             deletion.seen = Some(LogPosition(object.number));
         }
-        // The store compares entity tags itself.
+        // The store compares ETags itself.
         ObjectLookup::Nothing | ObjectLookup::Object(_) => {}
     }
     Ok(Some(deletion))

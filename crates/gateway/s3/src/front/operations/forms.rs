@@ -26,7 +26,7 @@ use crate::wire::query::encode;
 use crate::wire::sigv4::Payload;
 use crate::wire::xml::XmlWriter;
 
-/// Beginnings of fields that have no effect in a form. As headers, they would satisfy the
+/// Prefixes of fields that have no effect in a form. As headers, they would satisfy the
 /// conditions that a bucket's policy has for copies and signed bodies.
 const WITHOUT_EFFECT: [&str; 4] = [
     "x-amz-content-sha256",
@@ -143,7 +143,7 @@ fn headers(sent: &HeaderMap, fields: &Fields) -> Result<HeaderMap> {
     Ok(headers)
 }
 
-/// Answers as the author of the form wants it. `url` is that of the object.
+/// Responds as the author of the form wants it. `url` is that of the object.
 fn respond_to(response: &mut Response, fields: &Fields, name: &ObjectName, etag: &str, url: &str) {
     set(response, "location", url);
     let page = fields.get("success_action_redirect");

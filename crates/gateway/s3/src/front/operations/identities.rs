@@ -1,4 +1,4 @@
-//! Answers requests for the IAM and STS APIs: a form with an `Action`, sent to `/`.
+//! Handles requests for the IAM and STS APIs: a form with an `Action`, sent to `/`.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -31,10 +31,11 @@ use crate::wire::query;
 use crate::wire::sigv4::{self, Payload, Signature};
 use crate::wire::xml::XmlWriter;
 
-/// The longest body, in bytes. It has room for two of the longest policies with each byte encoded.
+/// Maximum size of a body, in bytes. It has room for two of the longest policies with each byte
+/// encoded.
 const MAX_BODY: usize = 128 << 10;
 
-/// The most buckets that a simulation reads.
+/// Maximum number of buckets that a simulation reads.
 const MAX_BUCKETS: usize = 100;
 
 /// Returns whether a request is for IAM or STS.

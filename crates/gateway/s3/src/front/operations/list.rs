@@ -1,6 +1,6 @@
 //! Lists of objects, versions and uploads.
 //!
-//! A list is read in pages. The next page begins behind the last name of the one before, whether
+//! A list is read in pages. The next page begins after the last name of the one before, whether
 //! that was a key or a group. So a page does not depend on what happened in between: keys that
 //! exist all the time appear exactly once.
 
@@ -23,7 +23,7 @@ use crate::wire::operation::Operation;
 use crate::wire::query::ENCODED_PATH;
 use crate::wire::xml::{NAMESPACE, XmlWriter};
 
-/// The most entries of a page.
+/// Maximum number of entries of a page.
 const MAX_PAGE: usize = 1000;
 
 /// The first character of a token. Another form gets another one.

@@ -1,6 +1,6 @@
 //! The metadata, locks, tags and source marks of objects in a list, for `?metadata=true`.
 //!
-//! This is an extension of MinIO, which `mc find` and `mc mirror` use. The right to list shows
+//! This is an extension of MinIO, which `mc find` and `mc mirror` use. The permission to list shows
 //! none of them, so each object has only what the caller could get with a request of its own.
 
 use domain::ObjectKey;

@@ -25,13 +25,13 @@ use crate::wire::error::{Code, Result};
 use crate::wire::notification::{self, Rule, Source};
 use crate::wire::operation::Operation;
 
-/// The right to read the stream.
+/// The permission to read the stream.
 const LISTEN: &str = "s3:ListenBucketNotification";
 
-/// The stream shows keys, so a `Deny` of this right refuses it too.
+/// The stream shows keys, so a `Deny` of this permission refuses it too.
 const LIST: &str = "s3:ListBucket";
 
-/// The longest document with rules, in bytes.
+/// Maximum size of a document with rules, in bytes.
 const MAX_DOCUMENT: usize = 64 << 10;
 
 /// Time after which an idle stream gets an empty line, so that proxies keep it open.
@@ -120,7 +120,7 @@ struct Watcher {
 }
 
 impl Watcher {
-    /// Returns the next lines. Fails if the rights of the client may have changed.
+    /// Returns the next lines. Fails if the permissions of the client may have changed.
     async fn next(&mut self) -> Result<String> {
         let store = &self.front.store;
         let lines = loop {

@@ -122,8 +122,8 @@ pub(in crate::front) fn describe_new_version(
     describe_expiration(response, bucket, name.key.as_bytes(), &seen);
 }
 
-/// Returns the object that a request names, if the caller has this right. Without a permission,
-/// only the owner of the bucket and its policy can give it.
+/// Returns the object that a request names, if the caller has this permission. Without a
+/// permission, only the owner of the bucket and its policy can give it.
 pub(in crate::front) async fn find(
     call: &RequestContext<'_>,
     action: &'static str,
@@ -149,7 +149,7 @@ pub(in crate::front) async fn find(
     // Users who cannot list the bucket must not learn which keys exist.
     let read = Some((&bucket.acl, Permission::Read));
     if !call.is_authorized(&bucket, "s3:ListBucket", read, call.target()?) {
-        // This lets the message name the same right as for a key that exists.
+        // This lets the message name the same permission as for a key that exists.
         call.is_authorized(&bucket, action, None, call.target()?);
         return Err(Code::AccessDenied.into());
     }
@@ -278,7 +278,7 @@ pub(in crate::front) async fn get(call: &RequestContext<'_>) -> Result<Response>
     Ok(response)
 }
 
-/// Removes the tags, the retention and the legal hold, unless the caller has the right to read
+/// Removes the tags, the retention and the legal hold, unless the caller has the permission to read
 /// each.
 fn hide_attributes(
     call: &RequestContext<'_>,

@@ -21,7 +21,7 @@ use crate::wire::error::{Code, Result, S3Error};
 use crate::wire::operation::Operation;
 use crate::wire::xml::{Element, NAMESPACE, XmlWriter, malformed};
 
-/// The longest document with tags, a retention or a legal hold, in bytes.
+/// Maximum size of a document with tags, a retention or a legal hold, in bytes.
 const MAX_DOCUMENT: usize = 64 << 10;
 
 pub(in crate::front) async fn acl(call: &RequestContext<'_>) -> Result<Response> {
@@ -100,7 +100,7 @@ pub(in crate::front) async fn retention(call: &RequestContext<'_>) -> Result<Res
         });
         return Ok(document(text));
     }
-    // Conditions need the document. A caller without the right does not learn of its mistakes.
+    // Conditions need the document. A caller without the permission does not learn of its mistakes.
     let retention = Retention::parse(call.document(MAX_DOCUMENT).await?);
     call.set_new_lock(ObjectLock {
         retention: retention.clone().unwrap_or_default(),

@@ -1,9 +1,9 @@
 //! `POST /BUCKET?revert` gives keys the state that they had before a change.
 //!
-//! A client names changes, never bodies. For each key, it needs the rights to read the old object
-//! and to write it with all its attributes. Conditions of policies see the encryption, tags, ACL
-//! and storage class of that object, as if a put had named them. The headers of the request have no
-//! effect on the object, so they must not satisfy a condition.
+//! A client names changes, never bodies. For each key, it needs the permissions to read the old
+//! object and to write it with all its attributes. Conditions of policies see the encryption, tags,
+//! ACL and storage class of that object, as if a put had named them. The headers of the request
+//! have no effect on the object, so they must not satisfy a condition.
 
 use std::collections::btree_map::{BTreeMap, Entry};
 
@@ -24,7 +24,7 @@ use crate::front::json;
 use crate::store::{Attributes, Bucket, Replaced};
 use crate::wire::error::{Code, Result, S3Error};
 
-/// The longest request, in bytes.
+/// Maximum size of a request, in bytes.
 const MAX_DOCUMENT: usize = 256 << 10;
 
 /// The headers that conditions can ask for, and that describe the request and not an object.
@@ -274,7 +274,7 @@ fn check_read(
     Ok(())
 }
 
-/// Returns a right that the caller lacks to write an old object with this put.
+/// Returns a permission that the caller lacks to write an old object with this put.
 fn missing_right(
     put: &RequestContext<'_>,
     bucket: &Bucket,

@@ -23,7 +23,7 @@ use crate::wire::documents::{self, MAX_PARTS, NamedPart};
 use crate::wire::error::{Code, Result, S3Error};
 use crate::wire::xml::{NAMESPACE, XmlWriter};
 
-/// The longest list of parts, in bytes.
+/// Maximum size of a list of parts, in bytes.
 const MAX_DOCUMENT: usize = 3 << 20;
 
 pub(in crate::front) async fn begin(call: &RequestContext<'_>) -> Result<Response> {
@@ -138,7 +138,7 @@ pub(super) async fn bucket_of_upload(call: &RequestContext<'_>) -> Result<Arc<Bu
             .await
         {
             Ok(upload) => Some(upload),
-            // The request fails after its rights are checked.
+            // The request fails after its permissions are checked.
             Err(error) if error.code == Code::NoSuchUpload => None,
             Err(error) => return Err(error),
         };
@@ -153,7 +153,7 @@ fn upload_id(call: &RequestContext<'_>) -> String {
     call.parameter("uploadId").unwrap_or_default().to_string()
 }
 
-/// Returns the upload that a request names, if the caller has begun it or has this right. The
+/// Returns the upload that a request names, if the caller has begun it or has this permission. The
 /// permission is that in the ACL of the bucket.
 async fn find(
     call: &RequestContext<'_>,
@@ -337,7 +337,7 @@ fn choose<'p>(named: &[NamedPart], parts: &'p [Part], shortest: u64) -> Result<V
     Ok(chosen)
 }
 
-/// Returns the entity tag and the checksum of the object, from those of its parts.
+/// Returns the ETag and the checksum of the object, from those of its parts.
 fn summary(call: &RequestContext<'_>, upload: &Upload, parts: &[&Part]) -> Result<Summary> {
     let mut tags = Md5::new();
     for part in parts {

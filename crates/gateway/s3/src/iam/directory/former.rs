@@ -15,7 +15,7 @@ use crate::wire::error::{Code, Result, S3Error};
 /// The time for which each record stays. No session lasts more than 12 hours.
 const KEPT_MS: u64 = 24 * 3600 * 1000;
 
-/// The most former names of a user or role. Each of its requests looks them up.
+/// Maximum number of former names of a user or role. Each of its requests looks them up.
 const MAX_RENAMES: usize = 100;
 
 /// The kind, the name, the account, and the revision at which the holder gave the name up. The id

@@ -11,10 +11,10 @@ use super::{ADMIN, Directory, read};
 use crate::iam::rows::{self, Row, UserKey};
 use crate::wire::error::{Code, Result, S3Error};
 
-/// The most bytes of all rows.
+/// Maximum number of bytes of all rows.
 const MAX_BYTES: usize = 16 << 20;
 
-/// The most bytes of an account other than [`ADMIN`].
+/// Maximum number of bytes of an account other than [`ADMIN`].
 const MAX_ACCOUNT_BYTES: usize = 1 << 20;
 
 /// The further bytes that only [`ADMIN`] can use.

@@ -10,7 +10,7 @@ use tokio::time::Instant;
 
 const READ_BYTES: usize = 256 << 10;
 
-/// The most reads that are on their way in one direction of a connection.
+/// Maximum number of reads that are on their way in one direction of a connection.
 const IN_FLIGHT: usize = 256;
 
 /// Returns an address that leads to `target` with this round trip, until the runtime ends.

@@ -32,7 +32,7 @@ enum Rule {
     PutLease,
     /// The floors of all leases pass the barrier before a record changes.
     Barrier,
-    /// A node deletes a file only with its present token.
+    /// A node deletes a file only with its current token.
     Token,
     /// Replicas are released only if as many as wanted remain.
     Complete,
@@ -64,9 +64,9 @@ struct Write {
     floor: u8,
     /// Whether the lease of the put is still alive.
     has_lease: bool,
-    /// The nodes that have answered.
+    /// The nodes that have responded.
     answered: Nodes,
-    /// The only node that can still answer, after a commit without it or for a copy.
+    /// The only node that can still respond, after a commit without it or for a copy.
     late: Nodes,
 }
 
@@ -172,7 +172,7 @@ fn explore(without: Option<Rule>, cast: Cast, limit: usize) -> (usize, Option<St
         has_lease: true,
         write: None,
     };
-    // Without a gateway, the chunk exists already.
+    // Without a gateway, the chunk already exists.
     let record = Record {
         is_referenced: true,
         zero: 0,

@@ -16,7 +16,7 @@ use super::*;
 
 pub(super) const KEYS: [&str; 5] = ["a", "x/a", "x/y/b.txt", "ann/a", "z.txt"];
 
-/// Draws settings for the bucket `docs` of alice.
+/// Generates settings for the bucket `docs` of alice.
 pub(super) struct Draw(pub SeededEntropy);
 
 impl Draw {
@@ -24,7 +24,7 @@ impl Draw {
         all[self.0.u64() as usize % all.len()].clone()
     }
 
-    /// Gives the bucket and ann new rights.
+    /// Gives the bucket and ann new permissions.
     pub async fn rights(&self, run: &mut Run) {
         let flag = || self.pick(&[false, false, false, true]);
         let acl = self.pick(&["private", "private", "public-read", "public-read-write"]);
@@ -107,7 +107,8 @@ pub(super) async fn status(run: &Run, head: &str, body: &str) -> u16 {
     response.await.unwrap().status().as_u16()
 }
 
-/// Returns the requests for a key with the right that each needs. None changes the stored objects.
+/// Returns the requests for a key with the permission that each needs. None changes the stored
+/// objects.
 fn requests(key: &str, rights: ObjectRights) -> [(String, Reach); 4] {
     [
         (format!("GET /docs?prefix={key}"), rights.list),

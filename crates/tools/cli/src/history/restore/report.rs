@@ -89,7 +89,7 @@ pub(super) fn show_plan(
 }
 
 impl<'a> Report<'a> {
-    /// Takes the numbers from a plan that was checked, or carried out.
+    /// Takes the numbers from a plan that was checked, or executed.
     pub fn count(&mut self, plan: &'a RestorePlan) {
         let count = |action| plan.allowed().filter(|it| it.action == action).count();
         self.undeleted = count(Action::Undelete);

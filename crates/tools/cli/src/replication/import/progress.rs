@@ -13,7 +13,7 @@ use crate::output::progress::Progress;
 /// The delay before the count begins. A shorter import needs none.
 const COUNT_AFTER: Duration = Duration::from_secs(2);
 
-/// Time between two estimates.
+/// Interval between estimates.
 const LOOK_EVERY: Duration = Duration::from_millis(250);
 
 /// The bytes that take about as long as the requests for one version. This is a guess.

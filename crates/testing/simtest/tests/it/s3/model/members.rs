@@ -62,7 +62,7 @@ impl Step {
         let Some(member) = self.member else {
             return true;
         };
-        // Within its account, a user also has the rights of the public on objects.
+        // Within its account, a user also has the permissions of the public on objects.
         let reaches = |name: Name, is_on_object: bool| {
             let is_public = state
                 .get(name)

@@ -36,7 +36,7 @@ use crate::s3::{Run, add_users, leader_of, store_of};
 /// Draws in a program.
 const DRAWS: usize = 120;
 
-/// The most requests that wait before their last byte.
+/// Maximum number of requests that wait before their last byte.
 const MAX_PAUSED: usize = 3;
 
 /// Longer than a lease lasts. A change without a response cannot be committed after that.

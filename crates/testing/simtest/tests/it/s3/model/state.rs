@@ -22,7 +22,7 @@ pub type State = BTreeMap<Name, Bucket>;
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Bucket {
     pub owner: String,
-    /// Whether a policy gives the other user all rights on the objects.
+    /// Whether a policy gives the other user all permissions on the objects.
     pub is_shared: bool,
     pub versioning: Versioning,
     pub has_lock: bool,

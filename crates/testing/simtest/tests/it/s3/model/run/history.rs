@@ -161,7 +161,7 @@ impl World {
         Err(format!("the history does not expire: {report:?}"))
     }
 
-    /// Checks that the new changes of each feed lead from the last state to the present one.
+    /// Checks that the new changes of each feed lead from the last state to the current one.
     pub(super) async fn replay_feeds(&mut self) -> Checked {
         let all = self.pasts.iter().flatten();
         let lasts: Vec<_> = all

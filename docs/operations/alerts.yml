@@ -122,7 +122,7 @@ groups:
         annotations:
           summary: "{{ $value }} data nodes do not respond, or are not healthy"
           description: After 15 minutes, their copies are created again on other nodes.
-          runbook_url: docs/operations/recover/disk-or-server-has-failed.md#server-does-not-answer
+          runbook_url: docs/operations/recover/disk-or-server-has-failed.md#server-does-not-respond
 
       - alert: KvfsDiskNearlyFull
         expr: kvfs_dn_free_bytes / kvfs_dn_total_bytes < 0.1
@@ -253,7 +253,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: Backups of the metadata fails
+          summary: Backups of the metadata fail
           description: A restore would lose all changes since the last one. `kvfs status` shows the error.
           runbook_url: docs/operations/recover/warnings.md#backup-fails
 

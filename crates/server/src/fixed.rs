@@ -244,7 +244,7 @@ impl<'a> Start<'a> {
         }
     }
 
-    /// Adds to the health of the group that the metadata is outdated, or not those of the nodes.
+    /// Adds to the health of the group that the metadata is outdated, or not that of the nodes.
     fn health(&self, mode: &CoordinatorMode) -> HealthCheck {
         let of_group = mode.health();
         let process = self.process.clone();

@@ -15,7 +15,7 @@
 //! | `backups` | backups of the metadata |
 //! | `deletion` | garbage collection, and the protocol of deletes |
 //! | `repair` | audits, scrubbing, repairs and moves |
-//! | `health` | the response to "is my data safe?" |
+//! | `health` | the answer to "is my data safe?" |
 //! | `leader`, `service` | start and stop the loops |
 //! | `metadata`, `admin`, `http` | the interfaces for gateways and operators |
 

@@ -121,7 +121,7 @@ mod tests {
             ("{}", Ok("{}")),
             (r#"{"ec":" 4+2 ","write_quorum":2}"#, Ok(r#"{"ec":"4+2","write_quorum":2}"#)),
             (r#"{"copies":2,"read_quorum":2}"#, Ok(r#"{"copies":2,"read_quorum":2}"#)),
-            (r#"{"copies":2,"ec":"4+2"}"#, Err("exclude each other")),
+            (r#"{"copies":2,"ec":"4+2"}"#, Err("mutually exclusive")),
             (r#"{"ec":"4"}"#, Err("not of the form K+M")),
             (r#"{"copies":2,"write_quorum":3}"#, Err("W=3; expected 1 to 2")),
         ];

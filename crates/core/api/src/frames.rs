@@ -93,7 +93,7 @@ pub enum Operation {
     },
 }
 
-/// The response to a question.
+/// The response to a request.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FrameResponse<R = Result<Outcome, ChunkError>> {
     /// Number of the question.

@@ -56,7 +56,7 @@ pub enum Reason {
     Unknown,
 }
 
-/// The response to the question "is my data safe?".
+/// The answer to the question "is my data safe?".
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 pub struct DataReport {

@@ -76,7 +76,7 @@ pub struct Without {
     pub without: String,
 }
 
-/// The response to "may these servers stop now?".
+/// The answer to "may these servers stop now?".
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 pub struct Check {

@@ -1,4 +1,4 @@
-//! The verdict: the response to "is my data safe?", and the next step. Clients only show it.
+//! The verdict: the answer to "is my data safe?", and the next step. Clients only show it.
 
 use domain::record::Paused;
 use serde::{Deserialize, Serialize};

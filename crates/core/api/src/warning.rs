@@ -89,13 +89,13 @@ pub struct Notices {
 #[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 #[serde(rename_all = "kebab-case")]
 pub enum WarningCode {
-    /// A coordinator does not answer the leader, or takes no part.
+    /// A coordinator does not respond to the leader, or is not participating.
     CoordinatorDown,
     /// The disk of a coordinator is nearly full.
     CoordinatorFull,
     /// The tables of a coordinator differ from those of another one.
     CoordinatorDiffers,
-    /// Backups of the metadata fails or are overdue.
+    /// Backups of the metadata fail or are overdue.
     BackupFails,
     /// A data node accepts no more chunks.
     NodeFull,

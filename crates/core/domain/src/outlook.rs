@@ -146,7 +146,7 @@ impl Store {
         match left.checked_sub(majority) {
             Some(spare) => Ok(spare as u32),
             None => Err(format!(
-                "the metadata needs {majority} of {all} votes, and have {left}"
+                "the metadata needs {majority} of {all} votes, and has {left}"
             )),
         }
     }

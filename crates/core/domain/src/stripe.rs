@@ -353,11 +353,11 @@ mod tests {
             ("++", "is not of the form"),
             ("4.0+2", "is not of the form"),
             ("99999999999999999999+1", "is not of the form"),
-            ("0+2", "0+2 is no code"),
-            ("4+0", "4+0 is no code"),
+            ("0+2", "0+2 is not a valid scheme"),
+            ("4+0", "4+0 is not a valid scheme"),
             ("254+2", "254+2 is not a valid scheme: both numbers must be at least 1, and at most \
                 255 together"),
-            ("255+1", "255+1 is no code"),
+            ("255+1", "255+1 is not a valid scheme"),
         ];
         for (text, expected) in bad {
             let found = text.parse::<Scheme>().unwrap_err().to_string();

@@ -129,7 +129,7 @@ async fn of_servers(call: &Call) -> Vec<Finding> {
         let end_ms = setup.certificate_expires_s.map(|seconds| seconds * 1000);
         if let Some(end_ms) = end_ms.filter(|end| *end < now_ms + NOTICE_MS) {
             let verb = if end_ms < now_ms {
-                "has expired"
+                "expired"
             } else {
                 "expires"
             };

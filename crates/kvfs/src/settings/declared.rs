@@ -123,7 +123,7 @@ pub const ELECTION: &[Setting] = &[
     setting("ELECTION_TIMEOUT_MIN", "", "300ms",
         "Minimum election timeout, up to 1m. If it is unset, at least three heartbeat intervals"),
     setting("ELECTION_TIMEOUT_MAX", "", "600ms",
-        "Maximum election timeout, up to 2m. If it is unset, at least twice the shortest"),
+        "Maximum election timeout, up to 2m. If it is unset, at least twice the minimum"),
 ];
 
 const REPAIR_AFTER: &str =

@@ -230,7 +230,7 @@ fn check_certificate(directory: &Path) -> Outcome {
         .filter(|end_s| is_due(begin_s..*end_s, now_s));
     Ok(end_s.map(|end_s| {
         let verb = if end_s < now_s {
-            "has expired"
+            "expired"
         } else {
             "expires"
         };

@@ -116,7 +116,7 @@ fn wrong_requests_get_specific_errors() {
             KEY,
             vec![("X-KVFS-EC", "4+0")],
             400,
-            "X-KVFS-EC: 4+0 is no code",
+            "X-KVFS-EC: 4+0 is not a valid scheme",
         ),
         (
             "PUT",

@@ -87,7 +87,7 @@ pub struct Line {
     pub text: String,
     /// The parsed text.
     pub words: Words,
-    /// The expected answer. `None` if the verb does not answer.
+    /// The expected answer. `None` if the verb has none.
     pub answer: Option<String>,
     /// Whether this line must fail with the sabotage.
     pub breaks: bool,

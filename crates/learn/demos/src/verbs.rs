@@ -14,7 +14,7 @@ use crate::vocabulary;
 use crate::words::{Words, amount};
 
 impl Stage {
-    /// Runs `words`. Returns `None` for verbs that do not answer.
+    /// Runs `words`. Returns `None` for verbs without an answer.
     pub(crate) async fn perform(&mut self, words: &Words) -> Result<Option<String>, DemoError> {
         if let Some(running) = &mut self.servers
             && servers::VERBS.contains(&words.verb())

@@ -129,7 +129,7 @@ pub fn accept_calls<F: Future<Output = CallResult> + Send>(
         .unwrap_or_else(|why| (StatusCode::UPGRADE_REQUIRED, why).into_response())
 }
 
-/// Handles questions until the other side closes the connection. After `shutdown`, only answers
+/// Handles requests until the other side closes the connection. After `shutdown`, only answers
 /// those that have arrived. `answer` gets the id of the client's request as well.
 pub async fn serve<O: DeserializeOwned, R: Serialize, F: Future<Output = R>>(
     opened: Opened,

@@ -352,7 +352,7 @@ mod tests {
         // (bytes per piece, interval in ms, result of the handler for 61,440 bytes)
         for (piece, every, seen) in [
             (1024, 900, "all 61440"),
-            (1024, 1100, "after 27648: 27648 bytes came in 30 s"),
+            (1024, 1100, "after 27648: 27648 bytes arrived in 30 s"),
             (1, 7000, "after 4: 4 bytes"),
         ] {
             let mut client = connect(Router::new().route("/", put(eat)));

@@ -509,7 +509,7 @@ fn error_of(address: &str, reply: &Reply) -> ChunkError {
     {
         return error;
     }
-    let reason = format!("{address} answered {}: {}", reply.status, reply.text());
+    let reason = format!("{address} returned {}: {}", reply.status, reply.text());
     match reply.status {
         StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN => ChunkError::Refused { reason },
         _ => ChunkError::Unreachable { reason },

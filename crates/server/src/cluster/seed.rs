@@ -289,7 +289,7 @@ async fn root_key(state: &State, key: &NewAccessKey) -> Result<()> {
         .any(|stored| stored.id == key.id && stored.secret == key.secret.as_bytes())
     {
         let problem = "its root key is ignored, because that was changed, disabled or removed \
-            since: give it the present KVFS_ROOT_USER and KVFS_ROOT_PASSWORD, or a new password";
+            since: give it the current KVFS_ROOT_USER and KVFS_ROOT_PASSWORD, or a new password";
         tracing::warn!("{problem}");
         state.warnings.lock().push(problem.into());
     }

@@ -149,7 +149,7 @@ impl NodeStats {
         self.0.lock().gets(bytes).quantile(95)
     }
 
-    /// Returns `true` if the node did not respond in time and has not responded a probe since.
+    /// Returns `true` if the node did not respond in time and has not responded to a probe since.
     pub fn is_slow(&self) -> bool {
         self.0.lock().slow
     }
@@ -239,7 +239,7 @@ mod tests {
         assert_eq!(
             stats.silent_at(time),
             first + time,
-            "it has not responded the first get either"
+            "it has not responded to the first get either"
         );
         drop(asked);
         assert_eq!(

@@ -51,7 +51,7 @@ pub async fn open(
     accepted.map_err(|why| Failure::Request(StatusCode::UPGRADE_REQUIRED, why))
 }
 
-/// Handles one question.
+/// Handles one request.
 async fn respond_to(
     node: &Node,
     log: Option<&AccessLog>,

@@ -546,7 +546,7 @@ mod tests {
         assert_eq!(
             (first.floor, &first.bodies[..]),
             (10, &[body][..]),
-            "the last renewal was not answered"
+            "the last renewal got no response"
         );
         assert!(first.number > failed.number);
 

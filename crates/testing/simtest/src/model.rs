@@ -475,7 +475,7 @@ mod tests {
                 "",
             ),
             (
-                "a put carried out twice shows in the number",
+                "a put executed twice shows in the number",
                 vec![
                     event((0, 1), put("a", any()), Answered::Put(1)),
                     event((2, 3), Asked::Look, seen("a", 2)),

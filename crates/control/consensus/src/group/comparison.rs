@@ -39,7 +39,7 @@ pub(crate) struct Comparison {
     pub(crate) dir: PathBuf,
     pub(crate) failure: Failure,
     pub(crate) own: Mutex<Option<MarkHash>>,
-    /// The last report of each member that has responded the last request.
+    /// The last report of each member that has responded to the last request.
     pub(crate) reports: Mutex<BTreeMap<u64, MemberReport>>,
 }
 

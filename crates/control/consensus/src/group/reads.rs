@@ -87,7 +87,7 @@ impl Group {
             tokio::select! {
                 biased;
                 index = self.ask_leader(leader, address, deadline) => return index,
-                // The former leader may never respond, and later reads wait for this answer as
+                // The former leader may never respond, and later reads wait for this response as
                 // well. So ask the new one.
                 Ok(_) = has_new_leader => {}
             }

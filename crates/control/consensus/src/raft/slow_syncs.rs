@@ -71,7 +71,7 @@ impl Follower<'_> {
 }
 
 /// Returns the timeout for the next entries, after a request that has taken `took`. `is_alive` says
-/// whether the follower has responded it, or a heartbeat meanwhile.
+/// whether the follower has responded to it, or a heartbeat meanwhile.
 pub(crate) fn next_timeout(took: Duration, is_alive: bool) -> Duration {
     if is_alive {
         (took * 3).min(MAX_TIMEOUT)

@@ -135,7 +135,7 @@ impl Coordinator {
         let room = self.core.backups.room.clone().try_acquire_owned();
         room.map_err(|_| {
             AdminError::Conflict(format!(
-                "{BACKUPS_AT_A_TIME} reads of all metadata is under way already; wait for one to \
+                "{BACKUPS_AT_A_TIME} reads of all metadata are in progress; wait for one to \
                 end"
             ))
         })

@@ -61,7 +61,8 @@ pub(super) fn check_secret(core: &Core, tables: &dyn Tables) -> Result<(), MetaE
     if is_right || keys.is_empty() || core.settings.backup_key.is_none() {
         return Ok(());
     }
-    let reason = "the keys in the metadata has another cluster secret; set KVFS_OLD_CLUSTER_SECRET";
+    let reason = "the keys in the metadata have another cluster secret; set \
+        KVFS_OLD_CLUSTER_SECRET";
     Err(MetaError::Unavailable {
         reason: reason.into(),
     })

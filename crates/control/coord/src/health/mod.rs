@@ -1,4 +1,4 @@
-//! The health report: the response to "is my data safe?".
+//! The health report: the answer to "is my data safe?".
 //!
 //! It is computed from the tables, the probes and the audits, and never from what a repair says
 //! that it has done. It says `safe` only if all of these hold:
@@ -59,7 +59,7 @@ struct Facts {
     away: BTreeMap<NodeId, String>,
     /// See [`margin::smallest`].
     margin: Option<usize>,
-    /// Whether so many nodes do not answer that lost copies are not created again.
+    /// Whether so many nodes are not responding that lost copies are not created again.
     too_many_away: bool,
     /// Nodes that were not compared since their last start.
     unaudited: Vec<String>,
@@ -316,7 +316,7 @@ fn judge(report: &mut DataReport, facts: &Facts, cluster: &ClusterRow, is_planne
         facts.margin == Some(0),
         DataState::Unreadable,
         Reason::MayBeUnreadable,
-        "so many nodes do not answer that all copies of a chunk can be on them".into(),
+        "so many disks are not responding that all copies of a chunk can be on them".into(),
     );
     found(
         critical > 0,

@@ -118,7 +118,7 @@ const revoke = ({ bucket, summary }, who) => askToChange({
   command: command('kvfs bucket access', bucket, '--remove', fullName(who)),
   run: async () => {
     const now = await setStatement(bucket, who);
-    if (now) throw missed(who === PUBLIC ? 'The bucket is still public' : `${who.name} still has rights`, now);
+    if (now) throw missed(who === PUBLIC ? 'The bucket is still public' : `${who.name} still has permissions`, now);
   },
 });
 

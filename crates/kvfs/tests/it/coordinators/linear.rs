@@ -64,7 +64,7 @@ pub enum Answered {
     Unknown,
 }
 
-/// An operation on a key, with the times of its request and respond in any unit.
+/// An operation on a key, with the times of its request and response in any unit.
 #[derive(Clone, Copy, Debug)]
 pub struct Operation {
     /// Time of the request.

@@ -99,7 +99,7 @@ async fn run(scale: Scale) -> Result<()> {
         .err()
         .context("a change was accepted by outdated metadata")?;
     ensure!(
-        format!("{refused:#}").contains("accept no changes"),
+        format!("{refused:#}").contains("accepts no changes"),
         "the refusal says {refused:#}"
     );
     ensure!(

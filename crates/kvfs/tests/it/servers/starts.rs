@@ -125,7 +125,7 @@ async fn one_name() -> Result<()> {
 
     let files = hashes(&clone.dir)?;
     clone.spawn()?;
-    clone.until_unready("/readyz", "has had it first").await?;
+    clone.until_unready("/readyz", "had it first").await?;
     servers[0]
         .until("the clone is named", |it| {
             warning(it, WarningCode::ServerConflict).is_some()

@@ -232,6 +232,6 @@ async function sessions({ browser, tab, store, step, isLong }) {
     const { url } = JSON.parse(await store.shell('cd alpha; env -i PATH="$PATH" kvfs ui --output json'));
     await tab.load(`/ui/${new URL(url).hash}`);
     await tab.shows('h1', /unprotected/);
-    assert.doesNotMatch(await tab.text('main'), /safe|does not respond/i);
+    assert.doesNotMatch(await tab.text('main'), /safe|does not (answer|respond)/i);
   });
 }

@@ -53,7 +53,7 @@ def change(chance):
     elif kind == 14:
         source.s3.upload_fileobj(io.BytesIO(chance.randbytes(9 << 20)), **name)
     else:
-        # Equal bytes with other metadata is a change, too.
+        # Equal bytes with other metadata are a change, too.
         body = chance.randbytes(chance.randrange(5000)) if kind < 30 else b"same"
         source.s3.put_object(**name, Body=body, ContentType=f"a/b{kind}", Metadata={"kind": str(kind)}, Tagging="a=b")
 

@@ -158,8 +158,8 @@ def user_info():
         ({"groups": ["guests"]}, {"sub": "ann", "groups": ["staff"]}, ["guests"]),
         ({"groups": ["guests"]}, None, ["guests"]),
         ({}, None, "invalid_token"),
-        ({}, {"sub": "ben", "groups": ["staff"]}, "another person"),
-        ({}, {"groups": ["staff"]}, "another person"),
+        ({}, {"sub": "ben", "groups": ["staff"]}, "a different person"),
+        ({}, {"groups": ["staff"]}, "a different person"),
         ({"aud": "account", "azp": "kvfs", "groups": ["staff"]}, {"sub": "ann"}, "another attempt"),
         ({"_claim_names": {"groups": "src1"}}, {"sub": "ann"}, "too many"),
     ]:
@@ -193,7 +193,7 @@ def patterns_and_names():
     issuer = Issuer("github")
     subjects = ["repo:org/app:*", "repo:org/*:ref:v?", "star\\*", "*"]
     (app, tags, star, _), warning = issuer.add(*(f"--subject={it}=readonly" for it in subjects))
-    assert "no pattern" in warning
+    assert "not a pattern" in warning
     create_role("literal", issuer, ("Allow", "StringEquals", "sub", "repo:other/*"))
     for subject, expected in [
         ("repo:org/app:ref:main", app), ("repo:org/lib:ref:v?", tags), ("star*", star),

@@ -154,7 +154,7 @@ fn cut_off_server_says_whom_it_misses() {
                 0,
                 line,
                 5,
-                "have 1; server2 does not respond; server3 does not respond",
+                "has 1; server2 does not respond; server3 does not respond",
             )
             .await;
         }

@@ -220,6 +220,8 @@ impl Machine<'_> {
         mut info: VersionInfo,
         label: Option<Label>,
     ) -> Result<(u64, VersionId), CommandError> {
+        // Run all checks before the first write, so that a refused put changes nothing. The native
+        // API can create the bucket together with its first object.
         let name = &put.name;
         let is_new_bucket = put.make_bucket && !self.bucket_exists(&name.bucket)?;
         if is_new_bucket {
@@ -227,6 +229,8 @@ impl Machine<'_> {
         } else if !put.make_bucket {
             self.must_exist(&name.bucket)?;
         }
+
+        // Check the client's condition, then the size limit and the rules of the bucket.
         let replaced = self.check_precondition(name, &put.when)?;
         self.check_size(put.size)?;
         info.lock = self.with_default(info.lock, self.check_replaced(name)?);
@@ -236,8 +240,12 @@ impl Machine<'_> {
         if label.is_none_or(|label| label.restored.is_none()) {
             self.check_unsized(&name.bucket, Unsized::Marker)?;
         }
+
+        // A full history can refuse the change, so check it before the body is written.
         let label = label.unwrap_or_else(|| Label::of_body(&put.body));
         let feed = self.feed_with_room(name, label.needs())?;
+
+        // Complete the body, from uploaded parts or from chunks. This is the first write.
         let body =
             self.with_envelope(&put.body, put.size, |machine, body, envelope| match body {
                 NewBody::Parts { upload, parts } => {
@@ -246,6 +254,7 @@ impl Machine<'_> {
                 body => machine.complete_body(lease, body, stored_size(put.size, envelope)),
             })?;
 
+        // All checks have passed. Create the bucket if needed, and build the new row.
         if is_new_bucket {
             self.put_bucket(&name.bucket, &[])?;
         }
@@ -260,6 +269,7 @@ impl Machine<'_> {
             created_ms: self.version_ms,
         };
 
+        // Make the key point to the new version, and record the change in the feed.
         let id = self.recorded(feed, name, label, |machine| {
             machine.add_version(name, VersionRow { object, info })
         })?;

@@ -155,10 +155,15 @@ async fn handle(listener: Arc<Listener>, request: Request) -> Response {
     let begun = front.clock.monotonic();
     let (parts, body) = request.into_parts();
     let id = request_id::current().unwrap_or_else(|| "-".into());
+
+    // A handler takes the body when it needs it. Until then, the request can be retried.
     let body = Mutex::new(Some(body));
     let sites = cors_headers(front, &parts).await;
     let audit = AuditContext::default();
     let is_for_identities = identities::is_for(front, &parts);
+
+    // Reserve the audit line first: if a required log is unwritable, nothing may be executed. Then
+    // authenticate and dispatch the request, to IAM and STS or to S3.
     let (line, mut result) = match reserve(front.audit.as_ref(), &front.clock) {
         Ok(line) if is_for_identities => {
             // Boxed, so that the future of each S3 request stays small.
@@ -173,6 +178,8 @@ async fn handle(listener: Arc<Listener>, request: Request) -> Response {
         ),
         Err(error) => (None, Err(error.into())),
     };
+
+    // Record the result for `kvfs trace`, and render an error in the format of its API.
     traced::record(front, &parts, &audit, &id, begun, &mut result);
     let refused = result.as_ref().err().map(|error| error.code);
     let mut response = match result {
@@ -180,6 +187,8 @@ async fn handle(listener: Arc<Listener>, request: Request) -> Response {
         Err(error) if is_for_identities => identities::refusal(&id, error),
         Err(error) => refusal(front, &parts, &id, error),
     };
+
+    // Pass the caller and the operation to the access log and the metrics.
     if let Some((caller, ..)) = audit.caller.get()
         && let Some(name) = name_in_logs(caller)
     {
@@ -190,6 +199,7 @@ async fn handle(listener: Arc<Listener>, request: Request) -> Response {
         response.extensions_mut().insert(name);
     }
 
+    // Every response gets the request id and the CORS headers, even an error.
     for name in ["x-amz-request-id", "x-amz-id-2"] {
         if let Ok(value) = HeaderValue::try_from(&*id) {
             response.headers_mut().insert(name, value);
@@ -198,9 +208,13 @@ async fn handle(listener: Arc<Listener>, request: Request) -> Response {
     for (name, value) in sites.unwrap_or_default() {
         set(&mut response, name, &value);
     }
+
+    // Drain the unread body of a refused request, so that the connection can be reused.
     if let (Some(_), Some(body)) = (refused, body.into_inner()) {
         drain(&parts, body).await;
     }
+
+    // Attach the audit line to the response.
     match line {
         Some(line) => {
             let action = audit.into_action(front, &parts, refused, &response);

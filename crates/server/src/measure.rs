@@ -39,7 +39,9 @@ const GATEWAY: &[Row<Objects>] = &[
 #[rustfmt::skip]
 const START: &[Row<Option<Objects>>] = &[
     ("kvfs_ready", "1 if the gateway accepts writes",
-        Gauge(|serving| Some(serving.as_ref().is_some_and(|objects| objects.not_ready().is_none()).into()))),
+        Gauge(|serving| {
+            Some(serving.as_ref().is_some_and(|objects| objects.not_ready().is_none()).into())
+        })),
 ];
 
 #[rustfmt::skip]

@@ -75,9 +75,9 @@ pub fn plan(class: ClassId, unit: &Unit, row: &UnitRow, layout: &Layout) -> Plan
     // Let as many shards as possible stay where they are. The others go to the remaining nodes.
     let placed = assign(&only_on(&shards, |node| wanted.contains(node)));
     let is_placed = |shard: &usize| placed.values().any(|other| other == shard);
-    let homeless = (0..copies).filter(|shard| !is_placed(shard));
+    let unplaced = (0..copies).filter(|shard| !is_placed(shard));
     let free = wanted.iter().filter(|node| !placed.contains_key(node));
-    let copy = homeless
+    let copy = unplaced
         .zip(free)
         .map(|(shard, node)| (row.index_of(shard), *node))
         .collect();

@@ -157,8 +157,7 @@ const S3: &[Setting] = &[
         "Domain whose subdomains are buckets: with s3.example.org, the host photos.s3.example.org \
         names the bucket photos. Without it, the path names the bucket"),
     setting("S3_AUDIT_LOG", "", "",
-        "File for the audit log: each S3 or native request as a line of JSON. It can be renamed at \
-        any time"),
+        "File for the audit log: each S3 or native request as a line of JSON. It can be renamed at any time"),
     setting("S3_AUDIT_REQUIRED", "", "false",
         "Whether requests are refused while the audit log cannot be written"),
     setting("OIDC_CA_FILE", "", "",

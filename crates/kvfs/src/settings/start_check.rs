@@ -229,11 +229,7 @@ fn check_certificate(directory: &Path) -> Outcome {
         .expires_s()
         .filter(|end_s| is_due(begin_s..*end_s, now_s));
     Ok(end_s.map(|end_s| {
-        let verb = if end_s < now_s {
-            "expired"
-        } else {
-            "expires"
-        };
+        let verb = if end_s < now_s { "expired" } else { "expires" };
         format!("the certificate {verb} at {}", rfc3339(end_s * 1000))
     }))
 }

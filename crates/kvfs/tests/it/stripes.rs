@@ -386,8 +386,7 @@ fn bucket_policy_provides_defaults_for_requests() {
 
     let missing = store.run(&["bucket", "policy", "b", "--ec", "4+2"]);
     assert!(
-        !missing.status.success()
-            && String::from_utf8_lossy(&missing.stderr).contains(" it first")
+        !missing.status.success() && String::from_utf8_lossy(&missing.stderr).contains(" it first")
     );
     assert!(store.run(&["mb", "b"]).status.success());
     assert_eq!(policy(&[]), serde_json::json!({}));

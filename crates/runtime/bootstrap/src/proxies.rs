@@ -256,8 +256,7 @@ mod tests {
             ("::1", "x-forwarded-proto: https, http", "::1 http inner"),
             ("::1", "x-forwarded-host: a\nx-forwarded-port: 8443", "::1 - a:8443"),
             ("::1", "x-forwarded-host: a\nx-forwarded-port: 443", "::1 - a"),
-            ("::1", "forwarded: proto=http, For=\"[2001:db8::7]:1\";proto=https;host=a, \
-                for=10.1.1.1",
+            ("::1", "forwarded: proto=http, For=\"[2001:db8::7]:1\";proto=https;host=a, for=10.1.1.1",
                 "2001:db8::7 https a"),
             ("::1", "forwarded: for=192.0.2.7;by=\"a,for=10.1.1.1\"", "192.0.2.7 - inner"),
             ("::1", "forwarded: by=\"a\\\";for=10.1.1.1;\";for=192.0.2.7", "192.0.2.7 - inner"),

@@ -53,7 +53,7 @@ const RENEW_AT_ONCE: Duration = Duration::from_millis(500);
 
 /// The metadata is unavailable if no renewal was acknowledged for this long. Three renewals must
 /// fail in a row, so an election does not cause it.
-const UNANSWERED_FOR: Duration = Duration::from_secs(15);
+const UNAVAILABLE_AFTER: Duration = Duration::from_secs(15);
 
 /// Interval between attempts to open a lease.
 const RETRY_EVERY: Duration = Duration::from_millis(200);
@@ -195,7 +195,7 @@ impl LeaseKeeper {
         };
 
         let silent = acknowledged.elapsed();
-        (silent > UNANSWERED_FOR).then(|| {
+        (silent > UNAVAILABLE_AFTER).then(|| {
             let seconds = silent.as_secs();
             format!("no coordinator has renewed the lease for {seconds} s")
         })

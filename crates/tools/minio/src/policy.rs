@@ -283,10 +283,8 @@ mod tests {
         #[rustfmt::skip]
         let cases = [
             // effect  field        of a bucket  actions            afterwards
-            ("Deny",  "Action",    false, "s3:DeleteObject", "s3:DeleteObject \
-                s3:DeleteObjectVersion"),
-            ("Deny",  "Action",    true,  "s3:Del*Object",   "s3:Del*Object \
-                s3:DeleteObjectVersion"),
+            ("Deny",  "Action",    false, "s3:DeleteObject", "s3:DeleteObject s3:DeleteObjectVersion"),
+            ("Deny",  "Action",    true,  "s3:Del*Object",   "s3:Del*Object s3:DeleteObjectVersion"),
             ("Allow", "Action",    false, "s3:GetObject",    "s3:GetObject s3:GetObjectVersion"),
             ("Allow", "Action",    true,  "s3:GetObject",    "s3:GetObject"),
             ("Allow", "NotAction", true,  "s3:GetObject",    "s3:GetObject s3:GetObjectVersion"),

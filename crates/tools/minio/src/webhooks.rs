@@ -140,8 +140,7 @@ mod tests {
     fn settings_are_understood_or_refused() {
         #[rustfmt::skip]
         let cases = [
-            ("notify_webhook:a endpoint=http://h/?x=1 auth_token=Bearer b==", "a http://h/?x=1 \
-                Bearer b=="),
+            ("notify_webhook:a endpoint=http://h/?x=1 auth_token=Bearer b==", "a http://h/?x=1 Bearer b=="),
             ("notify_webhook endpoint=\"http://h\" queue_limit=\"0\"",    "_ http://h "),
             ("notify_webhook:a enable=off",                                   "a  "),
             ("notify_webhook:a auth_token=b",                                 "400"),

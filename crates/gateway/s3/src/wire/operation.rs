@@ -383,8 +383,7 @@ mod tests {
             ("GET /b/k v=3&1700000000&location=top", Ok(Operation::GetObject)),
             ("PUT /b/k trace=7", Ok(Operation::PutObject)),
             ("PUT /b/k ", Ok(Operation::PutObject)),
-            ("PUT /b/k \
-                x-id=PutObject&X-Amz-Signature=1&x-amz-acl=private", Ok(Operation::PutObject)),
+            ("PUT /b/k x-id=PutObject&X-Amz-Signature=1&x-amz-acl=private", Ok(Operation::PutObject)),
             ("PUT /b/k partNumber=1&uploadId=2", Ok(Operation::UploadPart)),
             ("PUT /b/k partNumber=1", Err(Code::NotImplemented)),
             ("GET /b/k partNumber=1", Ok(Operation::GetObject)),

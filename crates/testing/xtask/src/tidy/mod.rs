@@ -15,6 +15,7 @@ mod manual;
 mod purity;
 mod quotes;
 pub mod tree;
+mod vocabulary;
 mod waits;
 mod walls;
 
@@ -57,6 +58,7 @@ const RULES: &[Rule] = &[
     machine::check,
     manual::check,
     quotes::check,
+    vocabulary::check,
 ];
 
 /// Checks the repository and prints the findings. Returns whether there were no errors.

@@ -11,7 +11,6 @@ use bootstrap::peer_layer;
 use bootstrap::respond::Respond;
 use bootstrap::server::Server;
 use consensus::{ClusterKey, Identity};
-use membership::gossip;
 use membership::start::{self, Start};
 use membership::{gossip, names};
 use parking_lot::Mutex;

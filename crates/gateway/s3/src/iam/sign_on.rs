@@ -170,7 +170,7 @@ impl SignOn for ConsoleSignOn {
         };
         let added = revoked::add(store, &owner, token, until_s);
         match tokio::time::timeout(REVOKE_WITHIN, added).await {
-            Ok(added) => added.map_err(|error| error.message),
+            Ok(added) => added.map_err(|error| error.message.into()),
             Err(_) => Err("the coordinators do not respond".into()),
         }
     }

@@ -53,6 +53,7 @@ mod settings;
 mod speed;
 mod stripes;
 mod support;
+mod throttle;
 mod tls;
 mod traces;
 mod vault;

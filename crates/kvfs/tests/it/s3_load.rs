@@ -22,6 +22,7 @@ use harness::report::number;
 use harness::until_counted;
 use tokio::task::JoinSet;
 
+use crate::throttle::Throttle;
 use bucket::Bucket;
 use retry::Gateways;
 use writer::{Kind, Writer};
@@ -38,6 +39,7 @@ pub struct S3Load {
     is_over: Arc<AtomicBool>,
     /// Number of acknowledged operations.
     progress: Arc<AtomicU64>,
+    throttle: Arc<Throttle>,
     writers: JoinSet<Result<Writer>>,
 }
 
@@ -47,17 +49,18 @@ impl S3Load {
         let bucket = Arc::new(Bucket::create(Gateways::connect(clients).await?).await?);
         let is_over = Arc::new(AtomicBool::new(false));
         let progress = Arc::<AtomicU64>::default();
+        let throttle = Arc::<Throttle>::default();
         let mut writers = JoinSet::new();
         for id in 0..count {
             let mut writer = Writer::new(id, bucket.clone());
             let (is_over, progress) = (is_over.clone(), progress.clone());
+            let throttle = throttle.clone();
             writers.spawn(async move {
                 while !is_over.load(Ordering::Relaxed) {
                     let (kind, failed) = (writer.choose(), writer.failed);
                     writer.perform(kind).await?;
                     progress.fetch_add((writer.failed == failed).into(), Ordering::Relaxed);
-                    // waits: to limit the load
-                    tokio::time::sleep(PAUSE).await;
+                    throttle.pause(PAUSE).await;
                 }
                 Ok(writer)
             });
@@ -66,6 +69,7 @@ impl S3Load {
             bucket,
             is_over,
             progress,
+            throttle,
             writers,
         })
     }
@@ -78,6 +82,11 @@ impl S3Load {
             // Only an error ends a writer now.
             Some(ended) = self.writers.join_next() => ended?.map(drop).context("S3 load"),
         }
+    }
+
+    /// Slows the writers down until `waiting` has ended.
+    pub async fn throttled<T>(&self, waiting: impl Future<Output = T>) -> T {
+        self.throttle.during(waiting).await
     }
 
     /// Ends the load when each kind of operation has been acknowledged, and checks all versions.

@@ -18,6 +18,7 @@ use testkit::entropy::split_mix;
 use tokio::task::JoinSet;
 
 use super::linear::{self, Answered, Asked, Operation};
+use crate::throttle::Throttle;
 
 const KEYS: u64 = 12;
 
@@ -39,6 +40,7 @@ pub struct Registers {
 struct Shared {
     bucket: String,
     is_over: AtomicBool,
+    throttle: Throttle,
     begun: Stopwatch,
     values: AtomicU64,
     /// For each server, the acknowledged writes.
@@ -55,6 +57,7 @@ impl Registers {
         let shared = Arc::new(Shared {
             bucket: format!("registers-{seed}"),
             is_over: AtomicBool::new(false),
+            throttle: Throttle::default(),
             begun: Stopwatch::start(),
             values: AtomicU64::new(1),
             writes: counters(),
@@ -91,7 +94,13 @@ impl Registers {
     pub async fn go_on(&self, servers: &[usize], count: u64) -> Result<()> {
         let writes = servers.iter().map(|nth| &self.shared.writes[*nth]);
         more("writes succeed", writes, count).await?;
-        more("reads end", self.shared.reads.iter(), CLIENTS).await
+        let reads = more("reads end", self.shared.reads.iter(), CLIENTS);
+        if servers.len() == self.shared.reads.len() {
+            reads.await
+        } else {
+            // At a server that is cut off, each read waits for its timeout.
+            self.shared.throttle.during(reads).await
+        }
     }
 
     /// Ends the clients, and checks that their history is linearizable. Returns a summary.
@@ -173,8 +182,12 @@ impl Client {
 
             // Each write with an unknown outcome makes the check slower and weaker.
             let is_open = answered == Answered::Unknown && asked != Asked::Get;
-            // waits: to limit the load
-            tokio::time::sleep(if is_open { GIVE_UP / 2 } else { PAUSE }).await;
+            if is_open {
+                // waits: to limit the number of such writes
+                tokio::time::sleep(GIVE_UP / 2).await;
+            } else {
+                shared.throttle.pause(PAUSE).await;
+            }
         }
         Ok(())
     }

@@ -49,7 +49,7 @@ async fn crash(
     operations: u64,
     victims: usize,
 ) -> Result<()> {
-    let leader = servers.until_led().await?;
+    let leader = load.throttled(servers.until_led()).await?;
     load.go_on(operations).await?;
     for nth in 0..victims {
         servers[(leader + nth) % 3].kill();
@@ -57,5 +57,5 @@ async fn crash(
     if victims == 1 {
         load.go_on(20).await.context("without the leader")?;
     }
-    servers.start().await
+    load.throttled(servers.start()).await
 }

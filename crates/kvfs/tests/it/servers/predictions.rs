@@ -100,7 +100,7 @@ async fn run(scale: Scale) -> Result<()> {
             if predicted.may_stop {
                 load.go_on(10).await?;
             }
-            servers.start().await?;
+            load.throttled(servers.start()).await?;
             number(
                 &format!(
                     "{} without {}, as predicted",

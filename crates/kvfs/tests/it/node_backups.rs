@@ -3,12 +3,13 @@
 use std::collections::BTreeMap;
 use std::process::Output;
 
+use api::endpoints::{BACKUP_HISTORY, STATUS};
 use domain::backup::{BackupRef, decode_list};
 use domain::record::ChunkRef;
 use harness::{Cluster, Role, Shape};
 use serde_json::Value;
 
-use super::support::{self, SECRETS, kvfs, noise, wait};
+use super::support::{self, Requests, SECRETS, kvfs, noise, wait};
 
 /// Starts three data nodes, a coordinator without a group, and a gateway.
 fn start() -> Cluster {
@@ -76,13 +77,19 @@ fn send_request(cluster: &Cluster, arguments: &[&str]) -> Value {
     json(&offline(cluster, &[arguments, &more].concat()))
 }
 
+/// Returns the backups on the nodes. It starts no process, because tests poll it.
+fn history(cluster: &Cluster) -> Value {
+    let history = wait(async { Ok(cluster.admin().fetch(&BACKUP_HISTORY).await?) });
+    serde_json::to_value(history.on_nodes).unwrap()
+}
+
 /// Waits until all nodes know a backup with everything up to now.
 fn until_backed_up(cluster: &Cluster) {
     let now = send_request(cluster, &["meta", "hash"])["index"].as_u64();
     let mut deadline = harness::Deadline::default();
     loop {
-        let history = send_request(cluster, &["meta", "history"]);
-        let newest = &history["on_nodes"]["history"][0];
+        let history = history(cluster);
+        let newest = &history["history"][0];
         if newest["index"].as_u64() >= now && newest["nodes"] == 3 {
             return;
         }
@@ -286,8 +293,6 @@ fn log_on_the_nodes_restores_what_no_full_backup_has() {
     let run = |cluster: &Cluster, arguments: &[&str]| {
         offline(cluster, &[arguments, &["--endpoint", &endpoint]].concat())
     };
-    let history =
-        |cluster: &Cluster| send_request(cluster, &["meta", "history"])["on_nodes"].clone();
     let mut deadline = harness::Deadline::default();
     while history(&cluster)["history"][0]["nodes"].as_u64() < Some(1) {
         assert!(deadline.pause(), "there is no first backup");
@@ -300,7 +305,8 @@ fn log_on_the_nodes_restores_what_no_full_backup_has() {
         let now = domain::timestamp::rfc3339(api::Clock::wall_ms(&bootstrap::SystemClock::new()));
         while history(&cluster)["log_time"].as_str() < Some(&now) {
             assert!(deadline.pause(), "{now}: {}", history(&cluster));
-            assert!(run(&cluster, &["put", "file", "b/filler"]).status.success());
+            let filler = cluster.send_request("PUT", "/v1/o/b/filler", &[], key.as_bytes());
+            assert_eq!(filler.status, 201, "{filler:?}");
         }
     }
     let full = history(&cluster)["history"].clone();
@@ -339,8 +345,8 @@ fn log_on_the_nodes_restores_what_no_full_backup_has() {
 fn backup_with_log(cluster: &Cluster) -> BackupRef {
     let mut deadline = harness::Deadline::default();
     loop {
-        for verb in ["mb", "rb"] {
-            offline(cluster, &[verb, "b", "--endpoint", &cluster.edge().address]);
+        for method in ["PUT", "DELETE"] {
+            cluster.send_request(method, "/v1/b/b", &[], b"");
         }
         if let Some(backup) = listed(cluster, 0).filter(|it| it.newest() != it.info) {
             return backup;
@@ -374,9 +380,10 @@ fn assert_replaced(lost: fn(&BackupRef) -> ChunkRef) {
     offline(&cluster, &["repair", "check", "--coord", host(&cluster)]);
     let mut deadline = harness::Deadline::default();
     loop {
-        let history = send_request(&cluster, &["meta", "history"])["on_nodes"].clone();
+        let history = history(&cluster);
         let is_replaced = history["history"][1]["index"].as_u64() >= Some(backup.newest().index);
-        let status = send_request(&cluster, &["status"]);
+        let status = wait(async { Ok(cluster.admin().fetch(&STATUS).await?) });
+        let status = serde_json::to_value(status).unwrap();
         if is_replaced && status["data"]["state"] == "safe" {
             break assert!(
                 !status["warnings"].to_string().contains("backup"),

@@ -2,11 +2,12 @@
 
 use std::sync::Arc;
 
+use api::endpoints::STATUS;
 use bootstrap::RealDisk;
 use harness::{Cluster, Role};
 use serde_json::Value;
 
-use super::support::{self, SECRETS, kvfs, noise, wait};
+use super::support::{self, Requests, SECRETS, kvfs, noise, wait};
 
 #[rustfmt::skip]
 const EAGER: [(&str, &str); 7] = [
@@ -50,20 +51,17 @@ fn run(cluster: &Cluster, arguments: &[&str]) -> Vec<u8> {
 /// Stores 20 objects, half of them in stripes. All shards of the last one are equal.
 fn fill(cluster: &Cluster) {
     for nth in 0..20 {
-        let name = format!("file{nth}");
-        std::fs::write(cluster.dir.join(&name), content(nth)).unwrap();
-        let scheme = if nth % 2 == 0 { "none" } else { "4+2" };
-        run(
-            cluster,
-            &["put", &name, &format!("b/{name}"), "--ec", scheme],
-        );
+        let scheme = (nth % 2 == 1).then_some(("X-KVFS-EC", "4+2"));
+        let path = format!("/v1/o/b/file{nth}");
+        let put = cluster.send_request("PUT", &path, scheme.as_slice(), &content(nth));
+        assert_eq!(put.status, 201, "{path}: {}", put.error());
     }
 }
 
 fn check(cluster: &Cluster) {
     for nth in 0..20 {
-        let got = run(cluster, &["get", &format!("b/file{nth}"), "-"]);
-        assert!(got == content(nth), "file{nth}");
+        let got = cluster.send_request("GET", &format!("/v1/o/b/file{nth}"), &[], b"");
+        assert!(got.body == content(nth), "file{nth}: {}", got.error());
     }
 }
 
@@ -71,8 +69,8 @@ fn check(cluster: &Cluster) {
 fn until(cluster: &Cluster, what: &str, holds: impl Fn(&Value) -> bool) -> Value {
     let mut deadline = harness::Deadline::default();
     loop {
-        let status = run(cluster, &["status", "--output", "json"]);
-        let status = serde_json::from_slice(&status).unwrap();
+        let status = wait(async { Ok(cluster.admin().fetch(&STATUS).await?) });
+        let status = serde_json::to_value(status).unwrap();
         if holds(&status) {
             return status;
         }

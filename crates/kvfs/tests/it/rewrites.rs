@@ -1,5 +1,6 @@
 //! `kvfs bucket rewrite` gives existing objects another redundancy.
 
+use api::endpoints::META_INFO;
 use serde_json::Value;
 
 use super::support::{self, noise};
@@ -16,9 +17,10 @@ fn copies_become_stripes_and_fewer_copies() {
     let json = |line: &str| -> Value {
         serde_json::from_str(&kvfs(&format!("{line} --output json"))).unwrap()
     };
+    let fetch_info = || support::wait(async { Ok(store.admin().fetch(&META_INFO).await?.info) });
     let until_stored = |bytes: u64| {
         let mut deadline = harness::Deadline::default();
-        while json("meta info")["stored_bytes"] != bytes {
+        while fetch_info().stored_bytes != bytes {
             assert!(deadline.pause(), "{bytes}: {}", json("meta info"));
         }
     };

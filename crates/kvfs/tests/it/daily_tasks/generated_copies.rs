@@ -220,6 +220,7 @@ impl<'a> Case<'a> {
     }
 
     fn world(&self) -> World {
+        let s3 = self.site.servers[0].s3();
         let get = |key: &str, query: &[(&str, &str)]| {
             let target = S3Path {
                 bucket: "box",
@@ -227,7 +228,6 @@ impl<'a> Case<'a> {
                 query,
             };
             wait(async {
-                let s3 = self.site.servers[0].s3();
                 let response = s3
                     .send_request(Method::GET, target, HeaderMap::new(), "")
                     .await;

@@ -16,7 +16,7 @@ use http::{HeaderMap, HeaderName};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-use crate::support::Requests;
+use crate::support::{Requests, wait};
 
 /// The file with the requests and responses, in the directory of the store.
 pub const FILE: &str = "responses.jsonl";
@@ -147,7 +147,7 @@ impl S3Request {
         let headers: HeaderMap = self.headers.iter().map(header).collect();
 
         let sent = s3.send_request(method.parse().unwrap(), target, headers, self.body.clone());
-        match tokio::runtime::Runtime::new().unwrap().block_on(sent) {
+        match wait(async { Ok(sent.await) }) {
             Ok((headers, body)) => {
                 let header = |name: &str| headers.get(name).map_or("", |it| it.to_str().unwrap());
                 describe(|name| header(name).into(), &body)

@@ -4,7 +4,9 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use anyhow::{Result, ensure};
+use client::HttpRequest;
 use harness::{Machine, RANDOM_SECRET, Servers, free_port, scenario};
+use http::Method;
 use needs::Need;
 use tokio::process::Command;
 
@@ -53,19 +55,22 @@ async fn deploy() -> Result<()> {
         &["website", "s3://book", "--index-document", "index.html"],
     )
     .await?;
-    ensure!(visit(first, "").await?.contains("403 Forbidden"));
+    ensure!(fetch(first, "").await?.contains("403 Forbidden"));
     first
         .kvfs(&["bucket", "access", "book", "--read", "public"])
         .await?;
-    for machine in servers.iter() {
-        let page = visit(machine, "").await?;
-        ensure!(is_whole(&page), "{page}");
+    let page = visit(first).await?;
+    ensure!(is_whole(&page), "{page}");
+    let index = std::fs::read_to_string(first.dir.join(&site).join("index.html"))?;
+    for machine in &servers[1..] {
+        let page = fetch(machine, "").await?;
+        ensure!(page == index, "{page}");
     }
-    ensure!(visit(first, "ui/").await?.contains("404 Not Found"));
+    ensure!(fetch(first, "ui/").await?.contains("404 Not Found"));
 
     first.kvfs(&["snapshot", "create", "book", "good"]).await?;
     aws(first, &["sync", "--delete", "bad", "s3://book"]).await?;
-    ensure!(visit(&servers[1], "").await?.contains("broken"));
+    ensure!(fetch(&servers[1], "").await?.contains("broken"));
     first
         .kvfs(&["restore", "book", "--snapshot", "good"])
         .await?;
@@ -74,7 +79,7 @@ async fn deploy() -> Result<()> {
     lose_data_dirs(&mut servers).await?;
     recover(&servers[0], &[]).await?;
     servers.start().await?;
-    ensure!(is_whole(&visit(&servers[2], "").await?));
+    ensure!(is_whole(&visit(&servers[2]).await?));
     Ok(())
 }
 
@@ -127,8 +132,17 @@ pub async fn aws(machine: &Machine, words: &[&str]) -> Result<()> {
     Ok(())
 }
 
-/// Returns the document in Chromium, after its scripts have run.
-async fn visit(machine: &Machine, path: &str) -> Result<String> {
+/// Returns a page without a browser, whose start costs more than a second.
+async fn fetch(machine: &Machine, path: &str) -> Result<String> {
+    let address = &machine.variables["KVFS_WEBSITE_ADDR"];
+    let host = address.replace("127.0.0.1", "book.localhost");
+    let request = HttpRequest::new(Method::GET, format!("/{path}")).header("host", host);
+    let reply = crate::one_key::http().send(address, &request).await?;
+    Ok(String::from_utf8_lossy(&reply.body).into())
+}
+
+/// Returns the start page in Chromium, after its scripts have run.
+async fn visit(machine: &Machine) -> Result<String> {
     let host = machine.variables["KVFS_WEBSITE_ADDR"].replace("127.0.0.1", "book.localhost");
     let profile = tempfile::tempdir()?;
     let output = Command::new("chromium")
@@ -141,7 +155,7 @@ async fn visit(machine: &Machine, path: &str) -> Result<String> {
         .arg("--disable-background-networking")
         .arg("--host-resolver-rules=MAP book.localhost 127.0.0.1, MAP * ~NOTFOUND")
         .arg(format!("--user-data-dir={}", profile.path().display()))
-        .arg(format!("http://{host}/{path}"))
+        .arg(format!("http://{host}/"))
         .kill_on_drop(true)
         .output()
         .await?;

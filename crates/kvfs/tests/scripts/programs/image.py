@@ -21,9 +21,12 @@ DOCKERFILE = Path(os.environ.get("DOCKERFILE") or Path(os.environ["MANUAL"]) / "
 
 def until(condition: Callable[[], object]) -> None:
     deadline = time.monotonic() + 120
+    pause = 0.05
     while not condition():
         assert time.monotonic() < deadline, "no change within two minutes"
-        time.sleep(0.05)
+        time.sleep(pause)
+        # An attempt can start several processes, so it must leave the cores to the server.
+        pause = min(2 * pause, 0.5)
 
 
 def volume(name: str = "") -> Path:

@@ -11,6 +11,8 @@ import { setTimeout as sleep } from 'node:timers/promises';
 export const HOST = '192.0.2.1';
 export const ROOT = { id: 'ROOTKEY', secret: 'the-root-secret-of-a-test' };
 
+/** A key in hex. Each server would stretch other text with Argon2. */
+const CLUSTER_SECRET = '6f1c0b7e93d24a58c7e1f04b2a9d63855e0c7f19b4a2d8e36c51f7a09b3e4d12';
 const NAMES = ['alpha', 'beta', 'gamma'];
 const agent = new Agent({ keepAlive: true });
 
@@ -56,7 +58,7 @@ export class Store {
     const join = nth ? ['--join', `${HOST}:9002`] : [];
     const env = {
       KVFS_NAME: NAMES[nth], KVFS_ROOT_USER: ROOT.id, KVFS_ROOT_PASSWORD: ROOT.secret, KVFS_UI_PLAIN_HTTP: 'true',
-      KVFS_CLUSTER_SECRET: 'the secret of a cluster under test', KVFS_ALLOW_SHARED_DISK: 'true', ...variables,
+      KVFS_CLUSTER_SECRET: CLUSTER_SECRET, KVFS_ALLOW_SHARED_DISK: 'true', ...variables,
     };
     const words = ['server', ...disks, '--addr', `${HOST}:${port}`, '--cluster-addr', `${HOST}:${port + 2}`, ...join];
     this.servers[nth] = spawn(process.env.KVFS, words, { cwd, env, stdio: ['ignore', log, log] });

@@ -1,5 +1,6 @@
 """Runs the binary under the name `minio`, and calls the admin API without a program of MinIO."""
 import contextlib
+import functools
 import hashlib
 import json
 import os
@@ -90,13 +91,22 @@ def admin(store, line, body=b"", token=None, sent=None, headers=None):
     return send(request.url, method, sent or body, dict(request.headers))
 
 
+@functools.cache
+def salt_and_key(secret):
+    """Derives one key for each secret, because Argon2 is slow by design."""
+    from argon2.low_level import Type, hash_secret_raw
+
+    salt = os.urandom(32)
+    return salt, hash_secret_raw(secret.encode(), salt, 1, 64 << 10, 4, 32, Type.ID)
+
+
 def encrypted(store, document):
     """Returns a body of one piece, as the design of the admin API describes it."""
-    from argon2.low_level import Type, hash_secret_raw
     from cryptography.hazmat.primitives.ciphers.aead import ChaCha20Poly1305
 
-    salt, nonce = os.urandom(32), os.urandom(8)
-    cipher = ChaCha20Poly1305(hash_secret_raw(store.secret.encode(), salt, 1, 64 << 10, 4, 32, Type.ID))
+    salt, key = salt_and_key(store.secret)
+    nonce = os.urandom(8)
+    cipher = ChaCha20Poly1305(key)
     data = b"\x80" + cipher.encrypt(nonce + bytes(4), b"", None)
     text = document if isinstance(document, str) else json.dumps(document)
     return salt + b"\x01" + nonce + cipher.encrypt(nonce + struct.pack("<I", 1), text.encode(), data)

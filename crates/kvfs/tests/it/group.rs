@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use harness::{Cluster, Role, Shape, USUAL};
+use harness::{Cluster, Role, Shape};
 
 use super::support::{self, SECRETS, kvfs};
 
@@ -20,7 +20,13 @@ fn until_done(dir: &Path, arguments: &[&str]) -> String {
 
 #[test]
 fn keys_and_labels_outlive_the_leader() {
-    let builder = Cluster::of(Shape { edges: 1, ..USUAL }).variables(Role::Edge, &SECRETS);
+    let builder = Cluster::of(Shape {
+        coords: 3,
+        edges: 1,
+        nodes: 1,
+    })
+    .variables(Role::Edge, &[("EDGE_REPLICAS", "1")])
+    .variables(Role::Edge, &SECRETS);
     let mut cluster = support::cluster(builder, tempfile::tempdir().unwrap());
     let dir = cluster.dir.as_path();
     let edge = &cluster.edges[0];

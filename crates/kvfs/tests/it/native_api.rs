@@ -6,9 +6,18 @@ use super::support::{self, Requests};
 
 const KEY: &str = "/v1/o/b/key";
 
+/// The cases share a store. The first needs a new key, and the others begin by overwriting it.
 #[test]
-fn an_object_from_put_to_delete() {
+fn requests_for_one_key_get_exact_responses() {
     let store = support::up();
+    an_object_from_put_to_delete(&store);
+    wrong_requests_get_specific_errors(&store);
+    bad_signature_reveals_nothing(&store);
+    ranges_and_conditions(&store);
+    bodies_cut_short_commit_nothing(&store);
+}
+
+fn an_object_from_put_to_delete(store: &Cluster) {
     let put = store.send_request("PUT", KEY, &[("Content-Type", "text/x-test")], b"hello");
     assert_eq!(put.status, 201, "{put:?}");
     let chunk = "2cf24dba5fb0a30e26e83b2ac5b9e29e1b161e5c1fa7425e73043362938b9824";
@@ -65,9 +74,7 @@ fn an_object_from_put_to_delete() {
     }
 }
 
-#[test]
-fn wrong_requests_get_specific_errors() {
-    let store = support::up();
+fn wrong_requests_get_specific_errors(store: &Cluster) {
     store.send_request("PUT", KEY, &[], b"hello");
     let long = format!("/v1/o/b/{}", "k".repeat(1025));
     // (method, path, headers, status, part of the message)
@@ -182,9 +189,7 @@ fn wrong_requests_get_specific_errors() {
     );
 }
 
-#[test]
-fn bad_signature_reveals_nothing() {
-    let store = support::up();
+fn bad_signature_reveals_nothing(store: &Cluster) {
     store.send_request("PUT", KEY, &[], b"hello");
     let good = store.signed("GET", KEY);
     let (path, query) = good.split_once('?').unwrap();
@@ -240,9 +245,7 @@ fn bad_signature_reveals_nothing() {
     assert_eq!(store.ask_admin("GET", "/v1/admin/status", b"").status, 200);
 }
 
-#[test]
-fn ranges_and_conditions() {
-    let store = support::up();
+fn ranges_and_conditions(store: &Cluster) {
     let body: Vec<u8> = (0..9 << 20).map(|i: u32| (i ^ (i >> 8)) as u8).collect();
     let put = store.send_request("PUT", KEY, &[], &body);
     assert_eq!(
@@ -398,9 +401,7 @@ fn keys_are_bytes_and_lists_have_pages() {
     );
 }
 
-#[test]
-fn bodies_cut_short_commit_nothing() {
-    let store = support::up();
+fn bodies_cut_short_commit_nothing(store: &Cluster) {
     store.send_request("PUT", KEY, &[], b"before");
     let target = store.signed("PUT", KEY);
     let head = format!("PUT {target} HTTP/1.1\r\nHost: kvfs\r\n");
@@ -421,7 +422,7 @@ fn bodies_cut_short_commit_nothing() {
         format!("{head}Transfer-Encoding: chunked\r\n\r\n5\r\nhel").into_bytes(),
     ];
     for request in cut {
-        let response = half_closed(&store, &request);
+        let response = half_closed(store, &request);
         assert_ne!(response, 201);
         assert_eq!(store.send_request("GET", KEY, &[], b"").body, b"before");
     }

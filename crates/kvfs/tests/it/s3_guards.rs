@@ -109,9 +109,21 @@ pub fn with_bucket() -> Cluster {
     store
 }
 
+/// The cases share a store. The first needs an empty bucket, and the last sets a policy.
 #[test]
-fn a_header_cannot_be_signed_twice() {
+fn unusual_requests_are_handled_safely() {
     let store = with_bucket();
+    keys_stay_text_in_the_output_of_commands(&store);
+    a_header_cannot_be_signed_twice(&store);
+    headers_and_query_have_a_limit_that_real_clients_fit(&store);
+    session_tokens_are_refused(&store);
+    a_batch_deletes_exactly_its_keys(&store);
+    no_user_is_named_public(&store);
+    a_download_can_have_any_file_name(&store);
+    a_form_is_no_copy(&store);
+}
+
+fn a_header_cannot_be_signed_twice(store: &Cluster) {
     let unsigned = Unsigned {
         method: "GET",
         host: "kvfs",
@@ -121,17 +133,15 @@ fn a_header_cannot_be_signed_twice() {
         payload: None,
     };
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap();
-    let key = User::admin(&store).key;
+    let key = User::admin(store).key;
     let query = key.presign(&unsigned, now.as_millis() as u64, 600);
     let target = format!("/docs?{}", query.replace("=a%3B", "=a%3Ba%3B"));
     let response = store.raw("GET", &target, &[("a", "1")], b"");
     expect(&response, 400, "contains a twice");
 }
 
-#[test]
-fn headers_and_query_have_a_limit_that_real_clients_fit() {
-    let store = with_bucket();
-    let admin = User::admin(&store);
+fn headers_and_query_have_a_limit_that_real_clients_fit(store: &Cluster) {
+    let admin = User::admin(store);
     let long = "x".repeat(16 << 10);
     for response in [
         admin.send_request("PUT /docs/a", &[("amz-sdk-invocation-id", &long)], ""),
@@ -161,20 +171,16 @@ fn headers_and_query_have_a_limit_that_real_clients_fit() {
     expect(&copied, 200, "CopyObjectResult");
 }
 
-#[test]
-fn session_tokens_are_refused() {
-    let store = with_bucket();
-    let admin = User::admin(&store);
+fn session_tokens_are_refused(store: &Cluster) {
+    let admin = User::admin(store);
     let with = |token| admin.send_request("GET /docs", &[("x-amz-security-token", token)], "");
     expect(&with("t"), 403, "AWS_SESSION_TOKEN");
     expect(&with(""), 200, "");
     assert_eq!(admin.status("GET /docs?X-Amz-Security-Token=t"), 403);
 }
 
-#[test]
-fn a_batch_deletes_exactly_its_keys() {
-    let store = with_bucket();
-    let admin = User::admin(&store);
+fn a_batch_deletes_exactly_its_keys(store: &Cluster) {
+    let admin = User::admin(store);
     for key in ["report", "report%09"] {
         assert_eq!(admin.status(&format!("PUT /docs/{key}")), 200);
     }
@@ -322,24 +328,21 @@ fn a_name_that_is_used_again_gets_a_warning() {
     assert_eq!(without_token.status, 401);
 }
 
-#[test]
-fn no_user_is_named_public() {
-    let output = support::up().run(&["keys", "create", "public"]);
+fn no_user_is_named_public(store: &Cluster) {
+    let output = store.run(&["keys", "create", "public"]);
     let error = text(&output.stderr);
     assert!(error.contains("means everybody"), "{output:?}");
 }
 
-#[test]
-fn keys_stay_text_in_the_output_of_commands() {
-    let store = with_bucket();
+fn keys_stay_text_in_the_output_of_commands(store: &Cluster) {
     let key = "a\nb\u{1b}[2J\u{9b}";
-    let put = User::admin(&store).status("PUT /docs/a%0Ab%1B%5B2J%C2%9B");
+    let put = User::admin(store).status("PUT /docs/a%0Ab%1B%5B2J%C2%9B");
     assert_eq!(put, 200);
     let escaped = "a\\u000ab\\u001b[2J\\u009b";
-    assert_eq!(run(&store, "ls docs").0, format!("{escaped}\n"));
-    assert_eq!(json_of(&store, "ls docs")[0]["key"], key);
+    assert_eq!(run(store, "ls docs").0, format!("{escaped}\n"));
+    assert_eq!(json_of(store, "ls docs")[0]["key"], key);
     for command in ["stat", "inspect", "rm"] {
-        let (shown, _) = run(&store, &format!("{command} docs/{key}"));
+        let (shown, _) = run(store, &format!("{command} docs/{key}"));
         assert!(shown.contains(escaped), "{command}: {shown:?}");
     }
     let error = text(&store.run(&["put", key, "docs/k"]).stderr);
@@ -426,15 +429,13 @@ fn every_path_of_a_subdomain_is_a_key() {
     }
 }
 
-#[test]
-fn a_form_is_no_copy() {
-    let store = with_bucket();
+fn a_form_is_no_copy(store: &Cluster) {
     let policy = json!({ "Statement": {
         "Effect": "Allow", "Principal": "*", "Action": "s3:PutObject",
         "Resource": "arn:aws:s3:::docs/*",
         "Condition": { "StringLike": { "s3:x-amz-copy-source": "docs/*" } },
     }});
-    let set = User::admin(&store).send_request("PUT /docs?policy=", &[], &policy.to_string());
+    let set = User::admin(store).send_request("PUT /docs?policy=", &[], &policy.to_string());
     expect(&set, 204, "");
     let fields = [("key", "k"), ("x-amz-copy-source", "docs/a"), ("file", "x")];
     let parts = fields.map(|(name, value)| {
@@ -446,10 +447,8 @@ fn a_form_is_no_copy() {
     expect(&response, 403, "AccessDenied");
 }
 
-#[test]
-fn a_download_can_have_any_file_name() {
-    let store = with_bucket();
-    let admin = User::admin(&store);
+fn a_download_can_have_any_file_name(store: &Cluster) {
+    let admin = User::admin(store);
     assert_eq!(admin.status("PUT /docs/k"), 200);
     let line = "GET /docs/k?response-content-disposition=%ED%95%9C%EA%B8%80.txt";
     let response = admin.send_request(line, &[], "");

@@ -64,6 +64,7 @@ const WITHOUT_SERVER: &[&str] = &[
 const WITH_ONE_SERVER: &[&str] = &[
     "common_runtime.py",
     "encryption.py",
+    "identities.py",
     "import_mock.py",
     "import_protections.py",
     "import_speed.py",

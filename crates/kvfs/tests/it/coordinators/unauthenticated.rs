@@ -21,7 +21,7 @@ use domain::peer_auth::Signed;
 use domain::{ChunkId, Crc32c, codec};
 use futures_util::{StreamExt, TryStreamExt, stream};
 use harness::report::number;
-use harness::{ADMIN_TOKEN, CLUSTER_SECRET, Cluster, Scale, USUAL, free_port, scenario};
+use harness::{ADMIN_TOKEN, CLUSTER_SECRET, Cluster, Scale, Shape, USUAL, free_port, scenario};
 use http::{HeaderMap, Method};
 use serde::Serialize;
 
@@ -107,7 +107,9 @@ fn every_route_refuses_wrong_credentials_soak() {
 
 async fn run(scale: Scale) -> Result<()> {
     let home = tempfile::tempdir()?;
-    let group = Cluster::of(USUAL).start(home.path()).await?;
+    let group = Cluster::of(Shape { edges: 1, ..USUAL })
+        .start(home.path())
+        .await?;
     let headers = HeaderMap::new();
     let body = stream::iter([Ok::<_, std::io::Error>(Bytes::from_static(
         b"what strangers must not touch",

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result};
 use harness::report::{number, within};
-use harness::{Cluster, Scale, Shape, Stopwatch, eventually, scenario};
+use harness::{Cluster, Role, Scale, Shape, Stopwatch, eventually, scenario};
 use needs::Need;
 
 use crate::mount::Mount;
@@ -36,8 +36,9 @@ async fn run(scale: Scale) -> Result<()> {
     let group = Cluster::of(Shape {
         coords: 3,
         edges: 1,
-        nodes: 3,
+        nodes: 1,
     })
+    .variables(Role::Edge, &[("EDGE_REPLICAS", "1")])
     .start(home.path())
     .await?;
     workload::put(&group.natives[0], 0).await?;

@@ -15,7 +15,7 @@ use crate::workload::{get_all, put_all};
 const SHAPE: Shape = Shape {
     coords: 3,
     edges: 1,
-    nodes: 3,
+    nodes: 1,
 };
 
 /// Puts at the same time.
@@ -46,7 +46,7 @@ async fn run(scale: Scale) -> Result<()> {
     let name_server = std::net::UdpSocket::bind("127.0.0.1:53")?;
     name_server.set_nonblocking(true)?;
 
-    let mut builder = Cluster::of(SHAPE);
+    let mut builder = Cluster::of(SHAPE).variables(Role::Edge, &[("EDGE_REPLICAS", "1")]);
     let mut named = Vec::new();
     for nth in 0..SHAPE.coords {
         let port = harness::free_port()?;

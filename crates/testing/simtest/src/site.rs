@@ -1,5 +1,6 @@
 //! The machines of an operator: their disks, their settings, and the real commands on each of them.
 
+use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -8,7 +9,7 @@ use std::time::Duration;
 use api::Disk;
 use api::admin::ClusterStatus;
 use api::servers::Check;
-use clap::Parser;
+use clap::{CommandFactory, FromArgMatches, Parser};
 use domain::policy::Redundancy;
 use objects::encryption::{KeySettings, MasterKeys};
 use serde::de::DeserializeOwned;
@@ -311,7 +312,7 @@ impl Site {
             text: String::new(),
             error,
         };
-        let parsed = match CommandLine::try_parse_from(line.split(' ')) {
+        let parsed = match parse_command(line) {
             Ok(parsed) => parsed,
             Err(error) => return failure(2, error.to_string()),
         };
@@ -386,6 +387,16 @@ impl Site {
             .and_then(|()| files.sync_dir(to.parent().unwrap_or(to)));
         renamed.expect("the directory exists");
     }
+}
+
+fn parse_command(line: &str) -> Result<CommandLine, clap::Error> {
+    thread_local! {
+        /// Tests poll the status, and would build the parser of all commands each time.
+        static PARSER: RefCell<clap::Command> = RefCell::new(CommandLine::command());
+    }
+    let matches =
+        PARSER.with_borrow_mut(|parser| parser.try_get_matches_from_mut(line.split(' ')))?;
+    CommandLine::from_arg_matches(&matches)
 }
 
 fn key_settings(config: &mut server::Config) -> &mut KeySettings {

@@ -11,6 +11,7 @@ use api::servers::{LocalStatus, ServerRole};
 use api::verdict::VerdictCode;
 use api::warning::{Step, Warning, WarningCode};
 use server::Exit;
+use server::config::Flaw;
 use sim::process_id::ProcessId::Server;
 use tokio::time::Instant;
 
@@ -19,12 +20,21 @@ use super::{Operator, pass};
 /// Time in which the advice must lead to the best state.
 const BEST_WITHIN: Duration = Duration::from_secs(200);
 
+/// The same limit for a run whose votes cannot move, which always uses it up. The test
+/// `each_rack_may_fail_after_a_join_rack_by_rack` shows that they move within this time otherwise.
+const VOTES_MOVE_WITHIN: Duration = Duration::from_secs(70);
+
 impl Operator<'_> {
     /// Returns when the store is in its best state, and has all objects.
     pub(super) async fn follow_advice(&mut self) -> Result<(), String> {
+        let limit = if self.shape.flaw == Some(Flaw::VotesStay) {
+            VOTES_MOVE_WITHIN
+        } else {
+            BEST_WITHIN
+        };
         let begun = Instant::now();
         while let Some(problem) = self.take_step().await? {
-            if begun.elapsed() > BEST_WITHIN {
+            if begun.elapsed() > limit {
                 return Err(format!(
                     "the advice does not lead to the best state: {problem}"
                 ));

@@ -10,6 +10,13 @@ pub struct OperationName(pub &'static str);
 #[derive(Clone, Debug)]
 pub struct CallerName(pub String);
 
+impl CallerName {
+    /// Returns the name for the admin token. The space sets it apart from the names of users.
+    pub fn admin_token() -> Self {
+        Self("admin token".into())
+    }
+}
+
 /// Objects: `/v1/o/{bucket}/{key}`.
 pub const OBJECT_PREFIX: &str = "/v1/o/";
 /// Lists: `/v1/list/{bucket}`.

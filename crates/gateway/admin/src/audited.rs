@@ -8,7 +8,7 @@ use std::sync::Arc;
 use api::Clock;
 use api::caller::{AdminRight, UsedKey};
 use api::endpoints::{self, Route};
-use api::routes::{ADMIN_PREFIX, COORD_ADMIN_PREFIX};
+use api::routes::{ADMIN_PREFIX, COORD_ADMIN_PREFIX, CallerName};
 use axum::Router;
 use axum::extract::Request;
 use axum::http::{Method, StatusCode};
@@ -16,6 +16,8 @@ use axum::response::Response;
 use bootstrap::audit::{Action, Audit, reserve, to_its_end};
 use bootstrap::respond::Respond;
 use futures_util::future::BoxFuture;
+
+use crate::gate::Subject;
 
 /// Maximum number of characters of a path in a line. All routes are shorter.
 const MAX_PATH: usize = 200;
@@ -58,6 +60,8 @@ impl Audited {
             tracing::warn!(operation, path, "a request is missing in the audit log");
             return response;
         };
+        let caller = response.extensions().get::<CallerName>();
+        let subject = response.extensions().get::<Subject>();
         let action = Action {
             operation,
             resource: Some(format!("{} {path}", parts.method)),
@@ -65,6 +69,8 @@ impl Audited {
                 .extensions()
                 .get::<UsedKey>()
                 .map(|used| used.0.clone()),
+            caller: caller.map(|name| name.0.clone()),
+            subject: subject.map(|subject| subject.0.clone()),
             ..Action::default()
         };
         line.follow(&parts, action, response)

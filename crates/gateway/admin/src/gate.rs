@@ -6,7 +6,7 @@
 use api::caller::{AdminRight, HEADER_ADMIN_TOKEN, SignedIn, UsedKey, WithAdminToken};
 use api::diagnostics::Authorship;
 use api::endpoints::{self, PLAN_REPAIRS, RECOVER, Route, STATUS};
-use api::routes::ADMIN_PREFIX;
+use api::routes::{ADMIN_PREFIX, CallerName};
 use api::shares::Shares;
 use axum::body::{Bytes, to_bytes};
 use axum::extract::Request;
@@ -15,6 +15,7 @@ use axum::http::{HeaderValue, Method, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use bootstrap::Secret;
 use bootstrap::admin_router::ErrorResponse;
+use bootstrap::bearer::has_token;
 use bootstrap::respond::Respond;
 use futures_util::future::BoxFuture;
 use s3::front::{AdminCaller, S3Service, author, is_for_bucket, name_in_logs};
@@ -29,6 +30,9 @@ const MAX_BODY: usize = 128 << 10;
 /// The fields that name the subject of a change. None of them is secret.
 const SUBJECTS: [&str; 7] = ["bucket", "addr", "id", "kid", "user", "name", "action"];
 
+/// Maximum number of characters of each such field in the audit log. A user's name fits.
+const MAX_FIELD: usize = 128;
+
 /// The limit of concurrent requests by keys without an admin permission. One account gets half.
 const MAX_TENANT_REQUESTS: usize = 256;
 
@@ -40,6 +44,10 @@ pub struct Gate {
     token: Secret,
     tenants: Shares,
 }
+
+/// In the extensions of a response: the subject of its request, for the audit log.
+#[derive(Clone)]
+pub(crate) struct Subject(pub String);
 
 impl Respond for Gate {
     fn respond(&self, mut request: Request) -> BoxFuture<'_, Response> {
@@ -57,6 +65,8 @@ impl Respond for Gate {
                 request.extensions().get::<SignedIn>().is_some() || is_for_bucket(&request, None);
             let response = if has_key {
                 self.admit(route, request).await
+            } else if has_token(request.headers(), &self.token) {
+                self.pass_with_token(request).await
             } else {
                 self.next.respond(request).await
             };
@@ -104,6 +114,29 @@ impl Gate {
             .find(|route| route.path == path && route.method == request.method())
     }
 
+    /// Passes on a request that has the admin token, and names its caller and subject for the logs.
+    async fn pass_with_token(&self, request: Request) -> Response {
+        let (parts, mut body) = request.into_parts();
+        let uri = parts.uri.clone();
+        let length = parts.headers.get(header::CONTENT_LENGTH);
+        let length = length.and_then(|value| value.to_str().ok()?.parse::<usize>().ok());
+
+        // The limit does not apply to the admin token, so a longer body passes unread.
+        let mut bytes = Bytes::new();
+        if length.is_some_and(|length| (1..=MAX_BODY).contains(&length)) {
+            let Ok(read) = to_bytes(body, MAX_BODY).await else {
+                return refusal(StatusCode::BAD_REQUEST, "the body is incomplete");
+            };
+            body = read.clone().into();
+            bytes = read;
+        }
+
+        let mut response = self.next.respond(Request::from_parts(parts, body)).await;
+        response.extensions_mut().insert(CallerName::admin_token());
+        add_subject(&mut response, uri.query().unwrap_or_default(), &bytes);
+        response
+    }
+
     async fn admit(&self, route: &Route, request: Request) -> Response {
         let (parts, body) = request.into_parts();
         let Ok(body) = to_bytes(body, MAX_BODY).await else {
@@ -120,7 +153,9 @@ impl Gate {
         };
         let key = who.key.clone();
         let name = name_in_logs(&who.caller);
-        let mut response = self.forward(route, who, parts, body).await;
+        let uri = parts.uri.clone();
+        let mut response = self.forward(route, who, parts, body.clone()).await;
+        add_subject(&mut response, uri.query().unwrap_or_default(), &body);
         if let Some(name) = name {
             response.extensions_mut().insert(name);
         }
@@ -172,7 +207,7 @@ impl Gate {
             who: author(&name, account, who.key.as_deref().unwrap_or_default()),
             action: route.name.to_lowercase(),
             is_administration: route.needs >= AdminRight::Operate,
-            subject: subject(parts.uri.query().unwrap_or_default(), &body),
+            subject: fields(&SUBJECTS, parts.uri.query().unwrap_or_default(), &body).join(", "),
         };
         // Coordinators see only the admin token. They refuse a second `by_key` as a duplicate.
         if route.name == endpoints::CHANGE_HISTORY.route.name {
@@ -200,15 +235,42 @@ fn refusal(status: StatusCode, message: &str) -> Response {
     ErrorResponse(status, message.into()).into_response()
 }
 
-fn subject(text: &str, body: &[u8]) -> String {
+fn add_subject(response: &mut Response, query: &str, body: &[u8]) {
+    let mut names = SUBJECTS.to_vec();
+    if !response.status().is_success() {
+        // The id of a key that was not accepted can be a misplaced secret.
+        names.retain(|name| !["id", "kid"].contains(name));
+    }
+    let values: Vec<String> = fields(&names, query, body)
+        .iter()
+        .map(|value| value.chars().take(MAX_FIELD).collect())
+        .collect();
+    if !values.is_empty() {
+        response.extensions_mut().insert(Subject(values.join(", ")));
+    }
+}
+
+/// Returns the values of these fields, from the query `text` or else from the JSON body.
+fn fields(names: &[&str], text: &str, body: &[u8]) -> Vec<String> {
     let body: serde_json::Value = serde_json::from_slice(body).unwrap_or_default();
     let value = |name: &&str| match query::pairs(text).find(|pair| pair.0 == name.as_bytes()) {
         Some((_, value)) => Some(String::from_utf8_lossy(&value).into_owned()),
         None => body.get(name)?.as_str().map(String::from),
     };
-    SUBJECTS
-        .iter()
-        .filter_map(value)
-        .collect::<Vec<_>>()
-        .join(", ")
+    names.iter().filter_map(value).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn subject_is_bounded_and_has_no_secret() {
+        let name = "b".repeat(MAX_FIELD);
+        let body = br#"{"action": "off", "id": "misplaced", "secret": "hidden"}"#;
+        let mut response = refusal(StatusCode::FORBIDDEN, "refused");
+        add_subject(&mut response, &format!("bucket={name}more"), body);
+        let subject = response.extensions().get::<Subject>().unwrap();
+        assert_eq!(subject.0, format!("{name}, off"));
+    }
 }

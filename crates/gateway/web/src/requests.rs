@@ -299,9 +299,7 @@ impl Server {
         };
         let url = self.sign(&subject, &request, target.seconds)?;
         let mut response = Json(json!({ "url": url.as_str() })).into_response();
-        if let Some(key) = self.used_key(&subject) {
-            response.extensions_mut().insert(key);
-        }
+        self.name_caller(&subject, &mut response);
         Ok(response)
     }
 

@@ -494,6 +494,11 @@ fn sign_ins_and_administration_are_audited() {
         assert_eq!(response.status, 401);
     }
     assert_eq!(store.raw("GET", "/v1/admin/targets", &[], b"").status, 401);
+    let bearer = format!("Bearer {}", store.admin_token);
+    let headers = [("authorization", bearer.as_str())];
+    let target = "/v1/admin/bucket/history?bucket=absent";
+    let response = store.raw("POST", target, &headers, br#"{"action": "off"}"#);
+    assert_ne!(response.status, 401);
     support::wait(store.stop_everything());
 
     let log = std::fs::read_to_string(store.dir.join("requests.jsonl")).unwrap();
@@ -509,4 +514,6 @@ fn sign_ins_and_administration_are_audited() {
     ]);
     assert_eq!(found.collect::<Value>(), expected);
     assert!(!log.contains(" secret"), "{log}");
+    let named = r#""caller":"admin token","subject":"absent, off""#;
+    assert!(log.contains(named), "{log}");
 }

@@ -217,7 +217,7 @@ async fn line(
     let bytes_in = content_length(request.headers()).filter(|it| *it > 0);
     let is_forwarded =
         log.verbosity == Verbosity::ForClients && uri.path().starts_with(ADMIN_PREFIX);
-    let is_repeat = is_forwarded || is_poll(&request);
+    let is_console_poll = is_poll(&request);
     let outcome = |response: &Response| {
         let operation = response
             .extensions()
@@ -237,7 +237,9 @@ async fn line(
             caller: caller.map(|it| it.0.clone()),
             address,
             bytes_in,
-            is_repeat: is_repeat && response.status().is_success(),
+            // The gateway logs a refusal with its caller, but its retry can hide a server error.
+            is_repeat: (is_forwarded && !response.status().is_server_error())
+                || (is_console_poll && response.status().is_success()),
         }
     };
     let mut response = log.measure(logged, next.run(request), outcome).await;

@@ -59,6 +59,12 @@ pub struct Action {
     /// The ARN that an action of IAM or STS is about, or the method and path of administration.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub resource: Option<String>,
+    /// The verified sender of a sign-in or an admin request, as in the request log.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub caller: Option<String>,
+    /// The target and the action of an admin request, such as `photos, off`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub subject: Option<String>,
     /// `header`, `url`, `old header`, `old url`, `form` or `native`. Empty without a valid one.
     pub signature: &'static str,
     /// The API and its operation, such as `s3.PutObject` or `native.PutObject`.

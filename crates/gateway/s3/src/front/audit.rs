@@ -125,6 +125,7 @@ impl AuditContext {
             source: read.map(|name| name.to_string()),
             source_version: source.and_then(|(_, version)| version.map(String::from)),
             error: error.map(Code::name),
+            ..Action::default()
         }
     }
 }

@@ -6,6 +6,7 @@ use std::sync::{MutexGuard, PoisonError};
 
 use api::ErrorCode;
 use api::caller::{SignedIn, UsedKey};
+use api::routes::CallerName;
 use api::sign_on::sign_in_signature;
 use axum::Json;
 use axum::extract::{ConnectInfo, Request};
@@ -66,14 +67,31 @@ impl Server {
         };
         let outcome = self.issue(login, wants_link, address).await;
         let mut response = outcome.into_response();
-        if let Some(key) = named.and_then(|it| self.used_key(&it)) {
-            response.extensions_mut().insert(key);
+        if let Some(subject) = named {
+            self.name_caller(&subject, &mut response);
         }
         Ok(response)
     }
 
+    /// Names the subject for the logs. After a refusal, it is not known to be the caller.
+    pub(super) fn name_caller(&self, subject: &Subject, response: &mut Response) {
+        let key = self.used_key(subject);
+        let name = match subject {
+            Subject::Admin => Some(CallerName::admin_token()),
+            _ => key.as_ref().map(|key| CallerName(key.0.clone())),
+        };
+        if let Some(name) = name
+            && response.status().is_success()
+        {
+            response.extensions_mut().insert(name);
+        }
+        if let Some(key) = key {
+            response.extensions_mut().insert(key);
+        }
+    }
+
     /// Returns the key of a subject, if it exists. An unknown id can be a misplaced secret.
-    pub(super) fn used_key(&self, subject: &Subject) -> Option<UsedKey> {
+    fn used_key(&self, subject: &Subject) -> Option<UsedKey> {
         self.secret_of(subject)?;
         match subject {
             Subject::Admin => None,
@@ -186,9 +204,7 @@ impl Server {
         revoked.map_err(|why| Refusal::new(ErrorCode::Unavailable, why))?;
 
         let mut response = Json(json!({})).into_response();
-        if let Some(key) = self.used_key(&subject) {
-            response.extensions_mut().insert(key);
-        }
+        self.name_caller(&subject, &mut response);
         Ok(response)
     }
 

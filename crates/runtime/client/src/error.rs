@@ -100,6 +100,7 @@ error_codes! {
     EntityAlreadyExists,
     ExpiredToken,
     InvalidObjectState,
+    InvalidToken,
     MetadataTooLarge,
     NoSuchBucket,
     NoSuchBucketPolicy,

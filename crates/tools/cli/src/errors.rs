@@ -3,7 +3,7 @@
 use api::AdminError;
 use api::repair::DataState;
 use bootstrap::settings::SettingsError;
-use client::NativeError;
+use client::{ErrorCode, NativeError};
 use consensus::{ConsensusError, RestoreError};
 use fsck::Verdict;
 use http::StatusCode;
@@ -195,6 +195,9 @@ pub fn exit_code(error: &anyhow::Error) -> u8 {
     if error.is::<DifferentCopies>() || error.is::<NotRestored>() || error.is::<ChangesDropped>() {
         return 10;
     }
+    if is_token_refused(error) {
+        return 4;
+    }
     if let Some(failed) = error.downcast_ref::<TransferError>() {
         let other = failed.status().map_or(1, of_status);
         return if failed.is_transient() { 5 } else { other };
@@ -237,6 +240,23 @@ pub fn exit_code(error: &anyhow::Error) -> u8 {
         Some(AdminError::Unavailable(_)) => 5,
         None => 1,
     }
+}
+
+/// Returns whether S3 has refused a session token. Its status, 400, does not show that.
+fn is_token_refused(error: &anyhow::Error) -> bool {
+    let code = match error.downcast_ref::<TransferError>() {
+        // A transfer renews expired credentials, so another attempt may succeed.
+        Some(failed) if failed.is_transient() => None,
+        Some(TransferError::Refused { code, .. }) => Some(code),
+        Some(TransferError::Gateway(native)) => native.code(),
+        _ => error
+            .downcast_ref::<NativeError>()
+            .and_then(NativeError::code),
+    };
+    matches!(
+        code,
+        Some(ErrorCode::InvalidToken | ErrorCode::ExpiredToken)
+    )
 }
 
 fn of_status(status: StatusCode) -> u8 {

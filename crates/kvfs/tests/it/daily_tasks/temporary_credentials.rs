@@ -24,6 +24,9 @@ fn commands_send_the_session_token() {
         token,
     );
 
+    let invalid = with(&bare.with_key(id, secret), &[("KVFS_SESSION_TOKEN", "x")]);
+    invalid.says("ls box", 4, "session token");
+
     let variables = [
         ("AWS_ACCESS_KEY_ID", id),
         ("AWS_SECRET_ACCESS_KEY", secret),
@@ -54,6 +57,7 @@ fn with(shell: &Shell, variables: &[(&'static str, &str)]) -> Shell {
 /// Runs a command for each client that signs.
 fn check(shell: &Shell, token: &str) {
     shell.run("whoami");
+    shell.says("ui", 1, "temporary credentials cannot");
     shell.run("put a box/a");
     assert_eq!(shell.run("get box/a"), "one");
     shell.says("share box/a", 0, &format!("X-Amz-Security-Token={token}"));

@@ -30,6 +30,12 @@ pub(crate) async fn run(session: &mut Session<'_>) -> Result<()> {
     let credentials = match session.admin_token()? {
         Some(token) => json!({ "token": token, "wants_link": true }),
         None => {
+            if session.session_token()?.is_some() {
+                bail!(
+                    "temporary credentials cannot create a sign-in link: use a permanent access \
+                     key, or single sign-on in the console"
+                );
+            }
             let key = session.access_key()?;
             let time_s = SystemClock::new().wall_ms() / 1000;
             let signature = sign_in_signature(&key.id, &key.secret, time_s);

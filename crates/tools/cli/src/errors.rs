@@ -91,12 +91,18 @@ impl Incomplete {
 
 /// This store differs from the source of an import, or from the target of a mirror.
 #[derive(Debug, thiserror::Error)]
-#[error("{0} differences from the other store remain")]
+#[error("the stores still have {} {}", .0, match .0 {
+    1 => "difference",
+    _ => "differences",
+})]
 pub(crate) struct DifferentCopies(pub u64);
 
 /// A restore has left keys as they are.
 #[derive(Debug, thiserror::Error)]
-#[error("{0} objects were not restored")]
+#[error("{} {} not restored", .0, match .0 {
+    1 => "object was",
+    _ => "objects were",
+})]
 pub(crate) struct NotRestored(pub usize);
 
 /// A restore of the metadata lacks changes that the nodes list.

@@ -206,7 +206,8 @@ fn of_restores(
     }
     if dependencies.is_secret_unconfirmed {
         let step = Step::run(
-            "before `kvfs cluster secret --confirm`, keep on another machine the output of",
+            "save the secret on another machine before `kvfs cluster secret --confirm`; \
+             show it with",
             "kvfs cluster secret",
         );
         warnings.push(Warning {

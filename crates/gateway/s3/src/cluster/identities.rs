@@ -248,7 +248,7 @@ impl Identities for Cluster {
         let level = self.query(Query::cluster()).await?.level;
         let is_known = level >= IDENTITY_LEVEL && rows.iter().all(|it| rows::level(&it.0) <= level);
         let Some((generation, revision)) = seen.version.filter(|_| is_known) else {
-            let message = "This needs newer coordinators: upgrade all.";
+            let message = "This requires a newer version. Upgrade all servers.";
             return Err(S3Error::new(Code::ServiceUnavailable, message));
         };
         let followed = &self.directory;

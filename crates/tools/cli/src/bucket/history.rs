@@ -28,7 +28,7 @@ const RULE: [&str; 6] = [
 #[derive(Args)]
 #[command(after_help = "\
 A history keeps each object that is deleted or replaced, so that `kvfs restore` can bring it back. \
-It needs no versioning, and does not count for the quota. No access key can change it.
+It needs no versioning, and does not count for the quota. Only an operator can shorten or end it.
 Examples:
   kvfs bucket history photos                       show it, with snapshots, targets and mirrors
   kvfs bucket history photos --keep 7d
@@ -43,7 +43,8 @@ pub struct History {
     /// Keep at most this many changes. Default: ten million.
     #[arg(long, value_name = "NUMBER")]
     max_changes: Option<u64>,
-    /// At that limit, refuse writes and deletes, so that a flood cannot shorten the history.
+    /// At that limit, refuse writes and deletes, so that a flood cannot shorten the history. Only
+    /// the admin token can undo this.
     #[arg(long)]
     strict: bool,
     /// At that limit, remove the oldest changes. This is the default.

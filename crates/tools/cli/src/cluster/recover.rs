@@ -46,7 +46,7 @@ pub struct Recover {
     /// Show what would be restored and lost, and change nothing.
     #[arg(long)]
     dry_run: bool,
-    /// Confirm that these servers, or the disks that they lack, are gone for good.
+    /// Confirm that these servers, or their missing disks, are gone for good.
     #[arg(long, value_name = "NAME,…", value_delimiter = ',')]
     lost: Vec<String>,
     /// Use the backup on the disks that ends at this log entry, even if the store works.

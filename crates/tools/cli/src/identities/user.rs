@@ -80,7 +80,7 @@ Examples:
         #[arg(long, group = "what")]
         policy: Vec<String>,
     },
-    /// End all temporary credentials that a user has requested until now.
+    /// Revoke the temporary credentials, console sessions and console links of a user.
     Revoke {
         /// Name of the user.
         name: String,
@@ -180,7 +180,7 @@ impl User {
                     kind: if role { "Role" } else { "User" },
                     name: &name,
                 };
-                let what = format!("end the temporary credentials of the {holder}");
+                let what = format!("revoke the sessions of the {holder}");
                 iam.change(
                     what,
                     &format!("Revoke{}Sessions", holder.kind),

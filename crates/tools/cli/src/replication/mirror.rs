@@ -243,20 +243,25 @@ fn show(out: &mut dyn Write, round: &Round) -> io::Result<()> {
     };
     write!(
         out,
-        "{state}: copied {} objects ({})",
+        "{state}: copied {} {} ({})",
         round.copied,
+        if round.copied == 1 {
+            "object"
+        } else {
+            "objects"
+        },
         human(round.copied_bytes)
     )?;
     for (count, what) in [
-        (round.equal, "were equal"),
-        (round.updated, "got other tags"),
-        (round.deleted, "were deleted"),
+        (round.equal, "unchanged"),
+        (round.updated, "retagged"),
+        (round.deleted, "deleted"),
         (round.missed, "cannot be copied"),
         (
             round.surplus,
-            "are only in the target (--once --prune deletes them)",
+            "only in the target (--once --prune deletes them)",
         ),
-        (round.different, "differ in all"),
+        (round.different, "different in total"),
     ] {
         if count > 0 {
             write!(out, ", {count} {what}")?;

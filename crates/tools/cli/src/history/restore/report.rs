@@ -10,12 +10,17 @@ use crate::output::human;
 use crate::output::terminal::OneLine;
 
 #[rustfmt::skip]
-const ACTIONS: [(Action, &str, &str); 5] = [
-    (Action::Undelete,  "undelete",  "deleted objects come back"),
-    (Action::Revert,    "revert",    "changed objects get their earlier state"),
-    (Action::Delete,    "delete",    "new objects are deleted"),
-    (Action::Keep,      "keep",      "new objects stay; --delete-new deletes them"),
-    (Action::Forgotten, "forgotten", "objects are no longer in the history"),
+const ACTIONS: [(Action, &str, &str, &str); 5] = [
+    (Action::Undelete,  "undelete",  "deleted object comes back",
+                                     "deleted objects come back"),
+    (Action::Revert,    "revert",    "changed object is reverted",
+                                     "changed objects are reverted"),
+    (Action::Delete,    "delete",    "new object is deleted",
+                                     "new objects are deleted"),
+    (Action::Keep,      "keep",      "new object stays; --delete-new deletes it",
+                                     "new objects stay; --delete-new deletes them"),
+    (Action::Forgotten, "forgotten", "object is no longer in the history",
+                                     "objects are no longer in the history"),
 ];
 
 #[derive(Default, Serialize)]
@@ -65,11 +70,12 @@ pub(super) fn show_plan(
     let planned = planned(plan, |it| {
         it.error.is_none() || it.action == Action::Forgotten
     });
-    for (action, verb, what) in ACTIONS {
+    for (action, verb, singular, plural) in ACTIONS {
         let keys = planned.iter().filter(|it| it.action == action);
         match keys.clone().count() {
             0 => continue,
-            count => writeln!(out, "plan      {count} {what}")?,
+            1 => writeln!(out, "plan      1 {singular}")?,
+            count => writeln!(out, "plan      {count} {plural}")?,
         }
         for planned in keys.filter(|_| report.is_dry_run) {
             writeln!(out, "  {verb:<9} {}", OneLine(planned.key))?;

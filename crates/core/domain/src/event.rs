@@ -196,25 +196,27 @@ impl Event {
             EventKind::NodeMoved => ("node-moved", format!("Node {it} has a new address")),
             EventKind::NodeLabelled => ("node-labelled", format!("Node {it} has new labels")),
             EventKind::NodeDown => ("node-down", format!("Node {it} does not respond")),
-            EventKind::NodeUp => ("node-up", format!("Node {it} responds again")),
+            EventKind::NodeUp => ("node-up", format!("Node {it} is responding again")),
             EventKind::NodeLost => (
                 "node-lost",
-                format!("The copies on node {it} are lost, and are created again elsewhere"),
+                format!("The copies on node {it} are lost, and are being rebuilt elsewhere"),
             ),
             EventKind::NodeReplaced => ("node-replaced", format!("Node {it} uses a new disk")),
             EventKind::NodeReturned => (
                 "node-returned",
                 format!("Node {it} is back with its old disk"),
             ),
-            EventKind::NodeDraining => ("node-draining", format!("Node {it} is being emptied")),
-            EventKind::NodeKept => ("node-kept", format!("Node {it} is no longer being emptied")),
-            EventKind::DataReduced => ("data-reduced", "Chunks or stripes lack copies".into()),
-            EventKind::DataComplete => ("data-complete", "All copies exist again".into()),
-            EventKind::DeletesHeld => ("deletes-held", "Nothing is deleted for now".into()),
+            EventKind::NodeDraining => ("node-draining", format!("Node {it} is being drained")),
+            EventKind::NodeKept => ("node-kept", format!("Node {it} is no longer being drained")),
+            EventKind::DataReduced => ("data-reduced", "Copies or shards are missing".into()),
+            EventKind::DataComplete => ("data-complete", "All copies have been restored".into()),
+            EventKind::DeletesHeld => ("deletes-held", "Deletes are on hold".into()),
             EventKind::DeletesReleased => {
                 ("deletes-released", "Deletes are permitted again".into())
             }
-            EventKind::RepairsChanged => ("repairs-changed", "The repairs have new limits".into()),
+            EventKind::RepairsChanged => {
+                ("repairs-changed", "The repair limits were changed".into())
+            }
             EventKind::BucketCreated => ("bucket-created", format!("Bucket {it} was created")),
             EventKind::BucketRemoved => ("bucket-removed", format!("Bucket {it} was removed")),
             EventKind::BucketChanged => ("bucket-changed", format!("Bucket {it} has new settings")),

@@ -92,7 +92,7 @@ function view(page) {
         <label><span class="hidden">Kind</span><select @change=${event => choose(chosen, 'group', event)}>${
           Object.entries(groups).map(([name, [text]]) =>
             html`<option value=${name} ?selected=${name === chosen.group}>${text}</option>`)}</select></label>
-        <label><span class="hidden">Find a node, bucket or key</span><input type="search" placeholder="Find a name"
+        <label><span class="hidden">Find a disk, bucket or key</span><input type="search" placeholder="Find a name"
           .value=${chosen.text} @input=${event => choose(chosen, 'text', event)}></label>
       </div>
     </header>

@@ -63,7 +63,7 @@ export async function open({ draw }) {
     const create = when(mayCreate, () => html`<button class="main" @click=${createBucket}>Create a bucket</button>`);
     if (buckets.length === 0) {
       return html`<div class="blank"><h1>There are no buckets ${mayCreate ? 'yet' : 'that you may use'}</h1>
-        <p>${mayCreate ? 'A bucket holds files, and has its own rights and settings.' : 'Ask an administrator for rights.'}</p>
+        <p>${mayCreate ? 'A bucket holds files, and has its own permissions and settings.' : 'Ask an administrator for permissions.'}</p>
         ${create}</div>`;
     }
     const found = buckets.filter(it => it.name.toLowerCase().includes(filter));
@@ -92,7 +92,7 @@ export function createBucket() {
     ],
     run: async (/** @type {Fields} */ fields) => {
       const name = fields.name.trim();
-      if (!/^\w[\w.-]{2,62}$/.test(name)) throw new Error('A name has 3 to 63 small letters, digits, dots and hyphens.');
+      if (!/^\w[\w.-]{2,62}$/.test(name)) throw new Error('A name has 3 to 63 lowercase letters, digits, dots and hyphens.');
       // S3 reports success for a bucket that the caller has already. Its history must not be shortened.
       if (await send('HEAD', name, '').catch(() => false)) throw new Error(`The bucket ${name} already exists.`);
       await send('PUT', name, '', { headers: { 'x-amz-kvfs-owns-objects': 'true' } });

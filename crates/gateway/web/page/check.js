@@ -29,10 +29,10 @@ export function checkForm(holder) {
     });
   };
   return () => html`<form @submit=${submit}>
-    <h2>Check a right</h2>
+    <h2>Check a permission</h2>
     ${suggesting('action', 'Action', [...READ, ...WRITE])}
     ${field('resource', 'Bucket, file or ARN', { example: 'logs/today.txt' })}
-    ${area('context', 'Values for conditions, one in each line', { example: 'aws:SourceIp=10.0.0.7', rows: 1 })}
+    ${area('context', 'Values for conditions, one per line', { example: 'aws:SourceIp=10.0.0.7', rows: 1 })}
     <p class="buttons"><button ?disabled=${check.isBusy}>Check</button></p>
     ${check.problem ? html`<p class="risk" role="alert">${check.problem}</p>` : nothing}
     <p class="decision" role="status">${check.result ? decision(check.result) : nothing}</p>
@@ -65,7 +65,7 @@ function parametersOf({ kind, name }, fields) {
   };
   context.forEach((line, nth) => {
     const [, key, value] = /^([^=]+)=(.*)$/.exec(line) ?? [];
-    if (!key) throw new Error(`“${line}” is no value for a condition. Enter KEY=VALUE.`);
+    if (!key) throw new Error(`“${line}” is not a condition value. Enter KEY=VALUE.`);
     parameters[`ContextEntries.member.${nth + 1}.ContextKeyName`] = key;
     parameters[`ContextEntries.member.${nth + 1}.ContextKeyValues.member.1`] = value;
   });

@@ -89,7 +89,7 @@ function drawBar() {
 /** @param {unknown} error */
 function explain(error) {
   const { leader, status, message } = failure(error);
-  if (leader) return html`This gateway does not lead. <a href=${`${leader}/ui/`}>Sign in at ${leader}</a>`;
+  if (leader) return html`This server is not the leader. <a href=${`${leader}/ui/`}>Sign in at ${leader}</a>`;
   // The only conflict while a page is loaded is that the administrator has no access key for S3.
   return html`${prose(message)} ${when(status === 409, () => html`<a href="#/access/keys">Open the keys</a>`)}`;
 }

@@ -2,7 +2,7 @@
 import { svg } from './view.js';
 
 export const legend = [
-  ['held', 'on disk'], ['writing', 'being written'], ['damaged', 'damaged'], ['away', 'on a node that is off'],
+  ['held', 'on disk'], ['writing', 'being written'], ['damaged', 'damaged'], ['away', 'on a disk that is offline'],
   ['missing', 'confirmed, but not on disk'], ['left', 'left over from a failed write'],
 ];
 

@@ -24,7 +24,7 @@ const ACCOUNT_KEYS = '#/access/keys';
 
 const PURPOSE = {
   User: 'A user is a person or a program with its own keys. It can only do what its policies allow.',
-  Group: 'The members of a group have its rights.',
+  Group: 'The members of a group have its permissions.',
   Role: html`People and programs assume a role for some hours, without a stored key. <code>kvfs oidc add</code> creates
     roles for single sign-on.`,
 };
@@ -105,7 +105,7 @@ export function add(kind) {
   ask({
     title: `Add a ${noun}`,
     body: html`${field('name', 'Name', { example: kind === 'User' ? 'loki' : 'staff' })}
-      ${area('write', 'May read and write these buckets or folders, one in each line', { example: 'logs\nhome/ann/' })}
+      ${area('write', 'May read and write these buckets or folders, one per line', { example: 'logs\nhome/ann/' })}
       ${area('read', 'May only read these', { example: 'assets' })}
       ${kind === 'User' ? html`<p class="soft small">${keyNote}</p>` : nothing}`,
     action: `Add the ${noun}`,

@@ -53,7 +53,7 @@ const begin = () => askToChange({
   title: 'Create an access key',
   body: carriesSecrets()
     ? html`<p>Each account owns the buckets that it creates. The account <code>admin</code> also owns those of
-          <code>kvfs put</code>. For a key with fewer rights, add a user instead.</p>
+          <code>kvfs put</code>. For a key with fewer permissions, add a user instead.</p>
         ${field('user', 'Account', { example: 'alice' })}`
     : html`<p>The secret would be sent without encryption. Use <code>kvfs keys create</code> instead, or set up
         TLS.</p>`,
@@ -74,7 +74,7 @@ const remove = ({ id, account: user }, keys) => askToChange({
   title: `Remove the key ${id}?`,
   body: html`<p>Programs that use it are refused from now on. The buckets of ${user} remain.</p>
     ${keys.some(key => !key.user && key.account === user && key.id !== id) ? '' : html`<p>This is the last key of ${user}. A later key
-      with this name gets the same buckets and rights.</p>`}`,
+      with this name gets the same buckets and permissions.</p>`}`,
   action: 'Remove the key',
   command: command('kvfs keys remove', id),
   run: () => admin('DELETE', `keys?id=${encodeURIComponent(id)}`),

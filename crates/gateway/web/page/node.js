@@ -25,7 +25,7 @@ export function stateOf(node) {
   if (hasNewDisk(node)) return node.directory === 'empty' ? 'empty disk' : 'other disk';
   if (node.lost) return 'lost';
   if (node.health === 'Down') return 'down';
-  if (node.health === 'Suspect') return 'does not answer';
+  if (node.health === 'Suspect') return 'does not respond';
   return node.state === 'Draining' ? 'draining' : 'up';
 }
 

@@ -40,7 +40,7 @@ function describe(effect, plan) {
       <caption>${size(plan.copy_bytes)} will be copied:</caption><tbody>${rows}</tbody></table>` : nothing}
     ${isIdle ? html`<p>Nothing has to be copied.</p>` : nothing}
     ${plan.waiting ? html`<p class="risk">${count(plan.waiting, 'chunk')} will have fewer copies than wanted, because
-      there are too few nodes. Add a node first.</p>` : nothing}
+      there are too few disks. Add a disk first.</p>` : nothing}
     ${plan.unreadable ? html`<p class="risk">${count(plan.unreadable, 'chunk')} could not be read any
       longer.</p>` : nothing}`;
 }
@@ -65,8 +65,8 @@ async function preview({ title, whatIf, effect, action, command, run }) {
 const drain = ({ addr, disk }) => preview({
   title: `Drain ${disk ?? addr}?`,
   whatIf: { drain: [addr] },
-  effect: `Everything on this node moves to the others. Clients can read and write all the time. After that, you can
-    remove the node.`,
+  effect: `Everything on this disk moves to the others. Clients can read and write all the time. After that, you can
+    remove the disk.`,
   action: `Drain ${disk ?? addr}`,
   command: diskCommand('drain', { addr, disk }),
   run: () => admin('POST', 'dns/drain', { addr, drain: true }),
@@ -75,8 +75,8 @@ const drain = ({ addr, disk }) => preview({
 const lose = ({ addr, disk }) => preview({
   title: `Continue without ${disk ?? addr}?`,
   whatIf: { lose: [addr] },
-  effect: `Choose this if the node will be away for long. The store creates its copies again on the other nodes now. If
-    the node returns with its old disk, its copies are used again.`,
+  effect: `Choose this if the disk will be offline for a long time. The store rebuilds its copies on the other disks now. If
+    the disk returns with its data, its copies are used again.`,
   action: `Continue without ${disk ?? addr}`,
   command: command('kvfs node lose', addr),
   run: () => admin('POST', 'dns/lose', { addr }),
@@ -84,7 +84,7 @@ const lose = ({ addr, disk }) => preview({
 
 const reuse = ({ addr, disk }) => ask({
   title: `Use ${disk ?? addr} again?`,
-  body: html`<p>The node gets new data again, and keeps what it still has.</p>`,
+  body: html`<p>The disk gets new data again, and keeps what it still has.</p>`,
   action: `Use ${disk ?? addr} again`,
   command: diskCommand('drain', { addr, disk }, '--undo'),
   run: () => admin('POST', 'dns/drain', { addr, drain: false }).then(refresh),
@@ -93,38 +93,38 @@ const reuse = ({ addr, disk }) => ask({
 /** Returns what a new disk means for the data. It promises only what the health report says. */
 function lossOf({ data }) {
   if (data.unreadable) {
-    return html`<p class="risk">${count(data.unreadable, 'chunk has', 'chunks have')} no copy on the other nodes. If the
-      old disk can still be read, cancel, and start the node with it.</p>`;
+    return html`<p class="risk">${count(data.unreadable, 'chunk has', 'chunks have')} no copy on the other disks. If the
+      old disk can still be read, cancel, and start the server with it.</p>`;
   }
   // All other reasons mean that the store does not know yet whether something is missing.
   const counted = ['critical', 'reduced', 'too-few-nodes', 'unreachable', 'half-away'];
   const isKnown = data.reasons.every((_, nth) => counted.includes(data.reason_codes[nth]));
   return isKnown
-    ? html`<p><strong>No data is lost.</strong> The other nodes have a copy of everything that was on the old disk.</p>`
-    : html`<p>The store has not checked yet whether the other nodes have a copy of everything.</p>`;
+    ? html`<p><strong>No data is lost.</strong> The other disks have a copy of everything that was on the old disk.</p>`
+    : html`<p>The store has not checked yet whether the other disks have a copy of everything.</p>`;
 }
 
 const useNewDisk = node => ask({
   title: `Use the new disk of ${node.disk ?? node.addr}?`,
   body: () => html`${lossOf(state.status)}
     <p>${node.copies
-      ? `The node had ${count(node.copies, 'copy', 'copies')}, ${size(node.copy_bytes)}. The store creates them
-          again from the copies on other nodes.`
+      ? `The old disk had ${count(node.copies, 'copy', 'copies')}, ${size(node.copy_bytes)}. The store creates them
+          again from the copies on other disks.`
       : 'The new disk gets its share of the data.'}</p>
     <p class="soft">If you have not changed the disk, the old one is probably not mounted. Then cancel, mount it, and
-      start the node again.</p>`,
+      start the server again.</p>`,
   action: 'Use the new disk',
   command: diskCommand('replace', node),
   run: () => replace(node),
 });
 
 const useOtherDisk = node => ask({
-  title: `Use the present disk of ${node.disk ?? node.addr}?`,
-  body: () => html`<p>This is not the disk that the node had before. If you still have the old one, use that
+  title: `Use the current disk of ${node.disk ?? node.addr}?`,
+  body: () => html`<p>This is not the disk that the server had before. If you still have the old one, use that
     instead.</p>
     ${lossOf(state.status)}
-    <p>Files on the present disk are used if they are intact. The others are created again.</p>`,
-  action: 'Use the present disk',
+    <p>Files on the current disk are used if they are intact. The others are created again.</p>`,
+  action: 'Use the current disk',
   command: diskCommand('replace', node),
   run: () => replace(node),
 });
@@ -137,7 +137,7 @@ async function replace(node) {
 
 const remove = ({ addr, disk }) => ask({
   title: `Remove ${disk ?? addr}?`,
-  body: html`<p>The node is empty. The store forgets it, and you can stop its process.</p>`,
+  body: html`<p>The disk is empty. The store forgets it, and you can take it out of service.</p>`,
   action: `Remove ${disk ?? addr}`,
   command: command('kvfs node remove', addr),
   run: () => admin('DELETE', `dns?addr=${encodeURIComponent(addr)}`).then(refresh),
@@ -145,7 +145,7 @@ const remove = ({ addr, disk }) => ask({
 
 const relabel = node => ask({
   title: `Labels of ${node.disk ?? node.addr}`,
-  body: html`<p>Copies of a chunk go to different domains. Existing chunks move when the nodes have not changed for a
+  body: html`<p>Copies of a chunk go to different domains. Existing chunks move when the disks have not changed for a
       while.</p>
     ${field('domain', 'Domain: what fails together, such as a rack', { value: node.domain, isOptional: true })}
     ${field('class', 'Storage class', { value: node.class, isOptional: true })}
@@ -169,7 +169,7 @@ const add = () => ask({
   run: ({ addr }) => preview({
     title: `Add ${addr}?`,
     whatIf: { add: [addr] },
-    effect: 'The node gets its share of the data. Clients can read and write all the time.',
+    effect: 'The disk gets its share of the data. Clients can read and write all the time.',
     action: `Add ${addr}`,
     command: command('kvfs node add', addr),
     run: () => admin('POST', 'dns', { addr }),
@@ -179,12 +179,12 @@ const add = () => ask({
 /** Returns what is wrong with a node, and what to do. The row has buttons for the commands that the store names. */
 function explain(node) {
   if (hasNewDisk(node)) {
-    return 'The node answers, but not with its old data. Have you replaced the disk? Then use the new one.';
+    return 'The disk responds, but without its old data. Have you replaced it? Then use the new one.';
   }
   const parts = (node.problem ?? '').split('; ').filter(part => !part.includes('`kvfs node '));
   const problem = parts.join('; ') && sentence(parts.join('; '));
   const isSilent = (node.lost || node.health === 'Down') && !hasOtherDisk(node);
-  return isSilent ? `${problem} If its disk has failed, start the node with a new, empty disk.`.trim() : problem;
+  return isSilent ? `${problem} If its disk has failed, start the server with a new, empty disk.`.trim() : problem;
 }
 
 /** Returns the actions that make sense for a node. */
@@ -192,7 +192,7 @@ const actions = node => [
   node.state === 'Draining' && ['Use again', reuse],
   node.state === 'In' && !isAway(node) && ['Drain', drain],
   hasNewDisk(node) && ['Use the new disk', useNewDisk, 'main'],
-  hasOtherDisk(node) && ['Use the present disk', useOtherDisk],
+  hasOtherDisk(node) && ['Use the current disk', useOtherDisk],
   isAway(node) && !node.lost && ['Continue without it', lose],
   node.copies === 0 && ['Remove', remove],
   ['Labels', relabel],

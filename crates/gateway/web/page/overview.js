@@ -45,9 +45,9 @@ function causes({ data, nodes, verdict }) {
   const away = nodes.filter(node => (node.lost || node.health === 'Down') && !hasNewDisk(node));
   const link = ({ addr }, text) => html`<a href=${`#/servers/${encodeURIComponent(addr)}`}>${text}</a>`;
   return [
-    ...replaced.map(node => html`${node.disk ?? node.addr} answers without its old data: the disk is new, or the old one is not
+    ...replaced.map(node => html`${node.disk ?? node.addr} responds without its old data: the disk is new, or the old one is not
       mounted. ${link(node, 'Use the new disk')}`),
-    ...away.map(node => html`${node.disk ?? node.addr} ${hasOtherDisk(node) ? 'has another disk than before' : 'does not answer'}.
+    ...away.map(node => html`${node.disk ?? node.addr} ${hasOtherDisk(node) ? 'has a different disk than before' : 'does not respond'}.
       ${link(node, 'Show what to do')}`),
     ...data.reasons.filter((_, nth) => verdict?.code !== 'unprotected' && !SAID.includes(data.reason_codes[nth]))
       .map(sentence).map(prose),

@@ -26,21 +26,21 @@ export function bucketsView(holder, rights) {
   /** @param {string} place */
   const remove = place => askToChange({
     title: `Take ${place} away from ${holder.name}?`,
-    body: html`<p>Rights from groups and other policies stay.</p>`,
-    action: 'Remove the right',
+    body: html`<p>Permissions from groups and other policies stay.</p>`,
+    action: 'Remove the permission',
     command: holder.kind === 'User' ? command('kvfs user detach', holder.name, '--bucket', place) : inlineCommand(holder, BUCKETS),
     run: () => changeRights(holder, present => present.delete(place)),
   });
   return section({
     title: 'Buckets and folders',
-    buttons: [button('Add a right', '', () => setRight(holder))],
+    buttons: [button('Add a permission', '', () => setRight(holder))],
     rows: rights && [...rights].map(([place, right]) => row(
       html`<strong>${visible(place)}</strong>`,
       RIGHTS[right],
       button('Change', place, () => setRight(holder, place, right)),
       button('Remove', place, () => remove(place)),
     )),
-    empty: 'It has no rights of its own for a bucket.',
+    empty: 'It has no permissions of its own for a bucket.',
   });
 }
 
@@ -96,7 +96,7 @@ export const inlineCommand = (holder, PolicyName) =>
  * @param {Right} [right]
  */
 const setRight = (holder, place, right = 'read') => askToChange({
-  title: place ? `Change the right for ${place}` : `Add a right for ${holder.name}`,
+  title: place ? `Change the permission for ${place}` : `Add a permission for ${holder.name}`,
   body: html`${place ? '' : field('place', 'Bucket or folder', { example: 'logs, or home/ann/' })}
     <label class="field"><span>Right</span><select name="right">${Object.entries(RIGHTS).map(([value, words]) =>
       html`<option value=${value} ?selected=${value === right}>${words}</option>`)}</select></label>`,

@@ -142,7 +142,7 @@ function progress(job) {
   return html`<p class="several">${quiet('Cancel', () => (waits ? dismiss(job) : job.stop.abort()))}</p>
     ${total ? html`<progress aria-label=${title} max=${total} value=${done}></progress>`
       : html`<progress aria-label=${title}></progress>`}
-    <p class="soft small">${waits ? 'Waits for other tasks' : format(done)}${total ? ` of ${format(total)}` : ''}</p>`;
+    <p class="soft small">${waits ? 'Waiting for other tasks' : format(done)}${total ? ` of ${format(total)}` : ''}</p>`;
 }
 
 /** @param {Job} job */

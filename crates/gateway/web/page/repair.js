@@ -80,7 +80,7 @@ function progress(data, isDone) {
   const begins = data.moves_begin_seconds ?? data.created_again_seconds;
   return [
     `${size(data.copy_bytes)} to copy`,
-    data.bytes_per_second ? `, ${size(data.bytes_per_second)}/s. Requests of clients go first.` : '.',
+    data.bytes_per_second ? `, ${size(data.bytes_per_second)}/s. Client requests have priority.` : '.',
     begins ? ` This begins in ${span(begins)}.` : '',
   ].join('');
 }

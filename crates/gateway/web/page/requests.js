@@ -71,7 +71,7 @@ export async function ask(method, url, body, signal = usualSignal(method)) {
     answer = await fetch(url, { method, headers, body: body && JSON.stringify(body), signal });
     text = await answer.text();
   } catch {
-    throw signal?.aborted ? cancelled() : new Failure(0, 'The gateway does not answer.');
+    throw signal?.aborted ? cancelled() : new Failure(0, 'The server does not respond.');
   }
   if (answer.ok) return JSON.parse(text);
   throw new Failure(answer.status, problem(text), answer.headers.get('x-coord-leader'));
@@ -82,7 +82,7 @@ function problem(text) {
   try {
     return sentence(JSON.parse(text).error);
   } catch {
-    return text.slice(0, 200) || 'The gateway has refused the request.';
+    return text.slice(0, 200) || 'The server refused the request.';
   }
 }
 
@@ -122,7 +122,7 @@ export function s3(method, target, options = {}) {
       const status = error && text(error, 'Code') === 'PreconditionFailed' ? 412 : request.status;
       failed(new Failure(status, error ? text(error, 'Message') : problem(request.responseText)));
     };
-    request.onerror = () => failed(new Failure(0, 'The gateway does not answer.'));
+    request.onerror = () => failed(new Failure(0, 'The server does not respond.'));
     request.onabort = () => failed(cancelled());
     const abort = () => request.abort();
     signal?.addEventListener('abort', abort);

@@ -143,7 +143,7 @@ function capacity(samples, axis) {
   });
   return html`<section aria-labelledby="cluster">
     <h2 id="cluster">All disks</h2>
-    <p class="soft small">${isShared ? 'The disk that all data nodes share' : 'The sum of the disks of all data nodes'}.
+    <p class="soft small">${isShared ? 'The shared disk' : 'The total of all disks'}.
       Used space includes all copies, and the files of other programs.</p>
     <div class="charts">${chart({ title: 'Capacity', unit: units.size, series: [
       { name: 'Used', look: 'first', values: values('used_bytes') },

@@ -5,7 +5,7 @@ use crate::markdown::resolve;
 /// The index. Each part is a heading with a list of links.
 pub const INDEX: &str = "docs/operations/README.md";
 
-/// The links that the binaries, charts and alerts of releases print, one in each line. Add those of
+/// The links that the binaries, charts and alerts of releases print, one per line. Add those of
 /// each new release, and never remove one.
 pub const RELEASED_LINKS: &str = include_str!("released_links.txt");
 

@@ -13,7 +13,7 @@ import { can } from './place.js';
 /** @typedef {{ Key: string, Value: string }} Tag */
 
 export const MODES = {
-  GOVERNANCE: 'Governance: a special right can lift it',
+  GOVERNANCE: 'Governance: a special permission can lift it',
   COMPLIANCE: 'Compliance: nobody can lift it',
 };
 

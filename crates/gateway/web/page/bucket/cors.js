@@ -37,7 +37,7 @@ export async function load(place) {
 /** @param {string} bucket */
 const add = bucket => askToChange({
   title: 'Allow requests from another site',
-  body: html`<p>This grants no right. Each request still needs a signature, or a public bucket.</p>
+  body: html`<p>This grants no permission. Each request still needs a signature, or a public bucket.</p>
     ${field('origin', 'Origin', { example: 'https://app.example.org' })}
     ${select('methods', 'Requests', { 'GET,HEAD': 'Reads', 'GET,HEAD,PUT,POST,DELETE': 'Reads and writes' })}`,
   action: 'Allow',

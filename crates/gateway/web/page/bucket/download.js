@@ -31,7 +31,7 @@ export async function downloadZip({ bucket, prefix }, selection) {
   const names = selection.map(it => ['name', it.key.slice(prefix.length)]);
   const fields = [['session', session() ?? ''], ['bucket', bucket], ['prefix', prefix], ...names];
   if (String(new URLSearchParams(fields)).length > MOST_BYTES) {
-    throw new Error('These are too many names for one download. Select fewer, or the whole folder.');
+    throw new Error('There are too many names for one download. Select fewer, or the whole folder.');
   }
   // A form changes line breaks, and would name other objects.
   if (fields.some(([, value]) => /[\r\n]/.test(value))) {

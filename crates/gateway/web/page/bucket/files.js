@@ -249,7 +249,7 @@ const isSelectable = entry => !entry.isDeleted && !entry.isBinary;
 
 /** @param {Rows} rows */
 function describe({ entries, next, seen, filter, isRefused, problem }) {
-  if (isRefused) return entries.length ? 'You have rights for these folders.' : 'You may not list this folder.';
+  if (isRefused) return entries.length ? 'You have permissions for these folders.' : 'You may not list this folder.';
   if (next && !seen) return problem ? '' : 'Loading…';
   if (filter.contains) {
     return `${count(entries.length, 'match', 'matches')} in ${next ? 'the first ' : ''}${count(seen, 'name')}, with subfolders`;

@@ -229,7 +229,7 @@ const takeSnapshot = ({ bucket }) => askToChange({
 /** @type {(place: Place, name: string) => void} */
 const removeSnapshot = ({ bucket }, name) => askToChange({
   title: `Remove the snapshot ${visible(name)}?`,
-  body: html`<p>The history gives up what it has kept only for this snapshot. The current files stay.</p>`,
+  body: html`<p>The history discards what it has kept only for this snapshot. The current files stay.</p>`,
   action: 'Remove',
   command: command('kvfs snapshot remove', bucket, name),
   run: () => changeHistory(bucket, { action: 'remove-snapshot', name }),

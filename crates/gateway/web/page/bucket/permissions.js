@@ -40,10 +40,10 @@ export async function open(_, place) {
     <p>${named(sentence(holder.text || 'nothing'))}</p><p class="soft small">${named(holder.because.join('; '))}</p></li>`;
   const view = () => [
     setting('Public access',
-      summary.is_public ? html`<p class="risk">Public. Callers without a key have rights here.</p>${aclWarning(summary)}`
+      summary.is_public ? html`<p class="risk">Public. Callers without a key have permissions here.</p>${aclWarning(summary)}`
         : html`<p>Private. The policy and the ACL of the bucket allow nothing without a key.</p>${aclWarning(summary)}`,
       when(mayChange, () => (summary.is_public ? quiet('Make private', () => revoke(place, PUBLIC)) : quiet('Make public', () => publish(place))))),
-    setting(summary.access ? 'Who has access' : 'Your rights', html`<ul class="rules">${holders.map(item)}</ul>
+    setting(summary.access ? 'Who has access' : 'Your permissions', html`<ul class="rules">${holders.map(item)}</ul>
       ${summary.access_notes.filter(note => !isAboutPublicAcls(note)).map(note => html`<p class="soft small">${prose(sentence(note))}</p>`)}`,
     when(mayChange, () => quiet('Give access', () => grant(place)))),
     when(policy !== undefined, () => setting('Bucket policy',
@@ -114,7 +114,7 @@ const revoke = ({ bucket, summary }, who) => askToChange({
   title: who === PUBLIC ? `Make ${bucket} private?` : `Take ${bucket} away from ${visible(who.name)}?`,
   body: who === PUBLIC ? html`<p>The bucket policy no longer allows reads without a key. Shared links keep working.</p>${aclWarning(summary)}`
     : html`<p>Its statement is removed from the bucket policy.</p>`,
-  action: who === PUBLIC ? 'Make private' : 'Remove the right',
+  action: who === PUBLIC ? 'Make private' : 'Remove the permission',
   command: command('kvfs bucket access', bucket, '--remove', fullName(who)),
   run: async () => {
     const now = await setStatement(bucket, who);

@@ -51,7 +51,7 @@ export const askForHistory = ({ bucket, summary }, seconds = 7 * SECONDS.d) => a
   title: `History of ${bucket}`,
   body: html`${field('keep', 'Keep deleted and replaced files for', { value: withUnit(seconds, SECONDS), example: '7d, or 12h' })}
     <p class="soft small">${summary.has_history
-      ? 'A shorter time gives up the older files after ten minutes. Until then, you can take it back.'
+      ? 'A shorter time discards the older files after ten minutes. Until then, you can take it back.'
       : 'The history begins now. What it keeps takes space, and does not count for the quota.'}</p>`,
   action: 'Save',
   command: ({ keep }) => command('kvfs bucket history', bucket, flag('--keep', keep)),
@@ -67,7 +67,7 @@ function history(place, report) {
   }
   const end = () => askToChange({
     title: `End the history of ${bucket}?`,
-    body: html`<p class="risk">Its snapshots, and all deleted and replaced files in it, are given up. This cannot be undone.</p>`,
+    body: html`<p class="risk">Its snapshots, and all deleted and replaced files in it, are discarded. This cannot be undone.</p>`,
     action: 'End the history',
     isDanger: true,
     command: command('kvfs bucket history', bucket, '--off'),

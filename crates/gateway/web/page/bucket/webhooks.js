@@ -31,7 +31,7 @@ export async function load(place) {
     const filters = [...rule.querySelectorAll('FilterRule')].map(it => `${text(it, 'Name')} “${text(it, 'Value')}”`);
     const remove = () => askToChange({
       title: `Stop sending these events to ${target}?`,
-      body: html`<p>If this is its last rule, the events that still wait are given up.</p>`,
+      body: html`<p>If this is its last rule, pending events are discarded.</p>`,
       action: 'Remove the rule',
       command: command('kvfs bucket notify', bucket, flag('--remove', text(rule, 'Id') || target)),
       run: () => changeRules(bucket, 'notification', { remove: rule }),

@@ -33,7 +33,7 @@ export async function load(place) {
   });
   const end = () => askToChange({
     title: `End the website of ${bucket}?`,
-    body: html`<p>Its redirects are removed. The files and their rights stay.</p>`,
+    body: html`<p>Its redirects are removed. The files and their permissions stay.</p>`,
     action: 'End the website',
     command: command('kvfs bucket website', bucket, '--off'),
     run: () => writeSetting(bucket, '', 'website'),

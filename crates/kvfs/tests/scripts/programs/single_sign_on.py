@@ -187,10 +187,10 @@ def administrator():
 
     # The console and the command must write the same policy.
     folder = "shared/<i>a*$?, b"
-    browser.click("Add a right")
+    browser.click("Add a permission")
     browser.fill(place=folder)
     confirm("read and write", "Save")
-    browser.click("Add a right")
+    browser.click("Add a permission")
     browser.fill(place="s3://drawings/")
     confirm("Save")
     browser.shows(rows("Buckets and folders"), "drawings", "ledger", f"{folder}/")
@@ -200,7 +200,7 @@ def administrator():
     check("s3:ListBucket", f"{folder}/", "Allowed.")
     check("s3:ListBucket", "shared", "Refused.")
     confirm("Change ledger", "read", "Save")
-    confirm(f"Remove {folder}/", "Remove the right")
+    confirm(f"Remove {folder}/", "Remove the permission")
     browser.shows(rows("Buckets and folders"), "drawings", "ledger")
     assert writable(loki) == []
 

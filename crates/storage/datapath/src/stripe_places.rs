@@ -20,7 +20,7 @@ const STATUS_WITHIN: Duration = Duration::from_secs(1);
 #[derive(Default)]
 struct Places {
     all: usize,
-    /// The most in one failure domain. 0 if placement does not protect against the loss of one.
+    /// Maximum per failure domain. 0 if placement does not protect against the loss of one.
     in_one_domain: usize,
 }
 

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! <directory>/stamp                    identity of the node, written in place (see `stamp`)
-//!            /backups                  where the backups of the metadata are (`domain::backup`)
+//!            /backups                  the locations of the metadata backups (`domain::backup`)
 //!            /poisoned                 only after a failed sync
 //!            /tmp/<draw>-<n>           chunks being written; removed at every start
 //!            /chunks/2c/f24dba5f…9824  the bytes of chunk 2cf24dba5f…9824

@@ -44,7 +44,7 @@ use crate::store::{Callback, FilesStore};
 /// hangs.
 const MAX_JOBS: usize = 16;
 
-/// The most of these jobs for background requests.
+/// Maximum number of these jobs for background requests.
 const BACKGROUND_JOBS: u32 = 4;
 
 /// Maximum number of files that are fetched at the same time: the largest number that a leader can

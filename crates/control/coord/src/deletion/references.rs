@@ -20,7 +20,7 @@ use crate::core::Core;
 
 /// Rows that are read at once.
 const PAGE: usize = 1000;
-/// The most garbage in one check. Its ids are in memory, 34 bytes for each.
+/// Maximum amount of garbage in one check. Its ids are in memory, 34 bytes for each.
 const MAX_GARBAGE: usize = 1 << 17;
 /// References that each check reads. They take some milliseconds.
 const SAMPLE: usize = 10_000;

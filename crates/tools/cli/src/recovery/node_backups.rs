@@ -12,7 +12,7 @@ use recovery::{Backups, LoadedBackup, Workspace};
 use crate::output::progress::Progress;
 use crate::session::Session;
 
-/// Returns the present and the old cluster secret, each in all forms that a store can use.
+/// Returns the current and the old cluster secret, each in all forms that a store can use.
 pub fn secrets(session: &Session<'_>) -> Result<Vec<Secret>> {
     const OLD: &str = "KVFS_OLD_CLUSTER_SECRET";
     let old = bootstrap::text::variable(OLD).map(|it| Secret::new(&it));

@@ -110,8 +110,8 @@ const trustView = role => html`<section><header><h2>Who can assume it</h2></head
 const revoke = holder => askToChange({
   title: `Revoke the sessions of ${holder.name}?`,
   body: holder.kind === 'User'
-    ? html`<p>All temporary credentials that this user has requested until now stop working. Its keys stay valid, also in
-        the console.</p>`
+    ? html`<p>The temporary credentials, console sessions and console links of this user stop working.
+        Its access keys stay valid.</p>`
     : html`<p>All temporary credentials of this role stop working. Those whom it trusts can sign in again.</p>`,
   action: 'Revoke the sessions',
   command: command('kvfs user revoke', holder.kind === 'Role' && '--role', holder.name),

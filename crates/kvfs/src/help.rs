@@ -38,7 +38,10 @@ const GROUPS: &Groups = &[
 pub fn command() -> Command {
     let command = Cli::command();
     let mut text = listed(&command, COMMON) + "\nOptions of all commands:\n";
-    for option in command.get_arguments().filter(|it| !it.is_hide_set()) {
+    for option in command
+        .get_arguments()
+        .filter(|option| !option.is_hide_set())
+    {
         let value = option.get_value_names().unwrap_or_default().join(" ");
         let name = format!("--{} {value}", option.get_long().unwrap_or_default());
         text += &format!("  {name:<22}{}\n", first_sentence(option.get_help()));
@@ -46,7 +49,7 @@ pub fn command() -> Command {
     text += "\n`kvfs help --all` lists all commands, and `kvfs help COMMAND` explains one.";
     command
         .help_template(text + "{after-help}")
-        .mut_args(|it| it.hide(true))
+        .mut_args(|argument| argument.hide(true))
         .mut_subcommands(with_spellings)
 }
 
@@ -64,7 +67,10 @@ fn listed(command: &Command, groups: &Groups) -> String {
     let mut text = String::from("{about}\n\n{usage-heading} {usage}\n");
     for (title, names) in groups {
         text += &format!("\n{title}:\n");
-        for found in names.iter().filter_map(|it| command.find_subcommand(it)) {
+        for found in names
+            .iter()
+            .filter_map(|name| command.find_subcommand(name))
+        {
             let sentence = first_sentence(found.get_about());
             text += &format!("  {:<15}{sentence}\n", found.get_name());
         }
@@ -81,7 +87,7 @@ fn first_sentence(text: Option<&impl ToString>) -> String {
 fn with_spellings(command: Command) -> Command {
     let has_both = ["add", "create"]
         .iter()
-        .all(|it| command.find_subcommand(it).is_some());
+        .all(|name| command.find_subcommand(name).is_some());
     command.mut_args(with_scheme).mut_subcommands(|verb| {
         with_spellings(match verb.get_name() {
             "add" if !has_both => verb.alias("create"),
@@ -111,17 +117,19 @@ mod tests {
     #[test]
     fn each_command_is_in_one_group() {
         let command = Cli::command();
-        let visible = command.get_subcommands().filter(|it| !it.is_hide_set());
+        let visible = command
+            .get_subcommands()
+            .filter(|subcommand| !subcommand.is_hide_set());
         let mut visible: Vec<_> = visible.map(Command::get_name).collect();
-        let mut grouped: Vec<_> = GROUPS.iter().flat_map(|it| it.1).copied().collect();
+        let mut grouped: Vec<_> = GROUPS.iter().flat_map(|group| group.1).copied().collect();
         visible.sort_unstable();
         grouped.sort_unstable();
         assert_eq!(visible, grouped);
         assert!(
             COMMON
                 .iter()
-                .flat_map(|it| it.1)
-                .all(|it| visible.contains(it))
+                .flat_map(|group| group.1)
+                .all(|name| visible.contains(name))
         );
     }
 }

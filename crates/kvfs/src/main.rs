@@ -39,7 +39,7 @@ fn main() -> ExitCode {
 }
 
 fn start() -> anyhow::Result<ExitCode> {
-    let mut words = std::env::args_os().map(|it| it.to_string_lossy().into_owned());
+    let mut words = std::env::args_os().map(|word| word.to_string_lossy().into_owned());
     let program = words.next().unwrap_or_default();
     let name = Path::new(&program).file_name().unwrap_or_default();
     let words: Vec<_> = words.collect();
@@ -52,7 +52,7 @@ fn start() -> anyhow::Result<ExitCode> {
         });
     }
 
-    let is_minio = minio::launch::NAMES.iter().any(|it| name == *it);
+    let is_minio = minio::launch::NAMES.iter().any(|known| name == *known);
     if let Some(text) = help::of_all(&words).filter(|_| !is_minio) {
         // `kvfs help --all | head` closes the pipe early. That is not an error.
         std::io::stdout().write_all(text.as_bytes()).ok();
@@ -100,9 +100,11 @@ fn prepare_server(cli: &Cli) -> Option<Read> {
     };
     let sources = flags.sources(cli.config.as_deref());
     Some(sources.and_then(|mut sources| {
-        let disks = Some(disks.join(",")).filter(|it| !it.is_empty());
+        let disks = Some(disks.join(",")).filter(|list| !list.is_empty());
         for (name, value) in [("KVFS_DISKS", disks), ("KVFS_ADDR", address.clone())] {
-            sources.flags.extend(value.map(|it| (name.to_string(), it)));
+            sources
+                .flags
+                .extend(value.map(|value| (name.to_string(), value)));
         }
         server::prepare(sources, cli.config.as_deref())
     }))

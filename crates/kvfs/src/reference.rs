@@ -33,7 +33,9 @@ fn section(path: &str, command: &Command) -> String {
     let about = prose(command.get_long_about().or(command.get_about()));
     let mut text = format!("\n{level} `{path}`\n\n{about}\n");
 
-    let arguments = command.get_arguments().filter(|it| !it.is_hide_set());
+    let arguments = command
+        .get_arguments()
+        .filter(|argument| !argument.is_hide_set());
     let rows: String = arguments.map(row).collect();
     if !rows.is_empty() {
         text += &format!("\n| Argument | Meaning |\n|---|---|\n{rows}");
@@ -42,7 +44,7 @@ fn section(path: &str, command: &Command) -> String {
         text += &format!("\n```text\n{notes}\n```\n");
     }
 
-    for verb in command.get_subcommands().filter(|it| !it.is_hide_set()) {
+    for verb in command.get_subcommands().filter(|verb| !verb.is_hide_set()) {
         text += &section(&format!("{path} {}", verb.get_name()), verb);
     }
     text
@@ -50,19 +52,19 @@ fn section(path: &str, command: &Command) -> String {
 
 fn row(argument: &Arg) -> String {
     let mut name: Vec<String> = Vec::new();
-    name.extend(argument.get_short().map(|it| format!("-{it}")));
-    name.extend(argument.get_long().map(|it| format!("--{it}")));
+    name.extend(argument.get_short().map(|short| format!("-{short}")));
+    name.extend(argument.get_long().map(|long| format!("--{long}")));
     let mut meaning = prose(argument.get_help()).replace('\n', " ");
 
     if argument.get_action().takes_values() {
         name.push(argument.get_value_names().unwrap_or_default().join(" "));
         let values = argument.get_possible_values();
-        let values: Vec<&str> = values.iter().map(|it| it.get_name()).collect();
+        let values: Vec<&str> = values.iter().map(|value| value.get_name()).collect();
         if !values.is_empty() {
             meaning += &format!(". One of: {}", values.join(", "));
         }
         let default = argument.get_default_values().first();
-        if let Some(default) = default.filter(|it| !it.is_empty()) {
+        if let Some(default) = default.filter(|default| !default.is_empty()) {
             meaning += &format!(". Default: `{}`", default.to_string_lossy());
         }
     }
@@ -70,7 +72,7 @@ fn row(argument: &Arg) -> String {
         meaning += &format!(". Variable: `{}`", variable.to_string_lossy());
     }
 
-    let [name, meaning] = [name.join(" "), meaning].map(|it| it.replace('|', "\\|"));
+    let [name, meaning] = [name.join(" "), meaning].map(|cell| cell.replace('|', "\\|"));
     format!("| `{name}` | {meaning} |\n")
 }
 

@@ -53,7 +53,7 @@ pub fn warn_about_unknown() {
 
 /// Returns the variables of this process.
 pub fn of_process() -> BTreeMap<String, String> {
-    let text = |it: OsString| it.to_string_lossy().into_owned();
+    let text = |value: OsString| value.to_string_lossy().into_owned();
     std::env::vars_os()
         .map(|(name, value)| (text(name), text(value)))
         .collect()

@@ -49,14 +49,17 @@ impl Discovery {
         loop {
             tokio::time::sleep(EVERY).await;
             let members = group.members();
-            let recorded = members.iter().map(|it| (it.node, it.address.clone()));
+            let recorded = members
+                .iter()
+                .map(|member| (member.node, member.address.clone()));
             self.follow(recorded.collect());
 
             let leadership = group.leadership();
             let misses_one = members
                 .iter()
-                .any(|it| it.silent_for.is_none_or(|time| time > EVERY));
-            let is_listed = |address: &String| members.iter().any(|it| it.address == *address);
+                .any(|member| member.silent_for.is_none_or(|time| time > EVERY));
+            let is_listed =
+                |address: &String| members.iter().any(|member| member.address == *address);
             let is_unsure = misses_one || !configured.iter().all(is_listed);
             if leadership.leader.is_none() || (leadership.mine && is_unsure) {
                 self.search(&group, configured).await;
@@ -79,7 +82,10 @@ impl Discovery {
 
     async fn search(&self, group: &Group, configured: &[String]) {
         let members = group.members();
-        let addresses = members.iter().map(|it| &it.address).chain(configured);
+        let addresses = members
+            .iter()
+            .map(|member| &member.address)
+            .chain(configured);
         let addresses: BTreeSet<&String> = addresses.collect();
         let asked = addresses
             .iter()
@@ -109,8 +115,12 @@ impl Discovery {
     async fn record(&self, group: &Group) {
         let moved: Vec<_> = {
             let book = self.book.lock();
-            let moved = book.iter().filter(|(_, it)| it.found != it.recorded);
-            moved.map(|(id, it)| (*id, it.found.clone())).collect()
+            let moved = book
+                .iter()
+                .filter(|(_, entry)| entry.found != entry.recorded);
+            moved
+                .map(|(id, entry)| (*id, entry.found.clone()))
+                .collect()
         };
         for (member, address) in moved {
             match group.set_address(member, &address).await {
@@ -137,6 +147,9 @@ impl Transport for Discovery {
     }
 
     fn address_of(&self, member: u64) -> Option<String> {
-        self.book.lock().get(&member).map(|it| it.found.clone())
+        self.book
+            .lock()
+            .get(&member)
+            .map(|entry| entry.found.clone())
     }
 }

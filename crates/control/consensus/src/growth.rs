@@ -46,7 +46,7 @@ async fn grow_once(
         let row = row.map_err(ConsensusError::raft(DOING))?;
         let row = row.map_err(ConsensusError::raft(DOING))?;
         let row = row
-            .filter(|it| it.cluster_id != 0)
+            .filter(|row| row.cluster_id != 0)
             .ok_or("it has no cluster; choose an empty directory");
         let row = row.map_err(ConsensusError::raft(DOING))?;
         group

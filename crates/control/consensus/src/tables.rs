@@ -214,14 +214,14 @@ impl Store {
             replies.push(answered);
             if batch
                 .as_ref()
-                .is_some_and(|it| self.marks.is_mark(it.ticks_ms))
+                .is_some_and(|batch| self.marks.is_mark(batch.ticks_ms))
             {
                 rows.applied = applied.clone();
                 self.marks.offer(Snapshot(Arc::new(rows.clone())));
             }
             unsaved.bytes += entry.body.len() as u64;
             unsaved.has_changes |=
-                !batch.is_some_and(|it| it.commands.iter().all(meta::Command::is_routine));
+                !batch.is_some_and(|batch| batch.commands.iter().all(meta::Command::is_routine));
         }
         if let Some(audit_log) = &self.audit_log {
             audit_log.append(&entries[..replies.len()])?;

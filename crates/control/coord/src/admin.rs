@@ -105,13 +105,13 @@ impl Coordinator {
         let backup_age = warnings::backup_age(&self.core, tables)?;
         let unreachable = health::unreachable(&self.core, tables, &nodes)?;
 
-        let takes = |it: &&NodeView| it.site().is_some() && it.health != Health::Down;
+        let takes = |node: &&NodeView| node.site().is_some() && node.health != Health::Down;
         let takers = self.core.view.borrow().nodes.iter().filter(takes).count();
         let mut verdict = Verdict::of_data(&data);
         verdict.copies = Some(takers.min(self.core.settings.copies.into()) as u8);
         verdict.next = verdict
             .next
-            .or_else(|| warnings.iter().find_map(|it| it.next.clone()));
+            .or_else(|| warnings.iter().find_map(|warning| warning.next.clone()));
 
         Ok(ClusterStatus {
             verdict: Some(verdict),

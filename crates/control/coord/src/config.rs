@@ -21,7 +21,9 @@ impl Core {
         known: Option<(u64, u64)>,
     ) -> Result<Option<(u64, Config)>, MetaError> {
         let cluster = query::cluster(tables)?;
-        let (generation, revision) = cluster.map_or((0, 0), |it| (it.generation, it.keys_revision));
+        let (generation, revision) = cluster.map_or((0, 0), |cluster| {
+            (cluster.generation, cluster.keys_revision)
+        });
         if known == Some((generation, revision)) {
             return Ok(None);
         }
@@ -38,7 +40,8 @@ impl Core {
         let mut sealed = Vec::new();
         for (path, Value { document, secret }) in rows {
             let sealer = &self.settings.sealer;
-            let secret = secret.map(|it| sealer.seal(&*self.entropy, Purpose::Config, &path, &it));
+            let secret =
+                secret.map(|secret| sealer.seal(&*self.entropy, Purpose::Config, &path, &secret));
             let secret = secret.transpose().map_err(|error| MetaError::Failed {
                 reason: error.to_string(),
             })?;
@@ -65,7 +68,7 @@ impl Core {
                 row.value
                     .secret
                     .as_ref()
-                    .is_some_and(|it| !self.settings.sealer.is_current(it))
+                    .is_some_and(|secret| !self.settings.sealer.is_current(secret))
             };
             let old = query::config(&tables)?.into_iter().filter(is_old);
             let opened = old.map(|(path, row)| (path.clone(), self.open_value(&path, row.value)));

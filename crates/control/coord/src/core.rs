@@ -279,7 +279,7 @@ impl Core {
         // Routine changes record files on the nodes, too.
         if commands
             .iter()
-            .any(|it| !it.is_routine() || matches!(it, Command::Change { .. }))
+            .any(|command| !command.is_routine() || matches!(command, Command::Change { .. }))
         {
             *self.changed_at.lock() = self.clock.monotonic();
         }
@@ -454,12 +454,12 @@ impl Core {
     /// Returns the other voters that answer this leader, and could serve in its place.
     pub fn successors(&self) -> Vec<MemberStatus> {
         let mut members = self.group.members();
-        members.retain(|it| {
-            let responds = it
+        members.retain(|member| {
+            let responds = member
                 .silent_for
                 .is_some_and(|silent| silent < probes::PROBE_TIMEOUT);
-            let has_room = it.free_bytes.is_some() && self.has_room(it);
-            it.voter && !it.leader && responds && has_room && it.rolled_back.is_none()
+            let has_room = member.free_bytes.is_some() && self.has_room(member);
+            member.voter && !member.leader && responds && has_room && member.rolled_back.is_none()
         });
         members
     }

@@ -56,7 +56,11 @@ impl Recorded {
 
 /// Records events until it is dropped.
 pub(crate) async fn run(core: Arc<Core>) {
-    let leader = core.group.members().into_iter().find(|it| it.leader);
+    let leader = core
+        .group
+        .members()
+        .into_iter()
+        .find(|member| member.leader);
     let address = leader.map(|leader| leader.address).unwrap_or_default();
     let mut elected = Some(Event::new(EventKind::LeaderElected, address));
     let (mut recorded, mut reduced_since) = (None, None);
@@ -140,7 +144,7 @@ fn lacking(tables: &dyn Tables) -> Result<u64, MetaError> {
 
 /// Returns how the coordinators have changed.
 pub(crate) fn of_members(before: &[CoordInfo], after: &[CoordInfo]) -> Vec<Event> {
-    let find = |list: &[CoordInfo], node| list.iter().find(|it| it.node == node).cloned();
+    let find = |list: &[CoordInfo], node| list.iter().find(|member| member.node == node).cloned();
     let removed = before
         .iter()
         .filter(|old| find(after, old.node).is_none())
@@ -173,7 +177,10 @@ mod tests {
         let before = [member(1, true), member(2, false), member(3, true)];
         let after = [member(1, true), member(2, true), member(4, false)];
         let events = of_members(&before, &after);
-        let events: Vec<_> = events.iter().map(|it| (it.kind, &*it.subject)).collect();
+        let events: Vec<_> = events
+            .iter()
+            .map(|event| (event.kind, &*event.subject))
+            .collect();
         let expected = [
             (EventKind::CoordinatorPromoted, "c2:9000"),
             (EventKind::CoordinatorAdded, "c4:9000"),

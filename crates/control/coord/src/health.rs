@@ -96,11 +96,11 @@ pub(crate) fn report(
         count.chunks + count.stripes
     };
     let all = facts.totals.units.values();
-    let (chunks, stripes, copy_bytes) = all.fold((0, 0, 0), |(chunks, stripes, bytes), it| {
+    let (chunks, stripes, copy_bytes) = all.fold((0, 0, 0), |(chunks, stripes, bytes), status| {
         (
-            chunks + it.chunks,
-            stripes + it.stripes,
-            bytes + it.copy_bytes,
+            chunks + status.chunks,
+            stripes + status.stripes,
+            bytes + status.copy_bytes,
         )
     });
 
@@ -145,7 +145,10 @@ pub(crate) fn report(
         }
         report.bytes_per_second = repair.speed(now);
         // Copies that wait for a node take as long as that is away.
-        let waits = repair.awaited.iter().any(|it| facts.away.contains_key(it));
+        let waits = repair
+            .awaited
+            .iter()
+            .any(|node| facts.away.contains_key(node));
         report.seconds_left = copy_bytes
             .checked_div(report.bytes_per_second)
             .filter(|_| !waits);
@@ -187,10 +190,10 @@ fn arriving(core: &Core, tables: &dyn Tables, reduced: u64) -> Result<u64, MetaE
         age.is_some_and(|age| age < reconcile::LATE_RESPONSES.1)
     };
     let queued = query::repair_page(tables, None, reduced as usize)?.rows;
-    let young = queued.iter().filter(|it| {
-        it.rank == Rank::Reduced
-            && it.entry.cause == RepairCause::ShortWrite
-            && is_young(it.entry.since_ms)
+    let young = queued.iter().filter(|queued| {
+        queued.rank == Rank::Reduced
+            && queued.entry.cause == RepairCause::ShortWrite
+            && is_young(queued.entry.since_ms)
     });
     Ok(young.count() as u64)
 }
@@ -220,7 +223,10 @@ fn facts(
         placement,
     };
     for (id, row) in nodes {
-        if probes.get(id).is_some_and(|it| it.other_cluster.is_some()) {
+        if probes
+            .get(id)
+            .is_some_and(|probe| probe.other_cluster.is_some())
+        {
             facts.foreign.push(row.addr.clone());
         }
         // Once all records were planned again, the queue contains what a lost node had.
@@ -266,7 +272,7 @@ impl Facts {
             .totals
             .units
             .keys()
-            .any(|it| it.rank == Some(Rank::Unreadable));
+            .any(|standing| standing.rank == Some(Rank::Unreadable));
         if is_unreadable { Some(0) } else { self.margin }
     }
 

@@ -116,7 +116,9 @@ impl Core {
             .filter(|(_, row)| !sealer.is_current(&row.secret))
         {
             let opened = sealer.open(Purpose::Credential, &id, &row.secret);
-            match opened.and_then(|it| sealer.seal(&*self.entropy, Purpose::Credential, &id, &it)) {
+            match opened
+                .and_then(|secret| sealer.seal(&*self.entropy, Purpose::Credential, &id, &secret))
+            {
                 Ok(secret) => {
                     let (user, state) = (row.user, row.state);
                     self.propose(Command::PutCredential {

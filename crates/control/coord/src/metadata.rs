@@ -283,8 +283,10 @@ impl Coordinator {
         bucket: Option<FoundBucket>,
         found: Option<query::FoundRow>,
     ) -> Result<ReadResponse, MetaError> {
-        let mut version = found.map(|it| self.core.locate(tables, it)).transpose()?;
-        let envelope = version.as_mut().and_then(|it| it.envelope.take());
+        let mut version = found
+            .map(|found| self.core.locate(tables, found))
+            .transpose()?;
+        let envelope = version.as_mut().and_then(|version| version.envelope.take());
         let found = Box::new(FoundObject { bucket, version });
         Ok(match envelope {
             Some(envelope) => ReadResponse::EncryptedVersion(found, envelope),

@@ -206,7 +206,7 @@ impl<'a> Check<'a> {
                 && records
                     .nodes
                     .values()
-                    .all(|it| it.addr.ends_with(".kvfs:9002"));
+                    .all(|node| node.addr.ends_with(".kvfs:9002"));
             let wanted = if is_small {
                 row.copies.min(records.nodes.len() as u8)
             } else {

@@ -259,7 +259,10 @@ impl Records {
     fn change(&mut self, key: &[u8], value: &[u8]) -> Option<()> {
         let kept = meta::holders::in_history(key, value).ok()?;
         if let Some((name, id, body)) = kept
-            && self.objects.get(&name).is_none_or(|it| it.body != body)
+            && self
+                .objects
+                .get(&name)
+                .is_none_or(|object| object.body != body)
             && self.old_contents.insert((body, name.clone()))
         {
             self.named_bodies.insert(body);
@@ -299,11 +302,15 @@ impl Records {
             }
             BodyKind::Stripes(_) => match CodedExtent::decode(value).ok()? {
                 CodedExtent::Stripes(stripes) => {
-                    let units = stripes.iter().map(|it| (Unit::Stripe(it.id), it.length));
+                    let units = stripes
+                        .iter()
+                        .map(|stripe| (Unit::Stripe(stripe.id), stripe.length));
                     body.units.extend(units);
                 }
                 CodedExtent::Copies(chunks) => {
-                    let units = chunks.iter().map(|it| (Unit::Chunk(it.id), it.length));
+                    let units = chunks
+                        .iter()
+                        .map(|chunk| (Unit::Chunk(chunk.id), chunk.length));
                     body.units.extend(units);
                 }
             },

@@ -144,7 +144,7 @@ fn copy<'a>(
         let decryptor = body
             .envelope
             .as_ref()
-            .map(|it| Ok(Decryptor::new(&keys(it)?, &it.salt)));
+            .map(|envelope| Ok(Decryptor::new(&keys(envelope)?, &envelope.salt)));
         let mut decryptor = match decryptor.transpose() {
             Ok(decryptor) => decryptor,
             Err(why) => return Ok(Err(Unsaved::Locked(why))),

@@ -56,7 +56,8 @@ impl Counts {
     /// Describes each wrong count. Buckets that are still being counted are left out.
     pub fn problems(&self) -> Vec<String> {
         let mut problems = Vec::new();
-        let mut owned: BTreeMap<&String, u64> = self.accounts.keys().map(|it| (it, 0)).collect();
+        let mut owned: BTreeMap<&String, u64> =
+            self.accounts.keys().map(|account| (account, 0)).collect();
         for (bucket, row) in &self.said {
             *owned.entry(&row.owner).or_default() += 1;
             let found = self.found.get(bucket).copied().unwrap_or_default();

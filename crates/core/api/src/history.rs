@@ -147,7 +147,9 @@ pub struct Target {
 impl Target {
     /// Returns whether the buckets of an account may use it.
     pub fn admits(&self, account: &str) -> bool {
-        self.accounts.iter().any(|it| it == "*" || it == account)
+        self.accounts
+            .iter()
+            .any(|allowed| allowed == "*" || allowed == account)
     }
 }
 

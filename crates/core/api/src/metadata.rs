@@ -84,7 +84,7 @@ impl TryFrom<FoundObject> for LookupResult {
     type Error = MetaError;
 
     fn try_from(found: FoundObject) -> Result<Self, MetaError> {
-        let version = found.version.filter(|it| !it.row.info.is_marker);
+        let version = found.version.filter(|version| !version.row.info.is_marker);
         Ok(version.ok_or(MetaError::NotFound)?.into())
     }
 }

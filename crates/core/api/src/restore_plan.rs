@@ -77,8 +77,8 @@ pub struct RestorePlan {
 impl ChangedKeys {
     /// Adds the next change after the moment.
     pub fn add(&mut self, change: ChangeJson) {
-        let before = change.before.map(|it| it.state);
-        let after = change.after.map(|it| it.state);
+        let before = change.before.map(|before| before.state);
+        let after = change.after.map(|after| after.state);
         if before == after {
             return;
         }
@@ -110,7 +110,11 @@ impl ChangedKeys {
             start,
             room: None,
         };
-        for ((key, _), changed) in self.0.into_iter().filter(|(_, it)| !it.is_as_then) {
+        for ((key, _), changed) in self
+            .0
+            .into_iter()
+            .filter(|(_, changed)| !changed.is_as_then)
+        {
             let action = match (&changed.then, changed.exists) {
                 (Some(_), _) if !changed.is_kept => Action::Forgotten,
                 (Some(_), false) => Action::Undelete,
@@ -131,7 +135,7 @@ impl ChangedKeys {
         }
 
         // A request ends before the first delete, so these stay together.
-        plan.keys.sort_by_key(|it| it.action == Action::Delete);
+        plan.keys.sort_by_key(|key| key.action == Action::Delete);
         plan
     }
 }
@@ -164,10 +168,10 @@ impl RestorePlan {
             is_last: holds
                 && !dry_run
                 && self.batch(batch.end).is_none()
-                && self.keys.iter().all(|it| it.error.is_none()),
+                && self.keys.iter().all(|key| key.error.is_none()),
             changes: self.keys[batch]
                 .iter()
-                .map(|it| it.undone.clone())
+                .map(|key| key.undone.clone())
                 .collect(),
         }
     }
@@ -190,16 +194,16 @@ impl RestorePlan {
     /// Puts the keys in order. If the restore must not begin, each gets the returned error.
     pub fn decide(&mut self) -> Option<RevertError> {
         // Deletes come last, unless the other keys need their room in the quota.
-        self.keys.sort_by_key(|it| {
+        self.keys.sort_by_key(|key| {
             (
-                it.error.is_some(),
-                it.action == Action::Delete,
-                it.cost.growth,
+                key.error.is_some(),
+                key.action == Action::Delete,
+                key.cost.growth,
             )
         });
         if !self.is_checked() || self.lack_of_room().is_some() {
             self.keys
-                .sort_by_key(|it| (it.error.is_some(), it.action != Action::Delete));
+                .sort_by_key(|key| (key.error.is_some(), key.action != Action::Delete));
         }
 
         let refusal = self.lack_of_room().or_else(|| self.against_deletes())?;
@@ -219,7 +223,7 @@ impl RestorePlan {
 
         if let Some(refusal) = has_failed.then(|| self.against_deletes()).flatten() {
             let later = self.keys[batch.end..].iter_mut();
-            for key in later.filter(|it| it.action == Action::Delete) {
+            for key in later.filter(|key| key.action == Action::Delete) {
                 key.error.get_or_insert_with(|| refusal.clone());
             }
         }
@@ -227,12 +231,12 @@ impl RestorePlan {
 
     /// Returns the keys without an error.
     pub fn allowed(&self) -> impl Iterator<Item = &PlannedKey> + Clone {
-        self.keys.iter().filter(|it| it.error.is_none())
+        self.keys.iter().filter(|key| key.error.is_none())
     }
 
     fn lack_of_room(&self) -> Option<RevertError> {
         let room = self.room?;
-        let growth = self.allowed().map(|it| it.cost.growth);
+        let growth = self.allowed().map(|key| key.cost.growth);
         let changes = (self.allowed().count() as u64).saturating_sub(room.changes);
         let (lack, place, command) = if changes > 0 {
             (
@@ -240,10 +244,10 @@ impl RestorePlan {
                 "history",
                 "history --max-changes",
             )
-        } else if let Some(bytes) = excess(room.bytes, growth.clone().map(|it| it.bytes)) {
+        } else if let Some(bytes) = excess(room.bytes, growth.clone().map(|growth| growth.bytes)) {
             (format!("{bytes} more bytes"), "quota", "quota --size")
         } else {
-            let objects = excess(room.objects, growth.map(|it| it.objects))?;
+            let objects = excess(room.objects, growth.map(|growth| growth.objects))?;
             (
                 format!("{objects} more objects"),
                 "quota",
@@ -261,7 +265,7 @@ impl RestorePlan {
 
     /// A new object can be the last copy of one that does not come back, as after a rename.
     fn against_deletes(&self) -> Option<RevertError> {
-        let deletes = self.allowed().any(|it| it.action == Action::Delete);
+        let deletes = self.allowed().any(|key| key.action == Action::Delete);
         let message = "other objects cannot come back, so no new ones are deleted: remove that \
             obstacle, or leave out --delete-new";
         (deletes && self.keys.iter().any(PlannedKey::stops_deletes)).then(|| RevertError {
@@ -278,7 +282,7 @@ impl PlannedKey {
             && self
                 .error
                 .as_ref()
-                .is_some_and(|it| it.code != "PreconditionFailed")
+                .is_some_and(|error| error.code != "PreconditionFailed")
     }
 }
 
@@ -364,7 +368,7 @@ mod tests {
         for (keys, bytes, changes, order) in cases {
             let mut plan = plan(keys, bytes, changes);
             assert_eq!(plan.decide().is_some(), order.is_empty(), "{keys}");
-            let found: Vec<_> = plan.allowed().map(|it| &*it.key).collect();
+            let found: Vec<_> = plan.allowed().map(|key| &*key.key).collect();
             assert_eq!(found.join(" "), order, "{keys} with {bytes:?}");
         }
     }

@@ -68,7 +68,9 @@ impl BucketUsage {
 
     /// Adds what the feed of the bucket keeps.
     pub fn with_feed(self, feed: Option<domain::feed::FeedRow>) -> Self {
-        let history_bytes = feed.filter(|it| it.rule.keeps_data).map(|it| it.kept_bytes);
+        let history_bytes = feed
+            .filter(|feed| feed.rule.keeps_data)
+            .map(|feed| feed.kept_bytes);
         Self {
             history_bytes,
             ..self

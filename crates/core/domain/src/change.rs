@@ -132,11 +132,12 @@ impl WrittenUnits {
     /// Returns how many bytes of the body they contain.
     pub fn bytes(&self) -> u64 {
         match self {
-            Self::Chunks(chunks) | Self::Copies(_, chunks) => {
-                chunks.iter().map(|it| u64::from(it.chunk.length)).sum()
-            }
+            Self::Chunks(chunks) | Self::Copies(_, chunks) => chunks
+                .iter()
+                .map(|placed| u64::from(placed.chunk.length))
+                .sum(),
             Self::Stripes(_, stripes) => {
-                let lengths = stripes.iter().map(|it| u64::from(it.stripe.length));
+                let lengths = stripes.iter().map(|placed| u64::from(placed.stripe.length));
                 lengths.sum()
             }
         }

@@ -108,12 +108,16 @@ impl FeedRow {
 
     /// Returns whether the limit may remove the oldest change before its time.
     pub fn may_drop_oldest(&self) -> bool {
-        !self.rule.is_strict || self.earliest.is_none_or(|it| self.removed < it.after)
+        !self.rule.is_strict
+            || self
+                .earliest
+                .is_none_or(|earliest| self.removed < earliest.after)
     }
 
     /// Returns whether the state after this change can be restored.
     pub fn can_restore(&self, after: u64) -> bool {
-        self.earliest.is_some_and(|it| it.after <= after)
+        self.earliest
+            .is_some_and(|earliest| earliest.after <= after)
     }
 }
 

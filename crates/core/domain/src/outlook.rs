@@ -117,11 +117,11 @@ impl Store {
         let (left, failed): (Vec<_>, Vec<_>) = self
             .disks
             .iter()
-            .partition(|it| it.responds && !is_gone(&it.server));
+            .partition(|disk| disk.responds && !is_gone(&disk.server));
         let voters: Vec<_> = self
             .voters
             .iter()
-            .filter(|it| it.works && !is_gone(&it.server))
+            .filter(|voter| voter.works && !is_gone(&voter.server))
             .collect();
         let votes = self.spare_votes(voters.len());
         let of_reads = self.read_problem(&left, &failed);
@@ -157,9 +157,12 @@ impl Store {
                 .then(|| "the remaining disks may lack some objects".into());
         };
 
-        let left: BTreeSet<_> = left.iter().map(|it| it.id).collect();
+        let left: BTreeSet<_> = left.iter().map(|disk| disk.id).collect();
         let is_unreadable = |placement: &Placement| {
-            let readable = placement.files.iter().filter(|it| !it.is_disjoint(&left));
+            let readable = placement
+                .files
+                .iter()
+                .filter(|holders| !holders.is_disjoint(&left));
             readable.count() < placement.needed
         };
         placements
@@ -169,12 +172,12 @@ impl Store {
     }
 
     fn write_problem(&self, left: &[&Disk], voters: &[&Voter]) -> Option<String> {
-        if !voters.is_empty() && voters.iter().all(|it| !it.has_room) {
+        if !voters.is_empty() && voters.iter().all(|voter| !voter.has_room) {
             return Some("no voter has room for more metadata".into());
         }
 
         let quorum = usize::from(self.write_quorum);
-        let up: Vec<_> = left.iter().copied().filter(|it| it.accepts).collect();
+        let up: Vec<_> = left.iter().copied().filter(|disk| disk.accepts).collect();
         if up.len() < quorum {
             return Some(format!(
                 "{quorum} disks are needed for a put, with {} up",
@@ -182,7 +185,7 @@ impl Store {
             ));
         }
 
-        let with_room: Vec<_> = up.iter().copied().filter(|it| it.has_room).collect();
+        let with_room: Vec<_> = up.iter().copied().filter(|disk| disk.has_room).collect();
         (with_room.len() < quorum || count_domains(&with_room) < count_domains(&up).min(quorum))
             .then(|| "too few disks have room for a put".into())
     }
@@ -202,7 +205,7 @@ pub fn overloaded_domains<'a>(scheme: Scheme, disks: &BTreeMap<&'a str, usize>) 
 fn count_domains(disks: &[&Disk]) -> usize {
     disks
         .iter()
-        .map(|it| &it.domain)
+        .map(|disk| &disk.domain)
         .collect::<BTreeSet<_>>()
         .len()
 }
@@ -225,10 +228,10 @@ mod tests {
             disks: (0..).zip(disks.split(' ')).map(disk).collect(),
             voters: voters
                 .chars()
-                .map(|it| Voter {
-                    server: it.into(),
-                    works: it != '?',
-                    has_room: it != 'F',
+                .map(|name| Voter {
+                    server: name.into(),
+                    works: name != '?',
+                    has_room: name != 'F',
                 })
                 .collect(),
             write_quorum: 2,
@@ -256,7 +259,7 @@ mod tests {
             ("a drained disk",            "a1 b2D c3",      "abc", 3,     "c",  true,  false),
         ];
         for (case, disks, voters, margin, gone, can_read, can_write) in table {
-            let found = store(disks, voters, margin).without(|it| gone.contains(it));
+            let found = store(disks, voters, margin).without(|server| gone.contains(server));
             assert_eq!(
                 (found.can_read, found.can_write),
                 (can_read, can_write),
@@ -271,7 +274,7 @@ mod tests {
         let mut store = store("a1 a1 a1 a1 b2 c3", "abc", 1);
         let files = (0..6).map(|id| [NodeId(id)].into()).collect();
         store.placements = Some([Placement { files, needed: 4 }].into());
-        let can_read = ["a", "b", "c"].map(|name| store.without(|it| it == name).can_read);
+        let can_read = ["a", "b", "c"].map(|name| store.without(|server| server == name).can_read);
         assert_eq!(can_read, [false, true, true]);
     }
 

@@ -71,7 +71,7 @@ mod tests {
 
     #[test]
     fn hash_is_that_of_another_library_in_any_pieces() {
-        let bytes: Vec<u8> = (0..1000_u32).map(|it| (it * 7) as u8).collect();
+        let bytes: Vec<u8> = (0..1000_u32).map(|nth| (nth * 7) as u8).collect();
         for length in [0, 1, 55, 56, 64, 65, 1000] {
             let (bytes, mut hasher) = (&bytes[..length], Sha256::new());
             bytes.chunks(37).for_each(|piece| hasher.update(piece));

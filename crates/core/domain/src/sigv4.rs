@@ -100,7 +100,7 @@ impl AccessKey {
         let mut canonical = format!("{}\n{}\n{query}\n", request.method, request.path).into_bytes();
         let mut names = Vec::new();
         for same in headers.chunk_by(|one, next| one.0 == next.0) {
-            let values: Vec<Vec<u8>> = same.iter().map(|it| single_spaces(it.1)).collect();
+            let values: Vec<Vec<u8>> = same.iter().map(|header| single_spaces(header.1)).collect();
             canonical.extend([same[0].0.as_bytes(), b":", &values.join(&b','), b"\n"].concat());
             names.push(same[0].0);
         }

@@ -70,7 +70,9 @@ pub fn sha256_of_each(messages: &[&[u8]]) -> Option<Vec<[u8; 32]>> {
         return None;
     }
     let mut streams = vec![Stream::new(Algorithm::Sha256); messages.len()];
-    let work = streams.iter_mut().zip(messages.iter().map(|it| vec![*it]));
+    let work = streams
+        .iter_mut()
+        .zip(messages.iter().map(|message| vec![*message]));
     stream::update_each(Some(kernel), work.collect());
     Some(streams.into_iter().map(Stream::finish).collect())
 }

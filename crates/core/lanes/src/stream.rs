@@ -110,7 +110,7 @@ pub(crate) fn update_each(kernel: Option<Kernel>, work: Vec<(&mut Stream, Vec<&[
             break;
         };
         let used = &mut lanes[..count];
-        let shortest = used.iter().map(|it| it.piece.len() / BLOCK).min();
+        let shortest = used.iter().map(|lane| lane.piece.len() / BLOCK).min();
         let bytes = shortest.unwrap_or_default() * BLOCK;
 
         // Unused lanes repeat other ones, and their results are dropped.
@@ -149,12 +149,12 @@ mod tests {
             messages in vec(vec(vec(any::<u8>(), 0..300), 0..5), 0..20),
         ) {
             let kernels = Kernel::available().into_iter().map(Some).chain([None]);
-            let both = |it| [(it, Algorithm::Md5), (it, Algorithm::Sha256)];
+            let both = |message| [(message, Algorithm::Md5), (message, Algorithm::Sha256)];
             for (kernel, algorithm) in kernels.flat_map(both) {
                 let mut streams = vec![Stream::new(algorithm); messages.len()];
                 // The second call continues in the middle of a block.
                 for _ in 0..2 {
-                    let pieces = messages.iter().map(|it| it.iter().map(Vec::as_slice).collect());
+                    let pieces = messages.iter().map(|message| message.iter().map(Vec::as_slice).collect());
                     update_each(kernel, streams.iter_mut().zip(pieces).collect());
                 }
                 for (stream, pieces) in streams.into_iter().zip(&messages) {
@@ -168,7 +168,7 @@ mod tests {
     #[test]
     fn each_length_is_padded() {
         for (length, algorithm) in
-            (0..200).flat_map(|it| [(it, Algorithm::Md5), (it, Algorithm::Sha256)])
+            (0..200).flat_map(|length| [(length, Algorithm::Md5), (length, Algorithm::Sha256)])
         {
             let (message, mut stream) = (vec![7; length], Stream::new(algorithm));
             stream.update(&message);

@@ -79,7 +79,10 @@ fn audit_uses(
         let part: PartRow = decode(Table::Parts, &value)?;
         *uses.entry(part.body).or_default() += 1;
     }
-    for (id, body) in bodies.iter().filter(|(_, it)| it.kind == BodyKind::Parts) {
+    for (id, body) in bodies
+        .iter()
+        .filter(|(_, body)| body.kind == BodyKind::Parts)
+    {
         for part in query::parts_of_body(tables, *id, body)? {
             *uses.entry(part.body).or_default() += 1;
         }

@@ -88,5 +88,5 @@ pub fn targets_in(attributes: &[u8]) -> BTreeSet<String> {
 
     let field: Field = serde_json::from_slice(attributes).unwrap_or_default();
     let notifications = field.notifications.into_iter();
-    notifications.map(|it| it.target).collect()
+    notifications.map(|rule| rule.target).collect()
 }

@@ -512,7 +512,9 @@ impl Command {
             {
                 RETENTION_LEVEL
             }
-            Self::Record { events } if events.iter().any(|it| it.kind == EventKind::Changed) => {
+            Self::Record { events }
+                if events.iter().any(|event| event.kind == EventKind::Changed) =>
+            {
                 AUTHOR_LEVEL
             }
             Self::Record { .. } | Self::RaiseLevel => EVENTS_LEVEL,

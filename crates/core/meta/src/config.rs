@@ -77,7 +77,7 @@ impl Machine<'_> {
 
         for (path, value) in rows {
             let known: Option<ConfigRow> = self.get(Table::Config, path.as_bytes())?;
-            let after = Some(value).filter(|it| !is_removal(path, it));
+            let after = Some(value).filter(|value| !is_removal(path, value));
             self.record_row(path, known.as_ref().map(|row| &row.value), after)?;
             if after.is_none() {
                 self.delete(Table::Config, path.as_bytes())?;
@@ -100,9 +100,9 @@ impl Machine<'_> {
         let mut all = self.tables.count(Table::Config)? as usize;
         let mut plain = plain_config(&*self.tables)?.len();
         let mut fits = rows.len() <= MAX_CHANGED_ROWS;
-        for (path, value) in rows.iter().filter(|(path, it)| !is_removal(path, it)) {
+        for (path, value) in rows.iter().filter(|(path, value)| !is_removal(path, value)) {
             let is_new = self.tables.get(Table::Config, path.as_bytes())?.is_none();
-            let secret = value.secret.as_ref().map_or(0, |it| it.0.len());
+            let secret = value.secret.as_ref().map_or(0, |secret| secret.0.len());
             let bytes = path.len() + value.document.len() + secret;
             if !path.starts_with(IDENTITIES) {
                 plain += usize::from(is_new);

@@ -50,7 +50,9 @@ pub fn marks(
     after: Option<Mark>,
     limit: usize,
 ) -> Result<Vec<Mark>, StorageError> {
-    let from = after.map_or(keys::UNCONVERTED.into(), |it| keys::after_prefix(&it.key()));
+    let from = after.map_or(keys::UNCONVERTED.into(), |after| {
+        keys::after_prefix(&after.key())
+    });
     let to = keys::after_prefix(keys::UNCONVERTED);
     let parse = |(key, _): Row| Mark::parse(&key).ok_or_else(|| damaged_key(Table::Cluster));
     let rows = tables.scan(Table::Cluster, &from, &to, limit)?;
@@ -80,11 +82,14 @@ pub(crate) fn audit(
         for mark in (0..row.extents).map(|extent| Mark { body, extent }) {
             if let Some((_, chunks)) = copies(tables, mark)? {
                 expected.push(mark);
-                found.bytes += chunks.iter().map(|it| u64::from(it.length)).sum::<u64>();
+                found.bytes += chunks
+                    .iter()
+                    .map(|chunk| u64::from(chunk.length))
+                    .sum::<u64>();
             }
         }
     }
-    found.bodies = BTreeSet::from_iter(expected.iter().map(|it| it.body)).len() as u64;
+    found.bodies = BTreeSet::from_iter(expected.iter().map(|extent| extent.body)).len() as u64;
 
     if marks(tables, None, usize::MAX)? != expected {
         problems.push("the marked extents are not those with copies".into());
@@ -135,8 +140,8 @@ impl Machine<'_> {
         let BodyKind::Stripes(scheme) = body.kind else {
             return Err(contradiction(format!("body {} has no scheme", mark.body)));
         };
-        let lengths = stripes.iter().map(|it| it.stripe.length);
-        if !lengths.eq(chunks.iter().map(|it| it.length)) {
+        let lengths = stripes.iter().map(|placed| placed.stripe.length);
+        if !lengths.eq(chunks.iter().map(|chunk| chunk.length)) {
             return Err(Refusal::BodyKind { body: mark.body }.into());
         }
         let units = WrittenUnits::Stripes(scheme, stripes.to_vec());
@@ -144,7 +149,8 @@ impl Machine<'_> {
 
         // The extent stays where it is: in a row of its own, or in that of its body.
         self.reference(body.class, &units)?;
-        let extent = CodedExtent::Stripes(stripes.iter().map(|it| it.stripe).collect()).encode();
+        let extent =
+            CodedExtent::Stripes(stripes.iter().map(|placed| placed.stripe).collect()).encode();
         let key = keys::pair(mark.body, mark.extent.into());
         if self.tables.get(Table::Extents, &key)?.is_some() {
             self.put_bytes(Table::Extents, &key, &extent)?;
@@ -168,7 +174,7 @@ impl Machine<'_> {
     /// Executes [`Command::DropCopies`](crate::Command::DropCopies).
     pub(crate) fn drop_copies(&mut self, until: u64) -> Result<Reply, CommandError> {
         let kept = kept_copies(&*self.tables, DROPPED)?;
-        for body in kept.into_iter().take_while(|it| it.index() <= until) {
+        for body in kept.into_iter().take_while(|body| body.index() <= until) {
             self.delete(Table::Cluster, &kept_key(body))?;
             self.drop_use(body, &"a conversion")?;
         }

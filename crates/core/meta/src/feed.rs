@@ -139,7 +139,7 @@ impl Machine<'_> {
             time: self.time_in(&mut feed),
             key: name.key.clone(),
             kind: label.kind,
-            version: Some(version).filter(|it| *it != VersionId::Null),
+            version: Some(version).filter(|version| *version != VersionId::Null),
             before,
             after,
             restored: label.restored,

@@ -18,7 +18,7 @@ pub fn of_restore(
     bucket: &BucketName,
     keys: &[Reversal],
 ) -> Result<Forecast, StorageError> {
-    let generation = query::cluster(tables)?.map_or(0, |it| it.generation);
+    let generation = query::cluster(tables)?.map_or(0, |cluster| cluster.generation);
     let mut results = Vec::new();
     for reversal in keys.iter().take(MAX_CHANGES) {
         let name = ObjectName {
@@ -41,7 +41,7 @@ pub fn of_restore(
         objects: quota
             .objects
             .map(|most| signed(most) - signed(usage.objects)),
-        changes: of_bucket(tables, bucket)?.map_or(0, |it| it.room_for_restores()),
+        changes: of_bucket(tables, bucket)?.map_or(0, |feed| feed.room_for_restores()),
     };
     Ok(Forecast {
         keys: results,

@@ -94,11 +94,11 @@ pub fn kept_version(
     let found = crate::feed::rows_before(tables, bucket, &[place])?
         .pop()
         .flatten();
-    Ok(found.and_then(|it| {
+    Ok(found.and_then(|kept| {
         Some(FoundRow {
             table: Table::Changes,
-            at: it.row.at,
-            row: it.version?,
+            at: kept.row.at,
+            row: kept.version?,
         })
     }))
 }

@@ -50,7 +50,7 @@ impl Machine<'_> {
                 let name = key.strip_suffix(&[0]).map(String::from_utf8_lossy);
                 let bucket = name.and_then(|name| BucketName::parse(&name).ok());
                 let lock = || lock_in(&codec::decode::<Vec<u8>>(&value).ok()?);
-                if let Some((bucket, lock)) = bucket.and_then(|it| Some((it, lock()?))) {
+                if let Some((bucket, lock)) = bucket.and_then(|bucket| Some((bucket, lock()?))) {
                     self.put(Table::Settings, &keys::bucket_lock(&bucket), &lock)?;
                 }
             }

@@ -86,8 +86,13 @@ pub fn decode_units(kind: BodyKind, value: &[u8]) -> Result<Vec<Unit>, StorageEr
                 .collect()
         }
         BodyKind::Stripes(_) => match decode_coded(value)? {
-            CodedExtent::Stripes(stripes) => stripes.iter().map(|it| Unit::Stripe(it.id)).collect(),
-            CodedExtent::Copies(chunks) => chunks.iter().map(|it| Unit::Chunk(it.id)).collect(),
+            CodedExtent::Stripes(stripes) => stripes
+                .iter()
+                .map(|stripe| Unit::Stripe(stripe.id))
+                .collect(),
+            CodedExtent::Copies(chunks) => {
+                chunks.iter().map(|chunk| Unit::Chunk(chunk.id)).collect()
+            }
         },
         BodyKind::Parts => Vec::new(),
     })

@@ -95,7 +95,7 @@ pub fn level_of_leases(tables: &dyn Tables) -> Result<u32, StorageError> {
     let leases = crate::machine::leases(tables)?;
     let levels = leases
         .iter()
-        .map(|(_, it)| domain::level::split_holder(&it.holder).1);
+        .map(|(_, lease)| domain::level::split_holder(&lease.holder).1);
     Ok(levels.min().unwrap_or(LOWEST_LEVEL))
 }
 
@@ -505,7 +505,7 @@ pub fn garbage_page(
     let mut page = page(tables, Table::Garbage, after, limit, |key, _| {
         keys::parse_garbage(key).ok_or_else(|| damaged_key(Table::Garbage))
     })?;
-    let old = page.rows.iter().take_while(|it| it.since.index() < until);
+    let old = page.rows.iter().take_while(|row| row.since.index() < until);
     let old = old.count();
     if old < page.rows.len() {
         page.rows.truncate(old);

@@ -58,7 +58,8 @@ impl Machine<'_> {
 
         let others = all(&*self.tables)?;
         if others.len() >= MAX_REWRITES {
-            let Some((done, _)) = others.iter().find(|(_, it)| it.progress.is_done) else {
+            let Some((done, _)) = others.iter().find(|(_, rewrite)| rewrite.progress.is_done)
+            else {
                 let reason = format!("{MAX_REWRITES} buckets are being rewritten already");
                 return Ok(Reply::Refused(reason));
             };
@@ -125,7 +126,8 @@ impl Machine<'_> {
         place: Cursor,
         step: &RewriteStep,
     ) -> Result<Outcome, CommandError> {
-        let is_open = feed::of_bucket(&*self.tables, bucket)?.is_some_and(|it| it.id == place.feed);
+        let is_open =
+            feed::of_bucket(&*self.tables, bucket)?.is_some_and(|feed| feed.id == place.feed);
         let kept = holders::kept_version(&*self.tables, bucket, place)?.filter(|_| is_open);
         let old = kept.ok_or(Refusal::NoSuchObject)?.row.object.body;
         match step {
@@ -254,8 +256,8 @@ impl Machine<'_> {
         for (unit, count) in references {
             let at = (body.class, unit);
             let before = self.unit(at)?;
-            let before = before.filter(|it| it.scheme.is_none() && it.count == count);
-            if let Some(before) = before.filter(|it| (1..it.copies).contains(&copies)) {
+            let before = before.filter(|before| before.scheme.is_none() && before.count == count);
+            if let Some(before) = before.filter(|before| (1..before.copies).contains(&copies)) {
                 let mut after = before.clone();
                 after.copies = copies;
                 self.put_unit(at, Some(&before), after, RepairCause::Nodes)?;

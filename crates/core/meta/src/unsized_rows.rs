@@ -54,7 +54,11 @@ impl Machine<'_> {
         let Some(row) = self.usage_row(bucket)? else {
             return Ok(());
         };
-        let Some(limit) = row.quota.objects.map(|it| it.saturating_add(SLACK)) else {
+        let Some(limit) = row
+            .quota
+            .objects
+            .map(|objects| objects.saturating_add(SLACK))
+        else {
             return Ok(());
         };
         let Some(counts) = self.counts(bucket)? else {
@@ -102,7 +106,7 @@ impl Machine<'_> {
         kind: Unsized,
         at: LogPosition,
     ) -> Result<(), CommandError> {
-        let Some(mut counts) = self.counts(bucket)?.filter(|it| it.since <= at) else {
+        let Some(mut counts) = self.counts(bucket)?.filter(|counts| counts.since <= at) else {
             return Ok(());
         };
         *counts.of(kind) = counts.of(kind).saturating_sub(1);
@@ -120,7 +124,7 @@ impl Machine<'_> {
     fn begins_to_count(&self, bucket: &BucketName) -> Result<bool, CommandError> {
         let has_limit = self
             .usage_row(bucket)?
-            .is_some_and(|it| it.quota.objects.is_some());
+            .is_some_and(|row| row.quota.objects.is_some());
         Ok(has_limit && self.has_level(MARKER_QUOTA_LEVEL)?)
     }
 

@@ -100,8 +100,8 @@ pub(crate) fn replaced(
     }
     let null = versions::find(tables, name, Some(VersionId::Null))?;
     Ok(null
-        .filter(|it| !it.row.info.is_marker)
-        .map(|it| it.row.object.size))
+        .filter(|version| !version.row.info.is_marker)
+        .map(|version| version.row.object.size))
 }
 
 /// Checks a new part, which replaces one with the same number.
@@ -229,7 +229,7 @@ impl Machine<'_> {
         size: u64,
     ) -> Result<(), CommandError> {
         let row = stored(&*self.tables, &name.bucket)?;
-        let Some(mut row) = row.filter(|it| it.progress.has_version(&keys::object(name, at)))
+        let Some(mut row) = row.filter(|row| row.progress.has_version(&keys::object(name, at)))
         else {
             return Ok(());
         };
@@ -246,7 +246,8 @@ impl Machine<'_> {
         size: u64,
     ) -> Result<(), CommandError> {
         let row = stored(&*self.tables, &name.bucket)?;
-        let Some(mut row) = row.filter(|it| it.progress.has_upload(&keys::upload(name, id))) else {
+        let Some(mut row) = row.filter(|row| row.progress.has_upload(&keys::upload(name, id)))
+        else {
             return Ok(());
         };
         row.usage = operation(row.usage, Usage::of_parts(size));

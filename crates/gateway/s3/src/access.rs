@@ -90,7 +90,7 @@ impl Ownership {
             Self::BucketOwnerPreferred,
             Self::ObjectWriter,
         ];
-        all.into_iter().find(|it| it.name() == name)
+        all.into_iter().find(|permission| permission.name() == name)
     }
 }
 

@@ -8,5 +8,5 @@ pub fn is_word(text: &str) -> bool {
     !text.starts_with('-')
         && text
             .bytes()
-            .all(|it| it.is_ascii_alphanumeric() || b"+,-./=@_".contains(&it))
+            .all(|byte| byte.is_ascii_alphanumeric() || b"+,-./=@_".contains(&byte))
 }

@@ -87,7 +87,7 @@ pub trait Identities: Send + Sync + 'static {
 
     /// Returns whether an account has this name. Only accounts can be in an ACL.
     fn is_user(&self, name: &str) -> bool {
-        self.find_account(&|it| it == name).is_some()
+        self.find_account(&|account| account == name).is_some()
     }
 
     /// Returns the name of the account with this name or number.

@@ -98,7 +98,7 @@ impl Sites {
         let host = parts
             .headers
             .get(header::HOST)
-            .and_then(|it| it.to_str().ok());
+            .and_then(|value| value.to_str().ok());
         let host = host.unwrap_or_default().to_ascii_lowercase();
         let Some(name) = self.bucket_of(&host) else {
             return none();
@@ -115,7 +115,7 @@ impl Sites {
         let path = parts.uri.path();
         let key: Vec<u8> = percent_decode_str(path.strip_prefix('/').unwrap_or(path)).collect();
         let forwarded = parts.extensions.get::<ForwardedTls>();
-        let is_tls = forwarded.map_or(self.front.settings.is_tls, |it| it.0);
+        let is_tls = forwarded.map_or(self.front.settings.is_tls, |forwarded| forwarded.0);
         let url = Url {
             scheme: if is_tls { "https" } else { "http" },
             host: &host,
@@ -138,15 +138,20 @@ impl Sites {
     fn bucket_of(&self, host: &str) -> Option<BucketName> {
         let with_port = host
             .split_once(':')
-            .filter(|it| it.1.parse::<u16>().is_ok());
-        let name = with_port.map_or(host, |it| it.0).trim_end_matches('.');
+            .filter(|parts| parts.1.parse::<u16>().is_ok());
+        let name = with_port
+            .map_or(host, |parts| parts.0)
+            .trim_end_matches('.');
         if !name
             .bytes()
-            .all(|it| it.is_ascii_alphanumeric() || b"-._".contains(&it))
+            .all(|byte| byte.is_ascii_alphanumeric() || b"-._".contains(&byte))
         {
             return None;
         }
-        let subdomain = self.domain.as_ref().and_then(|it| bucket_in(name, it));
+        let subdomain = self
+            .domain
+            .as_ref()
+            .and_then(|domain| bucket_in(name, domain));
         BucketName::parse(subdomain.unwrap_or(name)).ok()
     }
 }
@@ -184,9 +189,9 @@ impl Visit<'_> {
             _ => {
                 let target = response.headers().get(REDIRECT_LOCATION);
                 let target = target
-                    .and_then(|it| it.to_str().ok())
+                    .and_then(|value| value.to_str().ok())
                     .map(redirects::of_object);
-                return target.map_or(response, |it| redirect(301, &it));
+                return target.map_or(response, |location| redirect(301, &location));
             }
         };
 

@@ -172,7 +172,7 @@ mod tests {
             let imported = text.lines().filter_map(|line| line.split_once(" from '"));
             for (_, rest) in imported {
                 let path = rest.trim_end_matches("';");
-                let folder = file.name.trim_end_matches(|it| it != '/');
+                let folder = file.name.trim_end_matches(|character| character != '/');
                 let name = match path.strip_prefix("./") {
                     Some(name) => format!("{folder}{name}"),
                     None => path.replacen("../", "", 1),

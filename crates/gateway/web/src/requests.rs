@@ -223,7 +223,7 @@ impl LinkedObject {
         let names = self
             .path
             .strip_prefix('/')
-            .and_then(|it| it.split_once('/'));
+            .and_then(|rest| rest.split_once('/'));
         let is_allowed = |pair: &str| {
             let name = pair.split('=').next().unwrap_or_default();
             matches!(name, "" | "versionId" | "partNumber") || name.starts_with("response-")
@@ -292,7 +292,9 @@ impl Server {
             .filter(|_| target.is_shared);
         let request = ToSign {
             method: &Method::GET,
-            host: public.and_then(|it| it.rsplit('/').next()).unwrap_or(&host),
+            host: public
+                .and_then(|url| url.rsplit('/').next())
+                .unwrap_or(&host),
             path: &target.path,
             query: &target.query,
             headers: &HeaderMap::new(),

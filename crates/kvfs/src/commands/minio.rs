@@ -87,7 +87,10 @@ fn complete((mut settings, resolved): (Settings, Vec<Resolved>), launch: Launch)
             .get_or_insert(launch.default_root_key.into());
     }
     if let Some(line) = launch.master_key {
-        let keys = config.objects.as_mut().and_then(|it| it.keys.as_mut());
+        let keys = config
+            .objects
+            .as_mut()
+            .and_then(|objects| objects.keys.as_mut());
         let keys = keys.context("a server has keys")?;
         keys.master_keys = MasterKeys::parse(line.as_bytes()).map_err(|why| anyhow!(why))?;
         keys.master_keys

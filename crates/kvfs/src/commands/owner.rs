@@ -47,7 +47,7 @@ pub fn drop_root(settings: &mut Settings) -> Result<()> {
 /// Makes a command the user of its container's server, if root cannot read the client file. That
 /// is so without `CAP_DAC_OVERRIDE`, and with `root_squash`. The process must have only one thread.
 pub fn follow_server() {
-    let file = cli::container::client_file().filter(|it| is_denied(it, Access::READ_OK));
+    let file = cli::container::client_file().filter(|file| is_denied(file, Access::READ_OK));
     if let Some(file) = file
         && geteuid().is_root()
     {
@@ -62,15 +62,15 @@ pub fn follow_server() {
 pub fn check_access(settings: &Settings) -> Result<()> {
     let home = DataDir::real(settings.config.data_dir.clone());
     // Later, a disk that fails takes only its own node down.
-    let is_new =
-        !home.server_file().exists() && !settings.responding_disks.iter().any(|it| has_label(it));
+    let is_new = !home.server_file().exists()
+        && !settings.responding_disks.iter().any(|disk| has_label(disk));
     let mut paths = vec![home.secrets(), home.meta()];
     paths.extend(settings.responding_disks.iter().filter(|_| is_new).cloned());
     // A missing disk has an error of its own.
     if !is_on_missing_disk(settings) {
         paths.insert(0, nearest_existing(&home.path).into());
     }
-    let Some(path) = paths.iter().find(|it| is_denied(it, Access::WRITE_OK)) else {
+    let Some(path) = paths.iter().find(|path| is_denied(path, Access::WRITE_OK)) else {
         return Ok(());
     };
 
@@ -156,7 +156,7 @@ fn hand_over<'a>(settings: &'a Settings, given: &mut Vec<(&'a Path, u32)>) -> Re
     if !settings
         .responding_disks
         .iter()
-        .any(|it| home.parent() == Some(it))
+        .any(|disk| home.parent() == Some(disk))
     {
         fs::create_dir_all(home).with_context(|| format!("it cannot make {}", home.display()))?;
     }
@@ -198,14 +198,19 @@ fn needs(settings: &Settings) -> Vec<(PathBuf, Access)> {
         .config
         .coordinator
         .as_ref()
-        .and_then(|it| it.group.audit_log.clone());
+        .and_then(|coordinator| coordinator.group.audit_log.clone());
     let mut written = vec![home.secrets(), home.meta(), home.path.join("nodes")];
-    written.extend(settings.responding_disks.iter().map(|it| it.join("kvfs")));
+    written.extend(
+        settings
+            .responding_disks
+            .iter()
+            .map(|disk| disk.join("kvfs")),
+    );
 
     // A start as root leaves files here that only root can read.
     let entries = written.iter().flat_map(fs::read_dir).flatten().flatten();
-    let mut read: Vec<_> = entries.map(|it| it.path()).collect();
-    read.retain(|it| !it.ends_with("lost+found"));
+    let mut read: Vec<_> = entries.map(|entry| entry.path()).collect();
+    read.retain(|path| !path.ends_with("lost+found"));
     read.push(home.server_file());
     read.extend(
         [&s3.oidc_ca, &s3.oidc_token, &s3.webhook_ca]
@@ -222,22 +227,22 @@ fn needs(settings: &Settings) -> Vec<(PathBuf, Access)> {
         settings
             .responding_disks
             .iter()
-            .filter(|it| !has_label(it))
+            .filter(|disk| !has_label(disk))
             .cloned(),
     );
     written.push(home.path);
     let files = [&s3.audit_log, &changes, &settings.ready_file];
     let files = files.into_iter().flatten().flat_map(std::path::absolute);
-    written.extend(files.map(|it| nearest_existing(&it).into()));
+    written.extend(files.map(|file| nearest_existing(&file).into()));
 
-    let written = written.into_iter().map(|it| (it, Access::WRITE_OK));
-    let read = read.into_iter().map(|it| (it, Access::READ_OK));
+    let written = written.into_iter().map(|path| (path, Access::WRITE_OK));
+    let read = read.into_iter().map(|path| (path, Access::READ_OK));
     written.chain(read).collect()
 }
 
 fn is_on_missing_disk(settings: &Settings) -> bool {
     let mut disks = settings.responding_disks.iter();
-    disks.any(|it| settings.config.data_dir.parent() == Some(it) && !it.exists())
+    disks.any(|disk| settings.config.data_dir.parent() == Some(disk) && !disk.exists())
 }
 
 /// Other errors do not depend on the user, and are reported when the path is opened.
@@ -247,7 +252,8 @@ fn is_denied(path: &Path, access: Access) -> bool {
 
 fn is_empty_of_root(path: &Path) -> bool {
     let is_empty = |mut entries: fs::ReadDir| {
-        entries.all(|it| it.is_ok_and(|it| it.file_name() == "lost+found"))
+        entries.all(|result| result.is_ok_and(|entry| entry.file_name() == "lost+found"))
     };
-    fs::metadata(path).is_ok_and(|it| it.uid() == 0) && fs::read_dir(path).is_ok_and(is_empty)
+    fs::metadata(path).is_ok_and(|metadata| metadata.uid() == 0)
+        && fs::read_dir(path).is_ok_and(is_empty)
 }

@@ -101,7 +101,7 @@ async fn say_ready(settings: &Settings, handle: &Handle) -> Result<()> {
     }
     if handle
         .objects()
-        .is_some_and(|it| it.view().nodes.len() == 1)
+        .is_some_and(|objects| objects.view().nodes.len() == 1)
     {
         println!("data:     unprotected: one disk. Add a disk or a server for more copies");
     }
@@ -129,8 +129,12 @@ fn warn_about_folders(settings: &Settings) {
         .iter()
         .chain([&config.data_dir])
         .collect();
-    for folder in disks.into_iter().flat_map(|it| minio::folders::find(it)) {
-        if folder.obstacle.is_none() && cluster.buckets.iter().all(|it| it.0 != folder.name) {
+    for folder in disks
+        .into_iter()
+        .flat_map(|disk| minio::folders::find(disk))
+    {
+        if folder.obstacle.is_none() && cluster.buckets.iter().all(|bucket| bucket.0 != folder.name)
+        {
             tracing::warn!(
                 "the directory {} does not become a bucket; name it in KVFS_BUCKETS",
                 folder.path.display()

@@ -204,7 +204,11 @@ pub fn say_next(address: &str, config: &Config) {
         "next:  kvfs put README.md demo/README.md    (in this directory, from another terminal)\n\
          S3:    eval \"$(kvfs keys env)\"              (then `aws s3 mb s3://photos`, for example)"
     );
-    if config.gateway.as_ref().is_some_and(|it| it.has_console) {
+    if config
+        .gateway
+        .as_ref()
+        .is_some_and(|gateway| gateway.has_console)
+    {
         println!(
             "web:   kvfs ui                              (prints a link to http://{address}/ui/)"
         );

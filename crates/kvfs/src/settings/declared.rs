@@ -504,7 +504,7 @@ mod tests {
     /// Returns the table of a role for its page. It only names settings that equal a server's.
     fn table(role: &Role) -> String {
         let (shared, own): (Vec<&Setting>, Vec<&Setting>) = role.all().partition(|setting| {
-            role.prefix != SERVER.prefix && SERVER.all().any(|it| it == *setting)
+            role.prefix != SERVER.prefix && SERVER.all().any(|known| known == *setting)
         });
         let mut table = String::from(
             "| Flag | Environment | TOML | Default | Meaning |\n|---|---|---|---|---|\n",
@@ -530,7 +530,10 @@ mod tests {
             table += &format!("| {flag} | `{variable}` | `{toml}` | {default} | {help} |\n");
         }
         if !shared.is_empty() {
-            let names: Vec<_> = shared.iter().map(|it| role.variable(it.name)).collect();
+            let names: Vec<_> = shared
+                .iter()
+                .map(|setting| role.variable(setting.name))
+                .collect();
             let names = names.join("`, `");
             let link = "[in a server](../reference/settings.md#kvfs-server)";
             table += &format!("\nThe same as {link}: `{names}`.\n");

@@ -41,11 +41,17 @@ pub fn gateway(reader: &mut RoleReader, is_tls: bool) -> GatewayConfig {
     let proxies = reader.optional("TRUSTED_PROXIES", networks, TrustedProxies::parse);
     let sites = "* or origins such as https://app.example.org, separated by commas";
     let cors = reader.optional("CORS_ORIGINS", sites, |text| {
-        let origins = text.split(',').map(|it| it.trim().trim_end_matches('/'));
-        cors::Rule::for_sites(&origins.filter(|it| !it.is_empty()).collect::<Vec<_>>())
+        let origins = text
+            .split(',')
+            .map(|origin| origin.trim().trim_end_matches('/'));
+        cors::Rule::for_sites(
+            &origins
+                .filter(|origin| !origin.is_empty())
+                .collect::<Vec<_>>(),
+        )
     });
     let origins = cors.iter().flat_map(|rule| &rule.origins);
-    for origin in origins.filter(|it| !cors::can_match(it)) {
+    for origin in origins.filter(|origin| !cors::can_match(origin)) {
         tracing::warn!(
             name = reader.role.variable("CORS_ORIGINS"),
             origin,
@@ -70,9 +76,11 @@ pub fn gateway(reader: &mut RoleReader, is_tls: bool) -> GatewayConfig {
         oidc_token: reader.path("OIDC_TOKEN_FILE"),
         webhook_ca: authorities(reader, "WEBHOOK_CA_FILE"),
 
-        public_url: reader.optional("PUBLIC_URL", "a URL such as https://s3.example.org", |it| {
-            Some(client::Endpoint::parse(it)?.url())
-        }),
+        public_url: reader.optional(
+            "PUBLIC_URL",
+            "a URL such as https://s3.example.org",
+            |text| Some(client::Endpoint::parse(text)?.url()),
+        ),
         has_console: reader.switch("UI"),
         allows_plain_sign_in: reader.switch("UI_PLAIN_HTTP"),
         proxies: proxies.unwrap_or_default(),

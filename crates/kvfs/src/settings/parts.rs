@@ -228,7 +228,10 @@ pub fn directory(reader: &mut RoleReader) -> PathBuf {
 
 /// Splits a list at its commas.
 pub fn list(text: &str) -> Vec<String> {
-    let entries = text.split(',').map(str::trim).filter(|it| !it.is_empty());
+    let entries = text
+        .split(',')
+        .map(str::trim)
+        .filter(|entry| !entry.is_empty());
     entries.map(String::from).collect()
 }
 

@@ -34,22 +34,24 @@ pub struct Places {
 pub fn read(reader: &mut RoleReader, is_file_only: bool) -> Places {
     let volume = reader.path("IMAGE_VOLUME").map(absolute);
     let named = reader.given("DATA_DIR");
-    let named = named.map(|it| absolute(text::trimmed(&it)));
+    let named = named.map(|path| absolute(text::trimmed(&path)));
     // Earlier images set the variable, so their stores are not where a settings file says.
     let is_overridden = |named: &PathBuf| {
-        let has_store = |it: &PathBuf| Contents::of(it) == Contents::Metadata;
+        let has_store = |path: &PathBuf| Contents::of(path) == Contents::Metadata;
         is_file_only && volume.as_ref().is_some_and(has_store) && !has_store(named)
     };
     let disks = parts::list(text::trimmed(&reader.given("DISKS").unwrap_or_default()));
     let given = Given {
-        data_dir: named.filter(|it| !is_overridden(it)),
+        data_dir: named.filter(|path| !is_overridden(path)),
         disks: disks.iter().map(absolute).collect(),
         of_minio: disks_of_minio(reader, volume.is_some()),
         mounts: volume.is_some().then(Mounts::of_process),
         usual: volume.unwrap_or_else(|| absolute(reader.role.default("DATA_DIR"))),
     };
-    let places = given.choose().unwrap_or_else(|it| {
-        reader.reader.problem(&it.name, &it.value, &it.expected);
+    let places = given.choose().unwrap_or_else(|problem| {
+        reader
+            .reader
+            .problem(&problem.name, &problem.value, &problem.expected);
         Places::default()
     });
 
@@ -68,7 +70,9 @@ pub fn read(reader: &mut RoleReader, is_file_only: bool) -> Places {
 
 /// Returns `path` if it exists, or else the directory in which it would be created.
 pub fn nearest_existing(path: &Path) -> &Path {
-    path.ancestors().find(|it| it.exists()).unwrap_or(path)
+    path.ancestors()
+        .find(|ancestor| ancestor.exists())
+        .unwrap_or(path)
 }
 
 /// Returns whether a server has used this disk.
@@ -109,7 +113,7 @@ impl Contents {
             home.secrets().join("cluster"),
         ];
         // Root without capabilities cannot look into the directory of the user that it becomes.
-        let may_exist = |it: &PathBuf| match it.metadata() {
+        let may_exist = |candidate: &PathBuf| match candidate.metadata() {
             Ok(_) => true,
             Err(error) => error.kind() == ErrorKind::PermissionDenied && path.exists(),
         };
@@ -167,7 +171,7 @@ impl Given {
                 self.of_minio.clone()?;
             } else if !responding(&disks)
                 .iter()
-                .any(|it| belongs_to(it, &data_dir))
+                .any(|disk| belongs_to(disk, &data_dir))
             {
                 disks.clear();
             }
@@ -192,25 +196,25 @@ impl Given {
 
     /// Returns the data directory that has the most of a store, whatever the order of the disks.
     fn existing(&self, disks: &[PathBuf]) -> Result<Option<PathBuf>, Problem> {
-        let mut homes: Vec<_> = disks.iter().map(|it| it.join(ON_DISK)).collect();
+        let mut homes: Vec<_> = disks.iter().map(|disk| disk.join(ON_DISK)).collect();
         if self.mounts.is_some() {
             // A volume that was at `/data` can be mounted elsewhere now.
-            let is_home = |it: &&PathBuf| DataDir::real(it).server_file().exists();
+            let is_home = |path: &&PathBuf| DataDir::real(path).server_file().exists();
             homes.extend(
                 disks
                     .iter()
-                    .filter(|it| is_home(it) && !has_label(it))
+                    .filter(|disk| is_home(disk) && !has_label(disk))
                     .cloned(),
             );
         }
-        homes.retain(|it| *it != self.usual);
+        homes.retain(|path| *path != self.usual);
         homes.sort();
         homes.dedup();
         homes.insert(0, self.usual.clone());
 
-        let most = homes.iter().map(|it| Contents::of(it)).max();
-        let most = most.filter(|it| *it != Contents::Nothing);
-        homes.retain(|it| Some(Contents::of(it)) == most);
+        let most = homes.iter().map(|path| Contents::of(path)).max();
+        let most = most.filter(|contents| *contents != Contents::Nothing);
+        homes.retain(|path| Some(Contents::of(path)) == most);
         if homes.len() > 1 && most == Some(Contents::Metadata) {
             return Err(Problem {
                 name: DATA_DIR.into(),
@@ -230,7 +234,12 @@ impl Given {
             return self.usual.clone();
         };
         // If other disks have labels, one without a label may be an empty mount point.
-        let rank = |it: &&PathBuf| (mounts.lifetime(it) == Lifetime::Temporary, !has_label(it));
+        let rank = |disk: &&PathBuf| {
+            (
+                mounts.lifetime(disk) == Lifetime::Temporary,
+                !has_label(disk),
+            )
+        };
         let place = match disks.iter().min_by_key(rank) {
             Some(disk) if mounts.lifetime(&self.usual) != Lifetime::Lasting => disk,
             _ => &self.usual,
@@ -260,7 +269,8 @@ impl Given {
             }
         }
 
-        if self.mounts.as_ref().map(|it| it.lifetime(data_dir)) == Some(Lifetime::Temporary) {
+        if self.mounts.as_ref().map(|mounts| mounts.lifetime(data_dir)) == Some(Lifetime::Temporary)
+        {
             notices.push(format!(
                 "the data directory {home} is in an anonymous volume or another temporary place, \
                  so a new container starts without the keys and the metadata; move it to a named \
@@ -268,8 +278,8 @@ impl Given {
             ));
         }
 
-        let is_used = |it: &PathBuf| {
-            disks.contains(it) || [it, &it.join(ON_DISK)].contains(&&data_dir.to_path_buf())
+        let is_used = |path: &PathBuf| {
+            disks.contains(path) || [path, &path.join(ON_DISK)].contains(&&data_dir.to_path_buf())
         };
         let unused = match &self.of_minio {
             Ok(paths) if paths.iter().all(is_used) => return notices,
@@ -310,8 +320,8 @@ fn belongs_to(disk: &Path, data_dir: &Path) -> bool {
         let file = text::read(&DataDir::real(data_dir).server_file()).ok()?;
         let layout: toml::Table = toml::from_str(&file).ok()?;
         let disks = layout.get("disks")?.as_array()?.iter();
-        let mut paths = disks.filter_map(|it| it.get("path")?.as_str());
-        Some(paths.any(|it| Path::new(it) == disk))
+        let mut paths = disks.filter_map(|disk| disk.get("path")?.as_str());
+        Some(paths.any(|path| Path::new(path) == disk))
     };
     has_label(disk) || disk.join(ON_DISK) == data_dir || is_listed() == Some(true)
 }
@@ -326,7 +336,7 @@ fn absolute(path: impl AsRef<Path>) -> PathBuf {
 }
 
 fn show(paths: &[PathBuf]) -> String {
-    let paths: Vec<_> = paths.iter().map(|it| it.to_string_lossy()).collect();
+    let paths: Vec<_> = paths.iter().map(|path| path.to_string_lossy()).collect();
     paths.join(",")
 }
 
@@ -338,7 +348,8 @@ mod tests {
     fn choose(volumes: &str, files: &str, disks: &str, of_minio: &str) -> String {
         let root = tempfile::tempdir().unwrap();
         let root = root.path().canonicalize().unwrap();
-        let paths = |list: &str| Vec::from_iter(list.split_whitespace().map(|it| root.join(it)));
+        let paths =
+            |list: &str| Vec::from_iter(list.split_whitespace().map(|name| root.join(name)));
         let files = files
             .replace("+meta", "/meta/identity")
             .replace("+begun", "/server.toml")

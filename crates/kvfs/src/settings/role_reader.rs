@@ -99,8 +99,8 @@ impl RoleReader {
 /// Returns whether a setting names paths, and one of them begins with `~`.
 fn has_tilde(name: &str, value: &str) -> bool {
     let endings = ["_DIR", "_FILE", "_PATH", "_LOG", "DISKS"];
-    endings.iter().any(|it| name.ends_with(it))
+    endings.iter().any(|ending| name.ends_with(ending))
         && value
             .split(',')
-            .any(|it| Path::new(it.trim()).starts_with("~"))
+            .any(|path| Path::new(path.trim()).starts_with("~"))
 }

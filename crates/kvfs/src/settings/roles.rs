@@ -105,7 +105,7 @@ pub fn dn(sources: Sources) -> Read {
         );
     }
     let labels = domain::registry::NodeLabels {
-        domain: Some(reader.text("DOMAIN")).filter(|it| !it.is_empty()),
+        domain: Some(reader.text("DOMAIN")).filter(|domain| !domain.is_empty()),
         ..Default::default()
     };
     if let Some(domain) = labels

@@ -67,9 +67,11 @@ fn read_all(reader: &mut RoleReader, root_names: [&str; 2], places: Places) -> S
             .ok()
     });
     let root = root_key(reader, root_names);
-    let scheme = reader.optional("REDUNDANCY", "data and parity shards, such as 4+2", |it| {
-        it.parse().ok()
-    });
+    let scheme = reader.optional(
+        "REDUNDANCY",
+        "data and parity shards, such as 4+2",
+        |text| text.parse().ok(),
+    );
     let objects = objects::Settings {
         begins_small: true,
         keep: scheme.map_or(Redundancy::AsConfigured, Redundancy::Stripes),
@@ -79,10 +81,10 @@ fn read_all(reader: &mut RoleReader, root_names: [&str; 2], places: Places) -> S
     coordinator.loops.copies = objects.copies;
     coordinator.group.timers = election::timers(reader, true);
     fit_reserve(&mut coordinator.loops, &places.data_dir);
-    let check_every = reader.optional("DISK_CHECK_INTERVAL", "a time from 1s to 24h", |it| {
-        durations::parse(it)
+    let check_every = reader.optional("DISK_CHECK_INTERVAL", "a time from 1s to 24h", |text| {
+        durations::parse(text)
             .ok()
-            .filter(|it| (1..=86_400).contains(&it.as_secs()))
+            .filter(|interval| (1..=86_400).contains(&interval.as_secs()))
     });
     let check_every = check_every.unwrap_or_default();
     coordinator.loops.idle_witness_every = check_every;
@@ -110,7 +112,7 @@ fn read_all(reader: &mut RoleReader, root_names: [&str; 2], places: Places) -> S
             ..parts::nodes(reader)
         },
         gateway: Some(GatewayConfig {
-            root_key: root.as_ref().map(|it| it.id.clone()),
+            root_key: root.as_ref().map(|key| key.id.clone()),
             default_history: reader.optional("DEFAULT_HISTORY", "off, or 1s to 36500d", history_of),
             hosts,
             website_addr: has_websites.then(|| parts::listener(reader, "WEBSITE_ADDR")),
@@ -130,7 +132,7 @@ fn read_all(reader: &mut RoleReader, root_names: [&str; 2], places: Places) -> S
             objects
                 .keys
                 .as_ref()
-                .and_then(|it| it.master_keys.warning()),
+                .and_then(|keys| keys.master_keys.warning()),
         ),
         coordinator: Some(coordinator),
         objects: Some(objects),
@@ -152,7 +154,7 @@ fn read_all(reader: &mut RoleReader, root_names: [&str; 2], places: Places) -> S
 fn hosts_of(address: &str) -> Vec<String> {
     if ![":", "0.0.0.0:", "[::]:"]
         .iter()
-        .any(|it| address.starts_with(it))
+        .any(|prefix| address.starts_with(prefix))
     {
         return Vec::new();
     }
@@ -191,9 +193,9 @@ fn cluster(reader: &mut RoleReader, root: Option<NewAccessKey>) -> ClusterConfig
         cluster_addr: parts::listener(reader, "CLUSTER_ADDR"),
         may_move_cluster_port: ["CLUSTER_ADDR", "JOIN", "ADVERTISE"]
             .iter()
-            .all(|it| reader.given(it).is_none()),
+            .all(|name| reader.given(name).is_none()),
         second_addr: Some(reader.text("UI_ADDR"))
-            .filter(|it| !it.is_empty())
+            .filter(|address| !address.is_empty())
             .map(|_| parts::listener(reader, "UI_ADDR")),
         has_cluster_tls: reader.switch("CLUSTER_TLS"),
         advertise: reader.optional("ADVERTISE", "host:port", cluster_port),
@@ -201,14 +203,19 @@ fn cluster(reader: &mut RoleReader, root: Option<NewAccessKey>) -> ClusterConfig
             .optional(
                 "JOIN",
                 "host:port of cluster ports, separated by commas",
-                |text| list(text).iter().map(|it| cluster_port(it)).collect(),
+                |text| {
+                    list(text)
+                        .iter()
+                        .map(|address| cluster_port(address))
+                        .collect()
+                },
             )
             .unwrap_or_default(),
         name: reader.optional("NAME", "up to 63 letters, digits and dashes", |text| {
-            Some(text.to_ascii_lowercase()).filter(|it| membership::names::is_name(it))
+            Some(text.to_ascii_lowercase()).filter(|name| membership::names::is_name(name))
         }),
-        domain: reader.optional("DOMAIN", "a label such as rack-1", |it| {
-            is_label(it).then(|| it.into())
+        domain: reader.optional("DOMAIN", "a label such as rack-1", |text| {
+            is_label(text).then(|| text.into())
         }),
         voters,
 
@@ -279,7 +286,7 @@ fn read_aliases(
     let used = ALIASES.map(|(name, others)| {
         let names = std::iter::once(&name).chain(others);
         let found: Vec<_> = names
-            .filter_map(|it| Some((*it, reader.optional_unlisted(it)?)))
+            .filter_map(|name| Some((*name, reader.optional_unlisted(name)?)))
             .collect();
         let Some((used, value)) = found.first().cloned() else {
             return name;
@@ -348,7 +355,7 @@ fn buckets(reader: &mut RoleReader) -> Vec<(String, bool)> {
     for entry in reader
         .text("BUCKETS")
         .split([',', ';', ' '])
-        .filter(|it| !it.is_empty())
+        .filter(|name| !name.is_empty())
     {
         let (name, access) = entry.split_once(':').unwrap_or((entry, "private"));
         if let Some(problem) = problem_with_name(name) {

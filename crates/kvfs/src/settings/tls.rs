@@ -101,7 +101,8 @@ impl Tls {
 
     fn has_changed(&self) -> bool {
         let mut links = self.links.nodes.0.iter().chain(&self.links.coords.0);
-        self.server.iter().any(|it| it.has_changed()) || links.any(|it| it.has_changed())
+        self.server.iter().any(|server| server.has_changed())
+            || links.any(|links| links.has_changed())
     }
 
     fn reload(&self) {

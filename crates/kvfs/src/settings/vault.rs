@@ -18,15 +18,19 @@ const PAUSE: Duration = Duration::from_secs(1);
 pub fn read(reader: &mut RoleReader) -> Option<Arc<VaultKeys>> {
     let url = reader.text("VAULT_KEY_URL");
     let options = VaultOptions {
-        vault_key_url: Some(url.clone()).filter(|it| !it.is_empty()),
-        vault_token_file: reader.path("VAULT_TOKEN_FILE").map(|it| secret_file(&it)),
+        vault_key_url: Some(url.clone()).filter(|url| !url.is_empty()),
+        vault_token_file: reader
+            .path("VAULT_TOKEN_FILE")
+            .map(|path| secret_file(&path)),
         vault_ca_file: reader.path("VAULT_CA_FILE"),
-        wrapped_key_file: reader.path("WRAPPED_KEY_FILE").map(|it| secret_file(&it)),
+        wrapped_key_file: reader
+            .path("WRAPPED_KEY_FILE")
+            .map(|path| secret_file(&path)),
     };
     let file = options.wrapped_key_file.clone().unwrap_or_default();
     let checked = options
         .check()
-        .inspect_err(|it| reader.problem("VAULT_KEY_URL", &url, it));
+        .inspect_err(|expected| reader.problem("VAULT_KEY_URL", &url, expected));
     let vault = checked.ok()??;
 
     let expected = match vault.ciphertexts() {

@@ -43,11 +43,13 @@ struct Ignored {
 
 /// Returns what a server with these settings ignores among these variables.
 fn find(resolved: &[Resolved], all: BTreeMap<String, String>) -> Vec<Ignored> {
-    let chosen = resolved.iter().filter(|it| it.origin != Origin::Default);
+    let chosen = resolved
+        .iter()
+        .filter(|setting| setting.origin != Origin::Default);
     let names = Names {
         read: variables::of_server(),
         known: variables::known(),
-        chosen: chosen.map(|it| it.name.clone()).collect(),
+        chosen: chosen.map(|setting| setting.name.clone()).collect(),
     };
     let found = variables::present(all).filter_map(|(name, value)| names.check(&name, &value));
     found.chain(names.certificate_of_minio()).collect()
@@ -119,8 +121,8 @@ impl Names {
         let of_image = self.chosen.contains("KVFS_IMAGE_VOLUME");
         let homes = text::variable("HOME").into_iter();
         let homes = homes.chain(of_image.then(|| "/root".into()));
-        let mut files = homes.map(|it| Path::new(&it).join(".minio/certs/public.crt"));
-        let file = files.find(|it| it.exists() && !self.chosen.contains("KVFS_TLS_DIR"))?;
+        let mut files = homes.map(|home_dir| Path::new(&home_dir).join(".minio/certs/public.crt"));
+        let file = files.find(|file| file.exists() && !self.chosen.contains("KVFS_TLS_DIR"))?;
         let what = format!("{}, and serves plain HTTP", file.display());
         Some(self.ignored(&what, "KVFS_TLS_DIR", true))
     }

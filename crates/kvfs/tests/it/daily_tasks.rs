@@ -62,7 +62,7 @@ impl Site {
         };
         let headers = headers
             .iter()
-            .map(|it| (it.0.parse().unwrap(), it.1.parse().unwrap()));
+            .map(|header| (header.0.parse().unwrap(), header.1.parse().unwrap()));
         wait(async {
             let s3 = self.servers[0].s3();
             Ok(s3

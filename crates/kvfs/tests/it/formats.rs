@@ -117,7 +117,7 @@ fn is_counted(store: &Cluster) {
     let buckets = loop {
         let report =
             support::wait(async { Ok(store.admin().query(&USAGE, &Default::default()).await?) });
-        if report.buckets.iter().all(|it| it.is_counted) {
+        if report.buckets.iter().all(|bucket| bucket.is_counted) {
             break report.buckets;
         }
         assert!(deadline.pause(), "{report:?}");
@@ -125,8 +125,8 @@ fn is_counted(store: &Cluster) {
     let listed = run(&store.dir, &["ls", "b", "--output", "json"]).stdout;
     let listed: serde_json::Value = serde_json::from_slice(&listed).unwrap();
     let sizes = listed.as_array().unwrap().iter();
-    let bytes: u64 = sizes.map(|it| it["size"].as_u64().unwrap()).sum();
-    let usage = buckets.iter().find(|it| it.bucket == "b").unwrap();
+    let bytes: u64 = sizes.map(|version| version["size"].as_u64().unwrap()).sum();
+    let usage = buckets.iter().find(|usage| usage.bucket == "b").unwrap();
     assert_eq!(usage.bytes, bytes);
 }
 

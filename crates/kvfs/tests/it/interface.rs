@@ -35,7 +35,7 @@ fn json_fields_exit_codes_and_metrics_match_the_list() {
     // The help of metrics goes into the manual, and is no part of the interface.
     let (help, items): (BTreeSet<String>, BTreeSet<String>) = items
         .into_iter()
-        .partition(|it| it.starts_with(monitoring::HELP));
+        .partition(|item| item.starts_with(monitoring::HELP));
 
     // A step that has failed explains why its items are gone.
     eprintln!("{}", failures.join("\n"));

@@ -271,7 +271,7 @@ fn new_nodes_replace_backups_with_too_few_copies() {
                 .as_array()
                 .into_iter()
                 .flatten();
-            if listed.map(|it| &it["nodes"]).eq(expected) {
+            if listed.map(|backup| &backup["nodes"]).eq(expected) {
                 return;
             }
             assert!(deadline.pause(), "{expected:?}: {history}");
@@ -348,7 +348,7 @@ fn backup_with_log(cluster: &Cluster) -> BackupRef {
         for method in ["PUT", "DELETE"] {
             cluster.send_request(method, "/v1/b/b", &[], b"");
         }
-        if let Some(backup) = listed(cluster, 0).filter(|it| it.newest() != it.info) {
+        if let Some(backup) = listed(cluster, 0).filter(|backup| backup.newest() != backup.info) {
             return backup;
         }
         assert!(deadline.pause(), "there is no piece of the log");

@@ -94,7 +94,7 @@ pub fn http() -> Http {
 }
 
 fn admin(server: &Machine, key: &Value) -> HttpAdmin {
-    let [id, secret] = ["id", "secret"].map(|it| key[it].as_str().unwrap());
+    let [id, secret] = ["id", "secret"].map(|field| key[field].as_str().unwrap());
     let key = AccessKey {
         id: id.into(),
         secret: secret.into(),
@@ -232,7 +232,7 @@ async fn each_key_has_only_its_own_right() -> Result<()> {
         assert_eq!(admin.fetch(&endpoints::CALLER).await?.admin, right);
         for route in endpoints::ALL
             .iter()
-            .filter(|it| it.needs > right || it.method == Method::GET)
+            .filter(|route| route.needs > right || route.method == Method::GET)
         {
             let result = admin.forward(route, "", route.example.into()).await;
             let is_refused = matches!(result, Err(AdminError::Refused(_)));
@@ -368,7 +368,7 @@ async fn a_denial_on_one_server_is_explained_by_another() -> Result<()> {
         .as_array()
         .unwrap()
         .iter()
-        .find(|it| it["id"] == key["id"]);
+        .find(|listed| listed["id"] == key["id"]);
     assert!(of_ann.unwrap()["last_used_at"].is_string());
 
     servers[1].kill();
@@ -462,7 +462,7 @@ async fn printed_commands_end_each_kind_of_public_access() -> Result<()> {
             key: key.as_bytes(),
             query,
         };
-        let headers = acl.map(|it| ("x-amz-acl".parse().unwrap(), it.parse().unwrap()));
+        let headers = acl.map(|acl| ("x-amz-acl".parse().unwrap(), acl.parse().unwrap()));
         server
             .s3()
             .send_request(Method::PUT, path, HeaderMap::from_iter(headers), body)

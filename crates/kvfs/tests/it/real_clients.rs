@@ -98,7 +98,7 @@ fn only_trusted_proxies_name_the_client() {
         let mut deadline = harness::Deadline::default();
         let line = loop {
             let log = std::fs::read_to_string(store.dir.join("audit.log")).unwrap_or_default();
-            if let Some(line) = log.lines().find(|it| it.contains("\"key\":\"b\"")) {
+            if let Some(line) = log.lines().find(|line| line.contains("\"key\":\"b\"")) {
                 break line.to_string();
             }
             assert!(deadline.pause(), "{log}");

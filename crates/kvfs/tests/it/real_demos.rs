@@ -112,8 +112,8 @@ fn passes(name: &str) -> Result<()> {
         "{report:#}"
     );
     let verdicts = report["oracles"].as_array().context("no oracles")?;
-    let oracles = verdicts.iter().map(|it| &it["oracle"]);
-    let always: Vec<_> = oracles.filter(|it| *it != "fsck").collect();
+    let oracles = verdicts.iter().map(|verdict| &verdict["oracle"]);
+    let always: Vec<_> = oracles.filter(|oracle| *oracle != "fsck").collect();
     let expected: &[&str] = if OF_SERVERS.contains(&name) {
         &["bodies", "logs"]
     } else {
@@ -144,7 +144,8 @@ fn demo(arguments: &[&str], code: i32) -> Result<Value> {
         .env("TMPDIR", home.path())
         .stdin(Stdio::null())
         .output()?;
-    let [report, errors] = [&output.stdout, &output.stderr].map(|it| String::from_utf8_lossy(it));
+    let [report, errors] =
+        [&output.stdout, &output.stderr].map(|bytes| String::from_utf8_lossy(bytes));
     ensure!(
         output.status.code() == Some(code),
         "{}: {report}{errors}",

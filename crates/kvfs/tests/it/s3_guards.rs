@@ -271,7 +271,7 @@ fn bucket_access_shows_the_acl_and_warns() {
         let (shown, _) = run(&store, "bucket access docs");
         shown
             .lines()
-            .find(|it| it.starts_with("public"))
+            .find(|line| line.starts_with("public"))
             .map(String::from)
     };
     assert_eq!(public(), None);
@@ -471,7 +471,7 @@ fn both_apis_write_to_one_audit_log() {
     let log = std::fs::read_to_string(store.dir.join("requests.jsonl")).unwrap();
     let lines = log
         .lines()
-        .map(|it| serde_json::from_str::<Value>(it).unwrap());
+        .map(|line| serde_json::from_str::<Value>(line).unwrap());
     let lines = lines.filter(|line| line["bucket"] == "docs" && line["key"] == "a b");
     let found = lines.map(|line| json!([line["operation"], line["signature"], line["status"]]));
     let expected = json!([
@@ -504,7 +504,7 @@ fn sign_ins_and_administration_are_audited() {
     let log = std::fs::read_to_string(store.dir.join("requests.jsonl")).unwrap();
     let lines = log
         .lines()
-        .map(|it| serde_json::from_str::<Value>(it).unwrap());
+        .map(|line| serde_json::from_str::<Value>(line).unwrap());
     let lines = lines.filter(|line| line["status"] == 401 && line["address"].is_string());
     let found = lines.map(|line| json!([line["operation"], line["resource"], line["access_key"]]));
     let expected = json!([

@@ -57,7 +57,8 @@ impl Stage {
             return self.command_answer(ran, "no report");
         };
         self.restored_from(name)?;
-        let counts = ["undeleted", "reverted", "deleted"].map(|it| format!("{} {it}", report[it]));
+        let counts =
+            ["undeleted", "reverted", "deleted"].map(|field| format!("{} {field}", report[field]));
         Ok(counts.join(", "))
     }
 
@@ -66,7 +67,7 @@ impl Stage {
         let after = self
             .cursor
             .as_ref()
-            .map_or(String::new(), |it| format!("--after {it}"));
+            .map_or(String::new(), |cursor| format!("--after {cursor}"));
         let ran = self
             .operate(&format!("watch {BUCKET} --no-follow --output json {after}"))
             .await?;
@@ -74,7 +75,7 @@ impl Stage {
             return self.command_answer(ran, "");
         }
         let changes = values(&ran);
-        let last = changes.last().map(|it| text(&it["cursor"]));
+        let last = changes.last().map(|change| text(&change["cursor"]));
         self.cursor = last
             .or(ran.stderr.split_whitespace().last())
             .map(Into::into);
@@ -84,7 +85,7 @@ impl Stage {
         ));
         let shown = changes
             .iter()
-            .map(|it| format!("{} {}", text(&it["kind"]), text(&it["key"])));
+            .map(|change| format!("{} {}", text(&change["kind"]), text(&change["key"])));
         let shown = shown.collect::<Vec<_>>().join(", ");
         Ok(if shown.is_empty() {
             "nothing".into()
@@ -102,10 +103,10 @@ impl Stage {
         let sum = |name: &str| {
             rounds
                 .iter()
-                .filter_map(|it| it[name].as_u64())
+                .filter_map(|round| round[name].as_u64())
                 .sum::<u64>()
         };
-        let has_compared = rounds.iter().any(|it| it["is_comparison"] == true);
+        let has_compared = rounds.iter().any(|round| round["is_comparison"] == true);
         let how = if has_compared {
             "compared the buckets"
         } else {

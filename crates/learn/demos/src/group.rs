@@ -196,7 +196,7 @@ impl Stage {
             }
         };
 
-        match changed.map(|it| it.keys) {
+        match changed.map(|changed| changed.keys) {
             Ok(keys) => {
                 let primaries: Vec<_> = keys
                     .iter()

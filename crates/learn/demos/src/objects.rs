@@ -29,7 +29,11 @@ impl Stage {
         let Ok(response) = &mut uploaded.answer else {
             return Ok(());
         };
-        let listed: u64 = response.chunks.iter().map(|it| u64::from(it.size)).sum();
+        let listed: u64 = response
+            .chunks
+            .iter()
+            .map(|chunk| u64::from(chunk.size))
+            .sum();
         if listed == response.size || !response.stripes.is_empty() {
             return Ok(());
         }

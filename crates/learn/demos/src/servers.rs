@@ -141,7 +141,7 @@ impl Servers {
             if process.status()?.is_some() {
                 return Err(DemoError::deviation(format!("{name} ended on its own")));
             }
-            if let Some(line) = process.log().lines().find(|it| it.contains("ERROR")) {
+            if let Some(line) = process.log().lines().find(|line| line.contains("ERROR")) {
                 return Err(DemoError::deviation(format!("{name} logged: {line}")));
             }
         }
@@ -184,13 +184,13 @@ impl Servers {
         let arguments: Vec<_> = words.plain[1..].iter().map(String::as_str).collect();
         let wanted = words.get("until").unwrap_or_default();
         let output = self
-            .run_until(on, &arguments, |it| printed(it).contains(wanted))
+            .run_until(on, &arguments, |output| printed(output).contains(wanted))
             .await?;
 
         let text = printed(&output).replace(&self.dir.path().display().to_string(), "");
         let shown = text
             .lines()
-            .filter(|it| !it.is_empty() && it.contains(wanted));
+            .filter(|line| !line.is_empty() && line.contains(wanted));
         self.notes.extend(shown.map(String::from));
         Ok(exit_code(&output))
     }
@@ -220,7 +220,8 @@ impl Servers {
             return Ok(self.failure(&output));
         }
         let content = self.objects.get(name);
-        let is_equal = content.is_some_and(|it| it.part(0, it.size()) == output.stdout);
+        let is_equal =
+            content.is_some_and(|content| content.part(0, content.size()) == output.stdout);
         let verdict = if is_equal { "equal" } else { "DIFFERENT" };
         Ok(format!("{} bytes, {verdict}", output.stdout.len()))
     }

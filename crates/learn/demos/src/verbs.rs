@@ -141,7 +141,7 @@ impl Stage {
             "events" => Ok(self.received()?.len() as u64),
             "waiting" => {
                 let readers = self.cluster.admin()?.fetch(&STATUS).await?.readers;
-                Ok(readers.iter().map(|it| it.waiting).sum())
+                Ok(readers.iter().map(|reader| reader.waiting).sum())
             }
             "failures" => self.failures(words).await,
             "status" => self.status_number(words).await,

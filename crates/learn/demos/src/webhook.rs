@@ -34,7 +34,7 @@ impl Webhook {
             if shared.borrow().is_down {
                 return StatusCode::SERVICE_UNAVAILABLE;
             }
-            shared.send_modify(|it| it.records.push(document["Records"][0].clone()));
+            shared.send_modify(|state| state.records.push(document["Records"][0].clone()));
             StatusCode::OK
         };
         let mut server = JoinSet::new();
@@ -48,7 +48,7 @@ impl Webhook {
 
     /// Lets it refuse all requests, or accept them again.
     pub fn set_down(&self, is_down: bool) {
-        self.state.send_modify(|it| it.is_down = is_down);
+        self.state.send_modify(|state| state.is_down = is_down);
     }
 
     /// Returns the events in the order of their arrival. The sequencer tells which are repeats.
@@ -57,9 +57,9 @@ impl Webhook {
         let first = state
             .records
             .iter()
-            .filter(|it| seen.insert(it["s3"]["object"]["sequencer"].to_string()));
-        let shown = |it: &Value| {
-            format!("{} {}", it["eventName"], it["s3"]["object"]["key"]).replace('"', "")
+            .filter(|record| seen.insert(record["s3"]["object"]["sequencer"].to_string()));
+        let shown = |record: &Value| {
+            format!("{} {}", record["eventName"], record["s3"]["object"]["key"]).replace('"', "")
         };
         first.map(shown).collect()
     }

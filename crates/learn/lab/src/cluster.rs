@@ -182,7 +182,7 @@ impl demos::Cluster for Simulated {
         let (cluster, machines) = (self.cluster()?, self.machines(who));
         if machines
             .iter()
-            .any(|it| !cluster.power().all().contains(it))
+            .any(|machine| !cluster.power().all().contains(machine))
         {
             return Err(not_here(&format!("start {who}")));
         }
@@ -252,7 +252,7 @@ impl demos::Cluster for Simulated {
             let paused = |machine| {
                 cluster
                     .as_ref()
-                    .is_some_and(|it| it.network().is_paused(machine))
+                    .is_some_and(|cluster| cluster.network().is_paused(machine))
             };
             match self.is_running(who) {
                 false => Condition::Dead,

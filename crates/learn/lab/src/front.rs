@@ -32,7 +32,7 @@ impl Connector for S3Service {
             .ok_or(io::ErrorKind::ConnectionRefused)?;
         let server = cluster.connector().connect(address).await?;
         let mut gateways = (0..cluster.options().gateways).map(ProcessId::Gateway);
-        let Some(gateway) = gateways.find(|it| it.address() == address) else {
+        let Some(gateway) = gateways.find(|gateway| gateway.address() == address) else {
             return Ok(server);
         };
 

@@ -258,7 +258,11 @@ fn hear(recorder: &Recorder, heard: Heard<'_>) {
 fn answer(done: &Done) -> String {
     let mut parts = Vec::from_iter(done.found.clone());
     if !done.passed() {
-        parts.extend(done.expected.iter().map(|it| format!("expected {it}")));
+        parts.extend(
+            done.expected
+                .iter()
+                .map(|expected| format!("expected {expected}")),
+        );
         parts.extend(done.notes.iter().cloned());
     }
     parts.join("; ")

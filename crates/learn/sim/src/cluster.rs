@@ -183,7 +183,7 @@ impl Cluster {
     pub fn leader(&self) -> Option<usize> {
         (0..self.0.options.coordinators).find(|nth| {
             self.coordinator_at(*nth)
-                .is_some_and(|it| it.group().leads_a_majority())
+                .is_some_and(|coordinator| coordinator.group().leads_a_majority())
         })
     }
 
@@ -212,7 +212,7 @@ impl Cluster {
     pub fn metadata(&self, nth: usize) -> Arc<dyn Metadata> {
         let handle = self.handle(ProcessId::Gateway(nth));
         handle
-            .and_then(|it| it.metadata())
+            .and_then(|handle| handle.metadata())
             .expect("the gateway runs")
     }
 
@@ -483,7 +483,7 @@ impl Cluster {
                 disk.sync_dir(dir)?;
             }
         }
-        let mut missing = config.disks.iter().filter(|it| !disk.exists(it));
+        let mut missing = config.disks.iter().filter(|path| !disk.exists(path));
         missing.try_for_each(|path| {
             disk.mount(path, None);
             api::disk::make_dir(disk, path)

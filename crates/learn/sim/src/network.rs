@@ -218,7 +218,10 @@ impl Network {
     /// If no message was held, because the test has then not set up what it wants to check.
     pub fn release(&self) {
         let hold = self.hold.lock().take();
-        assert!(hold.is_some_and(|it| it.has_matched), "no message was held");
+        assert!(
+            hold.is_some_and(|hold| hold.has_matched),
+            "no message was held"
+        );
         self.opened.notify_waiters();
     }
 

@@ -67,7 +67,12 @@ impl Process {
 
     pub(crate) fn end(&self) {
         self.over.send_replace(true);
-        for guard in self.locks.lock().drain(..).filter_map(|it| it.upgrade()) {
+        for guard in self
+            .locks
+            .lock()
+            .drain(..)
+            .filter_map(|guard| guard.upgrade())
+        {
             guard.lock().take();
         }
     }

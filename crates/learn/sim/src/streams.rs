@@ -55,7 +55,7 @@ impl Ports {
         let ports = self.0.lock();
         let port = ports
             .get(address)
-            .filter(|it| !it.process.is_over())
+            .filter(|port| !port.process.is_over())
             .ok_or(refused)?;
 
         let (client_end, socket) = duplex(PIPE_BYTES);
@@ -89,7 +89,10 @@ pub(crate) struct Streams {
 #[async_trait]
 impl Listen for Streams {
     async fn bind(&self, address: &str) -> io::Result<Server> {
-        let number = address.rsplit(':').next().and_then(|it| it.parse().ok());
+        let number = address
+            .rsplit(':')
+            .next()
+            .and_then(|port| port.parse().ok());
         let address = SocketAddr::new(self.from.ip(), number.ok_or(ErrorKind::InvalidInput)?);
         let (backlog, mut connections) = mpsc::channel(BACKLOG);
         let port = Port {

@@ -213,8 +213,8 @@ async fn line(
     }
 
     let peer = request.extensions().get::<ConnectInfo<SocketAddr>>();
-    let address = peer.map(|it| it.0.ip().to_canonical());
-    let bytes_in = content_length(request.headers()).filter(|it| *it > 0);
+    let address = peer.map(|peer| peer.0.ip().to_canonical());
+    let bytes_in = content_length(request.headers()).filter(|bytes| *bytes > 0);
     let is_forwarded =
         log.verbosity == Verbosity::ForClients && uri.path().starts_with(ADMIN_PREFIX);
     let is_console_poll = is_poll(&request);
@@ -227,14 +227,14 @@ async fn line(
             && response
                 .headers()
                 .get(HEADER_LEADER)
-                .is_some_and(|it| !it.is_empty());
+                .is_some_and(|leader| !leader.is_empty());
         let length = content_length(response.headers()).or(response.body().size_hint().exact());
         let caller = response.extensions().get::<CallerName>();
         LoggedResponse {
             status: response.status().as_u16(),
             bytes: length.filter(|_| method != Method::HEAD).unwrap_or(0),
             operation: is_referral.then_some(REFERRAL).or(operation),
-            caller: caller.map(|it| it.0.clone()),
+            caller: caller.map(|caller| caller.0.clone()),
             address,
             bytes_in,
             // The gateway logs a refusal with its caller, but its retry can hide a server error.
@@ -263,9 +263,12 @@ fn is_poll(request: &Request) -> bool {
     let token = request.headers().get(header::AUTHORIZATION);
     let uri = request.uri();
     let is_feed = || {
-        uri.path().rfind('/') == Some(0) && uri.query().is_some_and(|it| it.starts_with("changes="))
+        uri.path().rfind('/') == Some(0)
+            && uri
+                .query()
+                .is_some_and(|query| query.starts_with("changes="))
     };
-    token.is_some_and(|it| it.as_bytes().starts_with(b"Bearer kvfs-session."))
+    token.is_some_and(|token| token.as_bytes().starts_with(b"Bearer kvfs-session."))
         && request.method() == Method::GET
         && (uri.path().starts_with(ADMIN_PREFIX) || is_feed())
 }

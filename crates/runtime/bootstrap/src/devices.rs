@@ -56,7 +56,9 @@ fn devices(path: &Path) -> Option<BTreeSet<PathBuf>> {
         ("zfs", dataset) => Some([dataset.split('/').next()?.into()].into()),
         (_, source) if source.starts_with("/dev/") => {
             // A container may lack the device's file. Its name is still that of the host.
-            let device = fs::metadata(source).ok().and_then(|it| in_sys(it.rdev()));
+            let device = fs::metadata(source)
+                .ok()
+                .and_then(|metadata| in_sys(metadata.rdev()));
             Some(device.map_or_else(|| [source.into()].into(), |device| disks(&device)))
         }
         _ => None,
@@ -91,7 +93,10 @@ fn mount_of<'a>(mountinfo: &'a str, path: &Path) -> Option<(&'a str, &'a str)> {
         path.starts_with(point).then_some(found)
     };
     // Of several mounts at one place, the last one is visible.
-    let innermost = mountinfo.lines().filter_map(mount).max_by_key(|it| it.0);
+    let innermost = mountinfo
+        .lines()
+        .filter_map(mount)
+        .max_by_key(|mount| mount.0);
     innermost.map(|(_, found)| found)
 }
 

@@ -30,7 +30,7 @@ pub fn parse(text: &str) -> Result<Duration, String> {
     let trimmed = crate::text::trimmed(text);
     let duration = compact(trimmed).or_else(|| spelled_out(trimmed));
     duration
-        .filter(|it| *it <= LONGEST)
+        .filter(|duration| *duration <= LONGEST)
         .ok_or_else(|| format!("{text:?} is not {EXPECTATION}"))
 }
 

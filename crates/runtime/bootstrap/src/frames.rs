@@ -63,7 +63,7 @@ pub fn accept<F: Future<Output = Result<(), FrameError>> + Send + 'static>(
     let is_wanted = request
         .headers()
         .get(header::UPGRADE)
-        .is_some_and(|it| it == protocol);
+        .is_some_and(|value| value == protocol);
     let takeover = request.extensions().get::<Takeover>().cloned();
     let takeover = takeover.filter(|_| is_wanted).ok_or_else(|| {
         format!("expected the headers `connection: upgrade` and `upgrade: {protocol}`")
@@ -107,7 +107,7 @@ pub fn accept_calls<F: Future<Output = CallResult> + Send>(
     let serving = move |opened, log: Option<AccessLog>| async move {
         let (log, answer) = (&log, &answer);
         let logged = |id: Option<String>, call| async move {
-            let work = answer(call).map(|body| body.filter(|it| it.len() <= MAX_CHUNK_BYTES));
+            let work = answer(call).map(|body| body.filter(|bytes| bytes.len() <= MAX_CHUNK_BYTES));
             let Some(log) = log else { return work.await };
             let request = Logged {
                 id: id.unwrap_or_default().into(),
@@ -118,7 +118,7 @@ pub fn accept_calls<F: Future<Output = CallResult> + Send>(
             };
             let describe = |body: &CallResult| LoggedResponse {
                 status: if body.is_some() { 200 } else { 421 },
-                bytes: body.as_ref().map_or(0, |it| it.len() as u64),
+                bytes: body.as_ref().map_or(0, |bytes| bytes.len() as u64),
                 ..LoggedResponse::default()
             };
             log.measure(request, work, describe).await

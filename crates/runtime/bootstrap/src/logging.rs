@@ -119,7 +119,11 @@ fn directives(filter: &str, role: &str) -> String {
     let of_role = OF_ALL_ROLES.map(|current| (&*own, current));
 
     let mut all = QUIET.to_string();
-    for directive in filter.split(',').map(str::trim).filter(|it| !it.is_empty()) {
+    for directive in filter
+        .split(',')
+        .map(str::trim)
+        .filter(|directive| !directive.is_empty())
+    {
         let (target, level) = directive.split_once('=').unwrap_or((directive, "trace"));
         for (former, current) in of_role.into_iter().chain(MOVED) {
             if former.starts_with(target) || target.starts_with(former) {

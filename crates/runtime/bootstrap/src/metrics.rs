@@ -247,9 +247,13 @@ mod tests {
         puts.count(&["replication"]);
         puts.add(&["replication"], 2);
         const ROWS: &[Row<u64>] = &[
-            ("kvfs_dns_runtime", "Nodes", Value::Gauge(|it| Some(*it))),
+            (
+                "kvfs_dns_runtime",
+                "Nodes",
+                Value::Gauge(|count| Some(*count)),
+            ),
             ("unknown", "", Value::Gauge(|_| None)),
-            ("reads", "", Value::Counter(|it| *it)),
+            ("reads", "", Value::Counter(|count| *count)),
         ];
         metrics.table(ROWS, async || 3);
 

@@ -40,15 +40,15 @@ impl Mounts {
 
     /// Returns the mount points.
     pub fn points(self) -> impl Iterator<Item = PathBuf> {
-        self.0.into_iter().map(|it| it.point)
+        self.0.into_iter().map(|mount| mount.point)
     }
 
     /// Returns the lifetime of an absolute path, which need not exist.
     pub fn lifetime(&self, path: &Path) -> Lifetime {
         let path = path.canonicalize().unwrap_or_else(|_| path.into());
-        let above = self.0.iter().filter(|it| path.starts_with(&it.point));
-        let nearest = above.max_by_key(|it| it.point.components().count());
-        nearest.map_or(Lifetime::Unknown, |it| it.lifetime)
+        let above = self.0.iter().filter(|mount| path.starts_with(&mount.point));
+        let nearest = above.max_by_key(|mount| mount.point.components().count());
+        nearest.map_or(Lifetime::Unknown, |mount| mount.lifetime)
     }
 }
 
@@ -59,7 +59,8 @@ impl Mount {
         let source = fields.nth(3)?;
         let point = fields.next()?.replace("\\040", " ");
 
-        let is_id = |it: &str| it.len() == 64 && it.bytes().all(|it| it.is_ascii_hexdigit());
+        let is_id =
+            |name: &str| name.len() == 64 && name.bytes().all(|byte| byte.is_ascii_hexdigit());
         let name = source.trim_end_matches("/_data").rsplit('/').next()?;
         let is_temporary = point == "/"
             || is_id(name)

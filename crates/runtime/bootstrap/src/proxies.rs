@@ -50,7 +50,10 @@ impl TrustedProxies {
         if list == "none" {
             return Some(Self::default());
         }
-        let entries = list.split(',').map(str::trim).filter(|it| !it.is_empty());
+        let entries = list
+            .split(',')
+            .map(str::trim)
+            .filter(|entry| !entry.is_empty());
         entries.map(Network::parse).collect::<Option<_>>().map(Self)
     }
 
@@ -90,7 +93,7 @@ impl TrustedProxies {
         };
         Claims {
             client: client(element),
-            is_tls: parameter(element, "proto").map(|it| it.eq_ignore_ascii_case("https")),
+            is_tls: parameter(element, "proto").map(|scheme| scheme.eq_ignore_ascii_case("https")),
             host: parameter(element, "host"),
         }
     }
@@ -100,9 +103,11 @@ impl TrustedProxies {
         let client = self.outermost(&addresses, |text| Some(Client::parse(text)));
         // Only the last value is surely that of a proxy.
         let last = |name: &str| list(headers, name).pop();
-        let is_tls = last("x-forwarded-proto").map(|it| it.eq_ignore_ascii_case("https"));
+        let is_tls = last("x-forwarded-proto").map(|scheme| scheme.eq_ignore_ascii_case("https"));
         let host = last("x-forwarded-host").map(|host| {
-            let has_port = host.rsplit_once(':').is_some_and(|it| !it.1.ends_with(']'));
+            let has_port = host
+                .rsplit_once(':')
+                .is_some_and(|parts| !parts.1.ends_with(']'));
             match last("x-forwarded-port") {
                 Some(port) if !has_port && port != "80" && port != "443" => {
                     format!("{host}:{port}")
@@ -163,7 +168,10 @@ async fn rewrite(
     if let Some(is_tls) = claims.is_tls {
         extensions.insert(ForwardedTls(is_tls));
     }
-    if let Some(host) = claims.host.and_then(|it| HeaderValue::try_from(it).ok()) {
+    if let Some(host) = claims
+        .host
+        .and_then(|host| HeaderValue::try_from(host).ok())
+    {
         request.headers_mut().insert(header::HOST, host);
     }
     Ok(request)
@@ -184,7 +192,7 @@ fn list(headers: &HeaderMap, name: &str) -> Vec<String> {
             entries
                 .into_iter()
                 .map(str::trim)
-                .filter(|it| !it.is_empty())
+                .filter(|entry| !entry.is_empty())
                 .map(String::from),
         );
     }
@@ -234,9 +242,9 @@ mod tests {
             return "refused".into();
         };
         let client = request.extensions().get::<ConnectInfo<SocketAddr>>();
-        let client = client.map_or("?".into(), |it| it.0.ip().to_string());
+        let client = client.map_or("?".into(), |client| client.0.ip().to_string());
         let tls = request.extensions().get::<ForwardedTls>();
-        let scheme = tls.map_or("-", |it| if it.0 { "https" } else { "http" });
+        let scheme = tls.map_or("-", |tls| if tls.0 { "https" } else { "http" });
         let host = request.headers()["host"].to_str().unwrap();
         format!("{client} {scheme} {host}")
     }

@@ -155,7 +155,7 @@ impl Disk for RealDisk {
     /// Locks a directory, or a file in it, which is created if it does not exist.
     fn lock(&self, path: &Path) -> io::Result<Box<dyn Send + Sync>> {
         let is_shared = rustix::fs::statfs(path)
-            .is_ok_and(|it| NETWORK_FILE_SYSTEMS.contains(&(it.f_type as u32)));
+            .is_ok_and(|stats| NETWORK_FILE_SYSTEMS.contains(&(stats.f_type as u32)));
         Ok(Box::new(lock_all(path, is_shared)?))
     }
 

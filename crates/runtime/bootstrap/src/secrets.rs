@@ -139,15 +139,15 @@ pub fn is_public(text: &[u8]) -> bool {
     ];
     let is_of_ssh = ["ssh-", "ecdsa-", "sk-"]
         .iter()
-        .any(|it| text.starts_with(it));
-    let is_marked = marks.iter().any(|it| text.contains(it));
+        .any(|prefix| text.starts_with(prefix));
+    let is_marked = marks.iter().any(|mark| text.contains(mark));
     (is_marked || is_of_ssh && text.contains(" AAAA")) && !text.contains("PRIVATE KEY")
 }
 
 fn is_mode_fixed(file: &Path) -> bool {
     // A link can lead to another file system.
     file.canonicalize()
-        .is_ok_and(|it| has_fixed_modes(directory_of(&it)))
+        .is_ok_and(|path| has_fixed_modes(directory_of(&path)))
 }
 
 fn create_private(path: &Path) -> io::Result<fs::File> {
@@ -172,7 +172,7 @@ fn rename_to_new(from: &Path, to: &Path) -> io::Result<()> {
 }
 
 fn directory_of(path: &Path) -> &Path {
-    let parent = path.parent().filter(|it| *it != Path::new(""));
+    let parent = path.parent().filter(|parent| *parent != Path::new(""));
     parent.unwrap_or(Path::new("."))
 }
 

@@ -16,7 +16,7 @@ pub struct InvalidSize(String);
 
 /// Parses a size into a number of bytes. A fraction of a byte is dropped.
 pub fn parse<T: TryFrom<u128>>(text: &str) -> Result<T, InvalidSize> {
-    let bytes = bytes(trimmed(text)).and_then(|it| it.try_into().ok());
+    let bytes = bytes(trimmed(text)).and_then(|bytes| bytes.try_into().ok());
     bytes.ok_or_else(|| InvalidSize(text.into()))
 }
 
@@ -63,7 +63,8 @@ impl Display for Rate {
 
 fn bytes(text: &str) -> Option<u128> {
     let text = text.strip_prefix('+').unwrap_or(text);
-    let unit = text.trim_start_matches(|it: char| it.is_ascii_digit() || it == '.');
+    let unit =
+        text.trim_start_matches(|character: char| character.is_ascii_digit() || character == '.');
     let number = text.strip_suffix(unit)?;
     let unit = unit.trim_start().to_ascii_lowercase();
     if matches!(unit.as_str(), "" | "b") {

@@ -109,7 +109,7 @@ fn lowest_limit(mount: &Path, groups: &str) -> Option<u64> {
             let (controllers, path) = line.split_once(':')?.1.split_once(":/")?;
             controllers
                 .split(',')
-                .any(|it| it == controller)
+                .any(|name| name == controller)
                 .then_some(path)
         });
         let read = |group: &Path| {
@@ -145,7 +145,8 @@ pub fn addresses() -> Vec<String> {
     let pairs = routes.lines().zip(routes.lines().skip(1));
     let own = pairs.filter(|(_, next)| next.trim() == "/32 host LOCAL");
     let own = own.filter_map(|(line, _)| line.split_whitespace().last());
-    let own: std::collections::BTreeSet<_> = own.filter(|it| !it.starts_with("127.")).collect();
+    let own: std::collections::BTreeSet<_> =
+        own.filter(|address| !address.starts_with("127.")).collect();
     own.into_iter().map(String::from).collect()
 }
 
@@ -190,7 +191,7 @@ mod tests {
         ];
         for (groups, files, limit) in cases {
             let mount = tempfile::tempdir().unwrap();
-            for (name, value) in files.split(' ').filter_map(|it| it.split_once('=')) {
+            for (name, value) in files.split(' ').filter_map(|pair| pair.split_once('=')) {
                 let path = mount.path().join(name);
                 std::fs::create_dir_all(path.parent().unwrap()).unwrap();
                 std::fs::write(path, format!("{value}\n")).unwrap();

@@ -220,7 +220,7 @@ impl Files<ServerConfig> for ServerFiles {
 
 impl Files<ClientConfig> for ClientFiles {
     fn paths(&self) -> Vec<&PathBuf> {
-        let pair = self.pair.iter().flat_map(|it| [&it.cert, &it.key]);
+        let pair = self.pair.iter().flat_map(|pair| [&pair.cert, &pair.key]);
         pair.chain([&self.ca]).collect()
     }
 
@@ -304,7 +304,7 @@ pub fn mutual(
     // AES-128 takes a quarter less time than AES-256, and is as strong as the certificates.
     let mut fastest = aws_lc_rs::default_provider();
     let suites = &mut fastest.cipher_suites;
-    suites.sort_by_key(|it| it.suite() != rustls::CipherSuite::TLS13_AES_128_GCM_SHA256);
+    suites.sort_by_key(|suite| suite.suite() != rustls::CipherSuite::TLS13_AES_128_GCM_SHA256);
     let mut client = ClientConfig::builder_with_provider(fastest.into())
         .with_safe_default_protocol_versions()?
         .with_root_certificates(roots)
@@ -324,7 +324,12 @@ pub fn system_cas() -> Option<PathBuf> {
         "/etc/ssl/cert.pem",
     ];
     let named = crate::text::variable("SSL_CERT_FILE").map(PathBuf::from);
-    named.or_else(|| usual.into_iter().map(PathBuf::from).find(|it| it.exists()))
+    named.or_else(|| {
+        usual
+            .into_iter()
+            .map(PathBuf::from)
+            .find(|path| path.exists())
+    })
 }
 
 /// Hashes the contents, because a copy can keep the size and the time of a file.

@@ -66,9 +66,9 @@ where
     S: tracing::Subscriber + for<'span> LookupSpan<'span>,
 {
     let is_disabled =
-        variable("OTEL_SDK_DISABLED").is_some_and(|it| it.eq_ignore_ascii_case("true"));
+        variable("OTEL_SDK_DISABLED").is_some_and(|value| value.eq_ignore_ascii_case("true"));
     let is_disabled =
-        is_disabled || variable("OTEL_TRACES_EXPORTER").is_some_and(|it| it == "none");
+        is_disabled || variable("OTEL_TRACES_EXPORTER").is_some_and(|value| value == "none");
     let Some((name, endpoint)) = exporter_setting("ENDPOINT").filter(|_| !is_disabled) else {
         return Ok(None);
     };
@@ -150,7 +150,7 @@ fn caller(text: &str) -> Option<SpanContext> {
     };
     let is_hex = fields
         .iter()
-        .all(|it| it.bytes().all(|byte| byte.is_ascii_hexdigit()));
+        .all(|field| field.bytes().all(|byte| byte.is_ascii_hexdigit()));
     let context = remote(
         TraceId::from_hex(trace).ok()?,
         SpanId::from_hex(span).ok()?,

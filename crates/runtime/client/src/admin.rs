@@ -250,7 +250,7 @@ impl HttpAdmin {
             .target
             .split_once('?')
             .unwrap_or((&request.target, ""));
-        let pairs = query.split('&').filter_map(|it| it.split_once('='));
+        let pairs = query.split('&').filter_map(|pair| pair.split_once('='));
         let pairs = pairs.map(|(name, value)| {
             let value: Vec<u8> = percent_encoding::percent_decode_str(value).collect();
             format!(

@@ -94,10 +94,13 @@ impl ExternalClient {
         request: Request<Bytes>,
     ) -> Result<Download, Box<dyn Error + Send + Sync>> {
         let (mut head, body) = request.into_parts();
-        let authority = head.uri.authority().map_or("", |it| it.as_str());
+        let authority = head
+            .uri
+            .authority()
+            .map_or("", |authority| authority.as_str());
         let endpoint = Endpoint::at(authority, head.uri.scheme_str() == Some("https"));
         let endpoint = endpoint.ok_or_else(|| format!("invalid URL {}", head.uri))?;
-        let path = head.uri.path_and_query().map_or("/", |it| it.as_str());
+        let path = head.uri.path_and_query().map_or("/", |path| path.as_str());
         let host = endpoint.authority().parse()?;
         head.headers.entry("host").or_insert(host);
 
@@ -115,7 +118,7 @@ impl ExternalClient {
             let location = reply
                 .headers
                 .get("location")
-                .and_then(|it| it.to_str().ok());
+                .and_then(|value| value.to_str().ok());
             let Some(location) = location.filter(|_| reply.status.is_redirection()) else {
                 return Ok(reply);
             };

@@ -145,7 +145,7 @@ impl Http {
             None => Crc32c::of(&request.body).to_string(),
         };
 
-        let length = request.announced_length().map(|it| it.to_string());
+        let length = request.announced_length().map(|length| length.to_string());
         let what = Signed {
             method: request.method.as_str(),
             target: &request.target,
@@ -186,5 +186,7 @@ impl Http {
 /// Returns the signature of a request. Empty if it has none.
 fn signature(signed: &HttpRequest) -> &str {
     let value = signed.headers.get(HEADER_AUTH);
-    value.and_then(|it| it.to_str().ok()).unwrap_or_default()
+    value
+        .and_then(|value| value.to_str().ok())
+        .unwrap_or_default()
 }

@@ -40,7 +40,7 @@ impl S3 {
         let (_, response) = sending.await?;
 
         let name = format!("{action}Response");
-        let document = Node::parse(&response).filter(|it| it.children.contains_key(&name));
+        let document = Node::parse(&response).filter(|root| root.children.contains_key(&name));
         let document = document.ok_or_else(|| NativeError::Broken {
             address: self.address().into(),
             reason: format!("expected the document {name}"),
@@ -150,7 +150,11 @@ mod tests {
         let text = "<A><L><member><N>a &amp; &#98;</N></member><member/></L><P>%7B%7D</P></A>";
         let document = Node::parse(text.as_bytes()).unwrap();
         let root = document.child("A");
-        let names: Vec<_> = root.members("L").iter().map(|it| it.get("N")).collect();
+        let names: Vec<_> = root
+            .members("L")
+            .iter()
+            .map(|member| member.get("N"))
+            .collect();
         assert_eq!(names, ["a & b", ""]);
         assert_eq!(root.policy("P"), "{}");
         assert!(Node::parse(&text.as_bytes()[..text.len() - 4]).is_none());

@@ -29,7 +29,9 @@ impl LeaderSearch {
     /// Returns the address for the next attempt, or `None` if all were tried.
     pub fn next(&self, known: &[String]) -> Option<String> {
         let mut candidates = self.named.iter().chain(known);
-        candidates.find(|it| !self.tried.contains(it)).cloned()
+        candidates
+            .find(|candidate| !self.tried.contains(candidate))
+            .cloned()
     }
 
     /// Returns why the attempts have failed.

@@ -51,7 +51,7 @@ static MD5: LazyLock<Queue<(Md5, Vec<Bytes>), Md5>> =
 
 /// Returns whether work on this many bytes should stay in the caller's thread.
 pub fn is_inline(bytes: usize) -> bool {
-    let has_threads = |it: Handle| it.runtime_flavor() != RuntimeFlavor::CurrentThread;
+    let has_threads = |runtime: Handle| runtime.runtime_flavor() != RuntimeFlavor::CurrentThread;
     bytes <= SHORT_BYTES || !Handle::try_current().is_ok_and(has_threads)
 }
 
@@ -89,10 +89,10 @@ pub async fn md5(mut hash: Md5, pieces: Vec<Bytes>) -> Md5 {
 pub(crate) fn describe_each(chunks: &[Bytes]) -> Vec<ChunkRef> {
     let mut all = Vec::with_capacity(chunks.len());
     for group in chunks.chunks(lanes::LANES) {
-        let group: Vec<&[u8]> = group.iter().map(|it| &it[..]).collect();
+        let group: Vec<&[u8]> = group.iter().map(|bytes| &bytes[..]).collect();
         let ids: Vec<_> = match lanes::sha256_of_each(&group) {
             Some(hashes) => hashes.into_iter().map(ChunkId::from_bytes).collect(),
-            None => group.iter().map(|it| ChunkId::of(it)).collect(),
+            None => group.iter().map(|bytes| ChunkId::of(bytes)).collect(),
         };
         all.extend(group.iter().zip(ids).map(|(bytes, id)| with_id(bytes, id)));
     }
@@ -111,7 +111,7 @@ fn update_each(jobs: Vec<(Md5, Vec<Bytes>)>) -> Vec<Md5> {
     let (mut hashes, pieces): (Vec<_>, Vec<_>) = jobs.into_iter().unzip();
     let slices = pieces
         .iter()
-        .map(|all| all.iter().map(|it| &it[..]).collect());
+        .map(|all| all.iter().map(|piece| &piece[..]).collect());
     Md5::update_each(hashes.iter_mut().zip(slices).collect());
     hashes
 }
@@ -176,7 +176,7 @@ impl<J: Send, R: Send> Queue<J, R> {
         let mut has_several_callers = false;
         loop {
             self.arrived
-                .wait_while(&mut self.state.lock(), |it| it.jobs.is_empty());
+                .wait_while(&mut self.state.lock(), |state| state.jobs.is_empty());
             // Otherwise two uploads take turns, and their jobs never meet.
             for _ in 0..YIELDS {
                 if has_several_callers && waiting() < self.group {
@@ -185,7 +185,7 @@ impl<J: Send, R: Send> Queue<J, R> {
             }
             // The callers of these jobs panic too, and the thread stays for others.
             let callers = catch_unwind(AssertUnwindSafe(|| self.serve_group()));
-            has_several_callers = callers.is_ok_and(|it| it > 1);
+            has_several_callers = callers.is_ok_and(|count| count > 1);
         }
     }
 
@@ -215,9 +215,19 @@ mod tests {
     async fn each_caller_gets_the_result_of_its_own_job() {
         let chunk = |nth: usize| Bytes::from(random_bytes(&mut (nth as u64 + 1), nth * 200_001));
         let chunks: Vec<_> = (0..20).map(chunk).collect();
-        let described = join_all(chunks.iter().cloned().map(|it| describe(it, None))).await;
-        let halves = |it: &Bytes| vec![it.slice(..it.len() / 2), it.slice(it.len() / 2..)];
-        let hashes = join_all(chunks.iter().map(|it| md5(Md5::default(), halves(it)))).await;
+        let described = join_all(chunks.iter().cloned().map(|chunk| describe(chunk, None))).await;
+        let halves = |bytes: &Bytes| {
+            vec![
+                bytes.slice(..bytes.len() / 2),
+                bytes.slice(bytes.len() / 2..),
+            ]
+        };
+        let hashes = join_all(
+            chunks
+                .iter()
+                .map(|chunk| md5(Md5::default(), halves(chunk))),
+        )
+        .await;
 
         for ((bytes, chunk), hash) in chunks.iter().zip(described).zip(hashes) {
             assert_eq!(chunk, with_id(bytes, ChunkId::of(bytes)));
@@ -245,7 +255,7 @@ mod tests {
     async fn panic_ends_only_its_caller() {
         for _ in 0..=JOBS.max_threads {
             let failed = tokio::spawn(run(1 << 20, || panic!("on purpose")));
-            assert!(failed.await.is_err_and(|it| it.is_panic()));
+            assert!(failed.await.is_err_and(|error| error.is_panic()));
         }
         assert_eq!(run(1 << 20, || 7).await, 7);
     }

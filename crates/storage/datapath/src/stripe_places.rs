@@ -50,7 +50,10 @@ impl Nodes {
 
         let limit = domain_limit(&order, scheme);
         let most = limit.unwrap_or(copies);
-        let nodes = order.iter().map(|(node, _)| *node).filter(|it| usable(it));
+        let nodes = order
+            .iter()
+            .map(|(node, _)| *node)
+            .filter(|node| usable(node));
         let sizes: Vec<_> = domain_sizes(nodes).map(|size| size.min(most)).collect();
         Places {
             all: sizes.iter().sum(),

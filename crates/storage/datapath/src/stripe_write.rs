@@ -229,8 +229,13 @@ impl<'a> Writing<'a> {
     /// Returns whether K durable shards remain if any one domain fails.
     fn is_spread(&self) -> bool {
         let outside = |domain: &String| {
-            let is_inside = |id| self.taken.iter().any(|it| it.0 == id && it.1 == *domain);
-            let survives = |place: &&ShardNodes| place.good.iter().any(|it| !is_inside(it.0));
+            let is_inside = |id| {
+                self.taken
+                    .iter()
+                    .any(|entry| entry.0 == id && entry.1 == *domain)
+            };
+            let survives =
+                |place: &&ShardNodes| place.good.iter().any(|holder| !is_inside(holder.0));
             self.places.iter().filter(survives).count()
         };
         let mut labels = self.taken.iter().filter(|(_, domain)| !domain.is_empty());
@@ -282,7 +287,7 @@ impl<'a> Writing<'a> {
         let has_room = |spare: &Spare| {
             let same = taken
                 .iter()
-                .filter(|it| !it.is_empty() && **it == spare.domain);
+                .filter(|domain| !domain.is_empty() && **domain == spare.domain);
             most.is_none_or(|most| same.count() < most)
         };
         let worth: Vec<_> = (0..self.spare.len())

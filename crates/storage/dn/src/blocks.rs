@@ -111,7 +111,7 @@ impl Verified {
     pub fn to_note(&self) -> Vec<u8> {
         self.blocks
             .iter()
-            .flat_map(|it| it.0.to_le_bytes())
+            .flat_map(|crc| crc.0.to_le_bytes())
             .collect()
     }
 
@@ -122,7 +122,7 @@ impl Verified {
             .as_chunks()
             .0
             .iter()
-            .map(|it| Crc32c(u32::from_le_bytes(*it)));
+            .map(|bytes| Crc32c(u32::from_le_bytes(*bytes)));
         let known = Self {
             crc,
             length,

@@ -82,7 +82,7 @@ impl Device {
             Ok(())
         };
 
-        let error = checked.err().filter(|it| !api::disk::is_shortage(it));
+        let error = checked.err().filter(|error| !api::disk::is_shortage(error));
         let before = std::mem::replace(
             &mut *self.failure.lock(),
             error.as_ref().map(ToString::to_string),

@@ -357,7 +357,7 @@ async fn status(NodeForCaller(node): NodeForCaller, form: Form) -> Result<Respon
     let domain = node
         .domain()
         .await?
-        .map(|it| [(api::routes::HEADER_DOMAIN, it)]);
+        .map(|domain| [(api::routes::HEADER_DOMAIN, domain)]);
     let reply = form.reply(&status, || {
         let who = status.identity.map(|who| {
             json!({

@@ -80,7 +80,7 @@ impl<V: Copy> IdMap<V> {
     pub fn insert(&mut self, id: ChunkId, value: V) -> Option<V> {
         let bucket = &mut self.buckets[first_byte(&id)];
         let (block, Err(at)) = bucket.find(&id) else {
-            return self.get_mut(&id).map(|it| std::mem::replace(it, value));
+            return self.get_mut(&id).map(|old| std::mem::replace(old, value));
         };
 
         bucket.blocks[block].insert(at, bucket.length as u32);
@@ -224,7 +224,7 @@ mod tests {
         }
         let buckets = map.buckets.iter();
         let bytes: usize = buckets
-            .map(|it| bytes_of(&it.pages) + bytes_of(&it.blocks))
+            .map(|bucket| bytes_of(&bucket.pages) + bytes_of(&bucket.blocks))
             .sum();
         assert!(
             bytes < 54 * map.len(),

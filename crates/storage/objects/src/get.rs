@@ -271,7 +271,7 @@ impl ObjectReader {
             // An older coordinator does not tell, so the content is written again.
             let found = objects.query(Query::redundancy(body)).await?;
             Ok(found
-                .is_some_and(|it| wanted.is_met_by(&it))
+                .is_some_and(|found| wanted.is_met_by(&found))
                 .then_some(body))
         })
     }
@@ -291,8 +291,9 @@ impl ObjectReader {
             let parts = self.objects.query(query).await?.into_iter().flatten();
             envelopes.extend(parts.map(|(_, envelope)| envelope));
         }
-        let mut parents = envelopes.iter().map(|it| &it.parent);
-        Ok(parents.any(|it| matches!(it, Parent::Named { version, .. } if version < newest)))
+        let mut parents = envelopes.iter().map(|envelope| &envelope.parent);
+        Ok(parents
+            .any(|parent| matches!(parent, Parent::Named { version, .. } if version < newest)))
     }
 
     /// Returns the bodies that the object consists of, if it was uploaded in parts.
@@ -353,7 +354,10 @@ impl ObjectReader {
         } else {
             (Vec::new(), vec![envelope.clone()])
         };
-        let (stored, runs) = plan(envelopes.iter().map(|it| it.plain_bytes), &range);
+        let (stored, runs) = plan(
+            envelopes.iter().map(|envelope| envelope.plain_bytes),
+            &range,
+        );
         let mut keys = std::collections::BTreeMap::new();
         for run in &runs {
             let envelope = &envelopes[run.index];

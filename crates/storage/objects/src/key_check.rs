@@ -95,7 +95,7 @@ impl Objects {
     /// Compares the keys of the current request, unless one of its lookups or commits has.
     pub fn confirm_keys(&self) -> BoxFuture<'_, Result<(), ObjectError>> {
         Box::pin(async move {
-            if KeyCheck::current().is_some_and(|it| !it.state().is_compared) {
+            if KeyCheck::current().is_some_and(|check| !check.state().is_compared) {
                 self.checked_read(&Read::Cluster).await?;
             }
             Ok(())
@@ -117,7 +117,7 @@ impl Objects {
 
     /// Returns the newest version that the view, a reply or the current request has shown.
     pub(crate) fn newest_keys(&self) -> KeysVersion {
-        let of_request = KeyCheck::current().map(|it| it.state().version);
+        let of_request = KeyCheck::current().map(|check| check.state().version);
         KeysVersion::from(&*self.view())
             .max(*self.inner.newest_keys.lock())
             .max(of_request.unwrap_or_default())
@@ -129,7 +129,7 @@ impl Objects {
         let Some(check) = self
             .key_check()
             .await?
-            .filter(|it| !it.state().has_committed)
+            .filter(|check| !check.state().has_committed)
         else {
             return self.retrying(|| meta.read(read)).await;
         };
@@ -150,7 +150,7 @@ impl Objects {
             let keys = check
                 .as_ref()
                 .filter(|_| rechecks < RECHECKS)
-                .map(|it| it.state().version);
+                .map(|check| check.state().version);
             let changed = self.send_change(request, change, keys).await?;
             let Some(check) = &check else {
                 return Ok(changed);

@@ -37,7 +37,7 @@ impl Objects {
             let newest = self.newest_keys();
             let view = (newest.generation, newest.revision);
             let known = self.inner.keys.lock().clone();
-            if let Some(known) = known.filter(|it| !is_fresh && it.is_current(view)) {
+            if let Some(known) = known.filter(|known| !is_fresh && known.is_current(view)) {
                 return Ok(known.keyring);
             }
             let settings = self.key_settings()?;
@@ -45,7 +45,7 @@ impl Objects {
                 .retrying(|| KnownKeys::read(&*self.inner.meta, view, settings))
                 .await?;
             let mut known = self.inner.keys.lock();
-            let age = |it: &KnownKeys| (it.view.0, it.keyring.revision, it.view.1);
+            let age = |known: &KnownKeys| (known.view.0, known.keyring.revision, known.view.1);
             if known.as_ref().is_none_or(|known| age(known) <= age(&read)) {
                 *known = Some(read.clone());
             }
@@ -218,7 +218,7 @@ impl Objects {
             }
             loop {
                 match self.query(Query::bucket_encryption(bucket.clone())).await? {
-                    Some(found) => return Ok(found.map(|it| it.encryption())),
+                    Some(found) => return Ok(found.map(|default| default.encryption())),
                     None if !makes => return Ok(None),
                     None => match self.create_encrypted(bucket).await {
                         Err(ObjectError::Refused(Refusal::BucketExists { .. })) => {}
@@ -235,7 +235,7 @@ impl Objects {
             .settings()
             .keys
             .as_ref()
-            .is_some_and(|it| it.encrypts_new_buckets);
+            .is_some_and(|keys| keys.encrypts_new_buckets);
         is_set && bucket.as_str() != domain::names::SELF_CHECK_BUCKET
     }
 

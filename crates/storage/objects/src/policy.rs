@@ -29,9 +29,9 @@ impl ResolvedPolicy {
         let mut found = body
             .schemes
             .iter()
-            .map(|it| it.parity())
+            .map(|scheme| scheme.parity())
             .chain(body.fewest_copies.map(spare));
-        !self.is_met_by(body) && found.any(|it| it < wanted)
+        !self.is_met_by(body) && found.any(|parity| parity < wanted)
     }
 
     /// Returns whether a body is stored with this redundancy, or with more copies.
@@ -58,10 +58,10 @@ impl Objects {
         let policies = view
             .policies
             .iter()
-            .map(|(_, it)| *it)
+            .map(|(_, policy)| *policy)
             .chain([StoragePolicy::default()]);
         policies
-            .filter_map(|it| self.resolve(it, Redundancy::AsConfigured, None).ok())
+            .filter_map(|policy| self.resolve(policy, Redundancy::AsConfigured, None).ok())
             .collect()
     }
 
@@ -99,7 +99,7 @@ impl Objects {
         let settings = self.settings();
         let mut choices = [keep, policy.keep, settings.keep].into_iter();
         let keep = choices
-            .find(|it| *it != Redundancy::AsConfigured)
+            .find(|choice| *choice != Redundancy::AsConfigured)
             .unwrap_or(keep);
 
         let (scheme, copies) = match keep {

@@ -226,13 +226,17 @@ impl Job<'_> {
 
         progress.after = Some((Vec::new(), LogPosition(page.end.after)));
         progress.is_done = page.end.after >= page.newest.min(*last.get_or_insert(page.newest));
-        let kept = page.changes.into_iter().filter(|it| it.is_kept);
-        let found = kept.map(|it| {
+        let kept = page.changes.into_iter().filter(|change| change.is_kept);
+        let found = kept.map(|change| {
             let holder = Holder::Change(Cursor {
-                after: it.number,
+                after: change.number,
                 ..page.start
             });
-            (it.row.key, holder, it.row.before.map_or(0, |it| it.size))
+            (
+                change.row.key,
+                holder,
+                change.row.before.map_or(0, |before| before.size),
+            )
         });
         Ok(found.collect())
     }

@@ -104,7 +104,7 @@ impl Settings {
         if !self.begins_small {
             return wanted;
         }
-        let used = nodes.iter().filter(|it| it.counts_for_quorum());
+        let used = nodes.iter().filter(|node| node.counts_for_quorum());
         used.take(wanted.into()).count().max(1) as u8
     }
 }
@@ -237,7 +237,7 @@ impl Objects {
             .keys
             .lock()
             .as_ref()
-            .and_then(|it| it.keyring.problem());
+            .and_then(|keys| keys.keyring.problem());
         self.inner
             .keeper
             .problem()

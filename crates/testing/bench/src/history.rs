@@ -41,7 +41,7 @@ pub async fn run() -> Result<()> {
                 seconds[nth] += put(&s3, ["plain", "kept"][nth], keys, 4096).await?;
             }
         }
-        let [without, with] = seconds.map(|it| (TURNS * PUTS) as f64 / it);
+        let [without, with] = seconds.map(|seconds| (TURNS * PUTS) as f64 / seconds);
         let value = format!(
             "{without:.0} a second, with a history {with:.0}: {:.2}",
             with / without
@@ -68,7 +68,7 @@ pub async fn run() -> Result<()> {
             );
         }
     }
-    let [small, large] = seconds.map(|it| 1000.0 * median(it));
+    let [small, large] = seconds.map(|times| 1000.0 * median(times));
     let value = format!(
         "{small:.0} ms, then {large:.0} ms: {:.2} times",
         large / small

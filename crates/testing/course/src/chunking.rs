@@ -35,9 +35,15 @@ fn lengths_are_limited() -> Checked {
     for body in (0..200).flat_map(|length| [noise(length), vec![0; length], vec![1; length]]) {
         case(format!("{TINY:?}\nbody: {body:?}"));
         let mut lengths = cut(TINY, &[&body])?;
-        ensure!(lengths.iter().all(|it| *it <= 16), "A chunk is too long.");
+        ensure!(
+            lengths.iter().all(|length| *length <= 16),
+            "A chunk is too long."
+        );
         lengths.pop();
-        ensure!(lengths.iter().all(|it| *it >= 4), "A chunk is too short.");
+        ensure!(
+            lengths.iter().all(|length| *length >= 4),
+            "A chunk is too short."
+        );
     }
     Ok(())
 }

@@ -137,7 +137,8 @@ impl Run {
     }
 
     fn write_without_fault(self) -> Checked<Self> {
-        write(&WatchedDisk::new(&self.disk, None)).map_err(|it| format!("It returns {it:?}."))?;
+        write(&WatchedDisk::new(&self.disk, None))
+            .map_err(|error| format!("It returns {error:?}."))?;
         note("It returns Ok, and the client deletes its own copy.");
         Ok(self)
     }

@@ -32,7 +32,7 @@ fn each_order(labels: &[&str], check: fn(&[&str], &[usize]) -> Checked) -> Check
     // An unstable sort keeps the order of a short list, too.
     let large = (7..=40).map(|length| {
         (0..length)
-            .map(|it| labels[it * 2 / 3 % labels.len()])
+            .map(|nth| labels[nth * 2 / 3 % labels.len()])
             .collect()
     });
     for domains in small.chain(large) {

@@ -106,7 +106,7 @@ fn is_quick(write: &Write) -> Checked {
         write
             .working()
             .take(count)
-            .filter(|it| *it == Node::Fast)
+            .filter(|node| *node == Node::Fast)
             .count()
     };
     if fast_among(COPIES) >= write.quorum {
@@ -202,7 +202,10 @@ impl Write {
     }
 
     fn working(&self) -> impl Iterator<Item = Node> {
-        self.nodes.iter().copied().filter(|it| *it != Node::Broken)
+        self.nodes
+            .iter()
+            .copied()
+            .filter(|node| *node != Node::Broken)
     }
 }
 
@@ -211,7 +214,10 @@ struct Stores(Vec<Arc<MemChunkStore>>);
 impl Stores {
     fn copies(&self, id: ChunkId) -> usize {
         // Unlike a read, this ignores the store's fault.
-        self.0.iter().filter(|it| it.alter(id, |_| ())).count()
+        self.0
+            .iter()
+            .filter(|store| store.alter(id, |_| ()))
+            .count()
     }
 }
 

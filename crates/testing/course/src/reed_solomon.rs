@@ -118,7 +118,9 @@ fn small_matrices() -> impl Iterator<Item = Matrix> {
 fn invert(matrix: &Matrix) -> Result<Matrix, Error> {
     case(format!("matrix:  {}", show(matrix)));
     let result = matrix.inverse();
-    let shown = result.as_ref().map_or_else(|it| format!("{it:?}"), show);
+    let shown = result
+        .as_ref()
+        .map_or_else(|error| format!("{error:?}"), show);
     note(format!("inverse: {shown}"));
     result
 }
@@ -130,7 +132,11 @@ fn is_singular(matrix: &Matrix) -> bool {
 /// Returns the determinant of these columns in the last rows. In GF(2⁸), its terms have no signs.
 fn determinant(matrix: &Matrix, columns: &[usize]) -> u8 {
     let terms = columns.iter().map(|&column| {
-        let others: Vec<_> = columns.iter().copied().filter(|it| *it != column).collect();
+        let others: Vec<_> = columns
+            .iter()
+            .copied()
+            .filter(|other| *other != column)
+            .collect();
         let cell = matrix.row(matrix.rows() - columns.len())[column];
         gf::mul(cell, determinant(matrix, &others))
     });

@@ -72,7 +72,10 @@ fn no_order_loses_the_chunk() -> Checked {
     let start = World::new();
     let orders = sequences(&[true, false], UPLOAD.len() + REMOVAL.len());
     // If the upload has committed first, the leader plans nothing.
-    for turns in orders.iter().filter(|it| !it.starts_with(&[true, true])) {
+    for turns in orders
+        .iter()
+        .filter(|turns| !turns.starts_with(&[true, true]))
+    {
         let mut actors = [REMOVAL.iter(), UPLOAD.iter()];
         let steps = turns
             .iter()
@@ -120,7 +123,7 @@ fn units_are_independent() -> Checked {
             "The floors have reached the barrier. The units are {chunks:?}."
         ));
         let mut metadata = Metadata::new();
-        for &(key, state) in chunks.iter().filter(|it| it.1 != "gone") {
+        for &(key, state) in chunks.iter().filter(|chunk| chunk.1 != "gone") {
             metadata.put(key, "", Precondition::default());
             if state == "garbage" {
                 metadata.delete(key);

@@ -42,15 +42,15 @@ struct Request {
 }
 
 fn expires() -> Checked {
-    expect(Ok(()), |it| it.now = 99)?;
-    expect(Ok(()), |it| it.now = 100)?;
-    expect(Err(Expired), |it| it.now = 101)
+    expect(Ok(()), |request| request.now = 99)?;
+    expect(Ok(()), |request| request.now = 100)?;
+    expect(Err(Expired), |request| request.now = 101)
 }
 
 fn changes_are_refused() -> Checked {
-    expect(Err(Mismatch), |it| it.method = "DELETE")?;
-    expect(Err(Mismatch), |it| it.path = "/diary")?;
-    expect(Err(Mismatch), |it| it.exp = Some("999"))?;
+    expect(Err(Mismatch), |request| request.method = "DELETE")?;
+    expect(Err(Mismatch), |request| request.path = "/diary")?;
+    expect(Err(Mismatch), |request| request.exp = Some("999"))?;
 
     let good = signature();
     let shorter = (1..good.len()).map(|length| good[..length].to_string());
@@ -60,7 +60,7 @@ fn changes_are_refused() -> Checked {
     });
     let odd = [format!("{good}0"), good.to_uppercase(), "ü".repeat(32)];
     for sig in shorter.chain(edited).chain(odd) {
-        expect(Err(Mismatch), |it| it.sig = Some(sig))?;
+        expect(Err(Mismatch), |request| request.sig = Some(sig))?;
     }
     Ok(())
 }
@@ -78,7 +78,9 @@ fn keys_rotate() -> Checked {
         (&[],           None,       Err(Mismatch)),
     ];
     for (keys, kid, expected) in cases {
-        expect(expected, |it| (it.keys, it.kid) = (keys, kid))?;
+        expect(expected, |request| {
+            (request.keys, request.kid) = (keys, kid)
+        })?;
     }
     Ok(())
 }
@@ -97,8 +99,8 @@ fn errors_have_an_order() -> Checked {
     ];
     for (sig, exp, error) in cases {
         let sig = sig.map(String::from);
-        expect(Err(error), |it| {
-            (it.sig, it.exp, it.kid) = (sig, exp, Some("v9"))
+        expect(Err(error), |request| {
+            (request.sig, request.exp, request.kid) = (sig, exp, Some("v9"))
         })?;
     }
     Ok(())

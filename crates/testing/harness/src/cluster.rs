@@ -336,7 +336,10 @@ impl Cluster {
         }
 
         let nodes = self.first_nodes();
-        let coords = self.coord_addrs.iter().map(|it| self.plan.url(it));
+        let coords = self
+            .coord_addrs
+            .iter()
+            .map(|address| self.plan.url(address));
         let coords = coords.collect::<Vec<_>>().join(",");
         let mut variables = vec![SECRETS[0], SECRETS[1], ("EDGE_ADDR", address)];
         if coords.is_empty() {

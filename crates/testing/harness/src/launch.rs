@@ -101,7 +101,8 @@ pub async fn start_by(
 pub fn processes_below(dir: &Path) -> Result<usize> {
     let dir = dir.display().to_string();
     let processes = std::fs::read_dir("/proc")?.flatten();
-    let arguments = processes.filter_map(|it| std::fs::read(it.path().join("cmdline")).ok());
+    let arguments =
+        processes.filter_map(|process| std::fs::read(process.path().join("cmdline")).ok());
     Ok(arguments
         .filter(|words| String::from_utf8_lossy(words).contains(&dir))
         .count())

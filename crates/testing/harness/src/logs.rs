@@ -71,7 +71,7 @@ fn save(logs: Vec<(PathBuf, File)>) -> io::Result<String> {
         let text = String::from_utf8_lossy(&bytes);
         let lines: Vec<_> = text
             .lines()
-            .filter(|it| !it.contains(" access: "))
+            .filter(|line| !line.contains(" access: "))
             .collect();
         for line in &lines[lines.len().saturating_sub(SHOWN_LINES)..] {
             report += &format!("{name}: {line}\n");

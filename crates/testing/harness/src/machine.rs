@@ -53,7 +53,7 @@ impl Machine {
     pub fn new(home: &Path, name: &str, disks: usize) -> Result<Self> {
         let dir = home.join(name);
         let mut machine = Self {
-            disks: (1..=disks).map(|it| dir.join(format!("d{it}"))).collect(),
+            disks: (1..=disks).map(|nth| dir.join(format!("d{nth}"))).collect(),
             dir,
             address: format!("127.0.0.1:{}", free_port()?),
             cluster_address: format!("127.0.0.1:{}", free_port()?),
@@ -112,7 +112,7 @@ impl Machine {
             &self.cluster_address,
         ];
         let words = ["server"].into_iter().chain(ports).map(String::from);
-        let disks = self.disks.iter().map(|it| it.display().to_string());
+        let disks = self.disks.iter().map(|disk| disk.display().to_string());
         let launch = Launch {
             name: self.name(),
             binary: self.binary.clone(),
@@ -302,7 +302,10 @@ impl Machine {
 
     fn end_of_log(&self) -> String {
         let log = self.log();
-        let lines: Vec<_> = log.lines().filter(|it| !it.contains(" access: ")).collect();
+        let lines: Vec<_> = log
+            .lines()
+            .filter(|line| !line.contains(" access: "))
+            .collect();
         let last = lines[lines.len().saturating_sub(LOG_LINES)..].join("\n");
         format!("the log of {} ends with:\n{last}\n", self.name())
     }

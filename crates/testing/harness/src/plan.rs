@@ -71,9 +71,11 @@ impl Plan {
 
     /// Returns the variables that were chosen for a process.
     pub fn variables(&self, role: Role, nth: usize) -> impl Iterator<Item = (&str, &str)> {
-        let applies = move |it: &&Variable| it.role == role && it.nth.is_none_or(|it| it == nth);
+        let applies = move |variable: &&Variable| {
+            variable.role == role && variable.nth.is_none_or(|only| only == nth)
+        };
         let chosen = self.variables.iter().filter(applies);
-        chosen.map(|it| (it.name.as_str(), it.value.as_str()))
+        chosen.map(|variable| (variable.name.as_str(), variable.value.as_str()))
     }
 
     /// Chooses the address of a process, which it keeps when it restarts.
@@ -89,7 +91,9 @@ impl Plan {
 
     /// Returns the address by which coordinators know the process that listens at `address`.
     pub fn known_as<'a>(&'a self, role: Role, nth: usize, address: &'a str) -> &'a str {
-        self.proxies.get(&(role, nth)).map_or(address, |it| it)
+        self.proxies
+            .get(&(role, nth))
+            .map_or(address, |proxy| proxy)
     }
 
     /// Returns the URL of an address.

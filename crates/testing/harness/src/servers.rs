@@ -68,7 +68,7 @@ impl Servers {
 
     /// Returns the cluster ports of all machines, for `--join`.
     pub fn join_list(&self) -> String {
-        let addresses: Vec<_> = self.iter().map(|it| &*it.cluster_address).collect();
+        let addresses: Vec<_> = self.iter().map(|server| &*server.cluster_address).collect();
         addresses.join(",")
     }
 
@@ -92,7 +92,7 @@ impl Servers {
 
     /// Starts the servers that are off, without waiting.
     pub fn spawn(&mut self) -> Result<()> {
-        let mut off = self.iter_mut().filter(|it| it.process.is_none());
+        let mut off = self.iter_mut().filter(|server| server.process.is_none());
         off.try_for_each(Machine::spawn)
     }
 
@@ -106,7 +106,7 @@ impl Servers {
 
     /// Stops all servers in order, at the same time.
     pub async fn stop(&mut self) -> Result<()> {
-        let running = self.iter_mut().filter(|it| it.process.is_some());
+        let running = self.iter_mut().filter(|server| server.process.is_some());
         try_join_all(running.map(Machine::stop)).await.map(drop)
     }
 
@@ -133,11 +133,14 @@ impl Servers {
         eventually("three servers vote, and one leads", || async {
             let members = machine.admin()?.coordinators().await?;
             ensure!(
-                members.iter().filter(|it| it.voter).count() >= 3,
+                members.iter().filter(|member| member.voter).count() >= 3,
                 "{members:?}"
             );
-            let leader = members.iter().find(|it| it.leader).context("none leads")?;
-            let leads = |it: &Machine| names::of_server(&it.name()) == leader.addr;
+            let leader = members
+                .iter()
+                .find(|member| member.leader)
+                .context("none leads")?;
+            let leads = |server: &Machine| names::of_server(&server.name()) == leader.addr;
             self.iter().position(leads).context("the leader is unknown")
         })
         .await
@@ -145,15 +148,15 @@ impl Servers {
 
     /// Waits until all copies exist.
     pub async fn until_safe(&self) -> Result<()> {
-        let safe = self.first_running()?.until("the data is safe", |it| {
-            it.data.state == DataState::Safe && it.data.arriving == 0
+        let safe = self.first_running()?.until("the data is safe", |status| {
+            status.data.state == DataState::Safe && status.data.arriving == 0
         });
         safe.await.map(drop)
     }
 
     fn first_running(&self) -> Result<&Machine> {
         self.iter()
-            .find(|it| it.process.is_some())
+            .find(|server| server.process.is_some())
             .context("all are off")
     }
 }

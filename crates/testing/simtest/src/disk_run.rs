@@ -120,7 +120,10 @@ impl Run {
         }
 
         let begun = Instant::now();
-        until(&self.cluster, "the disk is missed", |it| !is_safe(it)).await?;
+        until(&self.cluster, "the disk is missed", |status| {
+            !is_safe(status)
+        })
+        .await?;
         if begun.elapsed() > within {
             return Err(format!("{device:?} was safe for {:?}", begun.elapsed()));
         }
@@ -146,8 +149,8 @@ impl Run {
         let coordinator = self.cluster.coordinator().ok_or("no coordinator runs")?;
         coordinator.check_data().await.map_err(text)?;
         let ended = [CheckState::Done, CheckState::Failed];
-        until(&self.cluster, "the check ends", |it| {
-            ended.contains(&it.data.check.state)
+        until(&self.cluster, "the check ends", |status| {
+            ended.contains(&status.data.check.state)
         })
         .await?;
         Ok(fault)

@@ -17,7 +17,7 @@ pub fn from_new_backup(cluster: &Cluster) -> LocalBoxFuture<'_, Result<(), Strin
     Box::pin(async move {
         restore(cluster)
             .await
-            .map_err(|it| format!("restoring the metadata: {it}"))
+            .map_err(|error| format!("restoring the metadata: {error}"))
     })
 }
 

@@ -196,7 +196,9 @@ fn steps(state: &KeyVersion, event: &Event) -> Vec<KeyVersion> {
         (Answered::Unknown, _) => return done.into_iter().chain([state.clone()]).collect(),
         (Answered::Done, Asked::Delete { .. }) => return vec![None],
         (Answered::Done, _) => return done.into_iter().collect(),
-        (Answered::Read(bytes), _) => state.as_ref().is_some_and(|it| it.bytes == *bytes),
+        (Answered::Read(bytes), _) => state
+            .as_ref()
+            .is_some_and(|version| version.bytes == *bytes),
         (Answered::Nothing, _) => return vec![state.clone()],
         (Answered::Put(revision), Asked::Put { .. }) => {
             let version = done.clone().flatten();

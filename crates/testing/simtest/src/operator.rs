@@ -153,7 +153,7 @@ impl Operator<'_> {
             self.load
                 .read_all(reader)
                 .await
-                .map_err(|it| format!("\"can read\" is not true: {it}"))?;
+                .map_err(|error| format!("\"can read\" is not true: {error}"))?;
         }
         for nth in self
             .site
@@ -164,7 +164,7 @@ impl Operator<'_> {
             self.load
                 .write_each_size(nth)
                 .await
-                .map_err(|it| format!("\"can write\" is not true: {it}"))?;
+                .map_err(|error| format!("\"can write\" is not true: {error}"))?;
         }
         Ok(())
     }

@@ -149,7 +149,8 @@ impl<'a> ServerScenario<'a> {
 
     async fn send_all(&mut self, requests: Vec<Request>, must_succeed: bool) -> Result<(), String> {
         let mut events = Vec::new();
-        for (event, line) in join_all(requests.into_iter().map(|it| self.send(it))).await {
+        for (event, line) in join_all(requests.into_iter().map(|request| self.send(request))).await
+        {
             let is_unknown = matches!(event.answered, Answered::Unknown);
             if is_unknown && must_succeed {
                 return Err(format!("failed without a fault: {line}"));

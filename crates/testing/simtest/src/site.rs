@@ -108,7 +108,9 @@ impl Machine {
     /// Returns a machine with the disks `/mnt/d1` and so on.
     pub fn new(disks: usize, rack: Option<String>) -> Self {
         Self {
-            disks: (1..=disks).map(|it| format!("/mnt/d{it}").into()).collect(),
+            disks: (1..=disks)
+                .map(|disk| format!("/mnt/d{disk}").into())
+                .collect(),
             rack,
         }
     }
@@ -142,7 +144,7 @@ impl Site {
             vault: Arc::default(),
         };
         for nth in 0..MACHINES {
-            site.configure(nth, |it| it.flaw = shape.flaw);
+            site.configure(nth, |config| config.flaw = shape.flaw);
             site.cluster.configure(Server(nth), |config| {
                 config.nodes.reserve_bytes = Some(RESERVE_BYTES);
                 key_settings(config).encrypts_new_buckets = shape.has_vault;
@@ -176,8 +178,8 @@ impl Site {
     pub fn switch_all_on(&self) {
         self.machines
             .keys()
-            .filter(|it| !self.runs(**it))
-            .for_each(|it| self.switch_on(*it));
+            .filter(|nth| !self.runs(**nth))
+            .for_each(|nth| self.switch_on(*nth));
     }
 
     /// Starts a server with the settings of `machine`, after `change` has changed them.
@@ -190,18 +192,19 @@ impl Site {
         machine: &Machine,
         change: impl FnOnce(&mut ClusterConfig),
     ) {
-        self.cluster
-            .configure(Server(nth), |it| it.disks.clone_from(&machine.disks));
-        self.configure(nth, |it| {
-            it.join = self
+        self.cluster.configure(Server(nth), |config| {
+            config.disks.clone_from(&machine.disks)
+        });
+        self.configure(nth, |other| {
+            other.join = self
                 .machines
                 .keys()
-                .map(|it| format!("{}:9002", Server(*it)))
+                .map(|nth| format!("{}:9002", Server(*nth)))
                 .collect();
-            it.domain.clone_from(&machine.rack);
-            it.name = None;
-            it.voters = 3;
-            change(it);
+            other.domain.clone_from(&machine.rack);
+            other.name = None;
+            other.voters = 3;
+            change(other);
         });
         self.cluster
             .spawn(Server(nth))
@@ -227,7 +230,7 @@ impl Site {
         self.machines
             .keys()
             .copied()
-            .filter(|it| self.runs(*it))
+            .filter(|nth| self.runs(*nth))
             .collect()
     }
 
@@ -349,9 +352,9 @@ impl Site {
     pub async fn check(&self, nth: usize, without: &[usize]) -> Result<Check, String> {
         let names = without
             .iter()
-            .map(|it| format!(" --without {}", Server(*it)));
-        let line = names.fold("kvfs cluster check --json".to_string(), |line, it| {
-            line + &it
+            .map(|flag| format!(" --without {}", Server(*flag)));
+        let line = names.fold("kvfs cluster check --json".to_string(), |line, number| {
+            line + &number
         });
         let output = self.run(nth, &line).await;
         let check: Check = output.json()?;
@@ -372,9 +375,9 @@ impl Site {
         if self.files(nth).is_down() {
             self.files(nth).restart();
         }
-        let mut places = (0..u32::MAX).map(|it| path.with_extension(it.to_string()));
+        let mut places = (0..u32::MAX).map(|place| path.with_extension(place.to_string()));
         let away = places
-            .find(|it| !self.files(nth).exists(it))
+            .find(|message| !self.files(nth).exists(message))
             .expect("a name is free");
         self.rename(nth, path, &away);
         away

@@ -17,7 +17,11 @@ pub const TOTAL: &str = "| **In all** |";
 pub fn refresh(page: &str, read: &dyn Fn(&str) -> Result<String>) -> Result<String> {
     let mut lines: Vec<_> = page.lines().map(String::from).collect();
     let mut total = 0;
-    for row in lines.iter_mut().filter(|it| it.starts_with('|')).skip(2) {
+    for row in lines
+        .iter_mut()
+        .filter(|line| line.starts_with('|'))
+        .skip(2)
+    {
         if row.starts_with(TOTAL) {
             ensure!(
                 total <= MAX_LINES,
@@ -28,7 +32,7 @@ pub fn refresh(page: &str, read: &dyn Fn(&str) -> Result<String>) -> Result<Stri
         }
         let link = row
             .split_once("](../../")
-            .and_then(|it| it.1.split_once(')'));
+            .and_then(|parts| parts.1.split_once(')'));
         let (path, _) = link.with_context(|| format!("expected a link to a file in `{row}`"))?;
         let source = Source::read(path, &read(path)?);
         let count = source

@@ -81,7 +81,7 @@ pub fn run(root: &Path, words: &[&str]) -> Result<bool> {
 
 /// Removes a flag with its value. Returns whether it was there.
 fn take(words: &mut Vec<&str>, flag: &[&str]) -> bool {
-    let found = words.windows(flag.len()).position(|it| it == flag);
+    let found = words.windows(flag.len()).position(|window| window == flag);
     if let Some(at) = found {
         words.drain(at..at + flag.len());
     }
@@ -90,7 +90,7 @@ fn take(words: &mut Vec<&str>, flag: &[&str]) -> bool {
 
 fn chosen_directory() -> Option<PathBuf> {
     let chosen = std::env::var_os("KVFS_COURSE");
-    chosen.filter(|it| !it.is_empty()).map(PathBuf::from)
+    chosen.filter(|value| !value.is_empty()).map(PathBuf::from)
 }
 
 fn list(copies: &Copies) -> Output {
@@ -133,7 +133,7 @@ fn start(copies: &Copies, exercise: &Exercise) -> Result<Output> {
     let attempt = copies.attempt(exercise)?;
     let line = attempt
         .lines()
-        .position(|it| it.contains(exercise.function))
+        .position(|line| line.contains(exercise.function))
         .unwrap_or(0)
         + 1;
     text += &format!("Read   {chapter}, with the task in \"Build it\"\n");
@@ -222,7 +222,10 @@ fn has_gap(attempt: &str) -> bool {
 }
 
 fn next_step(copies: &Copies) -> String {
-    match EXERCISES.iter().find(|it| copies.state(it) != "solved") {
+    match EXERCISES
+        .iter()
+        .find(|exercise| copies.state(exercise) != "solved")
+    {
         Some(next) => format!("Next: cargo xtask course start {}", next.name),
         None => "All exercises are solved.".into(),
     }

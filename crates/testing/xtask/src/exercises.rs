@@ -181,9 +181,10 @@ impl Exercise {
     /// Returns the exercise with this name, or with this number in the list.
     pub fn find(name: &str) -> Result<&'static Self> {
         let mut numbered = (1..).zip(&EXERCISES);
-        let found = numbered.find(|(number, it)| it.name == name || name.parse() == Ok(*number));
+        let found = numbered
+            .find(|(number, exercise)| exercise.name == name || name.parse() == Ok(*number));
         found.map(|(_, exercise)| exercise).with_context(|| {
-            let names = EXERCISES.map(|it| it.name).join(", ");
+            let names = EXERCISES.map(|exercise| exercise.name).join(", ");
             format!("unknown exercise {name:?}; expected one of {names}")
         })
     }

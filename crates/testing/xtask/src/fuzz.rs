@@ -38,7 +38,7 @@ pub fn run(root: &Path, words: &[&str]) -> Result<bool> {
     // Fewer packages would select other features, and compile the dependencies again.
     let needed = all
         .iter()
-        .filter(|it| it.is_default())
+        .filter(|target| target.is_default())
         .chain(selected.iter().copied());
     // Each kind is built separately, because an instrumented binary without bolero does not link.
     let mut binaries = BTreeMap::new();
@@ -131,8 +131,8 @@ impl<'a> Options<'a> {
                     // For libFuzzer, 0 means no limit.
                     let seconds = words
                         .next()
-                        .and_then(|it| it.parse().ok())
-                        .filter(|it| *it > 0);
+                        .and_then(|word| word.parse().ok())
+                        .filter(|seconds| *seconds > 0);
                     options.seconds = seconds.context("--seconds needs a number above 0")?;
                 }
                 _ if word.starts_with('-') => {
@@ -197,7 +197,7 @@ fn select<'t>(all: &'t [FuzzTarget], names: &[&str]) -> Result<Vec<&'t FuzzTarge
         let before = selected.len();
         selected.extend(
             all.iter()
-                .filter(|it| it.name == *name || it.package == *name),
+                .filter(|target| target.name == *name || target.package == *name),
         );
         ensure!(
             selected.len() > before,
@@ -216,7 +216,11 @@ fn build(
 ) -> Result<BTreeMap<String, PathBuf>> {
     let mut build = cargo(root, &["test", kind, "--no-run", "--locked"]);
     build
-        .args(packages.iter().map(|it| format!("--package={it}")))
+        .args(
+            packages
+                .iter()
+                .map(|package| format!("--package={package}")),
+        )
         .arg("--message-format=json-render-diagnostics")
         // The instrumented code calls libFuzzer for each comparison.
         .arg("--config=profile.dev.package.bolero-libfuzzer.opt-level=2")
@@ -359,7 +363,9 @@ mod tests {
         let all = find_targets(&root).unwrap();
         for path in files::list(&root).unwrap() {
             if path.contains("/src/") && path.contains("/__fuzz__/") {
-                let is_read = all.iter().any(|it| Path::new(&path).starts_with(&it.saved));
+                let is_read = all
+                    .iter()
+                    .any(|target| Path::new(&path).starts_with(&target.saved));
                 assert!(is_read, "no test has the name of the directory of {path}");
             }
         }

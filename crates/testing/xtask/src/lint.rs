@@ -411,7 +411,8 @@ mod tests {
             ("a.json",                 "",                      None),
         ];
         for (path, start, expected) in cases {
-            let found = classify(Path::new(path), start).map(|it| (it.language, it.is_test));
+            let found =
+                classify(Path::new(path), start).map(|script| (script.language, script.is_test));
             assert_eq!(found, expected, "{path}");
         }
     }
@@ -420,7 +421,10 @@ mod tests {
     fn find_scripts_omits_exempt_files() {
         let root = Scratch::with("lint", &[("old.js", ""), ("new.js", ""), ("a.md", "")]);
         let scripts = find_scripts(&root.0, &["old.js".into()].into()).unwrap();
-        let found: Vec<_> = scripts.iter().map(|it| it.path.to_str().unwrap()).collect();
+        let found: Vec<_> = scripts
+            .iter()
+            .map(|script| script.path.to_str().unwrap())
+            .collect();
         assert_eq!(found, ["new.js"]);
     }
 

@@ -102,7 +102,7 @@ fn output(root: &Path, line: &str) -> Result<String> {
 fn licences(root: &Path, directory: &Path, declared: &str) -> Result<BTreeMap<String, String>> {
     let mut found = BTreeMap::new();
     for path in files::walk(directory, &[])? {
-        let is_licence = |part: &str| PREFIXES.iter().any(|it| part.starts_with(it));
+        let is_licence = |part: &str| PREFIXES.iter().any(|prefix| part.starts_with(prefix));
         if path.to_lowercase().split('/').any(is_licence) && !path.ends_with(".rs") {
             let bytes = fs::read(directory.join(&path))?;
             found.insert(path, String::from_utf8_lossy(&bytes).replace("\r\n", "\n"));
@@ -111,7 +111,7 @@ fn licences(root: &Path, directory: &Path, declared: &str) -> Result<BTreeMap<St
 
     if found.keys().all(|path| path.contains('/')) {
         ensure!(
-            !declared.contains(" AND ") && declared.split(" OR ").any(|it| it == APACHE),
+            !declared.contains(" AND ") && declared.split(" OR ").any(|licence| licence == APACHE),
             "the crate has no licence file, and {APACHE} alone does not satisfy `{declared}`"
         );
         found.insert(APACHE.into(), fs::read_to_string(root.join("LICENSE"))?);

@@ -96,7 +96,9 @@ fn needed_glibc(listing: &str) -> Result<Release> {
     for library in words_after(listing, "Shared library: [") {
         let library = library.trim_end_matches(']');
         ensure!(
-            SYSTEM_LIBRARIES.iter().any(|it| library.starts_with(it)),
+            SYSTEM_LIBRARIES
+                .iter()
+                .any(|prefix| library.starts_with(prefix)),
             "the binary needs {library}, which not every system has: link it statically"
         );
     }
@@ -147,7 +149,9 @@ mod tests {
             for version in versions.split_whitespace() {
                 listing += &format!("  0x0090:   Name: {version}  Flags: none  Version: 3\n");
             }
-            let found = needed_glibc(&listing).ok().map(|it| it.to_string());
+            let found = needed_glibc(&listing)
+                .ok()
+                .map(|version| version.to_string());
             assert_eq!(found.as_deref(), glibc, "{listing}");
         }
     }

@@ -49,7 +49,7 @@ pub fn run(root: &Path) -> Result<bool> {
         steps.step("tests", || tests(root, &[]));
     }
 
-    if std::env::var("CI").is_ok_and(|it| it == "true") {
+    if std::env::var("CI").is_ok_and(|value| value == "true") {
         steps.refuse_skips();
     }
     Ok(steps.finish())

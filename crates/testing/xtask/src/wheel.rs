@@ -59,7 +59,7 @@ pub fn pack(root: &Path, contents: &Contents<'_>, directory: &Path) -> Result<Pa
 
 /// Converts a version of Cargo to one of Python: `1.2.0-rc.1` becomes `1.2.0rc1`.
 fn python_version(version: &str) -> Result<String> {
-    let is_number = |text: &str| !text.is_empty() && text.bytes().all(|it| it.is_ascii_digit());
+    let is_number = |text: &str| !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit());
     for (cargo, python) in [("-alpha.", "a"), ("-beta.", "b"), ("-rc.", "rc")] {
         if let Some((release, number)) = version.split_once(cargo)
             && release.split('.').all(is_number)

@@ -59,17 +59,20 @@ async fn apply(session: &Session<'_>, iam: &mut Iam, file: &File) -> Result<()> 
     let groups = file
         .groups
         .iter()
-        .map(|(name, it)| (Holder::group(name), it));
-    let users = file.users.iter().map(|(name, it)| (Holder::user(name), it));
+        .map(|(name, group)| (Holder::group(name), group));
+    let users = file
+        .users
+        .iter()
+        .map(|(name, user)| (Holder::user(name), user));
     let holders: Vec<_> = groups.chain(users).collect();
 
     // Find unknown names before the first change. New policies have no ARN yet.
     let mut all = rights::all_policies(iam).await?;
-    let is_own = |name: &str, it: &(String, String)| {
-        it.0.eq_ignore_ascii_case(name) && !it.1.starts_with("arn:aws:iam::aws:")
+    let is_own = |name: &str, policy: &(String, String)| {
+        policy.0.eq_ignore_ascii_case(name) && !policy.1.starts_with("arn:aws:iam::aws:")
     };
     for name in file.policies.keys() {
-        if !all.iter().any(|it| is_own(name, it)) {
+        if !all.iter().any(|policy| is_own(name, policy)) {
             all.push((name.clone(), String::new()));
         }
     }
@@ -78,7 +81,7 @@ async fn apply(session: &Session<'_>, iam: &mut Iam, file: &File) -> Result<()> 
         for group in wanted
             .groups
             .iter()
-            .filter(|it| !rights::has_name(file.groups.keys(), it))
+            .filter(|group| !rights::has_name(file.groups.keys(), group))
         {
             iam.call("GetGroup", &[("GroupName", group)]).await?;
         }
@@ -99,8 +102,8 @@ async fn apply(session: &Session<'_>, iam: &mut Iam, file: &File) -> Result<()> 
     for (name, policy) in &file.policies {
         let arn = all
             .iter()
-            .find(|it| is_own(name, it))
-            .map_or("", |it| &it.1);
+            .find(|policy| is_own(name, policy))
+            .map_or("", |policy| &policy.1);
         set_policy(iam, name, arn, &policy.text).await?;
     }
     if !iam.is_dry_run {
@@ -127,8 +130,10 @@ async fn set_policy(iam: &mut Iam, name: &str, arn: &str, text: &str) -> Result<
     let versions = iam.list("ListPolicyVersions", &[which], "Versions").await?;
     let (default, others): (Vec<_>, Vec<_>) = versions
         .iter()
-        .partition(|it| it.get("IsDefaultVersion") == "true");
-    let id = default.first().map_or("", |it| it.get("VersionId"));
+        .partition(|version| version.get("IsDefaultVersion") == "true");
+    let id = default
+        .first()
+        .map_or("", |version| version.get("VersionId"));
     let current = iam
         .call("GetPolicyVersion", &[which, ("VersionId", id)])
         .await?;
@@ -162,11 +167,11 @@ async fn set_holder(
     let policies = rights::resolve(all, &wanted.policies)?;
     holder.attach(iam, &policies).await?;
     let mut others: Vec<_> = holder.attached(iam).await?.into_keys().collect();
-    others.retain(|it| !rights::has_name(policies.iter().map(|it| &it.0), it));
+    others.retain(|name| !rights::has_name(policies.iter().map(|policy| &policy.0), name));
     if holder.kind == "User" {
         holder.join(iam, &wanted.groups).await?;
         let groups = holder.groups(iam).await?.into_iter();
-        others.extend(groups.filter(|it| !rights::has_name(&wanted.groups, it)));
+        others.extend(groups.filter(|group| !rights::has_name(&wanted.groups, group)));
     }
     let buckets = rights::bucket_rights(&wanted.read, &wanted.write)?;
     let replace = |rights: &mut BucketRights| {

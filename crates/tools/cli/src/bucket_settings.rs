@@ -67,35 +67,35 @@ impl<'a> Settings<'a> {
 
     pub async fn encryption(&self) -> Result<Option<BucketEncryption>> {
         let document = self.get("encryption").await?;
-        Ok(document.map(|it| encryption::parse(&it)).transpose()?)
+        Ok(document.map(|xml| encryption::parse(&xml)).transpose()?)
     }
 
     pub async fn lifecycle(&self) -> Result<Vec<Rule>> {
         let document = self.get("lifecycle").await?;
-        let rules = document.map(|it| lifecycle::parse(&it)).transpose()?;
+        let rules = document.map(|xml| lifecycle::parse(&xml)).transpose()?;
         Ok(rules.unwrap_or_default())
     }
 
     pub async fn lock(&self) -> Result<Option<BucketLock>> {
         let document = self.get("object-lock").await?;
-        Ok(document.map(|it| BucketLock::parse(&it)).transpose()?)
+        Ok(document.map(|xml| BucketLock::parse(&xml)).transpose()?)
     }
 
     pub async fn cors(&self) -> Result<Vec<cors::Rule>> {
         let document = self.get("cors").await?;
-        let rules = document.map(|it| cors::parse(&it)).transpose()?;
+        let rules = document.map(|xml| cors::parse(&xml)).transpose()?;
         Ok(rules.unwrap_or_default())
     }
 
     pub async fn notifications(&self) -> Result<Vec<notification::Rule>> {
         let document = self.get("notification").await?;
-        let rules = document.map(|it| notification::parse(&it)).transpose()?;
+        let rules = document.map(|xml| notification::parse(&xml)).transpose()?;
         Ok(rules.unwrap_or_default())
     }
 
     pub async fn website(&self) -> Result<Option<Website>> {
         let document = self.get("website").await?;
-        Ok(document.map(|it| Website::parse(&it)).transpose()?)
+        Ok(document.map(|xml| Website::parse(&xml)).transpose()?)
     }
 
     /// Returns the document of a subresource such as `policy`, or `None` if the bucket has none.
@@ -144,7 +144,7 @@ impl<'a> Settings<'a> {
                 ("cors", (!rules.is_empty()).then_some(document))
             }
             Change::Notifications(rules) => ("notification", Some(notification::document(&rules))),
-            Change::Website(site) => ("website", site.map(|it| it.document())),
+            Change::Website(site) => ("website", site.map(|site| site.document())),
             Change::PublicAccess(block) => ("publicAccessBlock", block.map(PublicAccess::document)),
             Change::Policy(text) => ("policy", text),
             Change::Lifecycle(rules) => {

@@ -77,7 +77,7 @@ impl Cluster {
             Self::List => {
                 let listing = list(&session.admin()?).await;
                 let listing = servers::or_local_status(session, listing).await?;
-                session.show(&listing.servers, |out, it| table(out, it))
+                session.show(&listing.servers, |out, servers| table(out, servers))
             }
             Self::Check(check) => check.run(session).await,
             Self::PreStop(pre_stop) => pre_stop.run(session).await,
@@ -140,7 +140,10 @@ fn of_other_role(error: AdminError) -> AdminError {
 }
 
 fn named(listing: Listing, name: &str) -> Result<Server, AdminError> {
-    let found = listing.servers.into_iter().find(|it| it.name == name);
+    let found = listing
+        .servers
+        .into_iter()
+        .find(|server| server.name == name);
     found.ok_or_else(|| {
         AdminError::NotFound(format!(
             "there is no server {name:?}; see `kvfs cluster list`"
@@ -167,9 +170,9 @@ fn table(out: &mut dyn Write, servers: &[Server]) -> io::Result<()> {
         };
         let sum =
             |of: fn(&NodeInfo) -> Option<u64>| human(server.disks.iter().filter_map(of).sum());
-        let free = sum(|it| it.free_bytes);
-        let size = sum(|it| it.total_bytes);
-        let up = server.disks.iter().filter(|it| it.health == Health::Up);
+        let free = sum(|disk| disk.free_bytes);
+        let size = sum(|disk| disk.total_bytes);
+        let up = server.disks.iter().filter(|disk| disk.health == Health::Up);
         let disks = format!("{}/{}", up.count(), server.disks.len());
         let address = server.address.as_deref().unwrap_or("?");
         let state = if server.is_up { "up" } else { "down" };

@@ -15,22 +15,26 @@ use minio::launch::{BITNAMI, MINIO_DISKS, ON_DISK};
 /// Returns `None` outside of the image, and until a server has written the file.
 pub fn client_file() -> Option<PathBuf> {
     let volume = PathBuf::from(variable("KVFS_IMAGE_VOLUME")?);
-    if let Some(file) = variable("KVFS_DATA_DIR").and_then(|it| file_in(it.into())) {
+    if let Some(file) = variable("KVFS_DATA_DIR").and_then(|dir| file_in(dir.into())) {
         return Some(file);
     }
 
     let lists = MINIO_DISKS.into_iter().filter_map(variable);
-    let lists = lists.map(|it| it.replace(' ', ","));
+    let lists = lists.map(|list| list.replace(' ', ","));
     let lists = variable("KVFS_DISKS").into_iter().chain(lists);
     let named = once(volume)
-        .chain(lists.chain(server_arguments()).flat_map(|it| paths(&it)))
+        .chain(
+            lists
+                .chain(server_arguments())
+                .flat_map(|list| paths(&list)),
+        )
         .chain([BITNAMI.into()]);
 
     // A settings file can name the disks too, and the server can run in another container.
     let mounted = once_with(Mounts::of_process).flat_map(Mounts::points);
     let mut files = named
-        .flat_map(|it| [it.clone(), it.join(ON_DISK)])
-        .chain(mounted.map(|it| it.join(ON_DISK)))
+        .flat_map(|path| [path.clone(), path.join(ON_DISK)])
+        .chain(mounted.map(|path| path.join(ON_DISK)))
         .filter_map(file_in)
         .peekable();
 
@@ -49,9 +53,9 @@ fn file_in(home: PathBuf) -> Option<PathBuf> {
 
 fn paths(list: &str) -> Vec<PathBuf> {
     let list = list.trim_start_matches("--data-dir=");
-    let entries = list.split(',').map(|it| it.trim().trim_matches('"'));
+    let entries = list.split(',').map(|entry| entry.trim().trim_matches('"'));
     entries
-        .filter(|it| !it.is_empty())
+        .filter(|entry| !entry.is_empty())
         .map(Into::into)
         .collect()
 }
@@ -60,9 +64,13 @@ fn paths(list: &str) -> Vec<PathBuf> {
 fn server_arguments() -> impl Iterator<Item = String> {
     // Other entries of `/proc`, and processes that have ended, have no command line.
     let processes = fs::read_dir("/proc").into_iter().flatten().flatten();
-    let lines = processes.filter_map(|it| fs::read_to_string(it.path().join("cmdline")).ok());
+    let lines =
+        processes.filter_map(|process| fs::read_to_string(process.path().join("cmdline")).ok());
     lines.flat_map(|line| {
-        let words = line.split('\0').skip_while(|it| *it != "server").skip(1);
+        let words = line
+            .split('\0')
+            .skip_while(|word| *word != "server")
+            .skip(1);
         words.map(String::from).collect::<Vec<_>>()
     })
 }

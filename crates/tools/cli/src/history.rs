@@ -41,7 +41,7 @@ impl Keys {
     /// Returns whether their bucket is known to have a history.
     pub async fn has_history(&self, s3: &S3) -> bool {
         let page = self.page(s3, &[("history", "true")]).await;
-        page.is_ok_and(|it| it.restorable_since.is_some())
+        page.is_ok_and(|page| page.restorable_since.is_some())
     }
 
     /// Returns a page of their changes.

@@ -40,7 +40,7 @@ pub(crate) struct OtherStore {
 
 fn timeout(text: &str) -> Result<Duration, &'static str> {
     let found = bootstrap::durations::parse(text).ok();
-    let found = found.filter(|it| (1..=86_400).contains(&it.as_secs()));
+    let found = found.filter(|duration| (1..=86_400).contains(&duration.as_secs()));
     found.ok_or("expected 1s to 24h")
 }
 
@@ -54,7 +54,7 @@ impl OtherStore {
     ) -> Result<Remote> {
         let (credentials, region) =
             Credentials::discover(&endpoint, self.profile.as_deref()).await?;
-        let named = self.region.clone().filter(|it| !it.is_empty());
+        let named = self.region.clone().filter(|region| !region.is_empty());
         let region = named.or(variable("AWS_DEFAULT_REGION")).or(region);
         Ok(Remote::new(Settings {
             name: format!("the {role} at {}", endpoint.address()),

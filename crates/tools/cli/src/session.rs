@@ -205,7 +205,7 @@ impl Session<'_> {
     /// Returns that URL, and then the others of a server on this machine.
     pub(crate) async fn urls(&self) -> Result<Vec<String>> {
         let own = format!("{}://{}", self.scheme(), self.gateway()?.0);
-        let own = Endpoint::parse(&own).map_or(own, |it| it.url());
+        let own = Endpoint::parse(&own).map_or(own, |endpoint| endpoint.url());
         let asked = tokio::time::timeout(URL_WITHIN, self.gateway_admin()?.fetch(&CALLER)).await;
         // A store that is older, or does not run, is still at the address of the commands.
         let CallerInfo {
@@ -217,7 +217,10 @@ impl Session<'_> {
             return Ok(vec![public_url.unwrap_or(own)]);
         }
         // With TLS, the address of the commands is a port that changes at each start.
-        if !urls.iter().any(|it| it.starts_with("https:") || *it == own) {
+        if !urls
+            .iter()
+            .any(|url| url.starts_with("https:") || *url == own)
+        {
             urls.insert(0, own);
         }
         Ok(urls)
@@ -252,7 +255,7 @@ impl Session<'_> {
         let endpoint = self
             .found()
             .ok()
-            .and_then(|it| it.endpoint)
+            .and_then(|found| found.endpoint)
             .unwrap_or_default();
         if endpoint.starts_with("https://") || variable("KVFS_TLS_CA").is_some() {
             "https"
@@ -325,8 +328,8 @@ impl Session<'_> {
     pub fn cluster_secret(&self) -> Result<Option<Secret>> {
         let secret = std::env::var("KVFS_CLUSTER_SECRET").ok();
         let secret = secret
-            .filter(|it| !it.is_empty())
-            .map(|it| Secret::new(&it));
+            .filter(|text| !text.is_empty())
+            .map(|text| Secret::new(&text));
         secret.transpose().context("KVFS_CLUSTER_SECRET")
     }
 
@@ -372,7 +375,7 @@ fn reached(list: &str, ca: Option<PathBuf>) -> Result<(Vec<String>, Arc<dyn Conn
     let one = |address: &str| {
         let value = address.trim();
         link::bare(value, files.is_some(), "KVFS_TLS_CA")
-            .map(|bare| Endpoint::parse(value).map_or(bare.into(), |it| it.address()))
+            .map(|bare| Endpoint::parse(value).map_or(bare.into(), |endpoint| endpoint.address()))
             .map_err(|expected| {
                 let name = "the address of the store".to_owned();
                 SettingsError(vec![Problem {

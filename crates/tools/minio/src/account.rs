@@ -75,9 +75,9 @@ impl Account {
             .0
             .iam_find(&format!("Get{kind}"), &[holder.pair()])
             .await?;
-        let found = found.map(|it| it.child(kind).clone());
+        let found = found.map(|result| result.child(kind).clone());
         found
-            .map(|it| check_case(it.get(field), name).map(|()| it.clone()))
+            .map(|node| check_case(node.get(field), name).map(|()| node.clone()))
             .transpose()
     }
 
@@ -134,7 +134,7 @@ impl Account {
             .iam_list("ListUserPolicies", &[("UserName", user)], "PolicyNames")
             .await?;
         let is_off = |key: &Key| key.id == user && !key.is_enabled;
-        Ok(inline.iter().all(|it| it.text != DISABLED)
+        Ok(inline.iter().all(|policy| policy.text != DISABLED)
             && !self.keys(user).await?.iter().any(is_off))
     }
 
@@ -166,13 +166,13 @@ impl Account {
             .0
             .iam_list("ListAccessKeys", &[("UserName", user)], "AccessKeyMetadata")
             .await?;
-        let key = |it: &Node| Key {
-            id: it.get("AccessKeyId").into(),
+        let key = |node: &Node| Key {
+            id: node.get("AccessKeyId").into(),
             secret: String::new(),
-            is_enabled: it.get("Status") == "Active",
+            is_enabled: node.get("Status") == "Active",
             // A key without a policy has no text.
-            policy: serde_json::from_str(&it.policy("KvfsPolicy")).ok(),
-            description: it.get("Description").into(),
+            policy: serde_json::from_str(&node.policy("KvfsPolicy")).ok(),
+            description: node.get("Description").into(),
         };
         Ok(all.iter().map(key).collect())
     }
@@ -304,7 +304,7 @@ impl Account {
             .await?;
         let oldest = newest_first
             .iter()
-            .rfind(|it| it.get("IsDefaultVersion") != "true");
+            .rfind(|version| version.get("IsDefaultVersion") != "true");
         if let Some(oldest) = oldest.filter(|_| newest_first.len() >= MAX_VERSIONS) {
             let pairs = [policy, ("VersionId", oldest.get("VersionId"))];
             self.0.iam("DeletePolicyVersion", &pairs).await?;
@@ -374,10 +374,10 @@ impl Account {
     /// Makes these the only attached policies.
     pub async fn set_policies(&self, holder: Holder<'_>, arns: &[String]) -> Result<()> {
         let attached = self.attached(holder).await?;
-        for arn in attached.iter().filter(|it| !arns.contains(it)) {
+        for arn in attached.iter().filter(|arn| !arns.contains(arn)) {
             self.detach(holder, arn).await?;
         }
-        for arn in arns.iter().filter(|it| !attached.contains(it)) {
+        for arn in arns.iter().filter(|arn| !attached.contains(arn)) {
             self.attach(holder, arn).await?;
         }
         Ok(())
@@ -386,7 +386,7 @@ impl Account {
 
 /// Returns the ARN of the built-in policy that has the meaning of a canned one.
 pub(crate) fn canned_arn(name: &str) -> Option<String> {
-    let (_, _, built_in) = CANNED.iter().find(|it| it.0 == name)?;
+    let (_, _, built_in) = CANNED.iter().find(|canned| canned.0 == name)?;
     Some(format!("{BUILT_IN}{built_in}"))
 }
 
@@ -394,8 +394,8 @@ pub(crate) fn canned_arn(name: &str) -> Option<String> {
 pub(crate) fn policy_name(arn: &str) -> &str {
     let canned = CANNED
         .iter()
-        .find(|it| arn.strip_prefix(BUILT_IN) == Some(it.2));
-    canned.map_or_else(|| arn.rsplit('/').next().unwrap_or(arn), |it| it.0)
+        .find(|canned| arn.strip_prefix(BUILT_IN) == Some(canned.2));
+    canned.map_or_else(|| arn.rsplit('/').next().unwrap_or(arn), |canned| canned.0)
 }
 
 /// In MinIO, `Ann` and `ann` are two users. Here one would get the permissions of the other.
@@ -409,5 +409,5 @@ fn check_case(found: &str, wanted: &str) -> Result<()> {
 }
 
 fn fields(nodes: &[Node], name: &str) -> Vec<String> {
-    nodes.iter().map(|it| it.get(name).into()).collect()
+    nodes.iter().map(|node| node.get(name).into()).collect()
 }

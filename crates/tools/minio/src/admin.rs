@@ -123,7 +123,7 @@ async fn dispatch(store: Option<&Store>, cipher: &Cipher, request: Request) -> R
     let method = request.method().as_str();
     let route = ROUTES
         .iter()
-        .find(|it| it.path == path && it.method == method);
+        .find(|route| route.path == path && route.method == method);
     let route = route.ok_or_else(|| {
         Refusal::unsupported(format!(
             "This store is kvfs, which lacks the call {path:.80} of MinIO. See `kvfs --help`."
@@ -140,7 +140,11 @@ async fn dispatch(store: Option<&Store>, cipher: &Cipher, request: Request) -> R
     let call = Call::begin(store, cipher, request).await?;
     match route.needs {
         Needs::RootKey if !call.is_root() => Err(Refusal::denied("This call needs the root key.")),
-        Needs::AnyOf(actions) if !actions.iter().any(|it| call.caller.has_statement_for(it)) => {
+        Needs::AnyOf(actions)
+            if !actions
+                .iter()
+                .any(|action| call.caller.has_statement_for(action)) =>
+        {
             Err(Refusal::denied(format!(
                 "No policy of the caller allows {}.",
                 actions[0]

@@ -77,7 +77,7 @@ impl Compatibility {
             let host = request
                 .headers()
                 .get("host")
-                .and_then(|it| it.to_str().ok());
+                .and_then(|value| value.to_str().ok());
             let names = host.zip(store.settings().front.domain.as_deref());
             let is_subdomain =
                 names.is_some_and(|(host, domain)| bucket_in(host, domain).is_some());
@@ -100,7 +100,9 @@ impl Compatibility {
                 );
             });
         }
-        found.err().is_none_or(|it| it.code != Code::NoSuchBucket)
+        found
+            .err()
+            .is_none_or(|error| error.code != Code::NoSuchBucket)
     }
 }
 
@@ -122,7 +124,7 @@ impl InPlace {
         if let Some(first) = &self.first_start {
             first.report_writes(store);
         }
-        if METRICS.iter().any(|it| path.starts_with(it)) {
+        if METRICS.iter().any(|prefix| path.starts_with(prefix)) {
             *request.uri_mut() = Uri::from_static("/metrics");
             let metrics = store.metrics(self.has_public_metrics);
             let mut response = metrics.respond(request).await;
@@ -144,7 +146,7 @@ impl InPlace {
             .await?
             .keys
             .iter()
-            .all(|it| it.name != name)
+            .all(|key| key.name != name)
         {
             let created = admin
                 .send(&CHANGE_NAMED_KEYS, &KeyChange::Create { name })
@@ -204,7 +206,7 @@ impl Extension for Compatibility {
 
         store.buckets().fresh_directory().await?;
         let key = store.buckets().access_key(DEFAULT_KEY);
-        if key.is_some_and(|it| it.secret == DEFAULT_KEY.as_bytes()) {
+        if key.is_some_and(|key| key.secret == DEFAULT_KEY.as_bytes()) {
             store.warn(format!(
                 "everybody knows the root key {DEFAULT_KEY} with the password {DEFAULT_KEY}; set \
                  MINIO_ROOT_USER and MINIO_ROOT_PASSWORD to others"

@@ -164,9 +164,11 @@ impl Extras {
 
     /// Copies the notification rules, unless the bucket has some here.
     async fn carry_rules(&self, volume: &Volume, bucket: &str) -> Result<()> {
-        let has_rules = |it: &[u8]| String::from_utf8_lossy(it).contains("<Event>");
+        let has_rules = |document: &[u8]| String::from_utf8_lossy(document).contains("<Event>");
         let theirs = volume.settings(bucket)?.remove("NotificationConfigXML");
-        let Some(theirs) = theirs.filter(|it| has_rules(it) && !self.options.only_compares) else {
+        let Some(theirs) =
+            theirs.filter(|document| has_rules(document) && !self.options.only_compares)
+        else {
             return Ok(());
         };
         let target = S3Path {
@@ -191,10 +193,10 @@ impl Extras {
         let config = volume.own_json("config/config.json")?.unwrap_or_default();
         for (subsystem, entries) in config.as_object().into_iter().flatten() {
             for (id, pairs) in entries.as_object().into_iter().flatten() {
-                let text = |it: &Value| it.as_str().unwrap_or_default().to_string();
+                let text = |value: &Value| value.as_str().unwrap_or_default().to_string();
                 let pairs = pairs.as_array().into_iter().flatten();
                 let settings: BTreeMap<_, _> = pairs
-                    .map(|it| (text(&it["key"]), text(&it["value"])))
+                    .map(|pair| (text(&pair["key"]), text(&pair["value"])))
                     .collect();
                 let value = |name: &str| settings.get(name).map_or("", String::as_str);
                 if value("root_access") == "off" {
@@ -203,7 +205,7 @@ impl Extras {
                 if !["", "*"].contains(&value("cors_allow_origin")) {
                     report.leave_behind("the setting api cors_allow_origin: set KVFS_CORS_ORIGINS");
                 }
-                if value("enable") == "off" || ADDRESSES.iter().all(|it| value(it).is_empty()) {
+                if value("enable") == "off" || ADDRESSES.iter().all(|key| value(key).is_empty()) {
                     continue;
                 }
                 if subsystem != webhooks::SUBSYSTEM {
@@ -222,7 +224,7 @@ impl Extras {
             .fetch(&TARGETS)
             .await
             .context("listing the targets")?;
-        if known.iter().all(|it| it.name != id) {
+        if known.iter().all(|target| target.name != id) {
             Webhook::new(id, settings)?.apply(&self.admin).await?;
         }
         Ok(())
@@ -234,6 +236,6 @@ fn is_denied(error: &anyhow::Error) -> bool {
     let of_source = error.downcast_ref().and_then(TransferError::status);
     let of_target = error
         .downcast_ref::<crate::error::Refusal>()
-        .map(|it| it.status);
+        .map(|refusal| refusal.status);
     of_source.or(of_target) == Some(StatusCode::FORBIDDEN)
 }

@@ -103,7 +103,10 @@ impl FirstStart {
             bail!(problem);
         }
         let in_volume = self.volume.buckets()?;
-        if let Some(gone) = present.iter().find(|it| !in_volume.contains(&it.bucket)) {
+        if let Some(gone) = present
+            .iter()
+            .find(|usage| !in_volume.contains(&usage.bucket))
+        {
             bail!(
                 "the bucket {} has left MinIO's volume since an interrupted copy; {START_AGAIN}",
                 gone.bucket
@@ -113,8 +116,9 @@ impl FirstStart {
         for bucket in &present {
             abort_uploads(&s3, &bucket.bucket).await?;
         }
-        let stored =
-            |it: &api::usage::BucketUsage| it.bytes - it.upload_bytes + it.objects * VERSION_BYTES;
+        let stored = |usage: &api::usage::BucketUsage| {
+            usage.bytes - usage.upload_bytes + usage.objects * VERSION_BYTES
+        };
         self.check_room(amount, present.iter().map(stored).sum())?;
         store.set_mark(BEGUN, "").await?;
         prepare.await?;
@@ -379,7 +383,7 @@ fn policy_with_address(volume: &Volume, skipped: &[Skipped]) -> Option<String> {
         for bucket in volume.buckets().unwrap_or_default() {
             let settings = volume.settings(&bucket).unwrap_or_default();
             let policy = settings.get("PolicyConfigJSON");
-            if policy.is_some_and(|it| has_address(&String::from_utf8_lossy(it))) {
+            if policy.is_some_and(|policy| has_address(&String::from_utf8_lossy(policy))) {
                 return Some(bucket);
             }
         }
@@ -390,7 +394,7 @@ fn policy_with_address(volume: &Volume, skipped: &[Skipped]) -> Option<String> {
     let keys = volume.own_keys("config/iam/policies/").ok()?;
     let named = keys.into_iter().find(|key| {
         let policy = volume.own_json(key).unwrap_or_default();
-        policy.is_some_and(|it| has_address(&it.to_string()))
+        policy.is_some_and(|policy| has_address(&policy.to_string()))
     });
     named.or_else(|| {
         let accounts = Identities::in_volume(volume).ok()?.service_accounts;
@@ -417,7 +421,7 @@ fn check(store: &Store, report: &Report) -> Result<()> {
         .take(MAX_NAMED);
     let lines = lines
         .map(printable)
-        .map(|it| it.replace("--skip ", &format!("{SKIP}=")));
+        .map(|line| line.replace("--skip ", &format!("{SKIP}=")));
     let lines: Vec<_> = lines.collect();
     ensure!(
         report.is_equal(),

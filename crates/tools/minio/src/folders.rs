@@ -43,9 +43,9 @@ pub struct Folder {
 pub fn find(disk: &Path) -> Vec<Folder> {
     // A disk that cannot be read has an error of its own.
     let entries = fs::read_dir(disk).into_iter().flatten().flatten();
-    let names = entries.filter_map(|it| it.file_name().into_string().ok());
+    let names = entries.filter_map(|entry| entry.file_name().into_string().ok());
     names
-        .filter_map(|it| folder(disk, &it))
+        .filter_map(|name| folder(disk, &name))
         .take(MAX_FOLDERS)
         .collect()
 }
@@ -54,7 +54,7 @@ pub fn find(disk: &Path) -> Vec<Folder> {
 pub(crate) fn has_plain_store(disk: &Path) -> bool {
     ["kvfs.label", "server.toml"]
         .iter()
-        .any(|it| disk.join(it).exists())
+        .any(|name| disk.join(name).exists())
 }
 
 /// Returns the name of the mark for a directory.
@@ -72,14 +72,14 @@ fn folder(disk: &Path, name: &str) -> Option<Folder> {
     }
     let obstacle = if path.is_symlink() {
         Some("it is a link")
-    } else if !fs::read_dir(&path).is_ok_and(|mut it| it.next().is_none()) {
+    } else if !fs::read_dir(&path).is_ok_and(|mut entries| entries.next().is_none()) {
         // The import has read the directories of MinIO's buckets.
         if disk.join(SYSTEM).exists() {
             return None;
         }
         Some("it is not empty")
     } else {
-        let is_mounted = Mounts::of_process().points().any(|it| it == path);
+        let is_mounted = Mounts::of_process().points().any(|point| point == path);
         is_mounted.then_some("it is a mount point, which would not get the objects")
     };
     Some(Folder {
@@ -113,7 +113,7 @@ impl Folders {
         let host = request
             .headers()
             .get("host")
-            .and_then(|it| it.to_str().ok());
+            .and_then(|value| value.to_str().ok());
         let domain = store.settings().front.domain.as_deref();
         let (bucket, may_end) =
             match Address::parse(request.uri().path(), host.unwrap_or_default(), domain) {
@@ -153,7 +153,7 @@ impl Folders {
         find: impl Fn(&Path) -> Vec<Folder> + Send + 'static,
     ) {
         let disks = self.disks.clone();
-        let search = move || disks.iter().flat_map(|it| find(it)).collect::<Vec<_>>();
+        let search = move || disks.iter().flat_map(|disk| find(disk)).collect::<Vec<_>>();
         // The search only fails while the runtime stops.
         for folder in tokio::task::spawn_blocking(search)
             .await
@@ -233,7 +233,7 @@ mod tests {
         let found = || {
             let all = find(disk.path()).into_iter();
             let mut all: Vec<_> = all
-                .map(|it| format!("{} {}", it.name, it.obstacle.is_none()))
+                .map(|folder| format!("{} {}", folder.name, folder.obstacle.is_none()))
                 .collect();
             all.sort();
             all.join(", ")

@@ -74,16 +74,18 @@ fn contents(file: Vec<u8>, from: u64) -> Vec<Vec<u8>> {
     let objects = parse(&Bytes::from(file))
         .unwrap_or_default()
         .into_iter()
-        .filter_map(|it| it.object);
-    let read = objects.filter(|it| it.check(place).is_ok()).map(|object| {
-        let range = from.min(object.size)..object.size;
-        let blocks: Vec<_> = object
-            .read(place.into(), range.clone())
-            .map(Result::unwrap)
-            .collect();
-        assert_eq!(blocks.concat().len() as u64, range.end - range.start);
-        blocks.concat()
-    });
+        .filter_map(|version| version.object);
+    let read = objects
+        .filter(|object| object.check(place).is_ok())
+        .map(|object| {
+            let range = from.min(object.size)..object.size;
+            let blocks: Vec<_> = object
+                .read(place.into(), range.clone())
+                .map(Result::unwrap)
+                .collect();
+            assert_eq!(blocks.concat().len() as u64, range.end - range.start);
+            blocks.concat()
+        });
     read.collect()
 }
 

@@ -169,14 +169,14 @@ impl Mapping {
         self.policy
             .split(',')
             .map(str::trim)
-            .filter(|it| !it.is_empty())
+            .filter(|name| !name.is_empty())
     }
 }
 
 impl ServiceAccount {
     /// Returns its key, with all its limits.
     pub fn key(&self) -> Key {
-        let text = |it: &Option<String>| it.clone().unwrap_or_default();
+        let text = |value: &Option<String>| value.clone().unwrap_or_default();
         let description = format!(
             "{}\n{}",
             text(&self.name).replace('\n', " "),
@@ -204,7 +204,10 @@ fn is_enabled(status: &str) -> bool {
 fn policy_in_token(token: &str) -> Option<Option<Value>> {
     let claims = URL_SAFE_NO_PAD.decode(token.split('.').nth(1)?).ok()?;
     let claims: Value = serde_json::from_slice(&claims).ok()?;
-    match claims["sessionPolicy"].as_str().filter(|it| !it.is_empty()) {
+    match claims["sessionPolicy"]
+        .as_str()
+        .filter(|text| !text.is_empty())
+    {
         Some(policy) => serde_json::from_slice(&STANDARD.decode(policy).ok()?).ok(),
         None => (claims["sa-policy"] == "inherited-policy").then_some(None),
     }

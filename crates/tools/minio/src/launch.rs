@@ -77,8 +77,8 @@ pub fn translate(words: &[String], variables: BTreeMap<String, String>) -> Resul
     let variables_file = variables.read_file()?;
 
     let disks = variables.disks(&arguments)?;
-    let volume = disks.named.iter().find(|it| Volume::is_in(it));
-    let volume = volume.map(|it| Volume::open(it)).transpose()?;
+    let volume = disks.named.iter().find(|disk| Volume::is_in(disk));
+    let volume = volume.map(|path| Volume::open(path)).transpose()?;
     let skipped = variables.skipped()?;
     let kept = variables.take(KEEP);
     variables.root_key(&disks, volume.is_some())?;
@@ -129,7 +129,7 @@ struct Variables(BTreeMap<String, String>);
 
 impl Variables {
     fn has(&self, name: &str) -> bool {
-        self.0.get(name).is_some_and(|it| !it.is_empty())
+        self.0.get(name).is_some_and(|value| !value.is_empty())
     }
 
     /// Removes a variable, and returns its value unless that is empty.
@@ -173,12 +173,12 @@ impl Variables {
         let words = |list: &str, separator| {
             Vec::from_iter(
                 list.split(separator)
-                    .filter(|it| !it.is_empty())
+                    .filter(|word| !word.is_empty())
                     .map(String::from),
             )
         };
         let listed = MINIO_DISKS
-            .map(|it| self.take(it))
+            .map(|name| self.take(name))
             .into_iter()
             .flatten()
             .next();
@@ -189,11 +189,14 @@ impl Variables {
         };
         let sources = [
             Some(arguments.directories.clone()),
-            self.take("KVFS_DISKS").map(|it| words(&it, ',')),
-            listed.map(|it| words(&it, ' ')),
-            usual.map(|it| vec![it]),
+            self.take("KVFS_DISKS").map(|list| words(&list, ',')),
+            listed.map(|list| words(&list, ' ')),
+            usual.map(|path| vec![path]),
         ];
-        let patterns = sources.into_iter().flatten().find(|it| !it.is_empty());
+        let patterns = sources
+            .into_iter()
+            .flatten()
+            .find(|patterns| !patterns.is_empty());
         let mut disks = Disks::find(&patterns.context("name a directory: minio server /data")?)?;
 
         let shown = |path: &PathBuf| path.to_string_lossy().into_owned();
@@ -217,7 +220,7 @@ impl Variables {
     /// Refuses Bitnami's cluster for a new store. Returns a warning for an existing one.
     fn check_distributed_mode(&mut self, disks: &Disks) -> Result<Option<String>> {
         const MODE: &str = "MINIO_DISTRIBUTED_MODE_ENABLED";
-        if !self.take(MODE).is_some_and(|it| is_on(&it)) {
+        if !self.take(MODE).is_some_and(|value| is_on(&value)) {
             return Ok(None);
         }
         ensure!(
@@ -235,10 +238,13 @@ impl Variables {
 
     fn skipped(&mut self) -> Result<Vec<Skipped>> {
         let list = self.take(SKIP).unwrap_or_default();
-        let names = list.split(',').map(str::trim).filter(|it| !it.is_empty());
-        let named = |it| {
-            Skipped::named(it).with_context(|| {
-                format!("{SKIP} has {it:?}; expected the words of `kvfs import --skip`")
+        let names = list
+            .split(',')
+            .map(str::trim)
+            .filter(|name| !name.is_empty());
+        let named = |name| {
+            Skipped::named(name).with_context(|| {
+                format!("{SKIP} has {name:?}; expected the words of `kvfs import --skip`")
             })
         };
         names.map(named).collect()
@@ -250,9 +256,9 @@ impl Variables {
             .iter()
             .flat_map(|(own, others)| std::iter::once(own).chain(*others));
         let names: Vec<_> = names
-            .flat_map(|it| [it.to_string(), format!("{it}_FILE")])
+            .flat_map(|name| [name.to_string(), format!("{name}_FILE")])
             .collect();
-        if names.iter().any(|it| self.has(it)) {
+        if names.iter().any(|name| self.has(name)) {
             return Ok(());
         }
         // MinIO's image looks for secrets with these names.
@@ -261,7 +267,7 @@ impl Variables {
             self.set("MINIO_ROOT_PASSWORD_FILE", format!("{SECRETS}/secret_key"));
             return Ok(());
         }
-        if let Some(empty) = names.iter().find(|it| self.0.contains_key(*it)) {
+        if let Some(empty) = names.iter().find(|name| self.0.contains_key(*name)) {
             bail!("{empty} is empty; give it a value, or remove it");
         }
         if !disks.is_new || self.has("KVFS_JOIN") {
@@ -281,7 +287,9 @@ impl Variables {
     fn listeners(&mut self, arguments: &Arguments) {
         let mut given = |flag: &Option<String>, name, port_name| {
             let (address, port) = (self.take(name), self.take(port_name));
-            flag.clone().or(address).or(port.map(|it| format!(":{it}")))
+            flag.clone()
+                .or(address)
+                .or(port.map(|port| format!(":{port}")))
         };
         let address = given(&arguments.address, "MINIO_ADDRESS", "MINIO_API_PORT_NUMBER");
         let console = given(
@@ -293,7 +301,10 @@ impl Variables {
         if let Some(address) = address {
             self.set("KVFS_ADDR", address);
         }
-        if self.take("MINIO_BROWSER").is_some_and(|it| !is_on(&it)) {
+        if self
+            .take("MINIO_BROWSER")
+            .is_some_and(|value| !is_on(&value))
+        {
             self.fill("KVFS_UI", "false");
         } else if let Some(console) = console {
             self.set("KVFS_UI_ADDR", console);
@@ -314,7 +325,7 @@ impl Variables {
     /// MinIO has no ACLs, so its policies do not deny them. Returns a warning for an earlier store.
     fn acl_grants(&mut self, disks: &Disks) -> Option<&'static str> {
         let ignores_headers = self.0.get("KVFS_IGNORE_ACL_HEADERS");
-        if self.has("KVFS_ACL_GRANTS") || !ignores_headers.is_some_and(|it| is_on(it)) {
+        if self.has("KVFS_ACL_GRANTS") || !ignores_headers.is_some_and(|value| is_on(value)) {
             return None;
         }
         if disks.has_new_defaults() {
@@ -329,7 +340,10 @@ impl Variables {
 
     /// Switches TLS on if there is a certificate. Returns warnings about the other files.
     fn certificates(&mut self, arguments: &Arguments) -> Vec<String> {
-        let of_bitnami = self.0.get("MINIO_SCHEME").is_some_and(|it| it == "https");
+        let of_bitnami = self
+            .0
+            .get("MINIO_SCHEME")
+            .is_some_and(|scheme| scheme == "https");
         let home = self.0.get("HOME").cloned().unwrap_or("/root".into());
         let named = arguments.certs_dir.clone().or(self.take("MINIO_CERTS_DIR"));
         let directory = match named {
@@ -348,19 +362,20 @@ impl Variables {
             .into_iter()
             .flatten()
             .flatten();
-        let has_files =
-            |it: &PathBuf| std::fs::read_dir(it).is_ok_and(|mut it| it.next().is_some());
+        let has_files = |dir: &PathBuf| {
+            std::fs::read_dir(dir).is_ok_and(|mut entries| entries.next().is_some())
+        };
         // Kubernetes keeps the files of a secret in directories that begin with two dots.
-        let inner = entries.filter(|it| !it.file_name().to_string_lossy().starts_with(".."));
-        let warning = |it: PathBuf| {
+        let inner = entries.filter(|entry| !entry.file_name().to_string_lossy().starts_with(".."));
+        let warning = |dir: PathBuf| {
             format!(
                 "the certificates in {} are ignored: the server has only one, and the authorities \
                  of webhooks come from KVFS_WEBHOOK_CA_FILE",
-                it.display()
+                dir.display()
             )
         };
         inner
-            .map(|it| it.path())
+            .map(|entry| entry.path())
             .filter(has_files)
             .map(warning)
             .collect()
@@ -385,7 +400,7 @@ impl Variables {
     fn encryption(&mut self, file: Option<&Path>) -> Result<Option<(String, String)>> {
         if self
             .take("MINIO_KMS_AUTO_ENCRYPTION")
-            .is_some_and(|it| is_on(&it))
+            .is_some_and(|value| is_on(&value))
         {
             self.fill("KVFS_ENCRYPT_NEW_BUCKETS", "true");
         }
@@ -398,7 +413,8 @@ impl Variables {
             (None, None) => return Ok(None),
         };
         let is_valid = |(name, key): &(&str, &str)| {
-            domain::secret::is_key_name(name) && STANDARD.decode(key).is_ok_and(|it| it.len() == 32)
+            domain::secret::is_key_name(name)
+                && STANDARD.decode(key).is_ok_and(|bytes| bytes.len() == 32)
         };
         let (name, key) = text::trimmed(&value).split_once(':').filter(is_valid).context(
             "MINIO_KMS_SECRET_KEY: expected NAME:KEY, with a key from `openssl rand -base64 32`",
@@ -456,14 +472,14 @@ mod tests {
     /// Returns the variables after a translation, or the error. `files` exist in the directory.
     fn translated(files: &str, variables: &str) -> String {
         let disk = tempfile::tempdir().unwrap();
-        for file in files.split_whitespace().map(|it| disk.path().join(it)) {
+        for file in files.split_whitespace().map(|name| disk.path().join(name)) {
             std::fs::create_dir_all(file.parent().unwrap()).unwrap();
             let format = r#"{"format": "xl-single", "id": "1", "xl": {"sets": [["1"]]}}"#;
             std::fs::write(file, format).unwrap();
         }
         let pairs = variables
             .split_whitespace()
-            .map(|it| it.split_once('=').unwrap());
+            .map(|pair| pair.split_once('=').unwrap());
         let variables = pairs
             .map(|(name, value)| (name.into(), value.into()))
             .collect();

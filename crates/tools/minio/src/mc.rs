@@ -57,7 +57,7 @@ pub async fn run(words: &[String], own_server: fn() -> Option<PathBuf>) -> Resul
         let flag = word.trim_start_matches('-');
         let (name, value) = flag
             .split_once('=')
-            .map_or((flag, None), |it| (it.0, Some(it.1)));
+            .map_or((flag, None), |parts| (parts.0, Some(parts.1)));
         if !word.starts_with('-') {
             plain.push(word);
         } else if ["help", "h", "version", "v"].contains(&name) {
@@ -78,9 +78,12 @@ pub async fn run(words: &[String], own_server: fn() -> Option<PathBuf>) -> Resul
         named.unwrap_or_else(|| format!("{}/.mc", text::variable("HOME").unwrap_or_default()));
     let file = PathBuf::from(directory).join("config.json");
     // A secret can begin with a dash, so the flag is not shown.
-    let are_known = flags
-        .keys()
-        .all(|it| WITH_VALUE.iter().chain(&SWITCHES).any(|known| it == known));
+    let are_known = flags.keys().all(|flag| {
+        WITH_VALUE
+            .iter()
+            .chain(&SWITCHES)
+            .any(|known| flag == known)
+    });
     ensure!(are_known, "one of these flags does not exist here.\n{HELP}");
     let mc = Mc {
         aliases: Aliases { file, own_server },
@@ -121,7 +124,7 @@ pub async fn run(words: &[String], own_server: fn() -> Option<PathBuf>) -> Resul
 
 impl Mc {
     fn has(&self, names: &[&str]) -> bool {
-        names.iter().any(|it| self.flags.contains_key(*it))
+        names.iter().any(|name| self.flags.contains_key(*name))
     }
 
     /// Waits until a store can write, without a deadline.

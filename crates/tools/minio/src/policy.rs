@@ -50,7 +50,7 @@ pub(crate) fn translate(policy: Value) -> Value {
 /// Translates the policy of a bucket. MinIO applies it only to anonymous requests.
 pub(crate) fn of_bucket(policy: Value) -> Value {
     let mut policy = translate(policy);
-    let can_have_fields = |it: &Value| it.is_object() || it.is_null();
+    let can_have_fields = |value: &Value| value.is_object() || value.is_null();
     for statement in statements_mut(&mut policy) {
         // The store refuses a malformed condition later.
         if statement["Effect"] == "Deny"
@@ -75,13 +75,16 @@ fn statements_mut(policy: &mut Value) -> Vec<&mut Value> {
 fn deny_administration(policy: &mut Value) {
     const SUBJECTS: [&str; 6] = ["*", "User", "Group", "Polic", "ServiceAccount", "IAM"];
     let is_on_identities = |action: &str| {
-        action.starts_with("admin:") && SUBJECTS.iter().any(|it| action.contains(it))
+        action.starts_with("admin:") && SUBJECTS.iter().any(|subject| action.contains(subject))
     };
     let all = statements(policy);
-    let mut denying = all.iter().filter(|it| it["Effect"] == "Deny");
+    let mut denying = all.iter().filter(|statement| statement["Effect"] == "Deny");
     let added = json!({"Effect": "Deny", "Action": "iam:*", "Resource": "*"});
-    if denying.any(|it| texts(&it["Action"]).into_iter().any(is_on_identities))
-        && !all.contains(&added)
+    if denying.any(|statement| {
+        texts(&statement["Action"])
+            .into_iter()
+            .any(is_on_identities)
+    }) && !all.contains(&added)
     {
         policy["Statement"] = json!([all, &[added]].concat());
     }
@@ -95,9 +98,9 @@ fn add_actions(statement: &mut Value) {
             continue;
         }
         let mut actions = texts(&statement[field]);
-        let has = |action| actions.iter().any(|it| names_action(it, action));
-        let missing = IMPLIED.iter().filter(|it| has(it.0) && !has(it.1));
-        let missing: Vec<_> = missing.map(|it| it.1).collect();
+        let has = |action| actions.iter().any(|pattern| names_action(pattern, action));
+        let missing = IMPLIED.iter().filter(|pair| has(pair.0) && !has(pair.1));
+        let missing: Vec<_> = missing.map(|pair| pair.1).collect();
         if !missing.is_empty() {
             actions.extend(missing);
             statement[field] = json!(actions);
@@ -108,15 +111,21 @@ fn add_actions(statement: &mut Value) {
 /// Adds the resource `BUCKET` beside each `BUCKET/*`, if the statement is about a bucket. MinIO
 /// lets that pattern match the bucket itself, for `Allow` and for `Deny`.
 fn add_buckets(statement: &mut Value) {
-    let is_on_bucket =
-        |it: &&str| it.contains(['*', '?']) || it.contains("Bucket") || it.ends_with("tion");
+    let is_on_bucket = |action: &&str| {
+        action.contains(['*', '?']) || action.contains("Bucket") || action.ends_with("tion")
+    };
     let is_about_buckets = statement.get("NotAction").is_some()
         || texts(&statement["Action"]).iter().any(is_on_bucket);
     for field in ["Resource", "NotResource"] {
         let mut resources = texts(&statement[field]);
-        let split = resources.iter().filter_map(|it| it.split_once('/'));
-        let mut buckets: Vec<_> = split.filter(|it| is_stars(it.1)).map(|it| it.0).collect();
-        buckets.retain(|it| it.starts_with(ARN) && !resources.contains(it));
+        let split = resources
+            .iter()
+            .filter_map(|resource| resource.split_once('/'));
+        let mut buckets: Vec<_> = split
+            .filter(|parts| is_stars(parts.1))
+            .map(|parts| parts.0)
+            .collect();
+        buckets.retain(|bucket| bucket.starts_with(ARN) && !resources.contains(bucket));
         if is_about_buckets && !buckets.is_empty() {
             resources.extend(buckets);
             statement[field] = json!(resources);
@@ -132,7 +141,7 @@ fn widen_total_denial(statement: &mut Value) {
         && texts(&statement["Action"]).into_iter().any(is_stars)
         && resources
             .iter()
-            .any(|it| it.strip_prefix(ARN).is_some_and(is_stars))
+            .any(|resource| resource.strip_prefix(ARN).is_some_and(is_stars))
         && !resources.contains(&"*")
     {
         resources.push("*");
@@ -141,7 +150,7 @@ fn widen_total_denial(statement: &mut Value) {
 }
 
 fn is_stars(pattern: &str) -> bool {
-    !pattern.is_empty() && pattern.bytes().all(|it| it == b'*')
+    !pattern.is_empty() && pattern.bytes().all(|byte| byte == b'*')
 }
 
 /// Returns a policy in which the order of lists does not matter. MinIO shuffles them.
@@ -154,7 +163,7 @@ pub(crate) fn sorted(policy: &Value) -> Value {
         }
         Value::Object(fields) => fields
             .iter()
-            .map(|it| (it.0.clone(), sorted(it.1)))
+            .map(|field| (field.0.clone(), sorted(field.1)))
             .collect(),
         other => other.clone(),
     }
@@ -162,16 +171,18 @@ pub(crate) fn sorted(policy: &Value) -> Value {
 
 /// Returns whether a policy is MinIO's own one of that name. Operators can replace those.
 pub(crate) fn is_canned(name: &str, policy: &Value) -> bool {
-    let Some((_, actions, _)) = CANNED.iter().find(|it| it.0 == name) else {
+    let Some((_, actions, _)) = CANNED.iter().find(|canned| canned.0 == name) else {
         return false;
     };
-    let (on_s3, others): (Vec<_>, Vec<_>) = statements(policy).iter().partition(|it| {
-        let named = texts(&it["Action"]);
-        named.is_empty() || !named.iter().all(|it| is_of_minio(it))
+    let (on_s3, others): (Vec<_>, Vec<_>) = statements(policy).iter().partition(|statement| {
+        let named = texts(&statement["Action"]);
+        named.is_empty() || !named.iter().all(|action| is_of_minio(action))
     });
     let usual = json!({"Effect": "Allow", "Action": actions, "Resource": [format!("{ARN}*")]});
     let is_admin = others.contains(&&json!({"Effect": "Allow", "Action": ["admin:*"]}))
-        && others.iter().all(|it| it["Effect"] == "Allow");
+        && others
+            .iter()
+            .all(|statement| statement["Effect"] == "Allow");
     matches!(on_s3[..], [one] if sorted(one) == usual) && is_admin == (name == "consoleAdmin")
 }
 
@@ -179,24 +190,25 @@ pub(crate) fn is_canned(name: &str, policy: &Value) -> bool {
 pub(crate) fn allows_administration(policy: &Value) -> bool {
     let mut allowing = statements(policy)
         .iter()
-        .filter(|it| it["Effect"] == "Allow");
-    allowing.any(|it| texts(&it["Action"]).into_iter().any(is_of_minio))
+        .filter(|statement| statement["Effect"] == "Allow");
+    allowing.any(|statement| texts(&statement["Action"]).into_iter().any(is_of_minio))
 }
 
 /// Returns the policy of a key that has these limits. `None` if it has none.
 pub(crate) fn of_key(policy: Option<Value>, expiration: Option<&str>) -> Option<Value> {
     // Clients send an empty policy for a key with all permissions of its user.
-    let policy = policy.filter(|it| !it.is_null() && *it != json!({}) && !is_blank(it));
+    let policy =
+        policy.filter(|policy| !policy.is_null() && *policy != json!({}) && !is_blank(policy));
     let policy = policy.map(translate);
     // Go writes a missing time as the year 1, and MinIO as the year 1970.
-    let Some(end) = expiration.filter(|it| !it.starts_with("0001-") && !it.starts_with("1970-"))
+    let Some(end) = expiration.filter(|end| !end.starts_with("0001-") && !end.starts_with("1970-"))
     else {
         return policy;
     };
 
     let mut all = policy
         .as_ref()
-        .map_or_else(|| vec![everything()], |it| statements(it).into());
+        .map_or_else(|| vec![everything()], |policy| statements(policy).into());
     all.push(json!({
         "Sid": EXPIRY, "Effect": "Deny", "Action": "*", "Resource": "*",
         "Condition": {"DateGreaterThan": {"aws:CurrentTime": end}},
@@ -208,10 +220,10 @@ pub(crate) fn of_key(policy: Option<Value>, expiration: Option<&str>) -> Option<
 pub(crate) fn limits_of_key(policy: &Value) -> (Option<Value>, Option<String>) {
     let (ends, others): (Vec<_>, Vec<_>) = statements(policy)
         .iter()
-        .partition(|it| it["Sid"] == EXPIRY);
+        .partition(|statement| statement["Sid"] == EXPIRY);
     let end = ends
         .first()
-        .map(|it| &it["Condition"]["DateGreaterThan"]["aws:CurrentTime"]);
+        .map(|statement| &statement["Condition"]["DateGreaterThan"]["aws:CurrentTime"]);
     let is_limited = !others.is_empty() && others != [&everything()];
     (
         is_limited.then(|| json!({"Version": "2012-10-17", "Statement": others})),
@@ -256,7 +268,7 @@ mod tests {
     fn policy(action: &str, resources: &str) -> Value {
         let resources: Vec<_> = resources
             .split(' ')
-            .map(|it| format!("{ARN}{it}"))
+            .map(|resource| format!("{ARN}{resource}"))
             .collect();
         json!({"Statement": [{"Effect": "Allow", "Action": [action], "Resource": resources}]})
     }

@@ -51,7 +51,7 @@ impl Volume {
     /// Returns whether MinIO has used a directory.
     pub fn is_in(directory: &Path) -> bool {
         let system = directory.join(SYSTEM);
-        system.exists() && !fs::read_dir(system).is_ok_and(|mut it| it.next().is_none())
+        system.exists() && !fs::read_dir(system).is_ok_and(|mut entries| entries.next().is_none())
     }
 
     /// Fails unless a directory has the one format that can be read.
@@ -68,7 +68,10 @@ impl Volume {
         let drives = format["xl"]["sets"].as_array().into_iter().flatten();
         let drives: usize = drives.map(|set| set.as_array().map_or(0, Vec::len)).sum();
         let id = format["id"].as_str().unwrap_or_default();
-        let is_id = !id.is_empty() && id.bytes().all(|it| it.is_ascii_hexdigit() || it == b'-');
+        let is_id = !id.is_empty()
+            && id
+                .bytes()
+                .all(|byte| byte.is_ascii_hexdigit() || byte == b'-');
         let problem = match format["format"].as_str() {
             Some("xl-single" | "xl") if drives == 1 && is_id => {
                 return Ok(Arc::new(Self {
@@ -109,7 +112,7 @@ impl Volume {
     /// Returns those of [`Self::directories`] that can be buckets here.
     pub fn buckets(&self) -> Result<Vec<String>> {
         let mut names = self.directories()?;
-        names.retain(|it| s3::wire::address::problem_with_name(it).is_none());
+        names.retain(|name| s3::wire::address::problem_with_name(name).is_none());
         Ok(names)
     }
 
@@ -136,7 +139,7 @@ impl Volume {
             .strip_prefix(&[1, 0, 1, 0])
             .context("its settings have an unknown format")?;
         let map = xl_meta::next(&mut rest).context("reading its settings")?;
-        let documents = xl_meta::entries(&map).filter(|it| !it.1.is_empty());
+        let documents = xl_meta::entries(&map).filter(|entry| !entry.1.is_empty());
         Ok(documents
             .map(|(name, text)| (String::from_utf8_lossy(name).into(), text.into()))
             .collect())
@@ -171,7 +174,7 @@ impl Volume {
                 return Ok(None);
             }
             let newest = versions(&place)?.into_iter().next();
-            let Some(object) = newest.and_then(|it| it.object) else {
+            let Some(object) = newest.and_then(|version| version.object) else {
                 return Ok(None);
             };
             object.check(&place)?;

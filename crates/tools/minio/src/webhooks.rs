@@ -39,14 +39,14 @@ impl Webhook {
     /// Returns the webhook with these settings.
     pub fn new(id: &str, mut settings: BTreeMap<String, String>) -> Result<Self> {
         settings.retain(|_, value| !value.is_empty());
-        if let Some(other) = settings.keys().find(|it| !KEYS.contains(&it.as_str())) {
+        if let Some(other) = settings.keys().find(|key| !KEYS.contains(&key.as_str())) {
             return Err(Refusal::unsupported(format!(
                 "A webhook has no setting {other:.80} here."
             )));
         }
         let is_on = settings
             .get("enable")
-            .is_none_or(|it| crate::variables::is_on(it));
+            .is_none_or(|value| crate::variables::is_on(value));
         let url = settings.remove("endpoint").filter(|_| is_on);
         if is_on && url.is_none() {
             return Err(Refusal::invalid(format!(
@@ -64,13 +64,13 @@ impl Webhook {
     pub fn in_config(text: &str) -> Result<Vec<Self>> {
         let lines = text.lines().map(str::trim);
         lines
-            .filter(|it| !it.is_empty() && !it.starts_with('#'))
+            .filter(|line| !line.is_empty() && !line.starts_with('#'))
             .map(Self::in_line)
             .collect()
     }
 
     fn in_line(line: &str) -> Result<Self> {
-        let mut words = line.split(' ').filter(|it| !it.is_empty());
+        let mut words = line.split(' ').filter(|word| !word.is_empty());
         let first = words.next().unwrap_or_default();
         let (subsystem, id) = first.split_once(':').unwrap_or((first, NO_ID));
         if subsystem != SUBSYSTEM {
@@ -81,7 +81,10 @@ impl Webhook {
         }
 
         // The shell has removed the quotes around a value, so it lasts until the next name.
-        let is_name = |it: &str| it.bytes().all(|it| it.is_ascii_lowercase() || it == b'_');
+        let is_name = |word: &str| {
+            word.bytes()
+                .all(|byte| byte.is_ascii_lowercase() || byte == b'_')
+        };
         let mut pairs: Vec<(String, String)> = Vec::new();
         for word in words {
             match (word.split_once('='), pairs.last_mut()) {
@@ -151,11 +154,11 @@ mod tests {
         for (line, expected) in cases {
             let found = Webhook::in_line(line).map_or_else(
                 |refusal| refusal.status.as_str().into(),
-                |it| {
+                |webhook| {
                     [
-                        it.id,
-                        it.url.unwrap_or_default(),
-                        it.token.unwrap_or_default(),
+                        webhook.id,
+                        webhook.url.unwrap_or_default(),
+                        webhook.token.unwrap_or_default(),
                     ]
                     .join(" ")
                 },

@@ -24,7 +24,7 @@ const KEYS_TO_RECOGNIZE: usize = 500;
 /// Returns the names of all buckets in a store.
 pub async fn buckets(store: &Remote) -> Result<Vec<String>> {
     let all = dated_buckets(store).await?;
-    Ok(all.into_iter().map(|it| it.0).collect())
+    Ok(all.into_iter().map(|bucket| bucket.0).collect())
 }
 
 /// Returns the name and the time of creation of all buckets in a store.
@@ -33,15 +33,16 @@ pub async fn dated_buckets(store: &Remote) -> Result<Vec<(String, String)>> {
         let found = root
             .child("Buckets")?
             .into_iter()
-            .flat_map(|it| it.all("Bucket"));
-        let names = found.map(|it| {
-            let created = it.text_of("CreationDate")?.unwrap_or_default();
-            it.required("Name")
+            .flat_map(|buckets| buckets.all("Bucket"));
+        let names = found.map(|bucket| {
+            let created = bucket.text_of("CreationDate")?.unwrap_or_default();
+            bucket
+                .required("Name")
                 .map(|name| (name.to_string(), created.to_string()))
         });
         let token = root
             .text_of("ContinuationToken")?
-            .filter(|it| !it.is_empty());
+            .filter(|token| !token.is_empty());
         Ok((
             names.collect::<std::result::Result<Vec<_>, _>>()?,
             token.map(str::to_string),
@@ -76,7 +77,9 @@ pub async fn count(transfer: &Transfer, bucket: &str, prefix: &str) -> Result<Am
     listing.wants_metadata = false;
     let mut amount = Amount::default();
     while let Some((_, versions)) = listing.next().await? {
-        versions.iter().for_each(|it| amount.add(1, it.bytes));
+        versions
+            .iter()
+            .for_each(|version| amount.add(1, version.bytes));
     }
     Ok(amount)
 }
@@ -88,14 +91,14 @@ pub async fn surplus_buckets(transfer: &Transfer, present: &[&str]) -> Result<Ve
     let ours = buckets(&transfer.target).await?;
     for bucket in ours
         .into_iter()
-        .filter(|it| !present.contains(&it.as_str()))
+        .filter(|bucket| !present.contains(&bucket.as_str()))
     {
         let mut listing = Listing::new(&transfer.target, &bucket, "", false);
         for _ in 0..KEYS_TO_RECOGNIZE {
             let Some((_, versions)) = listing.next().await? else {
                 break;
             };
-            if versions.iter().any(|it| it.origin == origin) {
+            if versions.iter().any(|version| version.origin == origin) {
                 let mut report = Report::new(&bucket);
                 report.differ(format!(
                     "{bucket}: the source no longer lists this bucket; \
@@ -179,7 +182,9 @@ impl Round<'_> {
         let mut target = Listing::new(&transfer.target, &job.bucket, prefix, job.has_versions);
         let mut theirs = match source.next().await {
             // Some stores refuse the parameter that they do not know.
-            Err(error) if error.is_unsupported() || error.status().is_some_and(|it| it == 400) => {
+            Err(error)
+                if error.is_unsupported() || error.status().is_some_and(|status| status == 400) =>
+            {
                 source.wants_metadata = false;
                 source.next().await?
             }
@@ -230,7 +235,7 @@ impl Round<'_> {
         self.working.spawn(async move {
             let (versions, bytes) = (
                 source.len() as u64,
-                source.iter().map(|it| it.bytes).sum::<u64>(),
+                source.iter().map(|version| version.bytes).sum::<u64>(),
             );
             let work = KeyWork {
                 job: &job,
@@ -293,7 +298,7 @@ impl Round<'_> {
             if store
                 .exchange(&request, b"")
                 .await
-                .is_err_and(|it| it.is_transient())
+                .is_err_and(|error| error.is_transient())
             {
                 return false;
             }

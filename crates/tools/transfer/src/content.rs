@@ -60,7 +60,7 @@ impl NewCopy<'_> {
         if let Some(time) = self.original_ms {
             request = request.header("x-amz-kvfs-source-time", &time.to_string())?;
         }
-        match self.newest.filter(|it| !it.is_marker) {
+        match self.newest.filter(|version| !version.is_marker) {
             Some(newest) => request.header("if-match", &format!("\"{}\"", newest.etag)),
             None => request.header("if-none-match", "*"),
         }
@@ -79,11 +79,11 @@ impl Job {
         let count = version
             .etag
             .rsplit_once('-')
-            .and_then(|it| it.1.parse().ok());
+            .and_then(|parts| parts.1.parse().ok());
         if count.is_some() && version.bytes > 0 || version.bytes > MAX_WHOLE {
             let count = count.unwrap_or(0);
             let sizes = self.part_sizes(new, count).await?;
-            let is_uneven = sizes.iter().rev().skip(1).any(|it| *it != sizes[0])
+            let is_uneven = sizes.iter().rev().skip(1).any(|size| *size != sizes[0])
                 || sizes.last() > sizes.first();
             return match self.copy_parts(new, count, &sizes).await {
                 // R2 demands one length of all parts but the last.
@@ -157,7 +157,7 @@ impl Job {
             return new.properties.add_to(request);
         };
         let class = text(found, s3::store::STORAGE_CLASS);
-        if let Some(class) = class.filter(|it| s3::store::STORAGE_CLASSES.contains(it)) {
+        if let Some(class) = class.filter(|class| s3::store::STORAGE_CLASSES.contains(class)) {
             request = request.header(s3::store::STORAGE_CLASS, class)?;
         }
         if let Some((algorithm, _)) = checksum(found) {
@@ -172,7 +172,7 @@ impl Job {
         let mut request = self.describe(Method::POST, new, &found)?;
         if let Some((algorithm, value)) = checksum(&found).filter(|_| new.mark.is_some()) {
             let is_full = text(&found, "x-amz-checksum-type")
-                .map_or(!value.contains('-'), |it| it == "FULL_OBJECT");
+                .map_or(!value.contains('-'), |kind| kind == "FULL_OBJECT");
             if is_full && algorithm.can_be_full() {
                 request = request.header("x-amz-checksum-type", "FULL_OBJECT")?;
             }
@@ -191,7 +191,9 @@ impl Job {
             let request = self.about(Method::HEAD, new.key, new.version, "");
             let request = request.with("partNumber", number.to_string());
             match self.transfer.source.call(&request, b"").await {
-                Ok(found) => Ok(text(&found, "content-length").and_then(|it| it.parse().ok())),
+                Ok(found) => {
+                    Ok(text(&found, "content-length").and_then(|length| length.parse().ok()))
+                }
                 Err(error) if error.is_transient() => Err(error),
                 Err(_) => Ok(None),
             }
@@ -201,16 +203,16 @@ impl Job {
         if (2..=MAX_PARTS).contains(&count)
             && size(1)
                 .await?
-                .is_some_and(|it| (MIN_PART..bytes).contains(&it))
+                .is_some_and(|first| (MIN_PART..bytes).contains(&first))
         {
             let sizes = stream::iter(1..=count).map(size).buffered(PARTS_AT_ONCE);
-            let sizes: Vec<u64> = sizes.map_ok(|it| it.unwrap_or(0)).try_collect().await?;
+            let sizes: Vec<u64> = sizes.map_ok(|size| size.unwrap_or(0)).try_collect().await?;
             let is_allowed =
-                sizes.iter().rev().skip(1).all(|it| *it >= MIN_PART) && !sizes.contains(&0);
+                sizes.iter().rev().skip(1).all(|size| *size >= MIN_PART) && !sizes.contains(&0);
             if is_allowed
                 && sizes
                     .iter()
-                    .try_fold(0, |sum: u64, it| sum.checked_add(*it))
+                    .try_fold(0, |sum: u64, size| sum.checked_add(*size))
                     == Some(bytes)
             {
                 return Ok(sizes);
@@ -244,8 +246,8 @@ impl Job {
             .map(part)
             .buffered(PARTS_AT_ONCE);
         let parts: Vec<Written> = parts.try_collect().await?;
-        let is_checkable = is_checkable && parts.iter().all(|it| it.is_hashed);
-        let tags: Vec<String> = parts.into_iter().map(|it| it.etag).collect();
+        let is_checkable = is_checkable && parts.iter().all(|part| part.is_hashed);
+        let tags: Vec<String> = parts.into_iter().map(|part| part.etag).collect();
 
         if is_checkable && tag_of_parts(&tags) != new.version.etag {
             self.accept_other_tag()?;
@@ -278,7 +280,7 @@ impl Job {
             .insert(header::CONTENT_LENGTH, length.into());
         let needs_digest = new.mark.is_none() && !request.headers.contains_key("content-md5");
         let wanted = u32::try_from(length).ok().filter(|_| needs_digest);
-        let room = wanted.and_then(|it| self.buffer.try_acquire_many(it).ok());
+        let room = wanted.and_then(|permits| self.buffer.try_acquire_many(permits).ok());
         let mut kept = Vec::new();
         if needs_digest {
             let source = &self.transfer.source;
@@ -333,7 +335,7 @@ impl Job {
             let request = request.clone().header("accept-encoding", encoding)?;
             let mut found = store.send(&request, Payload::EMPTY).await?;
             let tag = text(&found.headers, "etag")
-                .map(|it| it.trim_start_matches("W/").trim_matches('"'));
+                .map(|etag| etag.trim_start_matches("W/").trim_matches('"'));
             match tag {
                 // Not every store evaluates If-Match.
                 Some(tag) if tag != version.etag => return Err(TransferError::Changed),
@@ -345,7 +347,7 @@ impl Job {
                 _ => length = found.length(),
             }
         }
-        let length = length.map_or("an unknown number of".into(), |it| it.to_string());
+        let length = length.map_or("an unknown number of".into(), |length| length.to_string());
         Err(TransferError::Invalid(format!(
             "the store sends {length} bytes instead of {expected}"
         )))
@@ -432,11 +434,11 @@ impl Job {
 pub(crate) fn other_header(original: &HeaderMap, copy: &HeaderMap) -> Option<String> {
     let theirs = own_headers(original);
     let ours = own_headers(copy);
-    let added = ours.keys().filter(|it| *it != header::CONTENT_TYPE);
+    let added = ours.keys().filter(|name| *name != header::CONTENT_TYPE);
     let other = theirs
         .keys()
         .chain(added)
-        .find(|it| theirs.get_all(*it) != ours.get_all(*it));
+        .find(|name| theirs.get_all(*name) != ours.get_all(*name));
     other.map(ToString::to_string)
 }
 
@@ -458,5 +460,5 @@ fn own_headers(found: &HeaderMap) -> HeaderMap {
 fn checksum(headers: &HeaderMap) -> Option<(Algorithm, &str)> {
     Algorithm::ALL
         .into_iter()
-        .find_map(|it| Some((it, text(headers, it.header())?)))
+        .find_map(|algorithm| Some((algorithm, text(headers, algorithm.header())?)))
 }

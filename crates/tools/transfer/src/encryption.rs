@@ -34,7 +34,7 @@ impl Encryption {
             let root = Element::parse(document, "ServerSideEncryptionConfiguration").ok()?;
             let default = root
                 .all("Rule")
-                .find_map(|it| it.all("ApplyServerSideEncryptionByDefault").next())?;
+                .find_map(|rule| rule.all("ApplyServerSideEncryptionByDefault").next())?;
             let field = |name| default.text_of(name).ok().flatten();
             Some(Self::new(field("SSEAlgorithm"), field("KMSMasterKeyID")))
         };
@@ -42,8 +42,8 @@ impl Encryption {
     }
 
     fn new(algorithm: Option<&str>, key_id: Option<&str>) -> Self {
-        let algorithm = algorithm.map(|it| if it.starts_with(KMS) { KMS } else { AES256 });
-        let key_id = key_id.filter(|it| algorithm == Some(KMS) && !it.is_empty());
+        let algorithm = algorithm.map(|name| if name.starts_with(KMS) { KMS } else { AES256 });
+        let key_id = key_id.filter(|id| algorithm == Some(KMS) && !id.is_empty());
         Self {
             algorithm,
             key_id: key_id.map(Into::into),

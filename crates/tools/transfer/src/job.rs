@@ -103,7 +103,10 @@ impl Skipped {
 
     /// Returns the one with this name.
     pub fn named(name: &str) -> Option<Self> {
-        Self::NAMES.iter().find(|it| it.0 == name).map(|it| it.1)
+        Self::NAMES
+            .iter()
+            .find(|entry| entry.0 == name)
+            .map(|entry| entry.1)
     }
 }
 

@@ -57,8 +57,9 @@ impl KeyWork<'_> {
         let pairs: Vec<(Version, Version)> = pairs.collect();
 
         // A copy would hide the client's version, or replace its tags.
-        let is_clients = |it: &Version| {
-            it.mark
+        let is_clients = |version: &Version| {
+            version
+                .mark
                 .as_ref()
                 .is_none_or(|mark| mark.is_changed && !self.job.has_versions)
         };
@@ -107,7 +108,7 @@ impl KeyWork<'_> {
     /// bytes and other metadata, that write would have the identity in the mark of the copy.
     async fn wait_until_unambiguous(&self) {
         let is_copied = |version: &Version| {
-            let mut marks = self.here.iter().filter_map(|it| it.mark.as_ref());
+            let mut marks = self.here.iter().filter_map(|version| version.mark.as_ref());
             marks.any(|mark| mark.id == version.identity())
         };
         let newest = self.source.last().filter(|_| self.repairs);
@@ -125,10 +126,13 @@ impl KeyWork<'_> {
         for copy in self
             .here
             .iter_mut()
-            .filter(|it| it.origin != self.job.origin)
+            .filter(|version| version.origin != self.job.origin)
         {
             if let Some(mark) = &mut copy.mark {
-                mark.is_changed |= !self.source.iter().any(|it| it.identity() == mark.id);
+                mark.is_changed |= !self
+                    .source
+                    .iter()
+                    .any(|version| version.identity() == mark.id);
             }
         }
     }
@@ -142,7 +146,7 @@ impl KeyWork<'_> {
         let mut listing = Listing::new(&job.transfer.target, &job.bucket, self.key, true);
         let found = listing.next().await?.filter(|(key, _)| key == self.key);
         let newest = found.and_then(|(_, mut versions)| versions.pop());
-        Ok(newest.is_some_and(|it| it.is_marker && it.mark.is_none()))
+        Ok(newest.is_some_and(|version| version.is_marker && version.mark.is_none()))
     }
 
     fn plan(&self) -> Plan {
@@ -220,7 +224,9 @@ impl KeyWork<'_> {
             Err(error)
                 if job.transfer.target.has_sent(&error)
                     && !version.is_marker
-                    && error.status().is_some_and(|it| it == 400 || it == 403) =>
+                    && error
+                        .status()
+                        .is_some_and(|status| status == 400 || status == 403) =>
             {
                 new.encryption = Some(job.other_encryption());
                 let written = job.copy(&new).await.map_err(|_| error.clone())?;
@@ -369,7 +375,7 @@ impl KeyWork<'_> {
             && self
                 .source
                 .iter()
-                .any(|it| it.id == NULL && it.identity() != mark)
+                .any(|other| other.id == NULL && other.identity() != mark)
         {
             return Ok(true);
         }

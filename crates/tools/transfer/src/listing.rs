@@ -90,7 +90,7 @@ impl Listing {
     /// Lets a list of the current versions in a kvfs begin after this key.
     pub fn after(mut self, key: Option<&str>) -> Self {
         self.next = Some(
-            key.map(|it| ("start-after", it.into()))
+            key.map(|key| ("start-after", key.into()))
                 .into_iter()
                 .collect(),
         );
@@ -101,7 +101,7 @@ impl Listing {
     pub async fn next(&mut self) -> Result<Option<Entry>> {
         // The versions of a key can continue on the next page.
         while self.next.is_some()
-            && self.read.front().map(|it| &it.0) == self.read.back().map(|it| &it.0)
+            && self.read.front().map(|entry| &entry.0) == self.read.back().map(|entry| &entry.0)
         {
             if self.sorts {
                 self.read_sorted().await?;
@@ -112,11 +112,13 @@ impl Listing {
         let Some((key, _)) = self.read.front().cloned() else {
             return Ok(None);
         };
-        let count = self.read.iter().take_while(|it| it.0 == key).count();
+        let count = self.read.iter().take_while(|entry| entry.0 == key).count();
         // A version can appear on two pages while clients write.
         let mut seen = HashSet::new();
         let versions = self.read.drain(..count).map(|(_, version)| version);
-        let mut versions: Vec<_> = versions.filter(|it| seen.insert(it.id.clone())).collect();
+        let mut versions: Vec<_> = versions
+            .filter(|version| seen.insert(version.id.clone()))
+            .collect();
         versions.reverse();
         Ok(Some((key, versions)))
     }
@@ -164,7 +166,7 @@ impl Listing {
         self.after = lowest.keys().next_back().cloned();
         for (key, versions) in lowest {
             self.read
-                .extend(versions.into_iter().map(|it| (key.clone(), it)));
+                .extend(versions.into_iter().map(|version| (key.clone(), version)));
         }
         Ok(())
     }
@@ -242,7 +244,7 @@ fn page(root: &Element<'_>) -> Parsed<Page> {
         None => {
             let id = root
                 .text_of("NextVersionIdMarker")?
-                .filter(|it| !it.is_empty());
+                .filter(|id| !id.is_empty());
             let key = ("key-marker", name(root.required("NextKeyMarker")?)?);
             [key]
                 .into_iter()
@@ -266,7 +268,7 @@ fn order(entries: &mut [(String, Version)]) {
         let first_kind = of_key[0].1.is_marker;
         let mut second = of_key
             .iter()
-            .take_while(|it| it.1.is_marker == first_kind)
+            .take_while(|entry| entry.1.is_marker == first_kind)
             .count();
         for at in 0..of_key.len() {
             if is_apart
@@ -278,7 +280,7 @@ fn order(entries: &mut [(String, Version)]) {
                 second += 1;
             }
         }
-        if let Some(latest) = of_key.iter().position(|it| it.1.is_latest) {
+        if let Some(latest) = of_key.iter().position(|entry| entry.1.is_latest) {
             of_key[..=latest].rotate_right(1);
         }
     }
@@ -296,9 +298,11 @@ fn version(element: &Element<'_>) -> Parsed<Version> {
     let id = element.text_of("VersionId")?.filter(|id| !id.is_empty());
     let is_changed = element.flag("KvfsSourceChanged")?;
     let mark = element.text_of("KvfsSource")?;
-    let mark = mark.map(|it| it.split_once('@').unwrap_or((it, "")));
-    let mut metadata = element.all("UserMetadata").flat_map(|it| &it.children);
-    let content_type = metadata.find(|it| it.name.eq_ignore_ascii_case("content-type"));
+    let mark = mark.map(|mark| mark.split_once('@').unwrap_or((mark, "")));
+    let mut metadata = element
+        .all("UserMetadata")
+        .flat_map(|metadata| &metadata.children);
+    let content_type = metadata.find(|field| field.name.eq_ignore_ascii_case("content-type"));
     Ok(Version {
         id: id.unwrap_or(NULL).into(),
         etag: etag.unwrap_or_default().trim_matches('"').into(),
@@ -315,7 +319,7 @@ fn version(element: &Element<'_>) -> Parsed<Version> {
             is_changed,
         }),
         listed: Properties::in_list(element)?,
-        content_type: content_type.map(|it| it.text.to_string()),
+        content_type: content_type.map(|field| field.text.to_string()),
         ambiguous_until: None,
     })
 }
@@ -340,7 +344,7 @@ mod tests {
         order(&mut entries);
         entries
             .into_iter()
-            .map(|it| it.1.id)
+            .map(|entry| entry.1.id)
             .collect::<Vec<_>>()
             .join(" ")
     }

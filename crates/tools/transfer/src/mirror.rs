@@ -177,11 +177,13 @@ impl Mirror {
         let request = job.request(Method::GET, "").with("object-lock", "");
         // This only decides about a warning, and a mirror needs no permission to read the setting.
         let theirs = job.transfer.source.fetch(&request).await;
-        if !theirs.is_ok_and(|it| BucketLock::parse(&it).is_ok()) {
+        if !theirs.is_ok_and(|document| BucketLock::parse(&document).is_ok()) {
             return false;
         }
         let ours = job.transfer.target.fetch(&request).await;
-        !ours.is_ok_and(|it| BucketLock::parse(&it).is_ok_and(|lock| lock.default.is_some()))
+        !ours.is_ok_and(|document| {
+            BucketLock::parse(&document).is_ok_and(|lock| lock.default.is_some())
+        })
     }
 
     /// Does the next piece of work. With `waits`, a round without changes takes some seconds. After
@@ -281,8 +283,8 @@ impl Mirror {
 
         let timeline = self.timeline(&place.cursor).await?;
         self.copier.options.compares = false;
-        self.comparison.take_if(|it| {
-            begins_again || it.cursor != place.cursor || timeline != self.copier.timeline
+        self.comparison.take_if(|comparison| {
+            begins_again || comparison.cursor != place.cursor || timeline != self.copier.timeline
         });
         self.copier.timeline = timeline;
         self.failures
@@ -309,7 +311,10 @@ impl Mirror {
     /// Compares the next keys of both buckets.
     async fn compare(&mut self, place: &mut MirrorCursor) -> Result<Round> {
         let mut comparison = self.comparison.take().unwrap_or_else(|| {
-            self.failures.list.keys.retain(|_, it| !it.known.is_unnamed);
+            self.failures
+                .list
+                .keys
+                .retain(|_, failure| !failure.known.is_unnamed);
             Comparison {
                 cursor: place.cursor.clone(),
                 last_key: None,
@@ -364,16 +369,21 @@ impl Mirror {
         let mut tasks = Vec::new();
         let mut last_key = None;
         for _ in 0..KEYS_IN_A_ROUND {
-            let Some(key) = source.iter().chain(&copy).map(|it| it.0.clone()).min() else {
+            let Some(key) = source
+                .iter()
+                .chain(&copy)
+                .map(|entry| entry.0.clone())
+                .min()
+            else {
                 break;
             };
             let original = source
-                .take_if(|it| it.0 == key)
-                .and_then(|mut it| it.1.pop());
+                .take_if(|entry| entry.0 == key)
+                .and_then(|mut entry| entry.1.pop());
             if original.is_some() {
                 source = sources.next().await?;
             }
-            if copy.as_ref().is_some_and(|it| it.0 == key) {
+            if copy.as_ref().is_some_and(|entry| entry.0 == key) {
                 copy = copies.next().await?;
             }
             if original.is_some() || options.deletes || !self.failures.known(&key).is_settled {
@@ -423,12 +433,16 @@ impl Mirror {
                 .map_or(change.key, percent_encoded);
             let task = tasks.entry((key.clone(), change.key_hex.is_some()));
             let task = task.or_insert_with(|| self.task(key, None));
-            task.known.replaced.extend(change.before.map(|it| it.etag));
+            task.known
+                .replaced
+                .extend(change.before.map(|before| before.etag));
             task.known.replaced.truncate(MAX_REPLACED);
             task.known.is_deleted = change.after.is_none();
             task.known.is_altered = false;
             task.known.is_unnamed = change.key_hex.is_some();
-            task.original = change.after.map(|it| Version::current(it.etag, it.size));
+            task.original = change
+                .after
+                .map(|after| Version::current(after.etag, after.size));
         }
         if tasks.values().any(|task| task.original.is_none()) {
             self.note_if_omitted(Omission::Deletes);
@@ -437,8 +451,10 @@ impl Mirror {
         let failed = &self.failures.list.keys;
         let tasks = tasks
             .into_values()
-            .filter(|it| {
-                it.original.is_some() || self.copier.options.deletes || failed.contains_key(&it.key)
+            .filter(|task| {
+                task.original.is_some()
+                    || self.copier.options.deletes
+                    || failed.contains_key(&task.key)
             })
             .collect();
 
@@ -491,7 +507,10 @@ impl Mirror {
         let job = &self.copier.job;
         let request = Request::new(Method::GET, "", "").with("prefix", &job.bucket);
         let created_ms = |root: &Element<'_>| {
-            for bucket in root.all("Buckets").flat_map(|it| it.all("Bucket")) {
+            for bucket in root
+                .all("Buckets")
+                .flat_map(|buckets| buckets.all("Bucket"))
+            {
                 if bucket.required("Name")? == job.bucket {
                     return Ok(parse_rfc3339_ms(bucket.required("CreationDate")?));
                 }
@@ -541,7 +560,7 @@ impl Mirror {
         steps.extend(
             summary
                 .iter()
-                .map(|it| self.step("report").with("problem", it)),
+                .map(|problem| self.step("report").with("problem", problem)),
         );
         for step in steps {
             self.copier.job.transfer.source.call(&step, b"").await?;

@@ -106,7 +106,7 @@ async fn abort(store: &Remote, bucket: &str, key: &str, id: &str) {
 
 /// Returns whether the ETag can be a hash of the content. With some encryption it is not.
 pub(crate) fn is_hashed(headers: &HeaderMap) -> bool {
-    text(headers, "x-amz-server-side-encryption").is_none_or(|it| it == "AES256")
+    text(headers, "x-amz-server-side-encryption").is_none_or(|algorithm| algorithm == "AES256")
 }
 
 pub(crate) fn written(headers: &HeaderMap) -> Written {

@@ -58,7 +58,9 @@ impl Version {
 
     /// Returns a property as the list shows it.
     pub fn shown(&self, kind: Kind) -> &str {
-        self.listed.as_ref().map_or("", |it| &it.0[kind as usize])
+        self.listed
+            .as_ref()
+            .map_or("", |listed| &listed.0[kind as usize])
     }
 
     /// Returns the mark for copies of this version. Without an id, only the time tells a version
@@ -108,7 +110,9 @@ pub(crate) fn plan(source: &[Version], here: &[Version], fills_gaps: bool) -> Pl
         }
     }
     let copies_of = |version: &Version| copies.get(&*version.identity()).into_iter().flatten();
-    let last_copied = source.iter().rposition(|it| copies_of(it).next().is_some());
+    let last_copied = source
+        .iter()
+        .rposition(|version| copies_of(version).next().is_some());
 
     let mut next = 0;
     for (at, version) in source.iter().enumerate() {
@@ -168,11 +172,13 @@ mod tests {
                 modified_ms,
                 ..Version::default()
             };
-            version.ambiguous_for(10).map(|it| it.as_millis())
+            version
+                .ambiguous_for(10)
+                .map(|duration| duration.as_millis())
         };
         let times = [8000, 9000, 10_000, 10_123, 99_000];
         assert_eq!(
-            times.map(|it| left_ms(NULL, it)),
+            times.map(|time| left_ms(NULL, time)),
             [None, Some(250), Some(1250), None, None]
         );
         assert_eq!(left_ms("1", 10_000), None);

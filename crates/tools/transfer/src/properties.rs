@@ -53,8 +53,8 @@ impl Properties {
             let found = metadata
                 .children
                 .iter()
-                .find(|it| it.name.eq_ignore_ascii_case(name));
-            found.map(|it| &*it.text)
+                .find(|field| field.name.eq_ignore_ascii_case(name));
+            found.map(|field| &*field.text)
         };
         let tags = tags(pairs(entry.text_of("UserTags")?.unwrap_or_default()));
         Ok(Some(Self([
@@ -103,7 +103,7 @@ impl Kind {
     pub fn is_same(self, one: &str, other: &str, now_ms: u64) -> bool {
         let in_force = |value: &str| {
             let (mode, until) = value.split_once(' ')?;
-            let until_ms = parse_rfc3339_ms(until).filter(|it| *it > now_ms as i64)?;
+            let until_ms = parse_rfc3339_ms(until).filter(|until_ms| *until_ms > now_ms as i64)?;
             Some((mode.to_string(), until_ms / 1000))
         };
         one == other || self == Self::Retention && in_force(one) == in_force(other)
@@ -158,7 +158,7 @@ fn tags(pairs: impl IntoIterator<Item = (Vec<u8>, Vec<u8>)>) -> String {
 }
 
 fn retention(mode: Option<&str>, until: Option<&str>) -> Parsed<String> {
-    let Some((mode, until)) = mode.filter(|it| !it.is_empty()).zip(until) else {
+    let Some((mode, until)) = mode.filter(|mode| !mode.is_empty()).zip(until) else {
         return Ok(String::new());
     };
     let until_ms =
@@ -171,6 +171,6 @@ fn retention(mode: Option<&str>, until: Option<&str>) -> Parsed<String> {
 }
 
 fn hold(status: Option<&str>) -> String {
-    let is_on = status.is_some_and(|it| it.eq_ignore_ascii_case("ON"));
+    let is_on = status.is_some_and(|status| status.eq_ignore_ascii_case("ON"));
     if is_on { "ON" } else { "" }.into()
 }

@@ -53,7 +53,7 @@ impl Job {
         match self
             .transfer
             .source
-            .send_request(&request, b"", root, |it| kind.parse(it))
+            .send_request(&request, b"", root, |element| kind.parse(element))
             .await
         {
             Err(error)

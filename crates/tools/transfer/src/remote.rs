@@ -107,7 +107,7 @@ impl Remote {
         self.fetch(
             &query
                 .iter()
-                .fold(request, |request, it| request.with(it.0, it.1)),
+                .fold(request, |request, pair| request.with(pair.0, pair.1)),
         )
         .await
     }
@@ -285,7 +285,11 @@ impl Remote {
         let settings = Arc::new(place.settings(request.bucket, &key, timeout));
         let s3 = S3::on(self.0.transport.clone(), self.0.clock.clone(), settings);
 
-        let query: Vec<_> = request.query.iter().map(|it| (it.0, &*it.1)).collect();
+        let query: Vec<_> = request
+            .query
+            .iter()
+            .map(|pair| (pair.0, &*pair.1))
+            .collect();
         let target = S3Path {
             bucket: request.bucket,
             key: request.key.as_bytes(),

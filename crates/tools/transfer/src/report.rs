@@ -94,7 +94,7 @@ impl Report {
         other
             .not_carried
             .iter()
-            .for_each(|it| push(&mut self.not_carried, it));
+            .for_each(|item| push(&mut self.not_carried, item));
     }
 
     /// Adds all of another report.
@@ -110,11 +110,11 @@ impl Report {
         other
             .problems
             .iter()
-            .for_each(|it| push(&mut self.problems, it));
+            .for_each(|problem| push(&mut self.problems, problem));
         other
             .differences
             .iter()
-            .for_each(|it| push(&mut self.differences, it));
+            .for_each(|difference| push(&mut self.differences, difference));
     }
 }
 

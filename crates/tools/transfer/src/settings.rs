@@ -156,7 +156,7 @@ impl Job {
         let mut has_copies = false;
         loop {
             match listing.next().await {
-                Ok(Some((_, all))) if all.iter().all(|it| it.origin == self.origin) => {
+                Ok(Some((_, all))) if all.iter().all(|version| version.origin == self.origin) => {
                     has_copies = true
                 }
                 Ok(None) => return Ok(has_copies),
@@ -241,7 +241,7 @@ impl Job {
         let about = |method| self.request(method, PROBE).with("uploadId", &id);
         let seen = source.fetch(&about(Method::GET)).await;
         target.call(&about(Method::DELETE), b"").await?;
-        if seen.is_ok_and(|it| Element::parse(&it, "ListPartsResult").is_ok()) {
+        if seen.is_ok_and(|document| Element::parse(&document, "ListPartsResult").is_ok()) {
             return Err(TransferError::Invalid(
                 "--from names this store itself".into(),
             ));
@@ -366,7 +366,7 @@ impl Job {
         };
         let ours = ours.map(|text| meaning(&text)).transpose()?;
         // An object lock without a default retention can get one.
-        let replaces = ours.as_ref().is_some_and(|it| it != "None");
+        let replaces = ours.as_ref().is_some_and(|value| value != "None");
         match ours {
             None if theirs.is_empty() => return Ok(()),
             Some(ours) if ours == theirs => return Ok(()),
@@ -428,7 +428,7 @@ fn is_public(policy: &[u8]) -> bool {
     items(&policy["Statement"]).iter().any(|statement| {
         let principal = &statement["Principal"];
         let names = items(principal.get("AWS").unwrap_or(principal));
-        statement["Effect"] == "Allow" && names.iter().any(|it| it == "*")
+        statement["Effect"] == "Allow" && names.iter().any(|name| name == "*")
     })
 }
 
@@ -439,8 +439,9 @@ fn document(response: Result<Bytes>) -> Result<Option<Bytes>> {
             Ok(None)
         }
         // A store that ignores the subresource sends a list.
-        found => Ok(Some(found?)
-            .filter(|it| !it.is_empty() && Element::parse(it, "ListBucketResult").is_err())),
+        found => Ok(Some(found?).filter(|document| {
+            !document.is_empty() && Element::parse(document, "ListBucketResult").is_err()
+        })),
     }
 }
 

@@ -24,7 +24,9 @@ pub(crate) struct Stamp<'a> {
 
 impl<'a> Stamp<'a> {
     pub fn of(copy: &'a HeaderMap) -> Self {
-        let (timeline, etag) = text(copy, HEADER).and_then(|it| it.split_once('/')).unzip();
+        let (timeline, etag) = text(copy, HEADER)
+            .and_then(|value| value.split_once('/'))
+            .unzip();
         let etag = etag
             .or(text(copy, "etag"))
             .unwrap_or_default()
@@ -72,7 +74,9 @@ pub(crate) fn probe_key(prefix: &str, name: &str) -> String {
 
 /// Returns whether a mirror has written this key for itself. It is neither copied nor compared.
 pub(crate) fn is_own_key(key: &str) -> bool {
-    let parts = key.rsplit_once(OWN).and_then(|it| it.1.rsplit_once('.'));
+    let parts = key
+        .rsplit_once(OWN)
+        .and_then(|parts| parts.1.rsplit_once('.'));
     let Some((name, "failures" | "probe")) = parts else {
         return false;
     };
@@ -80,5 +84,5 @@ pub(crate) fn is_own_key(key: &str) -> bool {
     let hash = name.rsplit_once('-').unwrap_or_default().1;
     domain::secret::is_key_name(name)
         && hash.len() == 8
-        && hash.bytes().all(|it| it.is_ascii_hexdigit())
+        && hash.bytes().all(|byte| byte.is_ascii_hexdigit())
 }

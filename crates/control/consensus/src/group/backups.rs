@@ -57,7 +57,7 @@ impl Group {
         bounds
             .last
             .or(bounds.purged)
-            .map_or((0, 0), |it| (it.term, it.index))
+            .map_or((0, 0), |log_id| (log_id.term, log_id.index))
     }
 
     /// Does the same as [`Self::applied_entries`] for entries that need not be committed.

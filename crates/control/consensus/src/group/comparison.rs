@@ -137,7 +137,12 @@ impl Comparison {
 
 /// Returns the hash that more than half of all voters have.
 fn majority(voters: &[Option<MarkHash>]) -> Option<MarkHash> {
-    let count = |hash: &MarkHash| voters.iter().filter(|it| **it == Some(*hash)).count();
+    let count = |hash: &MarkHash| {
+        voters
+            .iter()
+            .filter(|voter_hash| **voter_hash == Some(*hash))
+            .count()
+    };
     let mut hashes = voters.iter().flatten().copied();
     hashes.find(|hash| 2 * count(hash) > voters.len())
 }

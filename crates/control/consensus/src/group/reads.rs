@@ -160,7 +160,8 @@ impl Group {
         match asked {
             Ok(at) => {
                 // Votes only rise. So if it is the same, openraft has confirmed this one.
-                if let Some(ballot) = ballot.filter(|it| self.inner.log.vote() == Some(*it)) {
+                if let Some(ballot) = ballot.filter(|ballot| self.inner.log.vote() == Some(*ballot))
+                {
                     *self.inner.confirmed.lock() = Some((ballot, at.index()));
                 }
                 Ok(at.index())

@@ -174,7 +174,9 @@ pub(crate) fn intact(bytes: &[u8], salt: u64) -> Vec<(u64, Vec<Operation>)> {
     while at < bytes.len() {
         let frame = Header::at(bytes, at, salt)
             .and_then(|header| Some((operations(header.body(bytes)?).ok()?, header)));
-        at = frame.as_ref().map_or(at + 1, |(_, it)| it.frame().end);
+        at = frame
+            .as_ref()
+            .map_or(at + 1, |(_, record)| record.frame().end);
         frames.extend(frame.map(|(operations, header)| (header.number, operations)));
     }
     frames

@@ -83,7 +83,7 @@ impl Evidence {
             return Ok(());
         }
         loop {
-            let next = store.applied().last.map_or(0, |it| it.index + 1);
+            let next = store.applied().last.map_or(0, |last| last.index + 1);
             let entries = log.read(next, last.index + 1, MAX_ENTRY_BYTES)?;
             if entries.is_empty() {
                 return store.checkpoint().map(drop);

@@ -98,7 +98,7 @@ impl Followers {
     /// Records the commit index of a request. Must be called before it is sent.
     pub(crate) fn note_commit(&self, commit: Option<EntryId>) {
         self.commit
-            .fetch_max(commit.map_or(0, |it| it.index), Ordering::SeqCst);
+            .fetch_max(commit.map_or(0, |commit| commit.index), Ordering::SeqCst);
     }
 
     /// Returns the index up to which followers may have applied entries.

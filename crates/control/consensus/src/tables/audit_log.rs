@@ -126,7 +126,9 @@ impl AuditLog {
         if applied.is_none() && disk.len(path).is_ok_and(|bytes| bytes > 0) {
             let mut names =
                 (1..u32::MAX).map(|nth| path.with_added_extension(format!("before-{nth}")));
-            let kept = names.find(|it| disk.len(it).is_err()).unwrap_or_default();
+            let kept = names
+                .find(|name| disk.len(name).is_err())
+                .unwrap_or_default();
             disk.rename(path, &kept)?;
             tracing::warn!(path = %kept.display(), "kept the audit log of earlier metadata");
         }

@@ -34,7 +34,7 @@ impl Backend {
     /// Lookups run on the threads of the runtime, because most need only memory. Before such a
     /// thread waits for the disk, it gives its other tasks to a new one.
     fn read_without_blocking_others(&self, out: &mut [u8], offset: u64) -> io::Result<()> {
-        let has_threads = |it: Handle| it.runtime_flavor() == RuntimeFlavor::MultiThread;
+        let has_threads = |runtime: Handle| runtime.runtime_flavor() == RuntimeFlavor::MultiThread;
         if !Handle::try_current().is_ok_and(has_threads) {
             return self.file.read_at(out, offset);
         }

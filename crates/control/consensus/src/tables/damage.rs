@@ -66,7 +66,11 @@ fn a_flipped_bit_is_harmless_or_reported() {
     let (original, expected) = written();
     let path = Path::new(DIR).join(FILE);
     let bytes = disk::read(&original, &path).unwrap();
-    let is_used = |block: &usize| bytes[block * BLOCK..][..BLOCK].iter().any(|it| *it != 0);
+    let is_used = |block: &usize| {
+        bytes[block * BLOCK..][..BLOCK]
+            .iter()
+            .any(|byte| *byte != 0)
+    };
     let used: Vec<_> = (0..bytes.len() / BLOCK).filter(is_used).collect();
 
     let (mut random, mut reported) = (1, 0);

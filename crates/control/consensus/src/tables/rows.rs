@@ -86,7 +86,7 @@ impl SavedRows {
     ) -> Result<impl Iterator<Item = Result<Guards<'a>, redb::StorageError>>, StorageError> {
         let rows = self
             .table(table)?
-            .map(|it| ReadableTable::range::<&[u8]>(it, keys));
+            .map(|table| ReadableTable::range::<&[u8]>(table, keys));
         Ok(rows.transpose().map_err(storage)?.into_iter().flatten())
     }
 

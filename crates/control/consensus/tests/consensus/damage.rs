@@ -37,7 +37,7 @@ fn member_with_other_rows_than_the_majority_stops() {
             insist(&all, letter).await;
             let last = all[leader(&all).await].status().applied;
             until("all have it", || {
-                all.iter().all(|it| it.status().applied >= last)
+                all.iter().all(|group| group.status().applied >= last)
             })
             .await;
             for (_, formation) in &formations {
@@ -102,10 +102,12 @@ fn recovery_uses_what_is_left_of_a_damaged_log() {
         disk.restart();
         let mut files = disk.files().into_iter();
         let log = files
-            .find(|it| it.extension() == Some("log".as_ref()))
+            .find(|path| path.extension() == Some("log".as_ref()))
             .unwrap();
         let bytes = api::disk::read(&disk, &log).unwrap();
-        let at = bytes.windows(6).position(|it| it == damaged.as_bytes());
+        let at = bytes
+            .windows(6)
+            .position(|window| window == damaged.as_bytes());
         assert!(disk.corrupt(&log, at.unwrap()));
 
         life(async {

@@ -160,7 +160,9 @@ fn leader_and_follower_read_only_if_they_reach_a_majority() {
             assert!(marks(&groups[1]).await.contains_key(&marked));
 
             // No time passes, so the leader has not noticed anything.
-            let side = groups[..=others_reached].iter().map(|it| it.node() as u32);
+            let side = groups[..=others_reached]
+                .iter()
+                .map(|group| group.node() as u32);
             cluster.split(&side.collect::<Vec<_>>());
             let (follower, leader) = tokio::join!(groups[1].read(), groups[0].read());
             assert_eq!((follower.is_ok(), leader.is_ok()), (may_read, may_read));

@@ -151,7 +151,7 @@ impl Coordinator {
         if query::bucket(&tables, bucket)?.is_none() {
             return Err(AdminError::NotFound(format!("bucket {bucket} not found")));
         }
-        let kept = meta::feed::of_bucket(&tables, bucket)?.map_or(0, |it| it.kept_versions);
+        let kept = meta::feed::of_bucket(&tables, bucket)?.map_or(0, |feed| feed.kept_versions);
         let objects = usage::of_bucket(&tables, bucket)?.usage.objects + kept;
         let Some(row) = meta::rewrites::of_bucket(&tables, bucket)? else {
             return Ok(RewriteReport {

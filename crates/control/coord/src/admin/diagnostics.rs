@@ -71,11 +71,12 @@ async fn record_authors(
         )));
     }
     let level = query::level(&coordinator.core.read().await?)?;
-    let event = |it: &Authorship| {
+    let event = |authorship: &Authorship| {
         let cut = |text: &String| text.chars().take(MAX_AUTHOR_CHARS).collect::<String>();
-        let [who, action, subject] = [&it.who, &it.action, &it.subject].map(cut);
+        let [who, action, subject] =
+            [&authorship.who, &authorship.action, &authorship.subject].map(cut);
         let on = if subject.is_empty() { "" } else { " on " };
-        let kind = if it.is_administration && level >= RETENTION_LEVEL {
+        let kind = if authorship.is_administration && level >= RETENTION_LEVEL {
             EventKind::Administered
         } else {
             EventKind::Changed

@@ -80,7 +80,7 @@ impl Coordinator {
         let sealer = &self.core.settings.sealer;
         let secret = sealer.open(Purpose::Credential, id, &row.secret);
         let is_same = next.is_some_and(|next| {
-            next.user == row.user && secret.is_ok_and(|it| it == next.secret.as_bytes())
+            next.user == row.user && secret.is_ok_and(|secret| secret == next.secret.as_bytes())
         });
         if is_same || query::level(&tables)? < BOUND_LEVEL {
             return Ok(None);
@@ -90,7 +90,7 @@ impl Coordinator {
             holder: Holder::Key,
             name: id.into(),
             id: String::new(),
-            until: query::cluster(&tables)?.map_or(0, |it| it.keys_revision) + 1,
+            until: query::cluster(&tables)?.map_or(0, |cluster| cluster.keys_revision) + 1,
             at_ms: self.core.clock.wall_ms(),
         }))
     }

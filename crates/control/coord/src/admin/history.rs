@@ -38,13 +38,15 @@ pub(super) async fn report(core: &Core, bucket: &BucketName) -> Result<HistoryRe
 
     let now = Now {
         wall_ms: core.clock.wall_ms(),
-        ticks_ms: query::cluster(&tables)?.map_or(0, |it| it.ticks_ms),
+        ticks_ms: query::cluster(&tables)?.map_or(0, |cluster| cluster.ticks_ms),
     };
     let cursors = feed::cursors(&tables, Some(bucket))?;
     let info = |cursor| health::feeds::info(&tables, &row, cursor, now.wall_ms);
     Ok(HistoryReport {
         has_feed: true,
-        restorable_since: row.earliest.map(|it| rfc3339(it.time.shown_ms(now))),
+        restorable_since: row
+            .earliest
+            .map(|earliest| rfc3339(earliest.time.shown_ms(now))),
         keep_seconds: row.rule.keep_ms / 1000,
         changes: row.changes(),
         max_changes: row.rule.max_changes,
@@ -66,7 +68,7 @@ fn giving_up(
     let grace = row
         .safeguards
         .grace
-        .filter(|it| now.ticks_ms < it.until_ticks);
+        .filter(|grace| now.ticks_ms < grace.until_ticks);
     let Some((grace, earliest)) = grace.zip(row.earliest) else {
         return Ok(None);
     };
@@ -80,17 +82,20 @@ fn giving_up(
     for after in (earliest.after..end).step_by(MAX_CHANGES) {
         let limit = MAX_CHANGES.min((end - after) as usize);
         let page = feed::changes(tables, (bucket, row.id), after, limit)?;
-        objects += page.iter().filter(|(_, it)| it.kept.is_some()).count() as u64;
+        objects += page
+            .iter()
+            .filter(|(_, change)| change.kept.is_some())
+            .count() as u64;
     }
 
     let mut lost = feed::cursors(tables, Some(bucket))?;
-    lost.retain(|it| it.reader == Reader::Snapshot && it.row.after < last);
+    lost.retain(|cursor| cursor.reader == Reader::Snapshot && cursor.row.after < last);
     Ok(Some(GivingUp {
         in_seconds: (grace.until_ticks - now.ticks_ms) / 1000,
         changes: last - earliest.after,
         objects,
         up_to: rfc3339(feed::change(tables, bucket, row, last)?.time.shown_ms(now)),
-        snapshots: lost.into_iter().map(|it| it.name).collect(),
+        snapshots: lost.into_iter().map(|cursor| cursor.name).collect(),
     }))
 }
 
@@ -148,15 +153,16 @@ pub(super) async fn change(
             now,
         } => {
             let tables = core.read().await?;
-            let known = feed::of_bucket(&tables, bucket)?.filter(|it| it.rule.keeps_data);
-            let before = known.as_ref().map(|it| it.rule);
+            let known = feed::of_bucket(&tables, bucket)?.filter(|feed| feed.rule.keeps_data);
+            let before = known.as_ref().map(|feed| feed.rule);
             let rule = rule(before, seconds, max_changes, is_strict)?;
-            let max_bytes = max_bytes.or(known.and_then(|it| it.safeguards.max_bytes));
-            let max_bytes = max_bytes.filter(|it| *it > 0);
+            let max_bytes = max_bytes.or(known.and_then(|feed| feed.safeguards.max_bytes));
+            let max_bytes = max_bytes.filter(|bytes| *bytes > 0);
 
             // During an upgrade, only a rule that needs the new level has to wait for it.
-            let is_stricter = before
-                .is_some_and(|it| rule.keep_ms < it.keep_ms || rule.max_changes < it.max_changes);
+            let is_stricter = before.is_some_and(|old| {
+                rule.keep_ms < old.keep_ms || rule.max_changes < old.max_changes
+            });
             if query::level(&tables)? >= HISTORY_LEVEL || max_bytes.is_some() || is_stricter && !now
             {
                 Action::Limit {
@@ -184,8 +190,8 @@ fn rule(
     max_changes: Option<u64>,
     is_strict: Option<bool>,
 ) -> Result<Rule, AdminError> {
-    let seconds = seconds.or(known.map(|it| it.keep_ms / 1000));
-    let Some(seconds) = seconds.filter(|it| (1..=MAX_KEEP_SECONDS).contains(it)) else {
+    let seconds = seconds.or(known.map(|rule| rule.keep_ms / 1000));
+    let Some(seconds) = seconds.filter(|seconds| (1..=MAX_KEEP_SECONDS).contains(seconds)) else {
         let message = "specify how long the history lasts, from a second to a hundred years";
         return Err(AdminError::Invalid(message.into()));
     };
@@ -206,18 +212,24 @@ fn rule(
 /// Reads the whole history, because it has no index by key.
 async fn forget(core: &Core, bucket: &BucketName, key: &str) -> Result<(), AdminError> {
     let row = feed::of_bucket(&core.read().await?, bucket)?;
-    let (id, mut after, end) = row.map_or(Default::default(), |it| (it.id, it.removed, it.newest));
+    let (id, mut after, end) = row.map_or(Default::default(), |feed| {
+        (feed.id, feed.removed, feed.newest)
+    });
     let mut has_found = false;
     while after < end {
         let page = feed::changes(&core.read().await?, (bucket, id), after, MAX_CHANGES)?;
         after = page.last().map_or(end, |(number, _)| *number);
         let of_key = page
             .iter()
-            .filter(|(_, it)| it.key.as_bytes() == key.as_bytes());
+            .filter(|(_, change)| change.key.as_bytes() == key.as_bytes());
         let tells = |row: &ChangeRow| {
-            row.kept.is_some() || row.before.as_ref().is_some_and(|it| !it.etag.is_empty())
+            row.kept.is_some()
+                || row
+                    .before
+                    .as_ref()
+                    .is_some_and(|before| !before.etag.is_empty())
         };
-        has_found |= of_key.clone().any(|(_, it)| tells(it));
+        has_found |= of_key.clone().any(|(_, change)| tells(change));
         let numbers: Vec<u64> = of_key.map(|(number, _)| *number).collect();
         if !numbers.is_empty() {
             act(core, bucket, Action::Forget(id, numbers)).await?;

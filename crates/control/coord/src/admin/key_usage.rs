@@ -75,7 +75,9 @@ fn empty_counts(tables: &dyn Tables, wanted: Option<&str>) -> Outcome<BTreeMap<V
         let text = path.strip_prefix(NAMED_KEYS)?;
         let (name, number) = text.split_once('/')?;
         let version = (name.to_string(), number.parse().ok()?);
-        wanted.is_none_or(|it| it == text).then_some((version, 0))
+        wanted
+            .is_none_or(|wanted| wanted == text)
+            .then_some((version, 0))
     };
     let rows = query::plain_config(tables)?;
     let counts: BTreeMap<_, _> = rows.iter().filter_map(|(path, _)| parse(path)).collect();
@@ -105,14 +107,16 @@ fn versions_of(tables: &dyn Tables, body: LogPosition) -> Result<BTreeSet<Versio
         return Ok(BTreeSet::new());
     };
     let mut envelopes = vec![whole];
-    if let Some(row) = query::body(tables, body)?.filter(|it| it.kind == BodyKind::Parts) {
+    if let Some(row) = query::body(tables, body)?.filter(|row| row.kind == BodyKind::Parts) {
         for part in query::parts_of_body(tables, body, &row)? {
             envelopes.extend(query::envelope(tables, part.body)?);
         }
     }
-    let named = envelopes.into_iter().filter_map(|it| match it.parent {
-        Parent::Named { name, version, .. } => Some((name, version)),
-        Parent::Client { .. } => None,
-    });
+    let named = envelopes
+        .into_iter()
+        .filter_map(|envelope| match envelope.parent {
+            Parent::Named { name, version, .. } => Some((name, version)),
+            Parent::Client { .. } => None,
+        });
     Ok(named.collect())
 }

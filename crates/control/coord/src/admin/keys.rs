@@ -208,7 +208,13 @@ impl Coordinator {
             return Err(AdminError::Invalid(problem));
         }
         // A user who has this name already can still rotate keys.
-        if key.user == PUBLIC && !self.access_keys().await?.iter().any(|it| it.user == PUBLIC) {
+        if key.user == PUBLIC
+            && !self
+                .access_keys()
+                .await?
+                .iter()
+                .any(|known| known.user == PUBLIC)
+        {
             return Err(AdminError::Invalid(format!(
                 "{PUBLIC:?} means everybody in `kvfs bucket access`; choose another user name"
             )));

@@ -353,7 +353,11 @@ impl Core {
             // A probe can give the node the number in its stamp. The address stays.
             let (cluster, nodes) = self.registered().await?;
             let (id, row) = find(&nodes, &addr).map_err(|_| removed())?;
-            let is_stamping = self.probes.lock().get(id).is_some_and(|it| it.stamping);
+            let is_stamping = self
+                .probes
+                .lock()
+                .get(id)
+                .is_some_and(|probe| probe.stamping);
             let is_renumbered = std::mem::replace(&mut probed, *id) != *id;
             let is_late = self.clock.monotonic().saturating_sub(begun) >= STAMPED_WITHIN;
             if is_late || !(is_stamping || is_renumbered) {

@@ -109,7 +109,12 @@ impl Coordinator {
         let found = nodes.iter().find(|(_, row)| row.addr == addr);
         let (id, row) = found
             .ok_or_else(|| AdminError::NotFound(format!("no data node is registered as {addr}")))?;
-        let health = self.core.probes.lock().get(id).and_then(|it| it.health);
+        let health = self
+            .core
+            .probes
+            .lock()
+            .get(id)
+            .and_then(|probe| probe.health);
         let cause = match health {
             Some(Health::Up) if !force => {
                 return Err(AdminError::Conflict(format!(

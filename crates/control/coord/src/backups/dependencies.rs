@@ -33,7 +33,7 @@ impl Dependencies {
         // Only the rows of versions contain keys.
         rows.retain(|(path, _)| {
             path.strip_prefix(NAMED_KEYS)
-                .is_some_and(|it| it.contains('/'))
+                .is_some_and(|rest| rest.contains('/'))
         });
         let digest = ChunkId::of(&codec::encode(&(id, is_secret_unconfirmed, rows)));
         Ok(Self {
@@ -48,7 +48,7 @@ impl Dependencies {
         let listed = backups::list(tables)?;
         Ok(listed
             .iter()
-            .any(|it| it.info.keys_digest() != Some(&self.digest)))
+            .any(|backup| backup.info.keys_digest() != Some(&self.digest)))
     }
 }
 

@@ -54,7 +54,7 @@ pub(super) fn next_entry(core: &Core, tables: &dyn Tables) -> Result<Option<u64>
     let sent = backups::log::head(tables)?
         .newest
         .first()
-        .map_or(0, |it| it.last);
+        .map_or(0, |piece| piece.last);
     // The oldest backup comes first: if the log continues it, it can replace a damaged newer one.
     let listed = backups::list(tables)?.into_iter().rev();
     let listed = listed.filter(|backup| backup.info.generation == generation);
@@ -79,7 +79,7 @@ async fn round(core: &Core, hold: &LogHold, is_last: bool) -> Result<(), MetaErr
     let is_needless = core.settings.node_backups <= EVERY
         && restorable
             .as_ref()
-            .is_some_and(|it| it.bytes <= SMALL_BYTES);
+            .is_some_and(|backup| backup.bytes <= SMALL_BYTES);
     let is_on = query::level(&tables)? >= SCALE_LEVEL && (is_last || !is_needless);
     let first = next_entry(core, &tables)?.filter(|_| is_on);
     let (Some(cluster), Some(first)) = (cluster, first) else {
@@ -92,7 +92,8 @@ async fn round(core: &Core, hold: &LogHold, is_last: bool) -> Result<(), MetaErr
 
     let age_ms = |written_ms| core.clock.wall_ms().checked_sub(written_ms);
     let idle_ms = core.settings.node_backups.as_millis() as u64;
-    let fresh = restorable.filter(|it| age_ms(it.written_ms).is_some_and(|age| age < idle_ms));
+    let fresh =
+        restorable.filter(|backup| age_ms(backup.written_ms).is_some_and(|age| age < idle_ms));
     let is_due = match fresh {
         Some(fresh) => has_changes(core, first.max(fresh.index + 1), last).await?,
         None => true,
@@ -187,7 +188,7 @@ async fn publish(core: &Core) -> Result<(), MetaError> {
     let newest = head
         .newest
         .first()
-        .filter(|it| is_usable && head.confirmed != Some(**it));
+        .filter(|piece| is_usable && head.confirmed != Some(**piece));
     let Some(&LogPiece { last, .. }) = newest else {
         return Ok(());
     };

@@ -109,9 +109,9 @@ pub(crate) async fn flush(core: &Core) -> Result<(), MetaError> {
     log_backups::flush(core).await?;
     let tables = core.read().await?;
     let digest = Dependencies::read(core, &tables)?.digest;
-    let generation = query::cluster(&tables)?.map_or(0, |it| it.generation);
-    let is_current = backups::newest_confirmed(&tables)?.is_some_and(|it| {
-        it.info.generation == generation && it.info.keys_digest() == Some(&digest)
+    let generation = query::cluster(&tables)?.map_or(0, |cluster| cluster.generation);
+    let is_current = backups::newest_confirmed(&tables)?.is_some_and(|backup| {
+        backup.info.generation == generation && backup.info.keys_digest() == Some(&digest)
     });
     let is_continued = log_backups::next_entry(core, &tables)?.is_some();
     drop(tables);
@@ -144,7 +144,8 @@ async fn step(core: &Core) -> Result<Duration, MetaError> {
         return Ok(Duration::ZERO);
     }
 
-    let last = newest.filter(|it| it.info.generation == cluster.generation && !has_old_keys);
+    let last =
+        newest.filter(|backup| backup.info.generation == cluster.generation && !has_old_keys);
     let wait = until_due(
         last.as_ref().map(|backup| &backup.info),
         core.clock.wall_ms(),
@@ -169,14 +170,18 @@ fn interval(core: &Core, tables: &dyn Tables, last: &BackupInfo) -> Result<Durat
     let is_continued = log_backups::next_entry(core, tables)?.is_some_and(|next| {
         next <= last.index + 1
             || backups::log::head(tables).is_ok_and(|head| {
-                head.continues(last) && head.newest.first().is_some_and(|it| it.last + 1 == next)
+                head.continues(last)
+                    && head
+                        .newest
+                        .first()
+                        .is_some_and(|piece| piece.last + 1 == next)
             })
     });
     let has_long_log = backups::log::bytes_after(tables, last)? >= last.bytes / 2;
     let distrusts_below = core.backups.rehearsal.lock().distrusts_below;
     let is_distrusted = backups::list(tables)?
         .iter()
-        .any(|it| it.info.index < distrusts_below);
+        .any(|backup| backup.info.index < distrusts_below);
     Ok(if !is_continued || is_distrusted {
         Duration::ZERO
     } else if core.backups.is_damaged(tables)? {
@@ -192,12 +197,12 @@ fn interval(core: &Core, tables: &dyn Tables, last: &BackupInfo) -> Result<Durat
 fn is_outgrown(tables: &dyn Tables) -> Result<bool, MetaError> {
     let possible = copies(&query::nodes(tables)?).map_or(0, usize::from);
     let listed = backups::list(tables)?;
-    let oldest = listed.last().map_or(u64::MAX, |it| it.info.index);
+    let oldest = listed.last().map_or(u64::MAX, |backup| backup.info.index);
     // Nodes can be lost and replaced between two full backups, so the newest log counts too.
     let log = backups::log::head(tables)?.newest.into_iter();
     let mut pieces: Vec<_> = log
-        .filter(|it| it.last > oldest)
-        .map(|it| it.chunk)
+        .filter(|piece| piece.last > oldest)
+        .map(|piece| piece.chunk)
         .collect();
     for backup in listed {
         // All pieces of a full backup have the same number.
@@ -205,7 +210,7 @@ fn is_outgrown(tables: &dyn Tables) -> Result<bool, MetaError> {
     }
     for piece in pieces {
         let row = query::chunk(tables, ClassId::default(), &piece.id)?;
-        if row.is_some_and(|it| usize::from(it.copies) < possible) {
+        if row.is_some_and(|row| usize::from(row.copies) < possible) {
             return Ok(true);
         }
     }
@@ -220,8 +225,8 @@ async fn until_outdated(core: &Core) {
         let Ok(tables) = core.group.stale_read() else {
             continue;
         };
-        let has_old_keys =
-            Dependencies::read(core, &tables).and_then(|it| it.have_changed(&tables));
+        let has_old_keys = Dependencies::read(core, &tables)
+            .and_then(|dependencies| dependencies.have_changed(&tables));
         if has_old_keys.unwrap_or(false) || is_outgrown(&tables).unwrap_or(false) {
             return;
         }

@@ -100,17 +100,17 @@ async fn until_due(core: &Core, rehearsed: Option<&KeyState>) -> Result<KeyState
         // A new access key reaches the nodes with the next piece of the log.
         let now = core.clock.monotonic();
         let (state, since) = due.get_or_insert((state, now));
-        let is_in_log = rehearsed.is_some_and(|it| it.digest == dependencies.digest);
+        let is_in_log = rehearsed.is_some_and(|rehearsal| rehearsal.digest == dependencies.digest);
         let is_sent = !is_in_log || now.saturating_sub(*since) > super::log_backups::EVERY;
         let newest = backups::newest_confirmed(&tables)?;
-        let has_backup = newest.is_some_and(|it| it.info.generation == cluster.generation);
+        let has_backup = newest.is_some_and(|backup| backup.info.generation == cluster.generation);
         // While servers start, their disks are not known to be up or down.
         let is_probed = core
             .view
             .borrow()
             .nodes
             .iter()
-            .all(|it| it.health != Health::Suspect);
+            .all(|node| node.health != Health::Suspect);
         if is_sent && has_backup && is_probed && !dependencies.have_changed(&tables)? {
             return Ok(state.clone());
         }
@@ -132,7 +132,7 @@ async fn rehearse(core: &Core) -> Result<(), String> {
     let dependencies = Dependencies::read(core, &tables).map_err(text)?;
     let promised = backups::newest_state(&tables)
         .map_err(text)?
-        .map(|it| it.age());
+        .map(|state| state.age());
     let sealer = core.settings.sealer.without_old_keys();
     let locked_anyway = locked_secrets(&tables, &core.settings.sealer).map_err(text)?;
     let begun_at = tables.index();
@@ -175,9 +175,14 @@ async fn rehearse(core: &Core) -> Result<(), String> {
 /// Returns the nodes that respond.
 fn nodes(core: &Core) -> Vec<DataNode<'static>> {
     let nodes = core.view.borrow().nodes.clone();
-    let up = nodes.into_iter().filter(|it| it.health == Health::Up);
-    up.filter_map(|it| Some(DataNode::Running(core.background_store(it.id)?, it.addr)))
-        .collect()
+    let up = nodes.into_iter().filter(|node| node.health == Health::Up);
+    up.filter_map(|node| {
+        Some(DataNode::Running(
+            core.background_store(node.id)?,
+            node.addr,
+        ))
+    })
+    .collect()
 }
 
 fn text(error: impl ToString) -> String {

@@ -50,7 +50,7 @@ impl Backups {
         Ok(!damaged.is_empty()
             && meta::backups::bodies(tables)?
                 .iter()
-                .any(|it| damaged.contains(it)))
+                .any(|body| damaged.contains(body)))
     }
 }
 

@@ -131,7 +131,7 @@ impl Collector {
                 return Ok(is_trash_left || self.references.has_left_some);
             };
             self.after = Some(keys::garbage(last.since, last.class, &last.unit));
-            let units = page.rows.iter().map(|it| (it.class, it.unit)).collect();
+            let units = page.rows.iter().map(|row| (row.class, row.unit)).collect();
             let core = core.clone();
             self.batches
                 .spawn(async move { release(&core, units).await.map(drop) });
@@ -173,9 +173,9 @@ async fn empty_trash(core: &Core) -> Result<bool, MetaError> {
                 break;
             }
         }
-        let command = |it: &TrashedBody| Command::EmptyTrash {
-            since: it.since,
-            body: it.body,
+        let command = |trashed: &TrashedBody| Command::EmptyTrash {
+            since: trashed.since,
+            body: trashed.body,
         };
         let commands = few.iter().map(command).collect();
         let replies = core.propose_all_in_term(commands).await?;

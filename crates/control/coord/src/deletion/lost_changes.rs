@@ -33,14 +33,14 @@ fn has_backup(core: &Core) -> bool {
         .group
         .members()
         .into_iter()
-        .filter_map(|it| it.rolled_back);
+        .filter_map(|member| member.rolled_back);
     reasons.any(|why| why.contains(consensus::LOST_CHANGES))
         || core.has_lost_changes.load(Ordering::Relaxed)
 }
 
 async fn hold_deletes(core: &Core) -> Result<(), MetaError> {
     let cluster = query::cluster(&core.read().await?)?;
-    if cluster.is_some_and(|it| it.hold_deletes.is_none()) {
+    if cluster.is_some_and(|cluster| cluster.hold_deletes.is_none()) {
         let reason = Some("a rollback has lost changes, whose backup needs their chunks".into());
         core.propose_in_term(Command::HoldDeletes { reason })
             .await?;

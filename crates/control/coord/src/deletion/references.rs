@@ -91,7 +91,7 @@ async fn garbage(core: &Core, from: u64, until: u64) -> Result<(Vec<ClassUnit>, 
     let mut complete = until.min(tables.index() + 1);
     while after.is_some() {
         let page = query::garbage_page(&tables, complete, after.as_deref(), PAGE)?;
-        units.extend(page.rows.iter().map(|it| (it.class, it.unit)));
+        units.extend(page.rows.iter().map(|row| (row.class, row.unit)));
         if let Some(last) = page.rows.last().filter(|_| units.len() >= MAX_GARBAGE) {
             // Only the rest of this log entry follows.
             complete = last.since.index() + 1;

@@ -28,7 +28,7 @@ pub(crate) async fn of(core: &Core, own: &[NodeId]) -> Result<Option<String>, Me
     let mut audited_for = Duration::MAX;
     for (id, start) in present.iter().filter(|(id, _)| own.contains(id)) {
         let audits = core.audits.lock();
-        let Some(audit) = audits.nodes.get(id).filter(|it| it.of == *start) else {
+        let Some(audit) = audits.nodes.get(id).filter(|audit| audit.of == *start) else {
             return Ok(Some(
                 "its files are being compared with the metadata".into(),
             ));
@@ -55,15 +55,15 @@ pub(crate) async fn of(core: &Core, own: &[NodeId]) -> Result<Option<String>, Me
         takers: layout
             .nodes()
             .iter()
-            .map(|it| it.id)
-            .filter(|it| repairs && core.obstacle(*it, false).is_none())
+            .map(|node| node.id)
+            .filter(|node| repairs && core.obstacle(*node, false).is_none())
             .collect(),
     };
     let standings = totals::totals(&tables)?.units;
     let counts_moves = cluster.hold_deletes.is_none()
         && standings
             .keys()
-            .any(|it| it.rank == Some(Rank::Misplaced) && it.margin <= 1);
+            .any(|standing| standing.rank == Some(Rank::Misplaced) && standing.margin <= 1);
     // Under load, the last copy of some put is always on its way.
     let arriving_ms = audited_for.min(reconcile::LATE_RESPONSES.1).as_millis() as u64;
     let arriving_since_ms = core.clock.wall_ms().saturating_sub(arriving_ms);
@@ -113,21 +113,21 @@ impl Server<'_> {
             return false;
         }
 
-        let had_copy = row
-            .replicas()
-            .any(|(_, _, it)| self.own.contains(&it.node) && !self.layout.counts(it));
+        let had_copy = row.replicas().any(|(_, _, replica)| {
+            self.own.contains(&replica.node) && !self.layout.counts(replica)
+        });
         let mut targets = plan
             .copy
             .iter()
             .map(|(_, node)| node)
-            .filter(|it| had_copy || self.own.contains(it));
+            .filter(|node| had_copy || self.own.contains(node));
         match (plan.missing, margin) {
             // After a cluster has grown, all copies can still be on the first server.
-            (0, 1) if row.copies() > 1 => targets.any(|it| self.takers.contains(it)),
+            (0, 1) if row.copies() > 1 => targets.any(|node| self.takers.contains(node)),
             (0, _) => false,
             // The next server may have the last copy, so a full disk or a pause is no excuse.
-            (_, 1) => targets.any(|it| self.present.contains(it)),
-            _ => targets.any(|it| self.takers.contains(it)),
+            (_, 1) => targets.any(|node| self.present.contains(node)),
+            _ => targets.any(|node| self.takers.contains(node)),
         }
     }
 }

@@ -34,7 +34,8 @@ pub(crate) fn info(
         row,
     } = cursor;
     let cluster = query::cluster(tables)?;
-    let (generation, ticks_ms) = cluster.map_or((0, 0), |it| (it.generation, it.ticks_ms));
+    let (generation, ticks_ms) =
+        cluster.map_or((0, 0), |cluster| (cluster.generation, cluster.ticks_ms));
     let oldest = row.after.max(feed.removed) + 1;
     let since_ms = if row.is_comparing {
         row.created_ms
@@ -64,9 +65,10 @@ pub(crate) fn report(
     wall_ms: u64,
 ) -> Result<(Vec<CursorInfo>, Vec<Warning>), StorageError> {
     let (mut readers, mut full, mut behind) = (Vec::new(), Vec::new(), Vec::new());
-    for (bucket, feed) in feed::all(tables)?.iter().filter(|it| !it.1.is_closed) {
+    for (bucket, feed) in feed::all(tables)?.iter().filter(|entry| !entry.1.is_closed) {
         let warning = |code, text: String| Warning::new(code, bucket, text);
-        let about_limit = of_history(feed).map(|it| format!("the history of bucket {bucket} {it}"));
+        let about_limit =
+            of_history(feed).map(|problem| format!("the history of bucket {bucket} {problem}"));
         full.extend(about_limit.map(|text| warning(WarningCode::HistoryFull, text)));
 
         for cursor in feed::cursors(tables, Some(bucket))? {
@@ -83,12 +85,13 @@ pub(crate) fn report(
             }
             let has_missed = wall_ms.saturating_sub(cursor.row.missed_ms) < MISSED_FOR_MS;
             let problem = of_reader(&info, has_missed && info.missed > 0);
-            behind.extend(problem.map(|it| warning(WarningCode::ReaderBehind, text(&it))));
+            behind
+                .extend(problem.map(|problem| warning(WarningCode::ReaderBehind, text(&problem))));
             readers.push(info);
         }
     }
 
-    readers.sort_by_key(|it| std::cmp::Reverse((it.lag_seconds, it.waiting)));
+    readers.sort_by_key(|reader| std::cmp::Reverse((reader.lag_seconds, reader.waiting)));
     readers.truncate(MAX_LISTED);
     full.truncate(MAX_LISTED);
     behind.truncate(MAX_LISTED);
@@ -113,7 +116,7 @@ fn of_reader(info: &CursorInfo, has_missed: bool) -> Option<String> {
     let cause = info
         .problem
         .as_ref()
-        .map_or(String::new(), |it| format!(": {it}"));
+        .map_or(String::new(), |problem| format!(": {problem}"));
     if info.is_lost {
         Some(format!("has lost its place in the feed{cause}"))
     } else if info.lag_seconds >= BEHIND_SECONDS {

@@ -12,9 +12,12 @@ const MAX_LISTED: usize = 10;
 /// Returns the warnings about the space of all histories.
 pub(super) fn warnings(core: &Core, tables: &dyn Tables) -> Result<Vec<Warning>, StorageError> {
     let mut all = feed::all(tables)?;
-    all.retain(|(_, it)| !it.is_closed && it.rule.keeps_data && it.kept_bytes > 0);
-    all.sort_by_key(|(_, it)| std::cmp::Reverse(it.kept_bytes));
-    let sum: u128 = all.iter().map(|(_, it)| u128::from(it.kept_bytes)).sum();
+    all.retain(|(_, feed)| !feed.is_closed && feed.rule.keeps_data && feed.kept_bytes > 0);
+    all.sort_by_key(|(_, feed)| std::cmp::Reverse(feed.kept_bytes));
+    let sum: u128 = all
+        .iter()
+        .map(|(_, feed)| u128::from(feed.kept_bytes))
+        .sum();
     let totals = totals::totals(tables)?;
     let is_short = free_bytes(core).is_some_and(|free| fills_disks(sum, &totals, free));
 
@@ -44,13 +47,18 @@ pub(super) fn warnings(core: &Core, tables: &dyn Tables) -> Result<Vec<Warning>,
 /// Returns the room on all file systems. `None` before any node has responded.
 fn free_bytes(core: &Core) -> Option<u128> {
     let probes = core.probes.lock();
-    let known = probes.values().filter_map(|it| it.status.as_ref());
-    let free = known.map(|it| (it.device, it.free_bytes.saturating_sub(it.reserve_bytes)));
+    let known = probes.values().filter_map(|probe| probe.status.as_ref());
+    let free = known.map(|status| {
+        (
+            status.device,
+            status.free_bytes.saturating_sub(status.reserve_bytes),
+        )
+    });
     let by_device: std::collections::BTreeMap<_, _> = free.collect();
     by_device
         .into_values()
         .map(u128::from)
-        .reduce(|sum, it| sum + it)
+        .reduce(|sum, bytes| sum + bytes)
 }
 
 /// Returns whether the histories' share of the stored bytes is more than the `free` ones.

@@ -42,7 +42,7 @@ pub(super) fn smallest(
     let readable = totals
         .units
         .keys()
-        .filter(|it| it.rank != Some(Rank::Unreadable));
+        .filter(|standing| standing.rank != Some(Rank::Unreadable));
     let margins = readable.map(|standing| {
         let recorded = usize::from(standing.margin);
         match of_queue.filter(|_| standing.rank.is_some()) {
@@ -84,8 +84,8 @@ fn of_queue(core: &Core, tables: &dyn Tables) -> Result<Option<u8>, MetaError> {
     let known = core.queue_margin.lock().clone();
     let epoch = core.layout(tables)?.epoch;
     Ok(known
-        .filter(|it| it.away == away && it.epoch == epoch)
-        .map(|it| it.margin))
+        .filter(|known| known.away == away && known.epoch == epoch)
+        .map(|known| known.margin))
 }
 
 async fn pass(core: &Core, away: &BTreeSet<NodeId>) -> Result<QueueMargin, MetaError> {
@@ -121,7 +121,11 @@ fn read_page(
 
     let page = query::repair_page(tables, after, PAGE)?;
     let mut margin = u8::MAX;
-    for queued in page.rows.iter().filter(|it| it.rank != Rank::Unreadable) {
+    for queued in page
+        .rows
+        .iter()
+        .filter(|queued| queued.rank != Rank::Unreadable)
+    {
         if let Some(row) = query::unit(tables, queued.at)? {
             let (class, unit) = queued.at;
             margin = margin.min(repair::plan(class, &unit, &row, &reachable).margin);
@@ -134,9 +138,9 @@ fn read_page(
 fn away(core: &Core) -> BTreeSet<NodeId> {
     let present: BTreeSet<_> = audit::present(core).into_iter().map(|(id, _)| id).collect();
     let view = core.view.borrow();
-    let counted = view.nodes.iter().filter(|it| it.incarnation.is_some());
+    let counted = view.nodes.iter().filter(|node| node.incarnation.is_some());
     counted
-        .map(|it| it.id)
+        .map(|node| node.id)
         .filter(|id| !present.contains(id))
         .collect()
 }

@@ -55,7 +55,7 @@ pub(crate) async fn take(
     let counted = view
         .nodes
         .iter()
-        .filter(|it| it.incarnation.is_some() && !facts.away.contains_key(&it.id));
+        .filter(|node| node.incarnation.is_some() && !facts.away.contains_key(&node.id));
     let disks: Vec<_> = counted
         .map(|node| {
             let probe = core
@@ -66,16 +66,16 @@ pub(crate) async fn take(
                 .unwrap_or_default();
             Disk {
                 responds: present.contains(&node.id) && probe.misses == 0,
-                has_room: probe.status.is_some_and(|it| !it.is_full()),
+                has_room: probe.status.is_some_and(|status| !status.is_full()),
                 ..Disk::of(node)
             }
         })
         .collect();
 
     let margin = facts.margin_of_all();
-    let failed = depth.domains + disks.iter().filter(|it| !it.responds).count();
+    let failed = depth.domains + disks.iter().filter(|disk| !disk.responds).count();
     let units = tables.count(Table::Chunks)? + tables.count(Table::Stripes)?;
-    let is_exact = margin.is_some_and(|it| it <= failed) && units <= depth.max_units;
+    let is_exact = margin.is_some_and(|margin| margin <= failed) && units <= depth.max_units;
     let placements = if is_exact {
         placements(core, tables).await?
     } else {
@@ -87,9 +87,11 @@ pub(crate) async fn take(
         .group
         .members()
         .into_iter()
-        .filter(|it| it.voter)
+        .filter(|member| member.voter)
         .map(|member| {
-            let is_close = member.matched.is_some_and(|it| it + MAX_LAG >= last);
+            let is_close = member
+                .matched
+                .is_some_and(|matched| matched + MAX_LAG >= last);
             let works = is_close && warnings::absence(core, &member).is_none();
             Voter {
                 has_room: core.has_room(&member),
@@ -125,8 +127,8 @@ async fn placements(
     let disks = |file: &ShardRow| {
         file.replicas
             .iter()
-            .filter(|it| layout.counts(it))
-            .map(|it| it.node)
+            .filter(|replica| layout.counts(replica))
+            .map(|replica| replica.node)
             .collect()
     };
     let mut found = BTreeSet::new();

@@ -77,7 +77,7 @@ pub(crate) fn all(
         let up = probe.filter(|probe| probe.health == Some(Health::Up));
         if up
             .and_then(|probe| probe.status)
-            .is_some_and(|it| it.is_full())
+            .is_some_and(|status| status.is_full())
         {
             let text = format!("{addr} is full and accepts no chunks");
             let step = Step::by_hand("add a disk, or make room on it");
@@ -108,14 +108,14 @@ pub(crate) fn all(
 pub(crate) fn coordinators_may_fail(core: &Core) -> u32 {
     let mut voters = core.group.members();
     voters.retain(|member| member.voter);
-    let working = voters.iter().filter(|it| absence(core, it).is_none());
+    let working = voters.iter().filter(|voter| absence(core, voter).is_none());
     working.count().saturating_sub(voters.len() / 2 + 1) as u32
 }
 
 /// Returns the time since the newest backup, to the nodes or to a file. `None` if there is none, or
 /// if its time is ahead of the clock.
 pub(crate) fn backup_age(core: &Core, tables: &dyn Tables) -> Result<Option<Duration>, MetaError> {
-    let on_nodes = backups::newest_state(tables)?.map(|it| it.written_ms);
+    let on_nodes = backups::newest_state(tables)?.map(|state| state.written_ms);
     let newest = on_nodes.max(core.backups.runs.lock().last_good_ms);
     let age_ms = newest.and_then(|newest| core.clock.wall_ms().checked_sub(newest));
     Ok(age_ms.map(Duration::from_millis))
@@ -242,7 +242,7 @@ fn of_restores(
         let is_locked = row
             .value
             .secret
-            .is_some_and(|it| !core.settings.sealer.is_current(&it));
+            .is_some_and(|secret| !core.settings.sealer.is_current(&secret));
         if is_locked && row.value.document == domain::config::LOST_KEY {
             let text = format!(
                 "objects that were encrypted with {path} cannot be read: the store was recovered \

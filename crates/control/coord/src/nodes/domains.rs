@@ -22,8 +22,14 @@ pub(super) async fn send_request(
     store: &dyn ChunkStore,
     status: &NodeStatus,
 ) {
-    let start = status.identity.map(|it| (it.incarnation, it.boot));
-    let asked = core.probes.lock().get(&id).and_then(|it| it.domain_of);
+    let start = status
+        .identity
+        .map(|identity| (identity.incarnation, identity.boot));
+    let asked = core
+        .probes
+        .lock()
+        .get(&id)
+        .and_then(|probe| probe.domain_of);
     if asked == start {
         return;
     }

@@ -33,7 +33,10 @@ pub(crate) async fn run(core: Arc<Core>) {
         }
         measure_room(&core).await;
         if core.full.load(Ordering::Relaxed)
-            && let Some(next) = core.successors().into_iter().max_by_key(|it| it.matched)
+            && let Some(next) = core
+                .successors()
+                .into_iter()
+                .max_by_key(|member| member.matched)
         {
             tracing::warn!(
                 to = next.address,
@@ -92,30 +95,32 @@ pub(crate) async fn round(core: &Arc<Core>) -> Result<(), MetaError> {
 
 /// Records the new addresses of nodes: see [`moves`]. Returns whether there was one.
 async fn follow_moves(core: &Core, probed: &[Probed]) -> bool {
-    let is_present = |it: &&Probed| {
-        it.status
+    let is_present = |node: &&Probed| {
+        node.status
             .as_ref()
-            .is_ok_and(|status| moves::is_itself(&it.known, status))
+            .is_ok_and(|status| moves::is_itself(&node.known, status))
     };
-    let absent: Vec<_> = probed.iter().filter(|it| !is_present(it)).collect();
+    let absent: Vec<_> = probed.iter().filter(|node| !is_present(node)).collect();
     if absent.is_empty() {
         return false;
     }
 
-    let is_unregistered = |addr: &&String| probed.iter().all(|it| it.known.row.addr != **addr);
+    let is_unregistered = |addr: &&String| probed.iter().all(|node| node.known.row.addr != **addr);
     let request = |addr: &String| {
         let store = core.connect.connect(&NodeView::unregistered(addr));
         async move { probe(&*store).await }
     };
     let others: Vec<_> = core.settings.nodes.iter().filter(is_unregistered).collect();
     let statuses = join_all(others.iter().copied().map(request)).await;
-    let registered = absent.iter().map(|it| (&it.known.row.addr, &it.status));
+    let registered = absent
+        .iter()
+        .map(|node| (&node.known.row.addr, &node.status));
     let responses: Vec<_> = registered
         .chain(others.into_iter().zip(&statuses))
         .filter_map(|(addr, status)| Some((addr.as_str(), status.as_ref().ok()?)))
         .collect();
 
-    let absent: Vec<_> = absent.iter().map(|it| &it.known).collect();
+    let absent: Vec<_> = absent.iter().map(|node| &node.known).collect();
     let mut has_moved = false;
     for (node, addr) in moves::find(&absent, &responses) {
         let found = Command::FoundNode {

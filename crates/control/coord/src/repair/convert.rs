@@ -93,7 +93,7 @@ async fn step(core: &Core, after: &mut Option<Mark>) -> Result<Duration, MetaErr
     }
 
     let chunks = jobs.iter().flat_map(|job| &job.chunks);
-    let bytes: u64 = chunks.map(|it| u64::from(it.chunk.length)).sum();
+    let bytes: u64 = chunks.map(|placed| u64::from(placed.chunk.length)).sum();
     let paced = sleep(Duration::from_millis(bytes * 1000 / rate));
     for result in join_all(jobs.iter().map(Job::run)).await {
         result?;
@@ -234,7 +234,11 @@ impl<'a> Job<'a> {
 
         // The channel ends with the last unfinished put.
         drop(sender);
-        while written.shards.iter().any(|it| it.responses.is_empty()) {
+        while written
+            .shards
+            .iter()
+            .any(|shard| shard.responses.is_empty())
+        {
             let answer = late
                 .recv()
                 .await

@@ -86,7 +86,7 @@ async fn in_backups(
     {
         let is_damaged = query::units_of_body(&tables, body)?
             .iter()
-            .any(|it| units.contains(it));
+            .any(|unit| units.contains(unit));
         found.extend(is_damaged.then_some(body));
         tokio::task::coop::consume_budget().await;
     }

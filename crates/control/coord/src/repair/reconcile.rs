@@ -536,7 +536,9 @@ impl Core {
     /// `necessary`, use the last free space. Other moves leave it to clients.
     pub fn obstacle(&self, node: NodeId, is_necessary: bool) -> Option<&'static str> {
         let probes = self.probes.lock();
-        let up = probes.get(&node).filter(|it| it.health == Some(Health::Up));
+        let up = probes
+            .get(&node)
+            .filter(|probe| probe.health == Some(Health::Up));
         let Some(status) = up.and_then(|probe| probe.status.as_ref()) else {
             return Some("is not up");
         };

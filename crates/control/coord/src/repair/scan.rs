@@ -77,7 +77,7 @@ pub(crate) async fn complete(core: &Core) -> Result<(), MetaError> {
         for (at, row) in &page.rows {
             if changed_nodes
                 .as_ref()
-                .is_some_and(|it| !it.may_affect(*at, row))
+                .is_some_and(|changed| !changed.may_affect(*at, row))
             {
                 continue;
             }

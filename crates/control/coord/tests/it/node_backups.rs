@@ -315,7 +315,7 @@ async fn log_that_was_written_without_two_disks_is_replaced() {
         let listed = backups::list(&tables()).unwrap();
         listed
             .iter()
-            .all(|it| it.info.index >= piece.last)
+            .all(|backup| backup.info.index >= piece.last)
             .then_some(())
     })
     .await;

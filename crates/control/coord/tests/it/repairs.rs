@@ -74,7 +74,7 @@ async fn lost_chunks_do_not_hold_up_those_that_can_be_saved() {
     for (nodes, chunks) in [(&["1", "2", "3"][..], &lost), (&["1", "2"], &saved)] {
         for (name, (_, (id, _))) in nodes
             .iter()
-            .flat_map(|name| chunks.iter().map(move |it| (name, it)))
+            .flat_map(|name| chunks.iter().map(move |chunk| (name, chunk)))
         {
             let hex = id.to_hex();
             remove(

@@ -44,7 +44,7 @@ async fn node_of_another_cluster_is_not_safe() {
     let node = cluster.coordinator.add_node(&addr(4)).await.unwrap();
     assert!(node.problem.unwrap().contains("keep it"));
 
-    let only_that = |it: &ClusterStatus| it.data.reason_codes == [Reason::OtherCluster];
+    let only_that = |status: &ClusterStatus| status.data.reason_codes == [Reason::OtherCluster];
     assert!(!is_safe(
         &cluster.until_status("it is named", only_that).await
     ));
@@ -98,7 +98,7 @@ async fn pass_over_an_empty_store_verifies_no_later_bytes() {
         ..settings
     })
     .await;
-    let is_done = |it: &ClusterStatus| it.data.check.state == CheckState::Done;
+    let is_done = |status: &ClusterStatus| status.data.check.state == CheckState::Done;
     cluster.coordinator.check_data().await.unwrap();
     cluster.until_status("the check ends", is_done).await;
     cluster.write(40).await;

@@ -100,7 +100,7 @@ impl Document {
         let query = Q::json_schema(&mut self.schemas).to_value();
         let required = query["required"].as_array().cloned().unwrap_or_default();
         let parameter = |(name, schema): (&String, &Value)| {
-            let is_required = required.iter().any(|it| it == name);
+            let is_required = required.iter().any(|field| field == name);
             json!({ "name": name, "in": "query", "required": is_required, "schema": schema })
         };
         let fields = query["properties"].as_object().into_iter().flatten();

@@ -93,7 +93,9 @@ impl FeedRow {
     /// history, to undo that, and to restore again.
     pub fn room_for_restores(&self) -> u64 {
         if self.rule.is_strict {
-            let used = self.earliest.map_or(0, |it| self.newest - it.after);
+            let used = self
+                .earliest
+                .map_or(0, |earliest| self.newest - earliest.after);
             return self.rule.max_changes.saturating_sub(used);
         }
         let allowance = self.rule.max_changes.saturating_mul(3).max(MIN_ALLOWANCE);
@@ -103,19 +105,21 @@ impl FeedRow {
     /// Returns whether the limit removes the oldest change now.
     pub fn must_drop_oldest(&self, ticks_ms: u64) -> bool {
         let holds = self.safeguards.holds.iter().chain(&self.safeguards.grace);
-        let holds = holds.filter(|it| it.covers(self.removed + 1, ticks_ms));
-        let limit = holds.fold(self.rule.max_changes, |most, it| most.max(it.max_changes));
+        let holds = holds.filter(|hold| hold.covers(self.removed + 1, ticks_ms));
+        let limit = holds.fold(self.rule.max_changes, |most, hold| {
+            most.max(hold.max_changes)
+        });
         self.counted() > limit && self.may_drop_oldest()
     }
 
     /// Returns whether the change with this number and time has expired, and no hold keeps it.
     pub fn is_expired(&self, number: u64, time: Time, ticks_ms: u64) -> bool {
         let Safeguards { grace, holds, .. } = &self.safeguards;
-        let is_held = holds.iter().any(|it| it.covers(number, ticks_ms));
+        let is_held = holds.iter().any(|hold| hold.covers(number, ticks_ms));
         let delay_ms = if is_held { MAX_DELAY_MS } else { 0 };
         let end = time.ticks_ms.saturating_add(self.rule.keep_ms);
         end.saturating_add(delay_ms) <= ticks_ms
-            && !grace.is_some_and(|it| it.covers(number, ticks_ms))
+            && !grace.is_some_and(|grace| grace.covers(number, ticks_ms))
     }
 
     /// Begins or renews the hold of a restore.
@@ -136,6 +140,6 @@ impl FeedRow {
     /// Ends the hold of a restore, and forgets those that have expired.
     pub fn end_hold(&mut self, after: u64, ticks_ms: u64) {
         let holds = &mut self.safeguards.holds;
-        holds.retain(|it| it.after != after && ticks_ms < it.until_ticks);
+        holds.retain(|hold| hold.after != after && ticks_ms < hold.until_ticks);
     }
 }

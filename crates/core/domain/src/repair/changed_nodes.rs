@@ -53,7 +53,10 @@ impl<'a> ChangedNodes<'a> {
 
         let mut nodes = self.changed.clone();
         for (_, _, replica) in row.replicas() {
-            let accepts = self.layout.node(replica.node).is_some_and(|it| it.accepts);
+            let accepts = self
+                .layout
+                .node(replica.node)
+                .is_some_and(|node| node.accepts);
             if !accepts || !self.layout.counts(replica) || !nodes.insert(replica.node) {
                 return true;
             }

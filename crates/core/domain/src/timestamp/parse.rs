@@ -44,13 +44,18 @@ pub fn parse_http_date(text: &str) -> Option<i64> {
         "jan", "feb", "mar", "apr", "may", "jun", "jul", "aug", "sep", "oct", "nov", "dec",
     ];
     let month = |word: &str| {
-        let at = MONTHS.iter().position(|it| it.eq_ignore_ascii_case(word))?;
+        let at = MONTHS
+            .iter()
+            .position(|month| month.eq_ignore_ascii_case(word))?;
         Some(at as i64 + 1)
     };
     // Some browsers and caches add `; length=…`.
     let text = text.split(';').next()?.trim();
-    let mut words: Vec<&str> = text.split([' ', ',']).filter(|it| !it.is_empty()).collect();
-    let is_weekday = |word: &str| word.bytes().all(|it| it.is_ascii_alphabetic());
+    let mut words: Vec<&str> = text
+        .split([' ', ','])
+        .filter(|word| !word.is_empty())
+        .collect();
+    let is_weekday = |word: &str| word.bytes().all(|byte| byte.is_ascii_alphabetic());
     if is_weekday(words.first()?) && month(words[0]).is_none() {
         words.remove(0);
     }

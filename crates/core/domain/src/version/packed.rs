@@ -66,7 +66,9 @@ struct Rare {
 
 /// Encodes a version. The ticks of a lock without a retention mean nothing, and become 0.
 pub(super) fn encode(VersionRow { object, info }: &VersionRow) -> Vec<u8> {
-    let known = MEDIA_TYPES.iter().position(|it| *it == object.content_type);
+    let known = MEDIA_TYPES
+        .iter()
+        .position(|media_type| *media_type == object.content_type);
     let mut rare = Rare {
         media_type: known.map_or_else(|| object.content_type.clone(), |_| String::new()),
         user_metadata: object.user_metadata.clone(),

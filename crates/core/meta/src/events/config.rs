@@ -32,7 +32,7 @@ impl Machine<'_> {
         }
         let event = after
             .or(before)
-            .and_then(|it| event_of(path, &it.document, after.is_none()));
+            .and_then(|value| event_of(path, &value.document, after.is_none()));
         event.map_or(Ok(()), |event| self.record(event))
     }
 }

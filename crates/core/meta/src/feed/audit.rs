@@ -52,7 +52,7 @@ pub(crate) fn audit(
         problems.push("some kept bodies belong to no change".into());
     }
     for cursor in cursors(tables, None)? {
-        if of_bucket(tables, &cursor.bucket)?.is_none_or(|it| it.newest < cursor.row.after) {
+        if of_bucket(tables, &cursor.bucket)?.is_none_or(|feed| feed.newest < cursor.row.after) {
             problems.push(format!("{cursor:?} is outside of its feed"));
         }
     }

@@ -74,7 +74,7 @@ impl Machine<'_> {
             return Ok(());
         };
         let mut numbers = self.keepers(&feed, old, MAX_CHANGES)?;
-        numbers.extend(first.filter(|it| !numbers.contains(it)));
+        numbers.extend(first.filter(|number| !numbers.contains(number)));
 
         for number in numbers {
             let mut row = change(&*self.tables, bucket, &feed, number)?;

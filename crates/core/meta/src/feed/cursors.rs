@@ -93,7 +93,8 @@ impl Machine<'_> {
         problem: Option<&str>,
     ) -> Result<Outcome, CommandError> {
         let feed = of_bucket(&*self.tables, bucket)?;
-        let feed = feed.filter(|it| it.id == from.feed && from.after <= to && to <= it.newest);
+        let feed =
+            feed.filter(|feed| feed.id == from.feed && from.after <= to && to <= feed.newest);
         let row = self.cursor(bucket, Reader::Target, target)?;
         let mut row = feed.and(row).ok_or(Refusal::Changed)?;
         if from.generation != self.cluster.generation || !self.may_take_over(row.worker, lease)? {
@@ -202,8 +203,8 @@ impl Machine<'_> {
     fn names(&self, bucket: &BucketName, reader: Reader) -> Result<BTreeSet<String>, CommandError> {
         let all = cursors(&*self.tables, Some(bucket))?.into_iter();
         Ok(all
-            .filter(|it| it.reader == reader)
-            .map(|it| it.name)
+            .filter(|cursor| cursor.reader == reader)
+            .map(|cursor| cursor.name)
             .collect())
     }
 

@@ -21,8 +21,8 @@ impl Machine<'_> {
             return Ok(());
         }
         let row: Option<ConfigRow> = self.get(Table::Config, DEFAULT_HISTORY.as_bytes())?;
-        let text = row.and_then(|it| serde_json::from_slice::<String>(&it.value.document).ok());
-        let Some(seconds) = text.and_then(|it| it.parse::<u64>().ok()) else {
+        let text = row.and_then(|row| serde_json::from_slice::<String>(&row.value.document).ok());
+        let Some(seconds) = text.and_then(|text| text.parse::<u64>().ok()) else {
             return Ok(());
         };
         let rule = Rule {

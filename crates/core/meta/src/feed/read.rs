@@ -53,19 +53,19 @@ pub fn began_ms(
     let Some(feed) = of_bucket(tables, bucket)? else {
         return Ok(wall_ms);
     };
-    let ticks_ms = cluster(tables)?.map_or(0, |it| it.ticks_ms);
+    let ticks_ms = cluster(tables)?.map_or(0, |cluster| cluster.ticks_ms);
 
     // A feed of a lower level has not noted its beginning.
     let oldest = changes(tables, (bucket, feed.id), 0, 1)?.pop();
     let times = [
         feed.safeguards.began,
-        feed.earliest.map(|it| it.time),
+        feed.earliest.map(|earliest| earliest.time),
         oldest.map(|(_, row)| row.time),
     ];
     let shown = times
         .iter()
         .flatten()
-        .map(|it| it.shown_ms(Now { wall_ms, ticks_ms }));
+        .map(|time| time.shown_ms(Now { wall_ms, ticks_ms }));
     Ok(shown.min().unwrap_or(wall_ms))
 }
 
@@ -109,7 +109,7 @@ pub fn waiting(tables: &dyn Tables) -> Result<Vec<Waiting>, StorageError> {
     let mut waiting = Vec::new();
     for cursor in cursors(tables, None)? {
         if cursor.reader == Reader::Target
-            && of_bucket(tables, &cursor.bucket)?.is_some_and(|it| cursor.row.after < it.newest)
+            && of_bucket(tables, &cursor.bucket)?.is_some_and(|feed| cursor.row.after < feed.newest)
         {
             let lease = |id| tables.get(Table::Leases, &keys::position(id));
             let is_held = cursor
@@ -175,7 +175,9 @@ pub fn rows_before(
             return Ok(None);
         };
         let version = super::kept(&row)?;
-        let envelope = version.as_ref().map(|it| envelope(tables, it.object.body));
+        let envelope = version
+            .as_ref()
+            .map(|version| envelope(tables, version.object.body));
         Ok(Some(KeptChange {
             row: ChangeRow { kept: None, ..row },
             envelope: envelope.transpose()?.flatten(),
@@ -206,11 +208,13 @@ fn read_page(
     wall_ms: u64,
 ) -> Result<Page, CommandError> {
     let cluster = cluster(tables)?;
-    let (generation, ticks_ms) = cluster.map_or((0, 0), |it| (it.generation, it.ticks_ms));
+    let (generation, ticks_ms) =
+        cluster.map_or((0, 0), |cluster| (cluster.generation, cluster.ticks_ms));
     let now = Now { wall_ms, ticks_ms };
     let feed = match (of_bucket(tables, bucket)?, &wanted.start) {
         (feed, _)
-            if wanted.is_for_restore && feed.as_ref().is_none_or(|it| it.earliest.is_none()) =>
+            if wanted.is_for_restore
+                && feed.as_ref().is_none_or(|feed| feed.earliest.is_none()) =>
         {
             return Err(no_history(bucket).into());
         }
@@ -218,9 +222,9 @@ fn read_page(
         (None, Start::After(_)) => return Err(gone("its feed was switched off").into()),
         (None, _) => return Err(no_feed(bucket).into()),
     };
-    let earliest_ms = feed.earliest.map(|it| it.time.shown_ms(now));
+    let earliest_ms = feed.earliest.map(|earliest| earliest.time.shown_ms(now));
     let earliest = feed.earliest.filter(|_| wanted.is_for_restore);
-    let lowest = earliest.map_or(feed.removed, |it| it.after);
+    let lowest = earliest.map_or(feed.removed, |earliest| earliest.after);
 
     let after = match &wanted.start {
         Start::Last(count) => feed.newest.saturating_sub(*count).max(lowest),
@@ -239,7 +243,11 @@ fn read_page(
             let after = last_up_to(*ms, lowest, feed.newest, time_of)?;
             let is_too_early = match earliest {
                 Some(earliest) => *ms < earliest.time.shown_ms(now),
-                None => after == lowest && lowest > 0 && earliest_ms.is_none_or(|it| *ms < it),
+                None => {
+                    after == lowest
+                        && lowest > 0
+                        && earliest_ms.is_none_or(|earliest_ms| *ms < earliest_ms)
+                }
             };
             if is_too_early {
                 return Err(too_early(bucket, earliest_ms).into());

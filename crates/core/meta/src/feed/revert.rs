@@ -37,7 +37,7 @@ impl Machine<'_> {
         place: Cursor,
         change: fn(&mut FeedRow, u64, u64),
     ) -> Result<Outcome, CommandError> {
-        let feed = of_bucket(&*self.tables, bucket)?.filter(|it| it.rule.keeps_data);
+        let feed = of_bucket(&*self.tables, bucket)?.filter(|feed| feed.rule.keeps_data);
         let mut feed = feed.ok_or_else(|| no_history(bucket))?;
         let after = check_cursor(&feed, self.cluster.generation, place)?;
         change(&mut feed, after, self.ticks_ms);
@@ -57,7 +57,13 @@ impl Machine<'_> {
         within("keys", keys.len(), MAX_CHANGES)?;
         within("bytes of attributes", marker.len(), MAX_ATTRIBUTES)?;
         // The id of a version is the position of its command, so a key can get only one.
-        if keys.iter().map(|it| &it.key).collect::<BTreeSet<_>>().len() < keys.len() {
+        if keys
+            .iter()
+            .map(|reversal| &reversal.key)
+            .collect::<BTreeSet<_>>()
+            .len()
+            < keys.len()
+        {
             return Err(Problem::Invalid.because("a key is named twice").into());
         }
 
@@ -122,7 +128,7 @@ impl Machine<'_> {
             is_held: info.lock.is_held,
             ..Lock::default()
         };
-        let lock = Some(info.lock).filter(|it| self.is_retained(it));
+        let lock = Some(info.lock).filter(|lock| self.is_retained(lock));
         let info = VersionInfo {
             lock: lock.unwrap_or(without_retention),
             attributes: info.attributes,
@@ -145,8 +151,8 @@ pub(crate) fn wanted(
 ) -> Result<Wanted, CommandError> {
     let first = change_before(tables, generation, name, reversal.first)?;
     let last = change_before(tables, generation, name, reversal.last)?;
-    let current = machine::current(tables, name)?.map(|it| summary(&it).state);
-    if current != last.after.map(|it| it.state) {
+    let current = machine::current(tables, name)?.map(|version| summary(&version).state);
+    if current != last.after.map(|after| after.state) {
         return Err(Refusal::Changed.into());
     }
 
@@ -187,9 +193,9 @@ fn destroys_old_version(tables: &dyn Tables, name: &ObjectName) -> Result<bool, 
     };
     let row = tables.get(Table::History, &keys::object(name, at))?;
     let row = row
-        .map(|it| machine::decode_version(Table::History, &it))
+        .map(|bytes| machine::decode_version(Table::History, &bytes))
         .transpose()?;
-    Ok(row.is_some_and(|it| !it.info.is_marker))
+    Ok(row.is_some_and(|row| !row.info.is_marker))
 }
 
 /// Returns the change before a place, if it is one of this key within the history.
@@ -202,7 +208,10 @@ fn change_before(
     let bucket = &name.bucket;
     let feed = of_bucket(tables, bucket)?.ok_or_else(|| no_history(bucket))?;
     let number = check_cursor(&feed, generation, place)?;
-    if !number.checked_sub(1).is_some_and(|it| feed.can_restore(it)) {
+    if !number
+        .checked_sub(1)
+        .is_some_and(|previous| feed.can_restore(previous))
+    {
         let why = "the history no longer has this change";
         return Err(Problem::Gone.because(why).into());
     }

@@ -78,7 +78,7 @@ impl Machine<'_> {
                 let feed = feed.filter(|feed| feed.id == *id);
                 let mut feed = feed.ok_or_else(|| no_history(bucket))?;
                 let present = feed.removed + 1..=feed.newest;
-                for number in numbers.iter().filter(|it| present.contains(it)) {
+                for number in numbers.iter().filter(|number| present.contains(number)) {
                     let mut row = change(&*self.tables, bucket, &feed, *number)?;
                     if self.has_level(HISTORY_LEVEL)? {
                         self.erase_summaries(bucket, &mut row)?;
@@ -118,9 +118,10 @@ impl Machine<'_> {
             bucket: bucket.clone(),
             key: row.key.clone(),
         };
-        let current = machine::current(&*self.tables, &name)?.map(|it| summary(&it).state);
+        let current =
+            machine::current(&*self.tables, &name)?.map(|version| summary(&version).state);
         let all = row.before.iter_mut().chain(&mut row.after);
-        for earlier in all.filter(|it| Some(it.state) != current) {
+        for earlier in all.filter(|earlier| Some(earlier.state) != current) {
             earlier.size = 0;
             earlier.etag.clear();
         }
@@ -134,7 +135,7 @@ impl Machine<'_> {
         }
         // The name is part of keys that must be parsed again.
         BucketName::parse(bucket.as_str())
-            .map_err(|it| Problem::Invalid.because(it.to_string()))?;
+            .map_err(|error| Problem::Invalid.because(error.to_string()))?;
         // An older gateway would drop the notifications of a bucket, and cannot decode refusals.
         if let Reply::Refused(why) = self.require_gateways(FEED_LEVEL)? {
             return Err(Problem::OldGateway.because(why).into());
@@ -202,7 +203,7 @@ impl Machine<'_> {
             feed.safeguards.holds.clear();
         } else if loses_more(self.ticks_ms)? || loses_more(until_ticks)? {
             feed.safeguards.grace = Some(Hold {
-                after: feed.earliest.map_or(feed.newest, |it| it.after),
+                after: feed.earliest.map_or(feed.newest, |earliest| earliest.after),
                 until_ticks,
                 max_changes: before.rule.max_changes.max(before.counted()),
             });
@@ -212,10 +213,13 @@ impl Machine<'_> {
 
     fn end_history(&mut self, bucket: &BucketName, feed: FeedRow) -> Result<(), CommandError> {
         let all = cursors(&*self.tables, Some(bucket))?;
-        if all.iter().all(|it| it.reader == Reader::Snapshot) {
+        if all.iter().all(|cursor| cursor.reader == Reader::Snapshot) {
             return self.close_feed(bucket, feed);
         }
-        for snapshot in all.iter().filter(|it| it.reader == Reader::Snapshot) {
+        for snapshot in all
+            .iter()
+            .filter(|cursor| cursor.reader == Reader::Snapshot)
+        {
             let key = keys::cursor(bucket, Reader::Snapshot, &snapshot.name);
             self.delete(Table::Cursors, &key)?;
         }

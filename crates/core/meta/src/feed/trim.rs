@@ -45,7 +45,7 @@ pub fn last_given_up(
         let time = change(tables, bucket, feed, number)?.time;
         Ok(time.ticks_ms.saturating_add(feed.rule.keep_ms))
     };
-    let first = feed.earliest.map_or(feed.newest, |it| it.after);
+    let first = feed.earliest.map_or(feed.newest, |earliest| earliest.after);
     let expired = last_up_to(ticks_ms, first, feed.newest.min(limits.snapshots), end_of)?;
     if feed.rule.is_strict {
         return Ok(expired);
@@ -181,7 +181,11 @@ impl Machine<'_> {
         feed.released += 1;
         let after = feed.released;
         let row = change(&*self.tables, bucket, feed, after)?;
-        if let Some(earliest) = feed.earliest.as_mut().filter(|it| it.after < after) {
+        if let Some(earliest) = feed
+            .earliest
+            .as_mut()
+            .filter(|earliest| earliest.after < after)
+        {
             *earliest = Point {
                 after,
                 time: row.time,

@@ -60,7 +60,7 @@ proptest! {
             let bodies = marked.len() as u64;
             prop_assert_eq!((sum.bodies, sum.bytes), (bodies, 2 * bodies));
             let chunk = query::chunk(&cluster.tables, CLASS, &chunk_of(b'a').id).unwrap();
-            prop_assert_eq!(chunk.map_or(0, |it| it.count), bodies + kept.len() as u64);
+            prop_assert_eq!(chunk.map_or(0, |row| row.count), bodies + kept.len() as u64);
             prop_assert_eq!(audit::audit(&cluster.tables), Ok(Vec::new()));
         }
     }

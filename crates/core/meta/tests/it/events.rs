@@ -58,7 +58,7 @@ fn changes_are_events_once_all_voters_know_them() {
         (3, EventKind::NodeRemoved, "dn5:8080"),
         (4, EventKind::BucketCreated, "photos"),
     ];
-    let expected = expected.map(|(number, kind, it)| (number, kind, it.to_string()));
+    let expected = expected.map(|(number, kind, subject)| (number, kind, subject.to_string()));
     assert_eq!(all(&cluster), expected, "only what has changed something");
 }
 
@@ -162,7 +162,7 @@ fn changes_of_the_configuration_are_events_from_their_level_on() {
             cluster.run(Command::SetConfig { seen, rows });
 
             let new = events::after(&cluster.tables, before, 10).unwrap();
-            let text: String = new.iter().map(|(_, it)| it.event.describe().1).collect();
+            let text: String = new.iter().map(|(_, row)| row.event.describe().1).collect();
             let is_recorded = level == SETTING_EVENTS_LEVEL;
             assert_eq!(text, if is_recorded { expected } else { "" }, "{path}");
         }

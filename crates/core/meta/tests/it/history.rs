@@ -208,10 +208,10 @@ fn forgotten_objects_leave_no_size_or_etag() {
         let rows = feed::changes(&cluster.tables, (&name("e").bucket, id), 0, 9).unwrap();
         let told = rows
             .iter()
-            .flat_map(|(_, it)| it.before.iter().chain(&it.after));
+            .flat_map(|(_, change)| change.before.iter().chain(&change.after));
         let told: Vec<_> = told
-            .filter(|it| it.size > 0 || !it.etag.is_empty())
-            .map(|it| it.size)
+            .filter(|summary| summary.size > 0 || !summary.etag.is_empty())
+            .map(|summary| summary.size)
             .collect();
         assert_eq!(told, if is_deleted { vec![] } else { vec![1] });
     }

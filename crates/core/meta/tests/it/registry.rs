@@ -303,7 +303,7 @@ fn copies_in_a_lost_directory_do_not_count() {
     assert!(
         queue
             .iter()
-            .all(|it| (it.rank, it.entry.cause) == (Rank::Reduced, RepairCause::Nodes))
+            .all(|queued| (queued.rank, queued.entry.cause) == (Rank::Reduced, RepairCause::Nodes))
     );
     assert_eq!(audit::audit(&cluster.tables).unwrap(), Vec::<String>::new());
 

@@ -68,7 +68,11 @@ fn restore_begins_a_new_generation() {
     let release = Command::Release {
         seen: cluster.index,
         barrier: 0,
-        units: garbage.rows.iter().map(|it| (it.class, it.unit)).collect(),
+        units: garbage
+            .rows
+            .iter()
+            .map(|row| (row.class, row.unit))
+            .collect(),
     };
     let held = cluster.run(release.clone());
 

@@ -166,7 +166,11 @@ impl Cluster {
     /// Releases everything that is garbage now, by a barrier that the lease has passed or not.
     pub(crate) fn collect(&mut self, floor_passes: bool) -> Reply {
         let garbage = query::garbage_page(&self.tables, u64::MAX >> 16, None, 100).unwrap();
-        let units = garbage.rows.iter().map(|it| (it.class, it.unit)).collect();
+        let units = garbage
+            .rows
+            .iter()
+            .map(|row| (row.class, row.unit))
+            .collect();
         self.release(units, floor_passes)
     }
 

@@ -458,7 +458,11 @@ fn stripes_are_forgotten_only_past_every_floor_and_never_under_a_hold() {
     remove(&mut cluster, "k").unwrap();
     cluster.empty_trash();
     let garbage = query::garbage_page(&cluster.tables, u64::MAX >> 16, None, 9).unwrap();
-    let units: Vec<_> = garbage.rows.iter().map(|it| (it.class, it.unit)).collect();
+    let units: Vec<_> = garbage
+        .rows
+        .iter()
+        .map(|row| (row.class, row.unit))
+        .collect();
     cluster.run(Command::Barrier);
     let release = |barrier| Command::Release {
         seen: cluster.index,
@@ -592,7 +596,7 @@ proptest! {
                             .values_mut()
                             .flatten()
                             .filter(|unit| unit.stripe == Some(*stripe));
-                        same.for_each(|unit| unit.copies.retain(|it| Some(*it) != copy));
+                        same.for_each(|unit| unit.copies.retain(|held| Some(*held) != copy));
                         let shard = ShardAt {
                             class: CLASS,
                             unit: Unit::Stripe(*stripe),

@@ -173,8 +173,9 @@ impl Acl {
             return Self::private(bucket_owner).spellings(bucket_owner);
         }
         let has_name = |name: &str| {
-            Self::canned(name, &self.owner, bucket_owner)
-                .is_some_and(|it| BTreeSet::from_iter(&it.grants) == self.grants.iter().collect())
+            Self::canned(name, &self.owner, bucket_owner).is_some_and(|canned| {
+                BTreeSet::from_iter(&canned.grants) == self.grants.iter().collect()
+            })
         };
         let names = CANNED.into_iter().filter(|name| has_name(name));
         let named = names.map(|name| vec![("x-amz-acl", name.to_string())]);
@@ -185,7 +186,7 @@ impl Acl {
         }
 
         let header = |permission: Permission, quote: &str| {
-            let grants = self.grants.iter().filter(|it| it.1 == permission);
+            let grants = self.grants.iter().filter(|grant| grant.1 == permission);
             let grantees = grants.map(|(grantee, _)| match grantee {
                 Grantee::User(name) => format!("id={quote}{name}{quote}"),
                 Grantee::Everybody => format!("uri={quote}{EVERYBODY}{quote}"),
@@ -196,7 +197,11 @@ impl Acl {
         };
         for quote in ["", "\""] {
             let headers = Permission::ALL.into_iter();
-            spellings.push(headers.filter_map(|it| header(it, quote)).collect());
+            spellings.push(
+                headers
+                    .filter_map(|permission| header(permission, quote))
+                    .collect(),
+            );
         }
         spellings
     }
@@ -221,7 +226,9 @@ impl Acl {
         let read = |grant: &Element<'_>| {
             let grantee = grant.child("Grantee")?.ok_or(Code::MalformedACLError)?;
             let name = grant.required("Permission").map_err(malformed)?;
-            let permission = Permission::ALL.into_iter().find(|it| it.name() == name);
+            let permission = Permission::ALL
+                .into_iter()
+                .find(|permission| permission.name() == name);
             Ok((
                 grantee_in_document(grantee, is_user)?,
                 permission.ok_or(Code::MalformedACLError)?,
@@ -335,7 +342,7 @@ fn grantee_in_header(text: &str, is_user: &dyn Fn(&str) -> bool) -> Result<Grant
 
 fn grantee_in_document(grantee: &Element<'_>, is_user: &dyn Fn(&str) -> bool) -> Result<Grantee> {
     let kinds = ["CanonicalUser", "Group", "AmazonCustomerByEmail"];
-    if let Some(kind) = grantee.kind.as_deref().filter(|it| !kinds.contains(it)) {
+    if let Some(kind) = grantee.kind.as_deref().filter(|kind| !kinds.contains(kind)) {
         let message = format!(
             "A grantee has the type {kind}; expected {}.",
             kinds.join(", ")
@@ -432,7 +439,10 @@ mod tests {
             let spellings = acl.spellings(bucket_owner);
             assert_eq!(spellings.len(), count, "{spellings:?}");
             for pairs in spellings {
-                let pairs: Vec<_> = pairs.iter().map(|(name, it)| (*name, &**it)).collect();
+                let pairs: Vec<_> = pairs
+                    .iter()
+                    .map(|(name, value)| (*name, &**value))
+                    .collect();
                 let parsed = Acl::in_headers(&headers(&pairs), "alice", bucket_owner, &is_user);
                 let parsed = parsed.unwrap().unwrap_or(Acl::private("alice"));
                 assert_eq!(parsed.owner, acl.owner);

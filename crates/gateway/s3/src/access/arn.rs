@@ -43,7 +43,7 @@ pub fn account_number(name: &str) -> String {
     let digest = Sha256::digest(name);
     let number = digest[..8]
         .iter()
-        .fold(0, |sum, it| sum << 8 | u64::from(*it));
+        .fold(0, |sum, byte| sum << 8 | u64::from(*byte));
     // Without a leading zero, which YAML and spreadsheets drop.
     (100_000_000_000 + number % 900_000_000_000).to_string()
 }
@@ -72,7 +72,7 @@ pub fn as_number(account: &str) -> Option<String> {
     if is_pattern
         && account
             .bytes()
-            .all(|it| it.is_ascii_digit() || b"*?".contains(&it))
+            .all(|byte| byte.is_ascii_digit() || b"*?".contains(&byte))
         || is_number(account)
     {
         return Some(account.into());

@@ -86,8 +86,13 @@ impl Verdict<'_> {
 
 impl fmt::Display for Verdict<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let statement =
-            |it: &Source<'_>| format!("{} of {}", it.policy.describe(it.statement), it.label);
+        let statement = |source: &Source<'_>| {
+            format!(
+                "{} of {}",
+                source.policy.describe(source.statement),
+                source.label
+            )
+        };
         match self {
             Self::DeniedBy(source) => write!(f, "{} denies it", statement(source)),
             Self::AllowedBy(source) => write!(f, "{} allows it", statement(source)),
@@ -116,7 +121,7 @@ pub fn authorize<'a>(scope: Scope<'a>, access: &AccessRequest<'a, '_>) -> Verdic
         Scope::Bucket(bucket) => {
             let twin = twin(bucket, access).map(|action| AccessRequest { action, ..*access });
             let of_twin = twin.map(|twin| for_bucket(bucket, &twin));
-            let denial = of_twin.filter(|it| it.is_denied());
+            let denial = of_twin.filter(|decision| decision.is_denied());
             denial.unwrap_or_else(|| for_bucket(bucket, access))
         }
     };
@@ -147,7 +152,9 @@ fn resolved(
     };
     match key {
         "aws:resourceaccount" | "s3:resourceaccount" => {
-            let owner = bucket.map(|it| &*it.acl.owner).or(access.caller.account());
+            let owner = bucket
+                .map(|bucket| &*bucket.acl.owner)
+                .or(access.caller.account());
             Some(vec![account_number(owner?)])
         }
         ENCRYPTION => sent(key).or_else(|| match implied()? {
@@ -168,7 +175,7 @@ fn resolved(
 
 /// Returns another action with the same effect. A `Deny` of either one stops both.
 fn twin(bucket: BucketRules<'_>, access: &AccessRequest<'_, '_>) -> Option<&'static str> {
-    let is_null = || (access.values)("s3:versionid", false).is_none_or(|it| it == ["null"]);
+    let is_null = || (access.values)("s3:versionid", false).is_none_or(|ids| ids == ["null"]);
     match (access.action, bucket.versioning) {
         (_, Versioning::Enabled) => None,
         // Unless versioning is enabled, both actions destroy the version `null`.
@@ -251,7 +258,9 @@ fn for_bucket<'a>(bucket: BucketRules<'a>, access: &AccessRequest<'a, '_>) -> Ve
     // If ACLs are disabled, the owner of the bucket owns everything in it.
     let has_acls = bucket.ownership != Some(Ownership::BucketOwnerEnforced);
     let grant = access.grant.filter(|_| has_acls);
-    let grants = |caller| grant.is_some_and(|(acl, it)| acl.grants(caller, it, !block.ignore_acls));
+    let grants = |caller| {
+        grant.is_some_and(|(acl, permission)| acl.grants(caller, permission, !block.ignore_acls))
+    };
     if !own.is_given() {
         let is_public = owns(bucket.acl) && grants(&Caller::Anonymous);
         return if is_public {

@@ -107,7 +107,7 @@ impl From<String> for Policy {
         let (head, text) = stored.split_once(AFTER_MEMBERS).unwrap_or(("", &stored));
         let members = head.lines().filter(|line| binding::parse(line).is_none());
         let members: Vec<String> = members.map(String::from).collect();
-        let is_member = |arn: &Arn<'_>| members.iter().any(|it| it == arn.text);
+        let is_member = |arn: &Arn<'_>| members.iter().any(|member| member == arn.text);
         Self {
             statements: parse(text, Kind::Bucket, &is_member).ok(),
             text: text.into(),
@@ -144,7 +144,7 @@ impl Policy {
         let members = RefCell::new(Vec::new());
         let note = |arn: &Arn<'_>| {
             let found = match old.filter(|old| old.text.contains(&format!("\"{}\"", arn.text))) {
-                Some(old) => old.members.iter().any(|it| it == arn.text),
+                Some(old) => old.members.iter().any(|member| member == arn.text),
                 None => is_member(arn),
             };
             if found {
@@ -163,8 +163,8 @@ impl Policy {
     /// Parses an identity policy or a trust policy.
     pub fn of_kind(kind: Kind, text: &str) -> Result<Self> {
         let statements = parse(text, kind, &|arn| !arn.account.is_empty());
-        let statements =
-            statements.map_err(|it| S3Error::new(Code::MalformedPolicyDocument, it.message))?;
+        let statements = statements
+            .map_err(|error| S3Error::new(Code::MalformedPolicyDocument, error.message))?;
         Ok(Self {
             text: text.into(),
             members: Vec::new(),
@@ -196,7 +196,7 @@ impl Policy {
     pub fn check_resources(&self, bucket: &str) -> Result<()> {
         let own = format!("arn:aws:s3:::{bucket}");
         let statements = self.statements().iter();
-        for resource in statements.flat_map(|it| &it.resources.patterns) {
+        for resource in statements.flat_map(|statement| &statement.resources.patterns) {
             let is_own = resource
                 .text()
                 .strip_prefix(&own)
@@ -238,7 +238,7 @@ impl Policy {
 
     /// Returns how people find the statement at an index: `statement 2 ("Logs")`.
     pub fn describe(&self, at: usize) -> String {
-        match self.statements().get(at).map(|it| &it.sid) {
+        match self.statements().get(at).map(|statement| &statement.sid) {
             None => "the unreadable text".into(),
             Some(None) => format!("statement {}", at + 1),
             Some(Some(sid)) => format!("statement {} ({sid:?})", at + 1),
@@ -254,13 +254,19 @@ impl Policy {
 
     /// Returns whether `kvfs bucket access` or the console has written one of the statements.
     pub fn is_managed(&self) -> bool {
-        let mut sids = self.statements().iter().filter_map(|it| it.sid.as_ref());
+        let mut sids = self
+            .statements()
+            .iter()
+            .filter_map(|statement| statement.sid.as_ref());
         sids.any(|sid| sid.starts_with(MANAGED_SID))
     }
 
     /// Returns whether a statement is about this account, or about a user or role of it.
     pub fn names(&self, name: &str) -> bool {
-        let mut principals = self.statements().iter().flat_map(|it| &it.principals);
+        let mut principals = self
+            .statements()
+            .iter()
+            .flat_map(|statement| &statement.principals);
         principals.any(|principal| match principal {
             Principal::Account(it) | Principal::Member { account: it, .. } => is_account(name, it),
             Principal::All | Principal::Provider { .. } => false,
@@ -269,10 +275,10 @@ impl Policy {
 
     /// Returns whether the policy gives a permission to the public.
     pub fn is_public(&self) -> bool {
-        self.statements().iter().any(|it| {
-            it.effect == Effect::Allow
-                && it.principals.contains(&Principal::All)
-                && !it.conditions.iter().any(Condition::limits_callers)
+        self.statements().iter().any(|statement| {
+            statement.effect == Effect::Allow
+                && statement.principals.contains(&Principal::All)
+                && !statement.conditions.iter().any(Condition::limits_callers)
         })
     }
 }

@@ -51,17 +51,17 @@ impl<'a> Survey<'a> {
         }
 
         let mut because = BTreeSet::new();
-        for prefix in folders.iter().map(|it| &*it.prefix).chain([""]) {
-            because.extend(VERBS.iter().filter_map(|it| self.source(it.1, prefix)));
+        for prefix in folders.iter().map(|folder| &*folder.prefix).chain([""]) {
+            because.extend(VERBS.iter().filter_map(|verb| self.source(verb.1, prefix)));
         }
         if text.is_empty() {
             // The permission to change the policy or the ACL is enough to get all others.
             let others = self.actions("");
-            because.extend(others.iter().filter_map(|it| self.source(it, "")));
+            because.extend(others.iter().filter_map(|action| self.source(action, "")));
             text = others.join(", ");
         }
 
-        let (kind, name) = match self.caller.member().map(|it| it.kind) {
+        let (kind, name) = match self.caller.member().map(|member| member.kind) {
             Some(MemberKind::User) => (HolderKind::User, self.caller.name()),
             Some(MemberKind::Role) => (HolderKind::Role, self.caller.name()),
             None if self.caller.account().is_some() => (HolderKind::Account, self.caller.name()),
@@ -80,7 +80,7 @@ impl<'a> Survey<'a> {
     /// Returns the actions that can be allowed for the bucket, or for a key with a prefix.
     pub fn actions(self, prefix: &str) -> Vec<String> {
         let all = bucket_actions().map(|(action, _)| action);
-        let possible = all.filter(|it| self.reach(it, prefix) != Reach::None);
+        let possible = all.filter(|action| self.reach(action, prefix) != Reach::None);
         possible.map(String::from).collect()
     }
 
@@ -95,7 +95,7 @@ impl<'a> Survey<'a> {
     }
 
     fn rights(self, prefix: &str) -> ObjectRights {
-        let [list, read, write, delete] = VERBS.map(|it| self.reach(it.1, prefix));
+        let [list, read, write, delete] = VERBS.map(|verb| self.reach(verb.1, prefix));
         ObjectRights {
             list,
             read,
@@ -107,21 +107,23 @@ impl<'a> Survey<'a> {
     fn folders(self, outside: ObjectRights) -> Vec<Folder> {
         let caller = self.caller;
         let values = |key: &str, _| caller.value(key, &self.rules.acl.owner);
-        let own = caller.policies().iter().map(|it| &it.policy);
-        let limit = caller.session().and_then(|it| it.policy.as_ref());
+        let own = caller.policies().iter().map(|named| &named.policy);
+        let limit = caller.session().and_then(|session| session.policy.as_ref());
         let policies = own.chain(limit).chain(self.rules.policy);
         let prefixes: BTreeSet<_> = policies
-            .flat_map(|it| it.prefixes(self.bucket, &values))
+            .flat_map(|policy| policy.prefixes(self.bucket, &values))
             .collect();
 
         let mut folders: Vec<Folder> = Vec::new();
-        for prefix in prefixes.into_iter().filter(|it| !it.is_empty()) {
+        for prefix in prefixes.into_iter().filter(|prefix| !prefix.is_empty()) {
             if folders.len() == MAX_FOLDERS || self.budget.is_spent() {
                 break;
             }
-            let parent = folders.iter().rfind(|it| prefix.starts_with(&it.prefix));
+            let parent = folders
+                .iter()
+                .rfind(|folder| prefix.starts_with(&folder.prefix));
             let rights = self.rights(&prefix);
-            if exceeds(rights, parent.map_or(outside, |it| it.rights)) {
+            if exceeds(rights, parent.map_or(outside, |parent| parent.rights)) {
                 folders.push(Folder { prefix, rights });
             }
         }
@@ -145,7 +147,7 @@ impl<'a> Survey<'a> {
 
     fn decide(self, action: &str, prefix: &str, case: Case) -> Verdict<'a> {
         let mut resource = format!("arn:aws:s3:::{}", self.bucket);
-        if bucket_actions().any(|it| it == (action, true)) {
+        if bucket_actions().any(|known| known == (action, true)) {
             resource = format!("{resource}/{prefix}");
         }
         let values = |key: &str, _| {
@@ -155,7 +157,7 @@ impl<'a> Survey<'a> {
             caller: self.caller,
             action,
             resource: &resource,
-            grant: permission_in_acl(action).map(|it| (self.rules.acl, it)),
+            grant: permission_in_acl(action).map(|permission| (self.rules.acl, permission)),
             case,
             values: &values,
             budget: self.budget,
@@ -209,7 +211,7 @@ fn describe(whole: ObjectRights, outside: ObjectRights, folders: &[Folder]) -> S
         outside[at] == Reach::None
             && folders
                 .iter()
-                .any(|it| reaches(it.rights)[at] > Reach::None)
+                .any(|folder| reaches(folder.rights)[at] > Reach::None)
     };
     add(&|at| whole[at] == Reach::All, "");
     add(

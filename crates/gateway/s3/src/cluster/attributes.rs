@@ -68,7 +68,11 @@ impl StoredAttributes {
     }
 
     fn request_and_source(&self) -> (Option<String>, Option<SourceMark>) {
-        let Some((request, mark)) = self.request.as_ref().and_then(|it| it.split_once('\n')) else {
+        let Some((request, mark)) = self
+            .request
+            .as_ref()
+            .and_then(|request| request.split_once('\n'))
+        else {
             return (self.request.clone(), None);
         };
         let source = mark.split_at_checked(1).map(|(state, id)| SourceMark {
@@ -138,7 +142,7 @@ impl Outline {
         let attributes = found.attributes.as_deref().unwrap_or_default();
         let stored = serde_json::from_slice::<Self>(attributes).ok();
         stored
-            .filter(|it| !it.acl.owner.is_empty())
+            .filter(|stored| !stored.acl.owner.is_empty())
             .unwrap_or_else(|| Self {
                 acl: Acl::private(ADMIN),
                 lifecycle: Vec::new(),
@@ -437,7 +441,7 @@ mod tests {
                 encryption_in(&stored).is_some(),
                 !targets_in(&stored).is_empty(),
             ];
-            assert_eq!(are_found, fields.map(|it| it != invalid), "{invalid}");
+            assert_eq!(are_found, fields.map(|field| field != invalid), "{invalid}");
         }
     }
 }

@@ -167,7 +167,8 @@ impl Cluster {
         while !page.is_empty() {
             for found in &page {
                 let bucket = attributes::bucket(found)?;
-                if bucket.acl.names(user) || bucket.policy.is_some_and(|it| it.names(user)) {
+                if bucket.acl.names(user) || bucket.policy.is_some_and(|policy| policy.names(user))
+                {
                     names.push(found.name.to_string());
                 }
             }
@@ -180,7 +181,7 @@ impl Cluster {
     pub async fn bucket_page(&self, after: Option<String>) -> Result<Vec<(BucketName, Bucket)>> {
         let page = self.query(Query::buckets(after)).await?;
         page.iter()
-            .map(|it| Ok((it.name.clone(), attributes::bucket(it)?)))
+            .map(|entry| Ok((entry.name.clone(), attributes::bucket(entry)?)))
             .collect()
     }
 

@@ -123,7 +123,7 @@ impl Cluster {
         while !page.is_empty() {
             for found in page
                 .iter()
-                .filter(|it| !Outline::of(it).lifecycle.is_empty())
+                .filter(|bucket| !Outline::of(bucket).lifecycle.is_empty())
             {
                 let mut pass = Pass {
                     clock: self.clock_history().await?,
@@ -188,7 +188,7 @@ impl Cluster {
             key.versions.extend(listing(entry));
             if found.first.len() + found.last.len() >= PAGE {
                 self.delete_found(name, bucket, &mut found, pass).await?;
-                found.kept.retain(|it| it.as_bytes() == key.name);
+                found.kept.retain(|kept| kept.as_bytes() == key.name);
             }
         }
         found.first.extend(Self::expired(bucket, &mut key, pass));
@@ -212,7 +212,7 @@ impl Cluster {
         };
         if due.contains(&Due::AllVersions) {
             // If the current version has to stay, another rule can still hide it behind a marker.
-            let of_current = due.iter().filter(|it| !matches!(it, Due::Version(_)));
+            let of_current = due.iter().filter(|due| !matches!(due, Due::Version(_)));
             listed.last = of_current.map(deletion).collect();
         }
         if listed.last.is_empty() {
@@ -234,7 +234,7 @@ impl Cluster {
         // stored. Either one may have been stored under a wrong clock.
         let stored_at = [
             bucket.lifecycle_at.or(bucket.changed_at),
-            versions.first().map(|it| it.at),
+            versions.first().map(|version| version.at),
         ];
         let unconfirmed = stored_at
             .into_iter()
@@ -257,7 +257,7 @@ impl Cluster {
     ) -> Result<()> {
         let Found { first, last, kept } = found;
         kept.extend(self.delete_expired(name, bucket, first, pass).await?);
-        last.retain(|it| it.version.is_none() || !kept.contains(&it.key));
+        last.retain(|deletion| deletion.version.is_none() || !kept.contains(&deletion.key));
         self.delete_expired(name, bucket, last, pass)
             .await
             .map(drop)
@@ -286,7 +286,10 @@ impl Cluster {
                 .await;
             if let Ok(results) = &outcome {
                 // A locked version stays until its lock ends, and a new one until the next pass.
-                let refused = first.into_iter().zip(results).filter(|it| it.1.is_err());
+                let refused = first
+                    .into_iter()
+                    .zip(results)
+                    .filter(|outcome| outcome.1.is_err());
                 kept.extend(refused.map(|(deletion, _)| deletion.key));
                 let mut results = results.iter();
                 keys.retain(|_| results.next().is_some_and(Result::is_ok));

@@ -173,7 +173,7 @@ impl Cluster {
             crate::iam::change(self, |directory| {
                 // A row can have been replaced by a new record since the search.
                 let unused = directory.unused_names(now_ms);
-                let paths = paths.iter().filter(|it| unused.contains(*it));
+                let paths = paths.iter().filter(|path| unused.contains(*path));
                 Ok((paths.cloned().map(rows::removal).collect(), ()))
             })
             .await?;
@@ -246,7 +246,8 @@ impl Identities for Cluster {
     async fn write_rows(&self, seen: &Directory, rows: Vec<Row>, former: Vec<Row>) -> Result<bool> {
         // An older leader would store a removal as an empty document, and keep no gateway out.
         let level = self.query(Query::cluster()).await?.level;
-        let is_known = level >= IDENTITY_LEVEL && rows.iter().all(|it| rows::level(&it.0) <= level);
+        let is_known =
+            level >= IDENTITY_LEVEL && rows.iter().all(|row| rows::level(&row.0) <= level);
         let Some((generation, revision)) = seen.version.filter(|_| is_known) else {
             let message = "This requires a newer version. Upgrade all servers.";
             return Err(S3Error::new(Code::ServiceUnavailable, message));

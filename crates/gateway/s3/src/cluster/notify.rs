@@ -149,13 +149,13 @@ impl Notifier {
         let rules: Vec<_> = settings
             .notifications
             .iter()
-            .filter(|it| it.target == *target)
+            .filter(|rule| rule.target == *target)
             .collect();
         let mut keys: BTreeMap<&[u8], Vec<Event<'_>>> = BTreeMap::new();
         for change in page
             .changes
             .iter()
-            .filter(|it| !progress.arrived.contains(&it.number))
+            .filter(|change| !progress.arrived.contains(&change.number))
         {
             if let Some(event) = rules
                 .iter()
@@ -185,7 +185,7 @@ impl Notifier {
                     .await
             }
             Err(why) => (
-                keys.first().map(|it| it[0].number()),
+                keys.first().map(|events| events[0].number()),
                 keys.first().map(|_| why),
             ),
         };
@@ -206,8 +206,8 @@ async fn waiting(store: &Cluster) -> Option<BTreeMap<Pair, bool>> {
     let own = store.objects.lease();
     let free = all
         .into_iter()
-        .filter(|it| it.worker.is_none() || it.worker == own);
-    let entry = |it: Waiting| ((it.bucket, it.target), it.worker.is_some());
+        .filter(|waiting| waiting.worker.is_none() || waiting.worker == own);
+    let entry = |waiting: Waiting| ((waiting.bucket, waiting.target), waiting.worker.is_some());
     Some(free.map(entry).collect())
 }
 
@@ -223,8 +223,11 @@ fn due(
         return Vec::new();
     };
     let now = Instant::now();
-    pairs.retain(|pair, it| {
-        waiting.contains_key(pair) || it.as_ref().is_none_or(|it| now < it.not_before)
+    pairs.retain(|pair, slot| {
+        waiting.contains_key(pair)
+            || slot
+                .as_ref()
+                .is_none_or(|progress| now < progress.not_before)
     });
     let mut due = Vec::new();
     for (pair, is_claimed) in waiting {
@@ -233,14 +236,14 @@ fn due(
             .or_insert_with(|| Some(Progress::new(now)));
         let since = progress
             .as_ref()
-            .map(|it| it.not_before)
-            .filter(|it| *it <= now);
+            .map(|progress| progress.not_before)
+            .filter(|not_before| *not_before <= now);
         due.extend(since.map(|since| (since, pair, is_claimed)));
     }
     due.sort();
 
     let mut running: BTreeMap<String, usize> = BTreeMap::new();
-    for ((_, target), _) in pairs.iter().filter(|(_, it)| it.is_none()) {
+    for ((_, target), _) in pairs.iter().filter(|(_, progress)| progress.is_none()) {
         *running.entry(target.clone()).or_default() += 1;
     }
     let mut free = SHARED_ROUNDS.saturating_sub(running.values().sum());

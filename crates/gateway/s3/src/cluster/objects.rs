@@ -177,7 +177,8 @@ impl Cluster {
     ) -> Result<()> {
         let opened = self.objects.open_version(name, Some(object.version), None);
         let opened = opened.await.map_err(refused)?.version;
-        let opened = opened.filter(|it| it.at.0 == object.number && !it.row.info.is_marker);
+        let opened =
+            opened.filter(|version| version.at.0 == object.number && !version.row.info.is_marker);
         let opened = opened.ok_or(Code::NoSuchKey)?;
         let upload = StoredAttributes::of(&opened.row)?.upload;
         let Object {
@@ -228,7 +229,10 @@ impl Cluster {
         for deletion in &mut deletions {
             deletion.when = with_stored_tags(std::mem::take(&mut deletion.when));
         }
-        let conditions: Vec<_> = deletions.iter().map(|it| it.when.clone()).collect();
+        let conditions: Vec<_> = deletions
+            .iter()
+            .map(|deletion| deletion.when.clone())
+            .collect();
         let original_ms = marker.original_ms;
         let change = BucketChange::DeleteVersions {
             bucket: bucket.clone(),

@@ -59,10 +59,12 @@ impl Cluster {
             let body = kept
                 .version
                 .as_ref()
-                .map(|it| (it.object.body, it.object.size));
-            let object = kept.version.map(|it| attributes::object(kept.row.at, &it));
+                .map(|version| (version.object.body, version.object.size));
+            let object = kept
+                .version
+                .map(|version| attributes::object(kept.row.at, &version));
             Ok(Replaced {
-                attributes: object.transpose()?.map(|it| it.attributes),
+                attributes: object.transpose()?.map(|object| object.attributes),
                 envelope: kept.envelope,
                 body,
                 existed: kept.row.before.is_some(),
@@ -70,7 +72,7 @@ impl Cluster {
             })
         };
         rows.into_iter()
-            .map(|it| it.map(replaced).transpose())
+            .map(|row| row.map(replaced).transpose())
             .collect()
     }
 
@@ -131,7 +133,7 @@ impl Restore<'_> {
             return Ok((keys.iter().map(of_key).collect(), None));
         }
 
-        let reversals = keys.iter().map(|it| it.reversal.clone()).collect();
+        let reversals = keys.iter().map(|key| key.reversal.clone()).collect();
         let forecast = self
             .store
             .query(Query::forecast(self.bucket.clone(), reversals))
@@ -230,7 +232,7 @@ impl Restore<'_> {
                     return Ok(false);
                 };
                 let found = self.store.query(Query::redundancy(body)).await?;
-                Ok(found.is_some_and(|it| policy.is_safer_than(&it)))
+                Ok(found.is_some_and(|found| policy.is_safer_than(&found)))
             }
         };
         let lookups: Vec<_> = keys.iter().map(is_weak).collect();
@@ -282,7 +284,7 @@ impl Restore<'_> {
         };
         let (outcome, _) = objects.put_body(request, bytes, change).await?;
         if let (Outcome::Reverted(results), Some(body)) = (&outcome, built)
-            && results.iter().any(|it| it.is_err())
+            && results.iter().any(|result| result.is_err())
         {
             // If this fails, the body ends with the lease.
             objects.commit(Change::Abort { body }).await.ok();

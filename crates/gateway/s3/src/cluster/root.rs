@@ -41,7 +41,9 @@ impl Cluster {
             return Ok(());
         }
         let mut rows = self.query(Query::config()).await?.rows.into_iter();
-        let hashes = rows.find(|it| it.0 == ROOT_KEYS).and_then(|it| it.2.secret);
+        let hashes = rows
+            .find(|row| row.0 == ROOT_KEYS)
+            .and_then(|row| row.2.secret);
         let mut known = self.root.lock();
         if known.version < version {
             *known = RootRecord {
@@ -54,14 +56,14 @@ impl Cluster {
 
     /// Returns whether this is the id of the root key, and that is enabled.
     pub fn is_root(&self, id: &str) -> bool {
-        let key = self.access_key(id).filter(|it| it.user == ADMIN);
+        let key = self.access_key(id).filter(|key| key.user == ADMIN);
         key.is_some_and(|key| {
             let hash = root_key_hash(id, &key.secret);
             let known = self.root.lock();
             known
                 .hashes
                 .get(..hash.len())
-                .is_some_and(|it| it.ct_eq(&hash).into())
+                .is_some_and(|stored| stored.ct_eq(&hash).into())
         })
     }
 }

@@ -169,9 +169,9 @@ impl Cluster {
             upload: position(&id)?,
             parts: chosen,
         };
-        let body = body.in_envelope(upload.envelope.map(|it| Envelope {
+        let body = body.in_envelope(upload.envelope.map(|envelope| Envelope {
             plain_bytes: size,
-            ..it
+            ..envelope
         }));
         let change = new_version(
             &name,

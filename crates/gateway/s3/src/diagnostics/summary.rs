@@ -45,7 +45,7 @@ impl<'a> Subject<'a> {
 
     /// Returns the permissions of callers without a key, if they have any.
     pub fn public(&self) -> Option<Holder> {
-        Some(self.holder(&Caller::Anonymous)).filter(|it| !it.text.is_empty())
+        Some(self.holder(&Caller::Anonymous)).filter(|holder| !holder.text.is_empty())
     }
 
     /// Returns the smallest step that ends the permissions of callers without a key.
@@ -182,7 +182,7 @@ impl<'a> Subject<'a> {
             Value::Array(statements) => statements,
             one => vec![one],
         };
-        statements.retain(|it| !is_managed_public(it, self.name));
+        statements.retain(|statement| !is_managed_public(statement, self.name));
         if statements.is_empty() {
             return None;
         }
@@ -201,7 +201,10 @@ impl<'a> Subject<'a> {
 
     fn notes(&self, holders: &[Holder], sees_users: bool) -> Vec<String> {
         let has_acls = self.bucket.ownership != Some(Ownership::BucketOwnerEnforced);
-        let ignores_public = self.bucket.public_access.is_some_and(|it| it.ignore_acls);
+        let ignores_public = self
+            .bucket
+            .public_access
+            .is_some_and(|block| block.ignore_acls);
         let of_acls = format!(
             "An object with a public ACL is public even in a private bucket. `{}` ends that.",
             self.access_command("--block-public")
@@ -222,8 +225,8 @@ impl<'a> Subject<'a> {
         ];
         notes
             .iter()
-            .filter(|it| it.0)
-            .map(|it| it.1.into())
+            .filter(|note| note.0)
+            .map(|note| note.1.into())
             .collect()
     }
 
@@ -256,7 +259,12 @@ impl<'a> Subject<'a> {
     }
 
     fn encryption(&self) -> String {
-        match self.bucket.encryption.as_ref().map(|it| it.encryption()) {
+        match self
+            .bucket
+            .encryption
+            .as_ref()
+            .map(|default| default.encryption())
+        {
             None => "none".into(),
             Some(Encryption::Named(name)) => format!("SSE-KMS with the key {name}"),
             Some(_) => "SSE-S3".into(),
@@ -264,7 +272,7 @@ impl<'a> Subject<'a> {
     }
 
     fn lock(&self) -> String {
-        match self.bucket.lock.map(|it| it.default) {
+        match self.bucket.lock.map(|lock| lock.default) {
             None => "none".into(),
             Some(None) => "enabled, without a default retention".into(),
             Some(Some(it)) => format!("{} for {} d", it.mode.name(), it.days),
@@ -287,7 +295,11 @@ impl<'a> Subject<'a> {
 
 /// Returns whether a holder can have a permission that `other` lacks.
 fn has_more(holder: &Holder, other: &Holder) -> bool {
-    has_more_reach(holder, other) || holder.because.iter().any(|it| !other.because.contains(it))
+    has_more_reach(holder, other)
+        || holder
+            .because
+            .iter()
+            .any(|reason| !other.because.contains(reason))
 }
 
 fn has_more_reach(holder: &Holder, other: &Holder) -> bool {
@@ -295,12 +307,12 @@ fn has_more_reach(holder: &Holder, other: &Holder) -> bool {
         let parent = other
             .folders
             .iter()
-            .rfind(|it| prefix.starts_with(&it.prefix));
-        parent.map_or(other.rights, |it| it.rights)
+            .rfind(|folder| prefix.starts_with(&folder.prefix));
+        parent.map_or(other.rights, |parent| parent.rights)
     };
     exceeds(holder.rights, other.rights)
         || holder
             .folders
             .iter()
-            .any(|it| exceeds(it.rights, of_other(&it.prefix)))
+            .any(|folder| exceeds(folder.rights, of_other(&folder.prefix)))
 }

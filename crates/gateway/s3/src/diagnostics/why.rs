@@ -38,7 +38,11 @@ pub async fn explain(
 
 /// Removes what only those may know who can read the policies.
 fn hide_policies(who: &AdminCaller, request: &mut TracedRequest) {
-    if request.denial.take_if(|it| !it.is_own_account).is_some() {
+    if request
+        .denial
+        .take_if(|denial| !denial.is_own_account)
+        .is_some()
+    {
         request.reason = Some(S3Error::from(Code::AccessDenied).message.into());
     }
     if let Some(denial) = &mut request.denial
@@ -93,8 +97,8 @@ fn fix(request: &TracedRequest, denial: &Denial, own_account: &str) -> Option<St
     let flags = [("--read", READER_ACTIONS), ("--write", WRITER_ACTIONS)];
     let flag = flags
         .iter()
-        .find(|it| it.1.contains(&action))
-        .map(|it| it.0);
+        .find(|flag| flag.1.contains(&action))
+        .map(|flag| flag.0);
     // People paste the command into a shell, so it has no key, and no name that needs quotes.
     let flag = flag.filter(|_| {
         [bucket, &request.user, &request.account]
@@ -147,8 +151,8 @@ fn of_error(store: &Cluster, request: &TracedRequest) -> (String, Option<Step>) 
     let time = domain::timestamp::rfc3339(request.time_ms);
     let end = key
         .as_ref()
-        .and_then(|it| it.expires_at.as_ref())
-        .filter(|it| **it <= time);
+        .and_then(|key| key.expires_at.as_ref())
+        .filter(|end| **end <= time);
     let reason = request.reason.clone().unwrap_or_default();
     let list = Step::run("to see the keys, run", "kvfs keys list");
     match (request.error.as_deref(), end) {

@@ -83,7 +83,7 @@ fn cors_rules_survive_writing() {
         };
         for pattern in rules
             .iter()
-            .flat_map(|it| it.origins.iter().chain(&it.headers))
+            .flat_map(|rule| rule.origins.iter().chain(&rule.headers))
         {
             assert!(pattern.matches('*').count() <= 1, "{pattern}");
         }
@@ -104,13 +104,15 @@ fn preflights_allow_only_what_a_rule_names() {
         let [origin, method, headers] = text.splitn(3, '\n').collect::<Vec<_>>()[..] else {
             return;
         };
-        let names = headers.split(',').map(|it| it.trim().to_ascii_lowercase());
-        let names: Vec<_> = names.filter(|it| !it.is_empty()).collect();
+        let names = headers
+            .split(',')
+            .map(|name| name.trim().to_ascii_lowercase());
+        let names: Vec<_> = names.filter(|name| !name.is_empty()).collect();
         let is_named = origin.starts_with("https://")
             && origin.ends_with(".a.test")
             && method == "GET"
             && names.len() <= 100
-            && names.iter().all(|it| it.starts_with("x-amz-"));
+            && names.iter().all(|name| name.starts_with("x-amz-"));
         let allowed = cors::allow(&rules, origin, method, headers);
         assert_eq!(allowed.is_some(), is_named, "{text}");
     });

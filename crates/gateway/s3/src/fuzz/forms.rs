@@ -47,7 +47,10 @@ fn forms_decode_in_the_same_way_in_any_pieces() {
         assert_eq!(decode(&form, usize::from(piece % 32) + 1), whole, "{shown}");
 
         let Ok((mut fields, _)) = whole else { return };
-        let names = fields.values.iter().map(|it| it.0.to_ascii_lowercase());
+        let names = fields
+            .values
+            .iter()
+            .map(|field| field.0.to_ascii_lowercase());
         assert_eq!(
             BTreeSet::from_iter(names).len(),
             fields.values.len(),

@@ -83,7 +83,9 @@ fn check_request(text: &[u8], now: i64) -> bool {
         assert!(!is_subresource && !is_header, "{text}");
     }
     assert!(
-        !headers.keys().any(|it| it.as_str().starts_with("x-amz-")),
+        !headers
+            .keys()
+            .any(|name| name.as_str().starts_with("x-amz-")),
         "{text}"
     );
     true

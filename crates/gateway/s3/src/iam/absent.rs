@@ -33,6 +33,6 @@ pub(super) fn list_virtual_devices(request: &Request<'_>, xml: &mut XmlWriter) -
 /// Responds to a read or a removal of a user's password.
 pub(super) fn login_profile(request: &Request<'_>, _: &mut XmlWriter) -> Rows {
     let user = request.user_or_self()?;
-    let name = user.map_or(request.account_name(), |it| &it.entity.name);
+    let name = user.map_or(request.account_name(), |user| &user.entity.name);
     Err(missing("login profile of", name))
 }

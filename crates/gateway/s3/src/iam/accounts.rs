@@ -20,17 +20,19 @@ pub async fn list(store: &dyn Identities) -> Result<Vec<AccountInfo>> {
     let mut names = BTreeSet::from_iter(store.enabled_accounts());
     names.extend(directory.account_names().cloned());
     let all = names.iter().map(|name| describe(store, &directory, name));
-    let is_empty = |it: &AccountInfo| {
+    let is_empty = |account: &AccountInfo| {
         let lists = [
-            &it.users,
-            &it.groups,
-            &it.roles,
-            &it.policies,
-            &it.providers,
+            &account.users,
+            &account.groups,
+            &account.roles,
+            &account.policies,
+            &account.providers,
         ];
-        lists.iter().all(|it| it.is_empty())
+        lists.iter().all(|list| list.is_empty())
     };
-    Ok(all.filter(|it| it.is_enabled || !is_empty(it)).collect())
+    Ok(all
+        .filter(|account| account.is_enabled || !is_empty(account))
+        .collect())
 }
 
 /// Removes all identities of an account without an enabled key, and keeps its name from being used
@@ -75,7 +77,12 @@ pub async fn remove(store: &dyn Identities, name: &str) -> Result<AccountInfo> {
 
 fn describe(store: &dyn Identities, directory: &Directory, name: &str) -> AccountInfo {
     let account = directory.account(name);
-    let names = |kind| account.all(kind).map(|it| it.entity.name.clone()).collect();
+    let names = |kind| {
+        account
+            .all(kind)
+            .map(|record| record.entity.name.clone())
+            .collect()
+    };
     AccountInfo {
         name: name.into(),
         is_enabled: store.is_user(name),
@@ -85,7 +92,7 @@ fn describe(store: &dyn Identities, directory: &Directory, name: &str) -> Accoun
         policies: account
             .policies
             .values()
-            .map(|it| it.managed.name.clone())
+            .map(|policy| policy.managed.name.clone())
             .collect(),
         providers: account.providers.keys().cloned().collect(),
     }

@@ -157,7 +157,7 @@ fn names_provider(trust: &str) -> bool {
 
 fn is_unverified(claims: &Claims) -> bool {
     let mut marks = claims.get("email_verified").into_iter().flatten();
-    marks.any(|it| it.eq_ignore_ascii_case("false"))
+    marks.any(|mark| mark.eq_ignore_ascii_case("false"))
 }
 
 fn add_members(all: &mut Claims, path: &str, value: &Value) {

@@ -155,7 +155,7 @@ pub(super) fn issue(
     let signer = signer_of(store, directory, grant)?;
     let content = format!("{}\n{policy}", serde_json::to_string(grant).ok()?);
     let seal = seal(token_key, content.as_bytes(), signer.first());
-    let encoded = [content.as_bytes(), &seal].map(|it| URL_SAFE_NO_PAD.encode(it));
+    let encoded = [content.as_bytes(), &seal].map(|part| URL_SAFE_NO_PAD.encode(part));
     Some((secret_of(token_key, &seal), encoded.join(".")))
 }
 
@@ -172,7 +172,7 @@ fn permanent<'d>(
     directory: &'d Directory,
     id: &str,
 ) -> Option<Permanent<'d>> {
-    let Some((key, secret)) = directory.keys.get(id).map(|it| &**it) else {
+    let Some((key, secret)) = directory.keys.get(id).map(|entry| &**entry) else {
         return store.access_key(id).map(|key| Permanent {
             secret: key.secret,
             account: key.user,
@@ -189,7 +189,7 @@ fn permanent<'d>(
 
 /// Returns the error for a key that does not work. S3 has no code for an expired key.
 fn unusable_key(directory: &Directory, id: &str, now_ms: u64) -> S3Error {
-    match directory.keys.get(id).and_then(|it| it.0.expires_ms) {
+    match directory.keys.get(id).and_then(|entry| entry.0.expires_ms) {
         Some(end_ms) if end_ms <= now_ms => S3Error::new(
             Code::InvalidAccessKeyId,
             "The access key has expired. Create a new one.",
@@ -227,7 +227,7 @@ fn temporary(
     // The keys of accounts can change while the directory stays the same.
     let has_signer = found.signer.as_ref().is_none_or(|(id, account, secret)| {
         permanent(store, directory, id)
-            .is_some_and(|it| it.account == *account && it.secret == *secret)
+            .is_some_and(|key| key.account == *account && key.secret == *secret)
     });
     (has_signer && store.is_user(found.caller.account()?)).then_some(found)
 }
@@ -260,7 +260,7 @@ fn verify(
         Some((id, revocations)) => Some(
             account
                 .with_id(id)
-                .filter(|it| it.entity.revocations == *revocations)?,
+                .filter(|record| record.entity.revocations == *revocations)?,
         ),
         None => signer.first()?.user,
     };
@@ -297,8 +297,8 @@ fn seal(token_key: &[u8], content: &[u8], signer: Option<&Permanent<'_>>) -> [u8
     let mut message = format!("token {}\n", content.len()).into_bytes();
     message.extend(content);
     if let Some(signer) = signer {
-        let user = signer.user.map(|it| &it.entity);
-        let (id, revocations) = user.map_or(("", 0), |it| (&it.id, it.revocations));
+        let user = signer.user.map(|user| &user.entity);
+        let (id, revocations) = user.map_or(("", 0), |user| (&user.id, user.revocations));
         message.extend(format!("{} {id} {revocations} ", signer.account).bytes());
         message.extend(&signer.secret);
     }

@@ -45,7 +45,7 @@ pub(super) fn level_of_policy(key: &str) -> Option<u32> {
     let name = key.strip_prefix("aws/")?;
     match BUILT_IN
         .iter()
-        .position(|it| it.0.eq_ignore_ascii_case(name))?
+        .position(|built_in| built_in.0.eq_ignore_ascii_case(name))?
     {
         0..4 => None,
         4..7 => Some(domain::level::KEY_POLICY_LEVEL),
@@ -156,7 +156,7 @@ impl Directory {
                 next.forget(path, &old);
             }
         }
-        for (path, value) in rows.into_iter().filter(|it| !it.1.document.is_empty()) {
+        for (path, value) in rows.into_iter().filter(|row| !row.1.document.is_empty()) {
             *next.bytes.entry(payer(&path, &value)).or_default() += size(&path, &value);
             if next.learn(&path, &value).is_none() {
                 tracing::error!(
@@ -182,7 +182,8 @@ impl Directory {
     pub fn members(&self, account: &str) -> Vec<Caller> {
         let known = self.account(account);
         let all = known.all(Kind::User).chain(known.all(Kind::Role));
-        all.map(|it| self.caller(account, it, None)).collect()
+        all.map(|record| self.caller(account, record, None))
+            .collect()
     }
 
     /// Returns a user as a caller.
@@ -196,7 +197,10 @@ impl Directory {
 
     /// Returns the name of the user who has an access key in this account.
     pub fn user_of_key(&self, account: &str, id: &str) -> Option<&str> {
-        let (key, _) = &**self.keys.get(id).filter(|it| it.0.account == account)?;
+        let (key, _) = &**self
+            .keys
+            .get(id)
+            .filter(|entry| entry.0.account == account)?;
         Some(&self.account(account).with_id(&key.user)?.entity.name)
     }
 
@@ -209,12 +213,12 @@ impl Directory {
     pub(super) fn paths_of(&self, account: &str) -> Vec<String> {
         let keys = self.keys.iter().filter(|(_, key)| key.0.account == account);
         let keys = keys.map(|(id, _)| rows::path("", "key", id));
-        let is_own = |path: &&Arc<str>| rows::split(path).is_some_and(|it| it.0 == account);
+        let is_own = |path: &&Arc<str>| rows::split(path).is_some_and(|parts| parts.0 == account);
         let mut own: Vec<_> = self
             .rows
             .keys()
             .filter(is_own)
-            .map(|it| it.to_string())
+            .map(|path| path.to_string())
             .collect();
         own.sort();
         let mut paths: Vec<_> = keys.collect();
@@ -229,7 +233,7 @@ impl Directory {
 
     pub(super) fn account(&self, name: &str) -> &Account {
         static EMPTY: LazyLock<Account> = LazyLock::new(Account::default);
-        self.accounts.get(name).map_or(&EMPTY, |it| it)
+        self.accounts.get(name).map_or(&EMPTY, |account| account)
     }
 
     /// Returns a user or role as a caller, with all its policies.
@@ -247,7 +251,9 @@ impl Directory {
             };
             let attached = holder.entity.attached.iter().map(|key| known.policy(key));
             policies.extend(holder.inline.iter().cloned());
-            policies.extend(attached.map(|it| it.map_or(&*UNREADABLE, |it| &it.default).clone()));
+            policies.extend(
+                attached.map(|found| found.map_or(&*UNREADABLE, |policy| &policy.default).clone()),
+            );
         }
         Caller::Within(Arc::new(Identity {
             account: account.into(),
@@ -342,32 +348,32 @@ impl Directory {
 
 impl Account {
     pub fn with_id(&self, id: &str) -> Option<&Parsed> {
-        self.by_id.get(id).map(|it| &**it)
+        self.by_id.get(id).map(|record| &**record)
     }
 
     /// Returns the entity with a name in any case.
     pub fn named(&self, kind: Kind, name: &str) -> Option<&Parsed> {
         let key = (kind, name.to_ascii_lowercase().into());
-        self.by_name.get(&key).map(|it| &**it)
+        self.by_name.get(&key).map(|record| &**record)
     }
 
     /// Returns the entities of a kind, in the order of their names.
     pub fn all(&self, kind: Kind) -> impl Iterator<Item = &Parsed> {
         let from = self.by_name.range((kind, "".into())..);
         from.take_while(move |(key, _)| key.0 == kind)
-            .map(|(_, it)| &**it)
+            .map(|(_, record)| &**record)
     }
 
     /// Returns the entities to which a policy is attached: users, groups, and then roles.
     pub fn holders<'a>(&'a self, key: &'a str) -> impl Iterator<Item = &'a Entity> {
-        let all = self.by_name.values().map(|it| &it.entity);
-        all.filter(move |it| it.attached.contains(key))
+        let all = self.by_name.values().map(|record| &record.entity);
+        all.filter(move |entity| entity.attached.contains(key))
     }
 
     /// Returns a policy of the account or a built-in one, as [`Entity::attached`] names it.
     pub fn policy(&self, key: &str) -> Option<&ParsedManaged> {
         let found = self.policies.get(key).or_else(|| BUILT_INS.get(key));
-        found.map(|it| &**it)
+        found.map(|policy| &**policy)
     }
 }
 
@@ -388,8 +394,9 @@ impl Parsed {
             inline: inline
                 .map(|(name, text)| named(label(name), text))
                 .collect(),
-            trust: role.map(|it| {
-                Policy::stored(policy::Kind::Trust, &it.trust).with_bindings(it.bindings.clone())
+            trust: role.map(|role| {
+                Policy::stored(policy::Kind::Trust, &role.trust)
+                    .with_bindings(role.bindings.clone())
             }),
             entity,
         }
@@ -406,7 +413,7 @@ impl ParsedManaged {
         let text = managed
             .versions
             .get(&managed.default)
-            .map_or("", |it| &it.1);
+            .map_or("", |version| &version.1);
         Self {
             default: named(format!("the policy {}", managed.name), text),
             managed,

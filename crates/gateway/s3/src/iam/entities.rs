@@ -96,7 +96,7 @@ pub(super) fn list(request: &Request<'_>, kind: Kind, xml: &mut XmlWriter) -> Ro
     let all = request
         .account()
         .all(kind)
-        .filter(|it| is_below(&it.entity.path));
+        .filter(|record| is_below(&record.entity.path));
     write_page(request, xml, &format!("{}s", kind.title()), all)
 }
 
@@ -194,7 +194,7 @@ pub(super) fn list_groups(request: &Request<'_>, xml: &mut XmlWriter) -> Rows {
         request,
         xml,
         "Groups",
-        groups.filter(|it| user.groups.contains(&it.entity.id)),
+        groups.filter(|group| user.groups.contains(&group.entity.id)),
     )
 }
 
@@ -251,7 +251,7 @@ fn write_page<'a>(
     name: &str,
     all: impl Iterator<Item = &'a Parsed>,
 ) -> Rows {
-    let all = all.map(|it| (it.entity.name.to_ascii_lowercase(), &it.entity));
+    let all = all.map(|record| (record.entity.name.to_ascii_lowercase(), &record.entity));
     let page = request.page(xml, all)?;
     members(xml, name, page, |xml, entity| write(request, xml, entity));
     Ok(Vec::new())

@@ -60,7 +60,11 @@ pub async fn put(
 
     let host = host_of(&issuer.url);
     change(store, |directory| {
-        let others = directory.issuers.keys().filter(|it| *it != host).count();
+        let others = directory
+            .issuers
+            .keys()
+            .filter(|other| *other != host)
+            .count();
         at_most(others + 1, MAX_ISSUERS, "issuers")?;
         let secret = client_secret.clone().map(String::into_bytes);
         Ok((
@@ -81,7 +85,7 @@ pub async fn remove(store: &dyn Identities, url: &str) -> Result<Vec<Issuer>> {
         }
         let provider = rows::path(super::ADMIN, "provider", host_of(url));
         let paths = [path.clone(), provider].into_iter();
-        let known = paths.filter(|it| directory.has_row(it));
+        let known = paths.filter(|path| directory.has_row(path));
         Ok((known.map(rows::removal).collect(), ()))
     })
     .await?;

@@ -87,7 +87,7 @@ impl PublicKey {
         } else {
             let key: Jwk = serde_json::from_value(key).ok()?;
             let key = DecodingKey::from_jwk(&key).ok();
-            Material::Other(key.filter(|it| it.family() != AlgorithmFamily::Hmac)?)
+            Material::Other(key.filter(|key| key.family() != AlgorithmFamily::Hmac)?)
         };
         Some(Self { id, material })
     }

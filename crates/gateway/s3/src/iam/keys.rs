@@ -30,7 +30,8 @@ pub(super) fn of<'a>(
     user: &Entity,
 ) -> Vec<(&'a str, &'a WithSecret<UserKey>)> {
     let all = request.directory.keys.iter();
-    let own = all.filter(|(_, it)| it.0.user == user.id && it.0.account == request.account_name());
+    let own = all
+        .filter(|(_, entry)| entry.0.user == user.id && entry.0.account == request.account_name());
     let mut own: Vec<_> = own.map(|(id, key)| (&**id, &**key)).collect();
     own.sort_by_key(|(id, _)| *id);
     own
@@ -43,7 +44,7 @@ pub(super) fn create(request: &Request<'_>, xml: &mut XmlWriter) -> Rows {
         return Err(S3Error::new(Code::AccessDenied, message));
     }
     let signer = request.key_id.and_then(|id| request.directory.keys.get(id));
-    if signer.is_some_and(|it| it.0.expires_ms.is_some()) {
+    if signer.is_some_and(|signer| signer.0.expires_ms.is_some()) {
         return Err(S3Error::new(
             Code::AccessDenied,
             "A key that expires cannot create keys.",
@@ -58,7 +59,10 @@ pub(super) fn create(request: &Request<'_>, xml: &mut XmlWriter) -> Rows {
     let path = rows::path("", "key", &id);
 
     // A file of `kvfs apply` can be applied again, also with another secret.
-    let known = own.iter().find(|(it, _)| *it == id).map(|(_, key)| key);
+    let known = own
+        .iter()
+        .find(|(key_id, _)| *key_id == id)
+        .map(|(_, key)| key);
     if known.is_none() {
         if request.directory.has_row(&path) || request.store.access_key(&id).is_some() {
             return Err(exists("access key", &id));
@@ -102,7 +106,7 @@ pub(super) fn create(request: &Request<'_>, xml: &mut XmlWriter) -> Rows {
 pub(super) fn list(request: &Request<'_>, xml: &mut XmlWriter) -> Rows {
     let user = user(request)?;
     let keys = of(request, user).into_iter();
-    let page = request.page(xml, keys.map(|it| (it.0.to_string(), it)))?;
+    let page = request.page(xml, keys.map(|entry| (entry.0.to_string(), entry)))?;
     members(xml, "AccessKeyMetadata", page, |xml, (id, (key, _))| {
         write(xml, user, id, key)
     });
@@ -143,10 +147,14 @@ fn describe(request: &Request<'_>, key: &mut UserKey) -> Result<bool> {
     }
     if let Some(text) = request.parameters.get("KvfsExpires") {
         let end_ms = parse_rfc3339(text)
-            .and_then(|it| u64::try_from(it).ok())
-            .map(|it| it * 1000);
+            .and_then(|seconds| u64::try_from(seconds).ok())
+            .map(|seconds| seconds * 1000);
         let wrong = || invalid("KvfsExpires must be a future time, in RFC 3339.".into());
-        key.expires_ms = Some(end_ms.filter(|it| *it > request.now_ms).ok_or_else(wrong)?);
+        key.expires_ms = Some(
+            end_ms
+                .filter(|end_ms| *end_ms > request.now_ms)
+                .ok_or_else(wrong)?,
+        );
     }
     Ok(before.policy != key.policy
         || before.description != key.description
@@ -168,7 +176,7 @@ fn named<'a>(request: &Request<'a>) -> Result<(String, &'a WithSecret<UserKey>)>
     let mut own = of(request, user(request)?).into_iter();
     let id = request.parameters.required("AccessKeyId")?;
     let (_, key) = own
-        .find(|(it, _)| *it == id)
+        .find(|(key_id, _)| *key_id == id)
         .ok_or_else(|| missing("access key", id))?;
     Ok((rows::path("", "key", id), key))
 }

@@ -62,13 +62,13 @@ pub(super) fn list(request: &Request<'_>, xml: &mut XmlWriter) -> Rows {
     let built_in = BUILT_INS.iter().filter(|_| scope != Some("Local"));
     let mut all: Vec<_> = own
         .chain(built_in)
-        .map(|(key, it)| (key, &it.managed))
+        .map(|(key, policy)| (key, &policy.managed))
         .collect();
     all.sort_by_key(|(key, _)| *key);
     let wanted = all.into_iter().filter(|(key, policy)| {
         is_below(&policy.path) && (!only_attached || account.holders(key).next().is_some())
     });
-    let page = request.page(xml, wanted.map(|it| (it.0.clone(), it)))?;
+    let page = request.page(xml, wanted.map(|entry| (entry.0.clone(), entry)))?;
     members(xml, "Policies", page, |xml, (key, policy)| {
         write(request, xml, key, policy)
     });
@@ -116,7 +116,7 @@ pub(super) fn list_versions(request: &Request<'_>, xml: &mut XmlWriter) -> Rows 
     let newest_first = policy.versions.keys().rev();
     let page = request.page(
         xml,
-        newest_first.map(|it| ((u32::MAX - it).to_string(), *it)),
+        newest_first.map(|version| ((u32::MAX - version).to_string(), *version)),
     )?;
     members(xml, "Versions", page, |xml, number| {
         write_version(xml, policy, number)
@@ -150,17 +150,21 @@ pub(super) fn list_holders(request: &Request<'_>, xml: &mut XmlWriter) -> Rows {
         .choice("EntityFilter", &["User", "Group", "Role"])?;
     let is_below = request.below_prefix();
     let all = request.account().holders(&key);
-    let all =
-        all.filter(|it| is_below(&it.path) && wanted.is_none_or(|kind| kind == it.kind.title()));
-    let keyed = all.map(|it| {
+    let all = all.filter(|entity| {
+        is_below(&entity.path) && wanted.is_none_or(|kind| kind == entity.kind.title())
+    });
+    let keyed = all.map(|entity| {
         (
-            format!("{}{}", it.kind as u8, it.name.to_ascii_lowercase()),
-            it,
+            format!("{}{}", entity.kind as u8, entity.name.to_ascii_lowercase()),
+            entity,
         )
     });
     let page = request.page(xml, keyed)?;
     for kind in [Kind::User, Kind::Group, Kind::Role] {
-        let (title, of_kind) = (kind.title(), page.iter().filter(|it| it.kind == kind));
+        let (title, of_kind) = (
+            kind.title(),
+            page.iter().filter(|entity| entity.kind == kind),
+        );
         members(xml, &format!("Policy{title}s"), of_kind, |xml, entity| {
             xml.text(&format!("{title}Name"), &entity.name);
             xml.text(&format!("{title}Id"), &entity.id);
@@ -184,8 +188,8 @@ fn changeable<'a>(request: &Request<'a>) -> Result<(String, &'a Managed)> {
 /// Returns the number in `VersionId`, if the policy has this version.
 fn version(request: &Request<'_>, policy: &Managed) -> Result<u32> {
     let id = request.parameters.required("VersionId")?;
-    let number = id.strip_prefix('v').and_then(|it| it.parse().ok());
-    let number = number.filter(|it| policy.versions.contains_key(it));
+    let number = id.strip_prefix('v').and_then(|digits| digits.parse().ok());
+    let number = number.filter(|number| policy.versions.contains_key(number));
     number.ok_or_else(|| missing("version", id))
 }
 

@@ -139,13 +139,16 @@ impl Providers {
         let mut plain = claims::top_level(&token.claims);
         let clients_in = |name: &str| {
             let all = plain.get(name).into_iter().flatten().cloned();
-            all.filter(|it| provider.client_ids.contains(it))
+            all.filter(|audience| provider.client_ids.contains(audience))
                 .collect::<Vec<_>>()
         };
         let is_for_client = !clients_in("aud").is_empty();
         let audiences = clients_in(if is_for_client { "aud" } else { "azp" });
         if audiences.is_empty() {
-            let found = plain.get("aud").map(|it| it.join(" ")).unwrap_or_default();
+            let found = plain
+                .get("aud")
+                .map(|audiences| audiences.join(" "))
+                .unwrap_or_default();
             let found = shown(&found);
             return Err(refused(&format!(
                 "its audience {found} is no client id of the provider"
@@ -154,7 +157,10 @@ impl Providers {
         let mut claims = claims::with_paths(&token.claims);
         claims.insert("aud".into(), audiences.clone());
         plain.insert("aud".into(), audiences);
-        if claims.get("sub").is_none_or(|it| it.concat().is_empty()) {
+        if claims
+            .get("sub")
+            .is_none_or(|subject| subject.concat().is_empty())
+        {
             return Err(refused("it has no subject"));
         }
         Ok(WebIdentity {
@@ -212,7 +218,10 @@ impl Providers {
                 }
             }
         }
-        let published = known.published.as_ref().map(|(it, _)| it.clone());
+        let published = known
+            .published
+            .as_ref()
+            .map(|(published, _)| published.clone());
         published.ok_or_else(|| known.asked.clone().unwrap_or_default().1)
     }
 
@@ -252,7 +261,7 @@ impl Providers {
         let token =
             token.map_err(|error| format!("{refusal}; failed to read OIDC_TOKEN_FILE: {error}"))?;
         let token = token.as_deref().unwrap_or_default().trim();
-        if !Jwt::parse(token).is_some_and(|it| is_same_url(issuer_of(&it), issuer)) {
+        if !Jwt::parse(token).is_some_and(|jwt| is_same_url(issuer_of(&jwt), issuer)) {
             return Err(format!(
                 "{refusal}; if it needs one of its own tokens, set OIDC_TOKEN_FILE"
             ));
@@ -309,7 +318,7 @@ fn json_of<T: DeserializeOwned>(
             .iter()
             .filter_map(|name| error[name].as_str());
         let said = texts
-            .map(|it| format!(" {}", shown(it)))
+            .map(|text| format!(" {}", shown(text)))
             .collect::<Vec<_>>()
             .join(":");
         return Err(format!("{url} responds with {}{said}", response.status()));
@@ -347,7 +356,10 @@ fn is_same_url(one: &str, other: &str) -> bool {
 fn is_loopback(url: &str) -> bool {
     let uri = url.parse::<http::Uri>().unwrap_or_default();
     let host = uri.host().unwrap_or_default().trim_matches(['[', ']']);
-    host == "localhost" || host.parse().is_ok_and(|it: IpAddr| it.is_loopback())
+    host == "localhost"
+        || host
+            .parse()
+            .is_ok_and(|address: IpAddr| address.is_loopback())
 }
 
 fn refused(why: &str) -> S3Error {

@@ -30,10 +30,10 @@ pub const ONLY_ROOT: &str = "Only the root key and the admin token can give the 
 pub fn right_of(caller: &Caller, values: Values<'_>) -> AdminRight {
     let has_token = caller
         .session()
-        .is_some_and(|it| it.claims.contains_key("sub"));
+        .is_some_and(|session| session.claims.contains_key("sub"));
     if caller
         .member()
-        .is_none_or(|it| it.kind == MemberKind::Role && !has_token)
+        .is_none_or(|member| member.kind == MemberKind::Role && !has_token)
     {
         return AdminRight::None;
     }
@@ -41,7 +41,7 @@ pub fn right_of(caller: &Caller, values: Values<'_>) -> AdminRight {
         caller
             .policies()
             .iter()
-            .any(|it| Arc::ptr_eq(it, &BUILT_INS[key].default))
+            .any(|policy| Arc::ptr_eq(policy, &BUILT_INS[key].default))
     };
     let [is_operator, is_monitor] = POLICIES.map(has);
     let is_allowed = |action| {
@@ -72,27 +72,33 @@ pub fn needs_root(directory: &Directory, (path, value): &Row) -> bool {
     match table {
         "entity" => {
             let after = serde_json::from_slice::<Entity>(&value.document).ok();
-            let before = account.with_id(name).map(|it| &it.entity);
-            after.iter().chain(before).any(|it| holds(account, it))
+            let before = account.with_id(name).map(|record| &record.entity);
+            after
+                .iter()
+                .chain(before)
+                .any(|entity| holds(account, entity))
         }
         "key" => serde_json::from_slice::<UserKey>(&value.document).is_ok_and(|key| {
             // Whoever finds a leaked key may disable or remove it.
             let keeps_secret = directory
                 .keys
                 .get(name)
-                .is_some_and(|it| it.1 == value.secret);
+                .is_some_and(|entry| entry.1 == value.secret);
             let account = directory.account(&key.account);
             let user = account.with_id(&key.user);
-            (key.is_active || !keeps_secret) && user.is_some_and(|it| holds(account, &it.entity))
+            (key.is_active || !keeps_secret)
+                && user.is_some_and(|user| holds(account, &user.entity))
         }),
         // A further client id would let in the tokens for another application.
-        "provider" => account.all(Kind::Role).any(|it| holds(account, &it.entity)),
+        "provider" => account
+            .all(Kind::Role)
+            .any(|role| holds(account, &role.entity)),
         _ => false,
     }
 }
 
 fn holds(account: &Account, entity: &Entity) -> bool {
     let groups = entity.groups.iter().filter_map(|id| account.with_id(id));
-    let mut all = groups.map(|it| &it.entity).chain([entity]);
-    all.any(|it| POLICIES.iter().any(|key| it.attached.contains(*key)))
+    let mut all = groups.map(|group| &group.entity).chain([entity]);
+    all.any(|entity| POLICIES.iter().any(|key| entity.attached.contains(*key)))
 }

@@ -72,12 +72,12 @@ impl Parameters {
 
     /// Returns a path such as `/staff/`.
     pub fn path(&self, name: &str) -> Result<Option<&str>> {
-        let is_allowed = |it: char| it == '/' || is_in_names(it);
-        let is_valid = |it: &str| {
-            it.len() <= 512
-                && it.starts_with('/')
-                && it.ends_with('/')
-                && it.chars().all(is_allowed)
+        let is_allowed = |character: char| character == '/' || is_in_names(character);
+        let is_valid = |path: &str| {
+            path.len() <= 512
+                && path.starts_with('/')
+                && path.ends_with('/')
+                && path.chars().all(is_allowed)
         };
         match self.get(name) {
             Some(path) if !is_valid(path) => Err(invalid(format!(
@@ -101,7 +101,7 @@ impl Parameters {
     /// Returns a whole number in a range.
     pub fn number(&self, name: &str, range: RangeInclusive<u64>) -> Result<Option<u64>> {
         let parse = |value: &str| {
-            let number = value.parse().ok().filter(|it| range.contains(it));
+            let number = value.parse().ok().filter(|number| range.contains(number));
             let (least, most) = (range.start(), range.end());
             let message = || format!("{name} is {}; expected {least} to {most}.", shown(value));
             number.ok_or_else(|| invalid(message()))
@@ -154,7 +154,7 @@ pub fn is_in_names(character: char) -> bool {
 /// Returns whether a text has at most `most` characters, and XML can contain all of them.
 pub(super) fn is_text(text: &str, most: usize) -> bool {
     text.chars().count() <= most
-        && !text.contains(|it: char| it.is_control() && !"\t\n\r".contains(it))
+        && !text.contains(|character: char| character.is_control() && !"\t\n\r".contains(character))
 }
 
 /// Returns the beginning of a client's text in quotes, for a message.

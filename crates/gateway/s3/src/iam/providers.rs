@@ -15,7 +15,7 @@ const MAX_IN_LIST: usize = 100;
 /// Returns the error unless a text is the URL of an issuer.
 pub(super) fn check_url(url: &str) -> Result<()> {
     let uri = url.parse::<http::Uri>().ok().filter(|_| url.len() <= 255);
-    let has_scheme = uri.is_some_and(|it| matches!(it.scheme_str(), Some("http" | "https")));
+    let has_scheme = uri.is_some_and(|uri| matches!(uri.scheme_str(), Some("http" | "https")));
     if !has_scheme || url.contains(['?', '#', '@', '*']) || !url.is_ascii() {
         let url = shown(url);
         return Err(invalid(format!(
@@ -62,9 +62,12 @@ pub(super) fn get(request: &Request<'_>, xml: &mut XmlWriter) -> Rows {
     members(xml, "ClientIDList", &provider.client_ids, |xml, id| {
         xml.content(id)
     });
-    members(xml, "ThumbprintList", &provider.thumbprints, |xml, it| {
-        xml.content(it)
-    });
+    members(
+        xml,
+        "ThumbprintList",
+        &provider.thumbprints,
+        |xml, thumbprint| xml.content(thumbprint),
+    );
     write_created(xml, provider.created_ms);
     tags::write(xml, &provider.tags);
     Ok(Vec::new())
@@ -96,7 +99,7 @@ pub(super) fn add_client(request: &Request<'_>, _: &mut XmlWriter) -> Rows {
 pub(super) fn remove_client(request: &Request<'_>, _: &mut XmlWriter) -> Rows {
     edit(request, |provider| {
         let id = request.parameters.required("ClientID")?;
-        provider.client_ids.retain(|it| it != id);
+        provider.client_ids.retain(|client_id| client_id != id);
         Ok(())
     })
 }
@@ -120,7 +123,10 @@ fn arn(request: &Request<'_>, url: &str) -> String {
 fn save(request: &Request<'_>, provider: &Provider) -> Rows {
     for list in [&provider.client_ids, &provider.thumbprints] {
         at_most(list.len(), MAX_IN_LIST, "client ids or thumbprints")?;
-        if let Some(wrong) = list.iter().find(|it| it.is_empty() || !is_text(it, 255)) {
+        if let Some(wrong) = list
+            .iter()
+            .find(|item| item.is_empty() || !is_text(item, 255))
+        {
             return Err(invalid(format!(
                 "{} must have 1 to 255 characters.",
                 shown(wrong)

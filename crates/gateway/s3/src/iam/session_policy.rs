@@ -41,7 +41,7 @@ pub(super) fn requested<'a>(
     at_most(arns.len(), MAX_MANAGED, "policies in PolicyArns")?;
     let known = request.directory.account(account);
     let find = |text: &str| {
-        let arn = Arn::parse(text).filter(|it| it.kind == "policy")?;
+        let arn = Arn::parse(text).filter(|arn| arn.kind == "policy")?;
         let name = match arn.account {
             "aws" => format!("aws/{}", arn.rest),
             owner if owner.is_empty() || is_account(account, owner) => arn.name().into(),
@@ -78,9 +78,9 @@ pub(super) fn text(account: &Account, inline: &str, managed: &[Reference]) -> Op
     if managed.is_empty() {
         return Some(inline.into());
     }
-    let mut texts = Vec::from_iter(Some(inline).filter(|it| !it.is_empty()));
+    let mut texts = Vec::from_iter(Some(inline).filter(|text| !text.is_empty()));
     for (name, id) in managed {
-        let policy = Some(&account.policy(name)?.managed).filter(|it| it.id == *id)?;
+        let policy = Some(&account.policy(name)?.managed).filter(|policy| policy.id == *id)?;
         texts.push(&policy.versions.get(&policy.default)?.1);
     }
 

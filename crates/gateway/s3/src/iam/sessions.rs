@@ -32,7 +32,7 @@ pub(super) struct Verified {
 impl Sessions {
     pub fn get(&self, id: &str, token: &str) -> Option<Arc<Verified>> {
         let found = self.0.lock().get(id).cloned();
-        found.filter(|it| it.token.as_bytes().ct_eq(token.as_bytes()).into())
+        found.filter(|session| session.token.as_bytes().ct_eq(token.as_bytes()).into())
     }
 
     pub fn keep(&self, id: &str, verified: &Arc<Verified>) {

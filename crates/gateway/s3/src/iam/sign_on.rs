@@ -55,9 +55,9 @@ impl ConsoleSignOn {
             .store
             .fresh_directory()
             .await
-            .map_err(|it| it.message)?;
+            .map_err(|error| error.message)?;
         let issuer = directory.issuers.get(host_of(&attempt.issuer));
-        let found = issuer.and_then(|it| Some((it.clone(), it.0.client_id.clone()?)));
+        let found = issuer.and_then(|issuer| Some((issuer.clone(), issuer.0.client_id.clone()?)));
         found.ok_or_else(|| "this provider is not set up for the console".into())
     }
 
@@ -85,7 +85,8 @@ impl ConsoleSignOn {
 
         // Some providers refuse a request that names the client in two ways (RFC 6749, 2.3).
         let methods = published.token_endpoint_auth_methods_supported.as_array();
-        let offers = |method: &str| methods.is_some_and(|all| all.iter().any(|it| it == method));
+        let offers =
+            |method: &str| methods.is_some_and(|all| all.iter().any(|offered| offered == method));
         let secret = secret.as_deref().map(String::from_utf8_lossy);
         match secret.as_deref() {
             None => pairs.push(("client_id", &client_id)),
@@ -94,7 +95,7 @@ impl ConsoleSignOn {
             }
             Some(secret) => {
                 let pair = [&*client_id, secret]
-                    .map(|it| encode(it.as_bytes()))
+                    .map(|part| encode(part.as_bytes()))
                     .join(":");
                 request =
                     request.header("authorization", format!("Basic {}", STANDARD.encode(pair)));
@@ -186,8 +187,8 @@ impl SignOn for ConsoleSignOn {
     fn issuers(&self) -> Vec<String> {
         let directory = self.store.directory();
         let all = directory.issuers.values().map(|(issuer, _)| issuer);
-        all.filter(|it| it.client_id.is_some())
-            .map(|it| it.url.clone())
+        all.filter(|issuer| issuer.client_id.is_some())
+            .map(|issuer| issuer.url.clone())
             .collect()
     }
 
@@ -226,10 +227,13 @@ impl SignOn for ConsoleSignOn {
             .providers
             .verify(&self.store.directory(), ADMIN, &tokens.id_token)
             .await;
-        let mut person = verified.map_err(|it| it.message)?;
+        let mut person = verified.map_err(|error| error.message)?;
         let has = |name: &str, value| {
-            let values = person.plain_claims.as_ref().and_then(|it| it.get(name));
-            values.is_some_and(|it| it.contains(value))
+            let values = person
+                .plain_claims
+                .as_ref()
+                .and_then(|claims| claims.get(name));
+            values.is_some_and(|values| values.contains(value))
         };
         if !has("nonce", &attempt.nonce)
             || !has("aud", &client_id)
@@ -269,7 +273,7 @@ impl SignOn for ConsoleSignOn {
                 let mut grant = sts::web_grant(&view.verified)?;
                 grant.role = Some((role.id.clone(), role.revocations));
                 grant.expires_s =
-                    now_ms / 1000 + role.role.as_ref().map_or(0, |it| it.max_session_s);
+                    now_ms / 1000 + role.role.as_ref().map_or(0, |role| role.max_session_s);
                 let issued = sts::issue(&*self.store, &directory, &mut grant, "")?;
                 // The first token of a store draws the key that the others use too.
                 if let Some((_, value)) = issued.rows.first() {

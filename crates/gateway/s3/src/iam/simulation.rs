@@ -35,18 +35,20 @@ pub(super) fn simulate(request: &Request<'_>, xml: &mut XmlWriter) -> Rows {
     )?;
 
     let context = context(parameters)?;
-    let values =
-        |key: &str, any_case| match context.iter().find(|it| it.0.eq_ignore_ascii_case(key)) {
-            Some((_, values)) => Some(values.iter().map(|it| it.to_string()).collect()),
-            // The console signs this request in its URL, and most clients sign in a header.
-            None if key == "s3:authtype" => Some(vec!["REST-HEADER".into()]),
-            None if key == "s3:signatureage" => None,
-            None if key == "s3:requestobjecttagkeys" => tag_keys(&context),
-            None => (request.values)(key, any_case),
-        };
+    let values = |key: &str, any_case| match context
+        .iter()
+        .find(|entry| entry.0.eq_ignore_ascii_case(key))
+    {
+        Some((_, values)) => Some(values.iter().map(|value| value.to_string()).collect()),
+        // The console signs this request in its URL, and most clients sign in a header.
+        None if key == "s3:authtype" => Some(vec!["REST-HEADER".into()]),
+        None if key == "s3:signatureage" => None,
+        None if key == "s3:requestobjecttagkeys" => tag_keys(&context),
+        None => (request.values)(key, any_case),
+    };
     let pairs = actions
         .iter()
-        .flat_map(|action| resources.iter().map(move |it| (*action, *it)));
+        .flat_map(|action| resources.iter().map(move |resource| (*action, *resource)));
     let budget = Budget::default();
     xml.text("IsTruncated", false);
     members(
@@ -115,7 +117,11 @@ fn further_actions(action: &str, values: Values<'_>) -> Vec<&'static str> {
         (has("s3:object-lock-mode"), "s3:PutObjectRetention"),
         (has("s3:object-lock-legal-hold"), "s3:PutObjectLegalHold"),
     ];
-    rules.into_iter().filter(|it| it.0).map(|it| it.1).collect()
+    rules
+        .into_iter()
+        .filter(|rule| rule.0)
+        .map(|rule| rule.1)
+        .collect()
 }
 
 /// Returns the usual spelling of an action. A mistake must not look like a refusal.
@@ -142,7 +148,8 @@ fn context<'a>(parameters: &'a Parameters) -> Result<Vec<(&'a str, Vec<&'a str>)
         |nth| parameters.list(&format!("ContextEntries.member.{nth}.ContextKeyValues"), "");
     let check = |(key, values): (&'a str, Vec<&'a str>)| {
         let is_address = key.eq_ignore_ascii_case("aws:SourceIp");
-        if !is_key(key) || is_address && values.iter().any(|it| it.parse::<IpAddr>().is_err()) {
+        if !is_key(key) || is_address && values.iter().any(|value| value.parse::<IpAddr>().is_err())
+        {
             return Err(invalid(format!(
                 "The condition key {} is unknown, or its value is invalid.",
                 shown(key)

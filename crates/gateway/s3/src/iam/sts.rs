@@ -54,7 +54,7 @@ pub(super) fn caller_identity(request: &Request<'_>, xml: &mut XmlWriter) -> Row
     match request
         .caller
         .principal()
-        .filter(|it| it.starts_with("assumed-role/"))
+        .filter(|principal| principal.starts_with("assumed-role/"))
     {
         Some(session) => xml.text("Arn", format_args!("arn:aws:sts::{number}:{session}")),
         None => xml.text("Arn", request.caller.arn_in(&number)),
@@ -63,7 +63,7 @@ pub(super) fn caller_identity(request: &Request<'_>, xml: &mut XmlWriter) -> Row
     xml.text("Account", number);
     // A presigned URL ends with its key, and a user may lack the permission to list its keys.
     let key = request.key_id.and_then(|id| request.directory.keys.get(id));
-    if let Some(end_ms) = key.and_then(|it| it.0.expires_ms) {
+    if let Some(end_ms) = key.and_then(|key| key.0.expires_ms) {
         xml.text("KvfsExpires", rfc3339(end_ms));
     }
     Ok(Vec::new())
@@ -143,7 +143,7 @@ pub(super) fn assume_with_token(request: &Request<'_>, xml: &mut XmlWriter) -> R
         }
     }
     if let [(one, _), (other, _), ..] = &trusting[..] {
-        let [one, other] = [one, other].map(|it| arn_of(&token.account, it));
+        let [one, other] = [one, other].map(|name| arn_of(&token.account, name));
         return Err(invalid(format!(
             "Several roles trust this token, such as {one} and {other}. Name one in RoleArn."
         )));
@@ -212,9 +212,13 @@ pub(super) fn web_grant(token: &WebIdentity) -> Result<Grant> {
             let message = format!("The claim {name} is longer than {MAX_CLAIM_BYTES} bytes.");
             return Err(S3Error::new(Code::InvalidIdentityToken, message));
         }
-        let allowed = value
-            .chars()
-            .map(|it| if is_in_names(it) { it } else { '-' });
+        let allowed = value.chars().map(|character| {
+            if is_in_names(character) {
+                character
+            } else {
+                '-'
+            }
+        });
         grant.name = allowed.take(64).collect();
         grant.claims.insert(name.into(), value.clone());
     }
@@ -272,15 +276,17 @@ fn check_dummy(request: &Request<'_>) -> Result<()> {
             let roles = || request.directory.account(arn.account).all(Kind::Role);
             DUMMY_ACCOUNTS.contains(&arn.account) && roles().next().is_none()
         }
-        None => DUMMY_BEGINNINGS.iter().any(|it| text.starts_with(it)),
+        None => DUMMY_BEGINNINGS
+            .iter()
+            .any(|beginning| text.starts_with(beginning)),
     };
     if arn.is_some() && !is_dummy {
         return Err(request.denied(ASSUME));
     }
 
     // With the name of a real role, it is a mistake.
-    let mut words = text.split(|it| !is_in_names(it));
-    let last = words.rfind(|it| !it.is_empty()).unwrap_or_default();
+    let mut words = text.split(|character| !is_in_names(character));
+    let last = words.rfind(|word| !word.is_empty()).unwrap_or_default();
     if !is_dummy || request.account().named(Kind::Role, last).is_some() {
         return Err(invalid(format!(
             "RoleArn is {}; expected arn:aws:iam::ACCOUNT:role/NAME, or arn:xxx:xxx:xxx:xxxx for \
@@ -324,10 +330,10 @@ fn respond(
     mut grant: Grant,
     role: Option<&Parsed>,
 ) -> Rows {
-    let role = role.map(|it| &it.entity);
+    let role = role.map(|role| &role.entity);
     let most = role
-        .and_then(|it| it.role.as_ref())
-        .map_or(MAX_SECONDS, |it| it.max_session_s);
+        .and_then(|entity| entity.role.as_ref())
+        .map_or(MAX_SECONDS, |role| role.max_session_s);
     // MinIO's clients ask for the remaining time of their token, and read the actual end.
     let most_asked = if grant.provider.is_some() {
         MAX_ASKED_SECONDS
@@ -338,7 +344,7 @@ fn respond(
         .parameters
         .number("DurationSeconds", MIN_SECONDS..=most_asked)?;
     grant.expires_s = request.now_ms / 1000 + seconds.unwrap_or(DEFAULT_SECONDS).min(most);
-    grant.role = role.map(|it| (it.id.clone(), it.revocations));
+    grant.role = role.map(|role| (role.id.clone(), role.revocations));
     let (policy, managed) = session_policy::requested(request, &grant.account)?;
     grant.managed = managed;
 

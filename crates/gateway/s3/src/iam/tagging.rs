@@ -33,9 +33,9 @@ pub(super) fn list(request: &Request<'_>, on: On, xml: &mut XmlWriter) -> Rows {
 
 fn edit(request: &Request<'_>, on: On, edit: impl FnOnce(&mut Tags) -> Result<()>) -> Rows {
     match on {
-        On::Entity(kind) => request.edit(kind, |it| edit(&mut it.tags)),
-        On::Policy => managed::edit(request, |it| edit(&mut it.tags)),
-        On::Profile => profiles::edit(request, |it| edit(&mut it.tags)),
-        _ => providers::edit(request, |it| edit(&mut it.tags)),
+        On::Entity(kind) => request.edit(kind, |entity| edit(&mut entity.tags)),
+        On::Policy => managed::edit(request, |policy| edit(&mut policy.tags)),
+        On::Profile => profiles::edit(request, |profile| edit(&mut profile.tags)),
+        _ => providers::edit(request, |provider| edit(&mut provider.tags)),
     }
 }

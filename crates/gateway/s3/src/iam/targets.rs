@@ -36,7 +36,7 @@ impl Directory {
         let found = self
             .targets
             .get(name)
-            .filter(|it| it.0.target.admits(account));
+            .filter(|entry| entry.0.target.admits(account));
         let Some((stored, secret)) = found else {
             return Err(format!(
                 "the account {account} has no target {}: an administrator adds it with \
@@ -46,7 +46,7 @@ impl Directory {
         };
         let authorization = secret
             .as_deref()
-            .map(|it| authorization(&String::from_utf8_lossy(it)));
+            .map(|secret| authorization(&String::from_utf8_lossy(secret)));
         if stored.has_token && authorization.is_none() {
             return Err(format!(
                 "the token of the target {name} cannot be decrypted: add it again"
@@ -73,7 +73,11 @@ pub async fn put(store: &dyn Identities, new: &NewTarget) -> Result<Vec<Target>>
     };
     let name = &new.target.name;
     change(store, |directory| {
-        let others = directory.targets.keys().filter(|it| *it != name).count();
+        let others = directory
+            .targets
+            .keys()
+            .filter(|other| *other != name)
+            .count();
         at_most(others + 1, MAX_TARGETS, "targets")?;
         let secret = new.token.clone().map(String::into_bytes);
         Ok((
@@ -109,14 +113,14 @@ fn authorization(token: &str) -> String {
 
 fn check(NewTarget { target, token }: &NewTarget) -> std::result::Result<(), String> {
     let is_word = |text: &str| {
-        (1..=MAX_TEXT).contains(&text.len()) && text.bytes().all(|it| it.is_ascii_graphic())
+        (1..=MAX_TEXT).contains(&text.len()) && text.bytes().all(|byte| byte.is_ascii_graphic())
     };
     let is_token = |text: &str| text.len() <= MAX_TEXT && text.split(' ').all(is_word);
     let is_url = |uri: http::Uri| {
-        let has_host = uri.authority().is_some_and(|it| {
-            let port = it.as_str().strip_prefix(it.host());
-            !it.host().is_empty()
-                && port.is_some_and(|port| port.is_empty() || it.port_u16().is_some())
+        let has_host = uri.authority().is_some_and(|authority| {
+            let port = authority.as_str().strip_prefix(authority.host());
+            !authority.host().is_empty()
+                && port.is_some_and(|port| port.is_empty() || authority.port_u16().is_some())
         });
         has_host && matches!(uri.scheme_str(), Some("http" | "https"))
     };
@@ -127,7 +131,7 @@ fn check(NewTarget { target, token }: &NewTarget) -> std::result::Result<(), Str
             "Expected a URL such as https://app.example.org/hook, without a user or password."
                 .into(),
         )
-    } else if token.as_deref().is_some_and(|it| !is_token(it)) {
+    } else if token.as_deref().is_some_and(|token| !is_token(token)) {
         Err(format!(
             "A token has 1 to {MAX_TEXT} characters of ASCII, such as abc or \"Basic YTpi\"."
         ))

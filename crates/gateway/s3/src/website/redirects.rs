@@ -27,16 +27,16 @@ pub fn by_rule(site: &Website, url: Url<'_>, error: Option<u16>) -> Option<(u16,
     let of_rules = || {
         site.rules
             .iter()
-            .filter(|it| it.error == error)
-            .find_map(|it| {
-                let prefix = it.prefix.as_deref().unwrap_or_default();
-                Some((&it.redirect, url.key.strip_prefix(prefix.as_bytes())?))
+            .filter(|rule| rule.error == error)
+            .find_map(|rule| {
+                let prefix = rule.prefix.as_deref().unwrap_or_default();
+                Some((&rule.redirect, url.key.strip_prefix(prefix.as_bytes())?))
             })
     };
     let (redirect, rest) = site
         .redirect_all
         .as_ref()
-        .map(|it| (it, url.key))
+        .map(|redirect| (redirect, url.key))
         .or_else(of_rules)?;
     let Redirect {
         protocol,
@@ -107,7 +107,7 @@ mod tests {
             let rule = Rule { prefix: Some(old), error: None, redirect };
             let mut site = Website { rules: vec![rule], ..Website::default() };
             let mut locations = vec![to_folder(url), of_object(&format!("/{key}"))];
-            locations.extend(by_rule(&site, url, None).map(|it| it.1));
+            locations.extend(by_rule(&site, url, None).map(|redirect| redirect.1));
             for location in locations {
                 // This is how browsers read it.
                 let read = location.replace(['\t', '\n'], "").replace('\\', "/");
@@ -116,7 +116,7 @@ mod tests {
 
             site.rules[0].redirect.host = Some("other".into());
             let found = by_rule(&site, url, None);
-            prop_assert!(found.is_none_or(|it| it.1.starts_with("http://other/")));
+            prop_assert!(found.is_none_or(|redirect| redirect.1.starts_with("http://other/")));
         }
     }
 }

@@ -100,12 +100,14 @@ impl Algorithm {
     /// Returns the algorithm with this [`Self::name`], in any letter case.
     pub fn by_name(name: &str) -> Option<Self> {
         let mut all = Self::ALL.into_iter();
-        all.find(|it| it.name().eq_ignore_ascii_case(name))
+        all.find(|algorithm| algorithm.name().eq_ignore_ascii_case(name))
     }
 
     /// Returns the algorithm with this [`Self::header`].
     pub fn by_header(header: &str) -> Option<Self> {
-        Self::ALL.into_iter().find(|it| it.header() == header)
+        Self::ALL
+            .into_iter()
+            .find(|algorithm| algorithm.header() == header)
     }
 
     /// Returns the length of a checksum in bytes.

@@ -37,11 +37,12 @@ pub struct Rule {
 impl Rule {
     /// Returns a rule that allows everything to these sites. `None` if a pattern is no origin.
     pub fn for_sites(origins: &[&str]) -> Option<Self> {
-        let is_origin = |it: &&str| {
-            let host = it.split_once("://").map(|(_, host)| host);
-            *it == "*" || it.matches('*').count() <= 1 && host.is_some_and(|it| !it.contains('/'))
+        let is_origin = |origin: &&str| {
+            let host = origin.split_once("://").map(|(_, host)| host);
+            *origin == "*"
+                || origin.matches('*').count() <= 1 && host.is_some_and(|host| !host.contains('/'))
         };
-        let owned = |texts: &[&str]| texts.iter().map(|it| it.to_string()).collect();
+        let owned = |texts: &[&str]| texts.iter().map(|text| text.to_string()).collect();
         origins.iter().all(is_origin).then(|| Self {
             methods: owned(&METHODS),
             origins: owned(origins),
@@ -156,7 +157,7 @@ pub fn allow(
     let spellings = spellings(origin);
     let is_for_origin = |pattern: &&String| {
         let lower = pattern.trim_end_matches('/').to_ascii_lowercase();
-        matches(pattern, origin) || spellings.iter().any(|it| matches(&lower, it))
+        matches(pattern, origin) || spellings.iter().any(|spelling| matches(&lower, spelling))
     };
     let (rule, pattern) = rules.iter().find_map(|rule| {
         let pattern = rule.origins.iter().find(is_for_origin)?;
@@ -164,7 +165,8 @@ pub fn allow(
             let mut patterns = rule.headers.iter();
             patterns.any(|pattern| matches(&pattern.to_ascii_lowercase(), header))
         };
-        let fits = rule.methods.iter().any(|it| it == method) && headers.iter().all(is_known);
+        let fits =
+            rule.methods.iter().any(|allowed| allowed == method) && headers.iter().all(is_known);
         fits.then_some((rule, pattern))
     })?;
 
@@ -213,7 +215,8 @@ fn spellings(origin: &str) -> Vec<String> {
 
 /// Returns whether a browser can send an origin that matches this pattern.
 pub fn can_match(pattern: &str) -> bool {
-    let is_allowed = |it: char| it.is_ascii_alphanumeric() || "*+-._:/[]".contains(it);
+    let is_allowed =
+        |character: char| character.is_ascii_alphanumeric() || "*+-._:/[]".contains(character);
     pattern.chars().all(is_allowed) && !pattern.starts_with(':') && !pattern.ends_with(':')
 }
 

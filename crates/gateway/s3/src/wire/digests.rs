@@ -81,7 +81,7 @@ impl Digests {
         let sent = self.checksum.as_ref().map(|(sent, _)| sent.algorithm());
         self.computed = algorithm
             .filter(|_| algorithm != sent)
-            .map(|it| (it, Hasher::new(it)));
+            .map(|algorithm| (algorithm, Hasher::new(algorithm)));
         self
     }
 
@@ -145,7 +145,9 @@ impl Digests {
                 .detail("ExpectedDigest", hex(&expected))
                 .detail("CalculatedDigest", STANDARD.encode(md5)));
         }
-        let payload = self.payload.map(|(it, hash)| (it, hash.finalize()));
+        let payload = self
+            .payload
+            .map(|(expected, hash)| (expected, hash.finalize()));
         if let Some((expected, found)) = payload
             && expected != found
         {
@@ -169,7 +171,10 @@ impl Digests {
         Ok(Digested {
             md5: hex(&md5),
             sha256: payload.map(|(_, found)| found),
-            checksum: self.computed.map(|(_, it)| it.finish()).or(checksum),
+            checksum: self
+                .computed
+                .map(|(_, hasher)| hasher.finish())
+                .or(checksum),
         })
     }
 }

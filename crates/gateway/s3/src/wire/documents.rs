@@ -54,8 +54,10 @@ pub fn deletions(document: &[u8]) -> Result<(Vec<Deletion>, bool)> {
         Ok(Deletion {
             key: object.required("Key")?.to_string(),
             version: object.text_of("VersionId")?.map(str::to_string),
-            size: length.map(|it| size("Size", it)).transpose()?,
-            modified: time.map(|it| date("LastModifiedTime", it)).transpose()?,
+            size: length.map(|text| size("Size", text)).transpose()?,
+            modified: time
+                .map(|text| date("LastModifiedTime", text))
+                .transpose()?,
             etag: object
                 .text_of("ETag")?
                 .map(|tag| tag.trim_matches('"').to_string()),
@@ -151,7 +153,9 @@ pub fn new_bucket(document: &[u8], most: usize) -> Result<NewBucket> {
     let region = root.text_of("LocationConstraint")?;
     let tags = root.child("Tags")?.map(|set| tag_set(set, most));
     Ok(NewBucket {
-        location: region.filter(|it| !it.is_empty()).map(str::to_string),
+        location: region
+            .filter(|region| !region.is_empty())
+            .map(str::to_string),
         tags: tags.transpose()?.unwrap_or_default(),
     })
 }
@@ -327,7 +331,7 @@ mod tests {
 
     #[test]
     fn settings_of_buckets_are_parsed() {
-        let location = |document| new_bucket(document, 1).map(|it| it.location);
+        let location = |document| new_bucket(document, 1).map(|bucket| bucket.location);
         assert_eq!(location(&b""[..]), Ok(None));
         let document = b"<CreateBucketConfiguration><LocationConstraint>eu</LocationConstraint>\
         </CreateBucketConfiguration>";

@@ -76,7 +76,7 @@ pub fn client_key(headers: &HeaderMap, prefix: &str) -> Result<Option<ClientKey>
     let bytes = BASE64_STANDARD
         .decode(sent_key)
         .ok()
-        .and_then(|it| it.try_into().ok());
+        .and_then(|bytes| bytes.try_into().ok());
     let found =
         ClientKey(bytes.ok_or_else(|| invalid(format!("{key} must be 32 bytes in base64.")))?);
     if digest(&found) != sent_md5 {
@@ -117,7 +117,7 @@ pub fn parse(document: &[u8]) -> Result<BucketEncryption> {
     if let Some(blocked) = rule.child("BlockedEncryptionTypes")?
         && blocked
             .text_of("EncryptionType")?
-            .is_some_and(|it| it != "NONE")
+            .is_some_and(|kind| kind != "NONE")
     {
         return Err(lacking(
             "BlockedEncryptionTypes; deny SSE-C in the bucket's policy",
@@ -129,7 +129,7 @@ pub fn parse(document: &[u8]) -> Result<BucketEncryption> {
     default.only(&["SSEAlgorithm", "KMSMasterKeyID"])?;
     let key_id = default
         .text_of("KMSMasterKeyID")?
-        .filter(|it| !it.is_empty());
+        .filter(|id| !id.is_empty());
     Ok(BucketEncryption {
         has_bucket_key: rule.flag("BucketKeyEnabled")?,
         ..named(default.required("SSEAlgorithm")?, key_id)?

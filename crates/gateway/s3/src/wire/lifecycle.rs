@@ -176,7 +176,7 @@ fn rule(element: &Element<'_>) -> Result<Rule> {
         filter: filter(element)?,
         is_old_form: element.child("Filter")?.is_none(),
         expire: expiration.map_or(Ok(None), expire)?,
-        all_versions: expiration.map_or(Ok(false), |it| it.flag(ALL_VERSIONS))?,
+        all_versions: expiration.map_or(Ok(false), |expiration| expiration.flag(ALL_VERSIONS))?,
         old_versions,
         keep_versions,
         uploads: uploads
@@ -436,10 +436,14 @@ pub fn due(
         if !is_marker {
             due.extend(
                 expiring()
-                    .find(|it| it.all_versions)
+                    .find(|rule| rule.all_versions)
                     .map(|_| Due::AllVersions),
             );
-            due.extend(expiring().find(|it| !it.all_versions).map(|_| Due::Object));
+            due.extend(
+                expiring()
+                    .find(|rule| !rule.all_versions)
+                    .map(|_| Due::Object),
+            );
         } else if older.is_empty() && (expiring().next().is_some() || removes_markers()) {
             due.push(Due::Version(0));
         }

@@ -86,8 +86,11 @@ impl Rule {
     pub fn document(&self, source: &Source<'_>, change: &Listed) -> Option<Value> {
         let (row, key) = (&change.row, change.row.key.as_bytes());
         let (_, name) = EVENTS.into_iter().find(|(kind, _)| *kind == row.kind)?;
-        let is_wanted =
-            self.selects(key) && self.events.iter().any(|it| stands_for(it, row.kind, name));
+        let is_wanted = self.selects(key)
+            && self
+                .events
+                .iter()
+                .any(|pattern| stands_for(pattern, row.kind, name));
         if !is_wanted {
             return None;
         }
@@ -165,7 +168,7 @@ impl Rule {
         }
         for (name, value) in headers.iter().filter(|_| self.is_for_minio()) {
             // Each character of a stored value stands for one byte.
-            let bytes = value.chars().map(|it| it as u8).collect();
+            let bytes = value.chars().map(|character| character as u8).collect();
             let value = String::from_utf8(bytes).unwrap_or_else(|_| value.clone());
             if name == "content-type" {
                 object["contentType"] = value.clone().into();
@@ -176,10 +179,14 @@ impl Rule {
 
     /// Fails if an event is unknown, or if this store sends none of them.
     pub fn check_events(&self) -> Result<()> {
-        let is_sent = |pattern: &String| EVENTS.iter().any(|it| stands_for(pattern, it.0, it.1));
+        let is_sent = |pattern: &String| {
+            EVENTS
+                .iter()
+                .any(|event| stands_for(pattern, event.0, event.1))
+        };
         let allows_silent = self.is_for_minio() && self.events.iter().any(is_sent);
-        let is_allowed = |it: &String| is_sent(it) || allows_silent && is_silent(it);
-        match self.events.iter().find(|it| !is_allowed(it)) {
+        let is_allowed = |event: &String| is_sent(event) || allows_silent && is_silent(event);
+        match self.events.iter().find(|event| !is_allowed(event)) {
             None => Ok(()),
             Some(pattern) => Err(invalid(format!(
                 "This store sends no event {pattern}. It has s3:ObjectCreated:*, \
@@ -216,11 +223,11 @@ fn metadata_name(header: &str) -> String {
         .chain(header.chars())
         .zip(header.chars());
     pairs
-        .map(|(before, it)| {
+        .map(|(before, character)| {
             if before == '-' {
-                it.to_ascii_uppercase()
+                character.to_ascii_uppercase()
             } else {
-                it
+                character
             }
         })
         .collect()
@@ -236,8 +243,8 @@ fn stands_for(pattern: &str, kind: ChangeKind, name: &str) -> bool {
 fn is_silent(pattern: &str) -> bool {
     let group = pattern
         .strip_prefix("s3:")
-        .and_then(|it| it.split(':').next());
-    group.is_some_and(|it| SILENT_GROUPS.contains(&it))
+        .and_then(|rest| rest.split(':').next());
+    group.is_some_and(|group| SILENT_GROUPS.contains(&group))
 }
 
 /// Parses the document of `PutBucketNotificationConfiguration`.
@@ -246,7 +253,7 @@ pub fn parse(document: &[u8]) -> Result<Vec<Rule>> {
     if let Some(other) = root
         .children
         .iter()
-        .find(|it| it.name != "QueueConfiguration")
+        .find(|child| child.name != "QueueConfiguration")
     {
         let name = &other.name;
         return Err(invalid(format!(
@@ -260,7 +267,7 @@ pub fn parse(document: &[u8]) -> Result<Vec<Rule>> {
     let mut rules: Vec<Rule> = Vec::new();
     for (nth, element) in root.children.iter().enumerate() {
         let rule = rule(element, nth + 1)?;
-        if rules.iter().any(|it| it.id == rule.id) {
+        if rules.iter().any(|other| other.id == rule.id) {
             return Err(invalid(format!("Two rules have the id {}.", rule.id)));
         }
         rules.push(rule);
@@ -280,8 +287,10 @@ fn rule(element: &Element<'_>, number: usize) -> Result<Rule> {
             )));
         }
     };
-    let id = element.text_of("Id")?.filter(|it| !it.is_empty());
-    let events = element.all("Event").map(|it| it.text.trim().to_string());
+    let id = element.text_of("Id")?.filter(|id| !id.is_empty());
+    let events = element
+        .all("Event")
+        .map(|event| event.text.trim().to_string());
     let mut rule = Rule {
         id: id.map_or_else(|| format!("{target}-{number}"), str::to_string),
         target: target.into(),
@@ -298,7 +307,7 @@ fn rule(element: &Element<'_>, number: usize) -> Result<Rule> {
         read_filter(filter, &mut rule)?;
     }
     let texts = [&rule.id, &rule.arn, &rule.prefix, &rule.suffix];
-    if texts.iter().any(|it| it.len() > MAX_TEXT) {
+    if texts.iter().any(|text| text.len() > MAX_TEXT) {
         return Err(invalid(format!(
             "An id, ARN or filter has at most {MAX_TEXT} bytes."
         )));
@@ -344,9 +353,11 @@ pub fn document(rules: &[Rule]) -> String {
 fn write(rule: &Rule, xml: &mut XmlWriter) {
     xml.text("Id", &rule.id);
     xml.text("Queue", &rule.arn);
-    rule.events.iter().for_each(|it| xml.text("Event", it));
+    rule.events
+        .iter()
+        .for_each(|event| xml.text("Event", event));
     let parts = [("prefix", &rule.prefix), ("suffix", &rule.suffix)];
-    let parts: Vec<_> = parts.iter().filter(|it| !it.1.is_empty()).collect();
+    let parts: Vec<_> = parts.iter().filter(|part| !part.1.is_empty()).collect();
     if parts.is_empty() {
         return;
     }
@@ -401,7 +412,10 @@ mod tests {
         ] {
             let rule = Rule {
                 arn: arn.into(),
-                events: events.split(' ').map(|it| format!("s3:{it}")).collect(),
+                events: events
+                    .split(' ')
+                    .map(|event| format!("s3:{event}"))
+                    .collect(),
                 ..Rule::default()
             };
             assert_eq!(rule.check_events().is_ok(), expected, "{rule:?}");

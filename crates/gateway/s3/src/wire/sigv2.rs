@@ -160,7 +160,9 @@ impl SigV2 {
             value("content-type"),
             time.into(),
         ];
-        let own = values.iter().filter(|it| it.0.starts_with(b"x-amz-"));
+        let own = values
+            .iter()
+            .filter(|header| header.0.starts_with(b"x-amz-"));
         lines.extend(own.map(|(name, value)| [name, &b":"[..], value.trim_ascii()].concat()));
         lines.push(Vec::new());
         lines.join(&b'\n')
@@ -182,7 +184,7 @@ fn check_separators(query: &str) -> Result<()> {
         let mut later = value.split('&').skip(1);
         let hides_subresource = is_signed(&name)
             && (name.contains(['&', '='])
-                || later.any(|it| is_signed(it.split('=').next().unwrap_or(it))));
+                || later.any(|part| is_signed(part.split('=').next().unwrap_or(part))));
         let hides_header = operation::is_header(&name) && value.contains('\n');
         if hides_subresource || hides_header {
             return Err(denied(
@@ -195,7 +197,7 @@ fn check_separators(query: &str) -> Result<()> {
 
 /// Returns the signed parameters in order, decoded, with the question mark in front of them.
 fn subresources(query: &str) -> Vec<u8> {
-    let pairs = query::pairs(query).filter(|it| is_signed(&String::from_utf8_lossy(&it.0)));
+    let pairs = query::pairs(query).filter(|pair| is_signed(&String::from_utf8_lossy(&pair.0)));
     let mut pairs: Vec<_> = pairs.collect();
     // The first of two values counts, so their order is signed too.
     pairs.sort_by(|one, other| one.0.cmp(&other.0));

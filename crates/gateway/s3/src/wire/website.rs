@@ -71,11 +71,11 @@ impl Website {
                 return Ok(None);
             };
             element.only(&[inner])?;
-            let name = text(element, inner)?.filter(|it| !it.is_empty());
+            let name = text(element, inner)?.filter(|name| !name.is_empty());
             name.map(Some)
                 .ok_or_else(|| invalid(&format!("{outer} needs a {inner}")))
         };
-        let index = named("IndexDocument", "Suffix")?.filter(|it| !it.contains('/'));
+        let index = named("IndexDocument", "Suffix")?.filter(|suffix| !suffix.contains('/'));
         let mut site = Self {
             index: index.ok_or_else(|| invalid("expected an index document without a slash"))?,
             error: named("ErrorDocument", "Key")?,
@@ -122,7 +122,7 @@ impl Rule {
             .child("Redirect")?
             .map(Redirect::parse)
             .transpose()?;
-        let redirect = redirect.filter(|it| *it != Redirect::default());
+        let redirect = redirect.filter(|redirect| *redirect != Redirect::default());
         let mut rule = Self {
             redirect: redirect.ok_or_else(|| invalid("a rule needs a Redirect"))?,
             ..Self::default()
@@ -167,7 +167,7 @@ impl Redirect {
             let name = text.split('/').next().unwrap_or_default();
             name.parse::<http::uri::Authority>().is_ok()
                 && !name.ends_with(':')
-                && text.bytes().all(|it| it.is_ascii_graphic())
+                && text.bytes().all(|byte| byte.is_ascii_graphic())
         };
         if !matches!(redirect.protocol.as_deref(), None | Some("http" | "https")) {
             Err(invalid("Protocol must be http or https"))
@@ -206,7 +206,7 @@ fn status(element: &Element<'_>, name: &str, least: u16, most: u16) -> Result<Op
             .trim()
             .parse()
             .ok()
-            .filter(|it| (least..=most).contains(it));
+            .filter(|status| (least..=most).contains(status));
         status.ok_or_else(|| invalid(&format!("{name} must be from {least} to {most}")))
     };
     element.text_of(name)?.map(parse).transpose()

@@ -65,7 +65,11 @@ pub(super) async fn respond(
     };
     let body = to_bytes(body, MAX_FORM).await.map_err(|_| wrong())?;
     let form: Vec<(String, String)> = serde_urlencoded::from_bytes(&body).map_err(|_| wrong())?;
-    let field = |name: &str| form.iter().find(|it| it.0 == name).map(|it| it.1.as_str());
+    let field = |name: &str| {
+        form.iter()
+            .find(|field| field.0 == name)
+            .map(|field| field.1.as_str())
+    };
 
     let session = HeaderValue::try_from(format!("Bearer {}", field("session").ok_or_else(wrong)?));
     let kept = [header::HOST, header::USER_AGENT, header::REFERER].into_iter();
@@ -85,7 +89,7 @@ pub(super) async fn respond(
     let prefix = field("prefix").unwrap_or_default().to_string();
     let title = prefix
         .rsplit('/')
-        .find(|it| !it.is_empty())
+        .find(|segment| !segment.is_empty())
         .unwrap_or(bucket.as_str());
     let disposition = format!(
         "attachment; filename*=UTF-8''{}.zip",
@@ -100,8 +104,8 @@ pub(super) async fn respond(
     };
     let names: Vec<&str> = form
         .iter()
-        .filter(|it| it.0 == "name")
-        .map(|it| it.1.as_str())
+        .filter(|field| field.0 == "name")
+        .map(|field| field.1.as_str())
         .collect();
     let keys = source
         .keys(if names.is_empty() { &[""] } else { &names })
@@ -136,7 +140,7 @@ fn share_of(server: &Server, subject: &Subject) -> String {
         Subject::Temporary { id, token } => (id, Some(token.as_str())),
     };
     let sign_on = server.console.sign_on.as_ref();
-    let account = sign_on.and_then(|it| it.account_of(id, token));
+    let account = sign_on.and_then(|sign_on| sign_on.account_of(id, token));
     account.unwrap_or_else(|| id.clone())
 }
 
@@ -217,8 +221,8 @@ impl Source {
         let keys = text
             .split("<Key>")
             .skip(1)
-            .filter_map(|it| it.split('<').next());
-        let keys = keys.map(|it| percent_decode_str(&it.replace('+', " ")).collect());
+            .filter_map(|rest| rest.split('<').next());
+        let keys = keys.map(|key| percent_decode_str(&key.replace('+', " ")).collect());
         Ok((keys.collect(), text.contains("<IsTruncated>true<")))
     }
 }
@@ -287,12 +291,17 @@ impl Archive {
             .source
             .get(&path)
             .await
-            .map_err(|it| io::Error::other(it.1))?;
+            .map_err(|error| io::Error::other(error.1))?;
         let status = response.status();
-        let text = |name| response.headers().get(name).and_then(|it| it.to_str().ok());
-        let size = text(header::CONTENT_LENGTH).and_then(|it| it.parse::<u64>().ok());
-        let options =
-            options(text(header::LAST_MODIFIED)).large_file(size.is_none_or(|it| it >= 1 << 31));
+        let text = |name| {
+            response
+                .headers()
+                .get(name)
+                .and_then(|value| value.to_str().ok())
+        };
+        let size = text(header::CONTENT_LENGTH).and_then(|text| text.parse::<u64>().ok());
+        let options = options(text(header::LAST_MODIFIED))
+            .large_file(size.is_none_or(|size| size >= 1 << 31));
 
         let relative = key.get(self.source.prefix.len()..).unwrap_or_default();
         let is_folder = key.ends_with(b"/") && size == Some(0);
@@ -312,8 +321,8 @@ impl Archive {
             let inside = [key, b"/"].concat();
             let rest = self.keys.as_slice();
             if rest
-                .get(rest.partition_point(|it| *it < inside))
-                .is_some_and(|it| it.starts_with(&inside))
+                .get(rest.partition_point(|key| *key < inside))
+                .is_some_and(|key| key.starts_with(&inside))
             {
                 name.push('~');
             }
@@ -361,27 +370,27 @@ fn options(modified: Option<&str>) -> SimpleFileOptions {
 /// Returns a path that stays below its directory on each system. What could leave it, or could
 /// disguise a name, is percent-encoded.
 fn file_name(key: &[u8]) -> String {
-    let is_unsafe = |it: char| {
-        it.is_control()
-            || matches!(it, '\\' | ':' | '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
+    let is_unsafe = |character: char| {
+        character.is_control()
+            || matches!(character, '\\' | ':' | '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
     };
     let all = |bytes: &[u8]| percent_encode(bytes, NON_ALPHANUMERIC).to_string();
     let part = |part: &[u8]| match std::str::from_utf8(part) {
         Ok("") => "%2F".into(),
         // Windows drops the dots and spaces at the end of a name.
         Ok(text) if !text.trim_matches(['.', ' ']).is_empty() => {
-            let one = |it: char| {
-                if is_unsafe(it) {
-                    all(it.to_string().as_bytes())
+            let one = |character: char| {
+                if is_unsafe(character) {
+                    all(character.to_string().as_bytes())
                 } else {
-                    it.into()
+                    character.into()
                 }
             };
             text.chars().map(one).collect()
         }
         _ => all(part),
     };
-    key.split(|it| *it == b'/')
+    key.split(|byte| *byte == b'/')
         .map(part)
         .collect::<Vec<String>>()
         .join("/")

@@ -25,7 +25,7 @@ impl Guesses {
     /// Counts an attempt. Returns whether its client may learn the result.
     pub fn admit(&self, address: Option<IpAddr>, is_right: bool, now: Duration) -> bool {
         let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        let paid_at = all.get(&address).map_or(now, |it| now.max(*it));
+        let paid_at = all.get(&address).map_or(now, |paid_at| now.max(*paid_at));
         if paid_at > now + MAX_DEBT {
             return false;
         }

@@ -59,7 +59,7 @@ enum Login {
 impl Server {
     pub(super) async fn sign_in(&self, request: Request) -> Result<Response, Refusal> {
         let peer = request.extensions().get::<ConnectInfo<SocketAddr>>();
-        let address = peer.map(|it| it.0.ip());
+        let address = peer.map(|peer| peer.0.ip());
         let SignIn { login, wants_link } = read(request, "{\"token\": \"…\"}").await?;
         let named = match &login {
             Login::Key { id, .. } | Login::Signed { id, .. } => Some(self.holder_of(id)),
@@ -252,8 +252,8 @@ impl Server {
         let Some(token) = session_in(headers) else {
             return Ok(None);
         };
-        let found = session::verify(token, Kind::Session, self.now_s(), |it| {
-            self.signing_key(it)
+        let found = session::verify(token, Kind::Session, self.now_s(), |subject| {
+            self.signing_key(subject)
         });
         let found = found.filter(|_| !self.is_revoked(token));
         let ended = || Refusal::new(ErrorCode::Unsigned, "the session has ended: sign in again");
@@ -296,10 +296,11 @@ impl Server {
     fn subject_of(&self, login: &Login) -> Option<Subject> {
         let (subject, sent) = match login {
             Login::Link { link } => {
-                let found =
-                    session::verify(link, Kind::Link, self.now_s(), |it| self.signing_key(it));
+                let found = session::verify(link, Kind::Link, self.now_s(), |subject| {
+                    self.signing_key(subject)
+                });
                 // `kvfs ui` makes no links for temporary credentials.
-                return found.filter(|it| !matches!(it, Subject::Temporary { .. }));
+                return found.filter(|subject| !matches!(subject, Subject::Temporary { .. }));
             }
             Login::Admin { token } => (Subject::Admin, token),
             Login::Key { id, secret } => (self.holder_of(id), secret),
@@ -326,7 +327,7 @@ impl Server {
         let secret = self.secret_of(subject)?;
         let since = |id| {
             let sign_on = self.console.sign_on.as_ref();
-            sign_on.map_or(0, |it| it.sessions_since(id))
+            sign_on.map_or(0, |sign_on| sign_on.sessions_since(id))
         };
         Some(match subject {
             // Earlier releases have signed the sessions of the root key with the token itself.

@@ -23,7 +23,7 @@ impl Server {
     pub(super) async fn single_sign_on(&self, request: Request) -> Result<Json<Value>, Refusal> {
         let sign_on = self.console.sign_on.as_ref();
         if request.method() == Method::GET {
-            let issuers = sign_on.map(|it| it.issuers()).unwrap_or_default();
+            let issuers = sign_on.map(|sign_on| sign_on.issuers()).unwrap_or_default();
             let plain_http = self.console.allows_plain_http;
             return Ok(Json(
                 json!({ "issuers": issuers, "plain_http": plain_http }),

@@ -62,8 +62,8 @@ pub async fn one(group: &mut Cluster, begin: u64) -> Result<()> {
         let members = admin.coordinators().await?;
         let lag = members
             .iter()
-            .find(|it| it.node == new)
-            .and_then(|it| it.lag);
+            .find(|member| member.node == new)
+            .and_then(|member| member.lag);
         ensure!(
             lag.is_some_and(|lag| lag < 1_000),
             "it lacks {lag:?} entries"
@@ -132,7 +132,10 @@ pub async fn two(group: &mut Cluster) -> Result<()> {
     // Changes that only the lost two have are lost. This test checks all others.
     eventually("no coordinator lags", || async {
         let members = group.admin().coordinators().await?;
-        ensure!(members.iter().all(|it| it.lag == Some(0)), "{members:?}");
+        ensure!(
+            members.iter().all(|member| member.lag == Some(0)),
+            "{members:?}"
+        );
         Ok(())
     })
     .await?;

@@ -104,7 +104,7 @@ async fn run(name: &str, scale: Scale) -> Result<()> {
     let writes = if scale.is_small() { 15 } else { 200 };
     let runs = faults
         .iter()
-        .flat_map(|it| [(*it, Who::Follower), (*it, Who::Leader)]);
+        .flat_map(|fault| [(*fault, Who::Follower), (*fault, Who::Leader)]);
     for (seed, (fault, who)) in (first_seed()..).zip(runs) {
         let run = async {
             let registers = Registers::start(&servers.s3_clients(), seed).await?;
@@ -178,7 +178,7 @@ async fn behind_proxies(servers: &mut Servers) -> Result<Vec<Proxy>> {
         proxies.push(proxy);
     }
     // A server would keep using an address from this list.
-    let addresses: Vec<_> = proxies.iter().map(|it| &*it.address).collect();
+    let addresses: Vec<_> = proxies.iter().map(|proxy| &*proxy.address).collect();
     servers.set("KVFS_JOIN", &addresses.join(","));
     Ok(proxies)
 }

@@ -120,14 +120,16 @@ impl Registers {
         for spoil in [linear::lost_write, linear::stale_read] {
             let is_found = history
                 .values()
-                .any(|it| linear::check(&spoil(it)).is_err());
+                .any(|operations| linear::check(&spoil(operations)).is_err());
             ensure!(
                 is_found,
                 "a fault that was added to the history is not found"
             );
         }
         let all = || history.values().flatten();
-        let unknown = all().filter(|it| it.answered == Answered::Unknown).count();
+        let unknown = all()
+            .filter(|operation| operation.answered == Answered::Unknown)
+            .count();
         Ok(format!(
             "{} operations, {unknown} unknown, linearizable",
             all().count()
@@ -137,7 +139,7 @@ impl Registers {
 
 async fn more(what: &str, counters: impl Iterator<Item = &AtomicU64>, count: u64) -> Result<()> {
     let goals: Vec<_> = counters
-        .map(|it| (it, it.load(Ordering::Relaxed) + count))
+        .map(|counter| (counter, counter.load(Ordering::Relaxed) + count))
         .collect();
     for (counter, wanted) in goals {
         until_counted(what, counter, wanted).await?;
@@ -226,7 +228,7 @@ impl Client {
             key: name.as_bytes(),
             query: &[],
         };
-        let body = value.map(|it| it.to_string()).unwrap_or_default();
+        let body = value.map(|value| value.to_string()).unwrap_or_default();
         let response = self
             .s3
             .send_request(method, target, HeaderMap::from_iter(condition), body)
@@ -243,7 +245,7 @@ impl Client {
         if let Some(seen) = headers.get(header::ETAG).cloned().zip(found.or(value)) {
             self.seen.insert(key, seen);
         }
-        Ok(found.map_or(Answered::Done, |it| Answered::Found(Some(it))))
+        Ok(found.map_or(Answered::Done, |value| Answered::Found(Some(value))))
     }
 }
 

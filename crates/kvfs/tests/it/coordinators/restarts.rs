@@ -185,8 +185,8 @@ async fn refused(group: &mut Cluster, why: &str) -> Result<()> {
     group.restart_node(0).await?;
     let is_refused = |status: &ClusterStatus| {
         let node = find(status, &group.node_addrs[0]).ok();
-        let problem = node.and_then(|it| it.problem.as_ref());
-        problem.is_some_and(|it| it.contains(why)) && status.degraded > 0
+        let problem = node.and_then(|node| node.problem.as_ref());
+        problem.is_some_and(|problem| problem.contains(why)) && status.degraded > 0
     };
     let status = group.operator().until(why, is_refused).await?;
     number(

@@ -20,7 +20,7 @@ fn nothing_is_deleted_after_a_partial_list() {
     std::thread::spawn(move || {
         for mut stream in listener.incoming().map(Result::unwrap) {
             let lines = BufReader::new(&stream).lines().map_while(Result::ok);
-            let head: String = lines.take_while(|it| !it.is_empty()).collect();
+            let head: String = lines.take_while(|line| !line.is_empty()).collect();
             let (status, body) = if head.contains("continuation-token") {
                 (403, "<Error><Code>AccessDenied</Code></Error>")
             } else {
@@ -46,7 +46,7 @@ fn nothing_is_deleted_after_a_partial_list() {
         shell.says(line, 4, "AccessDenied");
         let heads: Vec<_> = requests.try_iter().collect();
         assert!(
-            heads.len() == 2 && heads.iter().all(|it| it.starts_with("GET /docs?")),
+            heads.len() == 2 && heads.iter().all(|head| head.starts_with("GET /docs?")),
             "{heads:?}"
         );
     }

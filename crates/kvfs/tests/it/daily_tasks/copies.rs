@@ -19,7 +19,7 @@ fn copies_arrive_and_stay_in_their_directory() {
 #[track_caller]
 fn counts(shell: &Shell, line: &str) -> [u64; 3] {
     let report = shell.json(line);
-    ["copied", "equal", "deleted"].map(|it| report[it].as_u64().unwrap())
+    ["copied", "equal", "deleted"].map(|field| report[field].as_u64().unwrap())
 }
 
 fn syncs_in_all_directions(shell: &Shell) {

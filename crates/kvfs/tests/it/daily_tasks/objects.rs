@@ -112,7 +112,7 @@ fn link_ends_with_its_key(site: &Site) {
         .as_array()
         .unwrap()
         .iter()
-        .find_map(|it| it["expires_at"].as_str());
+        .find_map(|key| key["expires_at"].as_str());
     let line = "share docs/root/u --for 7d";
     guest.says(line, 0, "when your access key expires");
     assert_eq!(guest.json(line)["expires_at"], end.unwrap());
@@ -184,7 +184,7 @@ fn has_the_fields_of_the_native_api(site: &Site) {
         ("ls past/root", "/0"),
         ("stat past/root/u", ""),
     ] {
-        let [native, s3] = [&site.local, &site.remote].map(|it| it.json(line));
+        let [native, s3] = [&site.local, &site.remote].map(|client| client.json(line));
         for (name, value) in native.pointer(pointer).unwrap().as_object().unwrap() {
             if name == "created_at" {
                 // S3 has whole seconds.

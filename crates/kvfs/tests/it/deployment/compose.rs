@@ -32,7 +32,7 @@ fn volumes() -> Result<()> {
     pages.extend(manual.iter().map(|page| root.join(page)));
     for page in pages
         .iter()
-        .filter(|it| it.extension() == Some("md".as_ref()))
+        .filter(|page| page.extension() == Some("md".as_ref()))
     {
         for example in examples(&fs::read_to_string(page)?) {
             fs::write(&file, &example)?;
@@ -44,7 +44,9 @@ fn volumes() -> Result<()> {
 }
 
 fn files_in(directory: &Path) -> Result<Vec<PathBuf>> {
-    fs::read_dir(directory)?.map(|it| Ok(it?.path())).collect()
+    fs::read_dir(directory)?
+        .map(|entry| Ok(entry?.path()))
+        .collect()
 }
 
 /// Returns the compose files in a page. Of a diff, that is the new side.
@@ -52,12 +54,14 @@ fn examples(page: &str) -> impl Iterator<Item = String> {
     let blocks = page.split("\n```").skip(1).step_by(2);
     let texts = blocks.filter_map(|block| match block.split_once('\n')? {
         ("diff", text) => {
-            let lines = text.lines().filter_map(|it| it.strip_prefix([' ', '+']));
+            let lines = text
+                .lines()
+                .filter_map(|line| line.strip_prefix([' ', '+']));
             Some(lines.collect::<Vec<_>>().join("\n"))
         }
         (_, text) => Some(text.to_string()),
     });
-    texts.filter(|text| text.lines().any(|it| it == "services:"))
+    texts.filter(|text| text.lines().any(|line| line == "services:"))
 }
 
 fn check(file: &Path) -> Result<()> {
@@ -75,14 +79,17 @@ fn check(file: &Path) -> Result<()> {
 
     let mut taken = Vec::new();
     let services = project["services"].as_object().into_iter().flatten();
-    let is_ours = |it: &Value| {
-        it["image"] == "kvfs" || it["image"] == "kvfs:minio" || it["build"].is_object()
+    let is_ours = |service: &Value| {
+        service["image"] == "kvfs"
+            || service["image"] == "kvfs:minio"
+            || service["build"].is_object()
     };
-    for (name, service) in services.filter(|(_, it)| is_ours(it)) {
+    for (name, service) in services.filter(|(_, service)| is_ours(service)) {
         for directory in directories(service) {
             let mut mounts = service["volumes"].as_array().into_iter().flatten();
-            let mount = mounts.find(|it| it["type"] == "volume" && it["target"] == directory);
-            let source = mount.and_then(|it| it["source"].as_str());
+            let mount =
+                mounts.find(|mount| mount["type"] == "volume" && mount["target"] == directory);
+            let source = mount.and_then(|mount| mount["source"].as_str());
             let source = source.with_context(|| {
                 format!(
                     "{directory} of {name} is no named volume: {}",
@@ -101,11 +108,11 @@ fn check(file: &Path) -> Result<()> {
 fn directories(service: &Value) -> Vec<&str> {
     let variables = ["KVFS_DATA_DIR", "KVFS_DISKS", "MINIO_VOLUMES"];
     let arguments = service["command"].as_array().into_iter().flatten();
-    let values = arguments.chain(variables.map(|it| &service["environment"][it]));
+    let values = arguments.chain(variables.map(|name| &service["environment"][name]));
     let words = values
         .filter_map(Value::as_str)
-        .flat_map(|it| it.split([' ', ',']));
-    let named: Vec<_> = words.filter(|it| it.starts_with('/')).collect();
+        .flat_map(|value| value.split([' ', ',']));
+    let named: Vec<_> = words.filter(|word| word.starts_with('/')).collect();
     if named.is_empty() {
         vec!["/data"]
     } else {

@@ -49,8 +49,8 @@ async fn run(scale: Scale) -> Result<()> {
     // Two faults at once need all three copies.
     fleet
         .operator()
-        .until("all copies are recorded", |it| {
-            it.degraded + it.data.arriving == 0
+        .until("all copies are recorded", |status| {
+            status.degraded + status.data.arriving == 0
         })
         .await?;
     let phase = Duration::from_secs(seconds);

@@ -199,7 +199,7 @@ async fn restored_member() -> Result<()> {
     put_all(&group, 100..101).await?;
     eventually("the nodes have new witnesses", || async {
         let now = witnesses(&group).await?;
-        ensure!(!now.iter().any(|it| before.contains(it)), "{now:?}");
+        ensure!(!now.iter().any(|item| before.contains(item)), "{now:?}");
         Ok(())
     })
     .await?;

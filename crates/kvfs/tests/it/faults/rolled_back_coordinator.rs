@@ -111,7 +111,9 @@ async fn until_followed(group: &Cluster) -> Result<()> {
     eventually("no coordinator lags", || async {
         let members = group.admin().coordinators().await?;
         ensure!(
-            members.iter().all(|it| it.lag.is_some_and(|lag| lag < 5)),
+            members
+                .iter()
+                .all(|member| member.lag.is_some_and(|lag| lag < 5)),
             "{members:?}"
         );
         Ok(())

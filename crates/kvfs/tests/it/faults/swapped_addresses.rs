@@ -77,8 +77,8 @@ async fn changed_addresses() -> Result<()> {
 async fn until_complete(fleet: &Cluster) -> Result<()> {
     let operator = fleet.operator();
     let is_complete = |status: &ClusterStatus| {
-        let nodes = status.nodes.iter().filter(|it| it.health == Health::Up);
-        status.nodes.len() == 3 && nodes.map(|it| &it.addr).eq(&fleet.node_addrs)
+        let nodes = status.nodes.iter().filter(|node| node.health == Health::Up);
+        status.nodes.len() == 3 && nodes.map(|node| &node.addr).eq(&fleet.node_addrs)
     };
     operator
         .until("the nodes are up at their addresses", is_complete)
@@ -89,8 +89,8 @@ async fn until_complete(fleet: &Cluster) -> Result<()> {
         "the coordinators are recorded at their addresses",
         || async {
             let members = operator.admin.coordinators().await?;
-            let members = members.into_iter().filter(|it| it.lag.is_some());
-            let mut recorded: Vec<_> = members.map(|it| it.addr).collect();
+            let members = members.into_iter().filter(|member| member.lag.is_some());
+            let mut recorded: Vec<_> = members.map(|member| member.addr).collect();
             recorded.sort();
             ensure!(recorded == present, "{recorded:?}");
             Ok(())
@@ -110,7 +110,7 @@ async fn shared_hosts() -> Result<()> {
     let mut fleet = builder.start(home.path()).await?;
     let operator = fleet.operator();
     let has_domains = |wanted: [&'static str; 3]| {
-        move |status: &ClusterStatus| status.nodes.iter().map(|it| &it.domain).eq(wanted)
+        move |status: &ClusterStatus| status.nodes.iter().map(|node| &node.domain).eq(wanted)
     };
     operator
         .until("DN_DOMAIN applies", has_domains(["", "", "rack-2"]))
@@ -127,7 +127,7 @@ async fn shared_hosts() -> Result<()> {
 
     // With a second host, the two nodes on the first one need a domain. They have data by then.
     put(fleet.native(), 0).await?;
-    let all_have_data = |status: &ClusterStatus| status.nodes.iter().all(|it| it.copies > 0);
+    let all_have_data = |status: &ClusterStatus| status.nodes.iter().all(|node| node.copies > 0);
     operator.until("all nodes have data", all_have_data).await?;
     fleet.stop_node(2).await?;
     let before = fleet.node_addrs[2].clone();
@@ -141,7 +141,7 @@ async fn shared_hosts() -> Result<()> {
         status
             .warnings
             .iter()
-            .any(|it| it.code == WarningCode::SharedHost)
+            .any(|warning| warning.code == WarningCode::SharedHost)
     };
     operator.until("the status warns", warns).await?;
 

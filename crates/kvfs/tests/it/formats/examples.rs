@@ -25,12 +25,12 @@ pub fn of<T: DeserializeOwned>(known: &mut BTreeSet<&'static str>) -> Vec<(Strin
             ..Source::default()
         };
         let value = T::deserialize(&mut source).unwrap();
-        for (of, names) in source.met.into_iter().filter(|it| known.insert(it.0)) {
+        for (of, names) in source.met.into_iter().filter(|entry| known.insert(entry.0)) {
             for (number, name) in (0..).zip(names).skip(1) {
                 pending.push_back([&source.chosen[..], &[Variant { of, number, name }]].concat());
             }
         }
-        let path = source.chosen.iter().flat_map(|it| ["/", it.name]);
+        let path = source.chosen.iter().flat_map(|choice| ["/", choice.name]);
         examples.push((path.collect(), value));
     }
     examples
@@ -155,9 +155,12 @@ impl<'de> Deserializer<'de> for &mut Source {
     ) -> Result<V::Value, Error> {
         let name = std::any::type_name::<V::Value>();
         // An enum can contain itself, so the choice applies only once.
-        let is_first = self.met.iter().all(|it| it.0 != name);
-        let chosen = self.chosen.iter().find(|it| is_first && it.of == name);
-        self.variant = chosen.map_or(0, |it| it.number);
+        let is_first = self.met.iter().all(|entry| entry.0 != name);
+        let chosen = self
+            .chosen
+            .iter()
+            .find(|choice| is_first && choice.of == name);
+        self.variant = chosen.map_or(0, |choice| choice.number);
         self.met.push((name, variants));
         visitor.visit_enum(self)
     }

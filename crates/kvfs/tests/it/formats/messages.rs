@@ -142,16 +142,19 @@ struct List {
 impl List {
     /// Decodes and encodes the recorded messages of a kind, and looks for variants without one.
     fn check<T: Serialize + DeserializeOwned>(&mut self, kind: &str) {
-        let show = |it: &T| {
+        let show = |message: &T| {
             format!(
                 "{} {}",
-                hex(&codec::encode(it)),
-                serde_json::to_string(it).unwrap()
+                hex(&codec::encode(message)),
+                serde_json::to_string(message).unwrap()
             )
         };
-        let lines = self.recorded.lines().map(|it| it.split_once(' ').unwrap());
+        let lines = self
+            .recorded
+            .lines()
+            .map(|line| line.split_once(' ').unwrap());
         let mut known = BTreeSet::new();
-        for (name, recorded) in lines.filter(|it| it.0.split('/').next() == Some(kind)) {
+        for (name, recorded) in lines.filter(|line| line.0.split('/').next() == Some(kind)) {
             let (digits, _) = recorded.split_once(' ').unwrap();
             let mut bytes = vec![0; digits.len() / 2];
             assert!(unhex(digits, &mut bytes), "{name}");

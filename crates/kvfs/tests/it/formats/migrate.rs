@@ -63,7 +63,7 @@ fn a_start_names_the_command_and_keeps_the_old_log() {
         let error = error(dir.path(), line);
         let command = error.split_once("`kvfs migrate ").map(|(_, rest)| rest);
         assert!(
-            command.is_some_and(|it| it.contains(end)),
+            command.is_some_and(|command| command.contains(end)),
             "{line}: {error}"
         );
     }
@@ -157,15 +157,15 @@ fn a_refusal_names_its_cause_and_changes_nothing() {
     let cases: [(&str, Fault, &str); 13] = [
         ("",        mixed,                                                 "not stopped cleanly"),
         ("",        linked,                                                "symbolic link"),
-        ("meta/format-1", |it| drop(run(it, &["migrate", "meta"])),        "has kept"),
+        ("meta/format-1", |dir| drop(run(dir, &["migrate", "meta"])),        "has kept"),
         ("",        killed,                                                "not stopped cleanly"),
-        ("",        |it| fs::remove_dir_all(it.join("meta/log")).unwrap(), "not belong together"),
-        ("",        |it| damage(&it.join("meta/tables.redb"), b"a/b"),     "damaged"),
-        ("",        |it| fs::write(it.join("meta/restoring"), "").unwrap(), "kvfs meta restore"),
-        ("",        |it| fs::write(it.join("meta/poisoned"), "").unwrap(), "check the disk"),
-        ("",        |it| fs::write(it.join("nodes/node-3/stamp"), [1]).unwrap(), "node-3"),
-        ("backup",  |it| damage(&it.join("backup"), b"a/b"),               "checksum"),
-        ("backup",  |it| fs::write(it.join("backup.format-1"), "").unwrap(), "another backup"),
+        ("",        |dir| fs::remove_dir_all(dir.join("meta/log")).unwrap(), "not belong together"),
+        ("",        |dir| damage(&dir.join("meta/tables.redb"), b"a/b"),     "damaged"),
+        ("",        |dir| fs::write(dir.join("meta/restoring"), "").unwrap(), "kvfs meta restore"),
+        ("",        |dir| fs::write(dir.join("meta/poisoned"), "").unwrap(), "check the disk"),
+        ("",        |dir| fs::write(dir.join("nodes/node-3/stamp"), [1]).unwrap(), "node-3"),
+        ("backup",  |dir| damage(&dir.join("backup"), b"a/b"),               "checksum"),
+        ("backup",  |dir| fs::write(dir.join("backup.format-1"), "").unwrap(), "another backup"),
         ("secrets", |_| {},                                                "nothing to convert"),
         ("client.toml", |_| {},                                            "not a metadata"),
     ];

@@ -89,12 +89,14 @@ pub fn check(store: &Cluster) {
 /// Returns whether `found` equals `recorded`, except for further fields.
 fn contains(found: &Value, recorded: &Value) -> bool {
     match (found, recorded) {
-        (Value::Object(found), Value::Object(recorded)) => recorded
-            .iter()
-            .all(|(name, value)| found.get(name).is_some_and(|it| contains(it, value))),
+        (Value::Object(found), Value::Object(recorded)) => recorded.iter().all(|(name, value)| {
+            found
+                .get(name)
+                .is_some_and(|actual| contains(actual, value))
+        }),
         (Value::Array(found), Value::Array(recorded)) => {
             let mut pairs = found.iter().zip(recorded);
-            found.len() == recorded.len() && pairs.all(|(it, value)| contains(it, value))
+            found.len() == recorded.len() && pairs.all(|(actual, value)| contains(actual, value))
         }
         _ => found == recorded,
     }
@@ -149,7 +151,11 @@ impl S3Request {
         let sent = s3.send_request(method.parse().unwrap(), target, headers, self.body.clone());
         match wait(async { Ok(sent.await) }) {
             Ok((headers, body)) => {
-                let header = |name: &str| headers.get(name).map_or("", |it| it.to_str().unwrap());
+                let header = |name: &str| {
+                    headers
+                        .get(name)
+                        .map_or("", |value| value.to_str().unwrap())
+                };
                 describe(|name| header(name).into(), &body)
             }
             Err(NativeError::Refused { status, .. }) => json!({ "status": status.as_u16() }),

@@ -92,7 +92,7 @@ async fn disks_and_secret_are_enough_to_recover() -> Result<()> {
 fn stores() -> Result<Vec<PathBuf>> {
     let dir = Path::new(STORES).join(DIRECTORY);
     ensure!(dir.join(FIRST).exists(), "the store {FIRST} is missing");
-    fs::read_dir(dir)?.map(|it| Ok(it?.path())).collect()
+    fs::read_dir(dir)?.map(|entry| Ok(entry?.path())).collect()
 }
 
 /// Writes a store to the new directory `to`.
@@ -140,14 +140,16 @@ async fn until_backed_up(machine: &Machine) -> Result<()> {
         // An idle store sends no log.
         put(machine, "pulse", 0, false).await?;
         let backups = machine.admin()?.fetch(&BACKUP_HISTORY).await?.on_nodes;
-        let time = backups.and_then(|it| it.log_time);
+        let time = backups.and_then(|backups| backups.log_time);
         ensure!(time.as_ref() > Some(&now), "the log ends at {time:?}");
         Ok(())
     };
     machine
         .eventually("the disks have all changes", has_all)
         .await?;
-    let safe = machine.until("the data is safe", |it| it.data.state == DataState::Safe);
+    let safe = machine.until("the data is safe", |status| {
+        status.data.state == DataState::Safe
+    });
     safe.await.map(drop)
 }
 
@@ -182,7 +184,9 @@ impl Store {
                 binary: kvfs(home.path()).get_program().into(),
                 process: None,
                 network: None,
-                variables: variables.map(|(name, it)| (name.into(), it.into())).into(),
+                variables: variables
+                    .map(|(name, value)| (name.into(), value.into()))
+                    .into(),
             });
         }
         Ok(Self { machines, home })

@@ -142,7 +142,9 @@ impl<'a> User<'a> {
     }
 
     fn request(&self, line: &str, headers: &[(&str, &str)], body: &str) -> S3Request {
-        let headers = headers.iter().map(|&(name, it)| (name.into(), it.into()));
+        let headers = headers
+            .iter()
+            .map(|&(name, value)| (name.into(), value.into()));
         S3Request {
             key: self.key.clone(),
             line: line.into(),
@@ -465,7 +467,7 @@ fn write_former_names(store: &Cluster) -> Vec<Request> {
     owner.send("PUT former?versioning", &[], enabled);
     owner.send("DELETE former/missing", &[], "");
 
-    let mut requests = Vec::from([first, second, third].map(|it| it.later("GET former/k")));
+    let mut requests = Vec::from([first, second, third].map(|user| user.later("GET former/k")));
     requests.extend([owner.later("GET former?policy"), command("account list")]);
     requests
 }
@@ -502,7 +504,9 @@ fn write_further_rules(store: &Cluster) -> Vec<Request> {
     let rules: String = rules.into_iter().zip(1..).map(rule).collect();
     let document = format!("<LifecycleConfiguration>{rules}</LifecycleConfiguration>");
     owner.send("PUT further?lifecycle", &[], &document);
-    requests.extend(["GET further?lifecycle", "GET further?uploads"].map(|it| owner.later(it)));
+    requests.extend(
+        ["GET further?lifecycle", "GET further?uploads"].map(|request| owner.later(request)),
+    );
     requests
 }
 
@@ -568,7 +572,8 @@ fn write_safeguards(store: &Cluster) -> Vec<Request> {
 
 /// Writes versions, multipart uploads, a lock, a policy and access keys.
 fn write_s3(store: &Cluster) -> Vec<Request> {
-    let [owner, reader, disabled] = ["owner", "reader", "gone"].map(|it| User::create(store, it));
+    let [owner, reader, disabled] =
+        ["owner", "reader", "gone"].map(|name| User::create(store, name));
     run(&store.dir, &["keys", "disable", &disabled.key.0]);
     let version = |response: Value| response["x-amz-version-id"].as_str().unwrap().to_string();
 
@@ -659,7 +664,7 @@ fn write_s3(store: &Cluster) -> Vec<Request> {
 pub fn remove_prepared_space(dir: &Path) {
     for entry in fs::read_dir(dir).unwrap() {
         let path = entry.unwrap().path();
-        let is_log = path.extension().is_some_and(|it| it == "log");
+        let is_log = path.extension().is_some_and(|extension| extension == "log");
         if path.is_dir() {
             remove_prepared_space(&path);
         } else if path.ends_with("spare") || path.ends_with("ballast") {

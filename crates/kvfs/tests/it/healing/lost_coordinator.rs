@@ -104,7 +104,7 @@ async fn until_backed_up(group: &Cluster) -> Result<NodeBackup> {
         let newest = history
             .history
             .first()
-            .filter(|it| it.nodes > 0 && history.log_time.as_ref() > Some(&now));
+            .filter(|backup| backup.nodes > 0 && history.log_time.as_ref() > Some(&now));
         newest.cloned().with_context(|| format!("{history:?}"))
     })
     .await
@@ -185,8 +185,8 @@ async fn complete(group: &mut Cluster, home: &Path) -> Result<()> {
     .await?;
     group
         .operator()
-        .until("nothing is missing", |it| {
-            it.degraded + it.misplaced == 0 && it.nodes.iter().all(|node| !node.lost)
+        .until("nothing is missing", |status| {
+            status.degraded + status.misplaced == 0 && status.nodes.iter().all(|node| !node.lost)
         })
         .await?;
     until_backed_up(group).await?;

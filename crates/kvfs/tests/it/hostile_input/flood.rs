@@ -132,7 +132,7 @@ fn code(response: &RawResponse) -> String {
     let code = response
         .text
         .split(['<', '>'])
-        .skip_while(|it| *it != "Code")
+        .skip_while(|part| *part != "Code")
         .nth(1);
     format!("{} {}", response.status, code.unwrap_or_default())
 }

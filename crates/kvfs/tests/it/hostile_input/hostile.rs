@@ -203,7 +203,7 @@ impl Footprint {
                 found
                     .0
                     .iter()
-                    .map(|(name, it)| (name, it.files))
+                    .map(|(name, usage)| (name, usage.files))
                     .collect::<Vec<_>>()
             );
             Ok(found)

@@ -16,7 +16,7 @@ pub fn check_page(help: &BTreeSet<String>, items: &BTreeSet<String>) {
         let infix = format!(" {name} ");
         let (_, kind) = items
             .iter()
-            .find_map(|it| it.split_once(infix.as_str()))
+            .find_map(|item| item.split_once(infix.as_str()))
             .unwrap();
         let suffix = if kind == "counter" { "_total" } else { "" };
         table += &format!("| `{name}{suffix}` | {kind} | {meaning} |\n");
@@ -50,11 +50,12 @@ fn dashboard_and_alerts_use_existing_metrics() {
 
     for file in ["dashboard.json", "alerts.yml"] {
         let text = std::fs::read_to_string(format!("../../docs/operations/{file}")).unwrap();
-        let words = text.split(|it: char| !it.is_ascii_alphanumeric() && it != '_');
+        let words =
+            text.split(|character: char| !character.is_ascii_alphanumeric() && character != '_');
         let used: Vec<_> = words.filter(|word| word.starts_with("kvfs_")).collect();
         assert!(!used.is_empty(), "{file} names no metric");
         for name in used {
-            let exists = series.iter().any(|it| it == name);
+            let exists = series.iter().any(|known| known == name);
             assert!(exists, "{file} uses {name}, which no process has");
         }
     }

@@ -137,7 +137,11 @@ async fn run(tests: &Path) -> Result<()> {
         pytest.env("AWS_EC2_METADATA_DISABLED", "true");
         pytest.args(["-m", "pytest", "-q", "--tb=line", "-p", "no:cacheprovider"]);
         pytest.args(selection).stdin(Stdio::null());
-        pytest.args(files.iter().map(|it| format!("s3tests/functional/{it}")));
+        pytest.args(
+            files
+                .iter()
+                .map(|file| format!("s3tests/functional/{file}")),
+        );
         pytest.output().await.context("running pytest")
     };
     let iam = pytest(&["test_iam.py"], &["-m", "iam_account"]).await?;
@@ -178,7 +182,9 @@ fn judge(output: &Output, least: u32) -> Result<()> {
     // For example `FAILED s3tests/functional/test_s3.py::test_name - the reason`.
     for line in text.lines() {
         if line.starts_with("FAILED") || line.starts_with("ERROR") {
-            let name = line.split([' ', ':']).find(|it| it.starts_with("test_"));
+            let name = line
+                .split([' ', ':'])
+                .find(|word| word.starts_with("test_"));
             match name.and_then(|name| Some((name, reason_for(name)?))) {
                 Some((name, why)) => number(name, format!("fails as expected: {why}")),
                 None => unexpected.push(line),
@@ -193,7 +199,7 @@ fn judge(output: &Output, least: u32) -> Result<()> {
             .map(|part| part.trim_matches(['=', ' ']));
         let count = counts
             .filter_map(|part| part.split_once(' '))
-            .find(|(_, it)| it.starts_with(what));
+            .find(|(_, label)| label.starts_with(what));
         count
             .and_then(|(count, _)| count.parse::<u32>().ok())
             .unwrap_or(0)

@@ -122,7 +122,10 @@ async fn run(scale: Scale) -> Result<()> {
     let begun = Stopwatch::start();
     eventually_within(WITHIN, "no event waits", || async {
         let readers = cluster.admin().fetch(&STATUS).await?.readers;
-        ensure!(readers.iter().any(|it| it.waiting == 0), "{readers:?}");
+        ensure!(
+            readers.iter().any(|reader| reader.waiting == 0),
+            "{readers:?}"
+        );
         Ok(())
     })
     .await?;
@@ -145,8 +148,8 @@ async fn run(scale: Scale) -> Result<()> {
 
 /// Reports the pauses, which the faults cause, apart from the rate between them.
 fn report_pace(times: &[Stopwatch]) {
-    let gaps = times.windows(2).map(|it| it[1].after(it[0]));
-    let (pauses, others): (Vec<_>, Vec<_>) = gaps.partition(|it| it.as_secs() >= 2);
+    let gaps = times.windows(2).map(|pair| pair[1].after(pair[0]));
+    let (pauses, others): (Vec<_>, Vec<_>) = gaps.partition(|gap| gap.as_secs() >= 2);
     number("pauses of 2 s or more", format!("{pauses:.0?}"));
     let rate = others.len() as f64 / others.iter().sum::<Duration>().as_secs_f64();
     number("events a second between them", format!("{rate:.0}"));
@@ -160,13 +163,13 @@ fn check(arrivals: &Arrivals, keys: usize) -> Result<()> {
         events.len()
     );
     for (key, all) in events {
-        let lengths: BTreeSet<u64> = all.iter().map(|it| it.1).collect();
+        let lengths: BTreeSet<u64> = all.iter().map(|event| event.1).collect();
         ensure!(
             lengths.into_iter().eq(1..=PUTS_OF_KEY),
             "{key} has the events {all:?}"
         );
         let mut seen = BTreeSet::new();
-        let first: Vec<_> = all.iter().filter(|it| seen.insert(&it.0)).collect();
+        let first: Vec<_> = all.iter().filter(|event| seen.insert(&event.0)).collect();
         ensure!(
             first.is_sorted(),
             "the events of {key} are not in order: {all:?}"

@@ -125,7 +125,7 @@ async fn common_state(group: &Cluster) -> Result<State> {
                 states.push(state_of(group, address).await?);
             }
             ensure!(
-                states.iter().all(|it| it.index == states[0].index),
+                states.iter().all(|state| state.index == states[0].index),
                 "{states:?}"
             );
             Ok(states)
@@ -133,7 +133,7 @@ async fn common_state(group: &Cluster) -> Result<State> {
     )
     .await?;
     ensure!(
-        states.iter().all(|it| *it == states[0]),
+        states.iter().all(|state| *state == states[0]),
         "the metadata differs: {states:?}"
     );
     Ok(states.remove(0))

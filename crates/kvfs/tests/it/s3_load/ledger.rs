@@ -97,7 +97,9 @@ impl Ledger {
         }
 
         let objects = listed.iter().filter(|(_, size)| size.is_some());
-        let reads: Vec<_> = objects.map(|(it, _)| self.read_back(bucket, it)).collect();
+        let reads: Vec<_> = objects
+            .map(|(key, _)| self.read_back(bucket, key))
+            .collect();
         let count = reads.len();
         let reads = stream::iter(reads).buffer_unordered(READERS);
         reads.try_collect::<()>().await?;
@@ -110,7 +112,8 @@ impl Ledger {
             // Its write or its delete got no response. Such a delete can also take effect now.
             let Some(whole) = whole else { return Ok(()) };
             let mut sent = self.sent.get(&version.key).into_iter().flatten();
-            let was_sent = sent.any(|it| it.size() == whole.len() as u64 && it.bytes() == whole);
+            let was_sent = sent
+                .any(|content| content.size() == whole.len() as u64 && content.bytes() == whole);
             ensure!(was_sent, "{version:?} has bytes that nobody sent");
             return Ok(());
         };

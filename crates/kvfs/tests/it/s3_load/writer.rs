@@ -141,14 +141,14 @@ impl Writer {
         let all: Vec<_> = match kind {
             Kind::Copy => live
                 .keys()
-                .filter(|it| has_bytes(it) && !is_large(it))
+                .filter(|key| has_bytes(key) && !is_large(key))
                 .collect(),
             Kind::PartCopy => self.uploaded.iter().filter(has_bytes).collect(),
             Kind::Append => self.uploaded.iter().filter(is_large).collect(),
             // The newest large object stays, so that the check always reads an appended one.
             Kind::Delete => {
                 let kept = self.uploaded.iter().rfind(is_large);
-                live.keys().filter(|it| Some(*it) != kept).collect()
+                live.keys().filter(|key| Some(*key) != kept).collect()
             }
             _ => Vec::new(),
         };
@@ -195,7 +195,7 @@ impl Writer {
             seed: split_mix(&mut self.random),
             size: 1 + self.below(SMALL_BYTES),
         };
-        let source = source.and_then(|it| Some((self.ledger.live.get(&it)?.clone()?, it)));
+        let source = source.and_then(|key| Some((self.ledger.live.get(&key)?.clone()?, key)));
         match (kind, source) {
             (Kind::Append, Some((old, source))) => {
                 let parts = vec![Part::Copied(source, None), Part::Sent(small)];

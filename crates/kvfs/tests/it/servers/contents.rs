@@ -59,7 +59,7 @@ pub async fn get(s3: &S3, nth: usize) -> Result<()> {
         .send_request(Method::GET, target(&nth.to_string()), HeaderMap::new(), "")
         .await;
     let (headers, bytes) = found.with_context(|| format!("object {nth}"))?;
-    let note = headers.get("x-amz-meta-note").map(|it| it.len());
+    let note = headers.get("x-amz-meta-note").map(|note| note.len());
     ensure!(
         bytes == body(nth) && note == Some(METADATA_BYTES),
         "object {nth} has changed"
@@ -80,7 +80,10 @@ pub async fn put_and_back_up(machine: &Machine, nth: usize) -> Result<()> {
                 .await?;
             let history = machine.admin()?.fetch(&BACKUP_HISTORY).await?.on_nodes;
             ensure!(
-                history.as_ref().and_then(|it| it.log_time.as_ref()) > Some(&written),
+                history
+                    .as_ref()
+                    .and_then(|history| history.log_time.as_ref())
+                    > Some(&written),
                 "{history:?}"
             );
             Ok(())
@@ -116,7 +119,7 @@ pub async fn obstacle(machine: &Machine, why: &str) -> Result<String> {
     let text = String::from_utf8_lossy(&output.stdout);
     let line = text
         .lines()
-        .find(|it| it.starts_with("obstacle") && it.contains(why));
+        .find(|line| line.starts_with("obstacle") && line.contains(why));
     let line = line.filter(|_| output.status.code() == Some(4));
     Ok(line
         .with_context(|| format!("no obstacle says {why:?}: {output:?}"))?
@@ -125,7 +128,7 @@ pub async fn obstacle(machine: &Machine, why: &str) -> Result<String> {
 
 /// Returns the arguments of the last command in a text.
 pub fn printed_command(text: &str) -> Result<Vec<&str>> {
-    let command = text.rsplit('`').find_map(|it| it.strip_prefix("kvfs "));
+    let command = text.rsplit('`').find_map(|part| part.strip_prefix("kvfs "));
     Ok(command
         .with_context(|| format!("no command is in {text:?}"))?
         .split(' ')
@@ -137,8 +140,8 @@ pub fn warning(status: &ClusterStatus, code: WarningCode) -> Option<&str> {
     status
         .warnings
         .iter()
-        .find(|it| it.code == code)
-        .map(|it| &*it.text)
+        .find(|warning| warning.code == code)
+        .map(|warning| &*warning.text)
 }
 
 async fn put_with(machine: &Machine, numbers: Range<usize>, mut headers: HeaderMap) -> Result<()> {

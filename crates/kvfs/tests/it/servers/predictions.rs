@@ -85,10 +85,10 @@ async fn run(scale: Scale) -> Result<()> {
             .expected
             .iter()
             .enumerate()
-            .map(|(nth, it)| (vec![nth], *it));
+            .map(|(nth, expected)| (vec![nth], *expected));
         let racks = (0..3)
             .filter(|_| shape.has_racks)
-            .map(|it| (vec![2 * it, 2 * it + 1], "both"));
+            .map(|rack| (vec![2 * rack, 2 * rack + 1], "both"));
         for (stopping, expected) in
             single
                 .chain(racks)
@@ -139,7 +139,7 @@ async fn start(shape: &Shape) -> Result<Servers> {
 async fn predict(servers: &Servers, stopping: &[usize], expected: &str) -> Result<Check> {
     let names = stopping
         .iter()
-        .map(|it| servers[*it].name())
+        .map(|nth| servers[*nth].name())
         .collect::<Vec<_>>()
         .join(",");
     let first = &servers[stopping[0]];
@@ -189,7 +189,7 @@ async fn stop_and_compare(
     // The clients of a single server have no other one.
     let asked = servers
         .iter()
-        .filter(|it| it.process.is_some() || servers.len() == 1);
+        .filter(|server| server.process.is_some() || servers.len() == 1);
     try_join_all(asked.map(|machine| async move {
         if predicted.outlook.can_read {
             check(machine, 0..20).await?;

@@ -172,8 +172,8 @@ async fn old_file() -> Result<()> {
     check(&servers[0], 0..10).await?;
     ensure!(contents::get(&servers[0].s3(), 10).await.is_err());
     servers[0]
-        .until("the later backup is named", |it| {
-            warning(it, WarningCode::ChangesLeftOut).is_some()
+        .until("the later backup is named", |status| {
+            warning(status, WarningCode::ChangesLeftOut).is_some()
         })
         .await?;
     obstacle(&servers[0], "--entry").await?;
@@ -195,12 +195,12 @@ async fn rehearsal() -> Result<()> {
     // A rehearsal needs only two disks. The third one can get its list and its copies later.
     let has_list = |disk: &std::path::PathBuf| {
         let directory = dn::directory::open(Arc::new(RealDisk), &disk.join("kvfs"));
-        directory.is_ok_and(|it| matches!(it.backups(), Ok(Some(_))))
+        directory.is_ok_and(|directory| matches!(directory.backups(), Ok(Some(_))))
     };
     let status = servers[0]
-        .until("a restore was rehearsed", |it| {
-            it.rehearsal_age_seconds.is_some()
-                && it.data.arriving + it.data.reduced == 0
+        .until("a restore was rehearsed", |status| {
+            status.rehearsal_age_seconds.is_some()
+                && status.data.arriving + status.data.reduced == 0
                 && servers[0].disks.iter().all(has_list)
         })
         .await?;
@@ -224,8 +224,8 @@ async fn rehearsal() -> Result<()> {
         })
         .await?;
     machine
-        .until("it works again", |it| {
-            warning(it, WarningCode::RestoreFails).is_none()
+        .until("it works again", |status| {
+            warning(status, WarningCode::RestoreFails).is_none()
         })
         .await?;
     ensure!(
@@ -258,8 +258,8 @@ async fn old_directory() -> Result<()> {
         .await?;
     put(machine, 5..10).await?;
     machine
-        .until("a restore was rehearsed", |it| {
-            it.rehearsal_age_seconds.is_some()
+        .until("a restore was rehearsed", |status| {
+            status.rehearsal_age_seconds.is_some()
         })
         .await?;
     machine.set("KVFS_OLD_CLUSTER_SECRET", "").stop().await?;
@@ -289,8 +289,13 @@ async fn grown_from_up() -> Result<()> {
         .await?;
     let secret = servers.start_from_token().await?;
     servers[0]
-        .until("those nodes share a domain", |it| {
-            it.nodes.iter().filter(|it| !it.domain.is_empty()).count() == 3
+        .until("those nodes share a domain", |status| {
+            status
+                .nodes
+                .iter()
+                .filter(|node| !node.domain.is_empty())
+                .count()
+                == 3
         })
         .await?;
     put(&servers[0], 0..100).await?;
@@ -309,7 +314,7 @@ fn damage_backups(disks: &[std::path::PathBuf]) -> Result<()> {
     for disk in disks {
         let directory = dn::directory::open(Arc::new(RealDisk), &disk.join("kvfs"))?;
         let list = decode_list(&directory.backups()?.context("no list")?)?;
-        for chunk in list.iter().flat_map(|it| &it.chunks) {
+        for chunk in list.iter().flat_map(|backup| &backup.chunks) {
             directory.write(chunk.id, &vec![1; chunk.length as usize])?;
         }
     }

@@ -87,7 +87,7 @@ async fn file_sizes(machine: &Machine) -> Result<()> {
         ("kvfs_coord_table_bytes", "tables.redb"),
     ] {
         let expected = format!("{name} {}", size(&meta.join(path))?);
-        let found = metrics.lines().find(|it| it.starts_with(name));
+        let found = metrics.lines().find(|line| line.starts_with(name));
         ensure!(
             found == Some(&expected),
             "expected {expected}, found {found:?}"

@@ -53,7 +53,9 @@ async fn exchange() -> Result<()> {
     servers[0].kill();
     check(&servers[2], 0..30).await?;
     servers[2]
-        .until("the missing disk is removed", |it| it.nodes.len() == 5)
+        .until("the missing disk is removed", |status| {
+            status.nodes.len() == 5
+        })
         .await
         .map(drop)
 }

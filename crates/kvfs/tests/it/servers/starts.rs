@@ -88,9 +88,9 @@ async fn second_store() -> Result<()> {
     servers[0].stop().await?;
     servers[0].set("KVFS_JOIN", "").start().await?;
     servers[1]
-        .until("the missing --join is named", |it| {
-            warning(it, WarningCode::ServerSettings)
-                .is_some_and(|it| it.contains("server a: it has no --join"))
+        .until("the missing --join is named", |status| {
+            warning(status, WarningCode::ServerSettings)
+                .is_some_and(|text| text.contains("server a: it has no --join"))
         })
         .await?;
     servers.kill();
@@ -127,16 +127,17 @@ async fn one_name() -> Result<()> {
     clone.spawn()?;
     clone.until_unready("/readyz", "had it first").await?;
     servers[0]
-        .until("the clone is named", |it| {
-            warning(it, WarningCode::ServerConflict).is_some()
+        .until("the clone is named", |status| {
+            warning(status, WarningCode::ServerConflict).is_some()
         })
         .await?;
     servers[1].kill();
     servers[0]
-        .until("b is down", |it| {
-            it.nodes
+        .until("b is down", |status| {
+            status
+                .nodes
                 .iter()
-                .any(|it| it.health == domain::view::Health::Down)
+                .any(|node| node.health == domain::view::Health::Down)
         })
         .await?;
     servers.start().await?;
@@ -173,15 +174,19 @@ async fn passwords() -> Result<()> {
     other.set(SECRET, "changemechangeme");
     tokio::try_join!(servers.start(), other.start())?;
     put(&servers[0], 0..1).await?;
-    let key = |it: &Machine| std::fs::read_to_string(it.data_dir().join("secrets/access-key"));
+    let key =
+        |machine: &Machine| std::fs::read_to_string(machine.data_dir().join("secrets/access-key"));
     ensure!(key(&servers[0])? == key(&servers[1])?);
     ensure!(
         key(&servers[0])? != key(&other[0])?,
         "the access key is derived"
     );
     let warns = |text| {
-        move |it: &api::admin::ClusterStatus| {
-            it.warnings.iter().any(|it| it.text.contains::<&str>(text))
+        move |status: &api::admin::ClusterStatus| {
+            status
+                .warnings
+                .iter()
+                .any(|warning| warning.text.contains::<&str>(text))
         }
     };
     servers[0]

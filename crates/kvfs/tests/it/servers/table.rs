@@ -114,7 +114,7 @@ async fn cell(shape: Shape, procedure: Procedure) -> Result<()> {
     let user = servers[0]
         .kvfs(&["user", "add", "ann", "--read", BUCKET])
         .await?;
-    let [id, key] = ["id", "secret"].map(|it| user[it].as_str().unwrap_or_default());
+    let [id, key] = ["id", "secret"].map(|field| user[field].as_str().unwrap_or_default());
     until_replaced(&servers[0]).await?;
 
     follow(procedure, &mut servers, &mut secret).await?;
@@ -130,11 +130,11 @@ async fn cell(shape: Shape, procedure: Procedure) -> Result<()> {
         .history;
     let is_kept = matches!(procedure, Procedure::ChangeSecret | Procedure::MasterKey);
     ensure!(
-        backups.iter().all(|it| it.encrypted == is_kept),
+        backups.iter().all(|backup| backup.encrypted == is_kept),
         "wrong encryption: {backups:?}"
     );
     ensure!(
-        backups.iter().all(|it| it.size_bytes > 1 << 20),
+        backups.iter().all(|backup| backup.size_bytes > 1 << 20),
         "a backup is outdated: {backups:?}"
     );
 
@@ -229,7 +229,7 @@ async fn follow(procedure: Procedure, servers: &mut Servers, secret: &mut String
                 .on_nodes
                 .context("no backups")?;
             ensure!(
-                history.history.iter().all(|it| it.index > before),
+                history.history.iter().all(|backup| backup.index > before),
                 "{history:?}"
             );
         }
@@ -288,9 +288,9 @@ async fn follow(procedure: Procedure, servers: &mut Servers, secret: &mut String
 
 /// Waits until the backups have the current keys. Returns the log index.
 async fn until_replaced(machine: &Machine) -> Result<u64> {
-    let status = machine.until("the backups are replaced", |it| {
+    let status = machine.until("the backups are replaced", |status| {
         let codes = [WarningCode::BackupOutdated, WarningCode::RestoreFails];
-        codes.iter().all(|code| warning(it, *code).is_none())
+        codes.iter().all(|code| warning(status, *code).is_none())
     });
     Ok(status.await?.consensus.applied)
 }

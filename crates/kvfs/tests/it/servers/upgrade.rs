@@ -65,8 +65,11 @@ async fn rolling(old: &Path) -> Result<()> {
     let roll = async {
         for nth in 0..servers.len() {
             // A load balancer sends requests only to servers that are ready.
-            let others = servers.iter().enumerate().filter(|(it, _)| *it != nth);
-            gateways.replace(others.map(|(_, it)| it.s3()).collect());
+            let others = servers
+                .iter()
+                .enumerate()
+                .filter(|(index, _)| *index != nth);
+            gateways.replace(others.map(|(_, server)| server.s3()).collect());
             upgrade(&mut servers[nth]).await?;
         }
         is_over.set(true);
@@ -186,8 +189,9 @@ async fn change_secret(servers: &mut Servers) -> Result<()> {
     servers.set(SECRET, SECOND_TEXT);
     servers.set("KVFS_OLD_CLUSTER_SECRET", FIRST_TEXT);
     servers.start().await?;
-    let rehearsed = servers[0].until("a restore was rehearsed", |it| {
-        it.rehearsal_age_seconds.is_some() && warning(it, WarningCode::BackupOutdated).is_none()
+    let rehearsed = servers[0].until("a restore was rehearsed", |status| {
+        status.rehearsal_age_seconds.is_some()
+            && warning(status, WarningCode::BackupOutdated).is_none()
     });
     rehearsed.await?;
     servers.set("KVFS_OLD_CLUSTER_SECRET", "");

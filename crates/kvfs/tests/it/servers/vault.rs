@@ -177,8 +177,8 @@ async fn failures() -> Result<()> {
     put_encrypted(server, 3..5).await?;
     put_and_back_up(server, 5).await?;
     server
-        .until("a restore is rehearsed", |it| {
-            it.rehearsal_age_seconds.is_some()
+        .until("a restore is rehearsed", |status| {
+            status.rehearsal_age_seconds.is_some()
         })
         .await?;
     server.kvfs(&["meta", "backup", "--out", "backup"]).await?;

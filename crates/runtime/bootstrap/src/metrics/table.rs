@@ -95,7 +95,7 @@ impl<T> fmt::Debug for Sampled<T> {
 }
 
 fn gauge(mut encoder: MetricEncoder, number: Option<u64>) -> fmt::Result {
-    encoder.encode_gauge(&number.map_or(-1, |it| i64::try_from(it).unwrap_or(i64::MAX)))
+    encoder.encode_gauge(&number.map_or(-1, |number| i64::try_from(number).unwrap_or(i64::MAX)))
 }
 
 fn counter(mut encoder: MetricEncoder, number: u64) -> fmt::Result {

@@ -52,7 +52,10 @@ impl Endpoint {
         let name = self.host.strip_suffix(".amazonaws.com").unwrap_or_default();
         // Customers choose the first label of a load balancer, which can begin with `s3-`.
         let mut labels = name.split('.');
-        labels.clone().any(|it| it == "s3" || it.starts_with("s3-")) && labels.all(|it| it != "elb")
+        labels
+            .clone()
+            .any(|label| label == "s3" || label.starts_with("s3-"))
+            && labels.all(|label| label != "elb")
     }
 
     /// Returns `HOST:PORT`.
@@ -169,7 +172,7 @@ mod tests {
             ("http://key:secret@a", None),
             ("http://a:port", None),
         ] {
-            let found = Endpoint::parse(url).map(|it| it.authority());
+            let found = Endpoint::parse(url).map(|endpoint| endpoint.authority());
             assert_eq!(found.as_deref(), expected, "{url}");
         }
     }

@@ -30,7 +30,7 @@ impl Proxy {
     pub fn to(host: &str, port: u16) -> io::Result<Option<Self>> {
         let read = |name: &str| {
             let values = [variable(&name.to_ascii_lowercase()), variable(name)];
-            values.into_iter().flatten().find(|it| !it.is_empty())
+            values.into_iter().flatten().find(|value| !value.is_empty())
         };
         if is_direct(host, port, &read("NO_PROXY").unwrap_or_default()) {
             return Ok(None);
@@ -96,14 +96,14 @@ fn is_direct(host: &str, port: u16, exceptions: &str) -> bool {
         let entry = entry.strip_suffix(&port).unwrap_or(entry);
         if let Some(ip) = ip {
             return Network::parse(entry.trim_matches(['[', ']']))
-                .is_some_and(|it| it.contains(ip));
+                .is_some_and(|network| network.contains(ip));
         }
         let domain = entry.trim_matches(['*', '.']).to_ascii_lowercase();
         host == domain || host.ends_with(&format!(".{domain}"))
     };
     let mut entries = exceptions.split([',', ' ']).chain(["localhost"]);
-    ip.is_some_and(|it| it.to_canonical().is_loopback())
-        || entries.any(|it| it == "*" || names_it(it))
+    ip.is_some_and(|ip| ip.to_canonical().is_loopback())
+        || entries.any(|entry| entry == "*" || names_it(entry))
 }
 
 #[cfg(test)]

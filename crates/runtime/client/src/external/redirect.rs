@@ -45,7 +45,7 @@ pub(super) fn resolve(origin: &Endpoint, target: &str, location: &str) -> Option
 pub(super) fn refusal(status: StatusCode, location: &str) -> String {
     let shown: String = location
         .chars()
-        .take_while(|it| *it != '?')
+        .take_while(|character| *character != '?')
         .take(150)
         .collect();
     format!(

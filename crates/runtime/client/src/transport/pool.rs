@@ -123,7 +123,10 @@ impl SingleConnection {
     ) -> Result<Response<Incoming>, SendError> {
         let host = HeaderValue::from_str(address)?;
         request.headers_mut().entry(header::HOST).or_insert(host);
-        let target = request.uri().path_and_query().map_or("/", |it| it.as_str());
+        let target = request
+            .uri()
+            .path_and_query()
+            .map_or("/", |target| target.as_str());
         *request.uri_mut() = target.parse()?;
 
         let mut kept = self.0.lock().await;

@@ -167,7 +167,7 @@ impl<'a> Puts<'a> {
             return 0;
         }
         let view = self.nodes.view();
-        let is_down = |id| view.node(id).is_none_or(|it| it.health == Health::Down);
+        let is_down = |id| view.node(id).is_none_or(|node| node.health == Health::Down);
         let up = self.domains(|one| !one.is_last_resort && !is_down(one.node.id));
         up.len().min(self.request.quorum.into())
     }

@@ -161,7 +161,8 @@ async fn copy_in_this_process_is_read_first_unless_its_node_is_down() {
     let cluster = Cluster::new(3).await;
     cluster.stores[2].set_local();
     // No node has the chunk, so the reports show the order.
-    let order = async || Vec::from_iter(cluster.read(&[0, 1, 2]).await.1.iter().map(|it| it.0));
+    let order =
+        async || Vec::from_iter(cluster.read(&[0, 1, 2]).await.1.iter().map(|entry| entry.0));
     assert_eq!(order().await, [2, 0, 1]);
     cluster.health(2, Health::Down);
     assert_eq!(order().await, [0, 1, 2]);

@@ -104,7 +104,7 @@ impl Index {
     /// Sets that counter. Returns `false` if there is no such chunk.
     pub fn set_draw(&mut self, id: &ChunkId, draw: u64) -> bool {
         let found = self.places.get_mut(id);
-        found.map(|it| it.draw = draw.to_le_bytes()).is_some()
+        found.map(|entry| entry.draw = draw.to_le_bytes()).is_some()
     }
 
     /// Returns the position of each chunk.
@@ -233,7 +233,8 @@ impl Index {
     /// Removes the chunks that end after byte `length` of a segment. Returns their number.
     pub fn cut(&mut self, segment: u32, length: u64) -> usize {
         let all = (0..=u8::MAX).flat_map(|first| self.places.bucket(first));
-        let lost = all.filter(|(_, it)| it.place.segment == segment && it.place.end() > length);
+        let lost =
+            all.filter(|(_, entry)| entry.place.segment == segment && entry.place.end() > length);
         let lost: Vec<_> = lost.map(|(id, _)| *id).collect();
         lost.iter().for_each(|id| self.retire(*id));
         if let Some(usage) = self.segments.get_mut(&segment) {

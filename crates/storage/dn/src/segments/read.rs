@@ -48,7 +48,10 @@ impl Segments {
             return Ok(None);
         };
         let writer = self.writer.lock();
-        let open = writer.open.as_ref().filter(|it| it.number == place.segment);
+        let open = writer
+            .open
+            .as_ref()
+            .filter(|open| open.number == place.segment);
         let batches = open.map_or(&[][..], |open| &open.batches);
         let earlier = batches.partition_point(|batch| batch.data_at <= u64::from(place.at));
         let batch = batches[..earlier].last();

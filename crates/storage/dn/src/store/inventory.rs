@@ -117,7 +117,12 @@ impl FilesStore {
 
     /// Returns the length of a chunk, from memory if possible.
     fn known_length(&self, id: ChunkId) -> Result<Option<u64>, ChunkError> {
-        let known = self.state.lock().files.get(&id).and_then(|it| it.length);
+        let known = self
+            .state
+            .lock()
+            .files
+            .get(&id)
+            .and_then(|file| file.length);
         known.map_or_else(|| self.measure(id), |length| Ok(Some(length.into())))
     }
 
@@ -125,7 +130,7 @@ impl FilesStore {
     pub(super) fn measure(&self, id: ChunkId) -> Result<Option<u64>, ChunkError> {
         let length = self.layout.length(id).map_err(|error| self.failed(error))?;
         if let Some(file) = self.state.lock().files.get_mut(&id) {
-            file.length = length.and_then(|it| it.try_into().ok());
+            file.length = length.and_then(|length| length.try_into().ok());
         }
         Ok(length)
     }

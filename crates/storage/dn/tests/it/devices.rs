@@ -28,7 +28,9 @@ async fn put(node: &Node, nth: u32) -> Result<api::Stored, ChunkError> {
 fn place(disk: &SimDisk, nth: u32) -> (PathBuf, usize) {
     let path = Path::new(HOME).join("segments/00000001");
     let file = api::disk::read(disk, &path).unwrap();
-    let at = file.windows(1000).position(|it| *it == bytes(nth)[..]);
+    let at = file
+        .windows(1000)
+        .position(|window| *window == bytes(nth)[..]);
     (path, at.expect("it is in the first segment"))
 }
 

@@ -41,15 +41,17 @@ fn is_repetition(key: &[u8]) -> bool {
 }
 
 fn flaw_of_line(line: &str) -> Option<&'static str> {
-    let begins = |starts: &[&str]| starts.iter().any(|it| line.starts_with(it));
+    let begins = |starts: &[&str]| starts.iter().any(|start| line.starts_with(start));
     if let Some((_, what)) = FORMATS.iter().find(|(starts, _)| begins(starts)) {
         return Some(what);
     }
 
     let is_between = |start, end| line.starts_with(start) && line.ends_with(end);
-    let is_word = |it: &&str| it.bytes().skip(1).all(|it| it.is_ascii_lowercase());
-    let is_loud = |it: &&str| it.bytes().all(|it| it.is_ascii_uppercase());
-    let words: Vec<_> = line.split(|it: char| it.is_ascii_punctuation()).collect();
+    let is_word = |word: &&str| word.bytes().skip(1).all(|byte| byte.is_ascii_lowercase());
+    let is_loud = |word: &&str| word.bytes().all(|byte| byte.is_ascii_uppercase());
+    let words: Vec<_> = line
+        .split(|character: char| character.is_ascii_punctuation())
+        .collect();
     let has_only_words =
         words.len() > 3 && (words.iter().all(is_word) || words.iter().all(is_loud));
     if line.starts_with("MII") && line.len() >= 64 {
@@ -63,7 +65,7 @@ fn flaw_of_line(line: &str) -> Option<&'static str> {
         Some("XML")
     } else if begins(&["http://", "https://", "file://", "arn:aws"]) {
         Some("an address")
-    } else if has_only_words || !line.bytes().all(|it| it.is_ascii_graphic()) {
+    } else if has_only_words || !line.bytes().all(|byte| byte.is_ascii_graphic()) {
         Some(TEXT)
     } else {
         None

@@ -53,8 +53,9 @@ impl MasterKeys {
     /// Parses a file with one key in each line, or with 32 raw bytes. Lines that are empty or begin
     /// with `#` are skipped.
     pub fn parse(file: &[u8]) -> Result<Self, String> {
-        let is_text =
-            |text: &&str| !text.contains(|it: char| it.is_control() && !it.is_whitespace());
+        let is_text = |text: &&str| {
+            !text.contains(|character: char| character.is_control() && !character.is_whitespace())
+        };
         let Some(text) = std::str::from_utf8(file).ok().filter(is_text) else {
             if file.len() == MIN_MASTER_BYTES {
                 return Ok(Self(vec![file.to_vec()]));
@@ -91,7 +92,12 @@ impl MasterKeys {
 
     /// Fails if the first key must not encrypt anything. All keys still decrypt.
     pub fn check_first(&self) -> Result<(), String> {
-        match self.all().next().filter(|it| !is_chosen(it)).and_then(flaw) {
+        match self
+            .all()
+            .next()
+            .filter(|key| !is_chosen(key))
+            .and_then(flaw)
+        {
             None => Ok(()),
             Some(what) => Err(format!(
                 "the first line of the key file is {what}, not a random key; put a line from \
@@ -248,7 +254,7 @@ impl Keyring {
                 ),
                 Some(wrapped) => (Root::File, unwrap(wrapped, masters)),
                 None => {
-                    let bytes = value.secret.and_then(|it| it.try_into().ok());
+                    let bytes = value.secret.and_then(|secret| secret.try_into().ok());
                     let why = if value.document == domain::config::LOST_KEY {
                         GIVEN_UP
                     } else {
@@ -408,7 +414,7 @@ mod tests {
     #[test]
     fn files_of_master_keys_are_read_as_people_save_them() {
         let key = "0123456789abcdef0123456789abcdef";
-        let keys = |file: &[u8]| MasterKeys::parse(file).map(|it| it.0);
+        let keys = |file: &[u8]| MasterKeys::parse(file).map(|keys| keys.0);
         for file in [
             key.to_string(),
             format!("\u{feff}{key}\r\n"),

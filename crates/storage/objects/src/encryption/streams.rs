@@ -95,7 +95,7 @@ pub(crate) fn decrypt<E>(
             let packet = stored.next(length + TAG_BYTES).await?;
             let plain = present
                 .open(number, packet)
-                .filter(|it| it.len() as u64 == length);
+                .filter(|plain| plain.len() as u64 == length);
             let end = run.range.end.min(first + length);
             let wanted = (run.range.start - first) as usize..(end - first) as usize;
             let plain = Bytes::from(plain.ok_or_else(&forged)?).slice(wanted);
@@ -169,7 +169,7 @@ mod tests {
         stream::iter(
             bytes
                 .chunks(length)
-                .map(|it| Ok(Bytes::copy_from_slice(it))),
+                .map(|piece| Ok(Bytes::copy_from_slice(piece))),
         )
     }
 

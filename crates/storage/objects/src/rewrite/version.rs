@@ -75,7 +75,7 @@ impl Task<'_> {
             Holder::Version(id, _) => self.objects.open_version(name, Some(id), known).await?,
             Holder::Change(place) => self.objects.open_kept(name, place).await?,
         };
-        let Some(version) = opened.version.filter(|it| it.row.object.size > 0) else {
+        let Some(version) = opened.version.filter(|version| version.row.object.size > 0) else {
             return Ok(false);
         };
         let mut of = RewrittenVersion {
@@ -87,7 +87,7 @@ impl Task<'_> {
         let copies = self
             .policy
             .scheme
-            .map_or(self.policy.copies, |it| it.small_copies());
+            .map_or(self.policy.copies, |scheme| scheme.small_copies());
 
         let mut has_changed = false;
         for (index, part) in (0..).zip(&bodies) {

@@ -27,7 +27,9 @@ pub fn run() -> Result<()> {
     let home = tempfile::tempdir()?;
     let isa_l = compile(home.path())?;
     let mut speeds = Speeds::new();
-    let has_avx2 = Kernel::available().iter().any(|it| it.name() == "avx2");
+    let has_avx2 = Kernel::available()
+        .iter()
+        .any(|kernel| kernel.name() == "avx2");
     for _ in 0..5 {
         ours(&mut speeds)?;
         theirs(&isa_l, ISA_L, &tasks, &mut speeds)?;

@@ -246,7 +246,10 @@ impl Store {
     async fn backup_bytes(&mut self) -> Result<u64> {
         let history = self.cluster.admin().fetch(&BACKUP_HISTORY).await?.on_nodes;
         let history = history.context("backups to the nodes are switched on")?;
-        let full = history.history.iter().map(|it| (it.index, it.size_bytes));
+        let full = history
+            .history
+            .iter()
+            .map(|backup| (backup.index, backup.size_bytes));
         self.full_backups.extend(full);
         Ok(history.log_bytes + self.full_backups.values().sum::<u64>())
     }
@@ -303,8 +306,8 @@ impl Store {
             let members = admin.coordinators().await?;
             let lag = members
                 .iter()
-                .find(|it| it.addr == address)
-                .and_then(|it| it.lag);
+                .find(|member| member.addr == address)
+                .and_then(|member| member.lag);
             if lag.is_some_and(|lag| lag < 100) {
                 break;
             }

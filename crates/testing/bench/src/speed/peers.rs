@@ -58,7 +58,7 @@ pub async fn compare(setup: Setup) -> Result<()> {
     let runs = std::env::var("BENCH_RUNS").ok();
     let mut values = BTreeMap::<Row, BTreeMap<Program, Vec<f64>>>::new();
     let mut order = programs.clone();
-    for _ in 0..runs.and_then(|it| it.parse().ok()).unwrap_or(RUNS) {
+    for _ in 0..runs.and_then(|text| text.parse().ok()).unwrap_or(RUNS) {
         for &program in &order {
             for (row, value) in rows::measure(program, setup).await? {
                 values
@@ -72,7 +72,7 @@ pub async fn compare(setup: Setup) -> Result<()> {
         order.reverse();
     }
 
-    let names: Vec<_> = programs.iter().map(|it| it.name()).collect();
+    let names: Vec<_> = programs.iter().map(|program| program.name()).collect();
     println!(
         "\n| | {} |\n|---|{}",
         names.join(" | "),
@@ -82,9 +82,12 @@ pub async fn compare(setup: Setup) -> Result<()> {
     for (row, runs) in values {
         let medians = runs
             .into_iter()
-            .map(|(it, mut runs)| (it, median(&mut runs)));
+            .map(|(program, mut runs)| (program, median(&mut runs)));
         let (medians, (name, unit, _)) = (Medians::from_iter(medians), row.about());
-        let cells: Vec<_> = medians.values().map(|it| format!("{it:.0}")).collect();
+        let cells: Vec<_> = medians
+            .values()
+            .map(|median| format!("{median:.0}"))
+            .collect();
         println!("| {name}, {unit} | {} |", cells.join(" | "));
         table.push((row, medians));
     }
@@ -138,7 +141,7 @@ fn ratio_to_best(row: Row, setup: Setup, medians: &Medians) -> Option<(Program, 
     let own = value(Program::Kvfs)?;
     let ratios = Program::PEERS
         .into_iter()
-        .filter_map(|it| Some((it, own / value(it)?)));
+        .filter_map(|peer| Some((peer, own / value(peer)?)));
     let by_ratio = |one: &(Program, f64), other: &(Program, f64)| one.1.total_cmp(&other.1);
     if row.is_cost() {
         ratios.max_by(by_ratio)

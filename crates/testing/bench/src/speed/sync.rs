@@ -35,7 +35,7 @@ pub async fn run() -> Result<()> {
     let mut again: [Vec<f64>; 3] = Default::default();
     for round in 0..RUNS {
         // The store grows, so another program begins each round.
-        for at in (0..PROGRAMS.len()).map(|it| (it + round) % PROGRAMS.len()) {
+        for at in (0..PROGRAMS.len()).map(|nth| (nth + round) % PROGRAMS.len()) {
             let (program, arguments) = PROGRAMS[at];
             let bucket = format!("{program}-{round}");
             let home = tempfile::tempdir()?;
@@ -50,7 +50,7 @@ pub async fn run() -> Result<()> {
         }
     }
 
-    let first = first.map(|mut it| median(&mut it));
+    let first = first.map(|mut times| median(&mut times));
     for ((program, _), other) in PROGRAMS.iter().zip(first).skip(1) {
         goal(
             &format!("new files, compared with {program}"),

@@ -50,7 +50,7 @@ impl Operator<'_> {
     /// Reads the status after a pause, and takes its step. Returns what is not good yet.
     pub(super) async fn take_step(&mut self) -> Result<Option<String>, String> {
         pass(2).await;
-        for who in self.site.machines.keys().map(|it| Server(*it)) {
+        for who in self.site.machines.keys().map(|nth| Server(*nth)) {
             // A server with a disk that takes no writes says so in its exit code.
             let has_bad_disk = self
                 .failed
@@ -60,7 +60,7 @@ impl Operator<'_> {
                 .site
                 .cluster
                 .exit(who)
-                .filter(|it| *it != Ok(Exit::Stopped))
+                .filter(|exit| *exit != Ok(Exit::Stopped))
                 .filter(|exit| *exit != Ok(Exit::Poisoned) || !has_bad_disk)
             {
                 return Err(format!("{who} has ended with the right settings: {exit:?}"));
@@ -77,7 +77,7 @@ impl Operator<'_> {
             let step = output
                 .json::<LocalStatus>()
                 .ok()
-                .and_then(|it| it.verdict?.next);
+                .and_then(|status| status.verdict?.next);
             if let Some(step) = step {
                 self.without_leader(nth, &step).await?;
             }
@@ -85,8 +85,14 @@ impl Operator<'_> {
         }
 
         let status: ClusterStatus = output.json()?;
-        let step = status.verdict.as_ref().and_then(|it| it.next.as_ref());
-        let warning = status.warnings.iter().find(|it| it.next.as_ref() == step);
+        let step = status
+            .verdict
+            .as_ref()
+            .and_then(|verdict| verdict.next.as_ref());
+        let warning = status
+            .warnings
+            .iter()
+            .find(|warning| warning.next.as_ref() == step);
         match (step, warning) {
             (Some(step), Some(warning)) => self.act(nth, warning, step).await?,
             (Some(step), None) => self.without_leader(nth, step).await?,
@@ -123,17 +129,17 @@ impl Operator<'_> {
     }
 
     async fn act(&mut self, nth: usize, warning: &Warning, step: &Step) -> Result<(), String> {
-        let is_named = |it: &usize| {
+        let is_named = |nth: &usize| {
             warning
                 .subject
                 .split('.')
-                .any(|word| word == Server(*it).to_string())
+                .any(|word| word == Server(*nth).to_string())
         };
         let subject = self.site.machines.keys().copied().find(is_named);
         let command = step.command.as_deref();
         match (warning.code, subject) {
             (WarningCode::ServerConflict, _) => {
-                self.clone.take().inspect(|it| self.site.wipe(*it));
+                self.clone.take().inspect(|nth| self.site.wipe(*nth));
                 self.load.avoid(None);
             }
             (WarningCode::ServerDown, Some(down)) if self.dead.contains(&down) => {
@@ -205,7 +211,7 @@ impl Operator<'_> {
     /// Starts the machines that are off. Returns whether there was one.
     pub(super) fn start_the_living(&mut self) -> bool {
         let mut off: Vec<_> = self.site.machines.keys().copied().collect();
-        off.retain(|it| !self.site.runs(*it) && !self.dead.contains(it));
+        off.retain(|nth| !self.site.runs(*nth) && !self.dead.contains(nth));
         for nth in &off {
             self.note(format!("starts {}", Server(*nth)));
             self.site.switch_on(*nth);
@@ -216,7 +222,7 @@ impl Operator<'_> {
     /// Compares a status with what the hardware allows.
     fn shortfall(&self, status: &ClusterStatus) -> Option<String> {
         let machines = &self.site.machines;
-        let disks: usize = machines.values().map(|it| it.disks.len()).sum();
+        let disks: usize = machines.values().map(|machine| machine.disks.len()).sum();
         let verdict = status.verdict.clone().unwrap_or_default();
         let best = if disks == 1 {
             VerdictCode::Unprotected
@@ -226,16 +232,16 @@ impl Operator<'_> {
         let voters = status
             .servers
             .iter()
-            .filter(|it| matches!(it.role, ServerRole::Leader | ServerRole::Voter))
+            .filter(|server| matches!(server.role, ServerRole::Leader | ServerRole::Voter))
             .count();
         let warning = status
             .warnings
             .iter()
-            .find(|it| it.code != WarningCode::SchemeMisfit);
+            .find(|warning| warning.code != WarningCode::SchemeMisfit);
         let unready = status
             .servers
             .iter()
-            .find(|it| !it.is_up || it.waits_for.is_some());
+            .find(|server| !server.is_up || server.waits_for.is_some());
 
         #[rustfmt::skip]
         let table = [
@@ -269,11 +275,11 @@ impl Operator<'_> {
             || status
                 .warnings
                 .iter()
-                .any(|it| it.code == WarningCode::SchemeMisfit)
+                .any(|warning| warning.code == WarningCode::SchemeMisfit)
         {
             return None;
         }
-        match status.losses.iter().find(|it| !it.outlook.goes_on()) {
+        match status.losses.iter().find(|loss| !loss.outlook.goes_on()) {
             Some(loss) => Some(format!(
                 "{} must not fail: {:?}",
                 loss.name, loss.outlook.reasons

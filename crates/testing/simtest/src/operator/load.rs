@@ -67,7 +67,7 @@ impl Load {
         loop {
             sleep(Duration::from_millis(random.below(1500))).await;
             let running: Vec<_> = (0..MACHINES)
-                .filter(|it| self.cluster.handle(Server(*it)).is_some())
+                .filter(|nth| self.cluster.handle(Server(*nth)).is_some())
                 .filter(|nth| Some(*nth) != self.avoided.get())
                 .collect();
             let size = random
@@ -110,7 +110,7 @@ impl Load {
         for key in keys {
             let last = self.writes.borrow()[&key]
                 .iter()
-                .rposition(|it| it.is_acknowledged);
+                .rposition(|write| write.is_acknowledged);
             let read = async || match self.clients[nth]
                 .send(Method::GET, key.as_bytes(), Bytes::new())
                 .await
@@ -173,7 +173,7 @@ impl Load {
             .writes
             .borrow_mut()
             .get_mut(key)
-            .and_then(|it| it.last_mut())
+            .and_then(|writes| writes.last_mut())
         {
             write.is_acknowledged = true;
         }

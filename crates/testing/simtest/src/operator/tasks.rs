@@ -109,7 +109,7 @@ impl Operator<'_> {
             Task::Stop => return self.stop_if_allowed(&[nth]).await,
             Task::StopRack if machine.rack.is_some() => {
                 let mut rack = self.site.running();
-                rack.retain(|it| self.site.machines[it].rack == machine.rack);
+                rack.retain(|other| self.site.machines[other].rack == machine.rack);
                 return self.stop_if_allowed(&rack).await;
             }
             Task::LongOutage if self.stop_if_allowed(&[nth]).await? => {
@@ -124,7 +124,7 @@ impl Operator<'_> {
             }
             Task::ReplaceDisk if self.may_disk_fail(nth).await => self.restart_without(nth, &disk),
             Task::LoseDisk if may_shrink && self.may_disk_fail(nth).await => {
-                self.disks_of(nth).retain(|it| *it != disk);
+                self.disks_of(nth).retain(|other| *other != disk);
                 self.restart_without(nth, &disk);
             }
             Task::Unmount => {
@@ -133,7 +133,13 @@ impl Operator<'_> {
                 self.site.switch_on(nth);
             }
             Task::RollBack => return self.roll_back(nth).await,
-            Task::ExchangeAll if self.site.check(nth, &[]).await.is_ok_and(|it| it.may_stop) => {
+            Task::ExchangeAll
+                if self
+                    .site
+                    .check(nth, &[])
+                    .await
+                    .is_ok_and(|check| check.may_stop) =>
+            {
                 self.exchange_all().await?
             }
             Task::AddServer if self.site.machines.len() < MACHINES - 2 => {
@@ -159,7 +165,7 @@ impl Operator<'_> {
             Task::RemoveDisk if may_shrink => {
                 self.remove(&format!("{} --disk {}", Server(nth), disk.display()))
                     .await?;
-                self.disks_of(nth).retain(|it| *it != disk);
+                self.disks_of(nth).retain(|other| *other != disk);
                 self.restart_without(nth, &disk);
             }
             Task::Clone => self.start_clone(nth, &machine).await,
@@ -179,20 +185,24 @@ impl Operator<'_> {
             .check(asked, machines)
             .await
             .ok()
-            .filter(|it| it.may_stop)
+            .filter(|check| check.may_stop)
         else {
             return Ok(false);
         };
 
-        let who: Vec<_> = machines.iter().map(|it| Server(*it)).collect();
+        let who: Vec<_> = machines.iter().map(|nth| Server(*nth)).collect();
         let how = *self.random.pick(&["stops", "kills", "cuts the power of"]);
         self.note(format!("{how} {}", check.without.join(" and ")));
         match how {
             "stops" => drop(
-                futures_util::future::join_all(who.iter().map(|it| self.site.cluster.stop(*it)))
-                    .await,
+                futures_util::future::join_all(
+                    who.iter().map(|server| self.site.cluster.stop(*server)),
+                )
+                .await,
             ),
-            "kills" => who.iter().for_each(|it| self.site.cluster.kill(*it)),
+            "kills" => who
+                .iter()
+                .for_each(|server| self.site.cluster.kill(*server)),
             _ => self.site.cluster.cut(&who),
         }
         self.verify(&check.outlook).await?;
@@ -203,12 +213,17 @@ impl Operator<'_> {
         self.site
             .status(nth)
             .await
-            .is_ok_and(|it| it.data.disks_may_fail > Some(0))
+            .is_ok_and(|status| status.data.disks_may_fail > Some(0))
     }
 
     /// Returns whether stripes still have their disks if this many leave.
     pub(super) fn keeps_stripes(&self, leaving: usize) -> bool {
-        let disks: usize = self.site.machines.values().map(|it| it.disks.len()).sum();
+        let disks: usize = self
+            .site
+            .machines
+            .values()
+            .map(|machine| machine.disks.len())
+            .sum();
         self.shape.scheme.is_none() || disks - leaving >= 6
     }
 
@@ -234,7 +249,7 @@ impl Operator<'_> {
             .site
             .check(nth, &[nth])
             .await
-            .is_ok_and(|it| it.may_stop)
+            .is_ok_and(|check| check.may_stop)
         {
             return Ok(false);
         }
@@ -258,7 +273,7 @@ impl Operator<'_> {
                 .site
                 .check(nth, &[])
                 .await
-                .is_ok_and(|it| !it.outlook.has_all_data)
+                .is_ok_and(|check| !check.outlook.has_all_data)
             {
                 break;
             }
@@ -279,7 +294,7 @@ impl Operator<'_> {
         self.load
             .read_all(nth)
             .await
-            .map_err(|it| format!("the roll has destroyed data: {it}"))
+            .map_err(|error| format!("the roll has destroyed data: {error}"))
     }
 
     async fn remove(&mut self, what: &str) -> Result<(), String> {
@@ -306,8 +321,8 @@ impl Operator<'_> {
         self.stop_all().await;
         let new = self.draw_secret();
         for nth in 0..MACHINES {
-            self.site.cluster.configure(Server(nth), |it| {
-                it.secrets.old = std::mem::replace(&mut it.secrets.cluster, new.clone())
+            self.site.cluster.configure(Server(nth), |config| {
+                config.secrets.old = std::mem::replace(&mut config.secrets.cluster, new.clone())
             });
         }
         self.site.switch_all_on();
@@ -320,12 +335,12 @@ impl Operator<'_> {
                 && status
                     .warnings
                     .iter()
-                    .all(|it| it.code != WarningCode::BackupOutdated)
+                    .all(|warning| warning.code != WarningCode::BackupOutdated)
             {
                 (0..MACHINES).for_each(|nth| {
                     self.site
                         .cluster
-                        .configure(Server(nth), |it| it.secrets.old = None)
+                        .configure(Server(nth), |config| config.secrets.old = None)
                 });
                 return Ok(());
             }
@@ -341,9 +356,9 @@ impl Operator<'_> {
         self.note(format!("mistypes the {setting}"));
         let mut secret = self.draw_secret();
         let mut swap_secret = || {
-            self.site.cluster.configure(Server(nth), |it| {
+            self.site.cluster.configure(Server(nth), |config| {
                 if setting == "secret" {
-                    std::mem::swap(&mut it.secrets.cluster, &mut secret);
+                    std::mem::swap(&mut config.secrets.cluster, &mut secret);
                 }
             })
         };
@@ -353,13 +368,14 @@ impl Operator<'_> {
 
         self.site.cluster.stop(Server(nth)).await;
         swap_secret();
-        self.site.switch_on_with(nth, &machine, |it| match setting {
-            "name" => it.name = Some("typo".into()),
-            "join" => it.join = vec!["nowhere:9002".into()],
-            "voters" => it.voters = 1,
-            "domain" => it.domain = Some("typo".into()),
-            _ => {}
-        });
+        self.site
+            .switch_on_with(nth, &machine, |config| match setting {
+                "name" => config.name = Some("typo".into()),
+                "join" => config.join = vec!["nowhere:9002".into()],
+                "voters" => config.voters = 1,
+                "domain" => config.domain = Some("typo".into()),
+                _ => {}
+            });
         swap_secret();
         pass(10).await;
         self.site.restart(nth).await;
@@ -369,7 +385,7 @@ impl Operator<'_> {
     pub(super) async fn lose_metadata(&mut self, nth: usize) {
         let mut machines = self.site.running();
         if machines.len() >= 3 && self.random.chance(500) {
-            machines.retain(|it| *it != nth);
+            machines.retain(|other| *other != nth);
         }
         self.stop_all().await;
         for nth in machines {
@@ -396,7 +412,7 @@ impl Operator<'_> {
 
     pub(super) fn empty_machine(&self) -> usize {
         (0..MACHINES)
-            .find(|it| !self.site.machines.contains_key(it))
+            .find(|nth| !self.site.machines.contains_key(nth))
             .expect("two machines stay free")
     }
 }

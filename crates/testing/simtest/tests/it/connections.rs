@@ -19,9 +19,9 @@ fn put_waits_for_the_connection_that_its_size_selects() {
         put_all(&cluster, 0..1).await;
 
         for (channel, length) in [(Channel::Frames, 100), (Channel::Bulk, 100_000)] {
-            cluster
-                .network()
-                .hold(move |it| it.channel == channel && matches!(it.to, ProcessId::Node(_)));
+            cluster.network().hold(move |status| {
+                status.channel == channel && matches!(status.to, ProcessId::Node(_))
+            });
             let bytes = content(1, length);
             let mut put = Box::pin(put_bytes(&objects, b"key", &bytes));
             assert!(timeout(SECOND, &mut put).await.is_err(), "{channel:?}");

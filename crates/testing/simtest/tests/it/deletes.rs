@@ -47,8 +47,8 @@ fn collection_under_faults_deletes_no_needed_file() {
             is_over.set(true);
         });
 
-        until_status(&cluster, "all garbage is collected", |it| {
-            it.trash + it.garbage == 0
+        until_status(&cluster, "all garbage is collected", |row| {
+            row.trash + row.garbage == 0
         })
         .await;
         let deleted = status(&cluster).await.gc.copies;

@@ -127,7 +127,7 @@ fn body_falls_back_in_its_middle_and_a_read_outlasts_the_copies() {
             .unwrap();
         let record = || query::unit(&tables(&cluster), chunk).unwrap();
         until("the copies are garbage", async || {
-            record().is_none_or(|it| it.count == 0)
+            record().is_none_or(|config| config.count == 0)
         })
         .await;
         let backup = backups::newest_state(&tables(&cluster)).unwrap().unwrap();
@@ -274,8 +274,8 @@ async fn start(servers: usize, disks: usize) -> (Cluster, ServerClient) {
     options.coord.gc_delay = SECOND;
     let cluster = Cluster::new(options);
     for nth in 0..servers {
-        cluster.configure(Server(nth), |it| {
-            it.disks = (1..=disks)
+        cluster.configure(Server(nth), |pair| {
+            pair.disks = (1..=disks)
                 .map(|disk| format!("/mnt/d{disk}").into())
                 .collect();
         });
@@ -302,7 +302,7 @@ async fn send(
     let (key, query) = rest.split_once('?').unwrap_or((rest, ""));
     let query: Vec<_> = query
         .split('&')
-        .filter_map(|it| it.split_once('='))
+        .filter_map(|tables| tables.split_once('='))
         .collect();
     let target = S3Path {
         bucket: SERVER_BUCKET,
@@ -355,7 +355,7 @@ fn tables(cluster: &Cluster) -> consensus::Snapshot {
     let of = |nth| cluster.handle(Server(nth))?.group()?.stale_read().ok();
     (0..cluster.options().servers)
         .filter_map(of)
-        .max_by_key(|it| it.index())
+        .max_by_key(|shard| shard.index())
         .unwrap()
 }
 

@@ -53,7 +53,10 @@ fn stripes_are_acknowledged_with_enough_shards() {
                 panic!("the object has no stripes");
             };
             for stripe in &written {
-                let stored = stripe.shards.iter().filter(|it| !it.responses.is_empty());
+                let stored = stripe
+                    .shards
+                    .iter()
+                    .filter(|error| !error.responses.is_empty());
                 assert_eq!(stored.count(), durable);
             }
             let gaps = if durable < scheme.shards() {
@@ -80,7 +83,7 @@ fn stripes_with_too_few_shards_are_refused() {
             let objects = cluster.objects().unwrap();
             let put = put_as(&objects, b"key", &content(1, 100_000), stripes(scheme)).await;
             assert_eq!(
-                put.err().map(|it| it.code()),
+                put.err().map(|message| message.code()),
                 Some(ErrorCode::DataUnavailable),
                 "{scheme}"
             );

@@ -28,8 +28,8 @@ fn cancelled_put_does_not_overwrite_a_later_one() {
         for _ in 0..2 {
             put_bytes(&late, b"key", b"first").await.unwrap();
             pass(100 * MS).await;
-            cluster.network().hold(|it| {
-                (it.from, it.to, it.channel)
+            cluster.network().hold(|message| {
+                (message.from, message.to, message.channel)
                     == (ProcessId::GATEWAY, ProcessId::COORDINATOR, Channel::Frames)
             });
             // After 50 ms of silence, all requests would avoid the held connection.
@@ -58,7 +58,7 @@ fn late_copy_is_recorded_only_under_the_lease_of_its_put() {
         let old = objects.lease().unwrap();
         cluster.metadata(0).close_lease(old).await.unwrap();
         until("there is a new lease", async || {
-            objects.lease().is_some_and(|it| it != old)
+            objects.lease().is_some_and(|lease| lease != old)
         })
         .await;
         put_bytes(&objects, b"new", b"new lease").await.unwrap();
@@ -96,7 +96,7 @@ async fn start_with_late_node() -> Cluster {
     let cluster = start(with_calls().without_repairs()).await;
     cluster
         .network()
-        .hold(|it| (it.from, it.to) == (ProcessId::Node(2), ProcessId::GATEWAY));
+        .hold(|message| (message.from, message.to) == (ProcessId::Node(2), ProcessId::GATEWAY));
     cluster
 }
 

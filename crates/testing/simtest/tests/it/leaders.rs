@@ -19,7 +19,7 @@ async fn pass(seconds: u64) {
 
 fn leader(cluster: &Cluster) -> (usize, Coordinator) {
     let mut all = (0..3).filter_map(|nth| Some((nth, cluster.coordinator_at(nth)?)));
-    all.find(|(_, it)| it.leader() == Leader::Local)
+    all.find(|(_, coordinator)| coordinator.leader() == Leader::Local)
         .expect("one leads")
 }
 

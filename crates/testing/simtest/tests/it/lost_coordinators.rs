@@ -92,7 +92,7 @@ async fn add_with_empty_disk(cluster: &Cluster, nth: usize) {
         .unwrap();
     boot.await.unwrap();
     until_caught_up(cluster).await;
-    let node = members.iter().find(|it| !it.voter).unwrap().node;
+    let node = members.iter().find(|member| !member.voter).unwrap().node;
     admin
         .change_coordinators(&CoordChange::Promote { node })
         .await

@@ -71,8 +71,8 @@ async fn until_moved_as_planned(cluster: &Cluster) {
         .await
         .unwrap();
     let before = status(cluster).await.repair.bytes;
-    until_status(cluster, "all chunks have moved", |it| {
-        it.misplaced + it.degraded == 0 && it.repair.bytes > before
+    until_status(cluster, "all chunks have moved", |status| {
+        status.misplaced + status.degraded == 0 && status.repair.bytes > before
     })
     .await;
     assert_eq!(status(cluster).await.repair.bytes - before, plan.copy_bytes);

@@ -73,15 +73,24 @@ async fn until(
 }
 
 async fn until_verdict(site: &Site, server: usize, code: VerdictCode) -> ClusterStatus {
-    until(site, server, |it| {
-        it.verdict.as_ref().is_some_and(|it| it.code == code)
+    until(site, server, |status| {
+        status
+            .verdict
+            .as_ref()
+            .is_some_and(|verdict| verdict.code == code)
     })
     .await
 }
 
 async fn until_warning(site: &Site, server: usize, code: WarningCode) -> Warning {
-    let find = |status: &ClusterStatus| status.warnings.iter().find(|it| it.code == code).cloned();
-    find(&until(site, server, |it| find(it).is_some()).await).unwrap()
+    let find = |status: &ClusterStatus| {
+        status
+            .warnings
+            .iter()
+            .find(|warning| warning.code == code)
+            .cloned()
+    };
+    find(&until(site, server, |status| find(status).is_some()).await).unwrap()
 }
 
 /// Waits for a warning, and runs its command as it is printed.
@@ -132,6 +141,6 @@ async fn lose_data_dirs(site: &Site) {
 /// Returns the positions of the servers with a role.
 fn with_role(status: &ClusterStatus, role: ServerRole) -> Vec<usize> {
     (0..status.servers.len())
-        .filter(|it| status.servers[*it].role == role)
+        .filter(|nth| status.servers[*nth].role == role)
         .collect()
 }

@@ -7,7 +7,7 @@ use simtest::run_seed::{run_operator, run_task};
 #[test]
 fn advice_leads_to_the_best_state() {
     for seed in (first_seed()..).step_by(2).take(3) {
-        let summary = run_operator(seed, 2, None).unwrap_or_else(|it| panic!("{it}"));
+        let summary = run_operator(seed, 2, None).unwrap_or_else(|failure| panic!("{failure}"));
         assert!(
             summary.counts.acknowledged > 16 && summary.counts.verified > 24,
             "{summary:?}"

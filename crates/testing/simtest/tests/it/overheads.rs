@@ -44,14 +44,19 @@ fn surplus_copies_of_a_slow_put_are_removed() {
         let bytes = content(1, LENGTH);
 
         // After half a second without a quorum, a put asks further nodes.
-        cluster.network().hold(|it| it.to == ProcessId::GATEWAY);
+        cluster
+            .network()
+            .hold(|message| message.to == ProcessId::GATEWAY);
         let mut put = Box::pin(put_bytes(&objects, b"key", &bytes));
         timeout(700 * MS, &mut put).await.unwrap_err();
         cluster.network().release();
         put.await.unwrap();
         assert!(bytes_on_disks(&cluster) > 3 * LENGTH);
 
-        until_status(&cluster, "nothing is misplaced", |it| it.misplaced == 0).await;
+        until_status(&cluster, "nothing is misplaced", |status| {
+            status.misplaced == 0
+        })
+        .await;
         pass(SECOND).await;
         assert_eq!(bytes_on_disks(&cluster), 3 * LENGTH);
         assert_stored(&objects, b"key", &bytes).await;

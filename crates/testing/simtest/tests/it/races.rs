@@ -47,7 +47,7 @@ async fn create_and_replace(is_missed_by: Option<fn(ProcessId) -> bool>) {
         if let Some(is_missed_by) = is_missed_by {
             cluster
                 .network()
-                .hold(move |it| it.from == old && is_missed_by(it.to));
+                .hold(move |message| message.from == old && is_missed_by(message.to));
             pass(100 * MS).await;
             cluster.kill(old);
         }

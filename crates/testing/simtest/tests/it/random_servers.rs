@@ -6,7 +6,8 @@ use simtest::run_seed::{RunSummary, run_servers};
 
 fn run(servers: usize, faults: u64) -> RunSummary {
     let seed = first_seed() + servers as u64;
-    let summary = run_servers(seed, servers, faults, None).unwrap_or_else(|it| panic!("{it}"));
+    let summary =
+        run_servers(seed, servers, faults, None).unwrap_or_else(|failure| panic!("{failure}"));
     println!("{summary:?}");
     assert!(summary.counts.acknowledged > 3 * faults, "{summary:?}");
     summary

@@ -62,13 +62,14 @@ fn status_warns_of_lost_changes_until_their_backup_is_removed() {
         let file = disk
             .files()
             .into_iter()
-            .find(|it| it.ends_with(LOST_CHANGES))
+            .find(|path| path.ends_with(LOST_CHANGES))
             .unwrap();
         let client = ServerClient::new(&cluster, off);
         let status = async || client.admin().fetch(&STATUS).await.unwrap();
         let warns = async || {
-            status().await.warnings.iter().any(|it| {
-                it.code == WarningCode::ChangesLost && it.text.contains(file.to_str().unwrap())
+            status().await.warnings.iter().any(|warning| {
+                warning.code == WarningCode::ChangesLost
+                    && warning.text.contains(file.to_str().unwrap())
             })
         };
         until("the status warns", &warns).await;
@@ -110,7 +111,10 @@ async fn put(cluster: &Cluster, nth: usize, key: &'static str) {
 async fn until_replaced(cluster: &Cluster, nth: usize, member: u64) {
     until("a new member has the vote", async || {
         let members = group(cluster, nth).members();
-        members.len() == 3 && members.iter().all(|it| it.voter && it.node != member)
+        members.len() == 3
+            && members
+                .iter()
+                .all(|other| other.voter && other.node != member)
     })
     .await;
 }
@@ -120,7 +124,7 @@ fn copy_metadata(cluster: &Cluster, nth: usize) -> Vec<(PathBuf, Vec<u8>)> {
     let files = disk
         .files()
         .into_iter()
-        .filter(|it| it.starts_with(Path::new(SERVER_DIR).join("meta")));
+        .filter(|path| path.starts_with(Path::new(SERVER_DIR).join("meta")));
     files
         .map(|path| (path.clone(), api::disk::read(disk, &path).unwrap()))
         .collect()

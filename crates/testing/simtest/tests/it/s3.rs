@@ -78,7 +78,7 @@ fn leader_of(cluster: &sim::cluster::Cluster) -> coord::Coordinator {
     let all = 0..cluster.options().coordinators;
     let mut coordinators = all.flat_map(|nth| cluster.coordinator_at(nth));
     coordinators
-        .find(|it| it.group().leadership().mine)
+        .find(|coordinator| coordinator.group().leadership().mine)
         .unwrap()
 }
 

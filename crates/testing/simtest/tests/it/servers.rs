@@ -70,7 +70,7 @@ fn empty_first_server_gives_way_to_its_cluster() {
         let (cluster, clients) = start(3).await;
         cluster.power_cut();
         cluster.power().disk(Server(0)).wipe();
-        configure(&cluster, 0, |it| it.join.clear());
+        configure(&cluster, 0, |config| config.join.clear());
         cluster.boot(Server(0)).await.unwrap();
 
         cluster.restart().await.unwrap();
@@ -88,9 +88,9 @@ fn second_machine_with_a_name_waits_and_writes_nothing() {
     on_one_thread(async {
         let cluster = Cluster::new(Options::servers(1, 2));
         for nth in 0..2 {
-            configure(&cluster, nth, |it| {
-                it.join.truncate(1);
-                it.name = Some("a".into());
+            configure(&cluster, nth, |config| {
+                config.join.truncate(1);
+                config.name = Some("a".into());
             });
         }
         cluster.boot(Server(0)).await.unwrap();
@@ -101,7 +101,7 @@ fn second_machine_with_a_name_waits_and_writes_nothing() {
         assert_eq!(cluster.stop(Server(1)).await, Some(Ok(Exit::Stopped)));
         assert!(cluster.power().disk(Server(1)).files().is_empty());
 
-        configure(&cluster, 1, |it| it.name = Some("b".into()));
+        configure(&cluster, 1, |config| config.name = Some("b".into()));
         cluster.boot(Server(1)).await.unwrap();
         put(&client, 0..1).await;
     })
@@ -112,8 +112,8 @@ fn start_with_another_secret_changes_nothing() {
     on_one_thread(async {
         let (cluster, _) = start(1).await;
         cluster.power_cut();
-        cluster.configure(Server(0), |it| {
-            it.secrets.cluster = Secret::new(&"ab".repeat(32)).ok()
+        cluster.configure(Server(0), |config| {
+            config.secrets.cluster = Secret::new(&"ab".repeat(32)).ok()
         });
         refused(&cluster, 0, "is not the secret of this store").await;
     })
@@ -222,7 +222,7 @@ fn idle_servers_count_no_errors() {
                 all.extend(
                     metrics
                         .lines()
-                        .filter(|it| it.contains("5xx"))
+                        .filter(|line| line.contains("5xx"))
                         .map(String::from),
                 );
             }
@@ -260,7 +260,7 @@ fn group(cluster: &Cluster, nth: usize) -> Option<consensus::Group> {
 
 fn leader(cluster: &Cluster) -> Option<usize> {
     (0..cluster.options().servers)
-        .find(|nth| group(cluster, *nth).is_some_and(|it| it.leads_a_majority()))
+        .find(|nth| group(cluster, *nth).is_some_and(|group| group.leads_a_majority()))
 }
 
 fn voters(cluster: &Cluster) -> usize {
@@ -268,7 +268,7 @@ fn voters(cluster: &Cluster) -> usize {
         .unwrap()
         .members()
         .iter()
-        .filter(|it| it.voter)
+        .filter(|member| member.voter)
         .count()
 }
 
@@ -283,7 +283,7 @@ async fn until_unready(client: &ServerClient, why: &str) {
         client
             .probe("/readyz")
             .await
-            .is_err_and(|it| it.contains(why))
+            .is_err_and(|error| error.contains(why))
     })
     .await;
 }
@@ -309,7 +309,7 @@ async fn recover(client: &ServerClient, lost: &[&str]) -> RecoveryPlan {
     };
 
     let mut state = call(RecoveryRequest::Plan(RecoveryOptions {
-        lost: lost.iter().map(|it| it.to_string()).collect(),
+        lost: lost.iter().map(|name| name.to_string()).collect(),
         ..RecoveryOptions::default()
     }))
     .await;

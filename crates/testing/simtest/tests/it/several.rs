@@ -23,7 +23,7 @@ async fn leader(cluster: &Cluster) -> usize {
     loop {
         let leads = |nth: &usize| {
             let coordinator = cluster.coordinator_at(*nth);
-            coordinator.is_some_and(|it| it.group().leads_a_majority())
+            coordinator.is_some_and(|coordinator| coordinator.group().leads_a_majority())
         };
         if let Some(nth) = (0..3).find(leads) {
             return nth;

@@ -32,7 +32,7 @@ fn elections_take_as_long_as_the_disks_need() {
             put_all(&cluster, 0..2).await;
 
             let first = until_led(&cluster).await;
-            for (nth, time_ms) in (0..coordinators).filter(|it| *it != first).zip(times_ms) {
+            for (nth, time_ms) in (0..coordinators).filter(|nth| *nth != first).zip(times_ms) {
                 cluster
                     .power()
                     .set_disk_time(Coordinator(nth), *time_ms * MS);

@@ -78,8 +78,8 @@ pub async fn until_status(cluster: &Cluster, what: &str, holds: impl Fn(ClusterS
 }
 
 pub async fn until_safe(cluster: &Cluster) {
-    until_status(cluster, "the data is safe", |it| {
-        it.data.state == DataState::Safe
+    until_status(cluster, "the data is safe", |status| {
+        status.data.state == DataState::Safe
     })
     .await;
 }

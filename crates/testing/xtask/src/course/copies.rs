@@ -34,7 +34,9 @@ impl Copies {
     /// directory.
     pub fn of(root: &Path, chosen: Option<PathBuf>) -> Result<Self> {
         let parent = root.parent().unwrap_or(root);
-        let within = EXERCISES.iter().find(|it| root.ends_with(it.name));
+        let within = EXERCISES
+            .iter()
+            .find(|exercise| root.ends_with(exercise.name));
         if within.is_some()
             && let Ok(checkout) = fs::read_to_string(parent.join(".checkout"))
         {
@@ -46,7 +48,9 @@ impl Copies {
         }
 
         let directory = std::path::absolute(chosen.unwrap_or_else(|| parent.join("kvfs-course")))?;
-        let existing = directory.ancestors().find_map(|it| it.canonicalize().ok());
+        let existing = directory
+            .ancestors()
+            .find_map(|ancestor| ancestor.canonicalize().ok());
         ensure!(
             !existing
                 .unwrap_or_default()

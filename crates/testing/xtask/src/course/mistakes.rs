@@ -148,7 +148,9 @@ pub const MISTAKES: &[Mistake] = &[
 impl Mistake {
     /// Returns the mistakes for an exercise.
     pub fn of(exercise: &Exercise) -> impl Iterator<Item = &'static Self> {
-        MISTAKES.iter().filter(|it| it.exercise == exercise.name)
+        MISTAKES
+            .iter()
+            .filter(|mistake| mistake.exercise == exercise.name)
     }
 
     /// Returns the text of the exercise's file with this mistake.

@@ -66,7 +66,7 @@ fn judge(copies: &Copies, exercise: &Exercise, steps: &mut Steps) -> Result<()> 
 fn watch(copies: &Copies, steps: &mut Steps) -> Result<()> {
     let exercise = Exercise::find(PLAYED)?;
     let kvfs = build::program(copies, exercise, "kvfs", &[])?;
-    for story in EXERCISES.iter().filter_map(|it| it.story) {
+    for story in EXERCISES.iter().filter_map(|exercise| exercise.story) {
         steps.step(&format!("lab: {story}"), || {
             expect(play(&kvfs, story)?, None)
         });

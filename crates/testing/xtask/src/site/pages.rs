@@ -185,7 +185,8 @@ fn manual_summary(listed: &[Entry<'_>]) -> String {
 
 /// Returns the part of the summary with the pages that are in neither the book nor the manual.
 fn reference(files: &Files, listed: &[Entry<'_>]) -> String {
-    let is_manual = |path: &str| path == manual::INDEX || listed.iter().any(|it| it.path == path);
+    let is_manual =
+        |path: &str| path == manual::INDEX || listed.iter().any(|page| page.path == path);
     let pages = files
         .iter()
         .filter(|(path, _)| path.ends_with(".md") && !path.starts_with(BOOK))

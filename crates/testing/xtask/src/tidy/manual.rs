@@ -21,13 +21,13 @@ pub fn check(tree: &Tree) -> Vec<Finding> {
     let mut findings = Vec::new();
     for (path, text) in &tree.files {
         let is_manual = path.starts_with("docs/operations/") && path.ends_with(".md");
-        let entry = listed.iter().find(|it| it.path == *path);
+        let entry = listed.iter().find(|page| page.path == *path);
         if is_manual && entry.is_none() && path != INDEX && !is_forwarding(text) {
             let what = "the index of the manual lacks this page";
             findings.push(Finding::error(path, 1, what, format!("Add it to {INDEX}.")));
         }
 
-        let is_exempt = path == COMMANDS || entry.is_some_and(|it| it.part == "Appendix");
+        let is_exempt = path == COMMANDS || entry.is_some_and(|page| page.part == "Appendix");
         if is_exempt || !(is_manual || ALSO.contains(&path.as_str())) {
             continue;
         }
@@ -44,14 +44,14 @@ pub fn check(tree: &Tree) -> Vec<Finding> {
 
 /// Returns a command, port or variable in `line` that belongs to another role.
 fn of_another_role(line: &str) -> Option<&str> {
-    let is_separator = |it: char| !it.is_ascii_alphanumeric() && it != '_';
+    let is_separator = |character: char| !character.is_ascii_alphanumeric() && character != '_';
     let words: Vec<&str> = line.split(is_separator).collect();
     if words.windows(2).any(|pair| pair == ["kvfs", "up"]) {
         return Some("kvfs up");
     }
     words
         .into_iter()
-        .find(|word| *word == "8000" || PREFIXES.iter().any(|it| word.starts_with(*it)))
+        .find(|word| *word == "8000" || PREFIXES.iter().any(|prefix| word.starts_with(*prefix)))
 }
 
 #[cfg(test)]

@@ -17,7 +17,7 @@ const EXCUSE: &str = "// waits:";
 pub fn check(tree: &Tree) -> Vec<Finding> {
     let sources = tree.sources.iter();
     sources
-        .flat_map(|it| sleeps(it).into_iter().chain(real_time(it)))
+        .flat_map(|source| sleeps(source).into_iter().chain(real_time(source)))
         .collect()
 }
 
@@ -29,7 +29,9 @@ fn real_time(source: &Source) -> Vec<Finding> {
     let remedy = "Wait with `harness::eventually`, or assert the time in the simulator.";
     let lines = source.numbered().filter(|_| is_process_test(source));
     let findings = lines.filter_map(|(number, line)| {
-        let found = REAL_TIME.iter().find(|it| line.code.contains(*it))?;
+        let found = REAL_TIME
+            .iter()
+            .find(|pattern| line.code.contains(*pattern))?;
         let what = format!("a test of real processes uses `{found}`");
         Some(Finding::error(&source.path, number, what, remedy))
     });

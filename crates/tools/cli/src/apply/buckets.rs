@@ -45,8 +45,10 @@ pub(super) async fn apply(
     let mut changes = differences(&settings, wanted).await.with_context(reading)?;
     // Its statements may be bound to earlier users with these names.
     if let Some(policy) = &wanted.policy
-        && new_users.iter().any(|it| names_user(&policy.text, it))
-        && !changes.iter().any(|it| matches!(it, Change::Policy(_)))
+        && new_users.iter().any(|user| names_user(&policy.text, user))
+        && !changes
+            .iter()
+            .any(|change| matches!(change, Change::Policy(_)))
     {
         changes.push(Change::Policy(Some(policy.text.clone())));
     }
@@ -75,7 +77,7 @@ pub(super) async fn apply(
 fn names_user(policy: &str, name: &str) -> bool {
     let end = format!("/{}", name.to_ascii_lowercase());
     let mut texts = policy.split('"').map(str::to_ascii_lowercase);
-    texts.any(|it| it.contains(":user/") && it.ends_with(&end))
+    texts.any(|text| text.contains(":user/") && text.ends_with(&end))
 }
 
 async fn set_quota(
@@ -139,7 +141,7 @@ async fn differences(settings: &Settings<'_>, wanted: &Bucket) -> Result<Vec<Cha
         && settings
             .get("policy")
             .await?
-            .is_none_or(|it| it != policy.text)
+            .is_none_or(|current| current != policy.text)
     {
         changes.push(Change::Policy(Some(policy.text.clone())));
     }
@@ -159,7 +161,7 @@ fn with_rule(mut rules: Vec<Rule>, wanted: &Bucket) -> Option<Change> {
     let id = rule_id("");
     let old = rules
         .iter()
-        .position(|it| it.id == id)
+        .position(|rule| rule.id == id)
         .map(|at| rules.remove(at));
     let mut rule = old.clone().unwrap_or_default();
     rule.id = id;

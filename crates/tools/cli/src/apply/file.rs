@@ -99,8 +99,8 @@ impl File {
         check_names("policies", self.policies.keys())?;
         check_names("groups", self.groups.keys())?;
         check_names("users", self.users.keys())?;
-        let keys = self.users.values().filter_map(|it| it.key.as_ref());
-        check_names("key ids", keys.map(|it| &it.id))?;
+        let keys = self.users.values().filter_map(|user| user.key.as_ref());
+        check_names("key ids", keys.map(|key| &key.id))?;
         for (name, bucket) in &mut self.buckets {
             bucket
                 .complete(name, dir)
@@ -156,8 +156,9 @@ fn explain(message: &str, line: &str) -> String {
         };
         return format!("expected {expected}");
     }
-    let is_typographic =
-        |it: &char| !it.is_ascii() && (it.is_whitespace() || "‘’“”„".contains(*it));
+    let is_typographic = |character: &char| {
+        !character.is_ascii() && (character.is_whitespace() || "‘’“”„".contains(*character))
+    };
     if let Some(found) = line.chars().find(is_typographic) {
         let code = u32::from(found);
         return format!("{message}; the line has U+{code:04X} in place of a plain space or quote");
@@ -180,7 +181,7 @@ fn with_quoted_name(line: &str) -> Option<String> {
     };
     let (name, inner) = rest
         .strip_suffix(inner)
-        .map_or((rest, ""), |it| (it, inner));
+        .map_or((rest, ""), |start| (start, inner));
     let needs_quotes = name.contains(['.', '@', '+', '=', ',']) && !name.contains(['"', '\'']);
     needs_quotes.then(|| format!("[{kind}.\"{name}\"{inner}]"))
 }
@@ -230,7 +231,7 @@ impl Policy {
             self.file.is_some() == self.text.is_empty(),
             "expected either `file` or `document`"
         );
-        if let Some(path) = self.file.as_ref().map(|it| dir.join(it)) {
+        if let Some(path) = self.file.as_ref().map(|file| dir.join(file)) {
             self.text = text::read(&path).with_context(|| format!("reading {}", path.display()))?;
         }
         Ok(())
@@ -243,7 +244,7 @@ impl Entity {
         let Some(key) = &mut self.key else {
             return Ok(());
         };
-        let path = key.secret_file.as_ref().map(|it| dir.join(it));
+        let path = key.secret_file.as_ref().map(|file| dir.join(file));
         ensure!(
             path.is_some() != key.secret_env.is_some(),
             "a key needs either `secret_env` or `secret_file`"

@@ -93,7 +93,7 @@ impl Access {
     /// Runs the command.
     pub async fn run(mut self, session: &mut Session<'_>) -> Result<()> {
         if self.block_public {
-            if self.read.iter().any(|it| it == PUBLIC) {
+            if self.read.iter().any(|name| name == PUBLIC) {
                 bail!(WrongUsage(
                     "--block-public contradicts --read public".into()
                 ));
@@ -110,7 +110,7 @@ impl Access {
         let owner = info::summary(session, &bucket)
             .await
             .ok()
-            .map(|it| it.brief.owner);
+            .map(|summary| summary.brief.owner);
         if owner.is_some() {
             self.find_users(session, &s3, &statements).await;
         }
@@ -155,7 +155,7 @@ impl Access {
         let has_statement = |name: &str| {
             statements
                 .iter()
-                .any(|it| it["Sid"] == *format!("{SID}{name}"))
+                .any(|statement| statement["Sid"] == *format!("{SID}{name}"))
         };
         for name in self
             .read
@@ -186,18 +186,19 @@ impl Access {
                 bail!("{name:?} is not the name of a user");
             }
             let sid = format!("{SID}{name}");
-            statements.retain(|it| {
-                it["Sid"] != *sid && (name != PUBLIC || !is_managed_public(it, &self.bucket))
+            statements.retain(|statement| {
+                statement["Sid"] != *sid
+                    && (name != PUBLIC || !is_managed_public(statement, &self.bucket))
             });
         }
-        if self.write.iter().any(|it| it == PUBLIC) {
+        if self.write.iter().any(|name| name == PUBLIC) {
             bail!("the public can only read; name a user");
         }
         for (names, can_write) in [(&self.read, false), (&self.write, true)] {
             statements.extend(
                 names
                     .iter()
-                    .map(|it| statement(&self.bucket, owner, it, can_write)),
+                    .map(|name| statement(&self.bucket, owner, name, can_write)),
             );
         }
         Ok(())
@@ -215,14 +216,16 @@ impl Access {
                 None if name == PUBLIC => (HolderKind::Public, name),
                 None => (HolderKind::Account, name),
             };
-            holders.iter().find(|it| it.kind == kind && it.name == name)
+            holders
+                .iter()
+                .find(|holder| holder.kind == kind && holder.name == name)
         };
         let is_given = |name: &&String| self.read.contains(name) || self.write.contains(name);
         if let Some(it) = self
             .remove
             .iter()
-            .filter(|it| !is_given(it))
-            .find_map(|it| find(it))
+            .filter(|name| !is_given(name))
+            .find_map(|name| find(name))
         {
             let fix = match it.kind {
                 HolderKind::User => "`kvfs user detach` removes the permissions of a user",
@@ -240,14 +243,14 @@ impl Access {
         let sees_users = !summary
             .access_notes
             .iter()
-            .any(|it| it.starts_with("Users and roles"));
-        let is_listed = |it: &&String| {
-            *it == PUBLIC || it.starts_with(USER) && sees_users || find(it).is_some()
+            .any(|note| note.starts_with("Users and roles"));
+        let is_listed = |name: &&String| {
+            *name == PUBLIC || name.starts_with(USER) && sees_users || find(name).is_some()
         };
         for name in self.read.iter().chain(&self.write).filter(is_listed) {
             let rights = find(name)
                 .or(find(PUBLIC))
-                .map(|it| it.rights)
+                .map(|holder| holder.rights)
                 .unwrap_or_default();
             let (verb, reach) = if self.write.contains(name) {
                 ("write", rights.write)
@@ -442,7 +445,7 @@ mod tests {
 
         let rights = Rights::of("b".into(), &statements, None);
         let users = rights.users.iter();
-        let users: Vec<_> = users.map(|it| (&*it.user, &*it.right)).collect();
+        let users: Vec<_> = users.map(|grant| (&*grant.user, &*grant.right)).collect();
         assert_eq!(
             users,
             [("public", "read"), ("bob", "read"), ("alice", "write")]

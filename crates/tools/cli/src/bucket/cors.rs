@@ -55,7 +55,9 @@ impl Cors {
             }
             let mut table = Table::new(&[Left("ORIGINS"), Left("METHODS"), Left("HEADERS")]);
             for rule in &rules {
-                table.row_of([&rule.origins, &rule.methods, &rule.headers].map(|it| it.join(",")));
+                table.row_of(
+                    [&rule.origins, &rule.methods, &rule.headers].map(|list| list.join(",")),
+                );
             }
             table.write(out)
         })
@@ -64,20 +66,25 @@ impl Cors {
     fn changed(&self, mut rules: Vec<Rule>) -> Result<Vec<Rule>> {
         for origin in &self.remove {
             ensure!(
-                rules.iter().any(|it| it.origins.contains(origin)),
+                rules.iter().any(|rule| rule.origins.contains(origin)),
                 NotFound(format!("no rule has the origin {origin:?}"))
             );
         }
         let is_named = |origin: &String| {
-            self.remove.contains(origin) || self.allow.iter().any(|it| it.origins.contains(origin))
+            self.remove.contains(origin)
+                || self.allow.iter().any(|rule| rule.origins.contains(origin))
         };
         for rule in &mut rules {
-            rule.origins.retain(|it| !is_named(it));
+            rule.origins.retain(|origin| !is_named(origin));
         }
-        rules.retain(|it| !self.reset && !it.origins.is_empty());
+        rules.retain(|rule| !self.reset && !rule.origins.is_empty());
         for mut rule in self.allow.iter().cloned() {
             if !self.methods.is_empty() {
-                rule.methods = self.methods.iter().map(|it| it.to_uppercase()).collect();
+                rule.methods = self
+                    .methods
+                    .iter()
+                    .map(|method| method.to_uppercase())
+                    .collect();
             }
             rules.push(rule);
         }

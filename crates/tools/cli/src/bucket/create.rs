@@ -117,7 +117,7 @@ impl Rb {
         let mut removed = remove().await;
         let mut report = RemovalReport::default();
         let code = removed.as_ref().err().and_then(NativeError::code);
-        if code.is_some_and(|it| it.to_string() == "BucketNotEmpty") {
+        if code.is_some_and(|code| code.to_string() == "BucketNotEmpty") {
             self.check_history(&s3).await?;
             report = removal.run(&self.consent, session.output).await?;
             removed = remove().await;

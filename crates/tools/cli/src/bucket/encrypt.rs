@@ -50,7 +50,7 @@ impl Encrypt {
         }
 
         let default = settings.encryption().await?;
-        let key = default.map(|it| it.key_id.unwrap_or(DEFAULT_KEY.into()));
+        let key = default.map(|default| default.key_id.unwrap_or(DEFAULT_KEY.into()));
         session.show(
             &json!({ "bucket": bucket, "key": key }),
             |out, _| match &key {

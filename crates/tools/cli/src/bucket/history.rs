@@ -84,7 +84,7 @@ impl History {
                 seconds: self.keep,
                 max_changes: self.max_changes,
                 is_strict,
-                max_bytes: self.max_bytes.map(|it| it.0.unwrap_or(0)),
+                max_bytes: self.max_bytes.map(|limit| limit.0.unwrap_or(0)),
                 now: self.now,
             }),
             self.off.then_some(HistoryChange::Off),
@@ -110,9 +110,11 @@ fn bytes(text: &str) -> Result<u64> {
 }
 
 fn seconds(text: &str) -> Result<u64, &'static str> {
-    let seconds = durations::parse(text).ok().map(|it| it.as_secs());
+    let seconds = durations::parse(text)
+        .ok()
+        .map(|duration| duration.as_secs());
     seconds
-        .filter(|it| *it > 0)
+        .filter(|seconds| *seconds > 0)
         .ok_or("expected hours, days or weeks, such as 36h, 7d or 2w")
 }
 
@@ -157,7 +159,7 @@ fn show(out: &mut dyn Write, bucket: &str, report: &HistoryReport) -> io::Result
     report
         .cursors
         .iter()
-        .try_for_each(|it| writeln!(out, "{}", describe(it)))
+        .try_for_each(|cursor| writeln!(out, "{}", describe(cursor)))
 }
 
 fn show_loss(out: &mut dyn Write, loss: &GivingUp) -> io::Result<()> {
@@ -196,7 +198,7 @@ mod tests {
         let found = [
             "7d", "36h", "2 weeks", "1h30m", "7", "0s", "1 month", "2h ago",
         ]
-        .map(|it| seconds(it).ok());
+        .map(|text| seconds(text).ok());
         let expected = [604_800, 129_600, 1_209_600, 5400].map(Some);
         assert_eq!(found[..], [expected, [None; 4]].concat());
     }

@@ -23,15 +23,15 @@ impl Info {
     /// Runs the command.
     pub async fn run(self, session: &mut Session<'_>) -> Result<()> {
         let summary = summary(session, &self.bucket).await?;
-        session.show(&summary, |out, it| {
-            for (name, value) in facts(it) {
-                if let Some(value) = value.filter(|it| !it.is_empty()) {
+        session.show(&summary, |out, summary| {
+            for (name, value) in facts(summary) {
+                if let Some(value) = value.filter(|value| !value.is_empty()) {
                     writeln!(out, "{name:<12}{}", OneLine(value))?;
                 }
             }
-            it.access.iter().try_for_each(|holders| {
+            summary.access.iter().try_for_each(|holders| {
                 writeln!(out)?;
-                access(out, holders, &it.access_notes)
+                access(out, holders, &summary.access_notes)
             })
         })
     }
@@ -83,7 +83,7 @@ pub(super) fn access(out: &mut dyn Write, holders: &[Holder], notes: &[String]) 
     table.write(out)?;
     notes
         .iter()
-        .try_for_each(|it| writeln!(out, "{}", OneLine(it)))
+        .try_for_each(|note| writeln!(out, "{}", OneLine(note)))
 }
 
 fn facts(it: &BucketSummary) -> Vec<(&'static str, Option<String>)> {
@@ -96,16 +96,19 @@ fn facts(it: &BucketSummary) -> Vec<(&'static str, Option<String>)> {
     let quota = it
         .quota
         .as_ref()
-        .map(|it| match (it.bytes.map(human), it.objects) {
+        .map(|quota| match (quota.bytes.map(human), quota.objects) {
             (Some(bytes), Some(objects)) => format!("{bytes}, and {objects} objects"),
             (None, Some(objects)) => format!("{objects} objects"),
             (bytes, None) => bytes.unwrap_or("none".into()),
         });
-    let redundancy = it.redundancy.as_ref().map(|it| match (&it.ec, it.copies) {
-        (Some(scheme), _) => format!("erasure coding {scheme}"),
-        (None, Some(copies)) => format!("copies: {copies}"),
-        (None, None) => "the default of the store".into(),
-    });
+    let redundancy =
+        it.redundancy
+            .as_ref()
+            .map(|redundancy| match (&redundancy.ec, redundancy.copies) {
+                (Some(scheme), _) => format!("erasure coding {scheme}"),
+                (None, Some(copies)) => format!("copies: {copies}"),
+                (None, None) => "the default of the store".into(),
+            });
     let rules = [
         ("lifecycle", it.lifecycle_rules),
         ("CORS", it.cors_rules),
@@ -113,7 +116,7 @@ fn facts(it: &BucketSummary) -> Vec<(&'static str, Option<String>)> {
     ];
     let rules: Vec<_> = rules
         .iter()
-        .filter_map(|it| Some(format!("{} for {}", it.1?, it.0)))
+        .filter_map(|rule| Some(format!("{} for {}", rule.1?, rule.0)))
         .collect();
     vec![
         ("bucket", Some(brief.name.clone())),
@@ -147,7 +150,11 @@ fn badges(it: &BucketBrief) -> String {
         (it.is_locked, "locked"),
         (it.is_website, "website"),
     ];
-    let names: Vec<_> = all.iter().filter(|it| it.0).map(|it| it.1).collect();
+    let names: Vec<_> = all
+        .iter()
+        .filter(|entry| entry.0)
+        .map(|entry| entry.1)
+        .collect();
     if names.is_empty() {
         "-".into()
     } else {

@@ -92,7 +92,7 @@ pub(crate) fn days(text: &str) -> Result<u32, &'static str> {
         (DAY * days == duration).then_some(days)
     };
     let days = text.parse().ok().or_else(of_duration);
-    days.filter(|it| *it > 0)
+    days.filter(|days| *days > 0)
         .ok_or("expected one or more whole days, such as 30, 30d or 2w")
 }
 
@@ -141,7 +141,7 @@ fn show(out: &mut dyn Write, bucket: &str, rules: &[Shown]) -> std::io::Result<(
     }
     for rule in rules {
         let after =
-            |what: &str, days: Option<u32>| days.map(|it| format!("{what} after {it} days"));
+            |what: &str, days: Option<u32>| days.map(|days| format!("{what} after {days} days"));
         let objects = if rule.all_versions {
             "objects with all their versions"
         } else {

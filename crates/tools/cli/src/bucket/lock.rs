@@ -52,8 +52,8 @@ impl Lock {
                 Some(LockMode::Governance) => Mode::Governance,
                 Some(LockMode::Compliance) => Mode::Compliance,
                 None => lock
-                    .and_then(|it| it.default)
-                    .map_or(Mode::Governance, |it| it.mode),
+                    .and_then(|lock| lock.default)
+                    .map_or(Mode::Governance, |default| default.mode),
             };
             let default = self.days.map(|days| DefaultRetention {
                 mode,
@@ -64,9 +64,9 @@ impl Lock {
             lock = settings.lock().await?;
         }
 
-        let default = lock.and_then(|it| it.default);
+        let default = lock.and_then(|lock| lock.default);
         let (mode, days) = default
-            .map(|it| (it.mode.name().to_lowercase(), it.days))
+            .map(|default| (default.mode.name().to_lowercase(), default.days))
             .unzip();
         let json =
             json!({ "bucket": bucket, "is_enabled": lock.is_some(), "mode": mode, "days": days });

@@ -49,7 +49,7 @@ impl Notify {
         let mut rules = settings.notifications().await?;
         if let Some(name) = &self.remove {
             let count = rules.len();
-            rules.retain(|it| it.target != *name && it.id != *name);
+            rules.retain(|rule| rule.target != *name && rule.id != *name);
             ensure!(
                 rules.len() < count,
                 NotFound(format!("no rule has the target or id {name:?}"))
@@ -79,14 +79,15 @@ impl Notify {
         let prefix = self.prefix.clone().unwrap_or_default();
         let suffix = self.suffix.clone().unwrap_or_default();
         let events = self.events.clone();
-        let is_same =
-            |it: &&mut Rule| it.target == target && it.prefix == prefix && it.suffix == suffix;
+        let is_same = |rule: &&mut Rule| {
+            rule.target == target && rule.prefix == prefix && rule.suffix == suffix
+        };
         if let Some(rule) = rules.iter_mut().find(is_same) {
             rule.events = events;
             return;
         }
         let mut ids = (1..).map(|nth| format!("{target}-{nth}"));
-        let id = ids.find(|id| rules.iter().all(|it| it.id != *id));
+        let id = ids.find(|id| rules.iter().all(|rule| rule.id != *id));
         rules.push(Rule {
             id: id.unwrap_or_default(),
             target: target.into(),

@@ -26,11 +26,11 @@ pub struct Quota {
     /// Name of the bucket.
     bucket: String,
     /// Limit the size, as in `500GiB`, or `none`.
-    #[arg(long, value_parser = |text: &str| NewLimit::parse(text, |it| Ok(sizes::parse(it)?)))]
+    #[arg(long, value_parser = |text: &str| NewLimit::parse(text, |size| Ok(sizes::parse(size)?)))]
     size: Option<NewLimit>,
     /// Limit the number of objects, or `none`.
     #[arg(long, value_name = "NUMBER")]
-    #[arg(value_parser = |text: &str| NewLimit::parse(text, |it| Ok(it.parse()?)))]
+    #[arg(value_parser = |text: &str| NewLimit::parse(text, |count| Ok(count.parse()?)))]
     objects: Option<NewLimit>,
     /// Remove the quota.
     #[arg(long, conflicts_with_all = ["size", "objects"])]

@@ -53,8 +53,9 @@ impl Rewrite {
     pub async fn run(self, session: &mut Session<'_>) -> Result<()> {
         let name = BucketName::parse(&self.bucket)?;
         let admin = session.admin()?;
-        let runs =
-            |it: &RewriteReport| matches!(it.state, RewriteState::Waiting | RewriteState::Running);
+        let runs = |report: &RewriteReport| {
+            matches!(report.state, RewriteState::Waiting | RewriteState::Running)
+        };
         let bucket = WhichBucket::new(&name);
         let first = if self.stop { &STOP_REWRITE } else { &REWRITE };
         let mut report = admin.query(first, &bucket).await?;

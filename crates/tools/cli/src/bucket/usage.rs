@@ -68,7 +68,7 @@ pub(crate) fn table(out: &mut dyn Write, buckets: &[BucketUsage]) -> io::Result<
             writeln!(out, "the history of {} keeps another {size}", usage.bucket)?;
         }
     }
-    if buckets.iter().any(|it| !it.is_counted) {
+    if buckets.iter().any(|bucket| !bucket.is_counted) {
         writeln!(
             out,
             "?: being counted, which begins when all coordinators are upgraded"

@@ -52,16 +52,16 @@ impl Pages {
             ..Website::default()
         };
         let mut site = old
-            .filter(|it| it.redirect_all.is_none() || !names_one)
+            .filter(|site| site.redirect_all.is_none() || !names_one)
             .unwrap_or_else(usual);
         site.index = self.index.clone().unwrap_or(site.index);
         // People write the path of the page's URL. Its key has no slash in front.
         site.error = self
             .error
             .as_deref()
-            .map(|it| it.strip_prefix('/').unwrap_or(it).to_string())
+            .map(|key| key.strip_prefix('/').unwrap_or(key).to_string())
             .or(site.error)
-            .filter(|it| !it.is_empty());
+            .filter(|key| !key.is_empty());
         Ok(Website::parse(site.document().as_bytes())?)
     }
 }
@@ -83,7 +83,7 @@ impl Serve {
         let summary = info::summary(session, bucket).await?;
         let is_public = summary.access.map_or(summary.brief.is_public, |all| {
             all.iter()
-                .any(|it| it.kind == HolderKind::Public && it.rights.read > Reach::None)
+                .any(|holder| holder.kind == HolderKind::Public && holder.rights.read > Reach::None)
         });
         let url = summary.website_url;
         let shown =
@@ -94,7 +94,11 @@ impl Serve {
             };
             let off = "not served: start the servers with KVFS_WEBSITE_ADDR";
             writeln!(out, "website   {}", url.as_deref().unwrap_or(off))?;
-            if let Some(host) = site.redirect_all.as_ref().and_then(|it| it.host.as_ref()) {
+            if let Some(host) = site
+                .redirect_all
+                .as_ref()
+                .and_then(|redirect| redirect.host.as_ref())
+            {
                 return writeln!(out, "redirect  all requests go to {host}");
             }
             writeln!(out, "index     {}", site.index)?;

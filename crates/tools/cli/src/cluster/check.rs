@@ -48,8 +48,8 @@ impl CheckArgs {
     pub async fn run(self, session: &mut Session<'_>) -> Result<()> {
         let check = self.ask(&session.admin()?).await;
         let check = servers::or_local_status(session, check).await?;
-        session.show(&check, |out, it| show(out, it))?;
-        objection(&check).map_or(Ok(()), |it| Err(it.into()))
+        session.show(&check, |out, check| show(out, check))?;
+        objection(&check).map_or(Ok(()), |objection| Err(objection.into()))
     }
 
     async fn ask(&self, admin: &HttpAdmin) -> Result<Check, AdminError> {
@@ -65,7 +65,7 @@ impl CheckArgs {
                     .obstacles
                     .first()
                     .cloned()
-                    .or(objection(check).map(|it| it.to_string())),
+                    .or(objection(check).map(|objection| objection.to_string())),
                 Err(AdminError::Unavailable(reason)) => Some(reason.clone()),
                 // This tells an unknown name from a store without servers.
                 Err(_) => list(admin).await.map(|_| None)?,
@@ -89,16 +89,16 @@ pub(super) async fn has_all_data(admin: &HttpAdmin) -> Result<bool, AdminError> 
 }
 
 fn objection(check: &Check) -> Option<MustNotStop> {
-    let servers = check.losses.iter().filter(|it| !it.is_domain);
+    let servers = check.losses.iter().filter(|loss| !loss.is_domain);
     let outlooks = || {
         servers
             .clone()
-            .map(|it| &it.outlook)
+            .map(|loss| &loss.outlook)
             .chain([&check.outlook])
     };
-    if outlooks().any(|it| !it.can_read) {
+    if outlooks().any(|outlook| !outlook.can_read) {
         Some(MustNotStop::Reads)
-    } else if outlooks().any(|it| !it.can_write) {
+    } else if outlooks().any(|outlook| !outlook.can_write) {
         Some(MustNotStop::Writes)
     } else {
         (!check.may_stop).then_some(MustNotStop::Unknown)
@@ -143,10 +143,10 @@ fn show(out: &mut dyn Write, check: &Check) -> io::Result<()> {
 
 fn row(table: &mut Table, name: &str, outlook: &Outlook) {
     let [reads, writes] =
-        [outlook.can_read, outlook.can_write].map(|it| if it { "work" } else { "fail" });
+        [outlook.can_read, outlook.can_write].map(|works| if works { "work" } else { "fail" });
     let votes = outlook
         .spare_votes
-        .map_or("no majority".into(), |it| format!("{it} to spare"));
+        .map_or("no majority".into(), |votes| format!("{votes} to spare"));
     table.row(&[&name, &reads, &writes, &votes]);
     for reason in &outlook.reasons {
         table.note(reason);

@@ -51,7 +51,11 @@ impl Disk {
         let listing = list(&session.admin()?).await?;
         match self {
             Self::List => {
-                let disks: Vec<_> = listing.servers.iter().flat_map(|it| &it.disks).collect();
+                let disks: Vec<_> = listing
+                    .servers
+                    .iter()
+                    .flat_map(|server| &server.disks)
+                    .collect();
                 session.show(&disks, |out, disks| table(out, disks))
             }
             Self::Drain { disk, wait, undo } => {

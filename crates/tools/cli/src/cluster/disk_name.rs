@@ -44,15 +44,15 @@ impl DiskName {
     /// Returns the address of its data node.
     pub(super) fn address(&self, server: &Server) -> Result<String> {
         let name = format!("{}:{}", self.server, self.path);
-        let is_named = |it: &&NodeInfo| {
-            Path::new(disk_name(it)) == Path::new(&name)
-                || names::slot(&it.addr).is_some_and(|slot| slot.to_string() == self.path)
+        let is_named = |node: &&NodeInfo| {
+            Path::new(disk_name(node)) == Path::new(&name)
+                || names::slot(&node.addr).is_some_and(|slot| slot.to_string() == self.path)
         };
         // A new disk at the path of a removed one has no node yet.
         let mount = server
             .mounts
             .iter()
-            .find(|it| Path::new(&it.path) == Path::new(&self.path));
+            .find(|mount| Path::new(&mount.path) == Path::new(&self.path));
         match (server.disks.iter().find(is_named), mount) {
             (Some(disk), _) => Ok(disk.addr.clone()),
             (None, Some(mount)) => Ok(names::of_disk(&server.name, mount.slot)),

@@ -333,7 +333,9 @@ fn drain_state(status: &ClusterStatus, node: &NodeInfo, all: u64) -> String {
         (0, _) => "",
         _ => "; there are fewer nodes than copies, add one",
     };
-    let waits = |it: &&Warning| it.code == WarningCode::DrainWaits && it.subject == node.addr;
+    let waits = |warning: &&Warning| {
+        warning.code == WarningCode::DrainWaits && warning.subject == node.addr
+    };
     let state = match status.warnings.iter().find(waits) {
         Some(warning) => format!("; {}", warning.text),
         None => format!("{speed}{left}{begins}{reason}"),

@@ -159,7 +159,12 @@ async fn complete(session: &Session<'_>, plan: &RecoveryPlan, force: bool) -> Re
     let mut audit = retry(async || Ok(session.admin()?.fetch(&AUDIT_HOLD).await?)).await?;
     let mut attempts = 0;
     loop {
-        let is_silent = |disk: &String| audit.silent_nodes.iter().any(|it| it.starts_with(disk));
+        let is_silent = |disk: &String| {
+            audit
+                .silent_nodes
+                .iter()
+                .any(|silent| silent.starts_with(disk))
+        };
         let is_complete =
             !working.iter().any(is_silent) && audit.objects_hurt <= plan.unreadable_objects;
         match audit.state {
@@ -201,7 +206,7 @@ async fn accept_disks(session: &Session<'_>, plan: &RecoveryPlan) -> Result<Vec<
         status.consensus.applied >= plan.first_index,
         "the servers have not started again"
     );
-    let find = |address: &String| status.nodes.iter().find(|it| it.addr == *address);
+    let find = |address: &String| status.nodes.iter().find(|node| node.addr == *address);
 
     // A disk can also fail after the plan. The status has the next step for it.
     let mut faulty = Vec::new();
@@ -231,7 +236,7 @@ async fn accept_disks(session: &Session<'_>, plan: &RecoveryPlan) -> Result<Vec<
         .iter()
         .filter(works)
         .filter_map(find)
-        .filter(|it| it.health != Health::Up)
+        .filter(|node| node.health != Health::Up)
     {
         admin
             .send(&REPLACE_NODE, &WhichNode::new(&node.addr))
@@ -241,7 +246,7 @@ async fn accept_disks(session: &Session<'_>, plan: &RecoveryPlan) -> Result<Vec<
         .missing_disks
         .iter()
         .filter_map(find)
-        .filter(|it| it.health != Health::Up)
+        .filter(|node| node.health != Health::Up)
     {
         admin
             .send(&LOSE_NODE, &NodeLoss::new(&node.addr, false))

@@ -52,11 +52,15 @@ impl Remove {
     pub async fn run(self, session: &mut Session<'_>) -> Result<()> {
         let admin = session.admin()?;
         let listing = list(&admin).await?;
-        let all: usize = listing.servers.iter().map(|it| it.disks.len()).sum();
+        let all: usize = listing
+            .servers
+            .iter()
+            .map(|server| server.disks.len())
+            .sum();
         let disks = self.choose(named(listing, &self.name)?)?;
         if disks
             .iter()
-            .any(|it| it.health == Health::Down && it.copies > 0)
+            .any(|disk| disk.health == Health::Down && disk.copies > 0)
             && !has_all_data(&admin).await?
         {
             bail!(AdminError::Conflict(format!(
@@ -96,9 +100,9 @@ impl Remove {
             return Ok(server.disks);
         };
         let full = format!("{}:{}", self.name, wanted.trim_end_matches('/'));
-        let is_wanted = |it: &&NodeInfo| {
-            disk_name(it).trim_end_matches('/') == full
-                || names::slot(&it.addr) == wanted.parse().ok()
+        let is_wanted = |node: &&NodeInfo| {
+            disk_name(node).trim_end_matches('/') == full
+                || names::slot(&node.addr) == wanted.parse().ok()
         };
         let found = server.disks.iter().find(is_wanted).ok_or_else(|| {
             let known: Vec<_> = server.disks.iter().map(disk_name).collect();
@@ -116,8 +120,9 @@ impl Remove {
 
     async fn wait(&self, admin: &HttpAdmin, disks: &[NodeInfo]) -> Result<()> {
         let progress = Progress::of_text();
-        let is_left =
-            |it: Server| self.disk.is_none() || it.disks.iter().any(|it| it.id == disks[0].id);
+        let is_left = |server: Server| {
+            self.disk.is_none() || server.disks.iter().any(|disk| disk.id == disks[0].id)
+        };
         let is_done = async || {
             step(admin, disks, &progress).await?;
             Ok(!named(list(admin).await?, &self.name).is_ok_and(is_left))
@@ -183,7 +188,7 @@ async fn step(
     progress: &Progress,
 ) -> Result<(), AdminError> {
     let status = admin.fetch(&STATUS).await?;
-    let is_own = |it: &&NodeInfo| disks.iter().any(|disk| disk.id == it.id);
+    let is_own = |node: &&NodeInfo| disks.iter().any(|disk| disk.id == node.id);
     let mut files = 0;
     let mut bytes = 0;
     for disk in status.nodes.iter().filter(is_own) {
@@ -213,9 +218,11 @@ async fn step(
     let waits = status
         .warnings
         .iter()
-        .find(|it| it.code == WarningCode::DrainWaits);
-    let note = waits.map(|it| &it.text).or(status.data.reasons.first());
-    let note = note.map_or(String::new(), |it| format!("; {it}"));
+        .find(|warning| warning.code == WarningCode::DrainWaits);
+    let note = waits
+        .map(|warning| &warning.text)
+        .or(status.data.reasons.first());
+    let note = note.map_or(String::new(), |text| format!("; {text}"));
     progress.show(format!(
         "draining  {files} files left, {}{note}",
         human(bytes)

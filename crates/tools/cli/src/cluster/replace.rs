@@ -38,10 +38,10 @@ impl Replace {
         let has_all_data = has_all_data(&admin).await?;
         let mut server = named(list(&admin).await?, &self.name)?;
         if let Some(address) = &self.only {
-            server.disks.retain(|it| it.addr == *address);
+            server.disks.retain(|disk| disk.addr == *address);
             server
                 .mounts
-                .retain(|it| Some(it.slot) == names::slot(address));
+                .retain(|mount| Some(mount.slot) == names::slot(address));
         }
         if !server.is_up {
             bail!(AdminError::Unavailable(format!(
@@ -61,12 +61,12 @@ impl Replace {
 }
 
 fn obstacle(server: &Server, has_all_data: bool) -> Option<String> {
-    let changed = || server.disks.iter().filter(|it| it.directory.is_some());
+    let changed = || server.disks.iter().filter(|disk| disk.directory.is_some());
     let doubt = changed().find_map(|disk| {
         let mount = server
             .mounts
             .iter()
-            .find(|it| Some(it.slot) == names::slot(&disk.addr));
+            .find(|mount| Some(mount.slot) == names::slot(&disk.addr));
         mount?.doubt.clone()
     });
     let mut left_out = server.mounts.iter().filter(|mount| mount.slot == 0);
@@ -74,7 +74,7 @@ fn obstacle(server: &Server, has_all_data: bool) -> Option<String> {
 
     // The files of a disk that was rolled back are used again.
     let drops_copies =
-        changed().any(|it| it.copies > 0 && it.directory != Some(WrongDirectory::Other));
+        changed().any(|disk| disk.copies > 0 && disk.directory != Some(WrongDirectory::Other));
     doubt.or((drops_copies && !has_all_data)
         .then(|| "the old disks may have the last copies of some objects".into()))
 }
@@ -104,7 +104,7 @@ async fn replace(
 ) -> Result<()> {
     let faults = faults(&server);
     let mut replaced = Vec::new();
-    let has_new_disk = server.disks.iter().any(|it| it.directory.is_some());
+    let has_new_disk = server.disks.iter().any(|disk| disk.directory.is_some());
     let is_missing = |disk: &&NodeInfo| {
         let slots = server.slots.as_ref().zip(names::slot(&disk.addr));
         slots.is_some_and(|(slots, slot)| !slots.contains(&slot))
@@ -128,16 +128,16 @@ async fn replace(
     for mount in server
         .mounts
         .iter()
-        .filter(|it| it.is_replaced && it.doubt.is_none())
+        .filter(|mount| mount.is_replaced && mount.doubt.is_none())
     {
         let address = names::of_disk(&server.name, mount.slot);
-        if server.disks.iter().all(|it| it.addr != address) {
+        if server.disks.iter().all(|disk| disk.addr != address) {
             admin.send(&ADD_NODE, &WhichNode::new(&address)).await?;
             replaced.push(address);
         }
     }
 
-    let given_up: Vec<_> = missing.iter().map(|it| &it.addr).collect();
+    let given_up: Vec<_> = missing.iter().map(|disk| &disk.addr).collect();
     for address in &given_up {
         give_up(admin, address).await?;
     }

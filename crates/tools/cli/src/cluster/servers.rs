@@ -53,7 +53,7 @@ pub(super) fn next(out: &mut dyn Write, verdict: &Verdict) -> io::Result<()> {
     verdict
         .next
         .iter()
-        .try_for_each(|it| writeln!(out, "next      {}", OneLine(&it.text)))
+        .try_for_each(|step| writeln!(out, "next      {}", OneLine(&step.text)))
 }
 
 /// Writes how many servers are up, and which of them may fail.
@@ -62,10 +62,10 @@ pub(super) fn summary(
     servers: &[ServerState],
     losses: &[Loss],
 ) -> io::Result<()> {
-    let up = servers.iter().filter(|it| it.is_up).count();
+    let up = servers.iter().filter(|server| server.is_up).count();
     let needed: Vec<_> = losses
         .iter()
-        .filter(|it| !it.outlook.goes_on())
+        .filter(|loss| !loss.outlook.goes_on())
         .map(loss_name)
         .collect();
     let outlook = if losses.is_empty() {
@@ -74,7 +74,7 @@ pub(super) fn summary(
         "none may fail".into()
     } else if !needed.is_empty() {
         format!("{} must not fail", needed.join(", "))
-    } else if losses.iter().any(|it| it.is_domain) {
+    } else if losses.iter().any(|loss| loss.is_domain) {
         "any one server or domain may fail".into()
     } else {
         "any one server may fail".into()

@@ -110,15 +110,23 @@ fn warnings(out: &mut dyn Write, status: &ClusterStatus, verdict: &Verdict) -> i
     let next = verdict
         .next
         .as_ref()
-        .map_or(String::new(), |it| format!(": {}", it.text));
-    let is_down = |name| status.servers.iter().any(|it| it.name == name && !it.is_up);
+        .map_or(String::new(), |step| format!(": {}", step.text));
+    let is_down = |name| {
+        status
+            .servers
+            .iter()
+            .any(|server| server.name == name && !server.is_up)
+    };
     for warning in &status.warnings {
         let is_implied = warning.code == WarningCode::CoordinatorDown
             && membership::names::server(&warning.subject).is_some_and(is_down);
         if !is_implied {
             let text = warning.text.strip_suffix(&next).unwrap_or(&warning.text);
             writeln!(out, "warning   {}", OneLine(text))?;
-            if let Some((_, code)) = WarningCode::ALL.into_iter().find(|it| it.0 == warning.code) {
+            if let Some((_, code)) = WarningCode::ALL
+                .into_iter()
+                .find(|entry| entry.0 == warning.code)
+            {
                 crate::output::manual::link(out, code)?;
             }
         }
@@ -291,7 +299,7 @@ pub(crate) fn node_table(out: &mut dyn Write, nodes: &[NodeInfo]) -> io::Result<
         Left("DISK"),
     ];
     // Only servers have mount points.
-    let shown = columns.len() - usize::from(nodes.iter().all(|it| it.disk.is_none()));
+    let shown = columns.len() - usize::from(nodes.iter().all(|node| node.disk.is_none()));
     let mut table = Table::new(&columns[..shown]);
     let size = |bytes: Option<u64>| bytes.map_or("?".to_string(), human);
     for node in nodes {

@@ -81,7 +81,7 @@ pub(crate) async fn run(session: &mut Session<'_>) -> Result<()> {
         .urls()
         .await?
         .iter()
-        .map(|it| format!("{it}/ui/#link={token}"))
+        .map(|url| format!("{url}/ui/#link={token}"))
         .collect();
     session.show(&json!({ "url": urls[0], "urls": urls }), |out, _| {
         if urls.len() > 1 {
@@ -105,7 +105,7 @@ fn is_private(scheme: &str, address: &str) -> bool {
         || address.starts_with("localhost:")
         || address
             .parse::<SocketAddr>()
-            .is_ok_and(|it| it.ip().is_loopback())
+            .is_ok_and(|address| address.ip().is_loopback())
 }
 
 #[cfg(test)]

@@ -39,7 +39,7 @@ impl Doctor {
             Ok(())
         })?;
         ensure!(
-            !self.check || found.findings.iter().all(|it| !it.is_warning),
+            !self.check || found.findings.iter().all(|finding| !finding.is_warning),
             "there are warnings"
         );
         Ok(())

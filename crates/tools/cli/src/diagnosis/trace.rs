@@ -59,11 +59,11 @@ impl Trace {
         let admin = session.gateway_admin()?;
         let mut query = TraceQuery {
             errors: self.errors,
-            since_seconds: self.since.map(|it| it.as_secs().max(1)),
+            since_seconds: self.since.map(|duration| duration.as_secs().max(1)),
             bucket: self.bucket,
             user: self.user,
             status: self.status,
-            slower_ms: self.slower.map(|it| it.as_millis() as u64),
+            slower_ms: self.slower.map(|duration| duration.as_millis() as u64),
             limit: Some(self.limit.into()),
             ..TraceQuery::default()
         };
@@ -77,7 +77,11 @@ impl Trace {
                 },
                 (trace, _) => trace?,
             };
-            for name in trace.unreachable.iter().filter(|it| !missing.contains(*it)) {
+            for name in trace
+                .unreachable
+                .iter()
+                .filter(|name| !missing.contains(*name))
+            {
                 eprintln!(
                     "warning: {} does not respond, so its requests are missing",
                     OneLine(name)
@@ -136,7 +140,7 @@ impl Why {
                 .request
                 .denial
                 .as_ref()
-                .and_then(|it| it.statement.as_ref())
+                .and_then(|denial| denial.statement.as_ref())
             {
                 writeln!(out, "statement {}", OneLine(statement))?;
             }
@@ -157,7 +161,7 @@ fn line(out: &mut dyn Write, it: &TracedRequest) -> io::Result<()> {
     let caller = it.caller();
     let who = [&*caller, &it.access_key]
         .into_iter()
-        .find(|it| !it.is_empty())
+        .find(|name| !name.is_empty())
         .unwrap_or("-");
     let text = format!(
         "{time}  {}  {}  {:>7.1} ms  {who}  {}  {}/{}  {}  {}",

@@ -73,7 +73,7 @@ fn local_zone(found: Option<TimeZone>, named: Option<String>) -> Result<TimeZone
 }
 
 fn read(text: &str, now: &ZonedDateTime) -> Result<ZonedDateTime, String> {
-    if let Some(span) = text.parse::<Span>().ok().filter(|it| it.is_negative()) {
+    if let Some(span) = text.parse::<Span>().ok().filter(|span| span.is_negative()) {
         return now.checked_add(span).map_err(|error| error.to_string());
     }
     if text.contains('[') {
@@ -81,7 +81,7 @@ fn read(text: &str, now: &ZonedDateTime) -> Result<ZonedDateTime, String> {
     }
     let unix = text
         .strip_prefix('@')
-        .and_then(|it| Timestamp::from_second(it.parse().ok()?).ok());
+        .and_then(|seconds| Timestamp::from_second(seconds.parse().ok()?).ok());
     let with_offset = || {
         text.replace(" +", "+")
             .replace(" -", "-")
@@ -108,7 +108,10 @@ fn read(text: &str, now: &ZonedDateTime) -> Result<ZonedDateTime, String> {
 /// Reads a time on a clock, with or without a day.
 fn civil(text: &str, now: &ZonedDateTime) -> Option<DateTime> {
     let lower = text.to_lowercase();
-    let words: Vec<&str> = lower.split_whitespace().filter(|it| *it != "at").collect();
+    let words: Vec<&str> = lower
+        .split_whitespace()
+        .filter(|word| *word != "at")
+        .collect();
     let (day, time) = match words[..] {
         ["yesterday", time] => (now.date().yesterday().ok()?, time),
         [day, time] if day != "today" => (day.parse().ok()?, time),
@@ -128,10 +131,10 @@ fn civil(text: &str, now: &ZonedDateTime) -> Option<DateTime> {
 fn printed(text: &str, now: &ZonedDateTime) -> Option<ZonedDateTime> {
     let words = text.trim().split([' ', ',', '[', ']']);
     let is_offset = |word: &str| word.starts_with(['+', '-']);
-    let is_name = |word: &str| word.len() > 2 && word.bytes().all(|it| it.is_ascii_uppercase());
+    let is_name = |word: &str| word.len() > 2 && word.bytes().all(|byte| byte.is_ascii_uppercase());
     let (zones, rest): (Vec<_>, Vec<_>) = words
-        .filter(|it| !it.is_empty())
-        .partition(|it| is_offset(it) || is_name(it));
+        .filter(|word| !word.is_empty())
+        .partition(|word| is_offset(word) || is_name(word));
     let rest = rest.join(" ");
     let on_clock = PRINTED.iter().find_map(|form| {
         let with_weekday = DateTime::strptime(format!("%a {form}"), &rest);
@@ -154,7 +157,7 @@ fn printed(text: &str, now: &ZonedDateTime) -> Option<ZonedDateTime> {
         [name] => [on_local_clock().earlier(), on_local_clock().later()]
             .into_iter()
             .flatten()
-            .find(|it| it.datetime() == on_clock && it.strftime("%Z").to_string() == name),
+            .find(|zoned| zoned.datetime() == on_clock && zoned.strftime("%Z").to_string() == name),
         _ => None,
     }
 }
@@ -230,7 +233,7 @@ mod tests {
             match (Moment::at(text, &now), expected) {
                 (Ok(found), Ok(utc)) => assert_eq!(found.utc, utc, "{text}"),
                 (Err(why), Err(part)) => assert!(why.contains(part), "{text}: {why}"),
-                (found, _) => panic!("{text}: {:?}", found.map(|it| it.utc)),
+                (found, _) => panic!("{text}: {:?}", found.map(|moment| moment.utc)),
             }
         }
     }

@@ -103,7 +103,7 @@ impl Restore {
             self.read(&s3, start, &mut changed, progress()).await?;
         let mut plan = changed.plan(report.cursor.clone(), self.delete_new);
         self.check(&s3, &mut plan, progress()).await?;
-        report.refused = plan.decide().map(|it| it.message);
+        report.refused = plan.decide().map(|refusal| refusal.message);
         if output == Output::Text {
             show_plan(session.out, &plan, &report)?;
             session.out.flush()?;
@@ -169,7 +169,7 @@ impl Restore {
             next = batch.end;
             let copies = plan.keys[batch.clone()]
                 .iter()
-                .any(|it| it.cost.copied_bytes > 0);
+                .any(|key| key.cost.copied_bytes > 0);
             let s3 = if copies { &patient } else { s3 };
             let response = self.send(s3, plan.request(batch.clone(), false)).await?;
             plan.done(batch, response);
@@ -232,7 +232,7 @@ impl Restore {
 
         let (first, last) = (
             place(&start)?,
-            self.until.map_or(u64::MAX, |it| it.place.after),
+            self.until.map_or(u64::MAX, |until| until.place.after),
         );
         let is_later = |until: Until| {
             Cursor {
@@ -248,8 +248,8 @@ impl Restore {
         loop {
             count += page.changes.len();
             for change in page.changes {
-                let is_wanted =
-                    change.restored.is_some() || !self.until.is_some_and(|it| it.only_restores);
+                let is_wanted = change.restored.is_some()
+                    || !self.until.is_some_and(|until| until.only_restores);
                 if is_wanted && place(&change.cursor)?.after <= last {
                     changed.add(change);
                 }

@@ -57,7 +57,7 @@ impl Snapshot {
             None => admin.query(&HISTORY, &bucket).await?,
         };
         let mut snapshots = report.cursors;
-        snapshots.retain(|it| it.kind == "snapshot");
+        snapshots.retain(|cursor| cursor.kind == "snapshot");
         snapshots.sort_by(|a, b| a.created_at.cmp(&b.created_at));
         session.show(&json!({ "snapshots": snapshots }), |out, _| {
             if snapshots.is_empty() {
@@ -65,7 +65,7 @@ impl Snapshot {
             }
             snapshots
                 .iter()
-                .try_for_each(|it| writeln!(out, "{}", describe(it)))
+                .try_for_each(|snapshot| writeln!(out, "{}", describe(snapshot)))
         })
     }
 }

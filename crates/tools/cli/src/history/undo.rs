@@ -145,7 +145,7 @@ impl Undo {
         let key = target.key_text();
         let mut versions = Objects::versions(&store, &target.bucket, &key);
         let mut changed_ms = 0;
-        while let Some(version) = versions.read().await?.filter(|it| it.key == key) {
+        while let Some(version) = versions.read().await?.filter(|version| version.key == key) {
             if version.is_latest || version.is_marker {
                 changed_ms = version.modified_ms;
                 continue;
@@ -169,8 +169,9 @@ impl Undo {
 
 /// Returns the newest change of the object whose key is the prefix.
 async fn last_change(s3: &S3, keys: &Keys) -> Result<Option<ChangeJson>> {
-    let is_wanted =
-        |it: &ChangeJson| it.key == keys.prefix && it.key_hex.is_none() && it.before != it.after;
+    let is_wanted = |change: &ChangeJson| {
+        change.key == keys.prefix && change.key_hex.is_none() && change.before != change.after
+    };
     for count in SEARCHES {
         let mut last = None;
         let mut next = Some(("last", count.to_string()));

@@ -65,7 +65,7 @@ impl Watch {
         loop {
             page.changes
                 .iter()
-                .try_for_each(|it| session.show_line(it, show))?;
+                .try_for_each(|change| session.show_line(change, show))?;
             if self.no_follow && !page.more {
                 return Ok(());
             }
@@ -90,7 +90,7 @@ fn show(out: &mut dyn Write, change: &ChangeJson) -> io::Result<()> {
     let size = change
         .after
         .as_ref()
-        .map_or(String::new(), |it| human(it.size));
+        .map_or(String::new(), |after| human(after.size));
     let ChangeJson {
         time, kind, cursor, ..
     } = change;

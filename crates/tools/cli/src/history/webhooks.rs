@@ -106,11 +106,11 @@ async fn skip(session: &mut Session<'_>, name: String, bucket: &str, all: bool) 
     let cursor = report
         .cursors
         .iter()
-        .find(|it| it.kind == "target" && it.name == name);
+        .find(|cursor| cursor.kind == "target" && cursor.name == name);
     session.show(&cursor, |out, cursor| {
         cursor
             .iter()
-            .try_for_each(|it| writeln!(out, "{}", describe(it)))
+            .try_for_each(|cursor| writeln!(out, "{}", describe(cursor)))
     })
 }
 

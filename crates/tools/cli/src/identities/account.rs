@@ -50,7 +50,7 @@ impl Account {
 async fn all(session: &Session<'_>) -> Result<Vec<AccountInfo>> {
     let mut accounts = session.gateway_admin()?.fetch(&ACCOUNTS).await?;
     for key in session.admin()?.fetch(&ACCESS_KEYS).await? {
-        if let Err(at) = accounts.binary_search_by(|it| it.name.cmp(&key.user)) {
+        if let Err(at) = accounts.binary_search_by(|account| account.name.cmp(&key.user)) {
             let account = AccountInfo {
                 name: key.user,
                 ..AccountInfo::default()
@@ -67,7 +67,10 @@ async fn remove(session: &mut Session<'_>, name: String) -> Result<()> {
         let why = format!("the account {name} is that of the operator, and cannot be removed");
         return Err(AdminError::Invalid(why).into());
     }
-    let is_known = all(session).await?.iter().any(|it| it.name == name);
+    let is_known = all(session)
+        .await?
+        .iter()
+        .any(|account| account.name == name);
     let buckets = users::buckets_of(session, &name).await?;
     if !is_known && buckets.is_empty() {
         return Err(AdminError::NotFound(format!("there is no account {name:?}")).into());

@@ -53,5 +53,5 @@ impl Iam {
 pub(crate) fn has_code(error: &anyhow::Error, code: ErrorCode) -> bool {
     error
         .downcast_ref::<NativeError>()
-        .is_some_and(|it| it.code() == Some(&code))
+        .is_some_and(|error| error.code() == Some(&code))
 }

@@ -48,15 +48,19 @@ impl NewKey {
         iam: &Iam,
         user: &str,
     ) -> Result<()> {
-        let end = self.expires.map(|it| {
-            domain::timestamp::rfc3339(SystemClock::new().wall_ms() + it.as_millis() as u64)
+        let end = self.expires.map(|duration| {
+            domain::timestamp::rfc3339(SystemClock::new().wall_ms() + duration.as_millis() as u64)
         });
         let mut pairs = vec![("UserName", user)];
-        pairs.extend(end.as_deref().map(|it| ("KvfsExpires", it)));
-        pairs.extend(self.description.as_deref().map(|it| ("Description", it)));
+        pairs.extend(end.as_deref().map(|end| ("KvfsExpires", end)));
+        pairs.extend(
+            self.description
+                .as_deref()
+                .map(|text| ("Description", text)),
+        );
         let result = iam.call("CreateAccessKey", &pairs).await?;
         let [id, secret] =
-            ["AccessKeyId", "SecretAccessKey"].map(|it| result.child("AccessKey").get(it));
+            ["AccessKeyId", "SecretAccessKey"].map(|field| result.child("AccessKey").get(field));
 
         if let Some(format) = self.format {
             let key = AccessKey {
@@ -121,7 +125,7 @@ impl Format {
             Self::Kubernetes => {
                 let name = user
                     .to_lowercase()
-                    .replace(|it: char| !it.is_ascii_alphanumeric(), "-");
+                    .replace(|character: char| !character.is_ascii_alphanumeric(), "-");
                 let name = format!("kvfs-{name}");
                 writeln!(out, "apiVersion: v1\nkind: Secret\nmetadata:")?;
                 writeln!(out, "  name: {}\nstringData:", name.trim_end_matches('-'))?;

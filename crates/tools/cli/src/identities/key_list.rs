@@ -25,21 +25,22 @@ pub(super) async fn show(session: &mut Session<'_>, all: bool) -> Result<()> {
         }
     };
     // Programs that were written before users were listed take each row for an account's key.
-    let in_json = keys.iter().filter(|it| all || it.user.is_none());
+    let in_json = keys.iter().filter(|key| all || key.user.is_none());
     // In this output, `user` has always been the name of the account.
-    let with_holder = |it: KeyDetails| {
-        let holder = it
-            .user
-            .as_ref()
-            .map_or(it.account.clone(), |user| format!("{}/{user}", it.account));
+    let with_holder = |key: KeyDetails| {
+        let holder = key.user.as_ref().map_or(key.account.clone(), |user| {
+            format!("{}/{user}", key.account)
+        });
         KeyDetails {
             user: Some(holder),
-            ..it
+            ..key
         }
     };
     let in_json: Vec<_> = in_json.cloned().map(with_holder).collect();
     let keys: Vec<_> = keys.into_iter().map(with_holder).collect();
-    let unused = used_since.map_or("unknown".into(), |it| format!("not since {}", minute(&it)));
+    let unused = used_since.map_or("unknown".into(), |since| {
+        format!("not since {}", minute(&since))
+    });
     let now = rfc3339(SystemClock::new().wall_ms());
 
     session.show(&in_json, |out, _| {
@@ -80,7 +81,7 @@ pub(super) async fn user_of(session: &Session<'_>, id: &str) -> Option<String> {
         .ok()?
         .keys
         .into_iter()
-        .find(|it| it.id == id)?
+        .find(|key| key.id == id)?
         .user
 }
 

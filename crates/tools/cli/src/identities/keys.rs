@@ -128,7 +128,7 @@ async fn create(
             .fetch(&ACCESS_KEYS)
             .await?
             .iter()
-            .any(|it| it.id == key.id)
+            .any(|known| known.id == key.id)
     {
         let message = format!(
             "the access key {:?} exists; `kvfs keys remove` removes it",
@@ -142,7 +142,7 @@ async fn create(
         &PUT_ACCESS_KEY
     };
     let keys = session.admin()?.send(endpoint, &key).await?;
-    let is_new_user = keys.iter().filter(|it| it.user == key.user).count() == 1;
+    let is_new_user = keys.iter().filter(|other| other.user == key.user).count() == 1;
     if is_new_user {
         users::warn_about_namesake(session, &key.user).await;
         users::warn_about_earlier_rights(session, &key.user).await;
@@ -209,7 +209,7 @@ async fn set_enabled(session: &mut Session<'_>, id: &str, is_enabled: bool) -> R
 
 /// Returns whether commands depend on this key.
 fn is_own(session: &Session<'_>, id: &str) -> Result<bool> {
-    Ok(session.admin_token()?.is_none() && session.access_key().is_ok_and(|it| it.id == id))
+    Ok(session.admin_token()?.is_none() && session.access_key().is_ok_and(|key| key.id == id))
 }
 
 fn warn_about_lockout(way_back: &str) {
@@ -231,10 +231,10 @@ async fn env(session: &mut Session<'_>) -> Result<()> {
             )
         };
         let secret = file.access_secret.with_context(missing)?;
-        key = key.map(|it| AccessKey {
+        key = key.map(|key| AccessKey {
             id: access_key_id(&secret),
             secret: secret.into(),
-            ..it
+            ..key
         });
     }
     Format::Env.show(session, "kvfs", &key?).await

@@ -155,7 +155,7 @@ fn show(out: &mut dyn Write, keys: &NamedKeys) -> io::Result<()> {
         let problem = key
             .problem
             .as_ref()
-            .map(|it| format!("cannot be opened: {it}"));
+            .map(|problem| format!("cannot be opened: {problem}"));
         table.row(&[&key.name, &state, &version, &problem.unwrap_or_default()]);
     }
     table.write(out)?;
@@ -172,7 +172,7 @@ fn show_usage(out: &mut dyn Write, usage: &KeyUsage) -> io::Result<()> {
     for name in &usage.names {
         writeln!(out, "{}", OneLine(name))?;
     }
-    let all: u64 = usage.versions.iter().map(|it| it.objects).sum();
+    let all: u64 = usage.versions.iter().map(|version| version.objects).sum();
     let listed = usage.names.len() as u64;
     if (1..all).contains(&listed) {
         writeln!(out, "and {} more", all - listed)?;

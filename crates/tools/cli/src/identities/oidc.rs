@@ -122,8 +122,11 @@ impl Add {
         let groups = self
             .group
             .iter()
-            .map(|it| Role::parse(&self.groups_claim, it, &all));
-        let subjects = self.subject.iter().map(|it| Role::parse("sub", it, &all));
+            .map(|text| Role::parse(&self.groups_claim, text, &all));
+        let subjects = self
+            .subject
+            .iter()
+            .map(|text| Role::parse("sub", text, &all));
         let roles = groups.chain(subjects).collect::<Result<Vec<_>>>()?;
         let new = NewIssuer {
             issuer: Issuer {
@@ -195,7 +198,7 @@ impl<'a> Role<'a> {
         let wrong = || format!("expected NAME=PERMISSIONS, such as staff=readonly, not {text:?}");
         let (value, list) = text
             .rsplit_once('=')
-            .filter(|it| !it.0.is_empty())
+            .filter(|parts| !parts.0.is_empty())
             .with_context(wrong)?;
         let (mut read, mut write, mut names) = (Vec::new(), Vec::new(), Vec::new());
         for right in list.split(',').map(str::trim) {
@@ -217,18 +220,18 @@ impl<'a> Role<'a> {
     fn condition(&self) -> (&'static str, String) {
         let value = self.value.replace('$', "${$}");
         let parts: Vec<_> = value.split("\\*").collect();
-        if !parts.iter().any(|it| it.contains('*')) {
+        if !parts.iter().any(|part| part.contains('*')) {
             return (EQUALS, parts.join("*"));
         }
         // A public provider gives tokens to any person.
-        if value.chars().all(|it| it == '*') {
+        if value.chars().all(|character| character == '*') {
             eprintln!(
                 "warning: {value} alone is not a pattern, because it would trust all tokens of the \
                  provider. Add a fixed part, as in repo:ORG/*"
             );
             return (EQUALS, value);
         }
-        let parts: Vec<_> = parts.iter().map(|it| it.replace('?', "${?}")).collect();
+        let parts: Vec<_> = parts.iter().map(|part| part.replace('?', "${?}")).collect();
         (LIKE, parts.join("${*}"))
     }
 
@@ -239,12 +242,12 @@ impl<'a> Role<'a> {
             .trim_start_matches("system:serviceaccount:")
             .trim_start_matches('/');
         let name = name.replace(
-            |it: char| !it.is_ascii_alphanumeric() && !".@_-".contains(it),
+            |character: char| !character.is_ascii_alphanumeric() && !".@_-".contains(character),
             "-",
         );
         let end = |text: &str| text[text.len().saturating_sub(MAX_NAME)..].to_string();
         let hash = domain::id::hex(&Sha256::digest(self.value)[..4]);
-        let stem = Some(name.trim_matches('-')).filter(|it| !it.is_empty());
+        let stem = Some(name.trim_matches('-')).filter(|stem| !stem.is_empty());
         [
             end(&name),
             end(&format!("{}-{hash}", stem.unwrap_or("role"))),
@@ -280,7 +283,7 @@ impl<'a> Role<'a> {
                 // The name may not show who can assume it.
                 let description: String = format!("{}: {}", self.claim, self.value)
                     .chars()
-                    .filter(|it| !it.is_control())
+                    .filter(|character| !character.is_control())
                     .take(255)
                     .collect();
                 let pairs = [
@@ -313,12 +316,12 @@ impl<'a> Role<'a> {
         let mut buckets = role.buckets(iam).await?;
         buckets.retain(|place, right| self.buckets.get(place) < Some(right));
         let mut attached = role.attached(iam).await?;
-        attached.retain(|_, arn| self.policies.iter().all(|it| it.1 != *arn));
+        attached.retain(|_, arn| self.policies.iter().all(|policy| policy.1 != *arn));
         let mut inline = role.inline_names(iam).await?;
-        inline.retain(|it| it != rights::BUCKETS);
+        inline.retain(|name| name != rights::BUCKETS);
 
         let policies = attached.into_keys().chain(inline);
-        let mut others: Vec<_> = policies.map(|it| format!("policy {it}")).collect();
+        let mut others: Vec<_> = policies.map(|name| format!("policy {name}")).collect();
         others.extend((!buckets.is_empty()).then(|| rights::describe(&buckets)));
         if !others.is_empty() {
             let others = OneLine(others.join(", "));
@@ -334,8 +337,8 @@ impl<'a> Role<'a> {
 /// Returns the trust policy of a role, or `None` if there is no such role.
 async fn trust_of(iam: &Iam, name: &str) -> Result<Option<Value>> {
     let found = iam.find("GetRole", &[("RoleName", name)]).await?;
-    let text = found.map(|it| it.child("Role").policy("AssumeRolePolicyDocument"));
-    Ok(text.map(|it| serde_json::from_str(&it)).transpose()?)
+    let text = found.map(|result| result.child("Role").policy("AssumeRolePolicyDocument"));
+    Ok(text.map(|text| serde_json::from_str(&text)).transpose()?)
 }
 
 fn table(out: &mut dyn Write, issuers: &[Issuer]) -> io::Result<()> {

@@ -212,9 +212,9 @@ impl Add {
     async fn run(self, session: &mut Session<'_>, mut iam: Iam) -> Result<()> {
         // Read everything first, so that a mistake leaves no half-made user.
         let new_rights = rights::bucket_rights(&self.read, &self.write)?;
-        let is_file = |it: &&String| it.ends_with(".json") || it.contains('/');
+        let is_file = |name: &&String| name.ends_with(".json") || name.contains('/');
         let (files, names): (Vec<&String>, Vec<&String>) = self.policy.iter().partition(is_file);
-        let inline = files.into_iter().map(|it| inline_policy(Path::new(it)));
+        let inline = files.into_iter().map(|file| inline_policy(Path::new(file)));
         let inline = inline.collect::<Result<Vec<_>>>()?;
         let distinct: BTreeSet<_> = inline.iter().map(|(name, _)| name).collect();
         ensure!(
@@ -242,7 +242,7 @@ impl Add {
         let user = Holder::user(&self.name);
         let mut created = Vec::new();
         let steps = async {
-            let groups = self.group.iter().map(|it| Holder::group(it));
+            let groups = self.group.iter().map(|name| Holder::group(name));
             for holder in [user].into_iter().chain(groups) {
                 let before = iam.changes.len();
                 holder.create(&mut iam).await?;
@@ -334,7 +334,10 @@ pub(crate) async fn key_ids(iam: &Iam, user: &str) -> Result<Vec<String>> {
     let keys = iam
         .list("ListAccessKeys", &[("UserName", user)], "AccessKeyMetadata")
         .await?;
-    Ok(keys.iter().map(|it| it.get("AccessKeyId").into()).collect())
+    Ok(keys
+        .iter()
+        .map(|key| key.get("AccessKeyId").into())
+        .collect())
 }
 
 /// Prints what a command has changed.
@@ -347,7 +350,7 @@ pub(crate) fn show_changes(session: &mut Session<'_>, iam: &Iam) -> Result<()> {
         }
         iam.changes
             .iter()
-            .try_for_each(|it| writeln!(out, "{mark} {}", OneLine(it)))
+            .try_for_each(|change| writeln!(out, "{mark} {}", OneLine(change)))
     })
 }
 
@@ -355,7 +358,7 @@ pub(crate) fn show_changes(session: &mut Session<'_>, iam: &Iam) -> Result<()> {
 fn inline_policy(path: &Path) -> Result<(String, String)> {
     let stem = path.file_stem().unwrap_or_default().to_string_lossy();
     let name = stem.replace(
-        |it: char| !it.is_ascii_alphanumeric() && !"._-".contains(it),
+        |character: char| !character.is_ascii_alphanumeric() && !"._-".contains(character),
         "-",
     );
     Ok((name, rights::read_policy(path)?))
@@ -365,11 +368,11 @@ fn inline_policy(path: &Path) -> Result<(String, String)> {
 async fn warn_about_buckets(iam: &Iam, rights: &BucketRights) {
     let names: BTreeSet<_> = rights
         .keys()
-        .filter_map(|it| it.split('/').next())
+        .filter_map(|place| place.split('/').next())
         .collect();
     for name in names {
         let found = Settings::of(&iam.s3, name).get("location").await;
-        if found.is_err_and(|it| it.code() == Some(&client::ErrorCode::NoSuchBucket)) {
+        if found.is_err_and(|error| error.code() == Some(&client::ErrorCode::NoSuchBucket)) {
             eprintln!(
                 "note: there is no bucket {name} yet; `kvfs bucket create {name}` creates it"
             );
@@ -388,7 +391,7 @@ async fn list(session: &mut Session<'_>, iam: &Iam) -> Result<()> {
     for found in iam.list("ListUsers", &[], "Users").await? {
         let user = Holder::user(found.get("UserName"));
         let mut policies = user.inline_names(iam).await?;
-        policies.retain(|it| it != BUCKETS);
+        policies.retain(|name| name != BUCKETS);
         policies.extend(user.attached(iam).await?.into_keys());
         let buckets = user.buckets(iam).await?.into_iter();
         users.push(Shown {
@@ -426,11 +429,11 @@ fn table(out: &mut dyn Write, users: &[Shown]) -> io::Result<()> {
         let buckets: BucketRights = user
             .buckets
             .iter()
-            .map(|it| (it.bucket.clone(), it.right))
+            .map(|grant| (grant.bucket.clone(), grant.right))
             .collect();
         let mut rights = vec![rights::describe(&buckets)];
-        rights.extend(user.groups.iter().map(|it| format!("group {it}")));
-        rights.extend(user.policies.iter().map(|it| format!("policy {it}")));
+        rights.extend(user.groups.iter().map(|name| format!("group {name}")));
+        rights.extend(user.policies.iter().map(|name| format!("policy {name}")));
         for grant in &user.bucket_policies {
             rights.push(format!(
                 "bucket policy of {} ({})",
@@ -438,7 +441,7 @@ fn table(out: &mut dyn Write, users: &[Shown]) -> io::Result<()> {
                 OneLine(&grant.rights)
             ));
         }
-        rights.retain(|it| !it.is_empty());
+        rights.retain(|text| !text.is_empty());
         table.row(&[&user.name, &user.keys.join(","), &rights.join(", ")]);
     }
     table.write(out)
@@ -553,11 +556,14 @@ async fn remaining_rights(session: &Session<'_>, user: &str, place: &str) -> Opt
         .await
         .ok()?;
     // The public comes first, and a user is only listed if it has more permissions.
-    let holder = summary.access?.into_iter().rfind(|it| match it.kind {
-        HolderKind::User => it.name.eq_ignore_ascii_case(user),
-        HolderKind::Public => !it.text.is_empty(),
-        HolderKind::Account | HolderKind::Role => false,
-    })?;
+    let holder = summary
+        .access?
+        .into_iter()
+        .rfind(|holder| match holder.kind {
+            HolderKind::User => holder.name.eq_ignore_ascii_case(user),
+            HolderKind::Public => !holder.text.is_empty(),
+            HolderKind::Account | HolderKind::Role => false,
+        })?;
     Some(format!(
         "{user} still has permissions in {bucket}: {}. They come from {}; see \
          `kvfs bucket access {bucket}`",

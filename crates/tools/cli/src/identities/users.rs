@@ -44,8 +44,8 @@ pub(crate) async fn warn_about_namesake(session: &Session<'_>, name: &str) {
         .unwrap_or_default();
     if accounts
         .iter()
-        .flat_map(|it| &it.users)
-        .any(|it| it.eq_ignore_ascii_case(name))
+        .flat_map(|account| &account.users)
+        .any(|user| user.eq_ignore_ascii_case(name))
     {
         eprintln!(
             "warning: this key is for a new account, and has no permission of the user \

@@ -81,7 +81,7 @@ impl VaultOptions {
             .ok_or(wrong)?;
         let endpoint = mount
             .split_once("/v1/")
-            .and_then(|it| Endpoint::parse(it.0))
+            .and_then(|parts| Endpoint::parse(parts.0))
             .ok_or(wrong)?;
         if !is_private(&endpoint) {
             return Err("https:// for a Vault on another machine, because it sends the plain key");
@@ -114,12 +114,12 @@ impl Vault {
         let text = String::from_utf8_lossy(&read_key_file(&self.file)?).into_owned();
         let lines = text.split(['\n', '\r']).map(text::trimmed);
         let lines: Vec<String> = lines
-            .filter(|it| !it.is_empty() && !it.starts_with('#'))
+            .filter(|line| !line.is_empty() && !line.starts_with('#'))
             .map(Into::into)
             .collect();
         // The error quotes no line, which could be a plain key.
         ensure!(
-            !lines.is_empty() && lines.iter().all(|it| is_ciphertext(it.as_bytes())),
+            !lines.is_empty() && lines.iter().all(|line| is_ciphertext(line.as_bytes())),
             "{} must have lines that begin with vault:v, as `kvfs kms wrap` writes them",
             self.file.display()
         );
@@ -156,7 +156,7 @@ impl Vault {
         let data = self.call("decrypt", Some(("ciphertext", line))).await?;
         let key = data["plaintext"]
             .as_str()
-            .and_then(|it| BASE64_STANDARD.decode(it).ok());
+            .and_then(|text| BASE64_STANDARD.decode(text).ok());
         key.context("Vault sent no plaintext")
     }
 
@@ -174,7 +174,7 @@ impl Vault {
             serde_json::from_slice(response.body()).unwrap_or_default();
         let said = json
             .get("errors")
-            .and_then(|it| it[0].as_str())
+            .and_then(|errors| errors[0].as_str())
             .unwrap_or_default();
         let said = OneLine(said.chars().take(200).collect::<String>());
         match response.status().as_u16() {
@@ -248,7 +248,7 @@ fn token(path: &Path) -> Result<HeaderValue> {
     let text = String::from_utf8_lossy(&read_key_file(path)?).into_owned();
     let token = HeaderValue::from_str(text::trimmed(&text))
         .ok()
-        .filter(|it| !it.is_empty());
+        .filter(|token| !token.is_empty());
     let mut token =
         token.with_context(|| format!("{} must have a token, in one line", path.display()))?;
     token.set_sensitive(true);

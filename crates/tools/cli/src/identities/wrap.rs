@@ -33,15 +33,15 @@ impl Wrap {
         let vault = self
             .vault
             .check()
-            .and_then(|it| it.ok_or(VaultOptions::NEEDED));
-        let vault = vault.map_err(|it| anyhow!("expected {it}"))?;
+            .and_then(|vault| vault.ok_or(VaultOptions::NEEDED));
+        let vault = vault.map_err(|expected| anyhow!("expected {expected}"))?;
         let mut keys: Vec<Vec<u8>> = Vec::new();
         if vault.file.try_exists()? {
             keys.extend(vault.master_keys().await?.all().map(Vec::from));
         }
         let given = self.from.as_deref().map(read_master_keys).transpose()?;
-        for key in given.iter().flat_map(|it| it.all()) {
-            if !keys.iter().any(|it| it == key) {
+        for key in given.iter().flat_map(|keys| keys.all()) {
+            if !keys.iter().any(|known| known == key) {
                 keys.push(key.into());
             }
         }

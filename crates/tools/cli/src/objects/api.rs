@@ -71,7 +71,7 @@ pub(crate) fn explain(error: TransferError) -> anyhow::Error {
 }
 
 fn note_ignored_key(session: &Session<'_>, uses_s3: bool) {
-    let is_other = |id: String| !session.access_key().is_ok_and(|it| it.id == id);
+    let is_other = |id: String| !session.access_key().is_ok_and(|key| key.id == id);
     if !uses_s3 && variable("KVFS_SECRET_ACCESS_KEY").is_some() {
         eprintln!(
             "note: KVFS_SECRET_ACCESS_KEY is ignored, because the URL key of the client file or \

@@ -63,11 +63,14 @@ impl Du {
                 continue;
             }
             total.add(object.bytes);
-            let ends = object.key.match_indices('/').map(|it| it.0);
-            for end in ends.filter(|it| *it >= total.prefix.len()).take(self.depth) {
+            let ends = object.key.match_indices('/').map(|slash| slash.0);
+            for end in ends
+                .filter(|end| *end >= total.prefix.len())
+                .take(self.depth)
+            {
                 let folder = folders.entry(object.key[..=end].to_string());
                 folder
-                    .or_insert_with_key(|it| Folder::new(it))
+                    .or_insert_with_key(|prefix| Folder::new(prefix))
                     .add(object.bytes);
             }
             ensure!(

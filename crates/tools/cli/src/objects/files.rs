@@ -38,7 +38,10 @@ pub(crate) async fn into_file(
 ) -> Result<u64> {
     let (directory, name) = Directory::of_file(path)?;
     let writing = || format!("writing {}", path.display());
-    if let Some(parent) = path.parent().filter(|it| !it.as_os_str().is_empty()) {
+    if let Some(parent) = path
+        .parent()
+        .filter(|parent| !parent.as_os_str().is_empty())
+    {
         parent.metadata().with_context(writing)?;
     }
     let mut new = directory.create(&name).with_context(writing)?;

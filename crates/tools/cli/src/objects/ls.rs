@@ -49,7 +49,7 @@ impl Ls {
         } else {
             api::store(session)?
         };
-        let Some(target) = self.target.as_ref().filter(|it| *it != "s3://") else {
+        let Some(target) = self.target.as_ref().filter(|target| *target != "s3://") else {
             return self.buckets(session, &store).await;
         };
         let target = RemotePath::prefix(target)?;
@@ -140,7 +140,7 @@ impl Ls {
 pub(super) fn note_left_out(objects: &Objects) {
     objects
         .left_out()
-        .for_each(|it| eprintln!("warning: left out {it}"));
+        .for_each(|key| eprintln!("warning: left out {key}"));
 }
 
 async fn native_objects(native: &Native, target: &RemotePath, rows: &mut Rows<'_>) -> Result<()> {

@@ -108,7 +108,7 @@ impl Removal<'_> {
         };
         let progress = Progress::of_text().delayed().unless_json(output);
         let listed = stream::try_unfold(self.list(), |mut objects| async move {
-            Ok::<_, TransferError>(objects.read().await?.map(|it| (it, objects)))
+            Ok::<_, TransferError>(objects.read().await?.map(|object| (object, objects)))
         });
         let counted = forecast.counted.as_ref();
         let deletes = listed.map_ok(|mut object| async move {
@@ -182,7 +182,9 @@ impl Removal<'_> {
             .counted
             .iter_mut()
             .for_each(|all| all.sort_unstable());
-        objects.left_out().for_each(|it| report.problem(it));
+        objects
+            .left_out()
+            .for_each(|problem| report.problem(problem));
         Ok(report)
     }
 

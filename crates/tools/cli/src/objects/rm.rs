@@ -95,7 +95,7 @@ async fn version(session: &mut Session<'_>, target: &RemotePath, id: String) -> 
     let name = OneLine(format!("version {id} of {target}"));
     // A delete marker has another status.
     let found = store.head(&target.bucket, &object).await;
-    if found.is_err_and(|it| it.status() == Some(StatusCode::NOT_FOUND)) {
+    if found.is_err_and(|error| error.status() == Some(StatusCode::NOT_FOUND)) {
         bail!(NotFound(format!("{name} not found")));
     }
     store.delete(&target.bucket, &object).await?;

@@ -65,14 +65,14 @@ impl Share {
         let query = session
             .access_key()?
             .presign(&request, now_ms, self.seconds);
-        if path.split('/').any(|it| matches!(it, "." | "..")) {
+        if path.split('/').any(|segment| matches!(segment, "." | "..")) {
             eprintln!("warning: browsers remove . and .. from a link; use `curl --path-as-is`");
         }
 
         let scheme = if endpoint.is_tls { "https" } else { "http" };
         let url = format!("{scheme}://{}{path}?{query}", request.host);
         let asked_end_ms = (now_ms / 1000 + u64::from(self.seconds)) * 1000;
-        let early_end_ms = key_end_ms.filter(|it| *it < asked_end_ms);
+        let early_end_ms = key_end_ms.filter(|end_ms| *end_ms < asked_end_ms);
         let expires_at = rfc3339(early_end_ms.unwrap_or(asked_end_ms));
         if early_end_ms.is_some() {
             eprintln!("warning: the link ends at {expires_at}, when your access key expires");
@@ -94,7 +94,7 @@ impl Share {
                 .map_err(explain);
         }
         match store.head(&target.bucket, &Listed::default()).await {
-            Err(error) if error.status().is_some_and(|it| it == 404) => {
+            Err(error) if error.status().is_some_and(|status| status == 404) => {
                 Err(NotFound(format!("bucket {} not found", target.bucket)).into())
             }
             // A writer needs no permission to see the bucket.

@@ -79,7 +79,7 @@ async fn one(session: &mut Session<'_>, target: &RemotePath) -> Result<()> {
     }
     let version_id = of_s3
         .as_ref()
-        .and_then(|it| it.get("x-amz-version-id")?.to_str().ok());
+        .and_then(|headers| headers.get("x-amz-version-id")?.to_str().ok());
 
     let stat = ObjectStat {
         bucket: target.bucket.clone(),
@@ -107,7 +107,7 @@ async fn one(session: &mut Session<'_>, target: &RemotePath) -> Result<()> {
         if let Some(version) = stat
             .version_id
             .clone()
-            .or(stat.version.map(|it| it.to_string()))
+            .or(stat.version.map(|version| version.to_string()))
         {
             writeln!(out, "  version   {version}")?;
         }

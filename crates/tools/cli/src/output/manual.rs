@@ -29,7 +29,11 @@ mod tests {
             "data",
             "not-checked",
         ];
-        for code in WarningCode::ALL.into_iter().map(|it| it.1).chain(of_doctor) {
+        for code in WarningCode::ALL
+            .into_iter()
+            .map(|entry| entry.1)
+            .chain(of_doctor)
+        {
             let anchor = format!("<a id=\"{code}\"></a>\n\n## ");
             assert!(page.contains(&anchor), "{WARNINGS} lacks {code}");
         }

@@ -50,7 +50,7 @@ impl<'a> Table<'a> {
     pub fn row_of(&mut self, cells: impl IntoIterator<Item: Display>) {
         let cells: Vec<_> = cells
             .into_iter()
-            .map(|it| OneLine(it).to_string())
+            .map(|cell| OneLine(cell).to_string())
             .collect();
         assert_eq!(cells.len(), self.columns.len());
         for (width, cell) in self.widths.iter_mut().zip(&cells) {

@@ -213,7 +213,7 @@ impl Recover {
         let vault = self
             .vault
             .check()
-            .map_err(|it| anyhow::anyhow!("expected {it}"))?;
+            .map_err(|expected| anyhow::anyhow!("expected {expected}"))?;
         let masters = match (&self.master_key_file, vault) {
             (Some(path), _) => crate::read_master_keys(path)?,
             (None, Some(vault)) => vault.master_keys().await?,
@@ -224,7 +224,7 @@ impl Recover {
         let recovered = fsck::recover(
             &store.records,
             &store.nodes,
-            &|it| keys.parent(it),
+            &|envelope| keys.parent(envelope),
             &self.to,
         )?;
         session.show(&recovered, |out, recovered| {

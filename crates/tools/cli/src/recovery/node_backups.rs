@@ -15,7 +15,7 @@ use crate::session::Session;
 /// Returns the current and the old cluster secret, each in all forms that a store can use.
 pub fn secrets(session: &Session<'_>) -> Result<Vec<Secret>> {
     const OLD: &str = "KVFS_OLD_CLUSTER_SECRET";
-    let old = bootstrap::text::variable(OLD).map(|it| Secret::new(&it));
+    let old = bootstrap::text::variable(OLD).map(|text| Secret::new(&text));
     let given = [session.cluster_secret()?, old.transpose().context(OLD)?];
     Ok(given.iter().flatten().flat_map(secret::forms).collect())
 }

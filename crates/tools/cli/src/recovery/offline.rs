@@ -79,7 +79,7 @@ async fn save(
             .mode(0o600)
             .open(&temporary);
         let mut out = opened
-            .and_then(|it| Writer::new(it, keys))
+            .and_then(|file| Writer::new(file, keys))
             .with_context(writing)?;
         let (mut reader, mut hash, progress) =
             (Reader::new(), StateHash::new(), Progress::of_one(None));
@@ -92,7 +92,7 @@ async fn save(
         progress.end();
         let summary = reader.finish().context(early)?;
         out.finish()
-            .and_then(|it| it.sync_all())
+            .and_then(|file| file.sync_all())
             .with_context(writing)?;
         anyhow::Ok((summary, hash.finish()))
     };

@@ -36,7 +36,7 @@ impl RecoveryKeys {
             let value = Value {
                 document: row.value.document.clone(),
                 // The objects of a key that cannot be opened are listed as locked.
-                secret: sealed.and_then(|it| sealer.open(Purpose::Config, path, it).ok()),
+                secret: sealed.and_then(|sealed| sealer.open(Purpose::Config, path, sealed).ok()),
             };
             (path.clone(), row.created_ms, value)
         };
@@ -48,7 +48,7 @@ impl RecoveryKeys {
             named: Keyring::open(config, masters),
             of_clients: client_files
                 .iter()
-                .map(|it| read_client_key(it))
+                .map(|file| read_client_key(file))
                 .collect::<Result<_>>()?,
         })
     }
@@ -88,7 +88,7 @@ fn read_client_key(path: &Path) -> Result<ClientKey> {
         let decoded = BASE64_STANDARD
             .decode(text)
             .ok()
-            .and_then(|it| it.try_into().ok());
+            .and_then(|bytes| bytes.try_into().ok());
         decoded.or_else(|| text.as_bytes().try_into().ok())
     };
     let key = bytes.as_slice().try_into().ok().or_else(decoded);

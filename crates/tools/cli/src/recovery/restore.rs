@@ -122,7 +122,7 @@ impl Restore {
         let directories: Vec<_> = beside.filter_map(|entry| open(entry.path())).collect();
         let stopped = directories
             .iter()
-            .map(|it| DataNode::Directory(&**it, String::new()));
+            .map(|directory| DataNode::Directory(&**directory, String::new()));
         let running = done.nodes.iter().filter(|addr| addr.contains(':'));
         let running = running.filter_map(|addr| running_node(session, addr).ok());
 
@@ -266,8 +266,10 @@ impl Restore {
         let (generation, index) = found.info.age();
         // Without a choice, all later ones have failed.
         let is_untried = |end| end > index && self.entry.is_some_and(|entry| entry != end);
-        others.retain(|it| it.info.generation != generation || is_untried(it.newest().index));
-        others.dedup_by_key(|it| it.newest().age());
+        others.retain(|backup| {
+            backup.info.generation != generation || is_untried(backup.newest().index)
+        });
+        others.dedup_by_key(|backup| backup.newest().age());
         Ok((found, others))
     }
 

@@ -81,7 +81,7 @@ pub struct Import {
 }
 
 fn skipped() -> impl TypedValueParser<Value = Skipped> {
-    let names = PossibleValuesParser::new(Skipped::NAMES.map(|it| it.0));
+    let names = PossibleValuesParser::new(Skipped::NAMES.map(|entry| entry.0));
     names.try_map(|name| Skipped::named(&name).ok_or("unknown"))
 }
 
@@ -150,7 +150,7 @@ impl Import {
         estimating.shutdown().await;
         drop(progress);
         if is_whole {
-            let present: Vec<&str> = buckets.iter().map(|it| it.0.as_str()).collect();
+            let present: Vec<&str> = buckets.iter().map(|bucket| bucket.0.as_str()).collect();
             let surplus = transfer::surplus_buckets(&transfer, &present).await?;
             for report in surplus.into_iter().chain(of_server) {
                 if is_text {
@@ -163,7 +163,7 @@ impl Import {
 
         let mut failures = reports
             .iter()
-            .filter_map(|it| Some((&it.bucket, it.failure.clone()?)));
+            .filter_map(|report| Some((&report.bucket, report.failure.clone()?)));
         if let Some((bucket, error)) = failures.next() {
             return Err(anyhow!(error).context(format!("bucket {bucket}")));
         }

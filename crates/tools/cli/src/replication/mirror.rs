@@ -221,7 +221,7 @@ fn cursor_name(name: Option<&str>, target: &Endpoint, bucket: &str, prefix: &str
     let hash = Sha256::digest(format!("{address}/{bucket}/{prefix}"));
     let host = address.rsplit_once(':').unwrap_or_default().0.chars();
     let host: String = host
-        .filter(|it| it.is_ascii_alphanumeric() || ".-".contains(*it))
+        .filter(|character| character.is_ascii_alphanumeric() || ".-".contains(*character))
         .take(50)
         .collect();
     format!("{}-{}", name.unwrap_or(&host), domain::id::hex(&hash[..4]))

@@ -69,7 +69,10 @@ impl Login {
 
         let found = session.found()?;
         let sources = [found.endpoint_from, found.key_from];
-        if let Some(other) = sources.iter().find(|it| !it.starts_with("the profile")) {
+        if let Some(other) = sources
+            .iter()
+            .find(|source| !source.starts_with("the profile"))
+        {
             eprintln!("warning: {other} comes first here; add `--store {name}` to commands");
         }
         let shown = json!({ "url": profile.url, "profile": path, "caller": caller });
@@ -102,7 +105,7 @@ pub(crate) async fn whoami(session: &mut Session<'_>) -> Result<()> {
     let url = format!("{}://{}", session.scheme(), session.gateway()?.0);
     let caller = session.as_caller()?.fetch(&CALLER).await;
     let caller = caller.with_context(|| format!("{url}, from {}", found.endpoint_from))?;
-    let id = found.key.map(|it| it.id);
+    let id = found.key.map(|key| key.id);
     let shown = json!({
         "url": url, "url_from": found.endpoint_from, "access_key": id,
         "access_key_from": found.key_from, "has_admin_token": found.admin_token.is_some(),
@@ -142,7 +145,7 @@ fn identity(caller: &CallerInfo) -> String {
 fn url(text: &str) -> Result<String, &'static str> {
     let endpoint = Endpoint::parse(text.trim_end_matches('/').trim_end_matches("/ui"));
     endpoint
-        .map(|it| it.url())
+        .map(|endpoint| endpoint.url())
         .ok_or("expected http://HOST:PORT or https://HOST")
 }
 

@@ -36,14 +36,14 @@ impl Profile {
 
     /// Reads a profile, if it exists.
     pub fn read(name: &str) -> Result<Option<Self>> {
-        let Some(path) = Self::path(name).filter(|it| it.exists()) else {
+        let Some(path) = Self::path(name).filter(|path| path.exists()) else {
             return Ok(None);
         };
         let about = || format!("reading {}", path.display());
         let text = bootstrap::text::read(&path).with_context(about)?;
         // The whole error would quote a line, which can have the secret.
-        let parsed =
-            toml::from_str(&text).map_err(|it| anyhow!("{}; run `kvfs login` again", it.message()));
+        let parsed = toml::from_str(&text)
+            .map_err(|error| anyhow!("{}; run `kvfs login` again", error.message()));
         parsed.map(Some).with_context(about)
     }
 

@@ -41,7 +41,7 @@ impl Found {
     pub fn read(options: &ClientOptions) -> Result<Self> {
         let mut endpoint = options.endpoint.clone();
         let mut found = if let Some(name) = &options.profile {
-            endpoint.take_if(|it| Some(&*it) == variable("KVFS_ENDPOINT").as_ref());
+            endpoint.take_if(|endpoint| Some(&*endpoint) == variable("KVFS_ENDPOINT").as_ref());
             Self::of_profile(name, Profile::read(name)?.ok_or_else(|| no_profile(name))?)
         } else {
             Self::of_surroundings(options)?
@@ -100,7 +100,7 @@ impl Found {
             && options
                 .endpoint
                 .as_ref()
-                .is_none_or(|it| Endpoint::parse(it) == Endpoint::parse(&profile.url))
+                .is_none_or(|url| Endpoint::parse(url) == Endpoint::parse(&profile.url))
         {
             region = profile.region.clone().unwrap_or(region);
             found = Self::of_profile(profiles::DEFAULT, profile);

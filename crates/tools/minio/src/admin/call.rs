@@ -44,7 +44,7 @@ impl<'a> Call<'a> {
             query: parts.uri.query().unwrap_or_default(),
             headers: &parts.headers,
         };
-        let signature = Signature::find(&signed)?.filter(|it| !it.is_presigned());
+        let signature = Signature::find(&signed)?.filter(|signature| !signature.is_presigned());
         let signature = signature
             .filter(|_| !parts.headers.contains_key("x-amz-security-token"))
             .ok_or_else(|| Refusal::denied("Sign this call in a header, with a permanent key."))?;
@@ -99,9 +99,9 @@ impl<'a> Call<'a> {
 
     /// Returns all values of a parameter.
     pub fn all(&self, name: &str) -> Vec<String> {
-        let found = query::pairs(&self.query).filter(|it| it.0 == name.as_bytes());
+        let found = query::pairs(&self.query).filter(|pair| pair.0 == name.as_bytes());
         found
-            .map(|it| String::from_utf8_lossy(&it.1).into_owned())
+            .map(|pair| String::from_utf8_lossy(&pair.1).into_owned())
             .collect()
     }
 
@@ -111,7 +111,7 @@ impl<'a> Call<'a> {
     }
 
     pub fn required(&self, name: &str) -> Result<String> {
-        let value = Some(self.optional(name)).filter(|it| !it.is_empty());
+        let value = Some(self.optional(name)).filter(|value| !value.is_empty());
         value.ok_or_else(|| Refusal::invalid(format!("The parameter {name} is missing.")))
     }
 

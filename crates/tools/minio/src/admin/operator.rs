@@ -43,7 +43,10 @@ pub(super) async fn service(call: &Call<'_>) -> Result<Response> {
         return Err(Refusal::unsupported("Stop the server with a signal."));
     }
     let servers = call.store.admin().fetch(&SERVERS).await?.servers;
-    let results: Vec<_> = servers.iter().map(|it| json!({"host": it.name})).collect();
+    let results: Vec<_> = servers
+        .iter()
+        .map(|server| json!({"host": server.name}))
+        .collect();
     let is_dry_run = call.optional("dry-run") == "true";
     Ok(
         Json(json!({"action": "restart", "dryRun": is_dry_run, "results": results}))
@@ -56,13 +59,13 @@ pub(super) async fn info(call: &Call<'_>) -> Result<Response> {
     let buckets = quota::usage(&admin).await?;
     let sum = |of: fn(&BucketUsage) -> u64| buckets.iter().map(of).fold(0, u64::saturating_add);
     let servers = admin.fetch(&SERVERS).await?.servers;
-    let disks = || servers.iter().flat_map(|it| &it.disks);
-    let up = disks().filter(|it| it.health == Health::Up).count();
+    let disks = || servers.iter().flat_map(|server| &server.disks);
+    let up = disks().filter(|disk| disk.health == Health::Up).count();
 
     let state = |is_up: bool| if is_up { "online" } else { "offline" };
     let network: Value = servers
         .iter()
-        .map(|it| (it.name.clone(), state(it.is_up)))
+        .map(|server| (server.name.clone(), state(server.is_up)))
         .collect();
     let described = servers.iter().map(|server| {
         let drives = server.disks.iter().map(|disk| {
@@ -84,8 +87,8 @@ pub(super) async fn info(call: &Call<'_>) -> Result<Response> {
     let info = json!({
         "mode": "online",
         "buckets": {"count": buckets.len()},
-        "objects": {"count": sum(|it| it.objects)},
-        "usage": {"size": sum(|it| it.bytes)},
+        "objects": {"count": sum(|usage| usage.objects)},
+        "usage": {"size": sum(|usage| usage.bytes)},
         // With the type `Erasure`, `mc` would show a parity that says nothing about this store.
         "backend": {"backendType": "FS", "onlineDisks": up, "offlineDisks": disks().count() - up},
         "servers": described.collect::<Vec<_>>(),

@@ -49,7 +49,7 @@ pub(super) async fn info(call: &Call<'_>) -> Result<Response> {
 pub(super) async fn list(call: &Call<'_>) -> Result<Response> {
     let account = &call.account;
     let mut all = Map::new();
-    let canned = CANNED.iter().map(|it| it.0.to_string());
+    let canned = CANNED.iter().map(|canned| canned.0.to_string());
     for name in account.policy_names().await?.into_iter().chain(canned) {
         match account.policy_arn(&name).await {
             // A policy of the account has this name in another case.
@@ -102,7 +102,7 @@ pub(super) async fn set(call: &Call<'_>) -> Result<Response> {
 async fn associate(call: &Call<'_>, attaches: bool) -> Result<Vec<String>> {
     let account = &call.account;
     let wanted: Association = call.decrypted_json().await?;
-    let given = |name: Option<String>| name.filter(|it| !it.is_empty());
+    let given = |name: Option<String>| name.filter(|name| !name.is_empty());
     let (user, group) = (given(wanted.user), given(wanted.group));
     let holder = match (&user, &group) {
         (Some(user), None) => Holder::User(user),
@@ -119,7 +119,9 @@ async fn associate(call: &Call<'_>, attaches: bool) -> Result<Vec<String>> {
         // A holder can have the built-in policy beside the account's own one of that name.
         let built_in = canned_arn(&name).filter(|_| !attaches);
         for arn in std::iter::once(arn).chain(built_in) {
-            if attached.contains(&arn) != attaches && changes.iter().all(|(_, it)| *it != arn) {
+            if attached.contains(&arn) != attaches
+                && changes.iter().all(|(_, changed)| *changed != arn)
+            {
                 changes.push((name.clone(), arn));
             }
         }

@@ -113,7 +113,11 @@ pub(super) async fn delete(call: &Call<'_>) -> Result<Response> {
 /// Returns the user that a client names. Without a name, or with its own key, it means itself.
 async fn user_named(call: &Call<'_>, name: &str) -> Result<String> {
     if name.is_empty() || name == call.key_id() {
-        return Ok(call.caller.member().map_or(OF_ROOT, |it| &it.name).into());
+        return Ok(call
+            .caller
+            .member()
+            .map_or(OF_ROOT, |member| &member.name)
+            .into());
     }
     call.account.require(Holder::User(name)).await?;
     Ok(name.into())
@@ -131,21 +135,21 @@ async fn named(call: &Call<'_>) -> Result<(String, Key)> {
         )
     };
     let user = owner_of(call, &id)
-        .filter(|it| *it != id)
+        .filter(|owner| *owner != id)
         .ok_or_else(missing)?;
     let key = call
         .account
         .keys(&user)
         .await?
         .into_iter()
-        .find(|it| it.id == id);
+        .find(|key| key.id == id);
     Ok((user, key.ok_or_else(missing)?))
 }
 
 async fn of_user(call: &Call<'_>, user: &str) -> Result<Vec<Value>> {
     let keys = call.account.keys(user).await?;
-    let further = keys.iter().filter(|it| it.id != user);
-    Ok(further.map(|it| describe(call, user, it)).collect())
+    let further = keys.iter().filter(|key| key.id != user);
+    Ok(further.map(|key| describe(call, user, key)).collect())
 }
 
 /// The root key sees itself as the parent of its service accounts.
@@ -176,7 +180,7 @@ fn describe(call: &Call<'_>, user: &str, key: &Key) -> Value {
         "parentUser": shown_user(call, user),
         "accountStatus": if key.is_enabled { "on" } else { "off" },
         "impliedPolicy": policy.is_none(),
-        "policy": policy.map(|it| it.to_string()).unwrap_or_default(),
+        "policy": policy.map(|policy| policy.to_string()).unwrap_or_default(),
         "name": name,
         "description": description,
         "expiration": end.as_deref().unwrap_or("1970-01-01T00:00:00Z"),

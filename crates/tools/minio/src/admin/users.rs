@@ -168,14 +168,18 @@ async fn describe(call: &Call<'_>, name: &str) -> Result<Value> {
 /// Returns the names of the attached policies, separated by commas.
 async fn policies(call: &Call<'_>, holder: Holder<'_>) -> Result<String> {
     let attached = call.account.attached(holder).await?;
-    let mut names: Vec<_> = attached.iter().map(|it| policy_name(it)).collect();
+    let mut names: Vec<_> = attached.iter().map(|arn| policy_name(arn)).collect();
     names.sort_unstable();
     Ok(names.join(","))
 }
 
 /// A user that takes its own permissions away could not finish the change.
 fn refuse_own(call: &Call<'_>, name: &str) -> Result<()> {
-    if call.caller.member().is_some_and(|it| it.name == name) {
+    if call
+        .caller
+        .member()
+        .is_some_and(|member| member.name == name)
+    {
         return Err(Refusal::invalid("A user cannot disable or remove itself."));
     }
     Ok(())

@@ -19,7 +19,7 @@ pub(crate) fn in_document(document: &Value) -> Result<Option<u64>> {
     };
     // Newer clients send `size`.
     let bytes = Some(number("size")?)
-        .filter(|it| *it > 0)
+        .filter(|bytes| *bytes > 0)
         .unwrap_or(number("quota")?);
     if number("rate")? > 0
         || number("requests")? > 0
@@ -39,7 +39,7 @@ pub(crate) async fn of(admin: &HttpAdmin, bucket: &str) -> Result<QuotaJson> {
         after: None,
     };
     let found = admin.query(&USAGE, &query).await?.buckets.pop();
-    Ok(found.map(|it| it.quota).unwrap_or_default())
+    Ok(found.map(|usage| usage.quota).unwrap_or_default())
 }
 
 /// Sets the limit on the size of a bucket. One on its objects stays.

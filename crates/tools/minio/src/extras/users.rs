@@ -79,12 +79,15 @@ pub(super) async fn carry(extras: &Extras, source: &Identities, report: &mut Rep
         }
     }
     let has_root_keys = work.leave_others_behind(extras.root.as_deref());
-    let users = source.users.keys().map(|it| (it.as_str(), it.as_str()));
+    let users = source
+        .users
+        .keys()
+        .map(|name| (name.as_str(), name.as_str()));
     let root = extras
         .root
         .as_deref()
         .filter(|_| has_root_keys)
-        .map(|it| (OF_ROOT, it));
+        .map(|root| (OF_ROOT, root));
     for (name, parent) in users.chain(root) {
         let outcome = work.user(name, parent).await;
         work.note(&format!("the user {name}"), outcome);
@@ -140,7 +143,7 @@ impl Work<'_> {
             if policy::sorted(&account.document(&arn).await?) == policy::sorted(&document) {
                 return Ok(Outcome::Equal);
             }
-            path = arn.split_once(":policy").map(|it| it.1.to_string());
+            path = arn.split_once(":policy").map(|parts| parts.1.to_string());
         }
         let outcome = self.decide(path.as_deref())?;
         match outcome {
@@ -169,7 +172,7 @@ impl Work<'_> {
         }
         let account = &self.account;
         let found = account.find(Group(name)).await?;
-        let path = found.as_ref().map(|it| it.get("Path"));
+        let path = found.as_ref().map(|node| node.get("Path"));
         if path == Some(IMPORTED) && is_same_set(&account.attached(Group(name)).await?, &arns) {
             return Ok(Outcome::Equal);
         }
@@ -196,7 +199,7 @@ impl Work<'_> {
         let account = &self.account;
         let wanted = self.wanted(name, parent)?;
         let found = account.find(User(name)).await?;
-        let path = found.as_ref().map(|it| it.get("Path"));
+        let path = found.as_ref().map(|node| node.get("Path"));
         if path == Some(IMPORTED) && self.is_same(name, &wanted).await? {
             return Ok(Outcome::Equal);
         }
@@ -223,9 +226,9 @@ impl Work<'_> {
         let accounts = source
             .service_accounts
             .values()
-            .filter(|it| it.parent == parent);
+            .filter(|account| account.parent == parent);
         let mut wanted = Wanted {
-            keys: accounts.map(|it| it.key()).collect(),
+            keys: accounts.map(|account| account.key()).collect(),
             ..Wanted::default()
         };
         if name != parent {
@@ -253,7 +256,7 @@ impl Work<'_> {
         };
         wanted.keys.insert(0, own);
         for (group, found) in &source.groups {
-            if found.members.iter().flatten().any(|it| it == name) {
+            if found.members.iter().flatten().any(|member| member == name) {
                 if !self.groups.contains(group.as_str()) {
                     return Err(Refusal::invalid(format!(
                         "its group {group} is not the same here"
@@ -298,12 +301,12 @@ impl Work<'_> {
     /// Returns whether a key is among `keys`. Only a signature shows whether it has the same
     /// secret, so that of an inactive key is not compared.
     async fn has_key(&self, keys: &[Key], key: &Key) -> Result<bool> {
-        let listed = |it: &Key| Key {
+        let listed = |key: &Key| Key {
             secret: String::new(),
-            policy: it.policy.as_ref().map(policy::sorted),
-            ..it.clone()
+            policy: key.policy.as_ref().map(policy::sorted),
+            ..key.clone()
         };
-        if !keys.iter().any(|it| listed(it) == listed(key)) {
+        if !keys.iter().any(|known| listed(known) == listed(key)) {
             return Ok(false);
         }
         let s3 = self
@@ -323,7 +326,7 @@ impl Work<'_> {
         let account = &self.account;
         let mut kept = Vec::new();
         for key in account.keys(name).await? {
-            let same = wanted.keys.iter().find(|it| it.id == key.id);
+            let same = wanted.keys.iter().find(|other| other.id == key.id);
             match same {
                 Some(same) if self.has_key(std::slice::from_ref(&key), same).await? => {
                     kept.push(key.id)
@@ -336,17 +339,17 @@ impl Work<'_> {
         }
 
         let groups = account.groups_of(name).await?;
-        for group in groups.iter().filter(|it| !wanted.groups.contains(it)) {
+        for group in groups.iter().filter(|group| !wanted.groups.contains(group)) {
             account.set_member(group, name, false).await?;
         }
-        for group in wanted.groups.iter().filter(|it| !groups.contains(it)) {
+        for group in wanted.groups.iter().filter(|group| !groups.contains(group)) {
             account.set_member(group, name, true).await?;
         }
         account.set_policies(User(name), &wanted.policies).await?;
         if wanted.is_enabled {
             account.set_enabled(name, true).await?;
         }
-        for key in wanted.keys.iter().filter(|it| !kept.contains(&it.id)) {
+        for key in wanted.keys.iter().filter(|key| !kept.contains(&key.id)) {
             account.put_key(name, key).await?;
         }
         Ok(())
@@ -358,9 +361,9 @@ impl Work<'_> {
         let without_user = source
             .service_accounts
             .iter()
-            .filter(|it| !source.users.contains_key(&it.1.parent));
+            .filter(|entry| !source.users.contains_key(&entry.1.parent));
         let (of_root, others): (Vec<_>, Vec<_>) =
-            without_user.partition(|it| Some(&*it.1.parent) == root);
+            without_user.partition(|entry| Some(&*entry.1.parent) == root);
         for (id, account) in others {
             self.report.leave_behind(format!(
                 "the service account {id}: {} is not a user of MinIO, and not the root key \
@@ -378,7 +381,7 @@ impl Work<'_> {
             .0
             .iam_list("ListUsers", &[("PathPrefix", IMPORTED)], "Users")
             .await?;
-        for name in imported.iter().map(|it| it.get("UserName")) {
+        for name in imported.iter().map(|user| user.get("UserName")) {
             if self.source.users.contains_key(name) || name == OF_ROOT && has_root_keys {
                 continue;
             }

@@ -35,7 +35,7 @@ pub(super) fn parse(words: &[String]) -> Result<Arguments> {
     let mut arguments = Arguments::default();
     let mut words = words
         .iter()
-        .skip_while(|it| it.rsplit('/').next() == Some("minio"));
+        .skip_while(|word| word.rsplit('/').next() == Some("minio"));
     let mut config_dir = None;
     let mut plain = Vec::new();
     while let Some(word) = words.next() {
@@ -47,7 +47,7 @@ pub(super) fn parse(words: &[String]) -> Result<Arguments> {
         let flag = word.trim_start_matches('-');
         let (name, given) = flag
             .split_once('=')
-            .map_or((flag, None), |it| (it.0, Some(it.1)));
+            .map_or((flag, None), |parts| (parts.0, Some(parts.1)));
         let mut value = || {
             let value = given.or_else(|| words.next().map(String::as_str));
             let value = value.with_context(|| format!("{word} needs a value"))?;
@@ -73,7 +73,7 @@ pub(super) fn parse(words: &[String]) -> Result<Arguments> {
     }
     arguments.certs_dir = arguments
         .certs_dir
-        .or(config_dir.map(|it| format!("{it}/certs")));
+        .or(config_dir.map(|dir| format!("{dir}/certs")));
 
     match plain.split_first() {
         _ if arguments.text.is_some() => {}

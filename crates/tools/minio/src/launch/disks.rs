@@ -61,7 +61,7 @@ impl Disks {
             }
         }
         let first = named.first().context("expected a directory")?.join(ON_DISK);
-        if let Some(used) = named.iter().find(|it| Volume::is_in(it))
+        if let Some(used) = named.iter().find(|disk| Volume::is_in(disk))
             && named.len() > 1
         {
             bail!(
@@ -70,18 +70,18 @@ impl Disks {
             );
         }
 
-        let is_plain = named.iter().any(|it| has_plain_store(it));
-        let is_begun = |it: &PathBuf| {
-            has_plain_store(&it.join(ON_DISK)) || it.join(ON_DISK).join("meta").exists()
+        let is_plain = named.iter().any(|disk| has_plain_store(disk));
+        let is_begun = |disk: &PathBuf| {
+            has_plain_store(&disk.join(ON_DISK)) || disk.join(ON_DISK).join("meta").exists()
         };
-        let begun = named.iter().find(|it| is_begun(it));
+        let begun = named.iter().find(|disk| is_begun(disk));
         Ok(Self {
             disks: if is_plain || named.len() > 1 {
                 named.clone()
             } else {
                 vec![first.clone()]
             },
-            data_dir: (!is_plain).then(|| begun.map_or(first, |it| it.join(ON_DISK))),
+            data_dir: (!is_plain).then(|| begun.map_or(first, |disk| disk.join(ON_DISK))),
             is_new: !is_plain && begun.is_none(),
             named,
         })
@@ -93,7 +93,7 @@ impl Disks {
             || self
                 .named
                 .iter()
-                .any(|it| it.join(ON_DISK).join(DEFAULTS).exists())
+                .any(|disk| disk.join(ON_DISK).join(DEFAULTS).exists())
     }
 
     /// Creates the directories of a new store. Later, a missing one is a disk that is not mounted.
@@ -125,7 +125,7 @@ fn owner(path: &Path) -> Option<String> {
     use std::os::unix::fs::MetadataExt;
     path.metadata()
         .ok()
-        .map(|it| format!("{}:{}", it.uid(), it.gid()))
+        .map(|metadata| format!("{}:{}", metadata.uid(), metadata.gid()))
 }
 
 /// Returns the names that a pattern such as `/data{1...4}` stands for.
@@ -155,7 +155,7 @@ fn expand(pattern: &str) -> Result<Vec<String>> {
     let names = numbers.flat_map(|number| {
         endings
             .iter()
-            .map(move |it| format!("{before}{number:0width$}{it}"))
+            .map(move |ending| format!("{before}{number:0width$}{ending}"))
     });
     Ok(names.collect())
 }
@@ -177,7 +177,7 @@ mod tests {
         ];
         for (pattern, expected) in cases {
             assert_eq!(
-                expand(pattern).ok().map(|it| it.join(" ")).as_deref(),
+                expand(pattern).ok().map(|paths| paths.join(" ")).as_deref(),
                 expected
             );
         }

@@ -53,16 +53,19 @@ impl Aliases {
             let own = self.own_server();
             let url = format!(
                 "http://{}",
-                own.as_ref().map_or("127.0.0.1:9000", |it| &it.endpoint)
+                own.as_ref()
+                    .map_or("127.0.0.1:9000", |server| &server.endpoint)
             );
-            let secret = own.and_then(|it| it.access_secret).unwrap_or_default();
+            let secret = own
+                .and_then(|server| server.access_secret)
+                .unwrap_or_default();
             return Ok(Some(Alias {
                 url,
                 id: api::keys::access_key_id(&secret),
                 secret,
             }));
         }
-        Ok(Some(alias).filter(|it| !it.url.is_empty()))
+        Ok(Some(alias).filter(|alias| !alias.url.is_empty()))
     }
 
     pub fn save(&self, name: &str, alias: &Alias) -> Result<()> {
@@ -92,7 +95,7 @@ impl Aliases {
             && ["localhost", "127.0.0.1"].contains(&endpoint.host.as_str())
             && let Some(plain) = self
                 .own_server()
-                .and_then(|it| Endpoint::at(&it.endpoint, false))
+                .and_then(|server| Endpoint::at(&server.endpoint, false))
         {
             endpoint = plain;
         }
@@ -104,7 +107,7 @@ impl Aliases {
 
     pub fn client(&self, alias: &Alias) -> Result<S3> {
         let (address, connector) = self.reach(alias)?;
-        let region = self.own_server().and_then(|it| it.region);
+        let region = self.own_server().and_then(|server| server.region);
         let key = AccessKey {
             id: alias.id.clone(),
             secret: alias.secret.clone().into(),

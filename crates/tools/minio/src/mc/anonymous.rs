@@ -40,8 +40,9 @@ pub(super) fn set(
         }
         let has_condition = statement.get("Condition") == condition.as_ref();
         let mut resources = texts(&statement["Resource"]);
-        resources
-            .retain(|it| !prefix.is_empty() && *it != objects && (*it != bucket || !has_condition));
+        resources.retain(|resource| {
+            !prefix.is_empty() && *resource != objects && (*resource != bucket || !has_condition)
+        });
         let is_left = !resources.is_empty();
         statement["Resource"] = json!(resources);
         is_left

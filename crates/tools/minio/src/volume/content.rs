@@ -29,7 +29,7 @@ impl Object {
         if let Some(obstacle) = self.obstacle {
             anyhow::bail!("it is {obstacle}");
         }
-        for &(number, length) in self.parts.iter().filter(|it| it.1 > 0) {
+        for &(number, length) in self.parts.iter().filter(|part| part.1 > 0) {
             let found = match self.inline_part() {
                 Some(inline) => inline.len() as u64,
                 None => {
@@ -62,7 +62,7 @@ impl Object {
     fn inline_part(&self) -> Option<&Bytes> {
         self.inline
             .as_ref()
-            .filter(|it| !it.is_empty() && self.parts.len() == 1)
+            .filter(|bytes| !bytes.is_empty() && self.parts.len() == 1)
     }
 
     fn file(&self, place: &Path, number: u64) -> PathBuf {
@@ -97,7 +97,7 @@ impl Blocks {
         }
         let path = self.object.file(&self.place, number);
         let mut bytes = vec![0; length as usize];
-        let read = File::open(&path).and_then(|it| it.read_exact_at(&mut bytes, stored_at));
+        let read = File::open(&path).and_then(|file| file.read_exact_at(&mut bytes, stored_at));
         read.with_context(|| format!("reading {}", path.display()))?;
         Ok(bytes.into())
     }

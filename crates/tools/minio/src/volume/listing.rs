@@ -51,7 +51,7 @@ impl Listings {
         let open = self
             .0
             .lock()
-            .extract_if(.., |it| it.is_at(bucket, prefix, after))
+            .extract_if(.., |walk| walk.is_at(bucket, prefix, after))
             .next();
         let mut keys = open.unwrap_or_else(|| Keys::new(bucket.into(), prefix, after));
 
@@ -59,7 +59,7 @@ impl Listings {
         if !wanted.after_version.is_empty() {
             let all = entries_of(wanted, after)?.into_iter();
             entries.extend(
-                all.skip_while(|it| it.version.id != wanted.after_version)
+                all.skip_while(|entry| entry.version.id != wanted.after_version)
                     .skip(1),
             );
         }
@@ -90,14 +90,17 @@ fn entries_of(wanted: &Wanted<'_>, key: &str) -> Result<Vec<Entry>> {
             is_latest: at == 0,
         })
         .collect();
-    all.retain(|it| wanted.has_versions || it.is_latest && it.version.object.is_some());
+    all.retain(|entry| wanted.has_versions || entry.is_latest && entry.version.object.is_some());
     // These would keep the whole file in memory, with its inline data.
-    for object in all.iter_mut().filter_map(|it| it.version.object.as_mut()) {
+    for object in all
+        .iter_mut()
+        .filter_map(|entry| entry.version.object.as_mut())
+    {
         object.inline = None;
         object
             .metadata
             .values_mut()
-            .for_each(|it| *it = it.to_vec().into());
+            .for_each(|value| *value = value.to_vec().into());
     }
     Ok(all)
 }

@@ -42,19 +42,21 @@ impl Volume {
         let all = self
             .directories()?
             .into_iter()
-            .map(|it| (it, String::new()));
+            .map(|bucket| (bucket, String::new()));
         let mut amount = Amount::default();
         let mut problems = Problems::default();
         for (bucket, prefix) in only.map_or_else(|| all.collect(), <[_]>::to_vec) {
             let settings = self
                 .settings(&bucket)
-                .inspect_err(|it| problems.add(&bucket, it));
-            let has_versions = settings.map_or(true, |it| it.contains_key("VersioningConfigXML"));
+                .inspect_err(|error| problems.add(&bucket, error));
+            let has_versions = settings.map_or(true, |settings| {
+                settings.contains_key("VersioningConfigXML")
+            });
             let mut keys = Keys::new(self.root.join(&bucket), &prefix, "");
             while let Some(key) = keys.next().transpose() {
                 let checked = key
                     .as_ref()
-                    .map(|it| self.check_key(&bucket, it, has_versions));
+                    .map(|key| self.check_key(&bucket, key, has_versions));
                 match checked {
                     Ok(Ok(found)) => {
                         amount.versions += found.versions;

@@ -134,8 +134,8 @@ impl Source {
             return Ok(().into_response());
         };
         let mut settings = self.volume.settings(bucket)?;
-        let name = SUBRESOURCES.iter().find(|it| it.0 == subresource);
-        let stored = name.and_then(|it| settings.remove(it.1));
+        let name = SUBRESOURCES.iter().find(|entry| entry.0 == subresource);
+        let stored = name.and_then(|entry| settings.remove(entry.1));
         Ok(match (subresource.as_str(), stored) {
             ("versioning", None) => document("VersioningConfiguration", |_| {}),
             (_, None) => missing("NoSuchConfiguration"),
@@ -149,7 +149,7 @@ impl Source {
                 if let Some((from, to)) = text
                     .find("<ExpiryUpdatedAt>")
                     .zip(text.find(end))
-                    .filter(|it| it.0 < it.1)
+                    .filter(|bounds| bounds.0 < bounds.1)
                 {
                     text.replace_range(from..to + end.len(), "");
                 }
@@ -173,8 +173,8 @@ fn version(place: PathBuf, request: &Parts, query: &Query) -> Result<Response> {
     let id = query.get("versionId");
     let found = versions(&place)?
         .into_iter()
-        .find(|it| id.is_none_or(|id| *id == it.id));
-    let object = match found.map(|it| it.object) {
+        .find(|version| id.is_none_or(|id| *id == version.id));
+    let object = match found.map(|version| version.object) {
         Some(Some(object)) => object,
         // A delete marker exists.
         Some(None) if id.is_some() => return Ok(().into_response()),
@@ -190,7 +190,7 @@ fn version(place: PathBuf, request: &Parts, query: &Query) -> Result<Response> {
     for (name, value) in object
         .metadata
         .iter()
-        .filter(|it| it.0 != "transfer-encoding")
+        .filter(|header| header.0 != "transfer-encoding")
     {
         let header = HeaderName::try_from(name)
             .ok()
@@ -225,24 +225,26 @@ fn version(place: PathBuf, request: &Parts, query: &Query) -> Result<Response> {
 
 /// Returns the response if the request is for the tags or a lock.
 fn property(object: &Object, query: &Query) -> Option<Response> {
-    Some(match query.keys().find(|it| *it != "versionId")?.as_str() {
-        "tagging" => document("Tagging", |xml| {
-            xml.element("TagSet", |xml| {
-                for (key, value) in query::pairs(object.text(TAGS)) {
-                    xml.element("Tag", |xml| {
-                        xml.text("Key", String::from_utf8_lossy(&key));
-                        xml.text("Value", String::from_utf8_lossy(&value));
-                    });
-                }
-            });
-        }),
-        "retention" => document("Retention", |xml| {
-            xml.text("Mode", object.text(MODE));
-            xml.text("RetainUntilDate", object.text(UNTIL));
-        }),
-        "legal-hold" => document("LegalHold", |xml| xml.text("Status", object.text(HOLD))),
-        _ => return None,
-    })
+    Some(
+        match query.keys().find(|name| *name != "versionId")?.as_str() {
+            "tagging" => document("Tagging", |xml| {
+                xml.element("TagSet", |xml| {
+                    for (key, value) in query::pairs(object.text(TAGS)) {
+                        xml.element("Tag", |xml| {
+                            xml.text("Key", String::from_utf8_lossy(&key));
+                            xml.text("Value", String::from_utf8_lossy(&value));
+                        });
+                    }
+                });
+            }),
+            "retention" => document("Retention", |xml| {
+                xml.text("Mode", object.text(MODE));
+                xml.text("RetainUntilDate", object.text(UNTIL));
+            }),
+            "legal-hold" => document("LegalHold", |xml| xml.text("Status", object.text(HOLD))),
+            _ => return None,
+        },
+    )
 }
 
 fn body(blocks: Blocks) -> Body {
@@ -258,7 +260,7 @@ fn body(blocks: Blocks) -> Body {
             let block = block
                 .transpose()
                 .inspect_err(|error| tracing::warn!("{error:#}"))?;
-            anyhow::Ok(block.map(|it| (it, blocks)))
+            anyhow::Ok(block.map(|block| (block, blocks)))
         },
     ))
 }

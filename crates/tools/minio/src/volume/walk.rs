@@ -128,7 +128,7 @@ impl Keys {
             let path = format!("{}{name}", level.prefix);
             let key = path
                 .strip_suffix(SLASH)
-                .map_or_else(|| path.clone(), |it| format!("{it}/"));
+                .map_or_else(|| path.clone(), |stem| format!("{stem}/"));
             for name in [(key, false), (path + "/", true)] {
                 if name > last && self.may_have_keys(&name) {
                     lowest.push(name);
@@ -152,7 +152,7 @@ impl Keys {
         let name = name.to_string_lossy();
         let number = name.trim_end_matches(".meta").strip_prefix("part.");
         let is_of_minio =
-            name.starts_with(META) || number.is_some_and(|it| it.parse::<u16>().is_ok());
+            name.starts_with(META) || number.is_some_and(|number| number.parse::<u16>().is_ok());
         if !is_of_minio && self.plain.len() < MAX_PLAIN && !self.plain.contains(&entry.path()) {
             self.plain.push(entry.path());
         }
@@ -199,7 +199,7 @@ mod tests {
         }
         for window in [1, 2, 3, WINDOW] {
             for (prefix, after) in ["", "a", "a/", "b/x"]
-                .map(|it| all.map(|key| (it, key)))
+                .map(|prefix| all.map(|key| (prefix, key)))
                 .concat()
                 .into_iter()
                 .chain([("", "")])
@@ -211,7 +211,7 @@ mod tests {
                 let found: Vec<_> = std::iter::from_fn(|| keys.next().unwrap()).collect();
                 let expected: Vec<_> = all
                     .into_iter()
-                    .filter(|it| it.starts_with(prefix) && *it > after)
+                    .filter(|key| key.starts_with(prefix) && *key > after)
                     .collect();
                 assert_eq!(found, expected, "{window} {prefix} {after}");
             }

@@ -60,7 +60,10 @@ pub(crate) struct Object {
 impl Object {
     /// Returns an entry of the metadata, which is empty if it is missing.
     pub fn text(&self, name: &str) -> &str {
-        let value = self.metadata.get(name).map(|it| std::str::from_utf8(it));
+        let value = self
+            .metadata
+            .get(name)
+            .map(|bytes| std::str::from_utf8(bytes));
         value.and_then(Result::ok).unwrap_or_default()
     }
 }
@@ -120,10 +123,11 @@ fn version(
 ) -> Result<Option<Version>> {
     let is_marker = field(map, "DelObj").is_ok();
     let map = field(map, if is_marker { "DelObj" } else { "V2Obj" })?;
-    let id = Some(uuid(map, "ID")?).filter(|it| it.contains(|it| it != '0' && it != '-'));
+    let id = Some(uuid(map, "ID")?)
+        .filter(|id| id.contains(|character| character != '0' && character != '-'));
     let id = id.unwrap_or_else(|| NULL.into());
     let system = lower_case(file, field(map, "MetaSys").unwrap_or(&ValueRef::Nil));
-    let has = |word: &str| system.keys().any(|it| it.contains(word));
+    let has = |word: &str| system.keys().any(|key| key.contains(word));
     if is_marker && has("free-version") {
         return Ok(None);
     }
@@ -135,15 +139,15 @@ fn version(
     } else {
         let status = system.get("x-minio-internal-transition-status");
         status
-            .filter(|it| *it == "complete")
+            .filter(|status| *status == "complete")
             .map(|_| "in a remote tier")
     };
-    let inline = inline.get(id.as_bytes()).map(|it| file.slice_ref(it));
+    let inline = inline.get(id.as_bytes()).map(|bytes| file.slice_ref(bytes));
     let object = (!is_marker).then(|| object(file, map)).transpose()?;
     let object = object.map(|object| Object {
         checksum: system
             .get("x-minio-internal-crc")
-            .and_then(|it| checksum(it, &object)),
+            .and_then(|bytes| checksum(bytes, &object)),
         inline,
         obstacle,
         ..object
@@ -162,7 +166,7 @@ fn object(file: &Bytes, map: &ValueRef<'_>) -> Result<Object> {
         "it belongs to a set of several drives"
     );
     let numbers = |name: &str| -> Result<Vec<u64>> {
-        let items = field(map, name)?.as_array().map_or(&[][..], |it| it);
+        let items = field(map, name)?.as_array().map_or(&[][..], |items| items);
         let all: Option<_> = items.iter().map(ValueRef::as_u64).collect();
         all.with_context(|| format!("{name} is not a list of numbers"))
     };
@@ -170,7 +174,7 @@ fn object(file: &Bytes, map: &ValueRef<'_>) -> Result<Object> {
     let (part_numbers, lengths) = (numbers("PartNums")?, numbers("PartSizes")?);
     let sum = lengths
         .iter()
-        .try_fold(0, |sum: u64, it| sum.checked_add(*it));
+        .try_fold(0, |sum: u64, length| sum.checked_add(*length));
     ensure!(
         part_numbers.len() == lengths.len() && sum == Some(size),
         "its parts do not add up to its size"
@@ -247,10 +251,10 @@ fn number(map: &ValueRef<'_>, name: &str) -> Result<u64> {
 }
 
 fn uuid(map: &ValueRef<'_>, name: &str) -> Result<String> {
-    let id = bytes(field(map, name)?).filter(|it| it.len() == 16);
+    let id = bytes(field(map, name)?).filter(|bytes| bytes.len() == 16);
     let id = id.with_context(|| format!("{name} is not a UUID"))?;
     Ok([0..4, 4..6, 6..8, 8..10, 10..16]
-        .map(|it| hex(&id[it]))
+        .map(|range| hex(&id[range]))
         .join("-"))
 }
 

@@ -49,7 +49,9 @@ impl Directory {
     pub fn of_file(path: &Path) -> Result<(Self, Vec<u8>)> {
         let invalid = || TransferError::Invalid(format!("{} is not a file name", path.display()));
         let name = path.file_name().ok_or_else(invalid)?;
-        let parent = path.parent().filter(|it| !it.as_os_str().is_empty());
+        let parent = path
+            .parent()
+            .filter(|parent| !parent.as_os_str().is_empty());
         let directory = Self::with_links(parent.unwrap_or(Path::new(".")));
         Ok((directory, name.as_bytes().into()))
     }
@@ -133,7 +135,7 @@ impl Directory {
         )?;
         // The first directory that is not empty ends this.
         ancestors(name)
-            .try_for_each(|it| unlink(it, AtFlags::REMOVEDIR))
+            .try_for_each(|folder| unlink(folder, AtFlags::REMOVEDIR))
             .ok();
         Ok(())
     }
@@ -169,7 +171,7 @@ impl Directory {
             std::fs::create_dir_all(&self.path)?;
         }
         let mut parent = fs::open(&self.path, DIRECTORY, Mode::empty())?;
-        let mut segments = name.split(|it| *it == b'/');
+        let mut segments = name.split(|byte| *byte == b'/');
         let last = segments.next_back().unwrap_or_default();
         for segment in segments {
             if creates {
@@ -204,8 +206,8 @@ pub(super) fn ancestors(name: &[u8]) -> impl DoubleEndedIterator<Item = &[u8]> {
 
 /// Returns whether `name` is a relative path that stays below its directory.
 pub(super) fn is_file_name(name: &[u8]) -> bool {
-    let is_plain = |it: &[u8]| !matches!(it, b"" | b"." | b"..") && !it.contains(&0);
-    name.split(|it| *it == b'/').all(is_plain)
+    let is_plain = |segment: &[u8]| !matches!(segment, b"" | b"." | b"..") && !segment.contains(&0);
+    name.split(|byte| *byte == b'/').all(is_plain)
 }
 
 #[cfg(test)]

@@ -35,7 +35,10 @@ pub(super) fn is_equal(mut file: &File, object: &Entry) -> io::Result<bool> {
     let count = chunks_of(etag);
     if etag.find('-') == Some(MD5_DIGITS) {
         let sizes = [part_bytes(bytes), AWS_PART, MIN_PART, USUAL_PART];
-        for size in sizes.into_iter().filter(|it| bytes.div_ceil(*it) == count) {
+        for size in sizes
+            .into_iter()
+            .filter(|size| bytes.div_ceil(*size) == count)
+        {
             file.rewind()?;
             let tags = (0..count).map(|_| md5(file.take(size)));
             if tag_of_parts(&tags.collect::<io::Result<Vec<_>>>()?) == *etag {

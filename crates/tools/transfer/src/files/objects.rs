@@ -76,15 +76,15 @@ impl Objects {
             if self.entry.1.is_empty() {
                 self.entry = self.listing.next().await?.unwrap_or_default();
             }
-            Ok(self.entry.1.pop().map(|it| Listed {
+            Ok(self.entry.1.pop().map(|version| Listed {
                 key: self.entry.0.clone(),
-                version_id: self.has_versions.then_some(it.id),
-                bytes: it.bytes,
-                etag: it.etag,
-                modified_ms: it.modified_ms.max(0) as u64,
-                is_marker: it.is_marker,
-                is_latest: it.is_latest,
-                content_type: it.content_type,
+                version_id: self.has_versions.then_some(version.id),
+                bytes: version.bytes,
+                etag: version.etag,
+                modified_ms: version.modified_ms.max(0) as u64,
+                is_marker: version.is_marker,
+                is_latest: version.is_latest,
+                content_type: version.content_type,
             }))
         })
     }
@@ -139,7 +139,7 @@ impl Remote {
             let (subresource, root) = Kind::Tags.names();
             let request = object.request(Method::GET, bucket).with(subresource, "");
             let query = self
-                .send_request(&request, b"", root, |it| Kind::Tags.parse(it))
+                .send_request(&request, b"", root, |element| Kind::Tags.parse(element))
                 .await?;
             let text = |bytes: Vec<u8>| String::from_utf8_lossy(&bytes).into_owned();
             Ok(pairs(&query)

@@ -439,5 +439,5 @@ fn as_folder(name: &[u8]) -> Vec<u8> {
 }
 
 fn is_folder_marker(name: &[u8], entry: &Entry) -> bool {
-    entry.bytes == 0 && name.last().is_none_or(|it| *it == b'/')
+    entry.bytes == 0 && name.last().is_none_or(|byte| *byte == b'/')
 }

@@ -80,7 +80,7 @@ impl Plan {
                 .store
                 .s3()
                 .ok()
-                .map(|it| Uploader::new(it.clone(), on_sent));
+                .map(|remote| Uploader::new(remote.clone(), on_sent));
             let worker = Arc::new(Worker {
                 plan: self,
                 options,
@@ -131,10 +131,10 @@ impl Worker {
                 break;
             };
             let (outcome, item) =
-                done.unwrap_or_else(|it| std::panic::resume_unwind(it.into_panic()));
+                done.unwrap_or_else(|error| std::panic::resume_unwind(error.into_panic()));
 
             // If the store is down, each further file would wait for all of its attempts.
-            let outage = outcome.as_ref().err().filter(|it| it.is_transient());
+            let outage = outcome.as_ref().err().filter(|error| error.is_transient());
             outages = outage.map_or(0, |_| outages + 1);
             if outages > self.options.jobs && self.uploader.is_some() {
                 report.failure = outage.cloned();
@@ -280,7 +280,9 @@ impl Worker {
         let key = item.to.key();
         let media = (self.options.media_type)(name).or_else(|| (self.options.media_type)(&key));
         let mut headers = self.condition();
-        headers.extend(media.map(|it| (header::CONTENT_TYPE, HeaderValue::from_static(it))));
+        headers.extend(
+            media.map(|media_type| (header::CONTENT_TYPE, HeaderValue::from_static(media_type))),
+        );
         let file = SourceFile::new(with_file(directory, name, Directory::open).await?)?;
         let length = Some(file.size());
 

@@ -151,11 +151,11 @@ async fn lacks_bucket(native: &Native, bucket: &str) -> Result<bool> {
             page => page?,
         };
         match (
-            page.buckets.iter().find(|it| *it.name >= *bucket),
+            page.buckets.iter().find(|listed| *listed.name >= *bucket),
             page.next,
         ) {
             (None, Some(next)) => after = next,
-            (found, _) => return Ok(found.is_none_or(|it| it.name != bucket)),
+            (found, _) => return Ok(found.is_none_or(|listed| listed.name != bucket)),
         }
     }
 }

@@ -81,7 +81,7 @@ impl Uploader {
             let upload = Upload::begin(&self.store, request).await?;
             let mut last = upload.request(Method::POST);
             last.headers
-                .extend(condition.map(|it| (header::IF_NONE_MATCH, it)));
+                .extend(condition.map(|value| (header::IF_NONE_MATCH, value)));
             let stored = async {
                 let tags = self.send_parts(&upload, first, rest).await?;
                 upload.complete(&last, &tags).await
@@ -99,7 +99,7 @@ impl Uploader {
     ) -> BoxFuture<'a, Result<Vec<String>>> {
         let later = stream::try_unfold(rest, move |rest| async move {
             let Some(rest) = rest else { return Ok(None) };
-            Ok(Some(self.read(rest).await?).filter(|it| !it.0.bytes.is_empty()))
+            Ok(Some(self.read(rest).await?).filter(|part| !part.0.bytes.is_empty()))
         });
         let send = move |(at, part): (usize, Result<Part<'a>>)| async move {
             if at as u64 == MAX_PARTS {
@@ -128,7 +128,7 @@ impl Uploader {
             if rest.bytes.is_some() && count != wanted {
                 return Err(TransferError::Changed);
             }
-            rest.bytes = rest.bytes.map(|it| it - count);
+            rest.bytes = rest.bytes.map(|bytes| bytes - count);
             let md5 = Md5::digest(&bytes).to_vec();
             Ok((Bytes::from(bytes), md5, (count == limit).then_some(rest)))
         })

@@ -12,16 +12,16 @@ impl KeyWork<'_> {
     /// Marks versions here that have no mark, but the content of one in the source. Earlier
     /// releases have made such copies.
     pub(super) async fn adopt(&mut self) -> Result<()> {
-        if self.here.iter().all(|it| it.mark.is_some()) {
+        if self.here.iter().all(|version| version.mark.is_some()) {
             return Ok(());
         }
         let places = self
             .source
             .iter()
             .enumerate()
-            .map(|(at, it)| (it.identity(), at));
+            .map(|(at, version)| (version.identity(), at));
         let places: HashMap<String, usize> = places.collect();
-        let place_of = |it: &Version| places.get(&it.mark.as_ref()?.id).copied();
+        let place_of = |version: &Version| places.get(&version.mark.as_ref()?.id).copied();
         let mut next = 0;
         for at in 0..self.here.len() {
             let ours = self.here[at].clone();
@@ -41,7 +41,7 @@ impl KeyWork<'_> {
             let mut candidates = (next..end).filter(fits);
             let same_tag = candidates
                 .clone()
-                .find(|it| self.source[*it].etag == ours.etag);
+                .find(|at| self.source[*at].etag == ours.etag);
             let Some(place) = same_tag.or(candidates.next()) else {
                 continue;
             };

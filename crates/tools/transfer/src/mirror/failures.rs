@@ -116,7 +116,7 @@ impl Failures {
             is_settled: self.list.settled.is_some(),
             ..Known::default()
         };
-        failure.map_or(usual, |it| it.known.clone())
+        failure.map_or(usual, |failure| failure.known.clone())
     }
 
     /// Records the result of an attempt.
@@ -160,7 +160,7 @@ impl Failures {
         let (first, failure) = self.list.keys.first_key_value().unzip();
         let example = first
             .zip(failure)
-            .map(|(key, it)| format!(", such as {key}: {}", it.reason));
+            .map(|(key, failure)| format!(", such as {key}: {}", failure.reason));
         let count = self.count();
         (count > 0).then(|| format!("{count} objects differ{}", example.unwrap_or_default()))
     }
@@ -180,7 +180,7 @@ impl Failures {
         self.list = self.saved.clone();
         self.list
             .settled
-            .take_if(|it| !is_same_timeline(it, timeline));
+            .take_if(|settled| !is_same_timeline(settled, timeline));
         if self.list.settled.is_none() {
             for failure in self.list.keys.values_mut() {
                 failure.known.is_settled = false;

@@ -65,8 +65,8 @@ impl Copier {
     pub async fn listed(&self, store: &Remote, key: &str) -> Result<Option<Version>> {
         let mut list = Listing::new(store, &self.job.bucket, key, false);
         list.wants_metadata = false;
-        let first = list.next().await?.filter(|it| it.0 == key);
-        Ok(first.and_then(|mut it| it.1.pop()))
+        let first = list.next().await?.filter(|entry| entry.0 == key);
+        Ok(first.and_then(|mut entry| entry.1.pop()))
     }
 
     pub async fn is_in_list_of_target(&self, key: &str) -> Result<bool> {
@@ -83,7 +83,7 @@ impl Copier {
     pub async fn mirror(&self, task: &mut Task) -> Result<Done> {
         let copy = self.copy_in_target(&task.key).await?;
         let stamp = copy.as_ref().map(Stamp::of);
-        let earlier = stamp.filter(|it| it.may_be_newer(&self.timeline));
+        let earlier = stamp.filter(|stamp| stamp.may_be_newer(&self.timeline));
         self.has_earlier_copies
             .fetch_or(earlier.is_some(), Ordering::Relaxed);
         task.known.is_settled |= self.options.overwrites;
@@ -91,7 +91,7 @@ impl Copier {
         // If a client has replaced the original in this timeline, no restore has lost it.
         let is_kept = doubtful
             .as_ref()
-            .is_some_and(|it| !task.known.replaced.iter().any(|tag| tag == it.etag));
+            .is_some_and(|stamp| !task.known.replaced.iter().any(|tag| tag == stamp.etag));
 
         let Some(original) = task.original.clone() else {
             let deletes = self.options.prunes || self.options.deletes && task.known.is_deleted;
@@ -114,7 +114,7 @@ impl Copier {
             Err(error) if error.is_race() && doubtful.is_none() => {
                 // Such an error can also come from the target.
                 let present = self.listed(&self.job.transfer.source, &task.key).await?;
-                if present.is_some_and(|it| it.etag == original.etag) {
+                if present.is_some_and(|stamp| stamp.etag == original.etag) {
                     Err(error)
                 } else {
                     Ok(Done::Nothing)
@@ -192,7 +192,8 @@ impl Copier {
 
         // Some stores accept what they do not keep.
         let copy = self.copy_in_target(key).await?;
-        let copy = copy.filter(|it| length(it).is_none_or(|bytes| bytes == version.bytes));
+        let copy =
+            copy.filter(|headers| length(headers).is_none_or(|bytes| bytes == version.bytes));
         let copy = copy.ok_or_else(|| invalid("the target did not keep its content"))?;
         self.check(&original, &copy)
             .inspect_err(|_| task.known.is_altered = true)?;
@@ -210,7 +211,7 @@ impl Copier {
         copy: &HeaderMap,
     ) -> Result<bool> {
         let stamp = Stamp::of(copy);
-        if length(copy).is_some_and(|it| it != version.bytes) {
+        if length(copy).is_some_and(|bytes| bytes != version.bytes) {
             return Ok(false);
         }
         // A client of the target can keep the stamp when it writes other bytes.
@@ -279,7 +280,7 @@ impl Copier {
         let mut copied = job.copy(&new).await;
         if copied
             .as_ref()
-            .is_err_and(|it| it.is_one_of(&[ErrorCode::MetadataTooLarge]))
+            .is_err_and(|error| error.is_one_of(&[ErrorCode::MetadataTooLarge]))
         {
             new.stamp = None;
             copied = job.copy(&new).await;
@@ -297,7 +298,7 @@ impl Copier {
         let request = self.job.request(Method::GET, key).with(subresource, "");
         let target = &self.job.transfer.target;
         match target
-            .send_request(&request, b"", root, |it| Kind::Tags.parse(it))
+            .send_request(&request, b"", root, |element| Kind::Tags.parse(element))
             .await
         {
             Err(error) if error.is_unsupported() || error.is_one_of(&[ErrorCode::NoSuchTagSet]) => {

@@ -60,7 +60,7 @@ impl Copier {
         }
         let clean = key
             .split_inclusive('/')
-            .take_while(|it| !matches!(*it, "/" | "./" | "../") && !is_reserved(it));
+            .take_while(|segment| !matches!(*segment, "/" | "./" | "../") && !is_reserved(segment));
         let (folder, rest) = key.split_at(clean.map(str::len).sum());
         let Some(end) = rest
             .find('/')
@@ -95,7 +95,7 @@ impl Copier {
             return Ok(hidden);
         }
         let above = key.match_indices('/').map(|(at, _)| &key[..at]);
-        for folder in above.filter(|it| it.starts_with(&self.options.prefix)) {
+        for folder in above.filter(|folder| folder.starts_with(&self.options.prefix)) {
             let known = folders.lock().get(folder).copied();
             let (is_original, is_object) = match known {
                 Some(known) => known,
@@ -149,10 +149,13 @@ impl Copier {
 /// Divides tasks into groups, each with the number of its tasks that may run at the same time.
 /// `/a` must not be tried while `a` or `//a` is written, because the target may take them for one.
 pub(super) fn groups(tasks: Vec<Task>, jobs: usize) -> [(Vec<Task>, usize); 3] {
-    let (odd, usual): (Vec<_>, _) = tasks.into_iter().partition(|it| may_be_renamed(&it.key));
+    let (odd, usual): (Vec<_>, _) = tasks
+        .into_iter()
+        .partition(|task| may_be_renamed(&task.key));
     let mut seen = HashSet::new();
-    let is_unique =
-        |it: &Task| !it.key.contains("..") && seen.insert(it.key.replace(['/', '\\', '.'], ""));
+    let is_unique = |task: &Task| {
+        !task.key.contains("..") && seen.insert(task.key.replace(['/', '\\', '.'], ""))
+    };
     let (unique, alike) = odd.into_iter().partition(is_unique);
     [(usual, jobs), (unique, jobs), (alike, 1)]
 }
@@ -160,7 +163,8 @@ pub(super) fn groups(tasks: Vec<Task>, jobs: usize) -> [(Vec<Task>, usize); 3] {
 /// Returns whether a store that treats keys as paths may change this one.
 fn may_be_renamed(key: &str) -> bool {
     let mut segments = key.strip_suffix('/').unwrap_or(key).split('/');
-    key.contains('\\') || segments.any(|it| matches!(it, "" | "." | "..") || is_reserved(it))
+    key.contains('\\')
+        || segments.any(|segment| matches!(segment, "" | "." | "..") || is_reserved(segment))
 }
 
 /// Returns whether SeaweedFS or MinIO uses such a segment for its own records.

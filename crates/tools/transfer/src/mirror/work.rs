@@ -68,7 +68,7 @@ impl Mirror {
         // Of two results for a key, the later one stays: a failure, and that of its own task.
         all.sort_by_key(|(task, done)| (done.is_err(), task.original.is_some()));
         all.into_iter()
-            .map(|it| ((it.0.key.clone(), it.0.known.is_unnamed), it))
+            .map(|entry| ((entry.0.key.clone(), entry.0.known.is_unnamed), entry))
             .collect()
     }
 
@@ -95,7 +95,7 @@ impl Mirror {
         let Task { key, known, .. } = task;
         round
             .problems
-            .extend(reason.iter().map(|it| format!("{key}: {it}")));
+            .extend(reason.iter().map(|reason| format!("{key}: {reason}")));
         self.failures
             .set(&key, reason.map(|reason| Failure { reason, known }));
     }

@@ -65,7 +65,7 @@ impl Credentials {
         let names = names.filter(|name| name.starts_with("AWS_"));
         let variables =
             names.filter_map(|name| Some((name.clone(), bootstrap::text::variable(&name)?)));
-        let named = profile.map(|it| ("AWS_PROFILE".to_string(), it.to_string()));
+        let named = profile.map(|profile| ("AWS_PROFILE".to_string(), profile.to_string()));
         let environment = StaticEnv {
             home_dir: OsEnv.home_dir(),
             envs: variables.chain(named).collect(),

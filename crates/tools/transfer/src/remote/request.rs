@@ -135,7 +135,7 @@ impl Place {
             .as_deref()
             .or(text(&refusal.headers, "x-amz-bucket-region"));
         let mut moved = self.clone();
-        if let Some(region) = region.filter(|it| is_region(it) && *it != self.region) {
+        if let Some(region) = region.filter(|region| is_region(region) && *region != self.region) {
             moved.region = region.into();
             if self.endpoint.is_aws() {
                 moved.endpoint.host = format!("s3.{region}.amazonaws.com");
@@ -143,7 +143,8 @@ impl Place {
             }
         }
 
-        let location = text(&refusal.headers, "location").and_then(|it| it.split('/').nth(2));
+        let location =
+            text(&refusal.headers, "location").and_then(|location| location.split('/').nth(2));
         let host = document.field("Endpoint");
         let host = host
             .as_deref()
@@ -152,7 +153,7 @@ impl Place {
         if let Some(host) = host {
             let own = host
                 .strip_prefix(bucket)
-                .and_then(|it| it.strip_prefix('.'));
+                .and_then(|rest| rest.strip_prefix('.'));
             moved.is_virtual = own.is_some();
             moved.endpoint = Endpoint::at(own.unwrap_or(host), self.endpoint.is_tls)?;
         }

@@ -67,8 +67,9 @@ impl Job {
         };
         let ours = self.setting_here(BLOCK).await?;
         let has = |document: &[u8], flag: &str| {
-            let is_on =
-                |it: &Element<'_>| it.name == flag && it.text.trim().eq_ignore_ascii_case("true");
+            let is_on = |element: &Element<'_>| {
+                element.name == flag && element.text.trim().eq_ignore_ascii_case("true")
+            };
             Element::parse(document, BLOCK_ROOT).is_ok_and(|root| root.children.iter().any(is_on))
         };
         if BLOCK_FLAGS
@@ -90,7 +91,9 @@ impl Job {
             // Some stores answer like this for a subresource that they do not know.
             Err(error)
                 if !error.is_transient()
-                    && error.status().is_some_and(|it| it == 400 || it == 405) =>
+                    && error
+                        .status()
+                        .is_some_and(|status| status == 400 || status == 405) =>
             {
                 Ok(None)
             }

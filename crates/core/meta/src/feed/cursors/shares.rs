@@ -35,8 +35,11 @@ impl Machine<'_> {
         }
         let account = self.owner_of(bucket)?;
         let mut mirrors = cursors(&*self.tables, Some(bucket))?;
-        mirrors.retain(|it| it.reader == Reader::Mirror);
-        let held = mirrors.iter().filter(|it| it.row.owner == caller).count() as u64;
+        mirrors.retain(|cursor| cursor.reader == Reader::Mirror);
+        let held = mirrors
+            .iter()
+            .filter(|mirror| mirror.row.owner == caller)
+            .count() as u64;
         if !is_root(caller, &account)
             && held >= free(MAX_CURSORS_OF_KIND as u64, mirrors.len() as u64)
         {
@@ -59,11 +62,13 @@ impl Machine<'_> {
 
         let mut held = 0;
         let mut all = cursors(&*self.tables, None)?;
-        all.retain(|it| it.reader != Reader::Snapshot);
+        all.retain(|cursor| cursor.reader != Reader::Snapshot);
         for of_bucket in all.chunk_by(|a, b| a.bucket == b.bucket) {
             let account = self.owner_of(&of_bucket[0].bucket)?;
-            let holders = of_bucket.iter().map(|it| holder(&account, &it.row.owner));
-            held += holders.filter(|it| *it == asking).count() as u64;
+            let holders = of_bucket
+                .iter()
+                .map(|cursor| holder(&account, &cursor.row.owner));
+            held += holders.filter(|holder| *holder == asking).count() as u64;
         }
         if fits(held) {
             return Ok(());

@@ -153,13 +153,16 @@ const TWINS: [(&str, &str); 8] = [
 
 /// Returns the action of a request that names a version, if it has one of its own.
 pub fn with_version(action: &str) -> &str {
-    let twins = TWINS.iter().find(|it| it.0 == action);
-    twins.map_or(action, |it| it.1)
+    let twins = TWINS.iter().find(|pair| pair.0 == action);
+    twins.map_or(action, |pair| pair.1)
 }
 
 /// The reverse of [`with_version`]. Returns `None` for all other actions.
 pub fn without_version(action: &str) -> Option<&'static str> {
-    TWINS.iter().find(|it| it.1 == action).map(|it| it.0)
+    TWINS
+        .iter()
+        .find(|pair| pair.1 == action)
+        .map(|pair| pair.0)
 }
 
 /// Returns the usual spelling of an action that requests can need.
@@ -170,7 +173,7 @@ pub fn s3_action(text: &str) -> Option<&'static str> {
 
 /// Returns the actions that requests can need in a bucket, and whether each is about an object.
 pub fn bucket_actions() -> impl Iterator<Item = (&'static str, bool)> {
-    let in_buckets = checked().filter(|it| it.1 != Account);
+    let in_buckets = checked().filter(|action| action.1 != Account);
     in_buckets.map(|(action, on)| (action, on == Object))
 }
 
@@ -196,7 +199,7 @@ pub(super) fn is_named(action: &str, pattern: &Template) -> bool {
 /// Returns whether an entry of `Action` stands for an action.
 pub fn names_action(entry: &str, action: &str) -> bool {
     let pattern = Template::parse(&entry.to_ascii_lowercase(), true, &|_| None);
-    pattern.is_ok_and(|it| is_named(action, &it))
+    pattern.is_ok_and(|pattern| is_named(action, &pattern))
 }
 
 /// Returns the actions on buckets and objects that a pattern stands for, and requests can need.

@@ -36,10 +36,10 @@ impl Policy {
         let mut bindings = Vec::new();
         for (at, statement) in self.statements().iter().enumerate() {
             let is_denial = statement.effect == Effect::Deny;
-            let is_same = |it: &Statement| {
-                it.has_same_right(statement) || is_denial && it.effect == Effect::Deny
+            let is_same = |other: &Statement| {
+                other.has_same_right(statement) || is_denial && other.effect == Effect::Deny
             };
-            let earlier: Vec<_> = earlier.iter().filter(|it| is_same(it.0)).collect();
+            let earlier: Vec<_> = earlier.iter().filter(|entry| is_same(entry.0)).collect();
 
             for (nth, principal) in statement.principals.iter().enumerate() {
                 let Some(name) = principal.name() else {
@@ -48,11 +48,12 @@ impl Policy {
                 let key = spelling(name);
                 let kept = earlier
                     .iter()
-                    .filter_map(|it| it.1.get(&key))
+                    .filter_map(|entry| entry.1.get(&key))
                     .min()
                     .copied();
-                let kept =
-                    kept.filter(|it| is_denial || !is_repeated || names.is_renamed(name, *it));
+                let kept = kept.filter(|revision| {
+                    is_denial || !is_repeated || names.is_renamed(name, *revision)
+                });
                 let revision = kept.unwrap_or_else(|| names.since(name));
                 bindings.extend((revision > 0).then_some((at, nth, revision)));
             }
@@ -83,16 +84,16 @@ impl Policy {
             return None;
         };
         let is_earlier = |(principal, revision): (&Principal, u64)| {
-            principal.name().is_some_and(|it| {
-                it.holder == member.kind.holder()
-                    && it.name.eq_ignore_ascii_case(&member.name)
-                    && is_account(&identity.account, it.account)
+            principal.name().is_some_and(|named| {
+                named.holder == member.kind.holder()
+                    && named.name.eq_ignore_ascii_case(&member.name)
+                    && is_account(&identity.account, named.account)
                     && revision < identity.names.since
             })
         };
         let mut statements = self.statements().iter().enumerate();
-        statements.position(|(at, it)| {
-            it.effect == Effect::Allow && self.principals_of(at).any(is_earlier)
+        statements.position(|(at, statement)| {
+            statement.effect == Effect::Allow && self.principals_of(at).any(is_earlier)
         })
     }
 
@@ -100,7 +101,7 @@ impl Policy {
     pub(super) fn written_at(&self, statement: usize, nth: usize) -> u64 {
         let found = self
             .bindings
-            .binary_search_by_key(&(statement, nth), |it| (it.0, it.1));
+            .binary_search_by_key(&(statement, nth), |binding| (binding.0, binding.1));
         found.map_or(0, |at| self.bindings[at].2)
     }
 
@@ -108,11 +109,13 @@ impl Policy {
     fn bindings_by_name(&self) -> Vec<(&Statement, BTreeMap<Spelling, u64>)> {
         let of_statement = |at| {
             let all = self.principals_of(at);
-            all.filter_map(|(it, revision)| Some((spelling(it.name()?), revision)))
+            all.filter_map(|(principal, revision)| Some((spelling(principal.name()?), revision)))
                 .collect()
         };
         let statements = self.statements().iter().enumerate();
-        statements.map(|(at, it)| (it, of_statement(at))).collect()
+        statements
+            .map(|(at, statement)| (statement, of_statement(at)))
+            .collect()
     }
 
     fn principals_of(&self, at: usize) -> impl Iterator<Item = (&Principal, u64)> {

@@ -154,7 +154,7 @@ impl Caller {
 
     /// Returns the policies of a member and of its groups.
     pub fn policies(&self) -> &[Arc<NamedPolicy>] {
-        self.identity().map_or(&[], |it| &it.policies)
+        self.identity().map_or(&[], |identity| &identity.policies)
     }
 
     /// Returns the name of the user, `ROLE/SESSION`, or the account. Empty without a key.
@@ -171,7 +171,7 @@ impl Caller {
     /// Returns whether the caller is a user or role without any policy.
     pub fn has_no_policies(&self) -> bool {
         let identity = self.identity();
-        identity.is_some_and(|it| it.member.is_some() && it.policies.is_empty())
+        identity.is_some_and(|identity| identity.member.is_some() && identity.policies.is_empty())
     }
 
     /// Returns whether one of the caller's own statements allows an action, on any resource and
@@ -179,13 +179,15 @@ impl Caller {
     pub fn has_statement_for(&self, action: &str) -> bool {
         let allows = |policy: &Policy| {
             let mut statements = policy.statements().iter();
-            statements.any(|it| it.effect == Effect::Allow && it.actions.has_action(action))
+            statements.any(|statement| {
+                statement.effect == Effect::Allow && statement.actions.has_action(action)
+            })
         };
-        let limit = self.session().and_then(|it| it.policy.as_ref());
+        let limit = self.session().and_then(|session| session.policy.as_ref());
         let policies = self.policies();
         self.account().is_some()
             && limit.is_none_or(allows)
-            && (self.member().is_none() || policies.iter().any(|it| allows(&it.policy)))
+            && (self.member().is_none() || policies.iter().any(|named| allows(&named.policy)))
     }
 
     /// Returns each range of revisions in which the member has had a name.
@@ -194,8 +196,8 @@ impl Caller {
         name: &str,
         budget: &Budget,
     ) -> impl Iterator<Item = Range<u64>> {
-        let names = self.identity().map(|it| &it.names);
-        let former = names.map_or(&[][..], |it| &it.former);
+        let names = self.identity().map(|identity| &identity.names);
+        let former = names.map_or(&[][..], |names| &names.former);
         budget.spend(8 * former.len());
         let present = self.member().zip(names);
         let present = present.map(|(member, names)| (&member.name, names.since..u64::MAX));
@@ -203,8 +205,8 @@ impl Caller {
             .iter()
             .map(|(name, at)| (name, at.clone()))
             .chain(present);
-        all.filter(move |it| it.0.eq_ignore_ascii_case(name))
-            .map(|it| it.1)
+        all.filter(move |entry| entry.0.eq_ignore_ascii_case(name))
+            .map(|entry| entry.1)
     }
 
     fn identity(&self) -> Option<&Identity> {
@@ -288,7 +290,7 @@ impl Caller {
             Some(_) => IdentityDecision::ImplicitDeny,
             None => IdentityDecision::OfAccount,
         };
-        for NamedPolicy { label, policy } in identity.policies.iter().map(|it| &**it) {
+        for NamedPolicy { label, policy } in identity.policies.iter().map(|policy| &**policy) {
             let source = |statement| Source {
                 label,
                 policy,
@@ -303,7 +305,7 @@ impl Caller {
             }
         }
 
-        let Some(policy) = self.session().and_then(|it| it.policy.as_ref()) else {
+        let Some(policy) = self.session().and_then(|session| session.policy.as_ref()) else {
             return right;
         };
         let label = "the session policy";
@@ -322,7 +324,7 @@ impl Caller {
 impl WebIdentity {
     /// Returns `HOST:SUBJECT`, which names the holder among all providers.
     pub fn subject(&self) -> String {
-        let subject = self.claims.get("sub").map(|it| it.concat());
+        let subject = self.claims.get("sub").map(|values| values.concat());
         format!("{}:{}", self.host, subject.unwrap_or_default())
     }
 }
@@ -355,6 +357,6 @@ impl MemberKind {
     pub fn parse(name: &str) -> Option<Self> {
         [Self::User, Self::Role]
             .into_iter()
-            .find(|it| it.name() == name)
+            .find(|kind| kind.name() == name)
     }
 }

@@ -63,7 +63,7 @@ impl Condition {
         };
         let plain = rest.strip_suffix("IfExists");
         let found = operator(plain.unwrap_or(rest));
-        let found = found.filter(|(it, _)| set.is_none() || *it != Operator::Null);
+        let found = found.filter(|(operator, _)| set.is_none() || *operator != Operator::Null);
         let unknown = || malformed(format!("the operator {name} is not supported"));
         let (operator, is_negative) = found.ok_or_else(unknown)?;
         let unknown = || malformed(keys::problem(key));
@@ -104,8 +104,10 @@ impl Condition {
 
     /// Returns whether a request satisfies the condition of a statement with this effect.
     pub fn holds(&self, values: Values<'_>, effect: Effect, budget: &Budget) -> bool {
-        let if_missing =
-            self.if_exists || self.set.map_or(self.is_negative, |it| it == Set::AllValues);
+        let if_missing = self.if_exists
+            || self
+                .set
+                .map_or(self.is_negative, |set| set == Set::AllValues);
         let widely = if self.key == KMS_KEY && self.operator != Operator::Null {
             // Where a missing header would allow the put, the key that it gets decides.
             if_missing == (effect == Effect::Allow)
@@ -122,7 +124,10 @@ impl Condition {
         if self.operator == Operator::Null {
             budget.spend(8 * self.expected.len());
             let is_null = found.is_none().to_string();
-            return self.expected.iter().any(|it| it.text() == is_null);
+            return self
+                .expected
+                .iter()
+                .any(|template| template.text() == is_null);
         }
         let Some(found) = found else {
             return if_missing;
@@ -132,7 +137,10 @@ impl Condition {
         let if_unknown = self.is_negative && effect == Effect::Allow;
         let hits = |value: &String| {
             let mut expected = self.expected.iter();
-            expected.any(|it| self.hits(it, value, values, budget).unwrap_or(if_unknown))
+            expected.any(|template| {
+                self.hits(template, value, values, budget)
+                    .unwrap_or(if_unknown)
+            })
         };
         let satisfies = |value: &String| hits(value) != self.is_negative;
         match self.set {
@@ -193,8 +201,8 @@ impl Condition {
             }
             Operator::Like if self.key == KMS_KEY && expected.text().contains([':', '/']) => {
                 let mut spellings = kms_spellings(value, values).into_iter();
-                spellings.try_fold(false, |hit, it| {
-                    Some(hit || expected.matches(&it, values, budget)?)
+                spellings.try_fold(false, |hit, spelling| {
+                    Some(hit || expected.matches(&spelling, values, budget)?)
                 })?
             }
             Operator::Like => expected.matches(value, values, budget)?,
@@ -279,7 +287,7 @@ fn kms_pattern(pattern: &str) -> String {
 /// Returns the spellings of a KMS key that such a pattern is compared with.
 fn kms_spellings(name: &str, values: Values<'_>) -> [String; 4] {
     let [region, account] = ["aws:requestedregion", "aws:resourceaccount"]
-        .map(|it| values(it, false).unwrap_or_default().concat());
+        .map(|key| values(key, false).unwrap_or_default().concat());
     [
         name.into(),
         format!("key/{name}"),

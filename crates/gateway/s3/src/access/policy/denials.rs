@@ -26,7 +26,7 @@ impl Policy {
         let old = old.map(Policy::statements).unwrap_or_default();
         let statements = self.statements().iter();
         statements
-            .filter(|it| it.effect == Effect::Deny && !old.contains(it))
+            .filter(|statement| statement.effect == Effect::Deny && !old.contains(statement))
             .try_for_each(|denial| check(denial, bucket, exists))
     }
 
@@ -37,7 +37,7 @@ impl Policy {
         for (at, statement) in self.statements().iter().enumerate() {
             for pattern in &statement.actions.patterns {
                 let found = problem_with_action(statement, pattern, others);
-                warnings.extend(found.map(|it| format!("{}: {it}", self.describe(at))));
+                warnings.extend(found.map(|warning| format!("{}: {warning}", self.describe(at))));
             }
             if self.lists_in_vain(statement) {
                 warnings.push(format!(
@@ -51,14 +51,16 @@ impl Policy {
 
     /// Returns whether a statement allows lists only on objects, and no other on a bucket.
     fn lists_in_vain(&self, statement: &Statement) -> bool {
-        let allows_lists =
-            |it: &Statement| it.effect == Effect::Allow && it.actions.has_action("s3:ListBucket");
-        let has_bucket = |it: &Statement| {
-            let mut resources = it.resources.patterns.iter();
-            it.resources.is_negated || resources.any(|it| !it.widened().contains('/'))
+        let allows_lists = |statement: &Statement| {
+            statement.effect == Effect::Allow && statement.actions.has_action("s3:ListBucket")
+        };
+        let has_bucket = |statement: &Statement| {
+            let mut resources = statement.resources.patterns.iter();
+            statement.resources.is_negated
+                || resources.any(|resource| !resource.widened().contains('/'))
         };
         let mut all = self.statements().iter();
-        allows_lists(statement) && !all.any(|it| allows_lists(it) && has_bucket(it))
+        allows_lists(statement) && !all.any(|other| allows_lists(other) && has_bucket(other))
     }
 }
 
@@ -71,7 +73,7 @@ fn problem_with_action(
     let text = pattern.text();
     let is_denial = statement.effect == Effect::Deny;
     let mut all = actions::known()
-        .map(|it| it.0)
+        .map(|action| action.0)
         .chain(others.iter().copied());
     if !all.any(|action| is_named(action, pattern)) {
         // An `Allow` for another service is usual, and harmless.
@@ -90,9 +92,9 @@ fn problem_with_action(
         .map(Template::widened)
         .collect();
     let has = |on| {
-        resources.iter().any(|it| match on {
-            On::Object => it.contains(['/', '*']),
-            On::Bucket | On::Account => !it.contains('/'),
+        resources.iter().any(|resource| match on {
+            On::Object => resource.contains(['/', '*']),
+            On::Bucket | On::Account => !resource.contains('/'),
         })
     };
     let (action, on) = actions_of(pattern).next().filter(|_| pattern.is_exact())?;
@@ -229,7 +231,9 @@ mod tests {
         ];
         for (user, actions, resources, applies) in table {
             let policy = |effect: &str| {
-                let arns = resources.split(' ').map(|it| format!("arn:aws:s3:::{it}"));
+                let arns = resources
+                    .split(' ')
+                    .map(|resource| format!("arn:aws:s3:::{resource}"));
                 let statement = json!({
                     "Effect": effect,
                     "Principal": { "AWS": format!("arn:aws:iam:::user/{user}") },

@@ -25,20 +25,20 @@ impl Policy {
         for statement in self
             .statements()
             .iter()
-            .filter(|it| it.effect == Effect::Allow)
+            .filter(|statement| statement.effect == Effect::Allow)
         {
             let resources = statement.resources.patterns.iter();
-            found.extend(
-                resources.filter_map(|it| Some(it.head(values)?.strip_prefix(&start)?.to_string())),
-            );
+            found.extend(resources.filter_map(|resource| {
+                Some(resource.head(values)?.strip_prefix(&start)?.to_string())
+            }));
             let lists = statement
                 .conditions
                 .iter()
-                .filter(|it| it.key == "s3:prefix");
+                .filter(|condition| condition.key == "s3:prefix");
             let folders = lists
-                .flat_map(|it| &it.expected)
-                .filter(|it| it.text().ends_with('*'));
-            found.extend(folders.filter_map(|it| it.head(values)));
+                .flat_map(|condition| &condition.expected)
+                .filter(|template| template.text().ends_with('*'));
+            found.extend(folders.filter_map(|folder| folder.head(values)));
         }
         found
     }
@@ -54,7 +54,7 @@ impl Statement {
         let conditions = self
             .conditions
             .iter()
-            .map(|it| self.of_condition(it, access, values));
+            .map(|condition| self.of_condition(condition, access, values));
         match conditions.fold(self.of_resources(access, values), Reach::min) {
             Reach::None => false,
             Reach::Some => (self.effect == Effect::Allow) == (access.case == Case::Best),
@@ -64,19 +64,21 @@ impl Statement {
 
     fn of_resources(&self, access: &AccessRequest<'_, '_>, values: Values<'_>) -> Reach {
         let if_missing = certain(self.resources.is_negated && self.effect == Effect::Allow);
-        let of_one = |it: &Template| {
-            if varies(it, access.caller) {
-                let widest = Template::parse(&it.widened(), true, &|_| None).ok();
-                let reach = widest.and_then(|it| it.reach(access.resource, values, access.budget));
+        let of_one = |template: &Template| {
+            if varies(template, access.caller) {
+                let widest = Template::parse(&template.widened(), true, &|_| None).ok();
+                let reach =
+                    widest.and_then(|widest| widest.reach(access.resource, values, access.budget));
                 return reach
                     .unwrap_or(Reach::Some)
                     .max(if_missing)
                     .min(Reach::Some);
             }
             let reach = if access.resource.contains('/') {
-                it.reach(access.resource, values, access.budget)
+                template.reach(access.resource, values, access.budget)
             } else {
-                it.matches(access.resource, values, access.budget)
+                template
+                    .matches(access.resource, values, access.budget)
                     .map(certain)
             };
             reach.unwrap_or(if_missing)
@@ -102,7 +104,11 @@ impl Statement {
         values: Values<'_>,
     ) -> Reach {
         let is_prefix = it.key == "s3:prefix";
-        if it.expected.iter().any(|it| varies(it, access.caller)) {
+        if it
+            .expected
+            .iter()
+            .any(|template| varies(template, access.caller))
+        {
             Reach::Some
         } else if is_fixed(&it.key, access.caller)
             || is_prefix && !has_value(access.action, &it.key)
@@ -113,7 +119,7 @@ impl Statement {
             let reaches = it
                 .expected
                 .iter()
-                .filter_map(|it| it.reach(&prefix, values, access.budget));
+                .filter_map(|template| template.reach(&prefix, values, access.budget));
             reaches.max().unwrap_or_default()
         } else {
             Reach::Some
@@ -134,7 +140,7 @@ fn is_fixed(key: &str, caller: &Caller) -> bool {
     if key == "aws:userid" || key.starts_with("jwt:") {
         let is_role = caller
             .member()
-            .is_some_and(|it| it.kind == MemberKind::Role);
+            .is_some_and(|member| member.kind == MemberKind::Role);
         return !is_role || caller.session().is_some();
     }
     #[rustfmt::skip]

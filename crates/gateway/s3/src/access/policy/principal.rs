@@ -92,7 +92,9 @@ pub(super) fn best_match(
         access.budget.spend(512);
         own.map(account_number)
     });
-    let is_own = |it: &str| own == Some(it) || is_number(it) && number.as_deref() == Some(it);
+    let is_own = |account: &str| {
+        own == Some(account) || is_number(account) && number.as_deref() == Some(account)
+    };
 
     let means = |(nth, principal): (usize, &Principal)| match (principal, caller) {
         (Principal::Provider { account, host }, Caller::Token(token)) => {
@@ -111,7 +113,7 @@ pub(super) fn best_match(
             },
             _,
         ) => {
-            caller.member().filter(|it| it.kind == *kind)?;
+            caller.member().filter(|member| member.kind == *kind)?;
             let mut tenures = caller.tenures_of(name, access.budget);
             let is_meant = tenures.any(|revisions| match effect {
                 Effect::Allow => revisions.contains(&written_at(nth)),
@@ -142,10 +144,10 @@ pub(super) fn parse(
         for name in strings(names).ok_or_else(|| invalid(&group))? {
             let principal = match group.as_str() {
                 // Only bucket policies have the older meaning of `user/NAME`.
-                "AWS" => with_key(&name, is_member).filter(|it| {
+                "AWS" => with_key(&name, is_member).filter(|principal| {
                     kind == Kind::Bucket
                         || !name.contains('/')
-                        || matches!(it, Principal::Member { .. })
+                        || matches!(principal, Principal::Member { .. })
                 }),
                 "Federated" if kind == Kind::Trust => provider(&name),
                 _ => return Err(invalid(&group)),

@@ -15,14 +15,14 @@ const DOCUMENT: &[Field] = &[
     ("Version", false, Value::is_string, "a text"),
     ("Id", false, Value::is_string, "a text"),
     ("ID", false, Value::is_string, "a text"),
-    ("Statement", true, |it| each(it).iter().all(Value::is_object), "an object or a list of them"),
+    ("Statement", true, |value| each(value).iter().all(Value::is_object), "an object or a list of them"),
 ];
 
 #[rustfmt::skip]
 const STATEMENT: &[Field] = &[
     ("Sid", false, Value::is_string, "a text"),
-    ("Effect", true, |it| it == "Allow" || it == "Deny", "Allow or Deny"),
-    ("Principal", false, |it| it.is_string() || it.is_object(), "\"*\" or {\"AWS\": USERS}"),
+    ("Effect", true, |value| value == "Allow" || value == "Deny", "Allow or Deny"),
+    ("Principal", false, |value| value.is_string() || value.is_object(), "\"*\" or {\"AWS\": USERS}"),
     ("Action", false, is_texts, TEXTS),
     ("NotAction", false, is_texts, TEXTS),
     ("Resource", false, is_texts, TEXTS),
@@ -41,7 +41,9 @@ pub(super) fn problem(text: &str) -> String {
     };
     let in_statements = || {
         let mut statements = each(&document["Statement"]).iter().enumerate();
-        statements.find_map(|(at, it)| check(it, STATEMENT, &format!("statement {}", at + 1)))
+        statements.find_map(|(at, statement)| {
+            check(statement, STATEMENT, &format!("statement {}", at + 1))
+        })
     };
     let found = check(&document, DOCUMENT, "the policy").or_else(in_statements);
     // A `Value` keeps only the last of two equal names.
@@ -78,7 +80,7 @@ fn check(value: &Value, fields: &[Field], place: &str) -> Option<String> {
 fn each(value: &Value) -> &[Value] {
     value
         .as_array()
-        .map_or(std::slice::from_ref(value), |it| it)
+        .map_or(std::slice::from_ref(value), |items| items)
 }
 
 fn is_texts(value: &Value) -> bool {

@@ -61,9 +61,12 @@ impl Statement {
         let actions = either("Action", raw.action, raw.not_action)?;
         let actions = actions.ok_or_else(|| missing("Action"))?;
         let actions = List::of(actions, |text| action(text, kind))?;
-        let usable = actions::checked().filter(|it| it.1 != On::Account || kind == Kind::Identity);
+        let usable =
+            actions::checked().filter(|action| action.1 != On::Account || kind == Kind::Identity);
         let s3_actions = usable.map(|(action, _)| action);
-        let s3_actions: Vec<_> = s3_actions.filter(|it| actions.has_action(it)).collect();
+        let s3_actions: Vec<_> = s3_actions
+            .filter(|action| actions.has_action(action))
+            .collect();
 
         let resources = match (either("Resource", raw.resource, raw.not_resource)?, kind) {
             (None, Kind::Trust) => List::everything(),
@@ -80,7 +83,9 @@ impl Statement {
             for (key, expected) in values.0 {
                 let condition = Condition::check(&operator, &key, expected, &key_of)?;
                 let has_value = |action: &&str| keys::has_value(action, &condition.key);
-                if s3_actions.iter().any(|it| actions::is_validated(it))
+                if s3_actions
+                    .iter()
+                    .any(|action| actions::is_validated(action))
                     && !s3_actions.iter().any(has_value)
                 {
                     return Err(malformed(format!("no action of the statement has {key}")));
@@ -89,12 +94,13 @@ impl Statement {
                 let named = actions
                     .patterns
                     .iter()
-                    .filter(|it| it.is_exact() && !actions.is_negated);
+                    .filter(|pattern| pattern.is_exact() && !actions.is_negated);
                 if kind == Kind::Identity
                     && raw.effect == Effect::Deny
                     && condition.needs_a_match()
-                    && let Some((action, _)) =
-                        named.flat_map(actions_of).find(|it| !has_value(&it.0))
+                    && let Some((action, _)) = named
+                        .flat_map(actions_of)
+                        .find(|action| !has_value(&action.0))
                 {
                     return Err(malformed(format!(
                         "{action} has no {key}, so the Deny would never apply to it"
@@ -147,16 +153,17 @@ impl Statement {
 
         // A variable without a value matches nothing, unless that would open something.
         let if_unknown = self.resources.is_negated && self.effect == Effect::Allow;
-        let hits = |it: &Template| {
-            it.matches(access.resource, values, budget)
+        let hits = |template: &Template| {
+            template
+                .matches(access.resource, values, budget)
                 .unwrap_or(if_unknown)
         };
         let has_resource = self.resources.patterns.iter().any(hits) != self.resources.is_negated;
-        let holds = |it: &Condition| {
-            if access.case == Case::AnyTags && it.key.starts_with("s3:existingobjecttag/") {
+        let holds = |condition: &Condition| {
+            if access.case == Case::AnyTags && condition.key.starts_with("s3:existingobjecttag/") {
                 return self.effect == Effect::Deny;
             }
-            it.holds(values, self.effect, budget)
+            condition.holds(values, self.effect, budget)
         };
         (has_resource && self.conditions.iter().all(holds)).then_some(meant)
     }
@@ -171,22 +178,28 @@ impl Statement {
 
     /// Returns all its texts that can have wildcards or variables.
     pub fn templates(&self) -> impl Iterator<Item = &Template> {
-        let expected = self.conditions.iter().flat_map(|it| &it.expected);
+        let expected = self
+            .conditions
+            .iter()
+            .flat_map(|condition| &condition.expected);
         self.resources.patterns.iter().chain(expected)
     }
 
     /// Refuses to trust every token of a provider. A public one gives them to any person.
     fn check_claims(&self) -> Result<()> {
-        let is_on_claim = |it: &Condition| keys::is_claim(&it.key) && it.needs_a_match();
+        let is_on_claim =
+            |condition: &Condition| keys::is_claim(&condition.key) && condition.needs_a_match();
         if self.effect == Effect::Deny || self.conditions.iter().any(is_on_claim) {
             return Ok(());
         }
-        self.principals.iter().try_for_each(|it| match it {
-            Principal::Provider { host, .. } => Err(malformed(format!(
-                "a statement for {host} needs a Condition on a claim, such as {host}:sub"
-            ))),
-            _ => Ok(()),
-        })
+        self.principals
+            .iter()
+            .try_for_each(|principal| match principal {
+                Principal::Provider { host, .. } => Err(malformed(format!(
+                    "a statement for {host} needs a Condition on a claim, such as {host}:sub"
+                ))),
+                _ => Ok(()),
+            })
     }
 }
 
@@ -210,12 +223,19 @@ impl List {
     }
 
     pub fn has_action(&self, action: &str) -> bool {
-        self.patterns.iter().any(|it| is_named(action, it)) != self.is_negated
+        self.patterns
+            .iter()
+            .any(|pattern| is_named(action, pattern))
+            != self.is_negated
     }
 
     /// Returns whether all actions are those for which MinIO requires no resource.
     fn is_for_other_stores(&self) -> bool {
-        let is_other = |it: &Template| ["admin:", "kms:"].iter().any(|s| it.text().starts_with(s));
+        let is_other = |pattern: &Template| {
+            ["admin:", "kms:"]
+                .iter()
+                .any(|s| pattern.text().starts_with(s))
+        };
         !self.is_negated && self.patterns.iter().all(is_other)
     }
 }
@@ -223,8 +243,12 @@ impl List {
 fn action(text: &str, kind: Kind) -> Result<Template> {
     let pattern = Template::parse(&text.to_ascii_lowercase(), true, &|_| None)?;
     let is_valid = match kind {
-        Kind::Bucket => actions::known().any(|it| it.1 != On::Account && is_named(it.0, &pattern)),
-        Kind::Trust => TRUST_ACTIONS.iter().any(|it| is_named(it, &pattern)),
+        Kind::Bucket => {
+            actions::known().any(|action| action.1 != On::Account && is_named(action.0, &pattern))
+        }
+        Kind::Trust => TRUST_ACTIONS
+            .iter()
+            .any(|action| is_named(action, &pattern)),
         // Policies from other stores name actions that this one lacks. They match nothing.
         Kind::Identity => {
             let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"-*?".contains(&byte);

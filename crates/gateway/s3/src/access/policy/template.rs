@@ -89,7 +89,9 @@ impl Template {
     /// Returns the number of its wildcards and variables, if it has more than `*`.
     pub fn special_pieces(&self) -> usize {
         let pieces = self.pieces.iter().flatten();
-        pieces.filter(|it| !matches!(it, Piece::Text(_))).count()
+        pieces
+            .filter(|piece| !matches!(piece, Piece::Text(_)))
+            .count()
     }
 
     /// Returns a pattern with only `*` that matches at least the same texts.
@@ -128,10 +130,13 @@ impl Template {
 
     /// Returns the keys of its variables.
     pub fn variables(&self) -> impl Iterator<Item = &str> {
-        self.pieces.iter().flatten().filter_map(|it| match it {
-            Piece::Variable { key, .. } => Some(key.as_str()),
-            _ => None,
-        })
+        self.pieces
+            .iter()
+            .flatten()
+            .filter_map(|piece| match piece {
+                Piece::Variable { key, .. } => Some(key.as_str()),
+                _ => None,
+            })
     }
 
     /// Returns the text before its first wildcard. `None` if the request lacks a variable.
@@ -150,10 +155,11 @@ impl Template {
 
         // The first `*` can take the rest of the prefix, so only the part before it must fit.
         let literals = segments.first()?.iter();
-        let start = literals.flat_map(|it| [None].into_iter().chain(it.chars().map(Some)));
+        let start =
+            literals.flat_map(|literal| [None].into_iter().chain(literal.chars().map(Some)));
         let mut start = start.skip(1);
         let fits = prefix.chars().all(|found| match start.next() {
-            Some(expected) => expected.is_none_or(|it| it == found),
+            Some(expected) => expected.is_none_or(|expected| expected == found),
             None => has_star,
         });
         Some(if fits { Reach::Some } else { Reach::None })
@@ -180,7 +186,7 @@ impl Template {
 
     fn segments(&self, values: Values<'_>) -> Option<Vec<Segment>> {
         let Some(pieces) = &self.pieces else {
-            return Some(self.text.split('*').map(|it| vec![it.into()]).collect());
+            return Some(self.text.split('*').map(|part| vec![part.into()]).collect());
         };
         let mut segments = vec![vec![String::new()]];
         for piece in pieces {
@@ -209,7 +215,7 @@ fn variable(inner: &str, key_of: &dyn Fn(&str) -> Option<String>) -> Result<Piec
         None => (inner, None),
         Some((name, quoted)) => {
             let default = quoted.trim().strip_prefix('\'');
-            let default = default.and_then(|it| it.strip_suffix('\''));
+            let default = default.and_then(|quoted| quoted.strip_suffix('\''));
             (name, Some(default.ok_or_else(unknown)?.to_string()))
         }
     };
@@ -255,7 +261,7 @@ fn is_at_end(segment: &Segment, text: &str) -> bool {
         characters.next_back()?;
         Some(characters.as_str())
     });
-    before.is_some_and(|it| it.ends_with(first.as_str()))
+    before.is_some_and(|before| before.ends_with(first.as_str()))
 }
 
 #[cfg(test)]

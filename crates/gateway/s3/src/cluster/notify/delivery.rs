@@ -166,7 +166,8 @@ impl Delivery<'_> {
         }
         let asked = response.headers().get(RETRY_AFTER);
         let now_ms = self.store.clock.wall_ms();
-        let Some(seconds) = asked.and_then(|it| retry_after_s(it.to_str().ok()?, now_ms)) else {
+        let Some(seconds) = asked.and_then(|value| retry_after_s(value.to_str().ok()?, now_ms))
+        else {
             return Err(format!("it responds with {status}"));
         };
         self.pauses
@@ -193,7 +194,7 @@ impl Delivery<'_> {
         }
 
         // With SSE-C, only the holder of the key can read the headers.
-        let headers = match opened.content.envelope().map(|it| &it.parent) {
+        let headers = match opened.content.envelope().map(|envelope| &envelope.parent) {
             Some(Parent::Client { .. }) => &[][..],
             _ => &object.attributes.headers,
         };

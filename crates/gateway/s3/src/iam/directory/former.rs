@@ -58,7 +58,10 @@ impl FormerNames {
             let before = self
                 .between(holder, name, account, 0, until.saturating_sub(1))
                 .next_back();
-            (name.clone(), before.map_or(0, |it| it.until)..*until)
+            (
+                name.clone(),
+                before.map_or(0, |former| former.until)..*until,
+            )
         };
         let places = self.by_id.get(&entity.id).into_iter().flatten();
         NameHistory {
@@ -69,7 +72,7 @@ impl FormerNames {
 
     fn since(&self, holder: Holder, name: &str, account: &str) -> u64 {
         let last = self.between(holder, name, account, 0, u64::MAX).next_back();
-        last.map_or(0, |it| it.until)
+        last.map_or(0, |former| former.until)
     }
 
     /// Returns the holders that have given a name up from one revision to another, inclusive.
@@ -82,19 +85,24 @@ impl FormerNames {
         last: u64,
     ) -> impl DoubleEndedIterator<Item = &FormerName> + use<'_> {
         let place = |until| (holder, name.to_string(), account.to_string(), until);
-        self.all.range(place(first)..=place(last)).map(|(_, it)| it)
+        self.all
+            .range(place(first)..=place(last))
+            .map(|(_, former)| former)
     }
 }
 
 impl Names for Directory {
     fn since(&self, name: Name<'_>) -> u64 {
-        let last = self.given_up_after(name, 0).into_iter().map(|it| it.until);
+        let last = self
+            .given_up_after(name, 0)
+            .into_iter()
+            .map(|former| former.until);
         last.max().unwrap_or(0)
     }
 
     fn is_renamed(&self, name: Name<'_>, written_at: u64) -> bool {
         let holders = self.given_up_after(name, written_at);
-        holders.first().is_some_and(|it| self.is_alive(it))
+        holders.first().is_some_and(|holder| self.is_alive(holder))
     }
 }
 
@@ -126,20 +134,24 @@ impl Directory {
             };
             match table {
                 "entity" => {
-                    let Some(old) = self.account(account).with_id(name).map(|it| &it.entity) else {
+                    let Some(old) = self
+                        .account(account)
+                        .with_id(name)
+                        .map(|record| &record.entity)
+                    else {
                         continue;
                     };
                     let new: Option<Entity> = read(value);
                     if new
                         .as_ref()
-                        .is_some_and(|it| it.revocations != old.revocations)
+                        .is_some_and(|new| new.revocations != old.revocations)
                     {
                         // The sessions of the console belong to a key.
                         let keys = self.keys.iter().filter(|(_, key)| key.0.user == old.id);
                         let ids: BTreeSet<_> = keys.map(|(id, _)| id).collect();
                         records.extend(ids.iter().map(|id| record(account, Holder::Key, id, "")));
                     }
-                    let is_kept = new.is_some_and(|it| it.name.eq_ignore_ascii_case(&old.name));
+                    let is_kept = new.is_some_and(|new| new.name.eq_ignore_ascii_case(&old.name));
                     if let Some(holder) = old.kind.holder().filter(|_| !is_kept) {
                         let row = record(account, holder, &old.name.to_ascii_lowercase(), &old.id);
                         // A removal must always be possible.
@@ -186,12 +198,17 @@ impl Directory {
 
     /// Returns the paths of the records that no session and no trust policy needs.
     pub fn unused_names(&self, now_ms: u64) -> BTreeSet<String> {
-        let is_old = |it: &&FormerName| it.holder != Holder::Account && it.at_ms + KEPT_MS < now_ms;
+        let is_old = |former: &&FormerName| {
+            former.holder != Holder::Account && former.at_ms + KEPT_MS < now_ms
+        };
         let old = self.former.all.values().filter(is_old);
         let mut unused: BTreeSet<_> = old.map(FormerName::path).collect();
         if !unused.is_empty() {
-            let roles = self.accounts.values().flat_map(|it| it.all(Kind::Role));
-            for policy in roles.filter_map(|it| it.trust.as_ref()) {
+            let roles = self
+                .accounts
+                .values()
+                .flat_map(|account| account.all(Kind::Role));
+            for policy in roles.filter_map(|role| role.trust.as_ref()) {
                 self.keep_names_of(policy, &mut unused);
             }
         }
@@ -206,7 +223,7 @@ impl Directory {
                 .given_up_after(name, written_at)
                 .into_iter()
                 .enumerate();
-            for (_, former) in holders.filter(|(nth, it)| *nth == 0 || self.is_alive(it)) {
+            for (_, former) in holders.filter(|(nth, former)| *nth == 0 || self.is_alive(former)) {
                 unused.remove(&former.path());
             }
         }
@@ -214,7 +231,10 @@ impl Directory {
 
     /// Returns the holders that have given a name up after a revision, in this order.
     fn given_up_after(&self, name: Name<'_>, revision: u64) -> Vec<&FormerName> {
-        let account = self.numbers.get(name.account).map_or(name.account, |it| it);
+        let account = self
+            .numbers
+            .get(name.account)
+            .map_or(name.account, |account| account);
         let after = |holder, name: &str, account| {
             self.former
                 .between(holder, name, account, revision.saturating_add(1), u64::MAX)
@@ -225,7 +245,7 @@ impl Directory {
         // Only the last removal is recorded, so the later one of the two must stay.
         let both =
             after(Holder::Provider, name.name, account).chain(after(Holder::Issuer, name.name, ""));
-        Vec::from_iter(both.max_by_key(|it| it.until))
+        Vec::from_iter(both.max_by_key(|former| former.until))
     }
 
     fn is_alive(&self, former: &FormerName) -> bool {
@@ -237,7 +257,7 @@ impl Directory {
             .former
             .by_id
             .get(&entity.id)
-            .is_some_and(|it| it.len() >= MAX_RENAMES)
+            .is_some_and(|names| names.len() >= MAX_RENAMES)
         {
             let message = format!("The limit is {MAX_RENAMES} new names in a day.");
             return Err(S3Error::new(Code::LimitExceeded, message));

@@ -27,10 +27,10 @@ impl Directory {
     /// Returns the error if `rows` would exceed a limit.
     pub fn check_room(&self, rows: &[Row]) -> Result<()> {
         let mut all: usize = self.bytes.values().sum();
-        for (path, value) in rows.iter().filter(|it| !it.1.document.is_empty()) {
+        for (path, value) in rows.iter().filter(|row| !row.1.document.is_empty()) {
             let (new, account) = (size(path, value), payer(path, value));
             let old = self.rows.get(&**path);
-            let grows = new.saturating_sub(old.map_or(0, |it| size(path, it)));
+            let grows = new.saturating_sub(old.map_or(0, |value| size(path, value)));
             let own = self.bytes.get(&account).unwrap_or(&0) + grows;
             all += grows;
             let has_no_row = old.is_none() && self.rows.len() >= MAX_ALL_ROWS - RESERVED_ROWS;
@@ -64,11 +64,11 @@ pub(super) fn size(path: &str, value: &Value) -> usize {
 /// Returns the account whose limit a row counts for. Empty for those of the operator.
 pub(super) fn payer(path: &str, value: &Value) -> String {
     let account = match rows::split(path).unwrap_or_default() {
-        (_, "key", _) => read::<UserKey>(value).map(|it| it.account),
+        (_, "key", _) => read::<UserKey>(value).map(|key| key.account),
         (_, "revoked", _) => read::<rows::RevokedToken>(value).map(|token| token.account),
         // A full account must be removable.
         (_, "former", rest) if rest.ends_with("/account/") => None,
-        (_, "former", _) => read::<FormerName>(value).map(|it| it.account),
+        (_, "former", _) => read::<FormerName>(value).map(|former| former.account),
         (account, ..) => Some(account.into()),
     };
     account.unwrap_or_default()

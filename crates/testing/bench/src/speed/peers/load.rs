@@ -145,7 +145,7 @@ impl Load {
         let document = String::from_utf8(begun.await?.start)?;
         let id = document
             .split(['<', '>'])
-            .skip_while(|it| *it != "UploadId")
+            .skip_while(|part| *part != "UploadId")
             .nth(1);
         let id = id
             .or(self.is_bare.then_some("none"))
@@ -160,7 +160,7 @@ impl Load {
             let tag = response
                 .headers
                 .get("etag")
-                .map_or(Ok(""), |it| it.to_str())?;
+                .map_or(Ok(""), |value| value.to_str())?;
             parts += &format!("<Part><PartNumber>{number}</PartNumber><ETag>{tag}</ETag></Part>");
         }
         let list = format!("<CompleteMultipartUpload>{parts}</CompleteMultipartUpload>");

@@ -36,7 +36,7 @@ fn carry(mut from: OwnedReadHalf, mut to: OwnedWriteHalf, delay: Duration) {
     tokio::spawn(async move {
         loop {
             let mut bytes = Vec::with_capacity(READ_BYTES);
-            let is_open = from.read_buf(&mut bytes).await.is_ok_and(|it| it > 0);
+            let is_open = from.read_buf(&mut bytes).await.is_ok_and(|count| count > 0);
             if !is_open || sent.send((Instant::now() + delay, bytes)).await.is_err() {
                 return;
             }

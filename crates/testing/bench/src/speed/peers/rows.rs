@@ -194,7 +194,7 @@ impl Run<'_> {
 
     fn load(&self, operation: Operation, size: u64, connections: usize) -> Load {
         let seconds = std::env::var("BENCH_SECONDS").ok();
-        let seconds = seconds.and_then(|it| it.parse().ok());
+        let seconds = seconds.and_then(|text| text.parse().ok());
         Load {
             operation,
             size,

@@ -18,7 +18,7 @@ const SIZE: u64 = 1 << 10;
 /// Compares a server with 5 million objects, or `KVFS_OBJECTS`, and one with a tenth of them. They
 /// take turns. The directory `BENCH_STORES` keeps them, so that the next run need not fill them.
 pub async fn millions() -> Result<()> {
-    let objects = std::env::var("KVFS_OBJECTS").map_or(Ok(5_000_000), |it| it.parse());
+    let objects = std::env::var("KVFS_OBJECTS").map_or(Ok(5_000_000), |text| text.parse());
     let objects: u64 = objects.context("KVFS_OBJECTS is not a number")?;
     let temporary = tempfile::tempdir()?;
     let home = std::env::var_os("BENCH_STORES").map_or(temporary.path().into(), PathBuf::from);
@@ -50,7 +50,7 @@ pub async fn millions() -> Result<()> {
         // The first run only fills the caches.
         compare(
             name,
-            rates.map(|mut it| median(&mut it[1..])),
+            rates.map(|mut rates| median(&mut rates[1..])),
             "a second",
             0.85,
         );
@@ -71,7 +71,7 @@ async fn filled(home: &Path, objects: u64) -> Result<Store> {
     until_ready(&store, false).await?;
     let progress = home.join(format!("{objects}.stored"));
     let mut stored: u64 =
-        std::fs::read_to_string(&progress).map_or(Ok(0), |it| it.trim().parse())?;
+        std::fs::read_to_string(&progress).map_or(Ok(0), |text| text.trim().parse())?;
     while stored < objects {
         let count = (objects - stored).min(250_000);
         let fill = Load {

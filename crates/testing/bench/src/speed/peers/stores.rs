@@ -204,14 +204,18 @@ impl Store {
         self.sum("stat", |text| {
             // User and system time, in hundredths of a second.
             let ticks = text.rsplit_once(')')?.1.split_whitespace().skip(11).take(2);
-            ticks.map(|it| Some(it.parse::<f64>().ok()? * 10.0)).sum()
+            ticks
+                .map(|ticks| Some(ticks.parse::<f64>().ok()? * 10.0))
+                .sum()
         })
     }
 
     /// Returns the bytes that all processes have sent to the disk so far.
     pub fn written_bytes(&self) -> Result<f64> {
         self.sum("io", |text| {
-            let line = text.lines().find_map(|it| it.strip_prefix("write_bytes: "));
+            let line = text
+                .lines()
+                .find_map(|line| line.strip_prefix("write_bytes: "));
             line?.parse().ok()
         })
     }

@@ -126,8 +126,12 @@ fn new_disk_is_used_with_its_own_size() {
             follow(&site, 0, WarningCode::DiskUnused).await;
             until_verdict(&site, 0, VerdictCode::Safe).await;
         }
-        until(&site, 0, |it| {
-            it.nodes.iter().map(|it| it.weight).eq([10240, 1024, 10240])
+        until(&site, 0, |status| {
+            status
+                .nodes
+                .iter()
+                .map(|node| node.weight)
+                .eq([10240, 1024, 10240])
         })
         .await;
     })
@@ -138,8 +142,10 @@ fn replace_refuses_unmounted_disks_and_the_loss_of_last_copies() {
     on_one_thread(async {
         let site = start(Shape::of(&[3])).await;
         let disks = &site.machines[&0].disks;
-        let away: Vec<_> = disks.iter().map(|it| site.take_away(0, it)).collect();
-        disks[1..].iter().for_each(|it| site.files(0).unmount(it));
+        let away: Vec<_> = disks.iter().map(|disk| site.take_away(0, disk)).collect();
+        disks[1..]
+            .iter()
+            .for_each(|disk| site.files(0).unmount(disk));
         site.switch_on(0);
         assert_eq!(
             until_warning(&site, 0, WarningCode::DiskUnused)
@@ -159,7 +165,9 @@ fn replace_refuses_unmounted_disks_and_the_loss_of_last_copies() {
         .await;
 
         site.cluster.kill(Server(0));
-        disks.iter().for_each(|it| site.files(0).mount(it, None));
+        disks
+            .iter()
+            .for_each(|disk| site.files(0).mount(disk, None));
         site.switch_on(0);
         until_warning(&site, 0, WarningCode::DiskUnused).await;
         expect(
@@ -246,7 +254,7 @@ fn lost_changes_need_a_choice_and_then_the_advice_works() {
                 .files(0)
                 .files()
                 .into_iter()
-                .find(|it| it.ends_with(consensus::LOST_CHANGES));
+                .find(|path| path.ends_with(consensus::LOST_CHANGES));
             site.files(0).remove(&file.unwrap()).unwrap();
             follow_next(&site, 1).await;
             site.clients[0].until_serving().await.unwrap();
@@ -272,7 +280,7 @@ fn no_removal_is_advised_that_would_wait_for_another_server() {
         let site = start(Shape::of(&[1; 4])).await;
         let status = site.status(0).await.unwrap();
         let [leader, dead, off] = [ServerRole::Leader, ServerRole::Voter, ServerRole::None]
-            .map(|it| with_role(&status, it)[0]);
+            .map(|role| with_role(&status, role)[0]);
         site.cluster.cut(&[Server(dead), Server(off)]);
         pass(10 * SECOND).await;
         assert_eq!(
@@ -297,13 +305,16 @@ async fn follow_next(site: &Site, server: usize) {
         status
             .verdict
             .as_ref()
-            .is_some_and(|it| it.code == VerdictCode::Safe && it.next.is_none())
+            .is_some_and(|verdict| verdict.code == VerdictCode::Safe && verdict.next.is_none())
     };
     for _ in 0..5 {
         pass(10 * SECOND).await;
-        let Some(line) =
-            command(&until(site, server, |it| is_safe(it) || command(it).is_some()).await)
-        else {
+        let Some(line) = command(
+            &until(site, server, |status| {
+                is_safe(status) || command(status).is_some()
+            })
+            .await,
+        ) else {
             return;
         };
         expect(site, server, &line, 0, "").await;

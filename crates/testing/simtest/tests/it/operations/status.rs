@@ -188,9 +188,9 @@ fn wrong_clock_has_a_warning() {
 fn server_that_opens_no_connections_has_a_warning() {
     on_one_thread(async {
         let site = start(THREE).await;
-        site.cluster
-            .network()
-            .hold(|it| it.from == Server(2) && it.to != it.from && !it.is_response);
+        site.cluster.network().hold(|message| {
+            message.from == Server(2) && message.to != message.from && !message.is_response
+        });
         assert_eq!(
             until_warning(&site, 0, WarningCode::ServerUnready)
                 .await

@@ -54,10 +54,11 @@ fn new_servers_are_not_safe_before_they_vote() {
         site.machines
             .extend((0..3).map(|nth| (nth, Machine::new(1, None))));
         site.switch_all_on();
-        until(&site, 0, |it| {
-            it.verdict
+        until(&site, 0, |status| {
+            status
+                .verdict
                 .as_ref()
-                .is_some_and(|it| it.headline.ends_with("1 of 3 voters"))
+                .is_some_and(|verdict| verdict.headline.ends_with("1 of 3 voters"))
         })
         .await;
         expect(&site, 0, "kvfs status --check", 12, "checking").await;
@@ -85,8 +86,8 @@ fn vote_leaves_a_lost_server_with_its_copies() {
 
         // The first one returns without a vote.
         site.switch_all_on();
-        until(&site, voters[0], |it| {
-            with_role(it, ServerRole::Learner) == [voters[0]]
+        until(&site, voters[0], |status| {
+            with_role(status, ServerRole::Learner) == [voters[0]]
         })
         .await;
         read(&site, voters[0], 0..6).await;
@@ -99,7 +100,10 @@ fn two_remaining_servers_have_one_voter() {
         let site = start(Shape::of(&[2, 2, 2])).await;
         expect(&site, 0, "kvfs cluster remove server3", 0, "").await;
         site.wipe(2);
-        let status = until(&site, 0, |it| with_role(it, ServerRole::Learner).len() == 1).await;
+        let status = until(&site, 0, |status| {
+            with_role(status, ServerRole::Learner).len() == 1
+        })
+        .await;
         let learner = with_role(&status, ServerRole::Learner)[0];
         site.cluster.kill(Server(learner));
         put(&site, 1 - learner, 5..6).await;
@@ -155,9 +159,9 @@ fn leader_behind_a_firewall_hands_over() {
     on_one_thread(async {
         let site = start(THREE).await;
         let closed = with_role(&site.status(0).await.unwrap(), ServerRole::Leader)[0];
-        site.cluster
-            .network()
-            .hold(move |it| it.to == Server(closed) && it.from != it.to && !it.is_response);
+        site.cluster.network().hold(move |message| {
+            message.to == Server(closed) && message.from != message.to && !message.is_response
+        });
         pass(25 * SECOND).await;
         for server in [(closed + 1) % 3, (closed + 2) % 3] {
             put(&site, server, 5..6).await;

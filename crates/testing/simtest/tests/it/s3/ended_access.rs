@@ -116,7 +116,10 @@ fn the_users_of_an_account_do_not_return_with_its_name() {
         let removed = accounts::remove(&*run.store, "alice").await.unwrap();
         assert_eq!(removed.users.len(), 131);
         let left = accounts::list(&*run.store).await.unwrap();
-        assert!(left.iter().all(|it| it.name != "alice"), "{left:?}");
+        assert!(
+            left.iter().all(|account| account.name != "alice"),
+            "{left:?}"
+        );
 
         run.wait(2).await;
         run.line("bob POST / | Action=ListUsers -> 200").await;
@@ -243,7 +246,7 @@ fn costly_policies_are_refused_and_ordinary_ones_are_not() {
             run.line("alice PUT /docs -> 200").await;
             let arns: Vec<_> = resources
                 .iter()
-                .map(|it| format!("arn:aws:s3:::{it}"))
+                .map(|resource| format!("arn:aws:s3:::{resource}"))
                 .collect();
             let denial = json!({"Effect": "Deny", "Action": "s3:Delete*", "Resource": arns});
             for nth in 0..10 {

@@ -59,7 +59,7 @@ fn each_put_reaches_the_webhook_in_order_despite_failures() {
         write(&second, 8..12).await;
         until("no event waits", async || {
             let status = leader_of(&cluster).status().await.unwrap();
-            status.readers.iter().any(|it| it.waiting == 0)
+            status.readers.iter().any(|reader| reader.waiting == 0)
         })
         .await;
 
@@ -67,8 +67,11 @@ fn each_put_reaches_the_webhook_in_order_despite_failures() {
         assert_eq!(events.len(), 12, "{events:?}");
         for (key, all) in events {
             let mut seen = BTreeSet::new();
-            let firsts: Vec<_> = all.iter().filter(|it| seen.insert(*it)).collect();
-            assert!(firsts.iter().map(|it| it.size).eq(1..=4), "{key}: {all:?}");
+            let firsts: Vec<_> = all.iter().filter(|event| seen.insert(*event)).collect();
+            assert!(
+                firsts.iter().map(|event| event.size).eq(1..=4),
+                "{key}: {all:?}"
+            );
             assert!(
                 firsts.is_sorted_by(|a, b| a.sequencer < b.sequencer),
                 "{key}: {all:?}"

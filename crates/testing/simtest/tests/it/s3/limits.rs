@@ -114,7 +114,9 @@ fn long_documents_without_a_key_do_not_take_the_room_of_users() {
         let briefly = |request| tokio::time::timeout(Duration::from_secs(1), request);
         let responses = futures_util::future::join_all(waiting.iter_mut().map(briefly)).await;
         let refused = responses.into_iter().flatten();
-        let refused: Vec<_> = refused.map(|it| it.unwrap().status().as_u16()).collect();
+        let refused: Vec<_> = refused
+            .map(|response| response.unwrap().status().as_u16())
+            .collect();
         assert_eq!(refused, [503; 12]);
 
         let keys = "<Object><Key>a</Key></Object>".repeat(1000);
@@ -324,7 +326,9 @@ fn the_audit_log_tells_which_keys_were_not_deleted() {
         }
 
         let lines = std::iter::from_fn(|| written.try_recv().ok());
-        let lines: Vec<Value> = lines.map(|it| serde_json::from_str(&it).unwrap()).collect();
+        let lines: Vec<Value> = lines
+            .map(|line| serde_json::from_str(&line).unwrap())
+            .collect();
         let held = &run.values["held"];
         assert_eq!(lines.len(), 5, "a rule that deletes nothing has no line");
         assert_eq!(lines[1]["version"], *held);

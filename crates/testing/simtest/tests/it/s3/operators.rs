@@ -46,7 +46,7 @@ fn only_root_appoints_and_changes_operators() {
             as_root(&mut run, form).await;
         }
         assert_eq!(
-            ["opk", "ann", "alice"].map(|it| right(&run, it, None)),
+            ["opk", "ann", "alice"].map(|user| right(&run, user, None)),
             [AdminRight::Operate, AdminRight::None, AdminRight::None]
         );
 

@@ -46,7 +46,7 @@ fn writers_fill_a_quota_to_the_byte_while_leaders_are_killed() {
 
             let (accepted, mut progress) = watch::channel(0);
             let writing = async {
-                join_all(writers.iter_mut().map(|it| it.fill(&accepted))).await;
+                join_all(writers.iter_mut().map(|writer| writer.fill(&accepted))).await;
                 assert_eq!(*accepted.borrow(), ROOM_BYTES);
             };
             tokio::join!(writing, async {
@@ -142,7 +142,7 @@ impl<'a> Writer<'a> {
             Api::Native(objects) => {
                 let put = put_bytes(objects, key.as_bytes(), body.as_bytes()).await;
                 return put
-                    .inspect_err(|it| assert_eq!(it.code(), ErrorCode::QuotaExceeded))
+                    .inspect_err(|error| assert_eq!(error.code(), ErrorCode::QuotaExceeded))
                     .is_ok();
             }
         };
@@ -163,7 +163,9 @@ impl<'a> Writer<'a> {
             _ => format!("GET /{BUCKET}?prefix={}", self.name),
         };
         let list = self.gateway.send_request(&head, "").await;
-        let sizes = list.split('<').filter_map(|it| it.strip_prefix("Size>"));
+        let sizes = list
+            .split('<')
+            .filter_map(|element| element.strip_prefix("Size>"));
         sizes.map(|size| size.parse::<usize>().unwrap()).sum()
     }
 }

@@ -149,16 +149,22 @@ fn the_summary_agrees_with_real_requests() {
                 ("bob", Caller::Account("bob".into())),
                 ("ann", run.store.directory().user("alice", "ann").unwrap()),
             ];
-            for ((user, caller), key) in callers.iter().flat_map(|it| KEYS.map(|key| (it, key))) {
+            for ((user, caller), key) in callers
+                .iter()
+                .flat_map(|caller| KEYS.map(|key| (caller, key)))
+            {
                 let own = subject.holder(caller);
-                let folder = own.folders.iter().rfind(|it| key.starts_with(&it.prefix));
-                let rights = folder.map_or(own.rights, |it| it.rights);
+                let folder = own
+                    .folders
+                    .iter()
+                    .rfind(|folder| key.starts_with(&folder.prefix));
+                let rights = folder.map_or(own.rights, |folder| folder.rights);
                 for (nth, (request, reach)) in requests(key, rights).into_iter().enumerate() {
                     let head = format!("{user} {request} referer:{}", draw.pick(&["good", "bad"]));
                     let is_allowed = status(&run, &head, "").await != 403;
                     let case = format!(
                         "{head}\n{own:?}\n{:?}",
-                        bucket.policy.as_ref().map(|it| it.text())
+                        bucket.policy.as_ref().map(|policy| policy.text())
                     );
                     assert_ne!(
                         reach,
@@ -167,14 +173,15 @@ fn the_summary_agrees_with_real_requests() {
                     );
                     outcomes.insert((nth, reach, is_allowed));
 
-                    let mut lines = listed.iter().filter(|it| {
-                        it.name == *user
-                            || it.kind == HolderKind::Public
-                            || it.name == "*" && *user == "bob"
+                    let mut lines = listed.iter().filter(|holder| {
+                        holder.name == *user
+                            || holder.kind == HolderKind::Public
+                            || holder.name == "*" && *user == "bob"
                     });
                     assert!(
                         !is_allowed
-                            || lines.any(|it| requests(key, it.rights)[nth].1 > Reach::None),
+                            || lines
+                                .any(|holder| requests(key, holder.rights)[nth].1 > Reach::None),
                         "{case}"
                     );
                     assert!(

@@ -85,7 +85,11 @@ fn an_event_passes_many_keys_that_fail() {
 
             let hooks = Hooks::start(&gateway);
             hooks.request(name, 100).await;
-            let is_sent = hooks.0.lock().iter().any(|it| it.object["key"] == "k40");
+            let is_sent = hooks
+                .0
+                .lock()
+                .iter()
+                .any(|event| event.object["key"] == "k40");
             assert!(is_sent, "{name}");
         }
     });
@@ -189,7 +193,13 @@ impl Hooks {
     /// Waits for a request to a host, for at most 40 s.
     async fn request(&self, host: &str, nth: usize) -> Arrival {
         for _ in 0..4000 {
-            if let Some(found) = self.0.lock().iter().filter(|it| it.host == host).nth(nth) {
+            if let Some(found) = self
+                .0
+                .lock()
+                .iter()
+                .filter(|event| event.host == host)
+                .nth(nth)
+            {
                 return found.clone();
             }
             sleep(Duration::from_millis(10)).await; // waits: on a paused clock

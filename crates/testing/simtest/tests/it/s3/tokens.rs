@@ -60,7 +60,7 @@ fn jwt(header: Value, changes: Value, sign: impl Fn(&[u8]) -> Vec<u8>) -> String
         claims[name] = value.clone();
     }
     let text = [header, claims]
-        .map(|it| URL_SAFE_NO_PAD.encode(it.to_string()))
+        .map(|part| URL_SAFE_NO_PAD.encode(part.to_string()))
         .join(".");
     format!("{text}.{}", URL_SAFE_NO_PAD.encode(sign(text.as_bytes())))
 }

@@ -67,11 +67,11 @@ pub(super) fn show_plan(
     if plan.keys.is_empty() && plan.kept.is_empty() {
         return writeln!(out, "plan      no object differs from that state");
     }
-    let planned = planned(plan, |it| {
-        it.error.is_none() || it.action == Action::Forgotten
+    let planned = planned(plan, |key| {
+        key.error.is_none() || key.action == Action::Forgotten
     });
     for (action, verb, singular, plural) in ACTIONS {
-        let keys = planned.iter().filter(|it| it.action == action);
+        let keys = planned.iter().filter(|key| key.action == action);
         match keys.clone().count() {
             0 => continue,
             1 => writeln!(out, "plan      1 {singular}")?,
@@ -89,7 +89,7 @@ pub(super) fn show_plan(
     let refused = report.refused.as_deref();
     show_failed(
         out,
-        failed(&plan.keys).filter(|it| Some(it.message) != refused),
+        failed(&plan.keys).filter(|failure| Some(failure.message) != refused),
     )?;
     refused.map_or(Ok(()), |why| writeln!(out, "refused   {why}"))
 }
@@ -97,14 +97,14 @@ pub(super) fn show_plan(
 impl<'a> Report<'a> {
     /// Takes the numbers from a plan that was checked, or executed.
     pub fn count(&mut self, plan: &'a RestorePlan) {
-        let count = |action| plan.allowed().filter(|it| it.action == action).count();
+        let count = |action| plan.allowed().filter(|key| key.action == action).count();
         self.undeleted = count(Action::Undelete);
         self.reverted = count(Action::Revert);
         self.deleted = count(Action::Delete);
         self.kept_new = plan.kept.len();
         self.copied_bytes = copied_bytes(plan);
         self.failed = failed(&plan.keys).collect();
-        self.failed.sort_by_key(|it| it.key);
+        self.failed.sort_by_key(|failure| failure.key);
         self.plan = self.is_dry_run.then(|| planned(plan, |_| true));
     }
 
@@ -149,27 +149,27 @@ fn planned(plan: &RestorePlan, is_chosen: fn(&&PlannedKey) -> bool) -> Vec<Plann
         .keys
         .iter()
         .filter(is_chosen)
-        .map(|it| (&it.key, it.action));
+        .map(|key| (&key.key, key.action));
     let kept = plan.kept.iter().map(|key| (key, Action::Keep));
     let mut all: Vec<_> = changed
         .chain(kept)
         .map(|(key, action)| Planned { key, action })
         .collect();
-    all.sort_by_key(|it| it.key);
+    all.sort_by_key(|entry| entry.key);
     all
 }
 
 fn copied_bytes(plan: &RestorePlan) -> u64 {
     plan.allowed()
-        .map(|it| it.cost.copied_bytes)
+        .map(|key| key.cost.copied_bytes)
         .fold(0, u64::saturating_add)
 }
 
 fn failed(keys: &[PlannedKey]) -> impl Iterator<Item = Failed<'_>> {
-    keys.iter().filter_map(|it| {
-        let error = it.error.as_ref()?;
+    keys.iter().filter_map(|key| {
+        let error = key.error.as_ref()?;
         Some(Failed {
-            key: &it.key,
+            key: &key.key,
             code: &error.code,
             message: &error.message,
         })

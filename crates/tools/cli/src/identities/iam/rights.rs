@@ -103,14 +103,14 @@ impl<'a> Holder<'a> {
         Ok(iam
             .find(&action, &pairs)
             .await?
-            .map(|it| it.policy("PolicyDocument")))
+            .map(|result| result.policy("PolicyDocument")))
     }
 
     /// Returns the names of its inline policies.
     pub async fn inline_names(self, iam: &Iam) -> Result<Vec<String>> {
         let action = format!("List{}Policies", self.kind);
         let names = iam.list(&action, &[self.pair()], "PolicyNames").await?;
-        Ok(names.into_iter().map(|it| it.text).collect())
+        Ok(names.into_iter().map(|name| name.text).collect())
     }
 
     /// Sets an inline policy, or removes it.
@@ -185,8 +185,8 @@ impl<'a> Holder<'a> {
             }
 
             let mut all = statements_in(old.as_deref().unwrap_or_default());
-            all.retain(|it| {
-                !it["Sid"]
+            all.retain(|statement| {
+                !statement["Sid"]
                     .as_str()
                     .is_some_and(|sid| sid.starts_with("kvfs-"))
             });
@@ -216,7 +216,12 @@ impl<'a> Holder<'a> {
             .await?;
         Ok(all
             .iter()
-            .map(|it| (it.get("PolicyName").into(), it.get("PolicyArn").into()))
+            .map(|policy| {
+                (
+                    policy.get("PolicyName").into(),
+                    policy.get("PolicyArn").into(),
+                )
+            })
             .collect())
     }
 
@@ -225,7 +230,7 @@ impl<'a> Holder<'a> {
         let attached = self.attached(iam).await?;
         for (name, arn) in policies
             .iter()
-            .filter(|it| !attached.values().any(|arn| *arn == it.1))
+            .filter(|policy| !attached.values().any(|arn| *arn == policy.1))
         {
             let (what, action) = (
                 format!("attach {name} to the {self}"),
@@ -251,13 +256,16 @@ impl<'a> Holder<'a> {
         let all = iam
             .list("ListGroupsForUser", &[self.pair()], "Groups")
             .await?;
-        Ok(all.iter().map(|it| it.get("GroupName").into()).collect())
+        Ok(all
+            .iter()
+            .map(|group| group.get("GroupName").into())
+            .collect())
     }
 
     /// Adds a user to groups.
     pub async fn join(self, iam: &mut Iam, groups: &[String]) -> Result<()> {
         let known = self.groups(iam).await?;
-        for group in groups.iter().filter(|it| !has_name(&known, it)) {
+        for group in groups.iter().filter(|group| !has_name(&known, group)) {
             let what = format!("add the {self} to the group {group}");
             iam.change(what, "AddUserToGroup", &[self.pair(), ("GroupName", group)])
                 .await?;
@@ -268,13 +276,15 @@ impl<'a> Holder<'a> {
 
 /// Returns whether a name is in a list. IAM ignores the case of names.
 pub(crate) fn has_name<'a>(names: impl IntoIterator<Item = &'a String>, name: &str) -> bool {
-    names.into_iter().any(|it| it.eq_ignore_ascii_case(name))
+    names
+        .into_iter()
+        .any(|known| known.eq_ignore_ascii_case(name))
 }
 
 /// Returns the permissions in two lists of `BUCKET` or `BUCKET/PREFIX`.
 pub(crate) fn bucket_rights(read: &[String], write: &[String]) -> Result<BucketRights> {
-    let read = read.iter().map(|it| (it, Right::Read));
-    let all = read.chain(write.iter().map(|it| (it, Right::Write)));
+    let read = read.iter().map(|place| (place, Right::Read));
+    let all = read.chain(write.iter().map(|place| (place, Right::Write)));
     all.map(|(text, right)| Ok((place(text)?, right))).collect()
 }
 
@@ -304,7 +314,7 @@ pub(crate) async fn all_policies(iam: &Iam) -> Result<Vec<(String, String)>> {
     let all = iam.list("ListPolicies", &[], "Policies").await?;
     Ok(all
         .iter()
-        .map(|it| (it.get("PolicyName").into(), it.get("Arn").into()))
+        .map(|policy| (policy.get("PolicyName").into(), policy.get("Arn").into()))
         .collect())
 }
 
@@ -314,9 +324,11 @@ pub(crate) async fn all_policies(iam: &Iam) -> Result<Vec<(String, String)>> {
 /// its own `readonly`. An alias never leads to a policy of the account, which users may write.
 pub(crate) fn resolve(all: &[(String, String)], names: &[String]) -> Result<Vec<(String, String)>> {
     let find = |name: &str, is_built_in: bool| {
-        let mut fitting = all.iter().filter(|it| it.0.eq_ignore_ascii_case(name));
+        let mut fitting = all
+            .iter()
+            .filter(|policy| policy.0.eq_ignore_ascii_case(name));
         fitting
-            .find(|it| it.1.starts_with("arn:aws:iam::aws:") == is_built_in)
+            .find(|policy| policy.1.starts_with("arn:aws:iam::aws:") == is_built_in)
             .cloned()
     };
     let mut found = Vec::new();
@@ -328,7 +340,9 @@ pub(crate) fn resolve(all: &[(String, String)], names: &[String]) -> Result<Vec<
         }
         match (own.or(built_in), alias) {
             (Some(policy), _) => found.push(policy),
-            (None, Some((_, names))) => found.extend(names.iter().filter_map(|it| find(it, true))),
+            (None, Some((_, names))) => {
+                found.extend(names.iter().filter_map(|name| find(name, true)))
+            }
             (None, None) => bail!(
                 "there is no policy {name:?}; expected readonly, writeonly, readwrite, admin, \
                  or the name of a managed policy"
@@ -350,7 +364,10 @@ pub(crate) fn read_policy(path: &Path) -> Result<String> {
 
 /// Returns the error if a text is no identity policy. Warns about parts that have no effect.
 pub(crate) fn check_policy(text: &str) -> Result<()> {
-    let others: Vec<_> = s3::iam::actions::ALL.iter().map(|it| it.right).collect();
+    let others: Vec<_> = s3::iam::actions::ALL
+        .iter()
+        .map(|action| action.right)
+        .collect();
     for warning in Policy::of_kind(Kind::Identity, text)?.warnings(&others) {
         eprintln!("warning: {}", crate::output::terminal::OneLine(warning));
     }
@@ -395,16 +412,17 @@ fn statements(place: &str, right: Right) -> Vec<Value> {
         ];
     }
 
-    let literal = |it: char| {
-        if "*?$".contains(it) {
-            format!("${{{it}}}")
+    let literal = |character: char| {
+        if "*?$".contains(character) {
+            format!("${{{character}}}")
         } else {
-            it.into()
+            character.into()
         }
     };
     let pattern = folder.chars().map(literal).collect::<String>() + "*";
-    let (lists, on_objects): (Vec<&str>, Vec<&str>) =
-        actions.into_iter().partition(|it| it.contains("Bucket"));
+    let (lists, on_objects): (Vec<&str>, Vec<&str>) = actions
+        .into_iter()
+        .partition(|action| action.contains("Bucket"));
     let objects = format!("{bucket}/{pattern}");
     vec![
         json!({"Sid": sid, "Effect": "Allow", "Action": on_objects, "Resource": objects}),
@@ -425,10 +443,10 @@ mod tests {
     fn an_alias_never_leads_to_a_policy_of_the_account() {
         for (alias, names) in ALIASES {
             let of = |account| {
-                let policy = |it: &&str| {
+                let policy = |name: &&str| {
                     (
-                        it.to_string(),
-                        format!("arn:aws:iam::{account}:policy/{it}"),
+                        name.to_string(),
+                        format!("arn:aws:iam::{account}:policy/{name}"),
                     )
                 };
                 names.iter().map(policy).collect::<Vec<_>>()

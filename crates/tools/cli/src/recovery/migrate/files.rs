@@ -126,6 +126,8 @@ pub(super) fn are_equal(first: &Path, second: &Path) -> Result<bool> {
 
 /// Returns the directory that contains `path`.
 pub(super) fn parent(path: &Path) -> &Path {
-    let parent = path.parent().filter(|it| !it.as_os_str().is_empty());
+    let parent = path
+        .parent()
+        .filter(|parent| !parent.as_os_str().is_empty());
     parent.unwrap_or(Path::new("."))
 }

@@ -54,7 +54,7 @@ fn line(moved: Amount, passed: Amount, total: Option<Amount>, elapsed: Duration)
     let Some(total) = total else {
         return format!("{versions} versions, {}, {rate}/s", human(bytes));
     };
-    let work = |it: Amount| it.bytes + it.versions * VERSION_BYTES;
+    let work = |amount: Amount| amount.bytes + amount.versions * VERSION_BYTES;
     let left = work(total).saturating_sub(work(moved) + work(passed)) as f64;
     // While there is nothing to copy, the speed is that of the comparison.
     let done = work(if moved == Amount::default() {

@@ -76,7 +76,10 @@ pub fn removal(name: Name, bucket: &Bucket) -> Vec<Step> {
 }
 
 pub fn owner(bucket: &Bucket) -> Name {
-    USERS.into_iter().find(|it| *it == bucket.owner).unwrap()
+    USERS
+        .into_iter()
+        .find(|user| *user == bucket.owner)
+        .unwrap()
 }
 
 /// Returns limits that are below the usage, or that one of the next writes reaches or just exceeds.
@@ -163,7 +166,7 @@ fn on_upload(
         7 => Action::Abort(id),
         _ => {
             let parts = upload.parts.iter().filter(|_| random.chance(850));
-            let parts: Vec<_> = parts.map(|(nth, it)| (*nth, it.etag.clone())).collect();
+            let parts: Vec<_> = parts.map(|(nth, part)| (*nth, part.etag.clone())).collect();
             return (!parts.is_empty()).then_some(Action::Complete(id, parts));
         }
     })

@@ -43,12 +43,14 @@ pub fn script() -> Vec<String> {
     let mut lines = Vec::new();
     for (account, member) in USERS
         .into_iter()
-        .flat_map(|it| MEMBERS.map(|member| (it, member)))
+        .flat_map(|account| MEMBERS.map(|member| (account, member)))
     {
         let name = member.name(account);
         let key = format!("KvfsAccessKeyId={name}&KvfsSecretAccessKey=the+secret+of+{name}");
         let mut actions = vec!["CreateUser".to_string(), format!("CreateAccessKey&{key}")];
-        let put = |it| format!(r#"PutUserPolicy&PolicyName=p&PolicyDocument={{"Statement":{it}}}"#);
+        let put = |statement| {
+            format!(r#"PutUserPolicy&PolicyName=p&PolicyDocument={{"Statement":{statement}}}"#)
+        };
         actions.extend(member.statements().map(put));
         let line = |action| format!("{account} POST / | Action={action}&UserName={name} -> 200");
         lines.extend(actions.iter().map(line));
@@ -66,7 +68,7 @@ impl Step {
         let reaches = |name: Name, is_on_object: bool| {
             let is_public = state
                 .get(name)
-                .is_some_and(|it| it.is_shared && it.owner == self.user);
+                .is_some_and(|bucket| bucket.is_shared && bucket.owner == self.user);
             member == Member::Keeper
                 || member == Member::OneBucket && name == BUCKETS[0]
                 || is_on_object && is_public
@@ -89,7 +91,8 @@ impl Step {
 
     /// Returns the initiator of an upload that the step begins.
     pub fn initiator(&self) -> String {
-        let arn = |it: Member| format!("arn:aws:iam::{}:user/{}", self.user, it.name(self.user));
+        let arn =
+            |member: Member| format!("arn:aws:iam::{}:user/{}", self.user, member.name(self.user));
         self.member.map_or(self.user.into(), arn)
     }
 }

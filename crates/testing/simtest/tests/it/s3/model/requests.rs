@@ -29,10 +29,10 @@ impl Step {
         let sse = self
             .sse
             .filter(|_| begins)
-            .map(|it| format!(" x-amz-server-side-encryption:{it}"));
+            .map(|algorithm| format!(" x-amz-server-side-encryption:{algorithm}"));
         let key = self
             .member
-            .map_or(self.user.into(), |it| it.name(self.user));
+            .map_or(self.user.into(), |member| member.name(self.user));
         let head = format!("{key} {head}{}", sse.unwrap_or_default());
         Some(Message { head, body })
     }
@@ -108,8 +108,9 @@ impl Step {
                 bypass,
                 ..
             } => {
-                let query = version.map_or(String::new(), |it| format!("?versionId={it}"));
-                let size = if_size.map_or(String::new(), |it| format!(" x-amz-if-match-size:{it}"));
+                let query = version.map_or(String::new(), |id| format!("?versionId={id}"));
+                let size =
+                    if_size.map_or(String::new(), |size| format!(" x-amz-if-match-size:{size}"));
                 format!("DELETE {path}{query}{size}{}", bypassing(bypass))
             }
             Action::Tag(version, _) => of(version, "tagging"),
@@ -120,8 +121,12 @@ impl Step {
             Action::Begin => format!("POST {path}?uploads"),
             Action::Part(id, number, _) => format!("PUT {}&partNumber={number}", upload(id)),
             Action::CopyPart(id, number, (bucket, key), range) => {
-                let range = range.as_ref().map_or(String::new(), |it| {
-                    format!(" x-amz-copy-source-range:bytes={}-{}", it.start, it.end - 1)
+                let range = range.as_ref().map_or(String::new(), |range| {
+                    format!(
+                        " x-amz-copy-source-range:bytes={}-{}",
+                        range.start,
+                        range.end - 1
+                    )
                 });
                 let source = format!("x-amz-copy-source:/{bucket}/{key}{range}");
                 format!("PUT {}&partNumber={number} {source}", upload(id))
@@ -141,8 +146,8 @@ impl Step {
                 in_batch: true,
                 ..
             } => {
-                let version = version.map_or(String::new(), |it| element("VersionId", it))
-                    + &if_size.map_or(String::new(), |it| element("Size", it));
+                let version = version.map_or(String::new(), |id| element("VersionId", id))
+                    + &if_size.map_or(String::new(), |size| element("Size", size));
                 element(
                     "Delete",
                     element("Object", element("Key", self.key) + &version),

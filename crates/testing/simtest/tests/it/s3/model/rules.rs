@@ -90,11 +90,15 @@ impl Bucket {
     /// Returns whether each number is within its limit, or has not grown since `before`.
     fn obeys_quota(&self, before: [u64; 2]) -> bool {
         let (now, limits) = (self.usage(), [self.quota.bytes, self.quota.objects]);
-        (0..2).all(|nth| now[nth] <= before[nth] || limits[nth].is_none_or(|it| now[nth] <= it))
+        (0..2)
+            .all(|nth| now[nth] <= before[nth] || limits[nth].is_none_or(|limit| now[nth] <= limit))
     }
 
     fn version(&mut self, key: Name, id: VersionId) -> Option<&mut Version> {
-        self.keys.get_mut(key)?.iter_mut().find(|it| it.id() == id)
+        self.keys
+            .get_mut(key)?
+            .iter_mut()
+            .find(|version| version.id() == id)
     }
 
     /// Removes a version if it exists. Returns `None` if it is locked.
@@ -102,11 +106,11 @@ impl Bucket {
         let Some(version) = self.version(key, id) else {
             return Some(());
         };
-        let mode = version.retention.map(|it| it.mode);
+        let mode = version.retention.map(|retention| retention.mode);
         if version.is_held || mode.is_some_and(|mode| mode == Mode::Compliance || !bypass) {
             return None;
         }
-        self.keys.get_mut(key)?.retain(|it| it.id() != id);
+        self.keys.get_mut(key)?.retain(|version| version.id() != id);
         self.keys.retain(|_, versions| !versions.is_empty());
         Some(())
     }
@@ -116,7 +120,7 @@ impl Bucket {
         let mut old = self.keys.get(key).into_iter().flatten().skip(1);
         require(
             self.versioning != Versioning::Suspended
-                || old.all(|it| it.has_id || it.size.is_none()),
+                || old.all(|version| version.has_id || version.size.is_none()),
         )?;
         let (Some(then), before) = (then, self.usage()) else {
             return self.write(key, None, None);
@@ -191,10 +195,9 @@ impl Step {
                 let is_native = matches!(self.action, Action::NativePut(_) | Action::NativeDelete);
                 // As in AWS, the account that began an upload can always abort it.
                 let is_own = |id| {
-                    bucket
-                        .uploads
-                        .get(id)
-                        .is_some_and(|it| self.member.is_none() && it.initiator == self.user)
+                    bucket.uploads.get(id).is_some_and(|upload| {
+                        self.member.is_none() && upload.initiator == self.user
+                    })
                 };
                 let aborts_own = matches!(&self.action, Action::Abort(id) if is_own(id));
                 require(is_native || aborts_own || bucket.admits(self.user))?;
@@ -210,7 +213,9 @@ impl Step {
     /// Returns the bytes that the step writes, or `None` if the user cannot get them.
     fn bytes(&self, state: &State, contents: &Contents) -> Option<Vec<u8>> {
         let source = |(bucket, key): &Source| {
-            let bucket = state.get(bucket).filter(|it| it.admits(self.user))?;
+            let bucket = state
+                .get(bucket)
+                .filter(|bucket| bucket.admits(self.user))?;
             contents.get(&Owner::Version(bucket.current(key)?.at))
         };
         Some(match &self.action {
@@ -257,7 +262,7 @@ impl Step {
         };
         let old = bucket
             .version(self.key, version)
-            .and_then(|it| it.retention);
+            .and_then(|version| version.retention);
         old.is_some_and(|old| old.mode != retention.mode)
     }
 
@@ -289,14 +294,16 @@ impl Step {
                 ..
             } => match version {
                 Some(id) => {
-                    let size = bucket.version(key, *id).map(|it| it.size);
+                    let size = bucket.version(key, *id).map(|version| version.size);
                     require(if_size.is_none() || size.is_none_or(|size| size == *if_size))?;
                     bucket.remove(key, *id, *bypass)?;
                 }
                 None => bucket.write(key, None, None)?,
             },
             Action::Tag(id, _) | Action::Hold(id, _) | Action::Retain { version: id, .. } => {
-                let version = bucket.version(key, *id).filter(|it| it.size.is_some())?;
+                let version = bucket
+                    .version(key, *id)
+                    .filter(|version| version.size.is_some())?;
                 self.change_version(version, has_lock)?;
             }
             Action::Begin => {
@@ -325,7 +332,7 @@ impl Step {
             _ => unreachable!("{self:?} changes no object"),
         }
         let versions = bucket.keys.get_mut(key).into_iter().flatten();
-        for new in versions.filter(|it| it.at == NEW && it.size.is_some()) {
+        for new in versions.filter(|version| version.at == NEW && version.size.is_some()) {
             new.is_encrypted = is_encrypted;
         }
         Some(())

@@ -235,7 +235,7 @@ impl World {
         let has_date = matches!(step.action, Action::Put(_, Some(_)) | Action::Retain { .. });
         let has_body = step
             .message(&self.state)
-            .is_some_and(|it| !it.body.is_empty());
+            .is_some_and(|message| !message.body.is_empty());
         if has_body && !has_date && self.paused.len() < MAX_PAUSED && self.random.chance(250) {
             self.steps.push(format!("pauses: {step:?}"));
             let (last_byte, waiting) = oneshot::channel();
@@ -324,7 +324,10 @@ impl World {
 
         let down = self.cluster.down();
         self.cluster.network().mend();
-        self.cluster.restart().await.map_err(|it| it.to_string())?;
+        self.cluster
+            .restart()
+            .await
+            .map_err(|error| error.to_string())?;
         let response = response.await.unwrap();
         for nth in (0..GATEWAYS).filter(|nth| down.contains(&ProcessId::Gateway(*nth))) {
             self.paused.retain(|paused| paused.step.gateway != nth);
@@ -346,8 +349,8 @@ impl World {
         let (masked, created) = state::mask_new(&observed, &self.state, end - 60_000..end + 1);
 
         let is_unchanged = observed == self.state;
-        let is_done = effect.as_ref().is_some_and(|it| it.state == masked);
-        let is_due = !is_disturbed && effect.as_ref().is_some_and(|it| !it.is_optional);
+        let is_done = effect.as_ref().is_some_and(|effect| effect.state == masked);
+        let is_due = !is_disturbed && effect.as_ref().is_some_and(|effect| !effect.is_optional);
         let problem = match (&response, &effect) {
             (_, None) if !is_unchanged => "changed the store, which it must not",
             (Response::Success, Some(_)) if !is_done => "succeeded with another effect",
@@ -357,7 +360,7 @@ impl World {
             _ => "",
         };
         if !problem.is_empty() {
-            let expected = effect.map(|it| it.state);
+            let expected = effect.map(|effect| effect.state);
             self.steps.push(format!("  before: {:?}", self.state));
             self.steps
                 .push(format!("expected: {expected:?}\n   found: {masked:?}"));
@@ -416,7 +419,7 @@ impl World {
                 .oneshot(front.request(&head, Bytes::new()));
             let (found, body) = response.await.unwrap().into_parts();
             let body = to_bytes(body, usize::MAX).await;
-            if !found.status.is_success() || !body.is_ok_and(|it| it == expected) {
+            if !found.status.is_success() || !body.is_ok_and(|body| body == expected) {
                 return Err(format!(
                     "{head}: {}, without the bytes that were stored",
                     found.status
@@ -429,7 +432,10 @@ impl World {
     /// Reads and deletes everything that can be deleted, and waits until its space has returned.
     async fn finish(&mut self) -> Checked {
         for (name, bucket) in self.state.clone() {
-            for (key, version) in bucket.versions().filter(|(_, it)| it.size.is_some()) {
+            for (key, version) in bucket
+                .versions()
+                .filter(|(_, version)| version.size.is_some())
+            {
                 self.read(name, key, version).await?;
             }
             for step in draw::removal(name, &bucket) {
@@ -454,7 +460,10 @@ impl World {
         }
         // Garbage collection must not have taken the chunks of the locked versions.
         for (name, bucket) in self.state.clone() {
-            for (key, version) in bucket.versions().filter(|(_, it)| it.size.is_some()) {
+            for (key, version) in bucket
+                .versions()
+                .filter(|(_, version)| version.size.is_some())
+            {
                 self.read(name, key, version).await?;
             }
         }

@@ -89,21 +89,30 @@ impl Version {
 impl Bucket {
     /// Returns the current version of a key, unless that is a delete marker.
     pub fn current(&self, key: Name) -> Option<&Version> {
-        self.keys.get(key)?.first().filter(|it| it.size.is_some())
+        self.keys
+            .get(key)?
+            .first()
+            .filter(|version| version.size.is_some())
     }
 
     /// Returns the bytes of all versions and parts, and the number of versions that have bytes.
     pub fn usage(&self) -> [u64; 2] {
-        let sizes: Vec<u64> = self.versions().filter_map(|(_, it)| it.size).collect();
-        let parts = self.uploads.values().flat_map(|it| it.parts.values());
-        let bytes = parts.map(|it| &it.size).chain(&sizes).sum();
+        let sizes: Vec<u64> = self
+            .versions()
+            .filter_map(|(_, version)| version.size)
+            .collect();
+        let parts = self
+            .uploads
+            .values()
+            .flat_map(|upload| upload.parts.values());
+        let bytes = parts.map(|part| &part.size).chain(&sizes).sum();
         [bytes, sizes.len() as u64]
     }
 
     /// Returns all versions with their keys.
     pub fn versions(&self) -> impl Iterator<Item = (Name, &Version)> {
         let keys = self.keys.iter();
-        keys.flat_map(|(key, versions)| versions.iter().map(move |it| (*key, it)))
+        keys.flat_map(|(key, versions)| versions.iter().map(move |version| (*key, version)))
     }
 }
 
@@ -148,7 +157,7 @@ async fn observe_bucket(store: &Cluster, name: Name, found: &store::Bucket) -> R
         };
         let listed = BucketName::parse(name).unwrap();
         for entry in store.browse(&listed, &everything).await?.entries {
-            let key = KEYS.into_iter().find(|it| it.as_bytes() == entry.name());
+            let key = KEYS.into_iter().find(|key| key.as_bytes() == entry.name());
             let (key, at) = (key.unwrap(), entry.place().unwrap().0);
             if let Entry::Upload { upload, .. } = entry {
                 let parts = store.parts(&object_name(name, key), &upload.id).await?;
@@ -177,8 +186,8 @@ async fn observe_bucket(store: &Cluster, name: Name, found: &store::Bucket) -> R
     }
 
     let all = store.usage_of(&bucket.owner).await?;
-    let usage = all.iter().find(|it| it.bucket == name);
-    let Some(usage) = usage.filter(|it| [it.bytes, it.objects] == bucket.usage()) else {
+    let usage = all.iter().find(|usage| usage.bucket == name);
+    let Some(usage) = usage.filter(|usage| [usage.bytes, usage.objects] == bucket.usage()) else {
         let message = format!(
             "the usage is {usage:?}, and the lists have {:?}",
             bucket.usage()
@@ -203,7 +212,11 @@ fn version(at: u64, entry: Entry) -> Version {
             retention: object.attributes.lock.retention,
             is_encrypted: false,
             is_held: object.attributes.lock.legal_hold == Some(true),
-            tag: object.attributes.tags.first().map(|(_, it)| it.clone()),
+            tag: object
+                .attributes
+                .tags
+                .first()
+                .map(|(_, value)| value.clone()),
         },
         Entry::Marker { version, .. } => Version {
             at,
@@ -226,13 +239,15 @@ pub fn mask_new(
     for (name, bucket) in &mut masked {
         let old = before.get(name).unwrap_or(&none);
         for version in bucket.keys.values_mut().flatten() {
-            if old.versions().any(|(_, it)| it.at == version.at) {
+            if old.versions().any(|(_, known)| known.at == version.at) {
                 continue;
             }
             created = version.size.and(Some(Owner::Version(version.at)));
             version.at = NEW;
             let retention = version.retention.as_mut();
-            if let Some(retention) = retention.filter(|it| default_ends.contains(&it.until_ms)) {
+            if let Some(retention) =
+                retention.filter(|retention| default_ends.contains(&retention.until_ms))
+            {
                 retention.until_ms = NEW;
             }
         }

@@ -110,7 +110,7 @@ impl World {
         let step = self.overwrite(name);
         let size = self.state[name]
             .current(step.key)
-            .and_then(|it| it.size)
+            .and_then(|version| version.size)
             .unwrap_or(0);
         let may_fail = self.change_history(name, None).await?.kept_bytes + size > most;
         let response = self.send(&step, None).await.unwrap();
@@ -165,21 +165,27 @@ impl World {
     pub(super) async fn replay_feeds(&mut self) -> Checked {
         let all = self.pasts.iter().flatten();
         let lasts: Vec<_> = all
-            .map(|(name, it)| (*name, it[it.len() - 1].clone()))
+            .map(|(name, moments)| (*name, moments[moments.len() - 1].clone()))
             .collect();
         for (name, last) in lasts {
             let page = self.page(name, &format!("&after={}", last.cursor)).await?;
             let now = self.past(name, page.cursor);
             for (nth, key) in KEYS.into_iter().enumerate() {
-                let sizes = [&last, &now].map(|it| it.objects[nth].as_ref().and_then(|it| it.size));
+                let sizes = [&last, &now].map(|moment| {
+                    moment.objects[nth]
+                        .as_ref()
+                        .and_then(|version| version.size)
+                });
                 let changes = page
                     .changes
                     .iter()
-                    .filter(|it| it.key == key && it.before != it.after);
+                    .filter(|change| change.key == key && change.before != change.after);
                 let is_right = match changes.collect::<Vec<_>>()[..] {
                     [] => last.objects[nth] == now.objects[nth],
                     [one] => {
-                        sizes == [&one.before, &one.after].map(|it| it.as_ref().map(|it| it.size))
+                        sizes
+                            == [&one.before, &one.after]
+                                .map(|side| side.as_ref().map(|summary| summary.size))
                     }
                     _ => false,
                 };

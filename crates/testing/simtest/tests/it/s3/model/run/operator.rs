@@ -44,7 +44,7 @@ impl World {
         leader
             .set_bucket_policy(&id, &policy)
             .await
-            .map_err(|it| it.to_string())?;
+            .map_err(|error| error.to_string())?;
         if self.random.chance(300) {
             self.steps.push("only its policy changes".into());
             // waits: in simulated time, until the gateways have the policy.
@@ -71,9 +71,9 @@ impl World {
             let report = leader_of(&self.cluster).rewrite(&id, None).await;
             if report
                 .as_ref()
-                .is_ok_and(|it| it.state == api::bucket_policy::RewriteState::Done)
+                .is_ok_and(|report| report.state == api::bucket_policy::RewriteState::Done)
             {
-                if report.is_ok_and(|it| it.failed == 0) {
+                if report.is_ok_and(|report| report.failed == 0) {
                     self.check_kept(name).await?;
                 }
                 break;
@@ -86,7 +86,10 @@ impl World {
         if state::observe(&self.gateways[0].store).await.ok().as_ref() != Some(&self.state) {
             return Err("the rewrite has changed the store".into());
         }
-        for (key, version) in bucket.versions().filter(|(_, it)| it.size.is_some()) {
+        for (key, version) in bucket
+            .versions()
+            .filter(|(_, version)| version.size.is_some())
+        {
             self.read(name, key, version).await?;
         }
         Ok(())
@@ -147,10 +150,13 @@ impl World {
             .await
             .unwrap()
             .unwrap();
-        if found.schemes.iter().any(|it| it.parity() < failures)
+        if found
+            .schemes
+            .iter()
+            .any(|scheme| scheme.parity() < failures)
             || found
                 .fewest_copies
-                .is_some_and(|it| usize::from(it) <= failures)
+                .is_some_and(|copies| usize::from(copies) <= failures)
         {
             return Err(format!(
                 "{name} should survive {failures} failures, and has {found:?}"
@@ -174,7 +180,7 @@ impl World {
             objects
                 .change_keys(&KeyChange::Rotate { name })
                 .await
-                .map_err(|it| it.to_string())?;
+                .map_err(|error| error.to_string())?;
         }
         Ok(())
     }
@@ -197,7 +203,7 @@ impl World {
         for past in self
             .pasts
             .iter_mut()
-            .flat_map(|it| it.values_mut())
+            .flat_map(|pasts| pasts.values_mut())
             .flatten()
         {
             past.cursor = domain::feed::Cursor {

@@ -40,7 +40,7 @@ impl World {
         let is_blocked = |key: &api::restore_plan::PlannedKey| {
             key.error
                 .as_ref()
-                .is_some_and(|it| it.message.contains("old version null"))
+                .is_some_and(|error| error.message.contains("old version null"))
         };
         if !is_possible && plan.keys.iter().any(is_blocked) {
             return Ok(());
@@ -74,11 +74,18 @@ impl World {
 
         for (key, then) in KEYS.map(|key| past.of(key)) {
             // A version gets the default retention and encryption of its bucket, if it had none.
-            let shown = |it: &Version| {
-                let retention = then.and_then(|it| it.retention).and(it.retention);
-                let is_encrypted = it.is_encrypted && then.is_some_and(|it| it.is_encrypted);
-                let bytes = self.contents[&Owner::Version(it.at)].clone();
-                (bytes, it.tag.clone(), is_encrypted, it.is_held, retention)
+            let shown = |version: &Version| {
+                let retention = then.and_then(|then| then.retention).and(version.retention);
+                let is_encrypted =
+                    version.is_encrypted && then.is_some_and(|then| then.is_encrypted);
+                let bytes = self.contents[&Owner::Version(version.at)].clone();
+                (
+                    bytes,
+                    version.tag.clone(),
+                    is_encrypted,
+                    version.is_held,
+                    retention,
+                )
             };
             let now = self.state[name].current(key);
             if now.map(shown) != then.map(shown) {
@@ -97,7 +104,7 @@ impl World {
         for change in page
             .changes
             .into_iter()
-            .filter(|it| !is_undo || it.restored.is_some())
+            .filter(|change| !is_undo || change.restored.is_some())
         {
             changed.add(change);
         }
@@ -123,7 +130,11 @@ impl World {
 
     /// Returns whether the model allows the two keys of a plan in any order.
     fn is_possible(&self, name: Name, past: &Past, plan: &RestorePlan) -> bool {
-        let mut keys: Vec<_> = plan.keys.iter().map(|it| past.of(&it.key)).collect();
+        let mut keys: Vec<_> = plan
+            .keys
+            .iter()
+            .map(|planned| past.of(&planned.key))
+            .collect();
         (0..KEYS.len()).any(|_| {
             keys.reverse();
             let mut bucket = self.state[name].clone();
@@ -170,13 +181,15 @@ impl World {
 
         let observed = state::observe(&self.gateways[0].store)
             .await
-            .map_err(|it| it.to_string())?;
+            .map_err(|error| error.to_string())?;
         let end = self.cluster.clock().wall_ms() + DAY_MS;
         let default_ends = end - 60_000..end + 1;
         let (masked, created) = state::mask_new(&observed, &self.state, default_ends.clone());
         let mut like = then.cloned();
-        let retention = like.as_mut().and_then(|it| it.retention.as_mut());
-        if let Some(retention) = retention.filter(|it| default_ends.contains(&it.until_ms)) {
+        let retention = like.as_mut().and_then(|version| version.retention.as_mut());
+        if let Some(retention) =
+            retention.filter(|retention| default_ends.contains(&retention.until_ms))
+        {
             retention.until_ms = NEW;
         }
         let mut expected = self.state.clone();
@@ -214,7 +227,7 @@ impl World {
 
 impl Past {
     fn of(&self, key: &str) -> (Name, Option<&Version>) {
-        let nth = KEYS.iter().position(|it| *it == key).unwrap();
+        let nth = KEYS.iter().position(|known| *known == key).unwrap();
         (KEYS[nth], self.objects[nth].as_ref())
     }
 }

@@ -92,17 +92,17 @@ impl Discovery {
             .map(|address| transport::send_request(self, address, &Message::GetState, EVERY));
         let responses = join_all(asked.collect::<Vec<_>>()).await;
 
-        let mut answering = BTreeMap::<u64, Vec<&String>>::new();
+        let mut responding = BTreeMap::<u64, Vec<&String>>::new();
         for (address, response) in addresses.into_iter().zip(responses) {
             if let Ok(PeerResponse::State(MemberState::Member(key, id))) = response
                 && key == group.key()
             {
-                answering.entry(id).or_default().push(address);
+                responding.entry(id).or_default().push(address);
             }
         }
         for (id, entry) in self.book.lock().iter_mut() {
             // A member that responds at its recorded address stays there, whatever else has its id.
-            let Some(addresses) = answering.get(id) else {
+            let Some(addresses) = responding.get(id) else {
                 continue;
             };
             let stays = addresses.contains(&&entry.recorded);

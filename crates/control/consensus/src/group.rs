@@ -215,12 +215,12 @@ impl Group {
                 });
             }
 
-            let (answer, answered) = oneshot::channel();
+            let (reply_to, reply) = oneshot::channel();
             match self.inner.proposals.try_send(Proposal {
                 expected_term,
                 commands,
                 bytes,
-                answer,
+                reply_to,
             }) {
                 Ok(()) => {}
                 Err(TrySendError::Full(_)) => {
@@ -238,8 +238,8 @@ impl Group {
             }
 
             let lost = || ProposeError::OutcomeUnknown("the group is shutting down".into());
-            match self.unless_it_hangs(answered).await {
-                Some(answered) => answered.unwrap_or_else(|_| {
+            match self.unless_it_hangs(reply).await {
+                Some(reply) => reply.unwrap_or_else(|_| {
                     Err(self
                         .inner
                         .failure
@@ -305,11 +305,11 @@ impl Group {
         let metrics = self.inner.raft.metrics();
         let now = metrics.borrow_watched();
         let sole = now.membership_config.membership().voter_ids().eq([now.id]);
-        let answered = || {
+        let has_quorum = || {
             now.last_quorum_acked
                 .is_some_and(|acked| acked.elapsed() < quorum_timeout(&self.inner.raft))
         };
-        self.leadership().mine && (sole || answered())
+        self.leadership().mine && (sole || has_quorum())
     }
 
     /// Returns [`Group::leadership`] as a channel.
@@ -355,8 +355,8 @@ impl Group {
 
     /// Makes everything that was applied durable in the tables. Returns the last applied index.
     ///
-    /// Backups and the shutdown need this. Other callers do not: an answered proposal is durable in
-    /// the log.
+    /// Backups and the shutdown need this. Other callers do not: an acknowledged proposal is
+    /// durable in the log.
     pub fn checkpoint(&self) -> BoxFuture<'_, Result<u64, ConsensusError>> {
         Box::pin(async move {
             let done = checkpoint(&self.inner.store, &self.inner.disk).await;

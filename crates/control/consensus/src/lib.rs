@@ -19,12 +19,12 @@
 //!
 //! | Guarantee | Reason |
 //! |---|---|
-//! | answered proposals survive a power failure | the log is synced before openraft continues
+//! | acknowledged proposals survive a power failure | the log is synced before openraft continues
 //! (`log`) |
 //! | a log id is never used twice | the log is synced before it is read; a restarted leader needs a
 //! new election |
 //! | the tables match the log | every transaction contains its log index (`tables`) |
-//! | reads contain all answered proposals | a majority confirms the leader, and the tables reach
+//! | reads see all acknowledged proposals | a majority confirms the leader, and the tables reach
 //! its index ([`Group::read`]) |
 //! | a restored cluster repeats no log index | a restore skips far ahead and starts a new
 //! generation (`recovery`) |

@@ -210,8 +210,8 @@ impl Store {
         while !self.is_full(&rows)
             && let Some(entry) = entries.get(replies.len())
         {
-            let (answered, batch) = step(&mut rows, entry, &mut applied)?;
-            replies.push(answered);
+            let (entry_replies, batch) = step(&mut rows, entry, &mut applied)?;
+            replies.push(entry_replies);
             if batch
                 .as_ref()
                 .is_some_and(|batch| self.marks.is_mark(batch.ticks_ms))

@@ -1,7 +1,7 @@
 //! Messages between members, as our own records instead of openraft's.
 //!
 //! Every message contains the cluster, its generation, the sender and the receiver. A member only
-//! answers messages for itself. So a coordinator that lost its disk cannot vote under its old id.
+//! handles messages for itself. So a coordinator that lost its disk cannot vote under its old id.
 
 use bytes::Bytes;
 use domain::codec;

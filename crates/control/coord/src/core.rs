@@ -451,7 +451,7 @@ impl Core {
         }
     }
 
-    /// Returns the other voters that answer this leader, and could serve in its place.
+    /// Returns the other voters that respond to this leader, and could serve in its place.
     pub fn successors(&self) -> Vec<MemberStatus> {
         let mut members = self.group.members();
         members.retain(|member| {

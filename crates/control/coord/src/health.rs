@@ -7,7 +7,7 @@
 //! |---|---|
 //! | no chunk or stripe lacks a replica or shard | the numbers that the state machine keeps |
 //! | all records were planned with the current nodes | the placement scan |
-//! | every node with files answers | a complete round of probes |
+//! | every node with files responds | a complete round of probes |
 //! | every node was compared with the records since its last start | the inventory audits |
 //! | the metadata is the newest, and no count is wrong | the witnesses, and the hold on deletes |
 //! | no registered node belongs to another cluster | the probes |

@@ -4,7 +4,7 @@
 //! [`ROUTES`] and `api::endpoints` list the paths. Authentication comes before the path is looked
 //! up, so an unknown path and a forbidden one look the same to a stranger.
 //!
-//! The admin API answers under `/v1/admin/`. It also answers under `/v1/coord/admin/`, in the
+//! The admin API is served under `/v1/admin/`. It is also served under `/v1/coord/admin/`, in the
 //! format of the Go version.
 
 use std::sync::Arc;
@@ -213,7 +213,7 @@ async fn serve_call(
     ([(header::CONTENT_TYPE, "application/octet-stream")], bytes).into_response()
 }
 
-/// Returns the admin API of a coordinator. One of several answers while it leads. Otherwise it
+/// Returns the admin API of a coordinator. One of several responds while it leads. Otherwise it
 /// responds with 503 and names the leader in `X-COORD-LEADER`.
 ///
 /// Each coordinator reports its own role and serves backups. With `?here=1`, it also lists the

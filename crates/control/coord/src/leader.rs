@@ -217,7 +217,7 @@ impl Core {
         }
 
         commands.extend(self.first_url_key()?);
-        // The first address of a node that has moved is a new node only if an empty one answers.
+        // The first address of a node that has moved is a new node only if an empty one responds.
         let known = query::nodes(&self.read_any().await?)?;
         let listed = self.unregistered.lock().clone();
         let mut nodes = Vec::new();

@@ -1,7 +1,7 @@
 //! The coordinator: the only process that changes metadata, and the loops that keep the cluster in
 //! order.
 //!
-//! It translates requests into commands of the state machine, and answers queries with linearizable
+//! It translates requests into commands of the state machine, and serves queries with linearizable
 //! reads. Its loops are the heartbeat, lease expiry, garbage collection, repairs, audits and
 //! backups. This is a library: `kvfs coord` hosts it, and so does a gateway that is not connected
 //! to another coordinator.

@@ -169,13 +169,13 @@ impl Metadata for Coordinator {
 
     async fn read(&self, read: &Read) -> Result<ReadResponse, MetaError> {
         let tables = self.core.read().await?;
-        self.answer(&tables, read)
+        self.respond(&tables, read)
     }
 
     async fn keyed_read(&self, read: &Read) -> Result<(KeysVersion, ReadResponse), MetaError> {
         let tables = self.core.read().await?;
         let keys = query::cluster(&tables)?.as_ref().map(KeysVersion::from);
-        Ok((keys.unwrap_or_default(), self.answer(&tables, read)?))
+        Ok((keys.unwrap_or_default(), self.respond(&tables, read)?))
     }
 }
 
@@ -206,7 +206,7 @@ impl Coordinator {
         }
     }
 
-    fn answer(&self, tables: &Snapshot, read: &Read) -> Result<ReadResponse, MetaError> {
+    fn respond(&self, tables: &Snapshot, read: &Read) -> Result<ReadResponse, MetaError> {
         Ok(match read {
             Read::Bucket(name) => ReadResponse::Bucket(find_bucket(tables, name, None)?),
             Read::Buckets { after, limit } => {

@@ -41,7 +41,7 @@ pub struct NodeInfo {
     /// `true` if the directory does not have the stamp that the registry expects. `kvfs node
     /// replace` accepts the new directory.
     pub lost: bool,
-    /// What answers instead of the directory that the registry expects, if anything does.
+    /// What responds instead of the directory that the registry expects, if anything does.
     #[serde(default)]
     pub directory: Option<WrongDirectory>,
     /// Number of files on the node.

@@ -5,7 +5,7 @@
 //! large object. So a gateway opens connections on which only [`frames`](crate::frames) and chunks
 //! are sent. Each has one request at a time:
 //!
-//! | Request | Answer |
+//! | Request | Response |
 //! |---|---|
 //! | a frame with [`Operation::Put`], then the chunk | a frame with [`Outcome::Stored`] |
 //! | a frame with [`Operation::Get`] | a frame with [`Outcome::Part`], then the bytes |

@@ -21,7 +21,7 @@ use self::fetch::{Fetch, Fetched};
 pub struct Stored {
     /// The incarnation of the node's directory. After a disk was wiped, it is different.
     pub incarnation: Incarnation,
-    /// The chunk's token, generated for this answer.
+    /// The chunk's token, generated for this response.
     pub token: Token,
     /// `true` if the node had a good copy already.
     pub present: bool,

@@ -1,4 +1,4 @@
-//! Answers for operators: the heartbeat, the role of a process, and the record of an object.
+//! Diagnostics for operators: the heartbeat, the role of a process, and the record of an object.
 //!
 //! They have the fields of the Go version, and some more.
 
@@ -174,10 +174,10 @@ pub struct ChunkRecord {
 /// Maximum number of chunks that a record shows: 40 GiB of fixed chunks.
 pub const MAX_RECORD_CHUNKS: usize = 10_240;
 
-/// Events in one answer, if the request does not say otherwise.
+/// Events in one response, if the request does not say otherwise.
 pub const PAGE_EVENTS: u64 = 100;
 
-/// Maximum number of events in one answer.
+/// Maximum number of events in one response.
 pub const MAX_PAGE_EVENTS: u64 = 1000;
 
 /// What has happened to the cluster.

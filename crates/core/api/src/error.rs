@@ -1,6 +1,6 @@
 //! The table of errors, with the HTTP status and the S3 code of each, and the errors of operators.
 //!
-//! All HTTP interfaces use it, so that equal errors get equal answers.
+//! All HTTP interfaces use it, so that equal errors get equal responses.
 
 use domain::record::StorageError;
 use http::StatusCode;

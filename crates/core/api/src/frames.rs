@@ -2,7 +2,7 @@
 //!
 //! An HTTP request for a chunk of 4 KiB or a row costs several times as much as the work that it
 //! asks for. So the caller opens one connection with a `GET` that has the header `Upgrade`. After
-//! the response 101, both sides send frames. Answers come in any order, and frames that wait are
+//! the response 101, both sides send frames. Responses come in any order, and frames that wait are
 //! sent together. A node gets an [`Operation`] in each request, and a coordinator a [`Call`].
 //!
 //! | Bytes | Contents |

@@ -1,4 +1,4 @@
-//! Administration of keys: URL keys, and access keys for S3. Answers never contain a secret.
+//! Administration of keys: URL keys, and access keys for S3. Responses never contain a secret.
 
 use domain::ChunkId;
 use domain::secret::{ACCESS_KEY_ID_FORM, is_access_key_id, is_key_name};

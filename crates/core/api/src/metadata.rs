@@ -263,7 +263,7 @@ pub const REPORT_EVERY: Duration = Duration::from_secs(1);
 /// Time for which a report is valid: three times [`REPORT_EVERY`].
 pub const SEEN_FOR: Duration = Duration::from_secs(3);
 
-/// Time after which a request for the view is answered even if nothing changed.
+/// Time after which a request for the view returns even if nothing changed.
 pub const VIEW_POLL: Duration = Duration::from_secs(20);
 
 /// The largest number of buckets in a page.

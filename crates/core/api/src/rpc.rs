@@ -1,7 +1,8 @@
 //! The metadata interface as messages between gateways and coordinators.
 //!
 //! There is one request type and one reply type, encoded as records (see `domain::codec`).
-//! [`answer`] turns a request into a call of [`Metadata`]. [`Remote`] turns calls into requests.
+//! [`respond_to`] turns a request into a call of [`Metadata`]. [`Remote`] turns calls into
+//! requests.
 
 use async_trait::async_trait;
 use domain::change::{Change, Renewal, Session};
@@ -67,7 +68,7 @@ impl MetaRequest {
         )
     }
 
-    /// Returns `true` if each coordinator can answer the request from its own tables.
+    /// Returns `true` if each coordinator can serve the request from its own tables.
     pub fn is_read(&self) -> bool {
         matches!(
             self,

@@ -121,14 +121,14 @@ pub enum WarningCode {
     ChangesLeftOut,
     /// A setting of a server is unsafe, or has no effect.
     ServerSettings,
-    /// A second process claims the name of a server, or one of another cluster answers in its
+    /// A second process claims the name of a server, or one of another cluster responds in its
     /// place.
     ServerConflict,
     /// A recovery has given up an encryption key, so its objects cannot be read.
     KeyLost,
     /// A server does not respond.
     ServerDown,
-    /// A server answers the others, but serves no clients.
+    /// A server responds to the others, but serves no clients.
     ServerUnready,
     /// A disk of a running server has failed or is missing.
     DiskFailed,

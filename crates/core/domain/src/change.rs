@@ -69,7 +69,7 @@ pub const MAX_NAMED_BODIES: usize = 1024;
 pub struct WrittenChunk {
     /// The chunk.
     pub chunk: ChunkRef,
-    /// Every node that made it durable, with the incarnation that answered.
+    /// Every node that made it durable, with the incarnation that responded.
     #[serde(rename = "answers")]
     pub responses: Vec<(NodeId, Incarnation)>,
     /// W: how many of these nodes must count.
@@ -597,7 +597,7 @@ pub enum Refusal {
     /// The object does not satisfy the condition.
     #[error("precondition failed: {}", current(etag.as_deref()))]
     Precondition {
-        /// The present ETag. `None` if there is no such object.
+        /// The current ETag. `None` if there is no such object.
         etag: Option<String>,
     },
     /// This lease has no such body under construction.

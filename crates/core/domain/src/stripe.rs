@@ -279,7 +279,7 @@ pub struct StripeRef {
 /// command may change 4,096 rows in total.
 pub const MAX_EXTENT_ROWS: usize = 3072;
 
-/// Returns how many rows a stripe with `answers` changes: its own, one in the garbage table,
+/// Returns how many rows a stripe with `responses` changes: its own, one in the garbage table,
 /// one in each queue, and one for each response.
 pub const fn rows_of(responses: usize) -> usize {
     4 + responses

@@ -154,7 +154,8 @@ mod tests {
                 let mut streams = vec![Stream::new(algorithm); messages.len()];
                 // The second call continues in the middle of a block.
                 for _ in 0..2 {
-                    let pieces = messages.iter().map(|message| message.iter().map(Vec::as_slice).collect());
+                    let pieces = messages.iter()
+                        .map(|message| message.iter().map(Vec::as_slice).collect());
                     update_each(kernel, streams.iter_mut().zip(pieces).collect());
                 }
                 for (stream, pieces) in streams.into_iter().zip(&messages) {

@@ -60,15 +60,15 @@ pub fn follow_server() {
 
 /// Fails with advice if this user cannot write the data directory, or a disk of a new store.
 pub fn check_access(settings: &Settings) -> Result<()> {
-    let home = DataDir::real(settings.config.data_dir.clone());
+    let data_dir = DataDir::real(settings.config.data_dir.clone());
     // Later, a disk that fails takes only its own node down.
-    let is_new = !home.server_file().exists()
+    let is_new = !data_dir.server_file().exists()
         && !settings.responding_disks.iter().any(|disk| has_label(disk));
-    let mut paths = vec![home.secrets(), home.meta()];
+    let mut paths = vec![data_dir.secrets(), data_dir.meta()];
     paths.extend(settings.responding_disks.iter().filter(|_| is_new).cloned());
     // A missing disk has an error of its own.
     if !is_on_missing_disk(settings) {
-        paths.insert(0, nearest_existing(&home.path).into());
+        paths.insert(0, nearest_existing(&data_dir.path).into());
     }
     let Some(path) = paths.iter().find(|path| is_denied(path, Access::WRITE_OK)) else {
         return Ok(());
@@ -151,16 +151,17 @@ impl User {
 /// Returns the user to become, who then has root's empty directories. Adds those to `given`, with
 /// their former groups.
 fn hand_over<'a>(settings: &'a Settings, given: &mut Vec<(&'a Path, u32)>) -> Result<User> {
-    let home = &settings.config.data_dir;
+    let data_dir = &settings.config.data_dir;
     // On a disk, the new user creates it, once the start has accepted the disks.
     if !settings
         .responding_disks
         .iter()
-        .any(|disk| home.parent() == Some(disk))
+        .any(|disk| data_dir.parent() == Some(disk))
     {
-        fs::create_dir_all(home).with_context(|| format!("it cannot make {}", home.display()))?;
+        fs::create_dir_all(data_dir)
+            .with_context(|| format!("it cannot make {}", data_dir.display()))?;
     }
-    let secrets = DataDir::real(home.clone()).secrets();
+    let secrets = DataDir::real(data_dir.clone()).secrets();
     let place = nearest_existing(&secrets);
     let user = match User::of(place)? {
         User { id: 0, .. } if is_empty_of_root(place) => NOBODY,
@@ -172,7 +173,7 @@ fn hand_over<'a>(settings: &'a Settings, given: &mut Vec<(&'a Path, u32)>) -> Re
     // It is no reason to stay root if root cannot open a path either.
     let mut needs = needs(settings);
     needs.retain(|(path, access)| !is_denied(path, *access));
-    for path in settings.responding_disks.iter().chain([home]) {
+    for path in settings.responding_disks.iter().chain([data_dir]) {
         if is_empty_of_root(path) {
             let former = User::of(path)?;
             chown(path, Some(user.id), Some(user.group))
@@ -192,14 +193,18 @@ fn hand_over<'a>(settings: &'a Settings, given: &mut Vec<(&'a Path, u32)>) -> Re
 
 /// Returns the paths that a start opens after the change of user.
 fn needs(settings: &Settings) -> Vec<(PathBuf, Access)> {
-    let home = DataDir::real(settings.config.data_dir.clone());
+    let data_dir = DataDir::real(settings.config.data_dir.clone());
     let s3 = settings.config.gateway.clone().unwrap_or_default();
     let changes = settings
         .config
         .coordinator
         .as_ref()
         .and_then(|coordinator| coordinator.group.audit_log.clone());
-    let mut written = vec![home.secrets(), home.meta(), home.path.join("nodes")];
+    let mut written = vec![
+        data_dir.secrets(),
+        data_dir.meta(),
+        data_dir.path.join("nodes"),
+    ];
     written.extend(
         settings
             .responding_disks
@@ -211,7 +216,7 @@ fn needs(settings: &Settings) -> Vec<(PathBuf, Access)> {
     let entries = written.iter().flat_map(fs::read_dir).flatten().flatten();
     let mut read: Vec<_> = entries.map(|entry| entry.path()).collect();
     read.retain(|path| !path.ends_with("lost+found"));
-    read.push(home.server_file());
+    read.push(data_dir.server_file());
     read.extend(
         [&s3.oidc_ca, &s3.oidc_token, &s3.webhook_ca]
             .into_iter()
@@ -230,7 +235,7 @@ fn needs(settings: &Settings) -> Vec<(PathBuf, Access)> {
             .filter(|disk| !has_label(disk))
             .cloned(),
     );
-    written.push(home.path);
+    written.push(data_dir.path);
     let files = [&s3.audit_log, &changes, &settings.ready_file];
     let files = files.into_iter().flatten().flat_map(std::path::absolute);
     written.extend(files.map(|file| nearest_existing(&file).into()));

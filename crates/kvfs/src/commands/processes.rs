@@ -43,24 +43,24 @@ pub async fn run(sources: Sources) -> Result<ExitCode> {
     let (settings, resolved) = roles::up(sources)?;
     let stop = shutdown::on_signals()?;
     let platform = Platform::real();
-    let home = DataDir::real(settings.config.data_dir.clone());
-    if home.meta().exists() && !home.ports_file().exists() {
+    let data_dir = DataDir::real(settings.config.data_dir.clone());
+    if data_dir.meta().exists() && !data_dir.ports_file().exists() {
         bail!(
             "{} was made by `kvfs up` without --processes; start it that way, or choose another \
             --data-dir",
-            home.path.display()
+            data_dir.path.display()
         );
     }
 
-    let secrets = home.prepare(&*platform.entropy)?;
+    let secrets = data_dir.prepare(&*platform.entropy)?;
     let _lock = platform
         .disk
-        .lock(&home.path)
-        .with_context(|| format!("another process runs in {}", home.path.display()))?;
-    let ports = Ports::of(&home, settings.config.disks.len() as u32)?;
+        .lock(&data_dir.path)
+        .with_context(|| format!("another process runs in {}", data_dir.path.display()))?;
+    let ports = Ports::of(&data_dir, settings.config.disks.len() as u32)?;
     let plan = Plan {
         binary: std::env::current_exe()?,
-        home: &home,
+        data_dir: &data_dir,
         secrets: &secrets,
         settings: &settings,
         resolved: &resolved,
@@ -90,8 +90,8 @@ async fn serve(
     stop: CancellationToken,
     begun: Instant,
 ) -> Result<ExitCode> {
-    let (home, secrets, settings) = (plan.home, plan.secrets, plan.settings);
-    let (kid, secret) = home.client_key(secrets);
+    let (data_dir, secrets, settings) = (plan.data_dir, plan.secrets, plan.settings);
+    let (kid, secret) = data_dir.client_key(secrets);
     let http = Http::new(Arc::new(TcpConnector), platform.clock.clone(), None);
     let admin = HttpAdmin::new(http, vec![address.to_string()], secrets.admin.expose_text());
     let client = ClientFile {
@@ -100,11 +100,11 @@ async fn serve(
         kid,
         secret,
         admin_token: Some(secrets.admin.expose_text()),
-        access_secret: add_first_key(&admin, home, &secrets.access).await?,
+        access_secret: add_first_key(&admin, data_dir, &secrets.access).await?,
         region: region(&settings.config),
     };
 
-    client.write(&home.client_file())?;
+    client.write(&data_dir.client_file())?;
     self_test(platform, &client)
         .await
         .context("self-test failed: could not write and read back a test object")?;
@@ -150,8 +150,8 @@ struct Ports {
 
 impl Ports {
     /// Returns the saved ports, and new ones if there are too few.
-    fn of(home: &DataDir, nodes: u32) -> Result<Self> {
-        let path = home.ports_file();
+    fn of(data_dir: &DataDir, nodes: u32) -> Result<Self> {
+        let path = data_dir.ports_file();
         let mut ports: Self = match std::fs::read_to_string(&path) {
             Ok(text) => {
                 toml::from_str(&text).with_context(|| format!("reading {}", path.display()))?
@@ -183,7 +183,7 @@ impl Ports {
 /// The processes to start.
 struct Plan<'a> {
     binary: PathBuf,
-    home: &'a DataDir,
+    data_dir: &'a DataDir,
     secrets: &'a GeneratedSecrets,
     settings: &'a Settings,
     /// The same settings as text, for the child processes.
@@ -200,7 +200,7 @@ impl Plan<'_> {
             let own = [
                 ("ID", name.clone()),
                 ("ADDR", format!("127.0.0.1:{port}")),
-                ("DATA_DIR", self.home.node(&name).display().to_string()),
+                ("DATA_DIR", self.data_dir.node(&name).display().to_string()),
             ];
             nodes.push(supervisor.add(self.process_spec(&name, ("dn", declared::DN), &own)));
         }
@@ -217,7 +217,7 @@ impl Plan<'_> {
     fn coordinator(&self) -> Launch {
         let own = [
             ("ADDR", format!("127.0.0.1:{}", self.ports.coordinator)),
-            ("DATA_DIR", self.home.meta().display().to_string()),
+            ("DATA_DIR", self.data_dir.meta().display().to_string()),
             ("DNS", self.ports.node_addresses()),
         ];
         self.process_spec("coordinator", ("coord", declared::COORD), &own)
@@ -283,7 +283,7 @@ impl Plan<'_> {
             arguments: vec![command.to_string()],
             variables,
             dir: ".".into(),
-            logs: self.home.path.join("logs"),
+            logs: self.data_dir.path.join("logs"),
         }
     }
 }
@@ -452,9 +452,9 @@ mod tests {
 
     #[test]
     fn ports_are_different_and_stay() {
-        let home = tempfile::tempdir().unwrap();
-        let home = DataDir::real(home.path().to_path_buf());
-        let ports = Ports::of(&home, 5).unwrap();
+        let data_dir = tempfile::tempdir().unwrap();
+        let data_dir = DataDir::real(data_dir.path().to_path_buf());
+        let ports = Ports::of(&data_dir, 5).unwrap();
         let mut all = ports.nodes.clone();
         all.push(ports.coordinator);
         all.sort_unstable();
@@ -465,6 +465,6 @@ mod tests {
                 .all(|port| bootstrap::ports::PORTS.contains(port)),
             "{all:?}"
         );
-        assert_eq!(Ports::of(&home, 5).unwrap().nodes, ports.nodes);
+        assert_eq!(Ports::of(&data_dir, 5).unwrap().nodes, ports.nodes);
     }
 }

@@ -32,20 +32,20 @@ pub async fn run(sources: Sources) -> Result<ExitCode> {
     serve::log_quietly(&resolved);
     let stop = shutdown::on_signals()?;
 
-    let home = DataDir::real(&settings.config.data_dir);
+    let data_dir = DataDir::real(&settings.config.data_dir);
     ensure!(
-        !home.ports_file().exists(),
+        !data_dir.ports_file().exists(),
         "{} was made by `kvfs up --processes`; start it that way, or choose another --data-dir",
-        home.path.display()
+        data_dir.path.display()
     );
-    let secrets = home.prepare(&SystemEntropy)?;
+    let secrets = data_dir.prepare(&SystemEntropy)?;
     settings.config.secrets.cluster = Some(secrets.cluster.clone());
     settings.config.secrets.admin_token = Some(secrets.admin.clone());
     settings.config.secrets.url_key = Some(secrets.url_key.clone());
 
     let up = Up {
         settings,
-        home,
+        data_dir,
         secrets,
     };
     let exit = serve::run(&up.settings, &stop, async |handle| up.watch(handle).await).await?;
@@ -54,7 +54,7 @@ pub async fn run(sources: Sources) -> Result<ExitCode> {
 
 struct Up {
     settings: Settings,
-    home: DataDir,
+    data_dir: DataDir,
     secrets: GeneratedSecrets,
 }
 
@@ -82,7 +82,7 @@ impl Up {
                 }
             }
         };
-        client.write(&self.home.client_file())?;
+        client.write(&self.data_dir.client_file())?;
 
         while tokio::time::timeout(SAY_EVERY, handle.until_ready())
             .await
@@ -117,7 +117,7 @@ impl Up {
             begun.elapsed().as_millis(),
             handle.nodes().len(),
             objects.settings().copies,
-            self.home.path.display()
+            self.data_dir.path.display()
         );
         say_next(address, &self.settings.config);
         Ok(())
@@ -133,7 +133,7 @@ impl Up {
             bail!(
                 "no URL key can be opened with these secrets: stop kvfs and put the old ones back \
                  into {}",
-                self.home.secrets().display()
+                self.data_dir.secrets().display()
             );
         };
 
@@ -145,7 +145,7 @@ impl Up {
             secret: secret_text(&key.secret),
             kid: key.kid,
             admin_token: Some(self.secrets.admin.expose_text()),
-            access_secret: add_first_key(&admin, &self.home, &self.secrets.access).await?,
+            access_secret: add_first_key(&admin, &self.data_dir, &self.secrets.access).await?,
             region: region(&self.settings.config),
         })
     }

@@ -106,11 +106,11 @@ enum Contents {
 
 impl Contents {
     fn of(path: &Path) -> Self {
-        let home = DataDir::real(path);
+        let data_dir = DataDir::real(path);
         let own = [
-            home.server_file(),
-            home.meta(),
-            home.secrets().join("cluster"),
+            data_dir.server_file(),
+            data_dir.meta(),
+            data_dir.secrets().join("cluster"),
         ];
         // Root without capabilities cannot look into the directory of the user that it becomes.
         let may_exist = |candidate: &PathBuf| match candidate.metadata() {
@@ -119,7 +119,7 @@ impl Contents {
         };
         if !own.iter().any(may_exist) {
             Self::Nothing
-        } else if matches!(Identity::read(&RealDisk, &home.meta()), Ok(None)) {
+        } else if matches!(Identity::read(&RealDisk, &data_dir.meta()), Ok(None)) {
             Self::Begun
         } else {
             Self::Metadata
@@ -150,7 +150,7 @@ impl Given {
             Some(named) => named.clone(),
             None => match self.existing(&responding(&disks))? {
                 Some(existing) => existing,
-                None if hanging.is_empty() => self.new_home(&disks),
+                None if hanging.is_empty() => self.new_data_dir(&disks),
                 None => {
                     return Err(Problem {
                         name: DATA_DIR.into(),
@@ -196,40 +196,40 @@ impl Given {
 
     /// Returns the data directory that has the most of a store, whatever the order of the disks.
     fn existing(&self, disks: &[PathBuf]) -> Result<Option<PathBuf>, Problem> {
-        let mut homes: Vec<_> = disks.iter().map(|disk| disk.join(ON_DISK)).collect();
+        let mut candidates: Vec<_> = disks.iter().map(|disk| disk.join(ON_DISK)).collect();
         if self.mounts.is_some() {
             // A volume that was at `/data` can be mounted elsewhere now.
-            let is_home = |path: &&PathBuf| DataDir::real(path).server_file().exists();
-            homes.extend(
+            let is_data_dir = |path: &&PathBuf| DataDir::real(path).server_file().exists();
+            candidates.extend(
                 disks
                     .iter()
-                    .filter(|disk| is_home(disk) && !has_label(disk))
+                    .filter(|disk| is_data_dir(disk) && !has_label(disk))
                     .cloned(),
             );
         }
-        homes.retain(|path| *path != self.usual);
-        homes.sort();
-        homes.dedup();
-        homes.insert(0, self.usual.clone());
+        candidates.retain(|path| *path != self.usual);
+        candidates.sort();
+        candidates.dedup();
+        candidates.insert(0, self.usual.clone());
 
-        let most = homes.iter().map(|path| Contents::of(path)).max();
+        let most = candidates.iter().map(|path| Contents::of(path)).max();
         let most = most.filter(|contents| *contents != Contents::Nothing);
-        homes.retain(|path| Some(Contents::of(path)) == most);
-        if homes.len() > 1 && most == Some(Contents::Metadata) {
+        candidates.retain(|path| Some(Contents::of(path)) == most);
+        if candidates.len() > 1 && most == Some(Contents::Metadata) {
             return Err(Problem {
                 name: DATA_DIR.into(),
                 value: String::new(),
                 expected: format!(
                     "the data directory that was used last, because several have metadata: {}",
-                    show(&homes)
+                    show(&candidates)
                 ),
             });
         }
-        Ok(homes.into_iter().next())
+        Ok(candidates.into_iter().next())
     }
 
     /// Returns the data directory of a new server, or of one that has lost it.
-    fn new_home(&self, disks: &[PathBuf]) -> PathBuf {
+    fn new_data_dir(&self, disks: &[PathBuf]) -> PathBuf {
         let Some(mounts) = &self.mounts else {
             return self.usual.clone();
         };
@@ -253,17 +253,17 @@ impl Given {
 
     fn notices(&self, data_dir: &Path, disks: &[PathBuf], hanging: &[PathBuf]) -> Vec<String> {
         let mut notices = Vec::new();
-        let home = data_dir.display();
+        let path = data_dir.display();
         for disk in disks {
             let own = disk.join(ON_DISK);
             if own == data_dir || (disk == data_dir && disks.len() > 1) {
                 notices.push(format!(
-                    "the disk {} holds the keys and the metadata, in {home}",
+                    "the disk {} holds the keys and the metadata, in {path}",
                     disk.display()
                 ));
             } else if !hanging.contains(disk) && Contents::of(&own) == Contents::Metadata {
                 notices.push(format!(
-                    "the metadata in {} is not used, because {DATA_DIR} is {home}",
+                    "the metadata in {} is not used, because {DATA_DIR} is {path}",
                     own.display()
                 ));
             }
@@ -272,7 +272,7 @@ impl Given {
         if self.mounts.as_ref().map(|mounts| mounts.lifetime(data_dir)) == Some(Lifetime::Temporary)
         {
             notices.push(format!(
-                "the data directory {home} is in an anonymous volume or another temporary place, \
+                "the data directory {path} is in an anonymous volume or another temporary place, \
                  so a new container starts without the keys and the metadata; move it to a named \
                  volume (docs/operations/deploy/containers.md)"
             ));

@@ -19,13 +19,13 @@ use super::{Read, Settings, declared, election, go_settings};
 pub fn up(sources: Sources) -> Read {
     let mut reader = RoleReader::new(declared::UP, sources);
     let addr = parts::listener(&mut reader, "ADDR");
-    let home = DataDir::real(parts::directory(&mut reader));
+    let data_dir = DataDir::real(parts::directory(&mut reader));
     let nodes: u32 = reader.number("NODES", "a number of data nodes, 1 to 100");
     let ready_file = reader.path("READY_FILE");
     let objects = parts::objects(&mut reader);
-    let mut coordinator = parts::coordinator(&mut reader, &home.meta());
+    let mut coordinator = parts::coordinator(&mut reader, &data_dir.meta());
     // Nodes of an earlier start may have the only copies.
-    coordinator.loops.nodes = (1..=nodes.min(100).max(home.nodes()))
+    coordinator.loops.nodes = (1..=nodes.min(100).max(data_dir.nodes()))
         .map(node_name)
         .collect();
     coordinator.loops.copies = objects.copies;
@@ -48,9 +48,9 @@ pub fn up(sources: Sources) -> Read {
             .loops
             .nodes
             .iter()
-            .map(|name| home.node(name))
+            .map(|name| data_dir.node(name))
             .collect(),
-        data_dir: home.path,
+        data_dir: data_dir.path,
         nodes: dn::Options {
             // The nodes share the memory of the gateway, whose budget limits it.
             write_budget_bytes: objects.budget_bytes as u64,

@@ -17,7 +17,7 @@ fn collector() -> (String, mpsc::Receiver<Vec<u8>>) {
             std::thread::spawn(move || {
                 let mut got = Vec::new();
                 let mut piece = [0; 4096];
-                // One request after the other, each answered once it is whole.
+                // One request after the other, each handled once it is whole.
                 while let Ok(count @ 1..) = stream.read(&mut piece) {
                     got.extend_from_slice(&piece[..count]);
                     let Some(end) = got.windows(4).position(|four| four == b"\r\n\r\n") else {

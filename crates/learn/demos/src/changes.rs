@@ -35,7 +35,7 @@ impl Stage {
         let ran = self
             .operate(&format!("bucket history {BUCKET} {line}"))
             .await?;
-        self.command_answer(ran, done)
+        self.command_response(ran, done)
     }
 
     /// `snapshot NAME`: names the current state of the bucket.
@@ -45,7 +45,7 @@ impl Stage {
             .operate(&format!("snapshot create {BUCKET} {name}"))
             .await?;
         self.backed_up.insert(name.into(), self.objects.clone());
-        self.command_answer(ran, "is created")
+        self.command_response(ran, "is created")
     }
 
     /// `rewind NAME`: restores the bucket to a snapshot.
@@ -54,7 +54,7 @@ impl Stage {
         let line = format!("restore {BUCKET} --snapshot {name} --delete-new --output json");
         let ran = self.operate(&line).await?;
         let (Some(0), [report]) = (ran.code, &values(&ran)[..]) else {
-            return self.command_answer(ran, "no report");
+            return self.command_response(ran, "no report");
         };
         self.restored_from(name)?;
         let counts =
@@ -72,7 +72,7 @@ impl Stage {
             .operate(&format!("watch {BUCKET} --no-follow --output json {after}"))
             .await?;
         if ran.code != Some(0) {
-            return self.command_answer(ran, "");
+            return self.command_response(ran, "");
         }
         let changes = values(&ran);
         let last = changes.last().map(|change| text(&change["cursor"]));
@@ -120,7 +120,7 @@ impl Stage {
         if ran.code == Some(0) {
             Ok(response)
         } else {
-            self.command_answer(ran, "")
+            self.command_response(ran, "")
         }
     }
 
@@ -132,7 +132,7 @@ impl Stage {
                 let ran = self
                     .operate(&format!("target skip hook {BUCKET} --all"))
                     .await?;
-                self.command_answer(ran, "skipped")
+                self.command_response(ran, "skipped")
             }
             action @ ("up" | "down") => {
                 self.webhook
@@ -169,7 +169,7 @@ impl Stage {
                 .send_request(Method::PUT, place, HeaderMap::new(), RULES)
                 .await?;
         }
-        self.command_answer(ran, "gets events")
+        self.command_response(ran, "gets events")
     }
 
     /// Runs a command of `kvfs` against the gateway, once that accepts its access key.

@@ -250,7 +250,7 @@ impl Stage {
             .ok_or_else(|| DemoError::deviation("the heartbeat report does not list the node"))
     }
 
-    /// Turns a rejection into an answer that scripts can expect. Other errors stay errors.
+    /// Turns a rejection into a response that scripts can expect. Other errors stay errors.
     pub(crate) fn refusal(&mut self, error: AdminError) -> Result<String, DemoError> {
         match error {
             AdminError::Conflict(why) | AdminError::Invalid(why) => {

@@ -1,8 +1,8 @@
 //! Demos: scripts that show one principle of the store each, and fail if it does not hold.
 //!
 //! A demo is a script (`demos/*.demo`) that readers can follow without knowing Rust. It uses a
-//! small, fixed vocabulary, and states the expected answer of each line. A demo fails if an answer
-//! differs, or if one of the general checks in [`oracles`] fails at its end.
+//! small, fixed vocabulary, and states the expected response of each line. A demo fails if a
+//! response differs, or if one of the general checks in [`oracles`] fails at its end.
 //!
 //! ```text
 //! cluster nodes=3

@@ -110,7 +110,7 @@ impl Clients {
                 cut: None,
             };
             let uploaded = send(native.clone(), upload).await;
-            match &uploaded.answer {
+            match &uploaded.result {
                 Ok(_) => {
                     let size = uploaded.upload.content.size();
                     self.known.insert(object, (size, uploaded.sha256));

@@ -25,7 +25,7 @@ impl Stage {
             .await?;
         self.backed_up
             .insert(words.word(1)?.to_string(), self.objects.clone());
-        self.command_answer(ran, "written")
+        self.command_response(ran, "written")
     }
 
     /// `inspect OBJECT`: shows the coordinators' record of an object, and compares it with the
@@ -72,7 +72,7 @@ impl Stage {
     pub(crate) async fn verify(&mut self, words: &Words) -> Result<String, DemoError> {
         let file = file(words)?;
         let ran = self.cluster.kvfs(&["meta", "verify", &file]).await?;
-        self.command_answer(ran, "is valid")
+        self.command_response(ran, "is valid")
     }
 
     /// `spoil NAME`: flips the byte in the middle of a backup.
@@ -117,7 +117,7 @@ impl Stage {
         if ran.code == Some(0) {
             self.restored_from(words.word(1)?)?;
         }
-        self.command_answer(ran, "is restored")
+        self.command_response(ran, "is restored")
     }
 
     /// `release-hold`: compares the restored metadata with the nodes and allows deletions again.
@@ -128,7 +128,7 @@ impl Stage {
             arguments.push("--force");
         }
         let ran = self.cluster.kvfs(&arguments).await?;
-        self.command_answer(ran, "is released")
+        self.command_response(ran, "is released")
     }
 
     /// `replay PROCESS`: checks whether replaying the audit log on empty tables produces the
@@ -157,7 +157,7 @@ impl Stage {
                     .into());
                 }
                 Err(error) if late => return Err(error.into()),
-                Ok(_) if late => return self.command_answer(ran, "another log index"),
+                Ok(_) if late => return self.command_response(ran, "another log index"),
                 // Retry: a new leader was just elected, or the process is writing to the log.
                 _ => {}
             }
@@ -193,7 +193,7 @@ impl Stage {
     }
 
     /// Shows the output of a command, and returns `done` if the command succeeded.
-    pub(crate) fn command_answer(
+    pub(crate) fn command_response(
         &mut self,
         ran: CommandOutput,
         done: &str,

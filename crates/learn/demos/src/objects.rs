@@ -26,7 +26,7 @@ impl Stage {
     /// Takes the chunks from the metadata if the response lists only the last ones. That happens
     /// if an upload takes more than 30 s.
     async fn list_all_chunks(&self, uploaded: &mut Uploaded) -> Result<(), DemoError> {
-        let Ok(response) = &mut uploaded.answer else {
+        let Ok(response) = &mut uploaded.result else {
             return Ok(());
         };
         let listed: u64 = response
@@ -69,11 +69,11 @@ impl Stage {
         let Uploaded {
             upload,
             sha256,
-            answer,
+            result,
         } = uploaded;
-        match answer {
-            Ok(answer) => {
-                self.acknowledged(&upload.object, upload.content, sha256, answer)?;
+        match result {
+            Ok(response) => {
+                self.acknowledged(&upload.object, upload.content, sha256, response)?;
                 Ok("201".into())
             }
             Err(error) => {
@@ -89,7 +89,7 @@ impl Stage {
         let after = words.number("after", upload.content.size() / 2)?;
         upload.cut = Some(after);
         let uploaded = send(self.native(words)?, upload).await;
-        match uploaded.answer {
+        match uploaded.result {
             Err(NativeError::Unreachable { reason, .. }) => {
                 self.note(reason);
                 self.not_acknowledged(&uploaded.upload.content)?;

@@ -14,13 +14,13 @@ pub struct DemoReport {
     pub name: String,
     /// Its aliases, such as `mem, nun`.
     pub alias: String,
-    /// Whether every answer was as expected and all oracles succeeded.
+    /// Whether every response was as expected and all oracles succeeded.
     pub passed: bool,
     /// Name of the sabotage, if one was executed.
     pub sabotage: Option<String>,
     /// Number of the line at which the sabotage must show.
     pub break_line: Option<usize>,
-    /// Number of the first line whose answer was not as expected.
+    /// Number of the first line whose response was not as expected.
     pub failed_line: Option<usize>,
     /// Duration.
     pub seconds: f64,
@@ -40,10 +40,10 @@ pub struct Done {
     /// An equivalent shell command.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub shell: Option<String>,
-    /// The answer in the script.
+    /// The response in the script.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub expected: Option<String>,
-    /// The actual answer.
+    /// The actual response.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub found: Option<String>,
     /// Additional observations that are not compared.
@@ -54,7 +54,7 @@ pub struct Done {
 }
 
 impl Done {
-    /// Returns whether the answer was as expected.
+    /// Returns whether the response was as expected.
     pub fn passed(&self) -> bool {
         self.expected == self.found
     }

@@ -30,7 +30,7 @@ pub struct Upload {
 pub struct Uploaded {
     pub upload: Upload,
     pub sha256: [u8; 32],
-    pub answer: Result<PutResponse, NativeError>,
+    pub result: Result<PutResponse, NativeError>,
 }
 
 /// The result of a download.
@@ -103,7 +103,7 @@ pub async fn send(native: Native, upload: Upload) -> Uploaded {
     });
     let length = Some(upload.content.size());
 
-    let answer = native
+    let result = native
         .put(
             BUCKET,
             upload.object.as_bytes(),
@@ -120,7 +120,7 @@ pub async fn send(native: Native, upload: Upload) -> Uploaded {
     Uploaded {
         upload,
         sha256,
-        answer,
+        result,
     }
 }
 

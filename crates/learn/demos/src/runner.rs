@@ -1,5 +1,5 @@
-//! Runs a script line by line, compares each answer with the expected one, and runs the oracles at
-//! the end.
+//! Runs a script line by line, compares each response with the expected one, and runs the oracles
+//! at the end.
 
 use std::io;
 use std::sync::Arc;
@@ -14,7 +14,7 @@ use crate::script::{Line, Script, Step};
 use crate::servers::Servers;
 use crate::stage::Stage;
 
-/// Runs `script` on `cluster` until the first unexpected answer. If `sabotage` is set, also
+/// Runs `script` on `cluster` until the first unexpected response. If `sabotage` is set, also
 /// executes the `plant` lines.
 ///
 /// Returns an error only if writing to the audience fails. Dropping the future ends the demo and
@@ -124,7 +124,7 @@ async fn execute(stage: &mut Stage, line: &Line) -> Done {
         line: line.number,
         text: line.text.clone(),
         shell,
-        expected: line.answer.clone(),
+        expected: line.response.clone(),
         found,
         notes: std::mem::take(&mut stage.notes),
         ms: begun.elapsed().as_millis() as u64,
@@ -344,7 +344,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn run_stops_at_the_first_unexpected_answer() {
+    async fn run_stops_at_the_first_unexpected_response() {
         let (report, text) = run_on(fake_cluster(), BODY, false).await;
         assert!(
             report.passed && report.failed_line.is_none() && report.oracles.len() == 4,

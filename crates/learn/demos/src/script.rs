@@ -16,7 +16,7 @@
 //!   -> 200, 100 bytes, equal
 //! ```
 //!
-//! Every verb answers with one line, which must equal the line after `->`. `plant` lines run only
+//! Every verb responds with one line, which must equal the line after `->`. `plant` lines run only
 //! with `--break`. Then the line marked `[break]` must be the one that fails. Long header lines can
 //! continue on an indented line.
 
@@ -74,7 +74,7 @@ impl Header {
 pub enum Step {
     /// Text that is printed while the demo runs.
     Say(String),
-    /// A command and its expected answer.
+    /// A command and its expected response.
     Do(Line),
 }
 
@@ -87,8 +87,8 @@ pub struct Line {
     pub text: String,
     /// The parsed text.
     pub words: Words,
-    /// The expected answer. `None` if the verb has none.
-    pub answer: Option<String>,
+    /// The expected response. `None` if the verb has none.
+    pub response: Option<String>,
     /// Whether this line must fail with the sabotage.
     pub breaks: bool,
 }
@@ -219,16 +219,16 @@ fn add(steps: &mut Vec<Step>, number: usize, line: &str) -> Result<(), String> {
         return Ok(());
     }
 
-    if let Some(answer) = line.strip_prefix("->") {
+    if let Some(response) = line.strip_prefix("->") {
         return match steps.last_mut() {
-            Some(Step::Do(line)) if line.answer.is_none() => {
-                if !vocabulary::verb(line.words.verb()).is_some_and(|verb| verb.answers) {
+            Some(Step::Do(line)) if line.response.is_none() => {
+                if !vocabulary::verb(line.words.verb()).is_some_and(|verb| verb.responds) {
                     return Err(format!(
                         "found an answer, but `{}` gives none",
                         line.words.verb()
                     ));
                 }
-                line.answer = Some(answer.trim().to_string());
+                line.response = Some(response.trim().to_string());
                 Ok(())
             }
             _ => Err("found an answer, expected a command in the line above it".into()),
@@ -246,14 +246,14 @@ fn add(steps: &mut Vec<Step>, number: usize, line: &str) -> Result<(), String> {
         number,
         text: text.to_string(),
         words,
-        answer: None,
+        response: None,
         breaks,
     }));
     Ok(())
 }
 
-/// Checks that every command that answers has an expected answer, that there is a `plant` line, and
-/// that exactly one line is marked.
+/// Checks that every command that responds has an expected response, that there is a `plant` line,
+/// and that exactly one line is marked.
 fn complete(steps: &[Step]) -> Result<(), (usize, String)> {
     let lines = || {
         steps.iter().filter_map(|step| {
@@ -266,8 +266,8 @@ fn complete(steps: &[Step]) -> Result<(), (usize, String)> {
     };
 
     for line in lines() {
-        let answers = vocabulary::verb(line.words.verb()).is_some_and(|verb| verb.answers);
-        if answers && line.answer.is_none() {
+        let responds = vocabulary::verb(line.words.verb()).is_some_and(|verb| verb.responds);
+        if responds && line.response.is_none() {
             return Err((
                 line.number,
                 format!(
@@ -315,7 +315,7 @@ mod tests {
             Step::Say(text) => format!("say {text}"),
             Step::Do(line) => format!(
                 "{} {} {:?} {}",
-                line.number, line.text, line.answer, line.breaks
+                line.number, line.text, line.response, line.breaks
             ),
         });
 

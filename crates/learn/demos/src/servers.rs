@@ -77,7 +77,7 @@ impl Servers {
         Ok(servers)
     }
 
-    /// Runs a line with one of [`VERBS`], and returns its answer.
+    /// Runs a line with one of [`VERBS`], and returns its response.
     pub async fn perform(&mut self, words: &Words, now_ms: u64) -> Result<String, DemoError> {
         let on = words.get("on").unwrap_or(NAMES[0]);
         match words.verb() {

@@ -283,27 +283,29 @@ impl Stage {
         name: &str,
         content: Content,
         sha256: [u8; 32],
-        answer: PutResponse,
+        response: PutResponse,
     ) -> Result<(), DemoError> {
-        let mut places: Vec<ExpectedPlacement> = answer
+        let mut places: Vec<ExpectedPlacement> = response
             .chunks
             .iter()
             .map(|chunk| self.place(&chunk.chunk_id))
             .collect::<Result<_, _>>()?;
-        for stripe in &answer.stripes {
+        for stripe in &response.stripes {
             places.extend(self.place_shards(stripe)?);
         }
 
-        let stripes = answer.stripes.iter();
+        let stripes = response.stripes.iter();
         let stripes = stripes.map(|stripe| stripe.stripe_id.clone()).collect();
-        let shards = answer
+        let shards = response
             .stripes
             .first()
             .map_or(0, |stripe| stripe.shards.len());
-        let chunks = answer
-            .chunks
-            .into_iter()
-            .chain(answer.stripes.into_iter().flat_map(|stripe| stripe.shards));
+        let chunks = response.chunks.into_iter().chain(
+            response
+                .stripes
+                .into_iter()
+                .flat_map(|stripe| stripe.shards),
+        );
 
         let stored = Stored {
             content,

@@ -14,7 +14,7 @@ use crate::vocabulary;
 use crate::words::{Words, amount};
 
 impl Stage {
-    /// Runs `words`. Returns `None` for verbs without an answer.
+    /// Runs `words`. Returns `None` for verbs without a response.
     pub(crate) async fn perform(&mut self, words: &Words) -> Result<Option<String>, DemoError> {
         if let Some(running) = &mut self.servers
             && servers::VERBS.contains(&words.verb())
@@ -104,7 +104,7 @@ impl Stage {
         Ok(Some(response))
     }
 
-    /// Runs a query and returns its answer: a number, a chunk id or a process.
+    /// Runs a query and returns its response: a number, a chunk id or a process.
     async fn value(&mut self, words: &Words) -> Result<String, DemoError> {
         match words.verb() {
             "chunk" => self.chunk(words),
@@ -230,7 +230,7 @@ impl Stage {
         if signal == Signal::Kill {
             self.killed.insert(who);
         }
-        // A variable names another process in each run, so the answer must not contain the name.
+        // A variable names another process in each run, so the response must not contain the name.
         Ok(becomes.to_string())
     }
 
@@ -373,7 +373,7 @@ fn holds(found: u64, operator: &str, limit: u64) -> bool {
     }
 }
 
-/// Counts equal answers, such as `200 x 201; 1 x 503`.
+/// Counts equal responses, such as `200 x 201; 1 x 503`.
 fn summary(responses: &[String]) -> String {
     let mut counted = std::collections::BTreeMap::new();
     for response in responses {

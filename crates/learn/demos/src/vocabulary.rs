@@ -1,4 +1,4 @@
-//! The vocabulary of scripts: every verb, its arguments, and whether it answers.
+//! The vocabulary of scripts: every verb, its arguments, and whether it responds.
 //!
 //! The list is short on purpose, because readers learn it from `docs/guide/demo-scripts.md`, and
 //! every implementation of [`crate::Cluster`] must support it. Scripts are checked against this
@@ -14,13 +14,13 @@ pub struct Verb {
     pub takes: &'static str,
     /// Names of the pairs that it accepts.
     pub pairs: &'static [&'static str],
-    /// Whether a line `-> answer` follows.
-    pub answers: bool,
+    /// Whether a line `-> response` follows.
+    pub responds: bool,
 }
 
 macro_rules! verbs {
-    ($($name:literal $takes:literal $pairs:expr, $answers:literal;)*) => {
-        &[$(Verb { name: $name, takes: $takes, pairs: $pairs, answers: $answers },)*]
+    ($($name:literal $takes:literal $pairs:expr, $responds:literal;)*) => {
+        &[$(Verb { name: $name, takes: $takes, pairs: $pairs, responds: $responds },)*]
     };
 }
 

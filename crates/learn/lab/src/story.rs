@@ -104,7 +104,7 @@ pub struct Recording {
     pub machines: Vec<String>,
     /// The rules that were checked after each event.
     pub rules: Vec<&'static str>,
-    /// Whether all answers were as the script expects.
+    /// Whether all responses were as the script expects.
     pub passed: bool,
     /// The report of the script, for tests.
     #[serde(skip)]
@@ -199,7 +199,8 @@ impl Story {
         );
         // Writing to a program cannot fail.
         let report = report.await.ok();
-        // The script ends at the first unexpected answer. Readers want to see what their faults do.
+        // The script ends at the first unexpected response. Readers want to see what their faults
+        // do.
         if let Some(last) = self.then.iter().map(|action| action.at).max() {
             tokio::time::sleep_until(begun + last + AFTERMATH).await;
         }
@@ -207,7 +208,7 @@ impl Story {
         for verdict in report.iter().flat_map(|report| &report.oracles) {
             recorder.note(What::Line {
                 text: verdict.oracle.to_string(),
-                answer: verdict.says.clone(),
+                response: verdict.says.clone(),
                 passed: verdict.passed,
             });
         }
@@ -248,14 +249,14 @@ fn hear(recorder: &Recorder, heard: Heard<'_>) {
         },
         Heard::Done(done) => What::Line {
             text: done.text.clone(),
-            answer: answer(done),
+            response: response(done),
             passed: done.passed(),
         },
     });
 }
 
-/// Returns the answer to a line, and for an unexpected one also what explains it.
-fn answer(done: &Done) -> String {
+/// Returns the response to a line, and for an unexpected one also what explains it.
+fn response(done: &Done) -> String {
     let mut parts = Vec::from_iter(done.found.clone());
     if !done.passed() {
         parts.extend(

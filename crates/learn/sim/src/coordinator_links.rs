@@ -22,7 +22,7 @@ use crate::watching::{self, name_of, text_of};
 /// The connection to the coordinators.
 #[async_trait]
 impl rpc::Transport for Links {
-    /// Asks the coordinator that answered last, and the others if it does not lead.
+    /// Asks the coordinator that responded last, and the others if it does not lead.
     async fn carry(&self, request: MetaRequest) -> Result<MetaReply, MetaError> {
         let mut asked = BTreeSet::new();
         let mut next = self.directory.likely_leader();
@@ -67,7 +67,7 @@ impl Links {
 
         let request = self.directory.tamper(request);
         let again = request.clone();
-        // A leader without a majority cannot answer.
+        // A leader without a majority cannot respond.
         let time_limit = if request.is_watch() {
             VIEW_POLL + SILENCE
         } else {

@@ -32,7 +32,7 @@ pub struct Directory {
     nodes: usize,
     coordinators: usize,
     running: Mutex<BTreeMap<ProcessId, (Handle, Arc<Process>)>>,
-    /// The coordinator that answered last.
+    /// The coordinator that responded last.
     leader: AtomicUsize,
 
     /// Nodes by their numbers in the registry.
@@ -118,7 +118,7 @@ impl Directory {
         (0..self.coordinators).find(|nth| Self::name_of_coordinator(*nth) == name)
     }
 
-    /// Returns the coordinator that answered last.
+    /// Returns the coordinator that responded last.
     pub(crate) fn likely_leader(&self) -> usize {
         self.leader.load(Ordering::Relaxed)
     }

@@ -105,7 +105,7 @@ impl Letter {
         }
     }
 
-    /// The answer to a message.
+    /// The response to a message.
     pub fn response(&self) -> Self {
         Self {
             what: "ok".into(),

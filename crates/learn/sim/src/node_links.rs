@@ -73,11 +73,11 @@ impl NodeLink {
             .travel(self.links.from, ProcessId::Node(self.nth), letter)
             .await
         {
-            return Err(no_answer("the request was lost"));
+            return Err(no_response("the request was lost"));
         }
         match self.links.directory.node(self.links.from, self.nth) {
             Some((store, process)) if !process.is_over() => Ok((store, process)),
-            _ => Err(no_answer("connection refused")),
+            _ => Err(no_response("connection refused")),
         }
     }
 
@@ -89,7 +89,7 @@ impl NodeLink {
     ) -> Result<T, ChunkError> {
         // A process that has lost power cannot respond.
         if process.is_over() {
-            return Err(no_answer("the connection broke"));
+            return Err(no_response("the connection broke"));
         }
         if self
             .links
@@ -103,7 +103,7 @@ impl NodeLink {
         {
             response
         } else {
-            Err(no_answer("the response was lost"))
+            Err(no_response("the response was lost"))
         }
     }
 
@@ -138,7 +138,7 @@ impl NodeLink {
     }
 }
 
-fn no_answer(reason: &str) -> ChunkError {
+fn no_response(reason: &str) -> ChunkError {
     ChunkError::Unreachable {
         reason: reason.into(),
     }
@@ -149,12 +149,12 @@ macro_rules! carry {
     ($line:ident, $letter:expr, $store:ident => $call:expr) => {{
         let letter = $letter;
         let ($store, process) = $line.there(&letter).await?;
-        let answer = tokio::select! {
+        let response = tokio::select! {
             biased;
-            () = process.ended() => Err(no_answer("the connection broke")),
-            answer = $call => answer,
+            () = process.ended() => Err(no_response("the connection broke")),
+            response = $call => response,
         };
-        $line.back(&process, &letter, answer).await
+        $line.back(&process, &letter, response).await
     }};
 }
 use carry;
@@ -163,14 +163,14 @@ use carry;
 impl ChunkStore for NodeLink {
     async fn put(&self, id: ChunkId, crc: Crc32c, bytes: Bytes) -> Result<Stored, ChunkError> {
         match self.planted() {
-            Some(InjectedBug::EarlyAnswers) => self.answer_early(id, crc, bytes).await,
+            Some(InjectedBug::EarlyAnswers) => self.respond_early(id, crc, bytes).await,
             _ => self.put_now(id, crc, bytes).await,
         }
     }
 
     async fn fetch(&self, order: &Fetch) -> Result<Fetched, ChunkError> {
         if self.planted() == Some(InjectedBug::CopiesAreNotStored) {
-            let (stored, bad) = (Ok(self.answer_only().await?), Vec::new());
+            let (stored, bad) = (Ok(self.respond_only().await?), Vec::new());
             return Ok(Fetched { stored, bad });
         }
         let again = order.clone();
@@ -294,13 +294,13 @@ impl NodeLink {
     }
 
     /// Acknowledges the put at once, and stores the chunk later.
-    async fn answer_early(
+    async fn respond_early(
         &self,
         id: ChunkId,
         crc: Crc32c,
         bytes: Bytes,
     ) -> Result<Stored, ChunkError> {
-        let response = self.answer_only().await?;
+        let response = self.respond_only().await?;
         let line = self.clone();
         let (from, to) = (self.links.from, ProcessId::Node(self.nth));
         let pace = self.links.network.draw(from, to, |random| random.below(20));
@@ -313,7 +313,7 @@ impl NodeLink {
     }
 
     /// Acknowledges a put.
-    async fn answer_only(&self) -> Result<Stored, ChunkError> {
+    async fn respond_only(&self) -> Result<Stored, ChunkError> {
         let identity = self.identity().await?;
         let token = Token {
             boot: identity.boot,
@@ -329,7 +329,7 @@ impl NodeLink {
 
     async fn identity(&self) -> Result<NodeIdentity, ChunkError> {
         let identity = self.status().await?.identity;
-        identity.ok_or_else(|| no_answer("the node is not formatted"))
+        identity.ok_or_else(|| no_response("the node is not formatted"))
     }
 
     /// Replaces the sums of some parts with those that the metadata expect.
@@ -341,12 +341,12 @@ impl NodeLink {
     ) -> Result<Vec<HoldingRow>, ChunkError> {
         let identity = self.identity().await?;
         let coordinator = self.links.directory.coordinator_itself(0);
-        let coordinator = coordinator.ok_or_else(|| no_answer("no coordinator runs"))?;
+        let coordinator = coordinator.ok_or_else(|| no_response("no coordinator runs"))?;
         let tables = coordinator.group().stale_read();
-        let tables = tables.map_err(|error| no_answer(&error.to_string()))?;
+        let tables = tables.map_err(|error| no_response(&error.to_string()))?;
         for (part, row) in (first..=u8::MAX).zip(&mut rows) {
             let expected = query::holding(&tables, identity.node, identity.incarnation, part);
-            let expected = expected.map_err(|error| no_answer(&error.to_string()))?;
+            let expected = expected.map_err(|error| no_response(&error.to_string()))?;
             let is_hidden = match bug {
                 InjectedBug::AuditsSkipFiles => part >= 0x80,
                 _ => row.files == expected.files,

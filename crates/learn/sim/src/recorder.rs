@@ -121,9 +121,10 @@ pub enum What {
     Line {
         /// The line.
         text: String,
-        /// The answer.
-        answer: String,
-        /// Whether the script expects this answer.
+        /// The response.
+        #[serde(rename = "answer")]
+        response: String,
+        /// Whether the script expects this response.
         passed: bool,
     },
     /// From now on, a rule does not hold.

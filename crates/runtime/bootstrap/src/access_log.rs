@@ -126,7 +126,7 @@ pub struct LoggedResponse {
     pub address: Option<IpAddr>,
     /// The length that the request has announced.
     pub bytes_in: Option<u64>,
-    /// `true` if it answers a poll of the console, or if another server logs the same request.
+    /// `true` if it responds to a poll of the console, or if another server logs the same request.
     pub is_repeat: bool,
 }
 

@@ -1,7 +1,7 @@
 //! The server's side of connections with frames (see [`api::frames`]).
 //!
 //! All requests of a connection run in one task. Most of them wait for something else, or are
-//! answered from memory, which costs less than to start a task.
+//! served from memory, which costs less than to start a task.
 
 use std::io;
 use std::pin::pin;
@@ -102,12 +102,13 @@ pub fn accept<F: Future<Output = Result<(), FrameError>> + Send + 'static>(
 pub fn accept_calls<F: Future<Output = CallResult> + Send>(
     request: Request,
     path: &'static str,
-    answer: impl Fn(Call) -> F + Send + Sync + 'static,
+    respond: impl Fn(Call) -> F + Send + Sync + 'static,
 ) -> Response {
     let serving = move |opened, log: Option<AccessLog>| async move {
-        let (log, answer) = (&log, &answer);
+        let (log, respond) = (&log, &respond);
         let logged = |id: Option<String>, call| async move {
-            let work = answer(call).map(|body| body.filter(|bytes| bytes.len() <= MAX_CHUNK_BYTES));
+            let work =
+                respond(call).map(|body| body.filter(|bytes| bytes.len() <= MAX_CHUNK_BYTES));
             let Some(log) = log else { return work.await };
             let request = Logged {
                 id: id.unwrap_or_default().into(),
@@ -129,11 +130,11 @@ pub fn accept_calls<F: Future<Output = CallResult> + Send>(
         .unwrap_or_else(|why| (StatusCode::UPGRADE_REQUIRED, why).into_response())
 }
 
-/// Handles requests until the other side closes the connection. After `shutdown`, only answers
-/// those that have arrived. `answer` gets the id of the client's request as well.
+/// Handles requests until the other side closes the connection. After `shutdown`, only handles
+/// those that have arrived. `respond` gets the id of the client's request as well.
 pub async fn serve<O: DeserializeOwned, R: Serialize, F: Future<Output = R>>(
     opened: Opened,
-    answer: impl Fn(Option<String>, O) -> F,
+    respond: impl Fn(Option<String>, O) -> F,
 ) -> Result<(), FrameError> {
     let Opened {
         mut connection,
@@ -148,13 +149,13 @@ pub async fn serve<O: DeserializeOwned, R: Serialize, F: Future<Output = R>>(
             && let Some(request) = received.decode::<FrameRequest<O>>(&mut input)?
         {
             let number = request.number;
-            let result = answer(request.request_id, request.operation);
+            let result = respond(request.request_id, request.operation);
             work.push(result.map(move |result| FrameResponse { number, result }));
         }
         while output.len() < MAX_OUTPUT_BYTES
-            && let Some(Some(answer)) = work.next().now_or_never()
+            && let Some(Some(reply)) = work.next().now_or_never()
         {
-            sent.encode(&answer, &mut output);
+            sent.encode(&reply, &mut output);
         }
 
         if !output.is_empty() {
@@ -165,7 +166,7 @@ pub async fn serve<O: DeserializeOwned, R: Serialize, F: Future<Output = R>>(
                 // The other requests must continue: some may hold a place that others wait for.
                 tokio::select! {
                     done = &mut sending => break done.is_ok(),
-                    Some(answer) = work.next() => sent.encode(&answer, &mut output),
+                    Some(reply) = work.next() => sent.encode(&reply, &mut output),
                 }
             };
             if !is_sent {
@@ -179,7 +180,7 @@ pub async fn serve<O: DeserializeOwned, R: Serialize, F: Future<Output = R>>(
         input.reserve(READ_BYTES);
         let is_idle = work.is_empty();
         tokio::select! {
-            Some(answer) = work.next() => sent.encode(&answer, &mut output),
+            Some(reply) = work.next() => sent.encode(&reply, &mut output),
             read = connection.read_buf(&mut input), if !is_ending && work.len() < MAX_AT_ONCE => {
                 // After the end, no response can be sent.
                 if !matches!(read, Ok(1..)) {

@@ -400,12 +400,12 @@ async fn serve_with(
         let lacks_interim = expects_continue_without_body(&request) && !interim.queue();
         let request = request.map(|body| PacedBody::body(body, window, unread.clone()));
         let may_half_close = options.is_public && request.method().is_safe();
-        let answering = respond_to(router.clone(), request, options.is_public);
+        let responding = respond_to(router.clone(), request, options.is_public);
         let handling = handling.clone();
         let request_id = request_id.clone();
         handling.store(may_half_close, Ordering::Relaxed);
         async move {
-            let mut response = answering.await?;
+            let mut response = responding.await?;
             *request_id.lock() = response.headers().get(HEADER_REQUEST_ID).cloned();
             handling.store(false, Ordering::Relaxed);
             if lacks_interim || unread.get() && response.status().as_u16() >= 400 {
@@ -504,7 +504,7 @@ async fn respond_to(
         .catch_unwind()
         .await
     {
-        Ok(answered) => answered,
+        Ok(response) => response,
         Err(_) => {
             tracing::error!(
                 path,

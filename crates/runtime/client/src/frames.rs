@@ -32,7 +32,7 @@ const MAX_WAITING: usize = 1024;
 /// Maximum number of bytes that wait to be sent.
 const MAX_UNSENT_BYTES: usize = 4 << 20;
 
-/// Free memory for each read, so that one system call can take many answers.
+/// Free memory for each read, so that one system call can take many responses.
 const READ_BYTES: usize = 64 << 10;
 
 /// Time before another attempt to open a connection.
@@ -112,7 +112,7 @@ impl<R: DeserializeOwned + Send + 'static> FrameClient<R> {
     ) -> Result<R, NoResponse> {
         let line = self.line().ok_or(NoResponse::NotSent)?;
         let mut waiting = line.send(operation).ok_or(NoResponse::NotSent)?;
-        let response = timeout(within, &mut waiting.answer).await;
+        let response = timeout(within, &mut waiting.receiver).await;
         response
             .map_err(|_| NoResponse::Late)?
             .map_err(|_| NoResponse::Lost)
@@ -216,7 +216,7 @@ struct PendingRequests<R> {
     callers: BTreeMap<u32, oneshot::Sender<R>>,
     /// Number of requests whose responses have not arrived, including those of callers that have
     /// gone.
-    unanswered: u64,
+    pending: u64,
     /// Since when nothing has arrived, if there are such requests.
     silent_since: Instant,
     is_over: bool,
@@ -226,7 +226,7 @@ struct PendingRequests<R> {
 struct Pending<'a, R> {
     line: &'a Line<R>,
     number: u32,
-    answer: oneshot::Receiver<R>,
+    receiver: oneshot::Receiver<R>,
 }
 
 impl<R> Drop for Pending<'_, R> {
@@ -245,7 +245,7 @@ impl<R: DeserializeOwned> Line<R> {
             waiting: Mutex::new(PendingRequests {
                 last: 0,
                 callers: BTreeMap::new(),
-                unanswered: 0,
+                pending: 0,
                 silent_since: Instant::now(),
                 is_over: false,
             }),
@@ -258,11 +258,11 @@ impl<R: DeserializeOwned> Line<R> {
 
     /// Sends a request, unless too many wait, or wait for too long.
     fn send(&self, operation: impl Serialize) -> Option<Pending<'_, R>> {
-        let (sender, answer) = oneshot::channel();
+        let (sender, receiver) = oneshot::channel();
         let mut unsent = self.unsent.lock();
         let number = {
             let (mut waiting, now) = (self.waiting.lock(), Instant::now());
-            if waiting.unanswered == 0 {
+            if waiting.pending == 0 {
                 waiting.silent_since = now;
             }
             let is_full =
@@ -272,7 +272,7 @@ impl<R: DeserializeOwned> Line<R> {
             }
             waiting.last = waiting.last.wrapping_add(1);
             let number = waiting.last;
-            waiting.unanswered += 1;
+            waiting.pending += 1;
             waiting.callers.insert(number, sender);
             number
         };
@@ -289,7 +289,7 @@ impl<R: DeserializeOwned> Line<R> {
         Some(Pending {
             line: self,
             number,
-            answer,
+            receiver,
         })
     }
 
@@ -315,7 +315,7 @@ impl<R: DeserializeOwned> Line<R> {
     /// no response for too long while nothing arrived.
     async fn receive(&self, reader: &mut (impl AsyncRead + Unpin), input: &mut BytesMut) -> bool {
         loop {
-            let is_asked = self.waiting.lock().unanswered > 0;
+            let is_asked = self.waiting.lock().pending > 0;
             match timeout(self.silence.close_after, reader.read_buf(input)).await {
                 Ok(read) => return matches!(read, Ok(1..)),
                 Err(_) if is_asked => return false,
@@ -340,7 +340,7 @@ impl<R: DeserializeOwned> Line<R> {
                     Ok(Some(FrameResponse { number, result })) => {
                         let caller = {
                             let mut waiting = self.waiting.lock();
-                            waiting.unanswered = waiting.unanswered.saturating_sub(1);
+                            waiting.pending = waiting.pending.saturating_sub(1);
                             waiting.silent_since = Instant::now();
                             waiting.callers.remove(&number)
                         };

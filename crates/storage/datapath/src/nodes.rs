@@ -57,7 +57,7 @@ pub(crate) struct Peer {
 }
 
 impl Peer {
-    /// Returns `true` if anything has arrived from the node since the last call or answer.
+    /// Returns `true` if anything has arrived from the node since the last call or response.
     pub fn has_moved(&self) -> bool {
         self.stats.has_moved(self.store.pieces_received())
     }

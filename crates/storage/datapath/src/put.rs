@@ -69,8 +69,9 @@ pub(crate) async fn put(
 
 /// Puts a chunk. Repeats it for a while if the node is busy, so that short bursts cause no errors.
 ///
-/// After a timeout, it is repeated only while its write waits. The node answers the second put when
-/// the first one is durable. Other puts end, so that a node that hangs holds no memory for long.
+/// After a timeout, it is repeated only while its write waits. The node responds to the second put
+/// when the first one is durable. Other puts end, so that a node that hangs holds no memory for
+/// long.
 async fn put_with_retries(
     peer: &Peer,
     (id, crc): (ChunkId, Crc32c),

@@ -231,7 +231,7 @@ struct Reading<'a> {
     part: Part,
     candidates: std::vec::IntoIter<(NodeView, Arc<Peer>)>,
     asked: Requests<(NodeView, Arc<Peer>, Result<Bytes, ChunkError>)>,
-    /// Unanswered requests, except those to nodes that are known to be slow.
+    /// Pending requests, except those to nodes that are known to be slow.
     waiting: Vec<PendingRead>,
     /// The moment at which the last request takes longer than usual.
     hedge_at: Option<Instant>,
@@ -428,7 +428,7 @@ pub(crate) async fn read_from_node(
     match &response {
         Ok(bytes) => peer.stats.get_took(bytes.len(), begun.elapsed()),
         Err(ChunkError::Unreachable { .. }) => {}
-        Err(_) => peer.stats.get_answered(),
+        Err(_) => peer.stats.get_responded(),
     }
     response
 }

@@ -4,7 +4,7 @@
 //! recent reads is the time after which another node is asked as well. Large and small reads are
 //! separate, because a chunk of 4 MiB takes much longer than one of 4 KiB. A node that did not
 //! respond in time is *slow*. It is asked last, and only used for writes if no other node can take
-//! them, until it answers a probe.
+//! them, until it responds to a probe.
 
 use std::time::Duration;
 
@@ -36,7 +36,7 @@ struct Past {
     responded: Option<Instant>,
     /// Number of unfinished reads.
     asked: usize,
-    /// Time since which nothing has arrived from the node, if it still has to answer a read.
+    /// Time since which nothing has arrived from the node, if it still has to respond to a read.
     silent_since: Option<Instant>,
     /// Number of pieces of replies that had arrived at that time.
     pieces: u64,
@@ -111,18 +111,18 @@ impl NodeStats {
     /// Records the duration of a read of `bytes`.
     pub fn get_took(&self, bytes: usize, took: Duration) {
         self.0.lock().gets(bytes).add(took);
-        self.get_answered();
+        self.get_responded();
     }
 
-    /// Records that a read was answered, perhaps with an error.
-    pub fn get_answered(&self) {
+    /// Records that a read got a response, perhaps with an error.
+    pub fn get_responded(&self) {
         let mut past = self.0.lock();
         let now = Some(Instant::now());
         past.responded = now;
         past.silent_since = now;
     }
 
-    /// Returns `true` if anything has arrived since the last call or answer. The time without a
+    /// Returns `true` if anything has arrived since the last call or response. The time without a
     /// response then starts again.
     pub fn has_moved(&self, pieces: u64) -> bool {
         let mut past = self.0.lock();
@@ -154,7 +154,7 @@ impl NodeStats {
         self.0.lock().slow
     }
 
-    /// Returns the state of the node: silent, or it answered within `lately`. `None` if it was not
+    /// Returns the state of the node: silent, or it responded within `lately`. `None` if it was not
     /// used.
     pub fn seen(&self, lately: Duration) -> Option<Seen> {
         let past = self.0.lock();
@@ -171,7 +171,7 @@ impl NodeStats {
         !std::mem::replace(&mut self.0.lock().slow, true)
     }
 
-    /// Records that a probe was answered.
+    /// Records that a probe got a response.
     pub fn mark_well(&self) {
         self.0.lock().slow = false;
     }
@@ -245,9 +245,9 @@ mod tests {
         assert_eq!(
             stats.silent_at(time),
             first + time,
-            "given up is not answered"
+            "given up is not a response"
         );
-        stats.get_answered();
+        stats.get_responded();
         assert_eq!(stats.silent_at(time), Instant::now() + time);
 
         let responded = Instant::now();
@@ -261,7 +261,7 @@ mod tests {
         assert_eq!(
             stats.silent_at(time),
             Instant::now() + time,
-            "it has no unanswered request"
+            "it has no pending request"
         );
     }
 

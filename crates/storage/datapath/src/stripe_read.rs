@@ -94,9 +94,9 @@ struct Reading<'a> {
     candidates: Vec<VecDeque<(NodeView, Arc<Peer>)>>,
     tried: ShardSet,
     asked: Requests<Fetched>,
-    /// Unanswered requests, except those to nodes that did not respond in time.
+    /// Pending requests, except those to nodes that did not respond in time.
     waiting: Vec<PendingRead>,
-    /// Unanswered requests that do not take longer than usual yet, and the time when they will.
+    /// Pending requests that do not take longer than usual yet, and the time when they will.
     on_time: Vec<((u8, NodeId), Instant)>,
     have: BTreeMap<u8, Bytes>,
     errors: Vec<(u8, NodeId, ChunkError)>,

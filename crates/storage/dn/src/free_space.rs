@@ -269,7 +269,7 @@ mod tests {
                     ..
                 })
             ),
-            "an old answer is not used"
+            "an old response is not used"
         );
     }
 
@@ -284,7 +284,7 @@ mod tests {
         room.admit(1, Purpose::Objects, Duration::ZERO, request)
             .unwrap();
 
-        assert!(!room.admit_now(1, FRESH), "the answer is too old");
+        assert!(!room.admit_now(1, FRESH), "the response is too old");
         assert!(room.admit_now(1, Duration::ZERO));
         assert!(!room.admit_now(1, Duration::ZERO), "little space is left");
     }

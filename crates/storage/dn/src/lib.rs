@@ -5,7 +5,7 @@
 //! chunk by placement, and the coordinator records them. For a repair, the leader tells it which
 //! file to fetch from which other nodes.
 //!
-//! | Module | Question it answers |
+//! | Module | Question |
 //! |---|---|
 //! | [`layout`] | Where is a chunk on the disk, and in which order is it written and synced? |
 //! | [`segments`] | How are small chunks written together? |

@@ -1,7 +1,7 @@
 //! Late responses: a node has stored its copy after the write was reported as successful.
 //!
 //! The metadata can record a copy only if the chunk has a record, which the next commit of the
-//! upload creates. So late responses wait in [`LateAnswers`]. The commit contains those that have
+//! upload creates. So late responses wait in [`LateResponses`]. The commit contains those that have
 //! arrived. Later ones are confirmed by separate changes (see `follow::confirm_late`).
 
 use datapath::LateAck;
@@ -19,7 +19,7 @@ pub(crate) struct LateResponses {
     arrived: mpsc::Receiver<LateAck>,
 }
 
-/// A running commit. Answers that it does not contain are confirmed after this is dropped.
+/// A running commit. Responses that it does not contain are confirmed after this is dropped.
 pub(crate) struct Committing {
     _ended: Option<oneshot::Sender<()>>,
 }
@@ -96,7 +96,7 @@ fn add_response(units: &mut WrittenUnits, late: &LateReplica) -> bool {
         return false;
     };
 
-    // If a body contains a chunk twice, its nodes answer twice.
+    // If a body contains a chunk twice, its nodes respond twice.
     let response = (late.node, late.incarnation);
     if !responses.contains(&response) {
         responses.push(response);

@@ -1,4 +1,4 @@
-//! Small puts while one of three nodes answers late.
+//! Small puts while one of three nodes responds late.
 
 use std::path::Path;
 use std::time::{Duration, Instant};

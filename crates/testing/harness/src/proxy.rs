@@ -17,7 +17,7 @@ pub struct LinkFaults {
     /// Nothing reaches the server.
     pub lose_requests: bool,
     /// Nothing comes back from it.
-    pub lose_answers: bool,
+    pub lose_responses: bool,
 }
 
 /// A proxy in front of one server.
@@ -60,7 +60,7 @@ async fn forward(client: TcpStream, target: String, weather: Arc<RwLock<LinkFaul
         weather.lose_requests
     });
     let responses = pump(from_server, to_client, weather, |weather| {
-        weather.lose_answers
+        weather.lose_responses
     });
     tokio::join!(requests, responses);
 }

@@ -3,7 +3,7 @@
 //! Each run stores objects, and then lets one device after the other die, become read-only, flip a
 //! bit, or get a bad sector, in any kind of file. Whenever the status says that the data is safe
 //! again, `fsck` compares the metadata with what the *devices* hold. At last a bit flips in a file
-//! of the coordinator, which must then refuse to serve, or answer correctly.
+//! of the coordinator, which must then refuse to serve, or respond correctly.
 //!
 //! A dead disk must be noticed without a command. Damage inside a file needs a check, as it needs a
 //! pass of scrubbing in a real store.

@@ -61,7 +61,7 @@ pub enum Asked {
 
 /// A response.
 #[derive(Clone, Debug)]
-pub enum Answered {
+pub enum Outcome {
     /// The put succeeded, with this version number.
     Put(u64),
     /// The delete succeeded.
@@ -103,7 +103,7 @@ pub struct Event {
     /// The request.
     pub asked: Asked,
     /// The response.
-    pub answered: Answered,
+    pub outcome: Outcome,
 }
 
 /// An error that the model found.
@@ -192,29 +192,29 @@ fn outcomes(before: &BTreeSet<KeyVersion>, events: &[&Event]) -> BTreeSet<KeyVer
 fn steps(state: &KeyVersion, event: &Event) -> Vec<KeyVersion> {
     let done = effect(state, &event.asked);
     let etag = state.as_ref().map(|version| version.etag.clone());
-    let right = match (&event.answered, &event.asked) {
-        (Answered::Unknown, _) => return done.into_iter().chain([state.clone()]).collect(),
-        (Answered::Done, Asked::Delete { .. }) => return vec![None],
-        (Answered::Done, _) => return done.into_iter().collect(),
-        (Answered::Read(bytes), _) => state
+    let right = match (&event.outcome, &event.asked) {
+        (Outcome::Unknown, _) => return done.into_iter().chain([state.clone()]).collect(),
+        (Outcome::Done, Asked::Delete { .. }) => return vec![None],
+        (Outcome::Done, _) => return done.into_iter().collect(),
+        (Outcome::Read(bytes), _) => state
             .as_ref()
             .is_some_and(|version| version.bytes == *bytes),
-        (Answered::Nothing, _) => return vec![state.clone()],
-        (Answered::Put(revision), Asked::Put { .. }) => {
+        (Outcome::Nothing, _) => return vec![state.clone()],
+        (Outcome::Put(revision), Asked::Put { .. }) => {
             let version = done.clone().flatten();
             return done
                 .filter(|_| version.is_some_and(|version| version.revision == *revision))
                 .into_iter()
                 .collect();
         }
-        (Answered::Deleted, Asked::Delete { .. }) => return done.into_iter().collect(),
-        (Answered::Refused(found), Asked::Put { .. } | Asked::Delete { .. }) => {
+        (Outcome::Deleted, Asked::Delete { .. }) => return done.into_iter().collect(),
+        (Outcome::Refused(found), Asked::Put { .. } | Asked::Delete { .. }) => {
             done.is_none() && *found == etag
         }
-        (Answered::Absent, Asked::Put { .. }) => false,
-        (Answered::Absent, Asked::Delete { .. } | Asked::Look) => state.is_none(),
+        (Outcome::Absent, Asked::Put { .. }) => false,
+        (Outcome::Absent, Asked::Delete { .. } | Asked::Look) => state.is_none(),
         (
-            Answered::Seen {
+            Outcome::Seen {
                 size,
                 etag,
                 revision,
@@ -278,7 +278,7 @@ fn explain(key: &[u8], before: &BTreeSet<KeyVersion>, events: &[&Event]) -> Stri
         begun,
         ended,
         asked,
-        answered,
+        outcome,
         ..
     } in events
     {
@@ -296,7 +296,7 @@ fn explain(key: &[u8], before: &BTreeSet<KeyVersion>, events: &[&Event]) -> Stri
         };
         text.push_str(&format!(
             "\n  {begun}..{ended}: {asked} -> {}",
-            show_answer(answered)
+            show_outcome(outcome)
         ));
     }
 
@@ -315,9 +315,9 @@ fn show_state(state: &KeyVersion) -> String {
 }
 
 /// Describes a response in a few words.
-pub fn show_answer(answered: &Answered) -> String {
-    match answered {
-        Answered::Seen {
+pub fn show_outcome(outcome: &Outcome) -> String {
+    match outcome {
+        Outcome::Seen {
             size,
             etag,
             revision,
@@ -328,7 +328,7 @@ pub fn show_answer(answered: &Answered) -> String {
             });
             format!("{size} bytes {} r{revision}{part}", short(etag))
         }
-        Answered::Read(bytes) => format!(
+        Outcome::Read(bytes) => format!(
             "{} bytes {}",
             bytes.len(),
             short(&ChunkId::of(bytes).to_hex())
@@ -377,19 +377,19 @@ mod tests {
         }
     }
 
-    fn event((begun, ended): (u64, u64), asked: Asked, answered: Answered) -> Event {
+    fn event((begun, ended): (u64, u64), asked: Asked, outcome: Outcome) -> Event {
         Event {
             key: b"k".to_vec(),
             begun,
             ended,
             asked,
-            answered,
+            outcome,
         }
     }
 
-    fn seen(text: &'static str, revision: u64) -> Answered {
+    fn seen(text: &'static str, revision: u64) -> Outcome {
         let part = Some((0..text.len() as u64, Bytes::from(text)));
-        Answered::Seen {
+        Outcome::Seen {
             size: text.len() as u64,
             etag: text.into(),
             revision,
@@ -415,54 +415,54 @@ mod tests {
         let table = [
             (
                 "an acknowledged put",
-                vec![event((0, 1), put("a", any()), Answered::Put(1))],
+                vec![event((0, 1), put("a", any()), Outcome::Put(1))],
                 "a1",
             ),
             (
                 "a put that was cut off",
-                vec![event((0, NEVER), put("a", any()), Answered::Unknown)],
+                vec![event((0, NEVER), put("a", any()), Outcome::Unknown)],
                 "- a1",
             ),
             (
                 "two at once",
                 vec![
-                    event((0, 5), put("a", any()), Answered::Put(1)),
-                    event((1, 4), put("b", any()), Answered::Put(2)),
+                    event((0, 5), put("a", any()), Outcome::Put(1)),
+                    event((1, 4), put("b", any()), Outcome::Put(2)),
                 ],
                 "b2",
             ),
             (
                 "two at once that both say they were first",
                 vec![
-                    event((0, 5), put("a", any()), Answered::Put(1)),
-                    event((1, 4), put("b", any()), Answered::Put(1)),
+                    event((0, 5), put("a", any()), Outcome::Put(1)),
+                    event((1, 4), put("b", any()), Outcome::Put(1)),
                 ],
                 "",
             ),
             (
-                "a read after an answered put that does not see it",
+                "a read after an acknowledged put that does not see it",
                 vec![
-                    event((0, 1), put("a", any()), Answered::Put(1)),
-                    event((2, 3), Asked::Look, Answered::Absent),
+                    event((0, 1), put("a", any()), Outcome::Put(1)),
+                    event((2, 3), Asked::Look, Outcome::Absent),
                 ],
                 "",
             ),
             (
                 "a concurrent read may or may not see it",
                 vec![
-                    event((0, 3), put("a", any()), Answered::Put(1)),
-                    event((1, 2), Asked::Look, Answered::Absent),
+                    event((0, 3), put("a", any()), Outcome::Put(1)),
+                    event((1, 2), Asked::Look, Outcome::Absent),
                 ],
                 "a1",
             ),
             (
                 "a refusal that proves a put that was cut off",
                 vec![
-                    event((0, NEVER), put("a", any()), Answered::Unknown),
+                    event((0, NEVER), put("a", any()), Outcome::Unknown),
                     event(
                         (1, 2),
                         put("b", create_only()),
-                        Answered::Refused(Some("a".into())),
+                        Outcome::Refused(Some("a".into())),
                     ),
                 ],
                 "a1",
@@ -470,8 +470,8 @@ mod tests {
             (
                 "a read that proves the contrary",
                 vec![
-                    event((0, NEVER), put("a", any()), Answered::Unknown),
-                    event((1, 2), Asked::Look, Answered::Absent),
+                    event((0, NEVER), put("a", any()), Outcome::Unknown),
+                    event((1, 2), Asked::Look, Outcome::Absent),
                     event((3, 4), Asked::Look, seen("b", 1)),
                 ],
                 "",
@@ -479,7 +479,7 @@ mod tests {
             (
                 "a put executed twice shows in the number",
                 vec![
-                    event((0, 1), put("a", any()), Answered::Put(1)),
+                    event((0, 1), put("a", any()), Outcome::Put(1)),
                     event((2, 3), Asked::Look, seen("a", 2)),
                 ],
                 "",
@@ -489,7 +489,7 @@ mod tests {
                 vec![event(
                     (0, 1),
                     Asked::Delete { when: any() },
-                    Answered::Deleted,
+                    Outcome::Deleted,
                 )],
                 "",
             ),

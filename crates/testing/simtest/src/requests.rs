@@ -12,7 +12,7 @@ use objects::{GetRequest, ObjectError, Objects, PutRequest};
 use sim::random::Random;
 
 use crate::contents::Contents;
-use crate::model::{Answered, Asked, Key, Model, Version, etag_of, short, show};
+use crate::model::{Asked, Key, Model, Outcome, Version, etag_of, short, show};
 
 /// Bucket of all objects.
 pub const BUCKET: &str = "sim";
@@ -70,7 +70,7 @@ pub struct Put {
 #[derive(Clone, Debug)]
 pub struct ClientResponse {
     /// The response in the form of the model.
-    pub answered: Answered,
+    pub outcome: Outcome,
     /// An error that is only allowed while there is a fault.
     pub trouble: Option<String>,
 }
@@ -223,7 +223,7 @@ impl Request {
         match self.disconnect_after {
             None => made.await,
             Some(disconnect_after) => {
-                let gone = ClientResponse::plain(Answered::Unknown);
+                let gone = ClientResponse::plain(Outcome::Unknown);
                 tokio::time::timeout(disconnect_after, made)
                     .await
                     .unwrap_or(Ok(gone))
@@ -270,16 +270,16 @@ impl std::fmt::Display for Request {
 }
 
 impl ClientResponse {
-    fn plain(answered: Answered) -> Self {
+    fn plain(outcome: Outcome) -> Self {
         Self {
-            answered,
+            outcome,
             trouble: None,
         }
     }
 
-    fn trouble(answered: Answered, error: &ObjectError) -> Self {
+    fn trouble(outcome: Outcome, error: &ObjectError) -> Self {
         Self {
-            answered,
+            outcome,
             trouble: Some(error.to_string()),
         }
     }
@@ -344,9 +344,9 @@ impl Put {
                     self.etag
                 ))
             }
-            Ok(done) => Ok(ClientResponse::plain(Answered::Put(done.revision))),
+            Ok(done) => Ok(ClientResponse::plain(Outcome::Put(done.revision))),
             Err(ObjectError::BodyBroken(_)) if self.breaks_at.is_some() => {
-                Ok(ClientResponse::plain(Answered::Nothing))
+                Ok(ClientResponse::plain(Outcome::Nothing))
             }
             Err(error) => Ok(refused(error)),
         }
@@ -426,8 +426,8 @@ async fn get(
     }
 }
 
-fn seen(head: &objects::ObjectHead, part: Option<(std::ops::Range<u64>, Bytes)>) -> Answered {
-    Answered::Seen {
+fn seen(head: &objects::ObjectHead, part: Option<(std::ops::Range<u64>, Bytes)>) -> Outcome {
+    Outcome::Seen {
         size: head.row.size,
         etag: head.row.etag.clone(),
         revision: head.row.revision,
@@ -437,15 +437,15 @@ fn seen(head: &objects::ObjectHead, part: Option<(std::ops::Range<u64>, Bytes)>)
 
 fn not_seen(error: ObjectError) -> ClientResponse {
     match error {
-        ObjectError::NotFound => ClientResponse::plain(Answered::Absent),
-        error => ClientResponse::trouble(Answered::Nothing, &error),
+        ObjectError::NotFound => ClientResponse::plain(Outcome::Absent),
+        error => ClientResponse::trouble(Outcome::Nothing, &error),
     }
 }
 
 fn deleted(outcome: Result<(), ObjectError>) -> ClientResponse {
     match outcome {
-        Ok(()) => ClientResponse::plain(Answered::Deleted),
-        Err(ObjectError::NotFound) => ClientResponse::plain(Answered::Absent),
+        Ok(()) => ClientResponse::plain(Outcome::Deleted),
+        Err(ObjectError::NotFound) => ClientResponse::plain(Outcome::Absent),
         Err(error) => refused(error),
     }
 }
@@ -454,12 +454,12 @@ fn deleted(outcome: Result<(), ObjectError>) -> ClientResponse {
 fn refused(error: ObjectError) -> ClientResponse {
     match error {
         ObjectError::Refused(Refusal::Precondition { etag }) => {
-            ClientResponse::plain(Answered::Refused(etag))
+            ClientResponse::plain(Outcome::Refused(etag))
         }
         ObjectError::Meta(
             api::MetaError::OutcomeUnknown { .. } | api::MetaError::Failed { .. },
-        ) => ClientResponse::trouble(Answered::Unknown, &error),
-        error => ClientResponse::trouble(Answered::Nothing, &error),
+        ) => ClientResponse::trouble(Outcome::Unknown, &error),
+        error => ClientResponse::trouble(Outcome::Nothing, &error),
     }
 }
 

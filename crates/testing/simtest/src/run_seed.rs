@@ -28,7 +28,7 @@ pub struct Finding {
 pub struct RunSummary {
     /// Numbers of events.
     pub counts: Counts,
-    /// A digest of every request, answer and fault.
+    /// A digest of every request, response and fault.
     pub digest: u64,
 }
 

@@ -27,7 +27,7 @@ use tokio_util::sync::CancellationToken;
 use crate::checks::{self, Damaged};
 use crate::contents::Contents;
 use crate::faults::{Fault, When};
-use crate::model::{Answered, Asked, Event, Key, Model, show_answer};
+use crate::model::{Asked, Event, Key, Model, Outcome, show_outcome};
 use crate::notes::{Counts, Notes};
 use crate::requests::{ClientResponse, Request, bucket};
 
@@ -190,7 +190,7 @@ impl<'a> Scenario<'a> {
             .map_err(|wrong| wrong.to_string())
     }
 
-    /// Sends the requests and waits until all are answered or the gateway has ended.
+    /// Sends the requests and waits until all have a response or the gateway has ended.
     async fn make_all(
         &mut self,
         requests: &[Request],
@@ -252,27 +252,27 @@ impl<'a> Scenario<'a> {
         for (request, slot) in requests.iter().zip(slots) {
             self.notes.counts.operations += 1;
             let Some(begun) = slot.begun else { continue };
-            let (ended, answered, trouble) = match slot.ended {
-                None => (u64::MAX, Answered::Unknown, None),
+            let (ended, outcome, trouble) = match slot.ended {
+                None => (u64::MAX, Outcome::Unknown, None),
                 Some((at, response)) => {
-                    let ClientResponse { answered, trouble } = response?;
-                    let at = if matches!(answered, Answered::Unknown) {
+                    let ClientResponse { outcome, trouble } = response?;
+                    let at = if matches!(outcome, Outcome::Unknown) {
                         u64::MAX
                     } else {
                         at
                     };
-                    (at, answered, trouble)
+                    (at, outcome, trouble)
                 }
             };
             self.notes.counts.acknowledged +=
-                u64::from(matches!(answered, Answered::Put(_) | Answered::Deleted));
-            self.notes.counts.unknown += u64::from(matches!(answered, Answered::Unknown));
+                u64::from(matches!(outcome, Outcome::Put(_) | Outcome::Deleted));
+            self.notes.counts.unknown += u64::from(matches!(outcome, Outcome::Unknown));
 
             let key = String::from_utf8_lossy(&request.key).into_owned();
             let why = trouble.as_deref().unwrap_or("");
             self.note(format!(
                 "{begun}: {request} -> {} {why}",
-                show_answer(&answered)
+                show_outcome(&outcome)
             ));
             if let Some(trouble) = trouble.filter(|_| calm) {
                 return Err(format!("{key}: failed without a fault: {trouble}"));
@@ -282,7 +282,7 @@ impl<'a> Scenario<'a> {
                 begun,
                 ended,
                 asked: request.asked(),
-                answered,
+                outcome,
             });
         }
 
@@ -308,12 +308,12 @@ impl<'a> Scenario<'a> {
 
         let mut seen: Vec<Event> = Vec::new();
         let moment = self.moments.fetch_add(1, Ordering::Relaxed);
-        let look = |key: Key, answered| Event {
+        let look = |key: Key, outcome| Event {
             key,
             begun: moment,
             ended: moment,
             asked: Asked::Look,
-            answered,
+            outcome,
         };
 
         loop {
@@ -342,7 +342,7 @@ impl<'a> Scenario<'a> {
                 query.after = Some(key.clone());
                 seen.push(look(
                     key,
-                    Answered::Seen {
+                    Outcome::Seen {
                         size,
                         etag,
                         revision,
@@ -361,7 +361,7 @@ impl<'a> Scenario<'a> {
             .iter()
             .filter(|key| key.starts_with(prefix) && !listed.contains(*key));
         let absent: Vec<_> = absent
-            .map(|key| look(key.clone(), Answered::Absent))
+            .map(|key| look(key.clone(), Outcome::Absent))
             .collect();
         self.note(format!(
             "{moment}: list {:?}: {} objects",

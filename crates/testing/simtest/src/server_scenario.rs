@@ -21,7 +21,7 @@ use simio::entropy::random_bytes;
 use tokio_util::sync::CancellationToken;
 
 use crate::faults::Fault;
-use crate::model::{Answered, Asked, Event, Key, Model, show_answer};
+use crate::model::{Asked, Event, Key, Model, Outcome, show_outcome};
 use crate::notes::Notes;
 use crate::repair_run::text;
 use crate::server_client::ServerClient;
@@ -151,14 +151,14 @@ impl<'a> ServerScenario<'a> {
         let mut events = Vec::new();
         for (event, line) in join_all(requests.into_iter().map(|request| self.send(request))).await
         {
-            let is_unknown = matches!(event.answered, Answered::Unknown);
+            let is_unknown = matches!(event.outcome, Outcome::Unknown);
             if is_unknown && must_succeed {
                 return Err(format!("failed without a fault: {line}"));
             }
 
             self.notes.counts.operations += 1;
             self.notes.counts.unknown += u64::from(is_unknown);
-            self.notes.counts.acknowledged += u64::from(matches!(event.answered, Answered::Done));
+            self.notes.counts.acknowledged += u64::from(matches!(event.outcome, Outcome::Done));
             self.notes.add(line);
             events.push(event);
         }
@@ -183,14 +183,14 @@ impl<'a> ServerScenario<'a> {
         tokio::time::sleep(after).await;
         let begun = next_moment();
         let response = self.clients[server].send(method.clone(), &key, body).await;
-        let (answered, ended) = match &response {
-            Ok(bytes) if method == Method::GET => (Answered::Read(bytes.clone()), next_moment()),
-            Ok(_) => (Answered::Done, next_moment()),
+        let (outcome, ended) = match &response {
+            Ok(bytes) if method == Method::GET => (Outcome::Read(bytes.clone()), next_moment()),
+            Ok(_) => (Outcome::Done, next_moment()),
             Err(NativeError::Refused {
                 status: StatusCode::NOT_FOUND,
                 ..
-            }) => (Answered::Absent, next_moment()),
-            Err(_) => (Answered::Unknown, u64::MAX),
+            }) => (Outcome::Absent, next_moment()),
+            Err(_) => (Outcome::Unknown, u64::MAX),
         };
 
         let line = format!(
@@ -198,7 +198,7 @@ impl<'a> ServerScenario<'a> {
             self.cluster.clock().monotonic(),
             server + 1,
             key.escape_ascii(),
-            response.map_or_else(text, |_| show_answer(&answered))
+            response.map_or_else(text, |_| show_outcome(&outcome))
         );
         (
             Event {
@@ -206,7 +206,7 @@ impl<'a> ServerScenario<'a> {
                 begun,
                 ended,
                 asked,
-                answered,
+                outcome,
             },
             line,
         )

@@ -45,9 +45,9 @@ pub fn client_file() -> Option<PathBuf> {
 }
 
 /// A directory that is closed to this user counts, so that the error names it.
-fn file_in(home: PathBuf) -> Option<PathBuf> {
-    let file = home.join("client.toml");
-    let is_closed = |error: Error| error.kind() == ErrorKind::PermissionDenied && home.is_dir();
+fn file_in(data_dir: PathBuf) -> Option<PathBuf> {
+    let file = data_dir.join("client.toml");
+    let is_closed = |error: Error| error.kind() == ErrorKind::PermissionDenied && data_dir.is_dir();
     file.try_exists().unwrap_or_else(is_closed).then_some(file)
 }
 

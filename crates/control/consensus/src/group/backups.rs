@@ -14,8 +14,8 @@ use crate::record::{Kind, LogEntry};
 use crate::{MAX_ENTRY_BYTES, snapshot};
 
 impl Group {
-    /// Returns all tables as a snapshot stream with all proposals that were answered before this
-    /// call.
+    /// Returns all tables as a snapshot stream with all proposals that were acknowledged before
+    /// this call.
     ///
     /// Its header contains the time `now_ms`. Until the stream is dropped, the tables keep the
     /// pages of this moment.

@@ -9,7 +9,7 @@
 //!
 //! Second, the last index that any member can have seen as committed. That is the largest of:
 //!
-//! - the index of the leader's tables, from which it answers changes and reads;
+//! - the index of the leader's tables, from which it serves changes and reads;
 //! - the highest commit index that it has sent, up to which followers may have applied entries;
 //! - the read index that openraft has confirmed once in this term, which covers earlier terms.
 //!

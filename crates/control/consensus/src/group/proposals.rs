@@ -6,8 +6,8 @@
 //!
 //! # Waiting for writers
 //!
-//! After an entry with *n* proposals is answered, its writers send their next ones, but not all at
-//! the same moment. Without a wait, the first would be alone in its entry, and the other *n* − 1
+//! After an entry with *n* proposals is acknowledged, its writers send their next ones, but not all
+//! at the same moment. Without a wait, the first would be alone in its entry, and the other *n* − 1
 //! would have to wait for it. So if *m* more proposals wait already, the next entry is sent when it
 //! has *n* + *m* proposals. Without the *m*, two groups of writers would take turns forever. If *n*
 //! is 1 and *m* is 0, there is no wait.
@@ -70,7 +70,7 @@ pub(crate) struct Proposal {
     pub(crate) commands: Vec<Command>,
     /// Their encoded length.
     pub(crate) bytes: usize,
-    pub(crate) answer: oneshot::Sender<Result<Proposed, ProposeError>>,
+    pub(crate) reply_to: oneshot::Sender<Result<Proposed, ProposeError>>,
 }
 
 /// Writes commands as one entry. Implemented by `Entries`, and by the tests below.
@@ -91,7 +91,7 @@ pub(crate) async fn run<W: Write>(mut queue: mpsc::Receiver<Proposal>, writer: A
         // not overwrite later changes.
         gathered
             .proposals
-            .retain(|proposal| !proposal.answer.is_closed());
+            .retain(|proposal| !proposal.reply_to.is_closed());
         if gathered.proposals.is_empty() {
             continue;
         }
@@ -103,7 +103,7 @@ pub(crate) async fn run<W: Write>(mut queue: mpsc::Receiver<Proposal>, writer: A
             .collect();
         let (commands, waiting): (Vec<_>, Vec<_>) = proposals
             .into_iter()
-            .map(|proposal| (proposal.commands, proposal.answer))
+            .map(|proposal| (proposal.commands, proposal.reply_to))
             .unzip();
         let written = writer
             .write(expected_term, commands.into_iter().flatten().collect())
@@ -296,15 +296,15 @@ mod tests {
         count: usize,
         bytes: usize,
     ) -> Result<usize, ProposeError> {
-        let (response, answered) = oneshot::channel();
+        let (response, receiver) = oneshot::channel();
         let proposal = Proposal {
             expected_term,
             commands: vec![Command::Barrier; count],
             bytes,
-            answer: response,
+            reply_to: response,
         };
         assert!(queue.try_send(proposal).is_ok());
-        answered
+        receiver
             .await
             .unwrap()
             .map(|proposed| proposed.replies.len())
@@ -395,7 +395,7 @@ mod tests {
                     expected_term: None,
                     commands: Vec::new(),
                     bytes: 1,
-                    answer: oneshot::channel().0,
+                    reply_to: oneshot::channel().0,
                 };
                 assert!(sender.try_send(proposal).is_ok());
             }
@@ -452,7 +452,7 @@ mod tests {
                 expected_term: None,
                 commands: Vec::new(),
                 bytes: 1,
-                answer: oneshot::channel().0,
+                reply_to: oneshot::channel().0,
             };
             gathered.proposals.push(proposal);
             assert!(gathered.fill(&mut queue).await);

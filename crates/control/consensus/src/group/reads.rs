@@ -21,7 +21,8 @@ use crate::wire::{MemberRequest, PeerResponse};
 const READ_WITHIN: Duration = Duration::from_secs(2);
 
 impl Group {
-    /// Returns the tables with all proposals that were answered before this call, by any member.
+    /// Returns the tables with all proposals that were acknowledged before this call, by any
+    /// member.
     ///
     /// The leader asks a majority whether it still leads. A follower asks the leader. Both get the
     /// index of the last committed entry, and wait until their own tables contain it. Concurrent

@@ -25,12 +25,12 @@ impl Group {
         }
         let group = self.clone();
         // A sender that disconnects must not interrupt the installation of a snapshot.
-        let answered =
+        let result =
             crate::raft::running::spawn_uncancellable(
                 async move { group.take_up(from, request).await },
             )
             .await;
-        answered.unwrap_or_else(|lost| PeerResponse::Refused(lost.to_string()))
+        result.unwrap_or_else(|lost| PeerResponse::Refused(lost.to_string()))
     }
 
     async fn take_up(&self, from: u64, ask: MemberRequest) -> PeerResponse {
@@ -87,10 +87,10 @@ impl Group {
             }
             MemberRequest::RolledBack(had) => {
                 let inner = &self.inner;
-                let answer = inner.rolled_back.told(had, inner.log.as_ref()).await;
+                let reply = inner.rolled_back.told(had, inner.log.as_ref()).await;
                 raft.runtime_config()
                     .elect(inner.rolled_back.why().is_none());
-                answer
+                reply
             }
             MemberRequest::Report { agreed } => {
                 PeerResponse::Report(self.inner.comparison.report(agreed).await)

@@ -7,8 +7,8 @@
 //!
 //! So a leader remembers how much each follower has acknowledged in its term. If a follower's log
 //! later ends before that position, the leader tells it so. The follower writes a marker into its
-//! directory, answers the others with [`PeerResponse::RolledBack`] from then on, and does not stand
-//! for election. An operator replaces it by a new member with `kvfs coord members replace`.
+//! directory, responds to the others with [`PeerResponse::RolledBack`] from then on, and does not
+//! stand for election. An operator replaces it by a new member with `kvfs coord members replace`.
 //!
 //! Limit: a leader only knows what was acknowledged to itself. If the leadership changed while the
 //! member was down, the new leader sends it the missing entries, and nothing is reported.

@@ -1,14 +1,14 @@
 //! Keeps a group working while the syncs of its followers take longer than a heartbeat.
 //!
-//! Openraft gives each request of the leader one heartbeat interval. And a follower answers a
+//! Openraft gives each request of the leader one heartbeat interval. And a follower responds to a
 //! heartbeat only when all entries before it are synced. So with slow disks, no entry would be
 //! acknowledged in time, and the leader could not confirm that it leads. Two rules prevent this:
 //!
-//! - **A follower answers a late heartbeat itself.** Success means two things: it has voted for no
-//!   later leader, and it has the entry that the heartbeat names. The first holds if the last vote
-//!   given to its log is that of this leader, because a vote goes there before it is granted. The
-//!   second holds if it has acknowledged that entry to this leader before.
-//! - **The leader waits longer for entries**, as long as the follower answers heartbeats.
+//! - **A follower responds to a late heartbeat itself.** Success means two things: it has voted for
+//!   no later leader, and it has the entry that the heartbeat names. The first holds if the last
+//!   vote given to its log is that of this leader, because a vote goes there before it is granted.
+//!   The second holds if it has acknowledged that entry to this leader before.
+//! - **The leader waits longer for entries**, as long as the follower responds to heartbeats.
 //!
 //! An election needs three syncs in a row before the first heartbeat: the candidate's vote, a
 //! voter's, and the winner's. Two more rules let it take longer than the election timeout:

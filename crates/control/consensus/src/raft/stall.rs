@@ -2,10 +2,10 @@
 //!
 //! A disk can hang without an error, for example because of a frozen file system or a lost
 //! connection to a storage network. Raft does not notice: the leader sends heartbeats without its
-//! disk, so it stays the leader, but requests that need its tables are not answered.
+//! disk, so it stays the leader, but requests that need its tables get no response.
 //!
 //! So a task checks the oldest write of the log and the current apply. If one of them takes longer
-//! than [`LIMIT`] and no sync ends meanwhile, the disk hangs. This member then answers no requests
+//! than [`LIMIT`] and no sync ends meanwhile, the disk hangs. This member then serves no requests
 //! and does not take part in the group. If it leads, it hands the leadership over. A group of one
 //! can only report the fault. When the disk responds again, everything continues.
 //!

@@ -1,8 +1,8 @@
 //! Sends a snapshot from the leader to a member that is too far behind for the log.
 //!
 //! The stream of [`crate::snapshot`] is sent in parts of about 1 MiB. The receiver writes each part
-//! to a new file and then answers. There is one transfer at a time on each side. The new tables are
-//! used only after the last part has arrived, the stream is verified, and the file is durable.
+//! to a new file and then responds. There is one transfer at a time on each side. The new tables
+//! are used only after the last part has arrived, the stream is verified, and the file is durable.
 //!
 //! A transfer can take longer than the log is kept. So the leader holds the entries that follow the
 //! snapshot until the member has caught up. Otherwise it would need the next snapshot at once.

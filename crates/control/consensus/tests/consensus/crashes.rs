@@ -1,4 +1,4 @@
-//! Power cuts at any moment: what was answered survives, and no log id is given out twice.
+//! Power cuts at any moment: what was acknowledged survives, and no log id is given out twice.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,10 +11,10 @@ use crate::common::*;
 /// The responses that a client got.
 #[derive(Default)]
 struct Known {
-    /// Answered: name → index.
-    answered: BTreeMap<String, u64>,
-    /// Asked for and not answered.
-    unanswered: BTreeSet<String>,
+    /// Acknowledged: name → index.
+    acknowledged: BTreeMap<String, u64>,
+    /// Asked for and not acknowledged.
+    unacknowledged: BTreeSet<String>,
     /// Every log id that a response ever named.
     log_ids: BTreeSet<(u64, LogPosition)>,
 }
@@ -89,9 +89,9 @@ async fn one_life(disk: &SimDisk, nth: u32, known: &mut Known) -> Result<(), Str
                             proposed.term
                         ));
                     }
-                    known.answered.insert(name, proposed.index);
+                    known.acknowledged.insert(name, proposed.index);
                 }
-                Err(_) => drop(known.unanswered.insert(name)),
+                Err(_) => drop(known.unacknowledged.insert(name)),
             }
         }
     }
@@ -100,21 +100,20 @@ async fn one_life(disk: &SimDisk, nth: u32, known: &mut Known) -> Result<(), Str
 }
 
 impl Known {
-    /// Checks that all answered commands are in the tables, at their place, and no others.
+    /// Checks that all acknowledged commands are in the tables, at their place, and no others.
     fn check(&self, found: &BTreeMap<String, u64>) -> Result<(), String> {
-        for (name, index) in &self.answered {
+        for (name, index) in &self.acknowledged {
             if found.get(name) != Some(index) {
                 return Err(format!(
-                    "{name}, answered at {index}, is at {:?}",
+                    "{name}, acknowledged at {index}, is at {:?}",
                     found.get(name)
                 ));
             }
         }
 
-        match found
-            .keys()
-            .find(|&name| !self.answered.contains_key(name) && !self.unanswered.contains(name))
-        {
+        match found.keys().find(|&name| {
+            !self.acknowledged.contains_key(name) && !self.unacknowledged.contains(name)
+        }) {
             Some(stranger) => Err(format!("{stranger} was never written")),
             None => Ok(()),
         }

@@ -186,7 +186,7 @@ fn a_damaged_log_is_not_opened() {
 
 /// After a failed sync the page cache shows what the disk does not have. Should a process start
 /// again while the machine stays up (the last one was killed before it could leave its marker), it
-/// must not build on that: what it answers would stand behind a hole.
+/// must not build on that: what it acknowledges would stand behind a hole.
 #[test]
 fn start_reads_the_disk_and_not_the_cache() {
     for (what, sync) in [("the log", 1), ("the tables", 2)] {

@@ -20,7 +20,7 @@ fn leadership_leaves_a_disk_that_hangs() {
         let hung = leader(&all).await;
         formations[hung].0.hang();
         // Nothing can be applied there from here on, so this has no response.
-        let proposed = propose(all[hung], "unanswered").await;
+        let proposed = propose(all[hung], "pending").await;
         assert!(
             matches!(proposed, Err(ProposeError::OutcomeUnknown(_))),
             "{proposed:?}"
@@ -100,7 +100,7 @@ fn single_coordinator_reports_a_disk_that_hangs() {
         let group = open_sim(&disk).await.unwrap();
         disk.hang();
         assert!(matches!(
-            propose(&group, "unanswered").await,
+            propose(&group, "pending").await,
             Err(ProposeError::OutcomeUnknown(_))
         ));
         assert!(matches!(
@@ -116,7 +116,7 @@ fn single_coordinator_reports_a_disk_that_hangs() {
         propose(&group, "after").await.unwrap();
         let found = marks(&group).await;
         assert!(
-            found.contains_key("unanswered") && !found.contains_key("refused"),
+            found.contains_key("pending") && !found.contains_key("refused"),
             "{found:?}"
         );
     });

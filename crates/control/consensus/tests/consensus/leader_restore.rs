@@ -23,7 +23,7 @@ fn reuses_a_log_id(seed: u64) -> bool {
 
     let (term, in_flight) = life(async {
         let group = open_sim_with(&disk, settings.clone()).await.unwrap();
-        let before = propose(&group, "answered").await.unwrap();
+        let before = propose(&group, "acknowledged").await.unwrap();
         disk.crash_at(2); // The write of the next entry, then its sync.
         propose(&group, "in flight").await.unwrap_err();
         assert!(disk.is_down());
@@ -35,7 +35,7 @@ fn reuses_a_log_id(seed: u64) -> bool {
         let group = open_sim_with(&disk, settings).await.unwrap();
         let next = propose(&group, "next").await.unwrap();
         let marks = marks(&group).await;
-        assert!(marks.contains_key("answered"));
+        assert!(marks.contains_key("acknowledged"));
         !marks.contains_key("in flight") && (next.term, next.index) == (term, in_flight)
     })
 }

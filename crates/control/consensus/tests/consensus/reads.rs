@@ -43,7 +43,7 @@ fn read_is_a_snapshot_of_acknowledged_changes() {
 }
 
 #[test]
-fn the_commands_of_an_entry_are_answered_in_order() {
+fn the_commands_of_an_entry_get_replies_in_order() {
     life(async {
         let group = open_sim(&SimDisk::new(1)).await.unwrap();
         let proposed = group

@@ -1,4 +1,4 @@
-//! A restart finds what was answered, whatever the log lives in.
+//! A restart finds what was acknowledged, whatever the log lives in.
 
 use std::path::Path;
 use std::time::Duration;

@@ -26,7 +26,7 @@ fn three_empty_coordinators_initialize_one_group() {
         for group in &all {
             assert!(
                 marks(group).await.contains_key(&marked),
-                "a read at each member sees what was answered"
+                "a read at each member sees what was acknowledged"
             );
             assert_eq!(group.key(), all[0].key());
         }
@@ -200,7 +200,7 @@ fn a_former_sole_voter_asks_the_others() {
     });
 }
 
-/// A leader that is cut off answers nothing as if it still led: neither reads nor proposals.
+/// A leader that is cut off serves nothing as if it still led: neither reads nor proposals.
 #[test]
 fn partitioned_leader_serves_no_requests() {
     life(async {
@@ -400,7 +400,7 @@ fn unsafe_membership_changes_are_refused() {
         );
         assert!(
             refused(all[at].add_member(&address(8)).await.map(drop)),
-            "no answer"
+            "no response"
         );
         let follower = (0..3).find(|nth| *nth != at).unwrap();
         let elsewhere = all[follower].remove_member(all[at].node()).await;

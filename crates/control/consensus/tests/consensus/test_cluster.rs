@@ -78,7 +78,7 @@ impl Transport for Links {
                     .formations
                     .get(address)
                     .cloned()
-                    .ok_or_else(|| lost("no answer"))?,
+                    .ok_or_else(|| lost("no response"))?,
                 inner.hasty.contains(address),
                 inner.silent.contains(address) || inner.silent.contains(&self.own),
             )
@@ -206,7 +206,7 @@ impl TestCluster {
         let formation = self.inner.lock().formations.remove(&address(nth));
         disk.crash();
         if let Some(formation) = formation {
-            // Its disk answers nothing any more: this only ends its tasks.
+            // Its disk no longer responds: this only ends its tasks.
             formation.shutdown().await.ok();
         }
         disk.restart();
@@ -272,8 +272,8 @@ pub async fn leader(groups: &[&Group]) -> usize {
     }
 }
 
-/// Proposes a mark to the current leader until it is answered. If a response was lost, the mark may
-/// exist twice, so its name contains the number of the attempt.
+/// Proposes a mark to the current leader until it is acknowledged. If a response was lost, the mark
+/// may exist twice, so its name contains the number of the attempt.
 pub async fn insist(groups: &[&Group], name: &str) -> String {
     let deadline = tokio::time::Instant::now() + Duration::from_secs(60);
     for attempt in 0.. {
@@ -286,7 +286,7 @@ pub async fn insist(groups: &[&Group], name: &str) -> String {
         }
         assert!(
             tokio::time::Instant::now() < deadline,
-            "no proposal is answered"
+            "no proposal is acknowledged"
         );
     }
 

@@ -281,7 +281,7 @@ pub(crate) fn limit_garbage(core: &Core, old: u64) -> u64 {
 /// the settings ask for none.
 pub(crate) fn history(core: &Core) -> Result<Option<NodeBackups>, AdminError> {
     let every = core.settings.node_backups;
-    // A coordinator that is cut off can answer, too.
+    // A coordinator that is cut off can respond, too.
     let tables = core.group.stale_read();
     let tables = tables.map_err(|error| AdminError::Unavailable(error.to_string()))?;
     let list = backups::list(&tables).map_err(MetaError::from)?;

@@ -31,7 +31,7 @@ pub(crate) struct Probe {
     pub latency: Duration,
     /// The problem of the last probe, if it had one.
     pub problem: Option<String>,
-    /// What answered instead of the node's own directory, at the last probe.
+    /// What responded instead of the node's own directory, at the last probe.
     pub directory: Option<WrongDirectory>,
     /// The cluster of the last directory that has responded, if it is another one.
     pub other_cluster: Option<u128>,
@@ -51,7 +51,13 @@ pub(crate) struct Probe {
 
 impl Probe {
     /// Records a good response at `now` (monotonic) and `wall_ms`, which took `latency`.
-    pub fn answered(&mut self, status: NodeStatus, now: Duration, wall_ms: u64, latency: Duration) {
+    pub fn record_response(
+        &mut self,
+        status: NodeStatus,
+        now: Duration,
+        wall_ms: u64,
+        latency: Duration,
+    ) {
         *self = Self {
             probes: self.probes + 1,
             misses: 0,
@@ -156,7 +162,7 @@ mod tests {
         for (second, missed, health) in table {
             let now = Duration::from_secs(second);
             match missed {
-                None => probe.answered(status(), now, second * 1000, Duration::ZERO),
+                None => probe.record_response(status(), now, second * 1000, Duration::ZERO),
                 Some(reached) => drop(probe.missed("silence".into(), now, reached)),
             }
             assert_eq!(probe.health, Some(health), "at {second} s");
@@ -166,7 +172,7 @@ mod tests {
             (probe.probes, probe.misses, probe.seen_ms),
             (11, 2, Some(63_000))
         );
-        probe.answered(status(), Duration::from_secs(69), 69_000, Duration::ZERO);
+        probe.record_response(status(), Duration::from_secs(69), 69_000, Duration::ZERO);
         assert_eq!((probe.misses, probe.problem), (0, None));
     }
 

@@ -118,7 +118,7 @@ pub(crate) async fn take(
     })
 }
 
-/// Returns where all units are, unless there are too many different answers.
+/// Returns where all units are, unless there are too many different placements.
 async fn placements(
     core: &Core,
     tables: &Snapshot,

@@ -310,7 +310,7 @@ fn note(core: &Core, id: NodeId, verdict: Result<NodeStatus, ProbeError>, latenc
     let mut probes = core.probes.lock();
     let probe = probes.entry(id).or_default();
     let news = match verdict {
-        Ok(status) => return probe.answered(status, now, core.clock.wall_ms(), latency),
+        Ok(status) => return probe.record_response(status, now, core.clock.wall_ms(), latency),
         Err(ProbeError::Unhealthy(problem)) => {
             probe.missed(problem, now, core.gateway_reports.reached(id, now))
         }

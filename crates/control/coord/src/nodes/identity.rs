@@ -45,7 +45,7 @@ impl Known {
         }
     }
 
-    /// Compares the directory that answered with the node's row.
+    /// Compares the directory that responded with the node's row.
     pub fn compare(&self, status: &NodeStatus) -> Recognition {
         let stamp = status.identity.map(|identity| identity.stamp());
         registry::compare(self.cluster_id, self.id, &self.row, stamp)

@@ -16,7 +16,7 @@ pub(super) fn is_itself(known: &Known, status: &NodeStatus) -> bool {
     known.compare(status) == Recognition::Itself || known.has_returned(status)
 }
 
-/// Returns the new addresses of the `absent` nodes that are among `answers`.
+/// Returns the new addresses of the `absent` nodes that are among `responses`.
 pub(super) fn find(absent: &[&Known], responses: &[(&str, &NodeStatus)]) -> Vec<(NodeId, String)> {
     let found = |known: &&Known| {
         let (addr, _) = responses

@@ -239,13 +239,13 @@ impl<'a> Job<'a> {
             .iter()
             .any(|shard| shard.responses.is_empty())
         {
-            let answer = late
+            let response = late
                 .recv()
                 .await
                 .ok_or_else(|| unavailable("a node has not stored its shard"))?
                 .replica;
-            let shard = &mut written.shards[usize::from(answer.shard.index)];
-            shard.responses.push((answer.node, answer.incarnation));
+            let shard = &mut written.shards[usize::from(response.shard.index)];
+            shard.responses.push((response.node, response.incarnation));
         }
         Ok(written)
     }

@@ -151,7 +151,7 @@ async fn hung_disk_does_not_stop_the_heartbeat() {
         .lease;
     nodes.0[&addr(4)].set_fault(Fault::HungDisk);
     let added = tokio::time::timeout(Duration::from_secs(10), coordinator.add_node(&addr(4))).await;
-    let added = added.expect("answers in time").expect("registered");
+    let added = added.expect("responds in time").expect("registered");
     assert!(
         added.incarnation.is_none() && added.problem.is_some(),
         "{added:?}"

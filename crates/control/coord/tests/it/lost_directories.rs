@@ -26,7 +26,7 @@ async fn lost_and_replaced(cluster: &Cluster, reason: &str, intact: u32) {
         .await;
     says(&node, reason);
     says(&node, "kvfs node replace dn2:8080");
-    assert_eq!(node.incarnation, None, "its answers count no more");
+    assert_eq!(node.incarnation, None, "its responses count no more");
     cluster.until_degraded(u64::from(CHUNKS)).await;
     replaced(cluster, intact).await;
 }
@@ -69,7 +69,7 @@ async fn down(cluster: &Cluster, reason: &str) {
     says(&node, reason);
     assert!(
         !node.lost && node.incarnation.is_some(),
-        "an answer from elsewhere proves no loss: {node:?}"
+        "a response from elsewhere proves no loss: {node:?}"
     );
     let status = cluster.coordinator.status().await.unwrap();
     assert_eq!(

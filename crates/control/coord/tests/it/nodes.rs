@@ -139,6 +139,6 @@ async fn what_is_refused() {
             admin.replace_node(&addr(1)).await,
             Err(AdminError::Unavailable(_))
         ),
-        "no answer"
+        "no response"
     );
 }

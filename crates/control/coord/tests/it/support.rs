@@ -362,7 +362,10 @@ async fn change_by(
         request: 1,
         lowest: 1,
     };
-    let changed = coordinator.change(session, change).await.expect("answered");
+    let changed = coordinator
+        .change(session, change)
+        .await
+        .expect("acknowledged");
     coordinator.close_lease(lease).await.expect("closed");
     (changed.index, changed.outcome.expect("accepted"))
 }

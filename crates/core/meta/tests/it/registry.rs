@@ -278,7 +278,7 @@ fn copies_in_a_lost_directory_do_not_count() {
     );
     assert_eq!(cluster.run(lose.clone()), Reply::Done);
     let lost = row(&cluster, 1);
-    assert_eq!(lost.incarnation, None, "its answers count no more");
+    assert_eq!(lost.incarnation, None, "its responses count no more");
     assert_eq!(
         lost.lost.map(|loss| (loss.was, loss.cause)),
         Some((incarnation(1), LossCause::Empty))

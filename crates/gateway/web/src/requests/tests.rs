@@ -73,8 +73,8 @@ async fn send_request(
 async fn sign_in(console: &Router, credentials: &str) -> String {
     let (response, body) = send_request(console, "POST /v1/session", &[], credentials).await;
     assert_eq!(response.status(), StatusCode::OK, "{body}");
-    let answer: serde_json::Value = serde_json::from_str(&body).unwrap();
-    format!("Bearer {}", answer["session"].as_str().unwrap())
+    let reply: serde_json::Value = serde_json::from_str(&body).unwrap();
+    format!("Bearer {}", reply["session"].as_str().unwrap())
 }
 
 const ADMIN: &str = r#"{"token": "the admin token"}"#;

@@ -228,7 +228,7 @@ async fn prefix(group: &Cluster, objects: u64, before: u64, after: u64) -> Resul
 /// Whether object `nth` is there, from a gateway that needs a lease of the new generation first,
 /// and says 503 until it has one.
 async fn told(native: &Native, nth: u64) -> Result<bool> {
-    eventually("the gateway answers", || is_there(native, nth)).await
+    eventually("the gateway responds", || is_there(native, nth)).await
 }
 
 /// Returns the ids of the chunks on each node.

@@ -1,7 +1,7 @@
 //! Checks whether a history is linearizable. Each key is a register and is checked separately.
 //!
-//! A history contains the requests and answers of clients with their times. It is *linearizable* if
-//! each operation can have an effect at a single moment between its request and its response, so
+//! A history contains the requests and responses of clients with their times. It is *linearizable*
+//! if each operation can have an effect at a single moment between its request and its response, so
 //! that all responses are right in the order of these moments (Herlihy & Wing, 1990).
 //!
 //! The search goes through all requests and responds in the order of time. It keeps every
@@ -51,7 +51,7 @@ pub enum Asked {
 
 /// A response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Answered {
+pub enum Outcome {
     /// Success.
     Done,
     /// The condition did not hold.
@@ -74,7 +74,7 @@ pub struct Operation {
     /// The request.
     pub asked: Asked,
     /// The response.
-    pub answered: Answered,
+    pub outcome: Outcome,
 }
 
 /// The largest number of configurations. With more, the check ends without a result.
@@ -145,8 +145,8 @@ struct Open(Vec<Option<Operation>>);
 
 impl Open {
     fn enter(&mut self, operation: Operation) -> Result<usize> {
-        let within = match operation.answered {
-            Answered::Unknown => KNOWN_SLOTS..SLOTS,
+        let within = match operation.outcome {
+            Outcome::Unknown => KNOWN_SLOTS..SLOTS,
             _ => 0..KNOWN_SLOTS,
         };
 
@@ -181,9 +181,8 @@ impl Open {
     fn next(&self, had: u128) -> impl Iterator<Item = (u128, &Operation)> {
         let mut unknown: Vec<Asked> = Vec::new();
         self.left(had).filter(move |(_, operation)| {
-            let again =
-                operation.answered == Answered::Unknown && unknown.contains(&operation.asked);
-            if operation.answered == Answered::Unknown && !again {
+            let again = operation.outcome == Outcome::Unknown && unknown.contains(&operation.asked);
+            if operation.outcome == Outcome::Unknown && !again {
                 unknown.push(operation.asked);
             }
             !again
@@ -192,16 +191,16 @@ impl Open {
 
     /// Returns the bits of operations with unknown outcomes.
     fn unknown(&self) -> u128 {
-        let unknown = |(_, operation): &(u128, &Operation)| operation.answered == Answered::Unknown;
+        let unknown = |(_, operation): &(u128, &Operation)| operation.outcome == Outcome::Unknown;
         self.left(0).filter(unknown).map(|(bit, _)| bit).sum()
     }
 
-    /// Returns the bits of plain writes that will be answered.
+    /// Returns the bits of plain writes that will be acknowledged.
     fn writes(&self) -> u128 {
         let writes = |(_, operation): &(u128, &Operation)| {
             matches!(
-                (operation.asked, operation.answered),
-                (Asked::Put(_), Answered::Done)
+                (operation.asked, operation.outcome),
+                (Asked::Put(_), Outcome::Done)
             )
         };
         self.left(0).filter(writes).map(|(bit, _)| bit).sum()
@@ -214,11 +213,11 @@ pub fn check(history: &[Operation]) -> Result<()> {
     let history = &with_one_value_for_all_unseen(history)[..];
     let mut moments = Vec::new();
     for (nth, operation) in history.iter().enumerate() {
-        if operation.answered == Answered::Nothing || is_idle(operation) {
+        if operation.outcome == Outcome::Nothing || is_idle(operation) {
             continue;
         }
         moments.push((operation.begun, 0, nth));
-        if operation.answered != Answered::Unknown {
+        if operation.outcome != Outcome::Unknown {
             moments.push((operation.ended, 1, nth));
         }
     }
@@ -235,7 +234,7 @@ pub fn check(history: &[Operation]) -> Result<()> {
             slots[nth] = open.enter(history[nth])?;
             continue;
         }
-        configurations = answered(&open, configurations, 1 << slots[nth])?;
+        configurations = complete(&open, configurations, 1 << slots[nth])?;
         open.0[slots[nth]] = None;
         if configurations.is_empty() {
             bail!("no order explains {:?}", history[nth]);
@@ -252,8 +251,8 @@ const UNSEEN: u64 = u64::MAX - 7;
 fn with_one_value_for_all_unseen(history: &[Operation]) -> Vec<Operation> {
     let mut seen = HashSet::new();
     for operation in history {
-        seen.extend(match (operation.asked, operation.answered) {
-            (_, Answered::Found(found)) => found,
+        seen.extend(match (operation.asked, operation.outcome) {
+            (_, Outcome::Found(found)) => found,
             (Asked::Swap(_, expected), _) => Some(expected),
             _ => None,
         });
@@ -278,12 +277,16 @@ fn with_one_value_for_all_unseen(history: &[Operation]) -> Vec<Operation> {
 
 /// Returns `true` for a read without a response, which has no effect.
 fn is_idle(operation: &Operation) -> bool {
-    operation.asked == Asked::Get && operation.answered == Answered::Unknown
+    operation.asked == Asked::Get && operation.outcome == Outcome::Unknown
 }
 
-/// Returns the configurations in which the operation with the bit `answered` has had its effect and
-/// its response is right.
-fn answered(open: &Open, before: Vec<Configuration>, answered: u128) -> Result<Vec<Configuration>> {
+/// Returns the configurations in which the operation with the bit `completed` has had its effect
+/// and its response is right.
+fn complete(
+    open: &Open,
+    before: Vec<Configuration>,
+    completed: u128,
+) -> Result<Vec<Configuration>> {
     let (unknown, writes) = (open.unknown(), open.writes());
     let (mut seen, mut after) = (Frontier::new(unknown), Frontier::new(unknown));
     let mut queue: Vec<_> = before
@@ -292,14 +295,14 @@ fn answered(open: &Open, before: Vec<Configuration>, answered: u128) -> Result<V
         .collect();
     queue.retain(|one| seen.add(*one));
     while let Some(one) = queue.pop() {
-        if (one.had | one.free) & answered != 0 {
+        if (one.had | one.free) & completed != 0 {
             after.add(Configuration {
-                had: one.had & !answered,
-                free: one.free & !answered,
+                had: one.had & !completed,
+                free: one.free & !completed,
                 ..one
             });
         }
-        if one.had & answered != 0 {
+        if one.had & completed != 0 {
             continue;
         }
         for (bit, operation) in open.next(one.had) {
@@ -330,7 +333,7 @@ fn answered(open: &Open, before: Vec<Configuration>, answered: u128) -> Result<V
 /// right now. This never removes a possibility.
 fn with_onlookers(open: &Open, one: Configuration) -> Configuration {
     let looks = |(_, operation): &(u128, &Operation)| {
-        matches!(operation.answered, Answered::Found(_) | Answered::Refused)
+        matches!(operation.outcome, Outcome::Found(_) | Outcome::Refused)
             && step(one.state, operation) == Some(one.state)
     };
     let had = open
@@ -349,12 +352,12 @@ fn step(state: Register, operation: &Operation) -> Option<Register> {
         Asked::Delete => Some(None),
         Asked::Get => Some(state),
     };
-    match operation.answered {
-        Answered::Done => effect,
-        Answered::Refused => effect.is_none().then_some(state),
-        Answered::Found(found) => (found == state).then_some(state),
-        Answered::Unknown => effect,
-        Answered::Nothing => None,
+    match operation.outcome {
+        Outcome::Done => effect,
+        Outcome::Refused => effect.is_none().then_some(state),
+        Outcome::Found(found) => (found == state).then_some(state),
+        Outcome::Unknown => effect,
+        Outcome::Nothing => None,
     }
 }
 
@@ -368,8 +371,8 @@ pub fn stale_read(history: &[Operation]) -> Vec<Operation> {
         + 10;
     let old = history
         .iter()
-        .find_map(|operation| match (operation.asked, operation.answered) {
-            (Asked::Put(value), Answered::Done) => Some(value),
+        .find_map(|operation| match (operation.asked, operation.outcome) {
+            (Asked::Put(value), Outcome::Done) => Some(value),
             _ => None,
         });
 
@@ -377,14 +380,14 @@ pub fn stale_read(history: &[Operation]) -> Vec<Operation> {
         begun,
         ended: begun + 1,
         asked: Asked::Put(value),
-        answered: Answered::Done,
+        outcome: Outcome::Done,
     };
 
     let read = Operation {
         begun: end + 4,
         ended: end + 5,
         asked: Asked::Get,
-        answered: Answered::Found(old),
+        outcome: Outcome::Found(old),
     };
 
     history
@@ -402,19 +405,19 @@ pub fn lost_write(history: &[Operation]) -> Vec<Operation> {
         .max()
         .unwrap_or(0)
         + 10;
-    let one = |begun, asked, answered| Operation {
+    let one = |begun, asked, outcome| Operation {
         begun,
         ended: begun + 1,
         asked,
-        answered,
+        outcome,
     };
 
     let (kept, lost) = (u64::MAX - 1, u64::MAX);
     let more = [
-        one(end, Asked::Put(kept), Answered::Done),
-        one(end + 2, Asked::Put(lost), Answered::Done),
-        one(end + 4, Asked::Get, Answered::Found(Some(kept))),
-        one(end + 6, Asked::Get, Answered::Found(Some(kept))),
+        one(end, Asked::Put(kept), Outcome::Done),
+        one(end + 2, Asked::Put(lost), Outcome::Done),
+        one(end + 4, Asked::Get, Outcome::Found(Some(kept))),
+        one(end + 6, Asked::Get, Outcome::Found(Some(kept))),
     ];
     history.iter().copied().chain(more).collect()
 }
@@ -424,19 +427,19 @@ mod tests {
     use super::*;
     use testkit::entropy::split_mix;
 
-    fn operation(begun: u64, ended: u64, asked: Asked, answered: Answered) -> Operation {
+    fn operation(begun: u64, ended: u64, asked: Asked, outcome: Outcome) -> Operation {
         Operation {
             begun,
             ended,
             asked,
-            answered,
+            outcome,
         }
     }
 
     #[test]
     fn small_histories() {
-        use Answered::{Done, Found, Refused, Unknown};
         use Asked::{Create, Delete, Get, Put, Swap};
+        use Outcome::{Done, Found, Refused, Unknown};
         let table: &[(&str, bool, &[Operation])] = &[
             (
                 "one after the other",
@@ -565,17 +568,17 @@ mod tests {
                 begun: 0,
                 ended: 0,
                 asked,
-                answered: Answered::Done,
+                outcome: Outcome::Done,
             };
-            let answered = match (step(state, &probe), asked) {
-                (_, Asked::Get) => Answered::Found(state),
+            let outcome = match (step(state, &probe), asked) {
+                (_, Asked::Get) => Outcome::Found(state),
                 (Some(after), _) => {
                     state = after;
-                    Answered::Done
+                    Outcome::Done
                 }
-                (None, _) => Answered::Refused,
+                (None, _) => Outcome::Refused,
             };
-            let answered = if lost { Answered::Unknown } else { answered };
+            let outcome = if lost { Outcome::Unknown } else { outcome };
             let (begun, ended) = (
                 moment.saturating_sub(split_mix(&mut random) % 40),
                 moment + split_mix(&mut random) % 40,
@@ -584,7 +587,7 @@ mod tests {
                 begun,
                 ended,
                 asked,
-                answered,
+                outcome,
             });
         }
 
@@ -609,10 +612,10 @@ mod tests {
 
     /// The definition of linearizability: tries all orders. Exponential.
     fn some_order_explains(state: Register, left: &[Operation]) -> bool {
-        let answered = |operation: &&Operation| operation.answered != Answered::Unknown;
+        let is_known = |operation: &&Operation| operation.outcome != Outcome::Unknown;
         let Some(until) = left
             .iter()
-            .filter(answered)
+            .filter(is_known)
             .map(|operation| operation.ended)
             .min()
         else {
@@ -634,10 +637,10 @@ mod tests {
             // Half of the histories may have a wrong response.
             if split_mix(&mut random).is_multiple_of(2) {
                 let nth = split_mix(&mut random) as usize % history.len();
-                history[nth].answered = match history[nth].answered {
-                    Answered::Done => Answered::Refused,
-                    Answered::Refused => Answered::Done,
-                    _ => Answered::Found(Some(split_mix(&mut random) % 7)),
+                history[nth].outcome = match history[nth].outcome {
+                    Outcome::Done => Outcome::Refused,
+                    Outcome::Refused => Outcome::Done,
+                    _ => Outcome::Found(Some(split_mix(&mut random) % 7)),
                 };
             }
             let right = some_order_explains(None, &history);
@@ -654,19 +657,19 @@ mod tests {
     /// There are too many writers to try all their orders.
     #[test]
     fn thirty_writers_at_once_are_decided() {
-        let write = |nth: u64| operation(1, 100 + nth, Asked::Put(nth), Answered::Done);
+        let write = |nth: u64| operation(1, 100 + nth, Asked::Put(nth), Outcome::Done);
         let mut history: Vec<_> = (1..=30).map(write).collect();
-        history.push(operation(50, 60, Asked::Get, Answered::Found(Some(7))));
-        history.push(operation(70, 80, Asked::Get, Answered::Found(Some(9))));
-        history.push(operation(200, 210, Asked::Get, Answered::Found(Some(3))));
+        history.push(operation(50, 60, Asked::Get, Outcome::Found(Some(7))));
+        history.push(operation(70, 80, Asked::Get, Outcome::Found(Some(9))));
+        history.push(operation(200, 210, Asked::Get, Outcome::Found(Some(3))));
         assert!(check(&history).is_ok());
-        history.push(operation(220, 230, Asked::Get, Answered::Found(Some(4))));
+        history.push(operation(220, 230, Asked::Get, Outcome::Found(Some(4))));
         assert!(
             check(&history).is_err(),
             "no write was left to bring 4 back"
         );
         history.pop();
-        history.push(operation(82, 90, Asked::Get, Answered::Found(Some(7))));
+        history.push(operation(82, 90, Asked::Get, Outcome::Found(Some(7))));
         assert!(
             check(&history).is_err(),
             "7 was overwritten by 9 and not written again"

@@ -165,7 +165,7 @@ pub async fn two(group: &mut Cluster) -> Result<()> {
 
     ensure!(
         group.admin().fetch(&STATUS).await.is_err(),
-        "one of three answers as if it were a majority"
+        "one of three responds as if it were a majority"
     );
     number(
         "two of three wiped",

@@ -2,7 +2,7 @@
 //! see is linearizable, and no acknowledged version is lost.
 //!
 //! Unless its cable is pulled, the clients still reach a server that is cut off from the others.
-//! It has tables of its own, and must not answer from them.
+//! It has tables of its own, and must not respond from them.
 
 use std::time::Duration;
 
@@ -39,7 +39,7 @@ enum Fault {
     Clock(i32),
     SlowLink,
     RequestsLost,
-    AnswersLost,
+    ResponsesLost,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -83,7 +83,7 @@ async fn run(name: &str, scale: Scale) -> Result<()> {
     let faults: &[Fault] = match name {
         "links" => {
             proxies = behind_proxies(&mut servers).await?;
-            &[Fault::SlowLink, Fault::RequestsLost, Fault::AnswersLost]
+            &[Fault::SlowLink, Fault::RequestsLost, Fault::ResponsesLost]
         }
         "clocks" => {
             with_settable_clocks(&mut servers)?;
@@ -135,7 +135,7 @@ fn writable(fault: Fault, victim: usize) -> Vec<usize> {
         Fault::CutOff | Fault::Unplugged | Fault::Paused => others(victim),
         Fault::Clock(_) | Fault::SlowLink => ALL.into(),
         // A leader whose heartbeats arrive stays, although no other server reaches it.
-        Fault::FullSplit | Fault::RequestsLost | Fault::AnswersLost => Vec::new(),
+        Fault::FullSplit | Fault::RequestsLost | Fault::ResponsesLost => Vec::new(),
     }
 }
 
@@ -162,7 +162,7 @@ fn switch(
         Fault::Clock(seconds) => set_clock(servers, victim, if on { seconds } else { 0 })?,
         Fault::SlowLink => link.delay = Duration::from_millis(if on { 40 } else { 0 }),
         Fault::RequestsLost => link.lose_requests = on,
-        Fault::AnswersLost => link.lose_answers = on,
+        Fault::ResponsesLost => link.lose_responses = on,
     }
     if let Some(proxy) = proxies.get(victim) {
         proxy.set(link);

@@ -17,7 +17,7 @@ use parking_lot::Mutex;
 use testkit::entropy::split_mix;
 use tokio::task::JoinSet;
 
-use super::linear::{self, Answered, Asked, Operation};
+use super::linear::{self, Asked, Operation, Outcome};
 use crate::throttle::Throttle;
 
 const KEYS: u64 = 12;
@@ -128,7 +128,7 @@ impl Registers {
         }
         let all = || history.values().flatten();
         let unknown = all()
-            .filter(|operation| operation.answered == Answered::Unknown)
+            .filter(|operation| operation.outcome == Outcome::Unknown)
             .count();
         Ok(format!(
             "{} operations, {unknown} unknown, linearizable",
@@ -164,13 +164,13 @@ impl Client {
         while !shared.is_over.load(Ordering::Relaxed) {
             let key = split_mix(&mut self.random) % KEYS;
             let (asked, begun) = (self.choose(key), now());
-            let answered = tokio::time::timeout(GIVE_UP, self.send_request(key, asked)).await;
-            let answered = answered.unwrap_or(Ok(Answered::Unknown))?;
+            let outcome = tokio::time::timeout(GIVE_UP, self.send_request(key, asked)).await;
+            let outcome = outcome.unwrap_or(Ok(Outcome::Unknown))?;
             let operation = Operation {
                 begun,
                 ended: now(),
                 asked,
-                answered,
+                outcome,
             };
             shared
                 .history
@@ -180,10 +180,10 @@ impl Client {
                 .push(operation);
             shared.reads[self.server].fetch_add(self.only_reads.into(), Ordering::Relaxed);
             shared.writes[self.server]
-                .fetch_add((answered == Answered::Done).into(), Ordering::Relaxed);
+                .fetch_add((outcome == Outcome::Done).into(), Ordering::Relaxed);
 
             // Each write with an unknown outcome makes the check slower and weaker.
-            let is_open = answered == Answered::Unknown && asked != Asked::Get;
+            let is_open = outcome == Outcome::Unknown && asked != Asked::Get;
             if is_open {
                 // waits: to limit the number of such writes
                 tokio::time::sleep(GIVE_UP / 2).await;
@@ -206,7 +206,7 @@ impl Client {
         }
     }
 
-    async fn send_request(&mut self, key: u64, asked: Asked) -> Result<Answered> {
+    async fn send_request(&mut self, key: u64, asked: Asked) -> Result<Outcome> {
         let (method, value, condition) = match asked {
             Asked::Get => (Method::GET, None, None),
             Asked::Delete => (Method::DELETE, None, None),
@@ -236,7 +236,7 @@ impl Client {
         let (headers, body) = match response {
             Ok(response) => response,
             Err(NativeError::Refused { status, .. }) => return Ok(refusal(asked, status)),
-            Err(_) => return Ok(Answered::Unknown),
+            Err(_) => return Ok(Outcome::Unknown),
         };
         let found = match asked {
             Asked::Get => Some(str::from_utf8(&body)?.parse()?),
@@ -245,15 +245,15 @@ impl Client {
         if let Some(seen) = headers.get(header::ETAG).cloned().zip(found.or(value)) {
             self.seen.insert(key, seen);
         }
-        Ok(found.map_or(Answered::Done, |value| Answered::Found(Some(value))))
+        Ok(found.map_or(Outcome::Done, |value| Outcome::Found(Some(value))))
     }
 }
 
-fn refusal(asked: Asked, status: StatusCode) -> Answered {
+fn refusal(asked: Asked, status: StatusCode) -> Outcome {
     match status {
-        StatusCode::NOT_FOUND if asked == Asked::Get => Answered::Found(None),
-        StatusCode::NOT_FOUND | StatusCode::PRECONDITION_FAILED => Answered::Refused,
+        StatusCode::NOT_FOUND if asked == Asked::Get => Outcome::Found(None),
+        StatusCode::NOT_FOUND | StatusCode::PRECONDITION_FAILED => Outcome::Refused,
         // After any other error, the operation may have happened.
-        _ => Answered::Unknown,
+        _ => Outcome::Unknown,
     }
 }

@@ -2,7 +2,7 @@
 //! right credentials.
 //!
 //! The paths come from the route tables of the three processes, and from a list of those that such
-//! systems are known to leave open. A listener that answers a stranger anything but a refusal
+//! systems are known to leave open. A listener that sends a stranger anything but a refusal
 //! fails, whether the path stands in a table or not; and afterwards the metadata, the group and the
 //! chunk files must be what they were.
 
@@ -235,7 +235,7 @@ async fn knock(address: &str, paths: &BTreeSet<String>) -> Result<usize> {
         let mismatch = method == "PUT" && with == Credentials::Replayed && response.status == 400;
         ensure!(
             refused || open || mismatch,
-            "{method} {path} with {with:?} is answered: {}",
+            "{method} {path} with {with:?} gets a response: {}",
             response.text
         );
         Ok::<_, anyhow::Error>(())
@@ -431,7 +431,7 @@ async fn messages(group: &Cluster) -> Result<()> {
     let right = send(member(cluster, 1, leader.node, &Question::ReadIndex)).await?;
     ensure!(
         right == READ_INDEX,
-        "a right message is answered with {right}"
+        "a right message gets the response {right}"
     );
     #[rustfmt::skip]
     let forged = [
@@ -448,16 +448,16 @@ async fn messages(group: &Cluster) -> Result<()> {
     ];
     number("forged messages between coordinators", forged.len());
     for (what, body) in forged {
-        let answered = send(body).await?;
+        let received = send(body).await?;
         ensure!(
-            answered == REFUSED,
-            "a message for {what} is answered with {answered}"
+            received == REFUSED,
+            "a message for {what} gets the response {received}"
         );
     }
 
     Ok(())
 }
 
-/// The variants of `consensus::wire::Answer` that matter here.
+/// The variants of `consensus::wire::PeerResponse` that matter here.
 const READ_INDEX: u8 = 4;
 const REFUSED: u8 = 8;

@@ -29,15 +29,15 @@ async fn run() -> Result<()> {
     let begun = Stopwatch::start();
     let arguments = ["up", "--addr", &address];
     let starting = harness::start(dir, "up", &arguments, &[]);
-    let (daemon, first_answer) = tokio::join!(starting, first_answer(&address, begun));
-    let (daemon, first_answer) = (daemon?, first_answer?);
+    let (daemon, first_response) = tokio::join!(starting, first_response(&address, begun));
+    let (daemon, first_response) = (daemon?, first_response?);
     number(
         "ready file written after",
         format!("{} ms", daemon.started_in.as_millis()),
     );
     within(
         "/readyz succeeds after",
-        first_answer,
+        first_response,
         Duration::from_secs(2),
     );
 
@@ -91,7 +91,7 @@ async fn run() -> Result<()> {
 }
 
 /// Returns the time until `/readyz` reports that the store is ready.
-async fn first_answer(address: &str, begun: Stopwatch) -> Result<Duration> {
+async fn first_response(address: &str, begun: Stopwatch) -> Result<Duration> {
     let response = eventually("the store is ready", || async {
         let mut stream = tokio::net::TcpStream::connect(address).await?;
         stream

@@ -65,7 +65,7 @@ async fn run(scale: Scale) -> Result<()> {
     let flood = Duration::from_secs(if scale.is_small() { 2 } else { 22 });
     let begun = Stopwatch::start();
     let mut idle = Vec::new();
-    let (mut answered, mut most) = (0, 0);
+    let (mut acknowledged, mut most) = (0, 0);
     while !begun.has_lasted(flood) {
         // Some connections end, and others take their place at once. In between, a put gets a file,
         // but maybe not the next one.
@@ -73,7 +73,7 @@ async fn run(scale: Scale) -> Result<()> {
         idle.extend(
             join_all((idle.len()..IDLE).map(|_| TcpStream::connect(&daemon.address))).await,
         );
-        answered += put_many(&native, next).await - next;
+        acknowledged += put_many(&native, next).await - next;
         next += AT_ONCE;
         most = most.max(daemon.open_files()?);
     }
@@ -81,7 +81,7 @@ async fn run(scale: Scale) -> Result<()> {
     drop(idle);
     number("idle connections", IDLE);
     number("most files that kvfs had open, of 1,024", most);
-    number("puts answered meanwhile", answered);
+    number("puts acknowledged meanwhile", acknowledged);
 
     let gone = Stopwatch::start();
     eventually("a put succeeds", || workload::put(&native, next)).await?;

@@ -75,7 +75,7 @@ async fn run(scale: Scale) -> Result<()> {
 
     let queries = std::iter::from_fn(|| name_server.recv(&mut [0; 512]).ok()).count();
     ensure!(queries > 0, "nobody asked for the name of the dead one");
-    number("queries without an answer", queries);
+    number("queries without a response", queries);
     number("puts, of which none failed", written);
     number("slowest put", format!("{slowest:.2?}"));
     get_all(&cluster, 0..written).await

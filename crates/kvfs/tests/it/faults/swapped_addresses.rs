@@ -1,7 +1,7 @@
 //! Addresses that change as those of containers do, nodes that share a host, and a node directory
 //! that is missing at a start.
 //!
-//! A wrong response says who answered. It is no evidence that the right directory is lost.
+//! A wrong response says who responded. It is no evidence that the right directory is lost.
 
 use std::time::Duration;
 

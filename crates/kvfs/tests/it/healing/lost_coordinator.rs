@@ -165,7 +165,7 @@ async fn check(group: &Cluster, objects: u64, acknowledged: u64) -> Result<u64> 
 
 /// Returns whether object `nth` is there. The gateway first needs a lease of the new generation.
 async fn told(native: &Native, nth: u64) -> Result<bool> {
-    eventually("the gateway answers", || is_there(native, nth)).await
+    eventually("the gateway responds", || is_there(native, nth)).await
 }
 
 /// Allows deletes again, waits until nothing is missing, and compares the newest backup in the

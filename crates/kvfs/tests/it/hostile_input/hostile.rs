@@ -53,7 +53,7 @@ async fn run(scale: Scale) -> Result<()> {
     number("wrong requests in the table", cases.len());
     ensure!(
         wrong.is_empty(),
-        "{} answers are not as they must be:\n{}",
+        "{} responses are not as they must be:\n{}",
         wrong.len(),
         wrong.join("\n")
     );

@@ -244,7 +244,7 @@ async fn put(
         key: key.as_bytes(),
         query,
     };
-    eventually_within(WITHIN, "a put is answered", || async {
+    eventually_within(WITHIN, "a put is acknowledged", || async {
         let sending = gateways.retry(|s3| async move {
             Ok(s3
                 .send_request(Method::PUT, place, headers.clone(), body.clone())

@@ -25,7 +25,7 @@ use crate::connect::{Connecting, Connector, Liveness};
 /// An error of hyper, or a lost request.
 pub(super) type SendError = Box<dyn Error + Send + Sync>;
 
-/// Interval between checks of the connection of an unanswered request.
+/// Interval between checks of the connection of a pending request.
 const CHECK_EVERY: Duration = Duration::from_secs(1);
 
 /// Maximum number of bytes to read from a connection at once. Large enough to read a shard with few

@@ -31,7 +31,7 @@ use crate::put::{WriteInterest, put};
 /// Maximum time that a successful write waits for more responses.
 const MAX_EXTRA_WAIT: Duration = Duration::from_millis(50);
 
-/// If a put takes this long without a quorum, one more node is asked for each unanswered put.
+/// If a put takes this long without a quorum, one more node is asked for each pending put.
 const ASK_MORE_AFTER: Duration = Duration::from_millis(500);
 
 /// Time for which a write waits until a failed domain returns or is down. That takes the
@@ -317,7 +317,7 @@ impl<'a> Puts<'a> {
 fn extra_wait_for(peer: &Peer) -> Duration {
     match peer.stats.put_median() {
         _ if peer.stats.is_slow() => Duration::ZERO,
-        // It would not answer in time.
+        // It would not respond in time.
         Some(median) if median > MAX_EXTRA_WAIT => Duration::ZERO,
         Some(median) => (median * 3).min(MAX_EXTRA_WAIT),
         None => MAX_EXTRA_WAIT,

@@ -204,7 +204,7 @@ async fn hanging_node_delays_a_write_briefly_and_acks_late() {
         .late_responses
         .recv()
         .await
-        .expect("the answer still comes");
+        .expect("the response still comes");
     assert_eq!(
         (late.replica.node, late.replica.shard.unit),
         (NodeId(1), Unit::Chunk(chunk().id))
@@ -226,13 +226,13 @@ async fn node_that_is_always_late_is_not_waited_for() {
     assert_eq!(
         begun.elapsed(),
         Duration::ZERO,
-        "its answer would not come within the wait"
+        "its response would not come within the wait"
     );
     cluster
         .late_responses
         .recv()
         .await
-        .expect("the answer still comes");
+        .expect("the response still comes");
 }
 
 #[tokio::test(start_paused = true)]
@@ -257,7 +257,7 @@ async fn only_received_acks_count() {
     let write = tokio::time::timeout(Duration::from_secs(60), cluster.write(2)).await;
     assert!(
         write.is_err(),
-        "one answer is no quorum, however long one waits: {write:?}"
+        "one response is no quorum, however long one waits: {write:?}"
     );
 }
 
@@ -592,7 +592,7 @@ async fn other_classes_replace_nodes_of_the_preferred_class() {
     assert_eq!(
         write().await,
         [0, 2, 5],
-        "a node of another class that answers before one of the class that does not"
+        "a node of another class that responds before one of the class that does not"
     );
 }
 

@@ -437,7 +437,7 @@ async fn one_hanging_node_of_six_leaves_a_gap_and_is_waited_for_once() {
         .late_responses
         .recv()
         .await
-        .expect("the answer still comes");
+        .expect("the response still comes");
     let at = late.replica.shard;
     assert_eq!(
         (late.replica.node.0 as usize, at.unit),
@@ -551,12 +551,12 @@ async fn when_all_nodes_seem_slow_no_stripe_is_written_twice() {
         .write_stripe(request, &cluster.late)
         .await
         .unwrap();
-    // Those that are asked last have all answered by then.
+    // Those that are asked last have all responded by then.
     tokio::time::sleep(Duration::from_millis(900)).await; // waits: the clock is paused
     assert_eq!(cluster.copies().await, 6 + 6);
 }
 
-/// Once, a node with two shards of a stripe that answered for one and then hung was not waited for
+/// Once, a node with two shards of a stripe that responded for one and then hung was not waited for
 /// any more, and never given up either.
 #[tokio::test(start_paused = true)]
 async fn a_node_with_two_shards_that_responds_for_one_does_not_stop_a_read() {

@@ -41,7 +41,7 @@ async fn status(
     router
         .oneshot(request.body(Body::empty()).expect("a request"))
         .await
-        .expect("answers")
+        .expect("responds")
         .status()
 }
 
@@ -119,7 +119,7 @@ async fn a_signature_covers_length_and_checksum() {
             .clone()
             .oneshot(request.body(Body::from("hello")).expect("a request"))
             .await
-            .expect("answers");
+            .expect("responds");
         assert_eq!(reply.status(), status, "signed {length} {signed_crc:?}");
     }
 }
@@ -152,7 +152,7 @@ async fn body_is_compared_with_its_signature_before_use() {
             .clone()
             .oneshot(request.body(Body::from(body)).expect("a request"))
             .await
-            .expect("answers");
+            .expect("responds");
         assert_eq!(reply.status(), status, "{case}");
     }
 }
@@ -182,7 +182,7 @@ async fn only_signed_bodies_are_read_before_a_refusal() {
             .clone()
             .oneshot(request.body(body).expect("a request"))
             .await
-            .expect("answers");
+            .expect("responds");
         assert_eq!(
             (reply.status().as_u16(), read.load(Ordering::Relaxed)),
             (401, pieces_read)

@@ -270,7 +270,7 @@ async fn every_start_raises_the_boot_counter_durably() {
 
 #[tokio::test]
 async fn witness_is_durable_and_stamp_is_atomic() {
-    let (mut answered, mut unanswered) = (0, 0);
+    let (mut acknowledged, mut unacknowledged) = (0, 0);
     for n in 1..40 {
         let disk = SimDisk::new(n);
         let node = node_on(&disk, no_reserve()).await;
@@ -298,12 +298,12 @@ async fn witness_is_durable_and_stamp_is_atomic() {
                     (found.node, found.incarnation, found.boot),
                     (NodeId(4), anew.incarnation, anew.boot + 1)
                 );
-                answered += 1;
+                acknowledged += 1;
             }
             (Ok(_), Err(_)) if found.incarnation == first.incarnation => {
                 assert_eq!((found.node, found.witness), (NodeId(3), 50), "crash at {n}");
                 assert!(found.boot > first.boot, "crash at {n}");
-                answered += 1;
+                acknowledged += 1;
             }
             // Whole, whichever it is.
             _ if found.incarnation == first.incarnation => {
@@ -311,11 +311,11 @@ async fn witness_is_durable_and_stamp_is_atomic() {
             }
             _ => assert_eq!((found.node, found.witness), (NodeId(4), 0), "crash at {n}"),
         }
-        unanswered += u32::from(found.witness != 50 && found.node == NodeId(3));
+        unacknowledged += u32::from(found.witness != 50 && found.node == NodeId(3));
     }
 
     assert!(
-        answered > 10 && unanswered > 2,
-        "{answered} were answered, {unanswered} lost"
+        acknowledged > 10 && unacknowledged > 2,
+        "{acknowledged} were acknowledged, {unacknowledged} lost"
     );
 }

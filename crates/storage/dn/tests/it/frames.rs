@@ -308,7 +308,7 @@ async fn long_chunks_use_a_connection_again() {
     assert_eq!(store.get(id, Some(crc)).await, Ok(bytes));
 }
 
-/// Regression test: the node answered, and then read the rest of the chunk as further requests.
+/// Regression test: the node responded, and then read the rest of the chunk as further requests.
 #[tokio::test(start_paused = true)]
 async fn connection_is_closed_if_a_long_chunk_stalls() {
     let node = node_on(&SimDisk::new(1), no_reserve()).await;

@@ -54,7 +54,7 @@ async fn send_request(
         .clone()
         .oneshot(request.body(Body::from(body)).expect("a request"))
         .await
-        .expect("answers")
+        .expect("responds")
 }
 
 async fn text(reply: Response<Body>) -> String {
@@ -328,7 +328,7 @@ async fn bodies_are_bounded_before_they_are_read() {
             .clone()
             .oneshot(request.body(body).expect("a request"))
             .await
-            .expect("answers");
+            .expect("responds");
         assert_eq!(reply.status(), status, "{length:?}");
     }
 
@@ -350,7 +350,7 @@ async fn a_busy_node_reads_what_it_refuses() {
     let reply = router
         .oneshot(request.body(body).expect("a request"))
         .await
-        .expect("answers");
+        .expect("responds");
     assert_eq!(
         (reply.status().as_u16(), header(&reply, "retry-after")),
         (503, "1")
@@ -358,7 +358,7 @@ async fn a_busy_node_reads_what_it_refuses() {
     assert_eq!(
         read.load(Ordering::Relaxed),
         100,
-        "or a caller that is still sending would miss the answer"
+        "or a caller that is still sending would miss the response"
     );
 }
 
@@ -453,7 +453,7 @@ async fn over_real_sockets() {
     serving.await.expect("ends");
     assert!(
         matches!(store.status().await, Err(ChunkError::Unreachable { .. })),
-        "there is no answer"
+        "there is no response"
     );
 }
 
@@ -535,7 +535,7 @@ async fn request_times_out_only_without_progress() {
         })
     };
 
-    for (case, server) in [("stopped", stopped), ("reads, and never answers", deaf)] {
+    for (case, server) in [("stopped", stopped), ("reads, and never responds", deaf)] {
         let store = HttpChunkStore::new(plain(prepared([server])), "dn1:8080");
         let begun = tokio::time::Instant::now();
         let silent = store.put(id, crc, bytes.clone()).await;
@@ -581,7 +581,10 @@ async fn a_connection_that_broke_is_replaced_where_that_is_safe() {
         (HttpRequest::new(Method::GET, "/x"), true),
         (HttpRequest::new(Method::GET, "/x").once(), false),
     ] {
-        let http = plain(prepared([answer_then_hang_up as Peer, answer_then_hang_up]));
+        let http = plain(prepared([
+            respond_then_hang_up as Peer,
+            respond_then_hang_up,
+        ]));
         assert_eq!(
             http.send("dn1:1", &request)
                 .await
@@ -669,7 +672,7 @@ async fn parts_from_nodes_of_the_last_version_are_compared() {
 type Peer = fn(DuplexStream) -> BoxFuture<'static, ()>;
 
 /// Handles one request, reads the next one and is gone.
-fn answer_then_hang_up(mut stream: DuplexStream) -> BoxFuture<'static, ()> {
+fn respond_then_hang_up(mut stream: DuplexStream) -> BoxFuture<'static, ()> {
     Box::pin(async move {
         read_head(&mut stream).await;
         stream

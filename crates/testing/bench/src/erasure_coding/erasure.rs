@@ -219,7 +219,7 @@ fn theirs(program: &Path, who: &str, tasks: &[Task], speeds: &mut Speeds) -> Res
     let said = String::from_utf8(output.stdout)?;
     ensure!(
         said.lines().count() == tasks.len(),
-        "ISA-L answered {} of {} tasks",
+        "ISA-L completed {} of {} tasks",
         said.lines().count(),
         tasks.len()
     );

@@ -48,7 +48,7 @@ pub async fn run() -> Result<()> {
                     .as_ref()
                     .context("that node is down")?
                     .signal(Signal::CONT)?;
-                until_all_answer(&cluster).await?;
+                until_all_respond(&cluster).await?;
             }
         }
         let later = several(&cluster, key).await?;
@@ -56,7 +56,7 @@ pub async fn run() -> Result<()> {
             .as_ref()
             .context("that node is down")?
             .signal(Signal::CONT)?;
-        until_all_answer(&cluster).await?;
+        until_all_respond(&cluster).await?;
         limits.judge(&format!("{key}, a node stopped"), median(&mut first), later);
 
         let mut first = Vec::new();
@@ -73,7 +73,7 @@ pub async fn run() -> Result<()> {
             }
             cluster.restart_node(0).await?;
             cluster.until_up(0).await?;
-            until_all_answer(&cluster).await?;
+            until_all_respond(&cluster).await?;
         }
         limits.judge(&format!("{key}, a node killed"), median(&mut first), later);
     }
@@ -137,7 +137,7 @@ async fn read(cluster: &Cluster, key: &str) -> Result<Duration> {
 }
 
 /// Waits until the gateway's metrics report no silent node.
-async fn until_all_answer(cluster: &Cluster) -> Result<()> {
+async fn until_all_respond(cluster: &Cluster) -> Result<()> {
     let deadline = Instant::now() + Duration::from_secs(30);
     loop {
         let metrics = striped::metrics(cluster).await?;

@@ -1,4 +1,4 @@
-//! A process that answers like a gateway, and stores nothing. No gateway can be faster.
+//! A process that responds like a gateway, and stores nothing. No gateway can be faster.
 
 use std::convert::Infallible;
 use std::process::Stdio;

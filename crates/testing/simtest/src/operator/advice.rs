@@ -1,6 +1,6 @@
 //! Follows the next step of `kvfs status`, until the store is as good as its hardware allows.
 //!
-//! The operator knows what has happened to the machines, and so can answer the conditions in a
+//! The operator knows what has happened to the machines, and so can evaluate the conditions in a
 //! step, such as "if the disk is new". Everything else comes from the output.
 
 use std::collections::BTreeSet;

@@ -156,7 +156,7 @@ struct Writer {
     requests: AtomicU64,
     /// Numbers of requests without a response.
     open: Mutex<BTreeSet<u64>>,
-    answered: AtomicU64,
+    acknowledged: AtomicU64,
     took: Mutex<Vec<u32>>,
 }
 
@@ -171,7 +171,7 @@ impl Writer {
         let grant = meta.open_lease(&holder).await?;
         let prefix = format!("{run:x}/{part}/");
         let requests = AtomicU64::new(0);
-        let answered = AtomicU64::new(0);
+        let acknowledged = AtomicU64::new(0);
 
         Ok(Self {
             meta,
@@ -179,7 +179,7 @@ impl Writer {
             lease: grant.lease,
             prefix,
             requests,
-            answered,
+            acknowledged,
             open: Mutex::default(),
             took: Mutex::default(),
         })
@@ -211,7 +211,7 @@ impl Writer {
                     self.took
                         .lock()
                         .push(u32::try_from(begun.elapsed().as_micros()).unwrap_or(u32::MAX));
-                    self.answered.fetch_add(1, Ordering::Relaxed);
+                    self.acknowledged.fetch_add(1, Ordering::Relaxed);
                     self.open.lock().remove(&request);
                     return Ok(());
                 }
@@ -303,7 +303,7 @@ async fn measure(writer: Arc<Writer>, concurrency: usize, bench: &MetaBench) -> 
 
     let mut took = std::mem::take(&mut *writer.took.lock());
     took.sort_unstable();
-    let commits = writer.answered.load(Ordering::Relaxed);
+    let commits = writer.acknowledged.load(Ordering::Relaxed);
     let at = |share: f64| {
         let place = ((took.len() as f64 * share) as usize).min(took.len().saturating_sub(1));
         took.get(place)

@@ -57,17 +57,19 @@ where
     F: Future<Output = Result<Option<String>, AdminError>>,
 {
     let begun = Instant::now();
-    let mut answered = begun;
+    let mut responded_at = begun;
     loop {
-        let answer = ask().await;
+        let response = ask().await;
         let is_late = begun.elapsed() >= limit;
-        match answer {
+        match response {
             Ok(None) => return Ok(()),
             Ok(Some(other)) if is_late => {
                 bail!("the store needs this server until {other} is back")
             }
-            Ok(Some(_)) => answered = Instant::now(),
-            Err(error) if is_late || answered.elapsed() >= DOWN_AFTER => return Err(error.into()),
+            Ok(Some(_)) => responded_at = Instant::now(),
+            Err(error) if is_late || responded_at.elapsed() >= DOWN_AFTER => {
+                return Err(error.into());
+            }
             Err(_) => {}
         }
         sleep(ASK_EVERY).await;

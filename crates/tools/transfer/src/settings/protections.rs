@@ -88,7 +88,7 @@ impl Job {
 
     async fn setting_there(&self, subresource: &str) -> Result<Option<bytes::Bytes>> {
         match self.setting(&self.transfer.source, subresource).await {
-            // Some stores answer like this for a subresource that they do not know.
+            // Some stores respond like this for a subresource that they do not know.
             Err(error)
                 if !error.is_transient()
                     && error

@@ -15,14 +15,16 @@ const DOCUMENT: &[Field] = &[
     ("Version", false, Value::is_string, "a text"),
     ("Id", false, Value::is_string, "a text"),
     ("ID", false, Value::is_string, "a text"),
-    ("Statement", true, |value| each(value).iter().all(Value::is_object), "an object or a list of them"),
+    ("Statement", true, |value| each(value).iter().all(Value::is_object),
+        "an object or a list of them"),
 ];
 
 #[rustfmt::skip]
 const STATEMENT: &[Field] = &[
     ("Sid", false, Value::is_string, "a text"),
     ("Effect", true, |value| value == "Allow" || value == "Deny", "Allow or Deny"),
-    ("Principal", false, |value| value.is_string() || value.is_object(), "\"*\" or {\"AWS\": USERS}"),
+    ("Principal", false, |value| value.is_string() || value.is_object(),
+        "\"*\" or {\"AWS\": USERS}"),
     ("Action", false, is_texts, TEXTS),
     ("NotAction", false, is_texts, TEXTS),
     ("Resource", false, is_texts, TEXTS),

@@ -56,7 +56,7 @@ pub struct Payload {
 }
 
 /// A response with the status 2xx.
-pub struct Answer {
+pub struct Response {
     pub headers: HeaderMap,
     pub length: u64,
     /// The first bytes of the body.
@@ -133,7 +133,7 @@ impl Connection {
         method: Method,
         (path, query): (&str, &[String]),
         payload: Payload,
-    ) -> Result<Answer> {
+    ) -> Result<Response> {
         let request = self.signed(&method, (path, query), payload)?;
         self.sender.ready().await?;
         let (head, mut body) = self.sender.send_request(request).await?.into_parts();
@@ -149,7 +149,7 @@ impl Connection {
             head.status,
             String::from_utf8_lossy(&start)
         );
-        Ok(Answer {
+        Ok(Response {
             headers: head.headers,
             length,
             start,

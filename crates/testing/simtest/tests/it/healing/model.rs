@@ -65,7 +65,7 @@ struct Write {
     /// Whether the lease of the put is still alive.
     has_lease: bool,
     /// The nodes that have responded.
-    answered: Nodes,
+    responded: Nodes,
     /// The only node that can still respond, after a commit without it or for a copy.
     late: Nodes,
 }
@@ -324,7 +324,7 @@ impl Model {
                 let write = Some(Write {
                     floor: s.last() + 1,
                     has_lease: true,
-                    answered: 0,
+                    responded: 0,
                     late: 0,
                 });
                 steps.push(("a put begins", set(s, Writer { write, ..writer })));
@@ -333,15 +333,15 @@ impl Model {
         };
 
         if write.late != 0 {
-            self.late_answer(s, writer, write, steps, set);
+            self.late_response(s, writer, write, steps, set);
             return;
         }
         for node in [1, 2, 4]
             .into_iter()
-            .filter(|node| write.answered & node == 0)
+            .filter(|node| write.responded & node == 0)
         {
             let write = Some(Write {
-                answered: write.answered | node,
+                responded: write.responded | node,
                 ..write
             });
             let next = self.respond_to(s, node);
@@ -353,9 +353,9 @@ impl Model {
             return;
         }
         let is_referenced = s.record.is_some_and(|record| record.is_referenced);
-        if write.answered & s.present != 0 && !is_referenced {
+        if write.responded & s.present != 0 && !is_referenced {
             let known = s.record.map_or(0, |record| record.replicas);
-            let replicas = s.strike(known | write.answered & s.present);
+            let replicas = s.strike(known | write.responded & s.present);
             let committed = s.with_record(Some(Record {
                 is_referenced: true,
                 zero: 0,
@@ -368,11 +368,11 @@ impl Model {
             steps.push(("the put commits", set(committed, done)));
             for late in [1, 2, 4]
                 .into_iter()
-                .filter(|node| write.answered & node == 0)
+                .filter(|node| write.responded & node == 0)
             {
                 let write = Some(Write {
                     late,
-                    answered: 0,
+                    responded: 0,
                     ..write
                 });
                 let waiting = Writer { write, ..writer };
@@ -386,7 +386,7 @@ impl Model {
         let set = |s: ModelState, reconciler| ModelState { reconciler, ..s };
         lease_steps(s, writer, "the reconciler", steps, set);
         if let Some(write) = writer.write {
-            self.late_answer(s, writer, write, steps, set);
+            self.late_response(s, writer, write, steps, set);
             return;
         }
         let Some(record) = s.record.filter(|record| record.is_referenced) else {
@@ -401,7 +401,7 @@ impl Model {
             let write = Some(Write {
                 floor: s.last() + 1,
                 has_lease: true,
-                answered: 0,
+                responded: 0,
                 late,
             });
             steps.push(("a copy begins", set(s, Writer { write, ..writer })));
@@ -409,7 +409,7 @@ impl Model {
     }
 
     /// The node stores the file, and then the process records it.
-    fn late_answer(
+    fn late_response(
         &self,
         s: ModelState,
         writer: Writer,
@@ -417,10 +417,10 @@ impl Model {
         steps: &mut Steps,
         set: impl Fn(ModelState, Writer) -> ModelState,
     ) {
-        if write.answered == 0 {
+        if write.responded == 0 {
             let next = self.respond_to(s, write.late);
             let write = Some(Write {
-                answered: write.late,
+                responded: write.late,
                 ..write
             });
             steps.push((

@@ -55,7 +55,7 @@ fn planted_bugs_break_rules() {
     let without = run("story=replication-survives-a-dead-node");
     assert_eq!(broken(&without), [""; 0]);
     let is_stored = |event: &&Event| match &event.what {
-        What::Line { answer, .. } => answer.starts_with("201"),
+        What::Line { response, .. } => response.starts_with("201"),
         _ => false,
     };
     let stored = without.events.iter().find(is_stored);

@@ -1,7 +1,7 @@
 //! The ballast: a file that reserves space on the disk.
 //!
 //! On a full disk even a delete needs space for its log entry. So some space is reserved with a
-//! file of real zeros, which is synced. When too little space is free, the file is removed. Then
+//! file whose blocks are allocated. When too little space is free, the file is removed. Then
 //! deletes can be logged, and they free more space. Later the file is created again.
 
 use std::io;
@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 
 use api::disk::{Disk, Space};
 
-/// Number of bytes that are written at once.
+/// Number of bytes that are allocated at once.
 const STEP: usize = 1 << 20;
 
 /// Path and size of the ballast.
@@ -51,10 +51,10 @@ impl Ballast {
     }
 
     fn fill(&self, disk: &dyn Disk) -> io::Result<()> {
-        let (file, zeros) = (disk.create(&self.path())?, vec![0; STEP]);
+        let file = disk.create(&self.path())?;
         for offset in (0..self.bytes).step_by(STEP) {
             let part = usize::try_from(self.bytes - offset).map_or(STEP, |rest| rest.min(STEP));
-            file.write_at(&zeros[..part], offset)?;
+            file.allocate(offset, part)?;
         }
         file.sync_data()?;
         disk.sync_dir(&self.dir)

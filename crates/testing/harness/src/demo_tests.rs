@@ -15,7 +15,7 @@ macro_rules! with_all_demos {
             a_node_is_drained
             a_request_chooses_w_and_r
             an_audit_finds_a_deleted_file
-            any_k_shards_response_a_read
+            any_k_shards_answer_a_read
             any_m_shards_may_be_lost
             any_rack_may_be_lost
             ask_before_a_server_stops

@@ -73,7 +73,7 @@ async fn drain_says_what_it_waits_for() {
     let waits = has(WarningCode::DrainWaits);
     let status = cluster.until_status("the drain waits", &waits).await;
     let texts = format!("{:?}", status.warnings);
-    assert!(texts.contains("waits: dn4:8080 is full"), "{texts}");
+    assert!(texts.contains("waiting: dn4:8080 is full"), "{texts}");
     cluster.run(&addr(4), "4").await;
     cluster
         .until("it is empty", &addr(3), |node| node.copies == 0)

@@ -60,6 +60,7 @@ const FROZEN: &[&str] = &[
     "Seen::Answers",
     // Names of demos and of a planted bug.
     "any-k-shards-answer-a-read",
+    "any_k_shards_answer_a_read",
     "followers-answer-at-once",
     "followers_answer_at_once",
     "early-answers",

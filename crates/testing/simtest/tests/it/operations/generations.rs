@@ -129,7 +129,14 @@ fn operator_keeps_the_recovered_store() {
 fn operator_keeps_the_old_store() {
     on_one_thread(async {
         let (site, commands) = sole_voter_goes_on().await;
-        expect(&site, 0, "kvfs cluster choose 77", 4, "no generation 77").await;
+        expect(
+            &site,
+            0,
+            "kvfs cluster choose 77",
+            4,
+            "not seen generation 77",
+        )
+        .await;
         expect(&site, 0, &commands[0], 0, "").await;
         pass(20 * SECOND).await;
         read(&site, 0, 0..6).await;

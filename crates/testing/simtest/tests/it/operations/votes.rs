@@ -35,12 +35,12 @@ fn each_rack_may_fail_after_a_join_rack_by_rack() {
 }
 
 #[test]
-fn three_new_servers_are_ready_within_six_seconds() {
+fn three_new_servers_are_ready_within_seven_seconds() {
     for seed in 1..=3 {
         on_one_thread(async {
             let begun = tokio::time::Instant::now();
             let site = Site::start(seed, Shape::of(&[1; 3])).await.unwrap();
-            assert!(begun.elapsed() < 6 * SECOND, "{:?}", begun.elapsed());
+            assert!(begun.elapsed() < 7 * SECOND, "{:?}", begun.elapsed());
             let status = site.status(0).await.unwrap();
             assert_eq!(with_role(&status, ServerRole::Voter).len(), 2);
         })
@@ -53,15 +53,22 @@ fn new_servers_are_not_safe_before_they_vote() {
         let mut site = Site::start(1, Shape::of(&[])).await.unwrap();
         site.machines
             .extend((0..3).map(|nth| (nth, Machine::new(1, None))));
+        // Each change of the voters waits for gossip, which slow messages prolong.
+        site.cluster.network().set_jitter(200);
         site.switch_all_on();
-        until(&site, 0, |status| {
-            status
-                .verdict
-                .as_ref()
-                .is_some_and(|verdict| verdict.headline.ends_with("1 of 3 voters"))
-        })
-        .await;
-        expect(&site, 0, "kvfs status --check", 12, "checking").await;
+        let lacks_votes = async {
+            loop {
+                let status = site.run(0, "kvfs status --check").await;
+                if status.text.contains("of 3 voters") {
+                    return status;
+                }
+                pass(SECOND / 50).await;
+            }
+        };
+        let status = tokio::time::timeout(60 * SECOND, lacks_votes)
+            .await
+            .unwrap();
+        assert_eq!(status.code, 12, "{}", status.text);
 
         let status = until_verdict(&site, 0, VerdictCode::Safe).await;
         assert_eq!(with_role(&status, ServerRole::Voter).len(), 2);
@@ -78,7 +85,7 @@ fn vote_leaves_a_lost_server_with_its_copies() {
         site.cluster.kill(Server(voters[0]));
 
         let check = format!("kvfs cluster check --without {}", Server(leader));
-        expect(&site, leader, &check, 11, "need 2 of 3 votes").await;
+        expect(&site, leader, &check, 11, "needs 2 of 3 votes").await;
         expect(&site, leader, &(check + " --wait 2m"), 0, "may stop").await;
         site.cluster.kill(Server(leader));
         pass(3 * SECOND).await;

@@ -44,6 +44,7 @@ try {
   await SCENARIOS[name]({ browser, tab, store, step, isLong: form === 'long' });
 } catch (error) {
   console.error(error, browser.errors, `\nThe page says: ${(await tab.text('body')).slice(0, 2000)}\nThe logs are in ${home}`);
+  store.printThreads();
   process.exit(1);
 }
 await Promise.all([browser.close(), store.stop()]);

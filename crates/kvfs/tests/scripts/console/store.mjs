@@ -1,6 +1,6 @@
 // Real servers on an address that is not loopback, and clients that have only an access key.
 import assert from 'node:assert/strict';
-import { execFile, spawn } from 'node:child_process';
+import { execFile, spawn, spawnSync } from 'node:child_process';
 import { once } from 'node:events';
 import { mkdirSync, openSync, symlinkSync, writeFileSync } from 'node:fs';
 import { Agent, request } from 'node:http';
@@ -74,6 +74,18 @@ export class Store {
 
   async kill(nth) {
     if (this.servers[nth].kill('SIGKILL')) await once(this.servers[nth], 'exit');
+  }
+
+  /** Prints the threads of each running server, which tell a deadlock from a busy loop. Stacks need gdb. */
+  printThreads() {
+    for (const { pid, exitCode, signalCode } of this.servers.filter(Boolean)) {
+      const end = exitCode ?? signalCode;
+      console.error(`server ${pid}: ${end ?? 'running'}`);
+      if (end !== null) continue;
+      const options = { stdio: 'inherit', timeout: 60_000 };
+      spawnSync('ps', ['-L', '-o', 'tid,stat,time,wchan:30,comm', '-p', `${pid}`], options);
+      spawnSync('gdb', ['-batch', '-iex', 'set debuginfod enabled off', '-p', `${pid}`, '-ex', 'thread apply all bt 20'], options);
+    }
   }
 
   stop() {

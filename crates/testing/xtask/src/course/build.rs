@@ -89,6 +89,9 @@ pub fn program(
     let mut build = cargo(&source, &["build", "--package", package]);
     // Without the function, its helpers are unused. These warnings would hide the result.
     build.args(["--config", "build.rustflags = ['-Awarnings']"]);
+    // A reader changes one function many times.
+    build.args(["--config", "profile.dev.incremental = true"]);
+    build.args(["--config", "profile.dev.codegen-units = 256"]);
     build.args(flags).arg("--target-dir").arg(&target);
     let mut child = build
         .stderr(Stdio::piped())

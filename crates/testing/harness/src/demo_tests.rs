@@ -6,7 +6,7 @@ macro_rules! with_all_demos {
     ($tests:ident) => {
         $tests! {
             a_bucket_goes_back_in_time
-            a_cut_network_makes_no_second_truth
+            a_partition_causes_no_split_brain
             a_feed_never_skips
             a_group_elects_and_forgets_nothing
             a_lost_coordinator_is_taken_in_anew

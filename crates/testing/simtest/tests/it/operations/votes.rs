@@ -1,9 +1,10 @@
 //! Votes and the leadership go where they keep the store running.
 
+use api::admin::CoordChange;
+use api::endpoints::CHANGE_MEMBERS;
 use sim::cluster::on_one_thread;
 use sim::configs::SERVER_DIR;
 use sim::process_id::ProcessId::Server;
-use simtest::site::Machine;
 
 use super::*;
 
@@ -48,27 +49,16 @@ fn three_new_servers_are_ready_within_seven_seconds() {
 }
 
 #[test]
-fn new_servers_are_not_safe_before_they_vote() {
+fn servers_are_not_safe_before_they_vote() {
     on_one_thread(async {
-        let mut site = Site::start(1, Shape::of(&[])).await.unwrap();
-        site.machines
-            .extend((0..3).map(|nth| (nth, Machine::new(1, None))));
-        // Each change of the voters waits for gossip, which slow messages prolong.
-        site.cluster.network().set_jitter(200);
-        site.switch_all_on();
-        let lacks_votes = async {
-            loop {
-                let status = site.run(0, "kvfs status --check").await;
-                if status.text.contains("of 3 voters") {
-                    return status;
-                }
-                pass(SECOND / 50).await;
-            }
-        };
-        let status = tokio::time::timeout(60 * SECOND, lacks_votes)
-            .await
-            .unwrap();
-        assert_eq!(status.code, 12, "{}", status.text);
+        let site = start(Shape::of(&[1; 3])).await;
+        until_verdict(&site, 0, VerdictCode::Safe).await;
+        let admin = site.clients[0].admin();
+        let members = admin.coordinators().await.unwrap();
+        let node = members.iter().rfind(|member| !member.leader).unwrap().node;
+        let removal = CoordChange::Remove { node };
+        admin.send(&CHANGE_MEMBERS, &removal).await.unwrap();
+        expect(&site, 0, "kvfs status --check", 12, "2 of 3 voters").await;
 
         let status = until_verdict(&site, 0, VerdictCode::Safe).await;
         assert_eq!(with_role(&status, ServerRole::Voter).len(), 2);

@@ -1,7 +1,7 @@
 //! Compares the metadata with the files on the disks of all nodes, and saves what can be read.
 //!
-//! The input is a backup of the metadata and the directories of nodes that do not run. [`check`]
-//! reads every file, compares its bytes with its id, and changes nothing. [`recover`] writes each
+//! The input is a backup of the metadata and the directories of nodes that do not run. [`check()`]
+//! reads every file, compares its bytes with its id, and changes nothing. [`recover()`] writes each
 //! object that can be read as a file.
 //!
 //! This crate shares the formats of the records with the running store, but none of the code that

@@ -97,7 +97,7 @@ pub struct Extent {
 /// A part of the list of references of a body of stripes.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StripeExtent {
-    /// Stripes in the order of the body. Those of one extent change at most [`MAX_EXTENT_ROWS`]
+    /// Stripes in the order of the body. Those of one extent change at most `MAX_EXTENT_ROWS`
     /// rows.
     pub stripes: Vec<StripeRef>,
 }

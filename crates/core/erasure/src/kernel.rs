@@ -70,7 +70,7 @@ pub(crate) struct Group {
     /// The coefficients column by column, because a pass processes one source after the other:
     /// first the coefficients of source 0 for all rows.
     coefficients: Vec<u8>,
-    /// [`Kernel::table_bytes`] bytes for each coefficient, in the same order.
+    /// `table_bytes` bytes for each coefficient, in the same order.
     tables: Vec<u8>,
 }
 

@@ -352,7 +352,7 @@ pub fn parse_garbage(key: &[u8]) -> Option<Garbage> {
     Some(Garbage { since, class, unit })
 }
 
-/// The parts of a [`unit`] key.
+/// The parts of a [`unit()`] key.
 pub fn parse_unit(key: &[u8]) -> Option<(ClassId, Unit)> {
     match key.split_last() {
         Some((&STRIPE_MARK, stripe)) if stripe.len() == 33 => {

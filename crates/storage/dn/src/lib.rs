@@ -19,7 +19,7 @@
 //! | `bulk` | How do long chunks arrive without copies? |
 //! | `id_map` | How does an entry for each chunk fit into memory? |
 //! | [`directory`] | How do checks and tests access the files without the node? |
-//! | [`poison`], [`room`], [`budget`] | When must a store stop writing: after a failed sync, on a
+//! | [`poison`], [`free_space`], [`budget`] | When must writes stop: after a failed sync, on a
 //! full disk, or with too many requests? |
 
 pub mod blocks;

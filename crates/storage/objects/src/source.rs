@@ -27,7 +27,7 @@ pub(crate) struct Source {
     pub objects: Objects,
     pub name: ObjectName,
     pub read_quorum: u8,
-    /// `true` if at most [`SMALL_BYTES`] are read in total.
+    /// `true` if at most [`crate::memory::SMALL_BYTES`] are read in total.
     pub is_small: bool,
     /// Protects the body from deletion.
     pub _guard: Arc<FloorGuard>,

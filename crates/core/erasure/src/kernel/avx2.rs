@@ -1,5 +1,5 @@
 //! AVX2 kernel: computes 32 products at a time, with two look-ups of half bytes each (see
-//! [`tables`](super::tables)).
+//! [`tables`]).
 //!
 //! `vpshufb` uses each byte of one register as an index into a table of 16 bytes in another
 //! register. It works separately for both 16-byte halves, so both contain the same table. Indexes

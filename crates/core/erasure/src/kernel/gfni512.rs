@@ -1,7 +1,7 @@
 //! Kernel for AVX-512 with GFNI: computes 64 products per instruction.
 //!
 //! `vgf2p8affineqb` multiplies each byte, as a vector of 8 bits, by an 8 × 8 matrix of bits.
-//! Multiplication by a coefficient is such a matrix (see [`tables`](super::tables)). So one
+//! Multiplication by a coefficient is such a matrix (see [`tables`]). So one
 //! instruction replaces the masks, shifts, look-ups and XORs of AVX2, and the matrix takes 8 bytes
 //! instead of 32.
 //!

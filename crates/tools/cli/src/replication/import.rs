@@ -52,6 +52,7 @@ pub struct Import {
     #[arg(required = true, value_name = "S3-URL")]
     sources: Vec<String>,
     /// Address of the other store, for example http://minio:9000 or https://s3.amazonaws.com.
+    #[allow(rustdoc::bare_urls, reason = "the comment is a help text")]
     #[arg(long, value_name = "URL", required_unless_present = "from_dir")]
     from: Option<String>,
     /// Read the volume of a stopped MinIO with one drive. Versions keep their times.

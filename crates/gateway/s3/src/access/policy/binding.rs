@@ -141,7 +141,7 @@ pub(super) fn line((statement, nth, revision): &Binding) -> String {
     format!("@{statement} {nth} {revision}")
 }
 
-/// The reverse of [`line`].
+/// The reverse of [`line()`].
 pub(super) fn parse(line: &str) -> Option<Binding> {
     let (statement, rest) = line.strip_prefix('@')?.split_once(' ')?;
     let (nth, revision) = rest.split_once(' ')?;

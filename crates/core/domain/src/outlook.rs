@@ -245,6 +245,7 @@ mod tests {
         #[rustfmt::skip]
         let table = [
             // case                       disks             voters margin gone  read   write
+            ("none of three",             "a1 b2 c3",       "abc", 3,     "",   true,  true),
             ("one of three",              "a1 b2 c3",       "abc", 3,     "a",  true,  true),
             ("two of three",              "a1 b2 c3",       "abc", 3,     "ab", false, false),
             ("a vote is dead already",    "a1 b2 c3",       "ab?", 3,     "a",  false, false),
@@ -255,6 +256,7 @@ mod tests {
             ("a rack",                    "a1 b1 c2 d3",    "acd", 2,     "ab", true,  true),
             ("a rack with two votes",     "a1 b1 c2 d3",    "abc", 2,     "ab", false, false),
             ("the second domain is full", "a1 a1 b2F c3",   "abc", 3,     "c",  true,  false),
+            ("one disk has room",         "a1 a1F b2",      "a",   2,     "b",  true,  false),
             ("the other voters are full", "a1 b2 c3",       "aFF", 3,     "a",  true,  false),
             ("a drained disk",            "a1 b2D c3",      "abc", 3,     "c",  true,  false),
         ];
@@ -266,6 +268,19 @@ mod tests {
                 "{case}"
             );
             assert_eq!(found.reasons.is_empty(), found.goes_on(), "{case}");
+        }
+    }
+
+    #[test]
+    fn metadata_needs_more_than_half_of_the_votes() {
+        for (voters, spare) in [
+            ("ab", Some(0)),
+            ("abcd", Some(1)),
+            ("ab??", None),
+            ("abcde", Some(2)),
+        ] {
+            let found = store("a1 b2", voters, 2).without(|_| false);
+            assert_eq!(found.spare_votes, spare, "{voters}");
         }
     }
 

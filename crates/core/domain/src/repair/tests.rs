@@ -85,6 +85,8 @@ fn chunk_is_copied_before_anything_is_released() {
         ("1 2 3 4",     3,      "1,2,4",     "0>3",      "",      Some(Rank::Misplaced)),
         ("1 2 3 4",     3,      "1,2,3,4",   "",         "0>4",   Some(Rank::Misplaced)),
         ("1 2 3 4 d5",  3,      "1,2,5",     "0>3",      "",      Some(Rank::Misplaced)),
+        ("1 2 3 4 d5",  3,      "1,2,4,5",   "0>3",      "0>5",   Some(Rank::Misplaced)),
+        ("1 2 3 4 5",   3,      "5,4,2,1",   "0>3",      "0>5",   Some(Rank::Misplaced)),
         ("1 2 f3 4 d5", 3,      "1,2,4,5",   "",         "0>5",   Some(Rank::Misplaced)),
         ("1 2 3 4",     3,      "x1,2,3",    "0>1",      "",      Some(Rank::Reduced)),
         ("1 2 3 4",     3,      "x1,2,3,4",  "0>1",      "",      Some(Rank::Misplaced)),
@@ -121,6 +123,24 @@ fn stripe_moves_only_shards_without_a_wanted_node() {
         let plan = plan(CLASS, &unit(), &row(Some("2+2"), 4, shards), &layout(nodes));
         let found = (&*show(&plan.copy), &*show(&plan.release), plan.margin);
         assert_eq!(found, (copy, release, margin), "{shards} on {nodes}");
+    }
+}
+
+#[test]
+fn complete_unit_has_enough_good_files_on_different_nodes() {
+    #[rustfmt::skip]
+    let cases = [
+        // nodes    scheme       files      complete
+        ("1 2 3 4", None,        "1,2,4",   true),
+        ("1 2 3 4", None,        "1,2,x3",  false),
+        ("1 2",     None,        "1,2",     true),
+        ("1 2 3 4", Some("2+1"), "1 2 4",   true),
+        ("1 2 3 4", Some("2+1"), "1 2 2",   false),
+        ("1 2",     Some("2+1"), "1 2 -",   false),
+    ];
+    for (nodes, scheme, files, expected) in cases {
+        let found = is_complete(&row(scheme, 3, files), &layout(nodes));
+        assert_eq!(found, expected, "{files} on {nodes}");
     }
 }
 

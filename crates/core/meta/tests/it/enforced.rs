@@ -42,6 +42,14 @@ fn lock_of(cluster: &Cluster) -> Lock {
     found.unwrap().row.info.lock
 }
 
+fn retention(days: u64, can_bypass: bool) -> Lock {
+    Lock {
+        until_ms: days * DAY_MS,
+        can_bypass,
+        ..Lock::default()
+    }
+}
+
 fn relock(cluster: &mut Cluster, lock: Lock) -> Result<Outcome, Refusal> {
     let found = query::version(&cluster.tables, &name("k"), None);
     let found = found.unwrap().unwrap();
@@ -128,6 +136,50 @@ fn a_retention_moves_its_ticks_only_with_its_date() {
     }
     relock(&mut cluster, until(lock.until_ms + 7)).unwrap();
     assert_eq!(lock_of(&cluster).until_ticks, lock.until_ticks + 7);
+}
+
+#[test]
+fn default_retention_is_only_for_versions_without_their_own() {
+    let mut cluster = new_cluster();
+    enforce(&mut cluster);
+    let governance = WITH_LOCK.replace("Compliance", "Governance");
+    set(&mut cluster, Versioning::Enabled, &governance).unwrap();
+
+    for (own, expected) in [
+        (Lock::default(), (30, true)),
+        (retention(90, false), (90, false)),
+    ] {
+        cluster.change(put_version("k", b'a', own)).unwrap();
+        let lock = lock_of(&cluster);
+        assert_eq!((lock.until_ms / DAY_MS, lock.can_bypass), expected);
+    }
+}
+
+#[test]
+fn only_enforced_compliance_cannot_be_weakened() {
+    #[rustfmt::skip]
+    let cases = [
+        // case                 enforced  old lock             accepted
+        ("compliance",          true,     retention(9, false), false),
+        ("governance",          true,     retention(9, true),  true),
+        ("no retention",        true,     Lock::default(),     true),
+        ("before enforcement",  false,    retention(9, false), true),
+    ];
+    for (case, is_enforced, old, is_accepted) in cases {
+        let mut cluster = new_cluster();
+        if is_enforced {
+            enforce(&mut cluster);
+        }
+        cluster.change(put_version("k", b'a', old)).unwrap();
+
+        let result = relock(&mut cluster, retention(1, true));
+        assert_eq!(result.is_ok(), is_accepted, "{case}");
+        assert_eq!(
+            lock_of(&cluster).until_ticks <= DAY_MS,
+            is_accepted,
+            "{case}"
+        );
+    }
 }
 
 #[test]

@@ -1,7 +1,7 @@
 //! The limits of a history, and the safeguards that keep restores and settings from shortening it.
 
 use domain::change::{Change, FeedChange, NewBody, Outcome, Refusal, SetVersion};
-use domain::feed::{Action, Cursor, FeedRow, HOLD_MS, Problem, Reversal, Rule, Step};
+use domain::feed::{Action, ChangeKind, Cursor, FeedRow, HOLD_MS, Problem, Reversal, Rule, Step};
 use domain::level::HISTORY_LEVEL;
 use meta::{Command, Reply, audit, feed, query};
 
@@ -31,6 +31,13 @@ fn restore_removes_no_change_from_a_full_history() {
         cluster.put("e", b"e").unwrap();
         assert_eq!(cluster.feed().removed, 1, "the limit applies to clients");
     }
+}
+
+#[test]
+fn delete_without_versioning_is_not_recorded_as_a_marker() {
+    let cluster = Cluster::all_deleted();
+    let row = feed::change(&cluster.tables, &name("a").bucket, &cluster.feed(), 1);
+    assert_eq!(row.unwrap().kind, ChangeKind::Delete);
 }
 
 #[test]

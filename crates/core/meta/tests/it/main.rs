@@ -5,6 +5,7 @@ mod classes;
 mod contradictions;
 mod conversions;
 mod cursors;
+mod deletes;
 mod enforced;
 mod events;
 mod fuzz;

@@ -16,6 +16,8 @@ mod budget;
 pub mod lock;
 pub mod policy;
 pub mod survey;
+#[cfg(test)]
+mod tests;
 
 use serde::{Deserialize, Serialize};
 

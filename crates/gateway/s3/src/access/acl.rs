@@ -433,6 +433,7 @@ mod tests {
             (canned("private", "bob"), "bob", 4),
             (canned("private", "alice"), "alice", 5),
             (canned("public-read", "bob"), "bob", 1),
+            (canned("public-read-write", "bob"), "bob", 1),
             (canned("bucket-owner-full-control", "bob"), "bob", 3),
             (shared, "bob", 2),
         ] {

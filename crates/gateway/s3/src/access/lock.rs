@@ -248,6 +248,13 @@ mod tests {
     }
 
     #[test]
+    fn new_retention_must_end_in_the_future() {
+        let retention = lock(COMPLIANCE, 10).retention.unwrap();
+        let found = [9, 10, 11].map(|now_ms| retention.must_last(now_ms).is_ok());
+        assert_eq!(found, [true, false, false]);
+    }
+
+    #[test]
     fn documents_are_parsed() {
         let parse = |rule: &str| {
             let document = format!(

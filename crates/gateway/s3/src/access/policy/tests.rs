@@ -1,8 +1,11 @@
 //! Tests of policies: their language, and their decisions.
 
+use serde_json::json;
+
 use super::*;
 use crate::access::Caller;
 use crate::access::Case;
+use crate::access::arn::account_number;
 
 /// A decision without its statement.
 #[derive(Debug, PartialEq)]
@@ -173,6 +176,129 @@ fn unsupported_policies_are_refused() {
 }
 
 #[test]
+fn each_kind_of_policy_has_its_own_actions_and_resources() {
+    #[rustfmt::skip]
+    let table = [
+        // kind          action                 resource                  valid
+        (Kind::Bucket,   "s3:GetObject",        "arn:aws:s3:::b/*",       true),
+        (Kind::Bucket,   "s3:ListAllMyBuckets", "*",                      false),
+        (Kind::Bucket,   "s3:GetObject",        "arn:aws:*",              false),
+        (Kind::Identity, "s3:GetObject",        "arn:aws:*",              true),
+        (Kind::Identity, "sqs:SendMessage",     "arn:aws:sqs:::queue",    true),
+        (Kind::Identity, "kms:Status",          "arn:minio:kms:::key",    true),
+        (Kind::Identity, "iam:GetUser",         "arn:aws:iam::*:user/*",  true),
+        (Kind::Identity, "iam:GetUser",         "arn:aws:iam:*:user/*",   false),
+        (Kind::Identity, "s3:GetObject",        "arn:aws:s3::b/k",        false),
+        (Kind::Identity, "s3:GetObject",        "arn:aws::::b/k",         false),
+        (Kind::Identity, "s3:",                 "*",                      false),
+        (Kind::Identity, "s3:Get Object",       "*",                      false),
+    ];
+    for (kind, action, resource, is_valid) in table {
+        let mut statement = json!({"Effect": "Deny", "Action": action, "Resource": resource});
+        if kind == Kind::Bucket {
+            statement["Principal"] = "*".into();
+        }
+        let text = json!({"Statement": statement}).to_string();
+        assert_eq!(Policy::of_kind(kind, &text).is_ok(), is_valid, "{text}");
+    }
+}
+
+#[test]
+fn denial_needs_its_condition_key_in_each_named_action() {
+    #[rustfmt::skip]
+    let table = [
+        // effect  action besides a put     operator           key                    valid
+        ("Deny",   "s3:GetObject",          "StringEquals",    "s3:if-match",         false),
+        ("Allow",  "s3:GetObject",          "StringEquals",    "s3:if-match",         true),
+        ("Deny",   "s3:Get*",               "StringEquals",    "s3:if-match",         true),
+        ("Deny",   "s3:GetObject",          "StringNotEquals", "s3:if-match",         true),
+        ("Deny",   "s3:DeleteObject",       "StringEquals",    "s3:if-match",         true),
+        ("Deny",   "s3:PutObjectRetention", "StringEquals",    "s3:object-lock-mode", true),
+        ("Deny",   "s3:DeleteObject",       "StringEquals",    "s3:object-lock-mode", false),
+    ];
+    for (effect, action, operator, key, is_valid) in table {
+        let text = json!({"Statement": {
+            "Effect": effect, "Action": ["s3:PutObject", action], "Resource": "*",
+            "Condition": {operator: {key: "x"}},
+        }});
+        let parsed = Policy::of_kind(Kind::Identity, &text.to_string());
+        assert_eq!(parsed.is_ok(), is_valid, "{text}");
+    }
+}
+
+#[test]
+fn puts_and_deletes_do_not_see_existing_tags() {
+    let actions = ["s3:GetObject", "s3:PutObject", "s3:DeleteObject"];
+    let found = actions.map(|action| has_value(action, "s3:existingobjecttag/a"));
+    assert_eq!(found, [true, false, false]);
+}
+
+#[test]
+fn policies_have_limits_and_only_the_current_version_has_variables() {
+    #[rustfmt::skip]
+    let table = [
+        // version     key                            valid for a bucket, and for an identity
+        ("2012-10-17", "${aws:username}",             [true, true]),
+        ("2008-10-17", "${aws:username}",             [false, false]),
+        ("2008-10-17", "k",                           [true, true]),
+        ("1",          "k",                           [true, false]),
+        ("2012-10-17", &"?".repeat(MAX_SPECIAL),      [true, true]),
+        ("2012-10-17", &"?".repeat(MAX_SPECIAL + 1),  [false, false]),
+        ("2012-10-17", &"k".repeat(MAX_BYTES),        [false, false]),
+    ];
+    for (version, key, expected) in table {
+        let mut text = json!({"Version": version, "Statement": {
+            "Effect": "Deny", "Action": "*", "Resource": format!("arn:aws:s3:::b/{key}"),
+        }});
+        let for_identity = Policy::of_kind(Kind::Identity, &text.to_string()).is_ok();
+        text["Statement"]["Principal"] = "*".into();
+        let for_bucket = Policy::parse(text.to_string()).is_ok();
+        assert_eq!([for_bucket, for_identity], expected, "{version} {key:.20}");
+    }
+}
+
+#[test]
+fn operators_compare_the_values_of_the_request() {
+    #[rustfmt::skip]
+    let table = [
+        ("StringEqualsIgnoreCase",    "s3:prefix",            "PUBLIC/X",               true),
+        ("StringNotEqualsIgnoreCase", "s3:prefix",            "PUBLIC/X",               false),
+        ("StringNotEqualsIgnoreCase", "s3:prefix",            "other",                  true),
+        ("StringLike",                "s3:prefix",            "key/*",                  false),
+        ("StringEquals",              "aws:PrincipalAccount", "alice",                  true),
+        ("StringEquals",              "aws:PrincipalAccount", &account_number("alice"), true),
+        ("StringEquals",              "aws:PrincipalAccount", &account_number("bob"),   false),
+        ("StringLike",                "aws:PrincipalAccount", "?*",                     true),
+        ("StringEquals",              "aws:PrincipalType",    "Account",                true),
+        ("Bool",                      "aws:ViaAWSService",    "false",                  true),
+    ];
+    for (operator, key, value, holds) in table {
+        let statement = json!({
+            "Effect": "Allow", "Principal": "*", "Action": "*", "Resource": "*",
+            "Condition": {operator: {key: value}},
+        });
+        let found = evaluate(&statement.to_string(), "alice").unwrap();
+        assert_eq!(found == Decision::Allow, holds, "{statement}");
+    }
+}
+
+#[test]
+fn managed_statements_are_recognized_by_their_sid() {
+    for (sid, expected) in [
+        ("kvfs-public", (true, true)),
+        ("kvfs-ann", (true, false)),
+        ("Mine", (false, false)),
+    ] {
+        let statement = json!({
+            "Sid": sid, "Effect": "Allow", "Principal": "*", "Action": "*", "Resource": "*",
+        });
+        let policy = Policy::parse(json!({"Statement": statement}).to_string()).unwrap();
+        let found = (policy.is_managed(), is_managed_public(&statement, "b"));
+        assert_eq!(found, expected, "{sid}");
+    }
+}
+
+#[test]
 fn conditions_can_limit_who_is_meant() {
     for (condition, expected) in [
         ("", true),
@@ -226,6 +352,25 @@ fn an_unknown_address_opens_nothing() {
 }
 
 #[test]
+fn policy_denies_once_its_values_exceed_the_budget() {
+    let text = r#"{"Statement":{"Effect":"Allow","Principal":"*","Action":"*","Resource":"*",
+        "Condition":{"Null":{"aws:Referer":"false"}}}}"#;
+    let policy = Policy::parse(text.into()).unwrap();
+    for (bytes, expected) in [(1000, Decision::Allow), (32 << 20, Decision::Deny)] {
+        let access = AccessRequest {
+            caller: &Caller::Anonymous,
+            action: "s3:GetObject",
+            resource: "arn:aws:s3:::b/k",
+            grant: None,
+            case: Case::Exact,
+            budget: &Default::default(),
+            values: &|_, _| Some(vec!["x".repeat(bytes)]),
+        };
+        assert_eq!(decide(&policy, &access), expected);
+    }
+}
+
+#[test]
 fn errors_name_the_element() {
     let good = r#"{"Effect":"Deny","Principal":"*","Action":"*","Resource":"*"}"#;
     for (old, new, expected) in [
@@ -236,6 +381,7 @@ fn errors_name_the_element() {
         ),
         ("\"Principal\":\"*\",", "", "no Principal"),
         ("Principal", "NotPrincipal", "NotPrincipal is not supported"),
+        ("Deny", "Maybe", "must be Allow or Deny"),
         ("Resource", "Resources", "unknown field Resources"),
     ] {
         let wrong = good.replace(old, new);
@@ -251,13 +397,11 @@ fn errors_name_the_element() {
 fn policies_for_minio_keep_their_meaning() {
     let allow = |actions: &[&str], resource: &str| {
         let resource = [format!("arn:aws:s3:::{resource}")];
-        serde_json::json!({"Sid": "", "Effect": "Allow", "Action": actions, "Resource": resource})
+        json!({"Sid": "", "Effect": "Allow", "Action": actions, "Resource": resource})
     };
-    let without_resource =
-        |action: &str| serde_json::json!({"Effect": "Allow", "Action": [action]});
+    let without_resource = |action: &str| json!({"Effect": "Allow", "Action": [action]});
     let mut lists_home = allow(&["s3:ListBucket"], "b");
-    lists_home["Condition"] =
-        serde_json::json!({"StringLike": {"s3:prefix": ["${aws:username}/*"]}});
+    lists_home["Condition"] = json!({"StringLike": {"s3:prefix": ["${aws:username}/*"]}});
     #[rustfmt::skip]
     let table = [
         // statements, then whether ann may get, put and list below her name
@@ -269,8 +413,7 @@ fn policies_for_minio_keep_their_meaning() {
         (vec![allow(&["s3:*"], "b/${jwt:preferred_username}/*")], [false, false, false]),
     ];
     for (statements, expected) in table {
-        let text = serde_json::json!({"ID": "", "Version": "2012-10-17", "Statement": statements})
-            .to_string();
+        let text = json!({"ID": "", "Version": "2012-10-17", "Statement": statements}).to_string();
         let policy = Policy::of_kind(Kind::Identity, &text).unwrap();
         let requests = [
             ("s3:GetObject", "b/ann/k"),
@@ -339,7 +482,7 @@ fn patterns_for_kms_keys_keep_their_limits() {
         Some(vec![value.to_string()])
     };
     for (pattern, matches) in table {
-        let statement = serde_json::json!({"Statement": {
+        let statement = json!({"Statement": {
             "Effect": "Deny", "Action": "s3:PutObject", "Resource": "*",
             "Condition": {"StringLike": {KMS_KEY: pattern}},
         }});

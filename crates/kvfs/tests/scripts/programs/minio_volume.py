@@ -166,8 +166,6 @@ before = hashes("volume")
 
 (_, small), (seconds, large) = first_start("quarter"), first_start("volume")
 print(f"the first start takes {seconds} s and {large} MiB with {OBJECTS} objects, and {small} MiB with a quarter of them")
-# The cache of the tables and the queues of the log fill up to their limits.
-assert large <= small + 48
 
 progress = []
 for nth in range(KILLS):
@@ -199,3 +197,6 @@ with InPlace("volume", address=ADDRESS, KVFS_IMPORT_KEEP=choice) as server:
     assert server.kvfs("import", "--from-dir", "volume", "--skip", "users,settings", "s3://plain")[0] == 0
     server.store.s3.head_object(Bucket="plain", Key="meanwhile")
 print("MinIO starts on the volume again, and kvfs notices that")
+
+# The cache of the tables and the queues of the log fill up to their limits.
+assert large <= small + 48

@@ -1,7 +1,7 @@
 //! The metadata state machine: the tables of the cluster, and the only ways to change them.
 //!
-//! [`apply()`] is a pure function of the tables and a log entry. Coordinators that apply the same log
-//! have the same tables. This crate does not know how they agree on the log. An error of a
+//! [`apply()`] is a pure function of the tables and a log entry. Coordinators that apply the same
+//! log have the same tables. This crate does not know how they agree on the log. An error of a
 //! *command* is a reply, and the same everywhere, also if it finds rows that contradict each other.
 //! An error of the *storage* stops the process, because its tables could differ from those of the
 //! others.

@@ -30,6 +30,7 @@ pub mod metadata;
 pub mod node_directory;
 pub mod pace;
 pub mod pages;
+pub mod pass;
 pub mod poison;
 pub mod reads;
 pub mod recovery;

@@ -32,6 +32,7 @@ fn dispatch(argument: &str) -> Result<()> {
         faults(),
         s3(),
         speed::benchmarks(),
+        speed::on_hard_disks(),
     ];
     let mut all = groups.iter().flatten();
     match argument {

@@ -23,7 +23,7 @@ use harness::{Cluster, Shape};
 use needs::Need;
 
 use self::bare_server::BareServer;
-use self::peers::{Setup, limits, sizes};
+use self::peers::{Setup, full_disks, limits, millions, six_disks, sizes};
 use crate::benchmark::Benchmark;
 
 pub use bare_server::serve;
@@ -65,9 +65,16 @@ pub fn benchmarks() -> Vec<Benchmark> {
         Benchmark::new("speed::growth", "a store at ten times its size", || {
             block_on(growth::run())
         }),
-        Benchmark::new("speed::millions", "a server with 5 million objects", || {
-            block_on(sizes::millions())
-        }),
+        Benchmark::new(
+            "speed::millions",
+            "a server with 10 million objects",
+            || block_on(millions::run()),
+        ),
+        Benchmark::new(
+            "speed::slow_backup",
+            "puts beside a slowly read backup",
+            || block_on(millions::slow_backup()),
+        ),
         Benchmark::new(
             "speed::little_memory",
             "64 large transfers in 256 MiB",
@@ -91,6 +98,33 @@ pub fn benchmarks() -> Vec<Benchmark> {
             "objects of 4 KiB with three coordinators",
             || block_on(coordinators()),
         ),
+    ]
+}
+
+/// Returns the benchmarks on modelled hard disks.
+pub fn on_hard_disks() -> Vec<Benchmark> {
+    const NEEDS: &[Need] = &[Need::Namespaces, Need::Mounts, Need::HardDisks];
+    vec![
+        Benchmark::new("speed::hard_fill", "fills an aged store", || {
+            peers::with_own_network("hard_fill", || block_on(full_disks::fill()))
+        })
+        .needs(NEEDS),
+        Benchmark::new("speed::hard_reboot", "a start on a cold disk", || {
+            peers::with_own_network("hard_reboot", || block_on(full_disks::reboot()))
+        })
+        .needs(NEEDS),
+        Benchmark::new("speed::hard_rolling", "a rolling restart", || {
+            peers::with_own_network("hard_rolling", || block_on(full_disks::rolling_restart()))
+        })
+        .needs(NEEDS),
+        Benchmark::new("speed::hard_passes", "gets beside passes", || {
+            peers::with_own_network("hard_passes", || block_on(full_disks::beside_passes()))
+        })
+        .needs(NEEDS),
+        Benchmark::new("speed::hard_peers", "six disks, and MinIO", || {
+            peers::with_own_network("hard_peers", || block_on(six_disks::compare()))
+        })
+        .needs(NEEDS),
     ]
 }
 

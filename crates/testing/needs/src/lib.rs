@@ -16,6 +16,8 @@ pub enum Need {
     Mounts,
     /// The permission to mount with FUSE, and `bindfs`.
     Fuse,
+    /// FUSE with its headers, and XFS. Only benchmarks need them, so they are not installed.
+    HardDisks,
     /// Namespaces for networks and processes, with bridges and virtual links.
     Namespaces,
     /// The permission to trace another process, and `strace`.
@@ -103,6 +105,10 @@ impl Need {
         match self {
             Need::Mounts => fails(MOUNT, "the right to mount a file system"),
             Need::Fuse => fails("bindfs a b && umount b", "`bindfs` and FUSE"),
+            Need::HardDisks => fails(
+                "pkg-config --libs fuse3 && mkfs.xfs -V && test -w /dev/fuse",
+                "FUSE and XFS (Debian: libfuse3-dev, xfsprogs)",
+            ),
             Need::Namespaces => fails(NAMESPACES, "user and network namespaces"),
             Need::Tracing => fails(TRACE, "`strace`, and the right to trace"),
             Need::Compose => compose()

@@ -5,11 +5,18 @@
 //! `BENCH_RUNS` and `BENCH_SECONDS` change the number of rounds and the time for a row.
 //! `BENCH_ONLY_LARGE` leaves out the objects of up to 1 MiB, and `BENCH_ONLY_SMALL` the others.
 
+mod aged;
 mod connection;
+pub mod full_disks;
+mod hard_disk;
+mod kept;
 pub mod limits;
 mod load;
 mod long_link;
+pub mod millions;
+mod options;
 mod rows;
+pub mod six_disks;
 pub mod sizes;
 mod stores;
 
@@ -29,16 +36,19 @@ pub use self::stores::Setup;
 type Medians = BTreeMap<Program, f64>;
 
 /// Runs a benchmark again in a network namespace, where loopback also has [`stores::OTHER_HOST`].
+/// It has its own mounts and processes too, so none of them outlasts it, even if it is killed.
 pub fn with_own_network(name: &str, inside: impl FnOnce() -> Result<()>) -> Result<()> {
     const IS_INSIDE: &str = "BENCH_HAS_OWN_NETWORK";
     if std::env::var_os(IS_INSIDE).is_some() {
         return inside();
     }
     let script = format!(
-        "ip link set lo up && ip address add {}/32 dev lo && exec \"$0\" speed::{name}",
+        "ip link set lo up && ip address add {}/32 dev lo && \"$0\" speed::{name}; exit $?",
         stores::OTHER_HOST
     );
-    let status = Command::new("unshare")
+    let status = Command::new("setpriv")
+        .args(["--pdeathsig", "KILL", "unshare"])
+        .args(["--pid", "--kill-child", "--mount-proc"])
         .args(["--net", "sh", "-c", &script])
         .arg(std::env::current_exe()?)
         .env(IS_INSIDE, "1")

@@ -4,7 +4,7 @@
 //! neither.
 
 use std::fs::File;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::Stdio;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -19,6 +19,7 @@ use tempfile::TempDir;
 use tokio::process::{Child, Command};
 
 use super::connection::Endpoint;
+use super::hard_disk::HardDisk;
 
 /// An access key in the form that Garage requires.
 const KEY_ID: &str = "GK00112233445566778899aabb";
@@ -69,7 +70,8 @@ pub enum Program {
 pub struct Store {
     pub endpoint: Endpoint,
     processes: Vec<Child>,
-    /// The drives of several MinIO servers.
+    pub hard_disks: Vec<HardDisk>,
+    /// The drives of MinIO, if it has several.
     drives: Vec<PathBuf>,
     setup: Setup,
     home: TempDir,
@@ -128,6 +130,7 @@ impl Store {
                 connector: Arc::new(TcpConnector),
             },
             processes: Vec::new(),
+            hard_disks: Vec::new(),
             drives: Vec::new(),
             setup,
             home: tempfile::tempdir()?,
@@ -141,12 +144,25 @@ impl Store {
         Ok(store)
     }
 
-    /// Starts one kvfs on a data directory that stays after its stop.
-    pub async fn in_directory(data_dir: &Path) -> Result<Self> {
-        let mut store = Self::new(Setup::One)?;
-        std::fs::create_dir_all(data_dir)?;
-        std::os::unix::fs::symlink(data_dir.canonicalize()?, store.path("s0"))?;
-        store.kvfs(Shape::default()).await?;
+    /// Starts kvfs or MinIO on six modelled hard disks, which are not slow yet.
+    pub async fn on_hard_disks(program: Program, setup: Setup) -> Result<Self> {
+        let mut store = Self::new(setup)?;
+        for nth in 0..6 {
+            let disk = HardDisk::modelled(&store.path(&format!("disk{nth}")))?;
+            store.hard_disks.push(disk);
+        }
+        if program == Program::Minio {
+            store.minio()?;
+        } else {
+            let servers = setup.servers();
+            store
+                .kvfs(Shape {
+                    servers,
+                    disks: 6 / servers,
+                    ..Shape::default()
+                })
+                .await?;
+        }
         Ok(store)
     }
 
@@ -182,6 +198,7 @@ impl Store {
         for process in &mut self.processes {
             process.kill().await?;
         }
+        self.hard_disks.clear();
         self.home.close()?;
         rustix::fs::sync();
         Ok(())
@@ -351,8 +368,11 @@ impl Store {
             ]);
         }
         variables.extend((shape.disks > 0).then_some(("KVFS_ALLOW_SHARED_DISK", "true")));
-        variables.extend((self.setup == Setup::Coded).then_some(("KVFS_REDUNDANCY", "4+2")));
+        let is_coded = self.setup == Setup::Coded && self.hard_disks.is_empty();
+        variables.extend(is_coded.then_some(("KVFS_REDUNDANCY", "4+2")));
         variables.extend(shape.settings);
+        let chosen = std::env::var("BENCH_SETTINGS").unwrap_or_default();
+        variables.extend(chosen.split(' ').filter_map(|pair| pair.split_once('=')));
         let library;
         if shape.has_slow_disks {
             library = self.library(include_str!("../../../c/slow_sync.c")).await?;
@@ -367,7 +387,7 @@ impl Store {
                  --cluster-addr {own} --advertise {reached} {tls}"
             );
             for disk in nth * shape.disks..(nth + 1) * shape.disks {
-                std::fs::create_dir(self.path(&format!("disk{disk}")))?;
+                std::fs::create_dir_all(self.path(&format!("disk{disk}")))?;
                 arguments += &format!(" disk{disk}");
             }
             self.spawn(&program, &arguments, &variables)?;
@@ -390,18 +410,24 @@ impl Store {
             // Allows its disks on one file system.
             ("MINIO_CI_CD", "1"),
         ];
-        if self.setup.servers() == 1 {
+        let servers = self.setup.servers();
+        if servers == 1 && self.hard_disks.is_empty() {
             let (port, tls) = (self.s3_port()?, self.with_tls("--certs-dir tls"));
             let arguments = format!("server --quiet --address 127.0.0.1:{port} {tls} d0");
             return self.spawn("minio", &arguments, &variables);
         }
 
         let mut urls = String::new();
-        for _ in 0..self.setup.servers() {
+        for _ in 0..servers {
             let address = format!("{OTHER_HOST}:{}", free_port()?);
-            for _ in 0..2 {
-                let drive = self.path(&format!("d{}", self.drives.len()));
-                urls += &format!(" http://{address}{}", drive.display());
+            let host = if servers == 1 {
+                String::new()
+            } else {
+                format!("http://{address}")
+            };
+            for _ in 0..6 / servers {
+                let drive = self.path(&format!("disk{}", self.drives.len()));
+                urls += &format!(" {host}{}", drive.display());
                 self.drives.push(drive);
             }
             self.endpoint.addresses.push(address);

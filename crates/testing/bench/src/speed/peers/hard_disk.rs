@@ -1,0 +1,98 @@
+//! XFS on a model of a hard disk. `c/harddisk.c` has the costs.
+//!
+//! The model serves an image through FUSE without a cache, and a loop device makes that a disk. So
+//! only the caches of XFS are above the seeks, and a remount empties them.
+
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use anyhow::{Result, ensure};
+
+/// A mounted disk. Dropping it unmounts it, and keeps its image.
+pub struct HardDisk {
+    /// The mount point. The image and the model's files are beside it.
+    path: PathBuf,
+}
+
+/// Runs a shell script with `path` in `$0`, and returns its output.
+pub fn shell(script: &str, path: &Path) -> Result<String> {
+    let output = Command::new("sh")
+        .args(["-ec", script])
+        .arg(path)
+        .output()?;
+    ensure!(output.status.success(), "{script}: {output:?}");
+    Ok(String::from_utf8(output.stdout)?)
+}
+
+/// Empties the caches of all file systems of the machine.
+pub fn drop_caches() -> Result<()> {
+    rustix::fs::sync();
+    // The first round only ages some entries.
+    for _ in 0..2 {
+        std::fs::write("/proc/sys/vm/drop_caches", "3")?;
+    }
+    Ok(())
+}
+
+const FORMAT: &str = r#"mkdir -p "$0"; [ ! -e "$0.image" ] || exit 0
+    truncate -s 200G "$0.image"; mkfs.xfs -q -l size=64m "$0.image""#;
+
+/// A loop device can read megabytes ahead. 128 KiB is usual for a hard disk.
+const MOUNT: &str = r#"mount -o loop,noatime "$0.device" "$0"
+    echo 128 > "/sys/class/bdi/$(mountpoint -d "$0")/read_ahead_kb""#;
+
+const START_MODEL: &str = r#"rm -f "$0.slow" "$0.model"; touch "$0.device"
+    cc -O2 "$0.c" -o "$0.model" $(pkg-config --cflags --libs fuse3)
+    "$0.model" "$0.image" "$0.slow" "$0.device" > /dev/null 2>&1 &
+    for _ in $(seq 500); do [ -s "$0.device" ] && break; sleep 0.02; done"#;
+
+impl HardDisk {
+    /// Mounts the image without the model, to fill it. Formats it if it is new.
+    pub fn plain(path: &Path) -> Result<Self> {
+        shell(FORMAT, path)?;
+        shell(r#"mount -o loop,noatime "$0.image" "$0""#, path)?;
+        Ok(Self { path: path.into() })
+    }
+
+    /// Mounts the image through the model, which charges nothing until [`Self::set_slow`].
+    pub fn modelled(path: &Path) -> Result<Self> {
+        let disk = Self {
+            path: std::path::absolute(path)?,
+        };
+        std::fs::write(
+            path.with_extension("c"),
+            include_str!("../../../c/harddisk.c"),
+        )?;
+        for script in [FORMAT, START_MODEL, MOUNT] {
+            shell(script, &disk.path)?;
+        }
+        Ok(disk)
+    }
+
+    pub fn set_slow(&self, is_slow: bool) -> Result<()> {
+        let verb = if is_slow { "touch" } else { "rm -f" };
+        shell(&format!(r#"{verb} "$0.slow""#), &self.path).map(drop)
+    }
+
+    /// Leaves the disk as after a reboot: cold and slow.
+    pub fn reboot(&self) -> Result<()> {
+        self.set_slow(false)?;
+        shell(r#"umount "$0""#, &self.path)?;
+        shell(MOUNT, &self.path)?;
+        self.set_slow(true)
+    }
+
+    /// Returns the number of reads that have reached the device.
+    pub fn reads(&self) -> Result<u64> {
+        let script = r#"read n _ < "/sys/dev/block/$(mountpoint -d "$0")/stat"; echo $n"#;
+        Ok(shell(script, &self.path)?.trim().parse()?)
+    }
+}
+
+impl Drop for HardDisk {
+    fn drop(&mut self) {
+        let script = r#"rm -f "$0.slow"; umount "$0" || umount -l "$0"; umount -l "$0.device""#;
+        // A plain disk has no device. Whatever else is left ends with the benchmark's namespace.
+        shell(script, &self.path).ok();
+    }
+}

@@ -1,0 +1,273 @@
+//! One server with millions of tiny objects. Each run measures a copy of the filled store.
+
+use std::os::unix::fs::MetadataExt;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, Result, ensure};
+use bootstrap::client_file::ClientFile;
+use harness::report::{goal, number, within};
+use harness::{Machine, eventually_within};
+use tempfile::TempDir;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+
+use super::hard_disk::shell;
+use super::kept::{self, each_once, endpoint, limit, new_puts, until_first_get};
+use super::limits::compare;
+use super::load::Operation::{Get, List, Put};
+use super::options::{chosen, count, length};
+
+const PHASES: [&str; 7] = [
+    "fill", "start", "tenth", "defaults", "backup", "recover", "join",
+];
+
+/// Puts beside a backup.
+const PUTS: u64 = 60_000;
+
+/// Bytes of an object in a compacted file of the tables.
+const COMPACT_BYTES: u64 = 400;
+
+/// Compares a store of `KVFS_OBJECTS` with one of a tenth, and times the operations on the former.
+pub async fn run() -> Result<()> {
+    let objects = count("KVFS_OBJECTS", 10_000_000)?;
+    let mut phases = chosen("BENCH_PHASES", &PHASES)?;
+    let small = Filled::open(objects / 10).await?;
+    let large = Filled::open(objects).await?;
+    phases.retain(|phase| *phase != "fill");
+    if phases.is_empty() {
+        goal("objects", objects, "stored", true);
+        return Ok(());
+    }
+
+    let mut store = large.copy()?;
+    for phase in phases {
+        if matches!(phase, "tenth" | "defaults") {
+            let few = small.copy()?.rates(phase == "tenth").await?;
+            let many = store.rates(phase == "tenth").await?;
+            for (nth, name) in ["gets", "puts"].into_iter().enumerate() {
+                compare(
+                    &format!("{phase}: {name}"),
+                    [many[nth], few[nth]],
+                    "a second",
+                    0.85,
+                );
+            }
+        } else {
+            store.time(phase).await?;
+        }
+    }
+    Ok(())
+}
+
+/// Compares the growth of the tables' file beside a slowly read backup with that without one.
+pub async fn slow_backup() -> Result<()> {
+    let filled = Filled::open(count("KVFS_OBJECTS", 1_000_000)?).await?;
+    let mut growth = Vec::new();
+    for has_reader in [false, true] {
+        let mut store = filled.copy()?;
+        store.start().await?;
+        let (before, endpoint) = (store.table_bytes()?, endpoint(&store.machine));
+        let puts = each_once(Put, store.objects..store.objects + PUTS, 16);
+        tokio::select! {
+            done = puts.run(&endpoint) => done.map(drop)?,
+            failed = read_slowly(&store.machine), if has_reader => failed?,
+        }
+        let after = store.table_bytes()?;
+        let name = if has_reader {
+            "the file beside a backup"
+        } else {
+            "the file without a backup"
+        };
+        number(
+            name,
+            format!("{} MiB, then {} MiB", before >> 20, after >> 20),
+        );
+        growth.push(after.saturating_sub(before));
+    }
+    // Free pages in the file can hide all growth.
+    let most = 2 * growth[0].max(PUTS * COMPACT_BYTES);
+    goal(
+        "growth beside a backup, MiB",
+        growth[1] >> 20,
+        format!("at most {}", most >> 20),
+        growth[1] <= most,
+    );
+    Ok(())
+}
+
+struct Filled {
+    machine: Machine,
+    objects: u64,
+    temporary: TempDir,
+}
+
+impl Filled {
+    /// Fills the store, or the rest of a kept one. The server is off.
+    async fn open(objects: u64) -> Result<Self> {
+        let (home, temporary) = kept::home(&format!("objects-{objects}"))?;
+        let mut machines = kept::machines(&home, 1, 1)?;
+        let progress = home.join("stored");
+        let mut stored: u64 =
+            std::fs::read_to_string(&progress).map_or(Ok(0), |text| text.parse())?;
+        if stored < objects {
+            machines[0].set("KVFS_TABLE_CACHE_BYTES", &(4u64 << 30).to_string());
+            kept::start_to_fill(&home, &mut machines).await?;
+            while stored < objects {
+                let end = objects.min(stored + 250_000);
+                let rate = each_once(Put, stored..end, 256)
+                    .run(&endpoint(&machines[0]))
+                    .await?
+                    .per_second;
+                stored = end;
+                std::fs::write(&progress, stored.to_string())?;
+                number("filled", format!("{stored} objects, {rate:.0} a second"));
+            }
+            kept::stop(&mut machines[0]).await;
+        }
+        Ok(Self {
+            machine: machines.remove(0),
+            objects,
+            temporary,
+        })
+    }
+
+    fn copy(&self) -> Result<Self> {
+        let temporary = tempfile::tempdir()?;
+        let script = format!(r#"cp -a "$0" '{}'; sync"#, temporary.path().display());
+        shell(&script, &self.machine.dir)?;
+        let machine = kept::machines(temporary.path(), 1, 1)?.remove(0);
+        Ok(Self {
+            machine,
+            objects: self.objects,
+            temporary,
+        })
+    }
+
+    async fn start(&mut self) -> Result<()> {
+        self.machine.spawn()?;
+        until_first_get(&self.machine).await
+    }
+
+    fn table_bytes(&self) -> Result<u64> {
+        let file = self.machine.data_dir().join("meta/tables.redb");
+        Ok(file.metadata()?.blocks() * 512)
+    }
+
+    /// Returns gets and puts a second. They take turns from the start on, when passes are due.
+    async fn rates(&mut self, has_small_cache: bool) -> Result<[f64; 2]> {
+        const TURNS: u32 = 5;
+        let file = self.table_bytes()?;
+        number("the file of the tables, MiB", file >> 20);
+        if has_small_cache {
+            self.machine.set(
+                "KVFS_TABLE_CACHE_BYTES",
+                &(file / 10).max(1 << 20).to_string(),
+            );
+        }
+        self.start().await?;
+        self.machine.set("KVFS_TABLE_CACHE_BYTES", "");
+        let (endpoint, length) = (endpoint(&self.machine), length(300)? / TURNS / 2);
+        let mut sums = [0.0; 2];
+        for turn in 0..TURNS {
+            // Another range gives another order.
+            let mut gets = each_once(Get, 0..self.objects - u64::from(turn), 16);
+            (gets.count, gets.length) = ((1, u64::MAX), length);
+            let gets = gets.run(&endpoint).await?.per_second;
+            let puts = new_puts(64, length)?.run(&endpoint).await?.per_second;
+            let name = format!("{} objects, turn {turn}", self.objects);
+            number(&name, format!("{gets:.0} gets and {puts:.0} puts a second"));
+            sums = [sums[0] + gets, sums[1] + puts];
+        }
+        let mut lists = each_once(List, 0..self.objects, 16);
+        (lists.count.0, lists.length) = (1, Duration::from_secs(2));
+        number(
+            "pages of a list a second",
+            lists.run(&endpoint).await?.per_second.round(),
+        );
+        show_memory("load", &self.machine)?;
+        kept::stop(&mut self.machine).await;
+        Ok(sums.map(|sum| sum / f64::from(TURNS)))
+    }
+
+    /// Prints the time of an operation, and the peak memory of a process that is started for it.
+    async fn time(&mut self, phase: &str) -> Result<()> {
+        if matches!(phase, "backup" | "join") {
+            self.start().await?;
+        }
+        let begun = Instant::now();
+        match phase {
+            "backup" => self
+                .machine
+                .kvfs(&["meta", "backup", "--out", "backup"])
+                .await
+                .map(drop)?,
+            "recover" => self.recover().await?,
+            "join" => self.join().await?,
+            _ => self.start().await?,
+        }
+        within(phase, begun.elapsed(), limit()?);
+        show_memory(phase, &self.machine)?;
+        kept::stop(&mut self.machine).await;
+        Ok(())
+    }
+
+    async fn recover(&mut self) -> Result<()> {
+        self.machine.lose_data_dir()?;
+        self.machine.spawn()?;
+        let recover = || self.machine.kvfs(&["cluster", "recover", "--force"]);
+        eventually_within(limit()?, "the store is recovered", recover).await?;
+        until_first_get(&self.machine).await
+    }
+
+    /// Adds a server, and waits until it has the metadata. No chunks move to it.
+    async fn join(&self) -> Result<()> {
+        self.machine.kvfs(&["repair", "pause"]).await?;
+        let mut new = Machine::new(self.temporary.path(), "b", 1)?;
+        new.variables.clone_from(&self.machine.variables);
+        new.set("KVFS_NAME", "b")
+            .set("KVFS_JOIN", &self.machine.cluster_address)
+            .spawn()?;
+        eventually_within(limit()?, "the new server catches up", || async {
+            let mut members = self.machine.admin()?.coordinators().await?;
+            members.retain(|member| member.lag.is_some_and(|lag| lag < 10));
+            ensure!(members.len() == 2, "only these are current: {members:?}");
+            Ok(())
+        })
+        .await?;
+        show_memory("join", &new)
+    }
+}
+
+fn show_memory(phase: &str, machine: &Machine) -> Result<()> {
+    let kib = machine
+        .process
+        .as_ref()
+        .context("it is off")?
+        .memory_kib("VmHWM")?;
+    number(
+        &format!("{phase}: peak memory of {}, MiB", machine.name()),
+        kib >> 10,
+    );
+    Ok(())
+}
+
+/// Reads a backup at 320 KiB/s. Fails when it ends.
+async fn read_slowly(machine: &Machine) -> Result<()> {
+    let file = ClientFile::read(&machine.data_dir().join("client.toml"))?;
+    let request = format!(
+        "GET /v1/admin/meta/snapshot HTTP/1.1\r\nhost: {}\r\nconnection: close\r\n\
+         authorization: Bearer {}\r\n\r\n",
+        machine.address,
+        file.admin_token.context("no admin token")?
+    );
+    let mut stream = tokio::net::TcpStream::connect(&machine.address).await?;
+    stream.write_all(request.as_bytes()).await?;
+    let mut piece = vec![0; 16 << 10];
+    loop {
+        stream
+            .read_exact(&mut piece)
+            .await
+            .context("the backup ended before the puts")?;
+        // waits: this is the slow reader
+        tokio::time::sleep(Duration::from_millis(50)).await;
+    }
+}

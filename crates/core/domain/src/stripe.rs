@@ -11,7 +11,7 @@
 //! rounded up to 64 bytes. So 100 KB at 4+2 take 150 KB and not 12 MiB. The last data shard is
 //! filled with zeros. The reference in the body ([`StripeRef`]) says how many bytes of the stripe
 //! belong to the body, because two bodies that only differ in zeros at their end have the same
-//! stripe.
+//! stripe. Through S3, wide codes get [longer shards](Scheme::long_shard).
 //!
 //! **Quorum.** A stripe is written when K + ⌈M/2⌉ of its shards are durable on different nodes
 //! ([`Scheme::min_ack`]). Then ⌈M/2⌉ nodes may be lost before the missing shards are repaired, and
@@ -30,6 +30,12 @@ use crate::{ChunkId, ClassId, NodeId};
 
 /// Default payload of a full stripe in bytes: 8 MiB.
 pub const DEFAULT_PAYLOAD_BYTES: u32 = 8 << 20;
+
+/// Length of a full shard of 4+2.
+const LONG_SHARD_BYTES: u64 = DEFAULT_PAYLOAD_BYTES as u64 / 4;
+
+/// Maximum payload of a stripe with long shards. A repair holds all of it in memory.
+const LONG_PAYLOAD_BYTES: u64 = 24 << 20;
 
 /// Bodies up to this length are stored as replicas. Their shards would be smaller than the records
 /// about them.
@@ -126,6 +132,14 @@ impl Scheme {
     /// `payload` bytes.
     pub fn full_shard(self, payload: u32) -> u64 {
         (u64::from(payload.max(1)).div_ceil(self.k.into())).next_multiple_of(FULL_GRAIN)
+    }
+
+    /// Returns the length of a full shard that is as close to that of 4+2 as `room` bytes for a
+    /// stripe and its parity allow. It is never shorter than with the default payload.
+    pub fn long_shard(self, room: u64) -> u64 {
+        let fitting = (room / self.shards() as u64).min(LONG_PAYLOAD_BYTES / self.data() as u64);
+        let long = fitting.min(LONG_SHARD_BYTES) / FULL_GRAIN * FULL_GRAIN;
+        long.max(self.full_shard(DEFAULT_PAYLOAD_BYTES))
     }
 
     /// Returns the length of each shard of a last stripe with `rest` bytes. Shards of full stripes
@@ -329,6 +343,23 @@ fn stands(
 mod tests {
     use super::*;
     use proptest::prelude::*;
+
+    #[test]
+    fn long_shards_follow_the_memory() {
+        // (K, M, MiB for a stripe, KiB of a shard)
+        for (k, m, room, shard) in [
+            (2, 1, 99, 4096),
+            (4, 2, 3, 2048),
+            (8, 4, 24, 2048),
+            (12, 4, 32, 2048),
+            (12, 4, 24, 1536),
+            (12, 4, 3, 704),
+            (24, 4, 99, 1024),
+        ] {
+            let scheme = Scheme::new(k, m).unwrap();
+            assert_eq!(scheme.long_shard(room << 20) >> 10, shard, "{scheme}");
+        }
+    }
 
     #[test]
     fn parses_scheme() {

@@ -62,7 +62,7 @@ const OBJECTS: &[Setting] = &[
         "Number of durable copies before a write succeeds; 0 means more than half"),
     setting("CHUNK_SIZE", "chunk-size", "0",
         "Size of a chunk, and of a shard of full stripes, in bytes: up to 16 MiB. 0 means 4 MiB, \
-        and for shards a K-th of 8 MiB"),
+        and for shards at least a K-th of 8 MiB"),
     setting("CHUNK_MODE", "chunk-mode", "fixed",
         "Chunking of bodies: `fixed`, or `cdc` for content-defined chunks"),
     setting("PLACEMENT_PREFER", "placement-prefer-class", "",

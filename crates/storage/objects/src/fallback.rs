@@ -58,9 +58,12 @@ impl Fallback {
             }
         }
 
+        // Each chunk becomes a stripe, so none should be a short rest.
+        let count = payload.len().div_ceil(MAX_CHUNK_BYTES as usize);
+        let longest = payload.len().div_ceil(count.max(1));
         let mut chunks = Vec::new();
         while !payload.is_empty() {
-            let bytes = payload.split_to(payload.len().min(MAX_CHUNK_BYTES as usize));
+            let bytes = payload.split_to(payload.len().min(longest));
             let request = WriteRequest {
                 chunk: compute::describe(bytes.clone(), None).await,
                 class,

@@ -121,6 +121,8 @@ pub struct BodyRequest {
     pub encryption: Option<Encryption>,
     /// Set if the caller hashes the body anyway.
     pub hash: Option<BodyHash>,
+    /// Allows [`Scheme::long_shard`]. Then [`StoredBody::etag`] depends on the gateway's memory.
+    pub has_long_shards: bool,
 }
 
 /// The SHA-256 of a whole body, which its stream sets before it ends. A body of one plain chunk
@@ -159,6 +161,7 @@ impl Objects {
             write_quorum: request.write_quorum,
             chunk_mode: request.chunk_mode,
             hash: None,
+            has_long_shards: false,
         };
         let change = |stored: &StoredBody| {
             Change::PutObject(PutObject {
@@ -272,6 +275,7 @@ pub(crate) struct Upload<'a> {
     /// one.
     pub class: ClassId,
     pub chunk_mode: ChunkMode,
+    pub has_long_shards: bool,
     /// Number of copies of each chunk, and how many of them must be durable.
     pub copies: (u8, u8),
     scheme: Option<Scheme>,
@@ -312,6 +316,7 @@ impl<'a> Upload<'a> {
             guard,
             class: objects.class(),
             chunk_mode: request.chunk_mode.unwrap_or(objects.settings().chunk_mode),
+            has_long_shards: request.has_long_shards,
             copies: (policy.copies, policy.quorum),
             scheme: policy.scheme,
             fallback,

@@ -91,7 +91,7 @@ async fn wait_for_nodes(
 }
 
 impl Objects {
-    fn shape(&self, scheme: Scheme, mode: ChunkMode) -> Shape {
+    fn shape(&self, scheme: Scheme, mode: ChunkMode, has_long_shards: bool) -> Shape {
         let longest_piece = u64::from(Profile::DEFAULT.max());
         let (full_shard, payload) = match mode {
             ChunkMode::ContentDefined => {
@@ -99,7 +99,12 @@ impl Objects {
             }
             ChunkMode::Fixed => {
                 let set = self.settings().shard_bytes.map(u64::from);
-                let full = set.unwrap_or_else(|| scheme.full_shard(DEFAULT_PAYLOAD_BYTES));
+                let full = set.unwrap_or(if has_long_shards {
+                    // Two stripes fit into the 3/16 of the budget that fast uploads have.
+                    scheme.long_shard(self.settings().budget_bytes as u64 / 32 * 3)
+                } else {
+                    scheme.full_shard(DEFAULT_PAYLOAD_BYTES)
+                });
                 (full, full * scheme.data() as u64)
             }
         };
@@ -137,7 +142,7 @@ impl Objects {
         let mode = request.chunk_mode.unwrap_or(settings.chunk_mode);
 
         let (room, budget) = (
-            2 * self.shape(scheme, mode).room(),
+            2 * self.shape(scheme, mode, request.has_long_shards).room(),
             self.settings().budget_bytes as u64,
         );
         if room > budget {
@@ -174,7 +179,9 @@ impl Upload<'_> {
         scheme: Scheme,
         body: &mut Incoming<'_>,
     ) -> Result<(), ObjectError> {
-        let mut shape = self.objects.shape(scheme, self.chunk_mode);
+        let mut shape = self
+            .objects
+            .shape(scheme, self.chunk_mode, self.has_long_shards);
         if self.envelope.is_some() {
             shape.full_shard = scheme.last_shard(
                 self.scaled(shape.full_shard) * scheme.data() as u64,

@@ -121,6 +121,7 @@ impl Task<'_> {
         let mut bytes = bytes.map_err(|error| error.to_string().into()).fuse();
         let request = BodyRequest {
             hash: None,
+            has_long_shards: true,
             bucket: self.name.bucket.clone(),
             length: Some(old.size),
             keep: self

@@ -96,6 +96,7 @@ fn body_falls_back_in_its_middle_and_a_read_outlasts_the_copies() {
         let key = ClientKey([7; 32]);
         let request = BodyRequest {
             hash: None,
+            has_long_shards: true,
             bucket: name("k").bucket,
             length: None,
             keep: Default::default(),
@@ -138,6 +139,51 @@ fn body_falls_back_in_its_middle_and_a_read_outlasts_the_copies() {
         assert!(read(&reader).await == content(2, LENGTH));
         assert_eq!(shape(&cluster, "k"), "S".repeat(mixed.len()));
         assert!(read(&open(&cluster, "k").await.with_key(key)).await == bytes);
+    })
+}
+
+#[test]
+fn wide_code_has_fewer_files_and_rows_through_s3_and_after_a_conversion() {
+    on_one_thread(async {
+        let mut options = Options::servers(1, 3);
+        options.objects.keep = stripes("6+3");
+        options.objects.budget_bytes = 256 << 20;
+        let (cluster, client) = start_with(options, 3).await;
+        let bytes = Bytes::from(content(1, 9 << 20));
+        let files_of_rows = |key| -> Vec<usize> {
+            let row = |unit| query::unit(&tables(&cluster), unit).unwrap().unwrap();
+            units(&cluster, key)
+                .into_iter()
+                .map(|unit| row(unit).files.len())
+                .collect()
+        };
+
+        send(&client, "PUT s3", &[], bytes.clone()).await;
+        let native = objects::PutRequest {
+            name: name("native"),
+            length: None,
+            content_type: "a/b".into(),
+            user_metadata: Vec::new(),
+            when: Default::default(),
+            keep: Default::default(),
+            write_quorum: None,
+            chunk_mode: None,
+            make_bucket: false,
+        };
+        let body = stream::iter([Ok::<_, String>(bytes.clone())]);
+        objects(&cluster).put(native, body).await.unwrap();
+
+        cluster.kill(Server(2));
+        pass(10 * SECOND).await;
+        send(&client, "PUT converted", &[], bytes.clone()).await;
+        assert_eq!(shape(&cluster, "converted"), "c");
+        cluster.boot(Server(2)).await.unwrap();
+        until_converted(&cluster, &client).await;
+
+        assert_eq!(files_of_rows("s3"), [9]);
+        assert_eq!(files_of_rows("native"), [9, 9]);
+        assert_eq!(units(&cluster, "converted"), units(&cluster, "s3"));
+        assert!(read(&open(&cluster, "s3").await).await == bytes);
     })
 }
 
@@ -271,6 +317,11 @@ async fn start(servers: usize, disks: usize) -> (Cluster, ServerClient) {
     let mut options = Options::servers(1, servers);
     options.objects.keep = stripes("4+2");
     options.objects.shard_bytes = Some(SHARD_BYTES);
+    start_with(options, disks).await
+}
+
+async fn start_with(mut options: Options, disks: usize) -> (Cluster, ServerClient) {
+    let servers = options.servers;
     options.coord.gc_delay = SECOND;
     let cluster = Cluster::new(options);
     for nth in 0..servers {

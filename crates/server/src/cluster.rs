@@ -19,6 +19,7 @@ mod check;
 mod disk_labels;
 pub mod extension;
 mod generation;
+mod growth;
 mod inspection;
 mod keys;
 mod landing;

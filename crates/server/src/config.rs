@@ -152,6 +152,8 @@ pub struct ClusterConfig {
     pub buckets: Vec<(String, bool)>,
     /// A mistake that the simulated operator must find. No setting leads to one.
     pub flaw: Option<Flaw>,
+    /// The memory of the machine or container, if it is known.
+    pub memory_bytes: Option<u64>,
 }
 
 /// A protection that is switched off.

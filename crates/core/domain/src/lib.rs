@@ -40,6 +40,7 @@ pub mod repair;
 pub mod secret;
 pub mod sha256;
 pub mod sigv4;
+pub mod sizing;
 pub mod standing;
 pub mod stripe;
 pub mod timestamp;

@@ -190,6 +190,7 @@ fn cluster(reader: &mut RoleReader, root: Option<NewAccessKey>) -> ClusterConfig
     }
     ClusterConfig {
         flaw: None,
+        memory_bytes: bootstrap::system::usable_memory(),
         cluster_addr: parts::listener(reader, "CLUSTER_ADDR"),
         may_move_cluster_port: ["CLUSTER_ADDR", "JOIN", "ADVERTISE"]
             .iter()

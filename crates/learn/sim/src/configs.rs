@@ -133,6 +133,7 @@ fn server(options: &Options, entropy: Arc<dyn Entropy>, common: Config) -> Confi
         domain: None,
         voters: 3,
         flaw: None,
+        memory_bytes: None,
         allows_shared_disk: false,
         root: Some(NewAccessKey {
             id: ROOT_USER.into(),

@@ -272,6 +272,7 @@ fn own_notices(state: &State, has_peers: bool) -> Notices {
             .map(warning)
             .chain(rollback::warnings(state))
             .chain(master_keys::warnings(state))
+            .chain(state.growth_warnings.lock().clone())
             .chain(state.start_warnings.lock().clone())
             .collect(),
         notes: state

@@ -123,6 +123,7 @@ impl Serving {
         self.routers.websites.set(gateway.websites());
         let readiness = Arc::new(Readiness::new(state.clone()));
         loops.spawn("readiness", readiness.clone().follow());
+        loops.spawn("growth", super::growth::follow(state.clone()));
         let readable = read_checks(objects, readiness);
         let since = Instant::now();
         let is_writable = || async {

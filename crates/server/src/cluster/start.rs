@@ -128,6 +128,7 @@ impl Listening {
             mounts: checked.mounts,
             known_mounts: Mutex::default(),
             known_master_keys: Mutex::default(),
+            growth_warnings: Mutex::default(),
             start_warnings: Mutex::default(),
             local: OnceLock::new(),
             started: Instant::now(),

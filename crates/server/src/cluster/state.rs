@@ -54,6 +54,8 @@ pub struct State {
     pub known_master_keys: Mutex<BTreeMap<String, Vec<String>>>,
     /// The result of the last trial of the next start.
     pub start_warnings: Mutex<Vec<Warning>>,
+    /// What this server will lack as its disks fill.
+    pub growth_warnings: Mutex<Vec<Warning>>,
     pub started: Instant,
     /// The step in which the start waits.
     pub waiting: UnreadyReason,

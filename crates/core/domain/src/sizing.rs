@@ -1,0 +1,212 @@
+//! Estimates the metadata of a store, the SSD for it, and the memory for the indexes of its disks.
+//!
+//! Metadata follows bytes as well as objects: a terabyte in 4+2 has as much as 400,000 small
+//! objects. Each server has all of it, so more servers add no room for it. The lengths of rows are
+//! those of full backups with short names. Long names, tags and histories add to them.
+
+use crate::Scheme;
+
+/// An object or version with its body, without its chunks.
+const OBJECT_BYTES: u64 = 129;
+/// A chunk with three copies, and the reference to it.
+const CHUNK_BYTES: u64 = 135;
+/// A stripe without its shards. 4+2 takes 857 bytes with them, and 12+4 takes 2,136.
+const STRIPE_BYTES: u64 = 89;
+const SHARD_BYTES: u64 = 128;
+
+/// A compact file is twice as long as its rows, and grows to twice that.
+const FILE_FACTOR: u64 = 4;
+/// A compaction or a received snapshot needs a compact copy beside it.
+const SSD_FACTOR: u64 = FILE_FACTOR + 2;
+
+/// Memory for each copy of a chunk and each shard.
+const INDEX_BYTES: u64 = 100;
+
+/// The default length of a chunk.
+const CHUNK_LENGTH: u64 = 4 << 20;
+/// Most clients upload parts of this length, and a stripe ends with its part.
+const PART_LENGTH: u64 = 8 << 20;
+
+/// With less metadata, the mix of objects says little about the future. A guess.
+const TELLING_BYTES: u64 = 256 << 20;
+/// A forecast goes no further than this multiple of the current size.
+const MAX_GROWTH: f64 = 4.0;
+
+/// The objects of a planned store.
+#[derive(Clone, Copy, Debug)]
+pub struct Contents {
+    /// Objects and versions that are one replicated chunk.
+    pub small_objects: u64,
+    /// All other objects and versions.
+    pub large_objects: u64,
+    /// The bytes of those, without redundancy.
+    pub large_bytes: u64,
+    /// `None` for copies.
+    pub scheme: Option<Scheme>,
+    /// Copies of each chunk. A scheme has its own number.
+    pub copies: u8,
+}
+
+/// Numbers of rows. Old versions count as objects.
+#[derive(Clone, Copy, Debug, Default)]
+#[expect(missing_docs)]
+pub struct Rows {
+    pub objects: u64,
+    pub chunks: u64,
+    pub stripes: u64,
+    pub shards: u64,
+}
+
+/// What one server has.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Resources {
+    /// Chunks and shards on its disks.
+    pub files: u64,
+    /// Their bytes.
+    pub stored_bytes: u64,
+    /// The room for more of them.
+    pub free_bytes: u64,
+    /// The room for more metadata. `None` if that shares a file system with chunks.
+    pub free_ssd_bytes: Option<u64>,
+    /// The memory of its machine or container, if that is known.
+    pub memory_bytes: Option<u64>,
+}
+
+/// What a server lacks when the store has grown with its current mix of objects.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Shortfall {
+    /// Further bytes for its data directory.
+    pub ssd_bytes: u64,
+    /// Further memory, so that the indexes take at most half.
+    pub memory_bytes: u64,
+}
+
+impl Contents {
+    /// Returns its rows. The last piece of a large object is half full on average.
+    pub fn rows(&self) -> Rows {
+        let pieces = |length: u64| {
+            (self.large_bytes / length + self.large_objects / 2).max(self.large_objects)
+        };
+        let mut rows = Rows {
+            objects: self.small_objects + self.large_objects,
+            chunks: self.small_objects,
+            ..Rows::default()
+        };
+        match self.scheme {
+            None => rows.chunks += pieces(CHUNK_LENGTH),
+            Some(scheme) => {
+                rows.stripes = pieces(PART_LENGTH);
+                rows.shards = rows.stripes * scheme.shards() as u64;
+            }
+        }
+        rows
+    }
+
+    /// Returns the memory for the index of each of `disks` equal disks.
+    pub fn index_bytes(&self, disks: u64) -> u64 {
+        let rows = self.rows();
+        let copies = self.scheme.map_or(self.copies, Scheme::small_copies);
+        (rows.chunks * u64::from(copies) + rows.shards) / disks.max(1) * INDEX_BYTES
+    }
+}
+
+impl Rows {
+    /// Returns the length of a full backup.
+    pub fn metadata_bytes(&self) -> u64 {
+        self.objects * OBJECT_BYTES
+            + self.chunks * CHUNK_BYTES
+            + self.stripes * STRIPE_BYTES
+            + self.shards * SHARD_BYTES
+    }
+
+    /// Returns the space for the tables in each server.
+    pub fn ssd_bytes(&self) -> u64 {
+        self.metadata_bytes() * SSD_FACTOR
+    }
+
+    /// Returns whether the store is large enough for a forecast.
+    pub fn allows_forecast(&self) -> bool {
+        self.metadata_bytes() >= TELLING_BYTES
+    }
+
+    /// Looks ahead until the server's disks are full, or the store has four times its size.
+    pub fn shortfall(&self, server: &Resources) -> Shortfall {
+        if !self.allows_forecast() || server.stored_bytes == 0 {
+            return Shortfall::default();
+        }
+        let growth = (1.0 + server.free_bytes as f64 / server.stored_bytes as f64).min(MAX_GROWTH);
+        let grown = |bytes: u64| (bytes as f64 * growth) as u64;
+        let lacks = |needed: u64, has: Option<u64>| has.map_or(0, |has| needed.saturating_sub(has));
+        let further = grown(self.ssd_bytes()) - self.metadata_bytes() * FILE_FACTOR;
+        Shortfall {
+            ssd_bytes: lacks(further, server.free_ssd_bytes),
+            memory_bytes: lacks(2 * grown(server.files * INDEX_BYTES), server.memory_bytes),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const MILLION: u64 = 1_000_000;
+    const GB: u64 = 1000 * MILLION;
+
+    #[test]
+    fn examples_of_the_manual_match() {
+        let page = include_str!("../../../../docs/operations/deploy/sizing.md");
+        for (servers, disks, scheme, small, large, terabytes) in [
+            (1, 3, None, 1, 1, 16),
+            (3, 8, Some("4+2"), 20, 2, 256),
+            (12, 12, Some("4+2"), 60, 10, 1536),
+        ] {
+            let contents = Contents {
+                small_objects: small * MILLION,
+                large_objects: large * MILLION,
+                large_bytes: terabytes * 1000 * GB,
+                scheme: scheme.map(|text: &str| text.parse().unwrap()),
+                copies: 3,
+            };
+            let rows = contents.rows();
+            let index = contents.index_bytes(servers * disks) * disks;
+            let [metadata, ssd, index] =
+                [rows.metadata_bytes(), rows.ssd_bytes(), index].map(|bytes| bytes.div_ceil(GB));
+            let line = format!(
+                "{servers} × {disks} | {} | {small} million | {large} million, {terabytes} TB | \
+                 {metadata} GB | {ssd} GB | {index} GB |",
+                scheme.unwrap_or("three copies")
+            );
+            assert!(page.contains(&line), "{line}");
+        }
+    }
+
+    #[test]
+    fn shortfall_follows_the_room_on_the_disks() {
+        #[rustfmt::skip]
+        let cases = [
+            // case                 million chunks, free TB, SSD, memory, lacking GB
+            ("enough",              100, 400,     Some(108), 40, (0, 0)),
+            ("both are short",      100, 400,     Some(100), 32, (8, 8)),
+            ("the disks are full",  100, 0,       Some(100), 32, (0, 0)),
+            ("almost empty disks",  100, 400_000, Some(270), 80, (0, 0)),
+            ("one file system",     100, 400,     None,      40, (0, 0)),
+            ("a small store",       1,   400,     Some(0),   0,  (0, 0)),
+        ];
+        for (case, millions, free, ssd, memory, (lacks_ssd, lacks_memory)) in cases {
+            let chunks = millions * MILLION;
+            let rows = Rows {
+                chunks,
+                ..Rows::default()
+            };
+            let found = rows.shortfall(&Resources {
+                files: chunks,
+                stored_bytes: chunks * 4 * MILLION,
+                free_bytes: free * 1000 * GB,
+                free_ssd_bytes: ssd.map(|free: u64| free * GB),
+                memory_bytes: Some(memory * GB),
+            });
+            assert_eq!(found.ssd_bytes, lacks_ssd * GB, "{case}");
+            assert_eq!(found.memory_bytes, lacks_memory * GB, "{case}");
+        }
+    }
+}

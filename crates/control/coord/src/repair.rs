@@ -5,6 +5,7 @@ pub(crate) mod check;
 pub(crate) mod convert;
 pub(crate) mod copy;
 pub(crate) mod damaged_objects;
+pub(crate) mod queue_pass;
 pub(crate) mod reconcile;
 pub(crate) mod scan;
 pub(crate) mod scrub;

@@ -15,10 +15,10 @@ use domain::stripe::ClassUnit;
 use meta::{query, totals};
 
 use crate::core::Core;
+use crate::repair::queue_pass::QueuePass;
 use crate::repair::{audit, reconcile};
 
-/// Entries of the queue that are read at once.
-const PAGE: usize = 256;
+const UNPLANNED: &str = "copies are being assigned to the disks";
 
 /// Returns the work that the nodes `own` wait for, or `None`.
 pub(crate) async fn of(core: &Core, own: &[NodeId]) -> Result<Option<String>, MetaError> {
@@ -35,11 +35,11 @@ pub(crate) async fn of(core: &Core, own: &[NodeId]) -> Result<Option<String>, Me
         };
         audited_for = audited_for.min(core.clock.monotonic().saturating_sub(audit.begun));
     }
-    let tables = core.read().await?;
+    let mut tables = core.read().await?;
     let layout = core.layout(&tables)?;
     let is_planned = query::placement_scan(&tables)?.is_complete(layout.epoch);
     let Some(cluster) = query::cluster(&tables)?.filter(|_| is_planned) else {
-        return Ok(Some("copies are being assigned to the disks".into()));
+        return Ok(Some(UNPLANNED.into()));
     };
 
     let repairs = cluster.repair.paused == Paused::Nothing && core.settings.repair_rate > 0;
@@ -68,13 +68,13 @@ pub(crate) async fn of(core: &Core, own: &[NodeId]) -> Result<Option<String>, Me
     let arriving_ms = audited_for.min(reconcile::LATE_RESPONSES.1).as_millis() as u64;
     let arriving_since_ms = core.clock.wall_ms().saturating_sub(arriving_ms);
 
-    let mut after = None;
+    let mut pass = QueuePass::through(if counts_moves {
+        Rank::Misplaced
+    } else {
+        Rank::Reduced
+    });
     loop {
-        let page = query::repair_page(&tables, after.as_deref(), PAGE)?;
-        for queued in page.rows {
-            if queued.rank == Rank::Waiting || (queued.rank == Rank::Misplaced && !counts_moves) {
-                return Ok(None);
-            }
+        for queued in pass.next_page(&tables)? {
             let is_arriving = queued.entry.cause == RepairCause::ShortWrite
                 && queued.entry.since_ms > arriving_since_ms;
             if let Some(row) = query::unit(&tables, queued.at)?.filter(|_| !is_arriving)
@@ -85,11 +85,14 @@ pub(crate) async fn of(core: &Core, own: &[NodeId]) -> Result<Option<String>, Me
                 ));
             }
         }
-        after = page.next;
-        if after.is_none() {
+        if pass.is_done {
             return Ok(None);
         }
         tokio::task::yield_now().await;
+        tables = core.read().await?;
+        if core.layout(&tables)?.epoch != layout.epoch {
+            return Ok(Some(UNPLANNED.into()));
+        }
     }
 }
 

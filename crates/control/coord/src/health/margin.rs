@@ -19,9 +19,7 @@ use meta::{Table, Tables, query};
 
 use crate::core::{Core, QueueMargin};
 use crate::repair::audit;
-
-/// Entries of the queue that are read at once. A report reads at most one page.
-const PAGE: usize = 512;
+use crate::repair::queue_pass::{PAGE, QueuePass};
 
 /// Shortest pause between two passes.
 const LOOK_EVERY: Duration = Duration::from_millis(500);
@@ -79,7 +77,8 @@ pub(crate) async fn run(core: Arc<Core>) {
 fn of_queue(core: &Core, tables: &dyn Tables) -> Result<Option<u8>, MetaError> {
     let away = away(core);
     if tables.count(Table::Repair)? <= PAGE as u64 {
-        return Ok(Some(read_page(core, tables, &away, None)?.0));
+        let mut pass = QueuePass::through(Rank::Waiting);
+        return read_page(core, tables, &away, &mut pass).map(Some);
     }
     let known = core.queue_margin.lock().clone();
     let epoch = core.layout(tables)?.epoch;
@@ -89,15 +88,15 @@ fn of_queue(core: &Core, tables: &dyn Tables) -> Result<Option<u8>, MetaError> {
 }
 
 async fn pass(core: &Core, away: &BTreeSet<NodeId>) -> Result<QueueMargin, MetaError> {
-    // One snapshot, because units move within the queue.
+    let mut pass = QueuePass::through(Rank::Waiting);
     let tables = core.read().await?;
     let epoch = core.layout(&tables)?.epoch;
-    let (mut margin, mut after) = read_page(core, &tables, away, None)?;
-    while after.is_some() {
+    let mut margin = read_page(core, &tables, away, &mut pass)?;
+    drop(tables);
+    while !pass.is_done {
         tokio::task::yield_now().await;
-        let (of_page, next) = read_page(core, &tables, away, after.as_deref())?;
-        margin = margin.min(of_page);
-        after = next;
+        let tables = core.read().await?;
+        margin = margin.min(read_page(core, &tables, away, &mut pass)?);
     }
     Ok(QueueMargin {
         away: away.clone(),
@@ -106,32 +105,28 @@ async fn pass(core: &Core, away: &BTreeSet<NodeId>) -> Result<QueueMargin, MetaE
     })
 }
 
-/// Returns the smallest margin in a page of the queue, and where the next page begins.
+/// Returns the smallest margin in the next page of the queue.
 fn read_page(
     core: &Core,
     tables: &dyn Tables,
     away: &BTreeSet<NodeId>,
-    after: Option<&[u8]>,
-) -> Result<(u8, Option<Vec<u8>>), MetaError> {
+    pass: &mut QueuePass,
+) -> Result<u8, MetaError> {
     // Without nodes that accept files, a plan computes no placement.
     let mut reachable = core.layout(tables)?.without(|_| true);
     for node in reachable.nodes_mut() {
         node.incarnation = node.incarnation.filter(|_| !away.contains(&node.id));
     }
 
-    let page = query::repair_page(tables, after, PAGE)?;
+    let page = pass.next_page(tables)?;
     let mut margin = u8::MAX;
-    for queued in page
-        .rows
-        .iter()
-        .filter(|queued| queued.rank != Rank::Unreadable)
-    {
+    for queued in page.iter().filter(|queued| queued.rank != Rank::Unreadable) {
         if let Some(row) = query::unit(tables, queued.at)? {
             let (class, unit) = queued.at;
             margin = margin.min(repair::plan(class, &unit, &row, &reachable).margin);
         }
     }
-    Ok((margin, page.next))
+    Ok(margin)
 }
 
 /// Returns the nodes whose copies count, and that do not respond.

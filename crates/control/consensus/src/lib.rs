@@ -74,6 +74,7 @@ mod growth;
 mod identity;
 mod log;
 pub mod migration;
+pub mod passes;
 mod raft;
 mod record;
 mod recovery;

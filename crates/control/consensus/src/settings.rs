@@ -35,6 +35,9 @@ pub struct Settings {
     pub checkpoint_after: Duration,
     /// Interval in which the members compare their tables. It must be the same for all of them.
     pub compare_every: Duration,
+    /// Bytes of rows that they compare at one mark. Members with different values would stop as
+    /// damaged, so a change needs a level.
+    pub compare_bytes: u64,
     /// If less space is free, the ballast is removed, and callers should refuse commands that add
     /// rows.
     pub reserve_bytes: u64,
@@ -88,6 +91,7 @@ impl Settings {
             checkpoint_bytes: 32 << 20,
             checkpoint_after: Duration::from_secs(2),
             compare_every: Duration::from_secs(3600),
+            compare_bytes: 32 << 20,
             reserve_bytes: 256 << 20,
             ballast_bytes: 64 << 20,
             level: meta::LEVEL,

@@ -51,6 +51,7 @@ mod write;
 pub(crate) use tests::sample;
 
 pub use format::{ENCRYPTED_MAGIC, Header, SnapshotError, Summary};
+pub(crate) use hash::range_hash;
 pub use hash::{StateHash, state_hash};
 pub(crate) use install::Installer;
 pub(crate) use read::first_row;

@@ -214,7 +214,7 @@ impl Store {
             replies.push(entry_replies);
             if batch
                 .as_ref()
-                .is_some_and(|batch| self.marks.is_mark(batch.ticks_ms))
+                .is_some_and(|batch| self.marks.is_mark(batch.ticks_ms, &rows))
             {
                 rows.applied = applied.clone();
                 self.marks.offer(Snapshot(Arc::new(rows.clone())));

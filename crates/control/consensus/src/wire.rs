@@ -83,7 +83,7 @@ pub(crate) enum MemberRequest {
     },
 }
 
-/// The hash of all rows after a log entry.
+/// The hash of the compared rows after a log entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct MarkHash {
     pub(crate) index: u64,

@@ -112,6 +112,10 @@ pub const RETENTION_LEVEL: u32 = 15;
 /// one is.
 pub const SIGN_OUT_LEVEL: u32 = 15;
 
+/// From this level on, members compare their rows in ranges, the last rehearsal of a restore is
+/// recorded, and one gateway applies the lifecycle rules.
+pub const PASSES_LEVEL: u32 = 15;
+
 /// The longest name of a lease's holder, in characters, including its level.
 pub const MAX_HOLDER_CHARS: usize = 128;
 

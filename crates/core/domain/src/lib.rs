@@ -30,6 +30,7 @@ pub mod names;
 pub mod network;
 pub mod outlook;
 pub mod packets;
+pub mod passes;
 pub mod peer_auth;
 pub mod placement;
 pub mod policy;

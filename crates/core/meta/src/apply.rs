@@ -234,10 +234,9 @@ impl Machine<'_> {
                 barrier,
                 units,
             } => self.release(*seen, *barrier, units),
-            Command::SaveScrub { scan } => {
-                self.put(Table::Cluster, keys::SCRUB, scan)?;
-                Ok(Reply::Done)
-            }
+            Command::SaveScrub { scan } => self.save_pass(keys::SCRUB, Some(scan)),
+            Command::SaveHashCursor { at } => self.save_pass(keys::HASH_CURSOR, at.as_ref()),
+            Command::SaveRehearsal { row } => self.save_pass(keys::REHEARSAL, row.as_ref()),
             Command::SetRepair { settings } => {
                 self.cluster.repair = *settings;
                 self.put_cluster()?;

@@ -10,8 +10,9 @@ use domain::keys_version::KeysVersion;
 use domain::level::{
     AUTHOR_LEVEL, BOUND_LEVEL, ENCRYPTION_LEVEL, EVENTS_LEVEL, FALLBACK_LEVEL, FEED_LEVEL,
     HISTORY_LEVEL, IDENTITY_LEVEL, KEY_ID_LEVEL, KEYED_LEVEL, LOWEST_LEVEL, NAMED_LEVEL,
-    RETENTION_LEVEL, SCALE_LEVEL, SIGN_OUT_LEVEL, USAGE_LEVEL,
+    PASSES_LEVEL, RETENTION_LEVEL, SCALE_LEVEL, SIGN_OUT_LEVEL, USAGE_LEVEL,
 };
+use domain::passes::{RehearsalRow, RowCursor};
 use domain::policy::StoragePolicy;
 use domain::record::{RepairSettings, ScanRow};
 use domain::registry::{LossCause, NodeLabels};
@@ -391,6 +392,16 @@ pub enum Command {
         /// The change.
         change: Change,
     },
+    /// Names the range of rows that the members compare next.
+    SaveHashCursor {
+        /// Its first row. `None` ends the cycle.
+        at: Option<RowCursor>,
+    },
+    /// Stores the result of a rehearsal of a restore.
+    SaveRehearsal {
+        /// `None` after a failure.
+        row: Option<RehearsalRow>,
+    },
 }
 
 impl Command {
@@ -409,6 +420,8 @@ impl Command {
             | Self::Barrier
             | Self::WitnessNode { .. }
             | Self::SaveScrub { .. }
+            | Self::SaveHashCursor { .. }
+            | Self::SaveRehearsal { .. }
             | Self::ConfirmBackup { .. }
             | Self::ConfirmBackupLog { .. } => true,
             Self::InitCluster { .. }
@@ -534,6 +547,7 @@ impl Command {
             } => HISTORY_LEVEL,
             Self::SetFeed { .. } | Self::TrimFeed { .. } => FEED_LEVEL,
             Self::DropCopies { .. } => FALLBACK_LEVEL,
+            Self::SaveHashCursor { .. } | Self::SaveRehearsal { .. } => PASSES_LEVEL,
             Self::PutCredential { access_key, .. } if has_further_characters(access_key) => {
                 KEY_ID_LEVEL
             }

@@ -24,6 +24,12 @@ pub const PLACEMENT_SCAN: &[u8] = b"placement-scan";
 /// The key of the progress of the pass that verifies all files.
 pub const SCRUB: &[u8] = b"scrub";
 
+/// The key of the position at which the members continue to compare their rows.
+pub const HASH_CURSOR: &[u8] = b"hash cursor";
+
+/// The key of the last rehearsal of a restore.
+pub const REHEARSAL: &[u8] = b"rehearsal";
+
 /// The key of the highest [`Command::level`](crate::Command::level) in the log so far.
 pub const LEVEL: &[u8] = b"level";
 

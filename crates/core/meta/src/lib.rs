@@ -49,6 +49,7 @@ pub mod lost_secrets;
 mod machine;
 pub mod mem_tables;
 pub mod objects;
+pub mod passes;
 mod policies;
 pub mod query;
 mod reads;

@@ -14,7 +14,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use api::disk::{self, Disk};
-use meta::{Table, Tables};
 
 use crate::failure::Failure;
 use crate::log::Log;
@@ -89,8 +88,7 @@ impl Compaction {
     /// Returns the length of the file, and the number of rows.
     fn sizes(&self) -> io::Result<(u64, u64)> {
         let tables = self.store.snapshot()?;
-        let rows = Table::ALL.iter().map(|table| tables.count(*table));
-        let rows = rows.sum::<Result<u64, _>>().map_err(io::Error::other)?;
+        let rows = meta::passes::row_count(&tables).map_err(io::Error::other)?;
         Ok((self.disk.len(&self.settings.dir.join(FILE))?, rows))
     }
 

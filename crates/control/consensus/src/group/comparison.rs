@@ -2,8 +2,12 @@
 //!
 //! Checksums find what the disk has damaged. They do not find a bug or a fault of the memory that
 //! gave one member other rows. So at each mark (see [`crate::tables::marks`]), every member
-//! computes the hash of all its rows. This also reads pages that no request needs, so a member does
-//! it after its start, too.
+//! hashes a range of its rows. The range begins at a cursor in the tables, which the leader then
+//! moves with a command. So all members hash the same range, also after an election. With 32 MiB in
+//! 30 s, a cycle takes 16 minutes for each GiB of rows. Before [`PASSES_LEVEL`], the range is
+//! everything, as older members expect.
+//!
+//! After its start, a member also reads all rows, to check the pages that no request needs.
 //!
 //! The leader collects the hashes. If a majority of the voters has the same one for a mark, the
 //! leader tells all members, and one with another hash stops as damaged. Without such a majority,
@@ -12,25 +16,39 @@
 //! Limit: members before level 4 do not take part.
 
 use std::collections::BTreeMap;
+use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
 use api::disk::{self, Disk};
-use domain::level::NAMED_LEVEL;
-use futures_util::future::join_all;
+use api::pass::{PassKind, Share};
+use domain::level::{NAMED_LEVEL, PASSES_LEVEL};
+use futures_util::future::{join_all, try_join};
+use meta::passes::{RowCursor, hash_cursor, row_count};
 use openraft::async_runtime::WatchReceiver;
 use parking_lot::Mutex;
+use tokio::sync::{mpsc, oneshot, watch};
+use tokio::time::Instant;
 
+use super::proposals::Proposal;
 use crate::failure::Failure;
+use crate::passes::Passes;
+use crate::raft::leadership::Leadership;
 use crate::raft::machine::Raft;
 use crate::raft::peer::Peer;
-use crate::snapshot::state_hash;
+use crate::snapshot::range_hash;
 use crate::tables::{Snapshot, Store};
 use crate::wire::{MarkHash, MemberReport, MemberRequest, PeerResponse};
 
 /// Interval in which the leader asks the members. It is also how late it learns of a full disk.
 const ASK_EVERY: Duration = Duration::from_secs(5);
+
+/// Bytes of rows in a step of a verification. A guess: some milliseconds of work.
+const STEP_BYTES: u64 = 1 << 20;
+
+/// The share of the verification after a start. Requests verify their own pages, so it can be slow.
+const AFTER_START: Share = Share::percent(5);
 
 /// The hash of this member, and what the leader knows of the others.
 pub(crate) struct Comparison {
@@ -38,32 +56,93 @@ pub(crate) struct Comparison {
     pub(crate) disk: Arc<dyn Disk>,
     pub(crate) dir: PathBuf,
     pub(crate) failure: Failure,
+    pub(crate) range_bytes: u64,
+    pub(crate) passes: Passes,
     pub(crate) own: Mutex<Option<MarkHash>>,
     /// The last report of each member that has responded to the last request.
     pub(crate) reports: Mutex<BTreeMap<u64, MemberReport>>,
 }
 
 impl Comparison {
-    /// Reads all rows now, and at each mark. Ends after an error, which stops the group.
-    pub(crate) async fn hash_at_marks(self: Arc<Self>) {
-        let mut hashed = self.verify().await;
-        while hashed.is_ok() {
-            let rows = self.store.marks.next().await;
-            let hash = self.hash(rows).await;
-            hashed = hash.map(|hash| *self.own.lock() = Some(hash));
+    /// Reads all rows now, and a range at each mark. Ends after an error, which stops the group.
+    pub(super) async fn run(
+        self: Arc<Self>,
+        proposals: mpsc::Sender<Proposal>,
+        leadership: watch::Receiver<Leadership>,
+    ) {
+        let marks = self.hash_at_marks(proposals, leadership);
+        // `failure` has the error.
+        let _ = try_join(self.verify(AFTER_START), marks).await;
+    }
+
+    /// Reads all rows, which compares their pages with the checksums. Each step has its own
+    /// snapshot.
+    pub(crate) async fn verify(&self, share: Share) -> io::Result<()> {
+        let count = |rows: &Snapshot| row_count(rows).map_err(io::Error::other);
+        let total = self.read(self.store.snapshot()?, count).await?;
+        let pass = self.passes.begin(PassKind::Hash, "", total);
+        let mut cursor = RowCursor::default();
+        loop {
+            let begun = Instant::now();
+            let before = cursor.rows;
+            let step = move |rows: &Snapshot| range_hash(rows, &cursor, STEP_BYTES);
+            let (_, Some(next)) = self.read(self.store.snapshot()?, step).await? else {
+                return Ok(());
+            };
+            pass.advance(next.rows - before);
+            cursor = next;
+            tokio::time::sleep(share.rest_after(begun.elapsed())).await;
         }
     }
 
-    /// Reads all rows, which compares their pages with the checksums.
-    pub(crate) async fn verify(&self) -> std::io::Result<()> {
-        self.hash(self.store.snapshot()?).await.map(drop)
+    async fn hash_at_marks(
+        &self,
+        proposals: mpsc::Sender<Proposal>,
+        leadership: watch::Receiver<Leadership>,
+    ) -> io::Result<()> {
+        let range_bytes = self.range_bytes;
+        loop {
+            let rows = self.store.marks.next().await;
+            let index = rows.index();
+            let step = move |rows: &Snapshot| {
+                let level = meta::query::level(rows).map_err(io::Error::other)?;
+                let bytes = if level < PASSES_LEVEL {
+                    u64::MAX
+                } else {
+                    range_bytes
+                };
+                let from = hash_cursor(rows).map_err(io::Error::other)?;
+                let (hash, next) = range_hash(rows, &from.clone().unwrap_or_default(), bytes)?;
+                Ok((hash, from, next))
+            };
+            let (hash, from, next) = self.read(rows, step).await?;
+            *self.own.lock() = Some(MarkHash { index, hash });
+
+            if next == from || !leadership.borrow().mine {
+                continue;
+            }
+            let commands = vec![meta::Command::SaveHashCursor { at: next }];
+            let (reply_to, reply) = oneshot::channel();
+            let proposal = Proposal {
+                expected_term: None,
+                bytes: domain::codec::encode(&commands).len(),
+                commands,
+                reply_to,
+            };
+            // After a failure, the next mark repeats this range.
+            if proposals.try_send(proposal).is_ok() {
+                let _ = tokio::time::timeout(ASK_EVERY, reply).await;
+            }
+        }
     }
 
-    async fn hash(&self, rows: Snapshot) -> std::io::Result<MarkHash> {
-        let index = rows.index();
-        let hash = disk::run(&*self.disk, move || state_hash(&rows)).await;
-        let hash = self.failure.noting("reading all rows", hash)?;
-        Ok(MarkHash { index, hash })
+    async fn read<T: Send + 'static>(
+        &self,
+        rows: Snapshot,
+        job: impl FnOnce(&Snapshot) -> io::Result<T> + Send + 'static,
+    ) -> io::Result<T> {
+        let result = disk::run(&*self.disk, move || job(&rows)).await;
+        self.failure.noting("reading all rows", result)
     }
 
     /// Stops this member if its hash contradicts that of the majority. Returns its report.

@@ -25,6 +25,7 @@ use crate::failure_tracking_disk::FailureTrackingDisk;
 use crate::identity::Identity;
 use crate::log::Log;
 use crate::log::store::LogStore;
+use crate::passes::Passes;
 use crate::raft::divergence::Evidence;
 use crate::raft::leadership::{Leadership, Ticks, follow};
 use crate::raft::machine::{Applying, Machine, Raft};
@@ -90,6 +91,8 @@ impl Group {
             disk: disk.clone(),
             dir: settings.dir.clone(),
             failure: failure.clone(),
+            range_bytes: settings.compare_bytes,
+            passes: Passes::default(),
             own: Mutex::default(),
             reports: Mutex::default(),
         });
@@ -180,7 +183,9 @@ impl Inner {
             id,
             address,
         };
-        self.spawn("hashes", self.comparison.clone().hash_at_marks());
+        let comparison = self.comparison.clone();
+        let hashes = comparison.run(self.proposals.clone(), self.leadership.clone());
+        self.spawn("hashes", hashes);
         self.spawn(
             "reports",
             self.comparison.clone().collect(self.raft.clone(), peer),

@@ -1,10 +1,12 @@
 //! The state of a group: its position in the log, and the free space on its disk.
 
 use api::disk::{self, Space};
+use api::pass::Share;
 use futures_util::future::BoxFuture;
 
 use crate::error::ConsensusError;
 use crate::group::Group;
+use crate::passes::Passes;
 
 /// The state of a group.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -41,9 +43,19 @@ impl Group {
     /// Reads all rows of this member. If they are damaged, the group stops.
     pub fn verify_tables(&self) -> BoxFuture<'_, Result<(), ConsensusError>> {
         Box::pin(async move {
-            let verified = self.inner.comparison.verify().await;
+            let verified = self.inner.comparison.verify(Share::percent(50)).await;
             verified.map_err(ConsensusError::storage("verifying the tables"))
         })
+    }
+
+    /// Returns the long passes of this member.
+    pub fn passes(&self) -> &Passes {
+        &self.inner.comparison.passes
+    }
+
+    /// Returns the time between the comparisons of two ranges of rows.
+    pub fn compare_step_ms(&self) -> u64 {
+        self.inner.store.marks.step_ms()
     }
 
     /// Returns the directory of the log and the tables.

@@ -4,6 +4,7 @@ use std::io;
 use std::ops::Bound;
 
 use meta::Table;
+use meta::passes::RowCursor;
 use sha2::{Digest, Sha256};
 
 use super::Block;
@@ -45,12 +46,41 @@ impl StateHash {
 
 /// Returns the hash of all rows in a snapshot. Reads everything; blocks.
 pub fn state_hash(rows: &Snapshot) -> io::Result<[u8; 32]> {
+    Ok(range_hash(rows, &RowCursor::default(), u64::MAX)?.0)
+}
+
+/// Hashes rows until their keys and values have `max_bytes`. Returns the hash, and the next row if
+/// there is one. Blocks.
+pub(crate) fn range_hash(
+    rows: &Snapshot,
+    from: &RowCursor,
+    max_bytes: u64,
+) -> io::Result<([u8; 32], Option<RowCursor>)> {
     let mut hash = StateHash::new();
-    for table in Table::ALL {
-        rows.visit(table, Bound::Unbounded, &mut |key, value| {
+    let mut bytes = 0;
+    let mut count = from.rows;
+    let mut next = None;
+    let mut start = Bound::Included(&from.key[..]);
+    for (number, table) in (0u8..).zip(Table::ALL).skip(from.table.into()) {
+        rows.visit(table, start, &mut |key, value| {
+            if bytes >= max_bytes {
+                next = Some(RowCursor {
+                    table: number,
+                    key: key.to_vec(),
+                    rows: count,
+                    steps: from.steps + 1,
+                });
+                return false;
+            }
             hash.row(table, key, value);
+            bytes += (key.len() + value.len()) as u64;
+            count += 1;
             true
         })?;
+        if next.is_some() {
+            break;
+        }
+        start = Bound::Unbounded;
     }
-    Ok(hash.finish())
+    Ok((hash.finish(), next))
 }

@@ -3,22 +3,30 @@
 //! An entry is a mark if the ticks of the cluster have passed a multiple of the interval since the
 //! entry before it. All members see the same entries, so they choose the same marks without a
 //! message or a command. This works at any level of the metadata.
+//!
+//! Such a mark begins a cycle. While the tables have a cursor for its next range, marks follow in a
+//! shorter interval.
 
 use std::sync::OnceLock;
 use std::time::Duration;
 
+use meta::Tables;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use super::layers::Snapshot;
+
+/// Marks in each interval during a cycle: one in 30 s by default. The leader needs 10 s to collect
+/// the hashes of one and to announce the result.
+const STEPS: u64 = 120;
 
 /// Chooses marks, and keeps the snapshot of the last one until it is taken.
 #[derive(Default)]
 pub(crate) struct Marks {
     /// Without it, there are no marks.
     every_ms: OnceLock<u64>,
-    /// The number of the interval that the last entry is in.
-    interval: Mutex<Option<u64>>,
+    /// The ticks of the last entry.
+    last_ms: Mutex<Option<u64>>,
     snapshot: Mutex<Option<Snapshot>>,
     offered: Notify,
 }
@@ -40,14 +48,23 @@ impl Marks {
         }
     }
 
-    /// Returns whether the next entry, which has these ticks, is a mark.
-    pub(super) fn is_mark(&self, ticks_ms: u64) -> bool {
+    /// Returns the time between two marks of a cycle.
+    pub(crate) fn step_ms(&self) -> u64 {
+        self.every_ms
+            .get()
+            .map_or(1, |every_ms| every_ms.div_ceil(STEPS))
+    }
+
+    /// Returns whether the next entry, which has these ticks and results in `rows`, is a mark.
+    pub(super) fn is_mark(&self, ticks_ms: u64, rows: &dyn Tables) -> bool {
         let Some(every_ms) = self.every_ms.get() else {
             return false;
         };
-        let interval = ticks_ms / every_ms;
-        let before = self.interval.lock().replace(interval);
-        before.is_some_and(|before| before < interval)
+        let before = self.last_ms.lock().replace(ticks_ms);
+        let has_passed = |ms: u64| before.is_some_and(|before| before / ms < ticks_ms / ms);
+        // The hash reports a cursor that cannot be read.
+        let is_in_cycle = || !matches!(meta::passes::hash_cursor(rows), Ok(None));
+        has_passed(*every_ms) || (has_passed(self.step_ms()) && is_in_cycle())
     }
 
     pub(super) fn offer(&self, snapshot: Snapshot) {

@@ -131,3 +131,44 @@ fn file_shrinks_after_large_deletes_and_survives_a_crash() {
         assert_eq!(marks(&group).await, kept);
     });
 }
+
+#[test]
+fn marks_hash_ranges_from_their_level_on_and_continue_after_a_restart() {
+    let settings = Settings {
+        compare_every: Duration::from_secs(120),
+        compare_bytes: 64 << 10,
+        ..sim_settings()
+    };
+    /// Writes an entry after a pause. Returns the cursor that results.
+    async fn cursor_after(group: &Group, seconds: u64) -> Option<meta::passes::RowCursor> {
+        // waits: in simulated time, for the next mark.
+        tokio::time::sleep(Duration::from_secs(seconds)).await;
+        group.propose(vec![Command::Barrier]).await.unwrap();
+        // waits: in simulated time, for its hash.
+        tokio::time::sleep(Duration::from_millis(50)).await;
+        meta::passes::hash_cursor(&group.read().await.unwrap()).unwrap()
+    }
+
+    let disk = SimDisk::new(1);
+    let mut last = life(async {
+        let group = open_sim_with(&disk, settings.clone()).await.unwrap();
+        fill(&group, 42).await;
+        assert_eq!(cursor_after(&group, 120).await, None);
+        let raise = Command::raise_level_to(domain::level::PASSES_LEVEL);
+        group.propose(vec![raise]).await.unwrap();
+        let first = cursor_after(&group, 120).await.unwrap();
+        group.shutdown().await.unwrap();
+        first
+    });
+    life(async {
+        let group = open_sim_with(&disk, settings).await.unwrap();
+        group.propose(vec![Command::Barrier]).await.unwrap();
+        while let Some(next) = cursor_after(&group, 1).await {
+            assert!(next.key > last.key);
+            assert_eq!(next.rows - last.rows, 4 * (next.steps - last.steps));
+            last = next;
+        }
+        assert!(last.steps >= 9, "{last:?}");
+        assert_eq!(cursor_after(&group, 1).await, None);
+    });
+}

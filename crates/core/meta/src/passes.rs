@@ -1,0 +1,39 @@
+//! The records that let passes over the metadata survive elections and restarts.
+
+pub use domain::passes::{RehearsalRow, RowCursor};
+use serde::Serialize;
+
+use crate::command::Reply;
+use crate::keys;
+use crate::machine::{self, CommandError, Machine};
+use crate::tables::{StorageError, Table, Tables};
+
+/// Returns where the members continue to compare their rows. `None` between two cycles.
+pub fn hash_cursor(tables: &dyn Tables) -> Result<Option<RowCursor>, StorageError> {
+    machine::get(tables, Table::Cluster, keys::HASH_CURSOR)
+}
+
+/// Returns the last rehearsal, unless it has failed.
+pub fn rehearsal(tables: &dyn Tables) -> Result<Option<RehearsalRow>, StorageError> {
+    machine::get(tables, Table::Cluster, keys::REHEARSAL)
+}
+
+/// Returns the number of rows in all tables, without reading them.
+pub fn row_count(tables: &dyn Tables) -> Result<u64, StorageError> {
+    Table::ALL.iter().map(|table| tables.count(*table)).sum()
+}
+
+impl Machine<'_> {
+    /// Stores the record of a pass, or removes it.
+    pub(crate) fn save_pass<T: Serialize>(
+        &mut self,
+        key: &[u8],
+        row: Option<&T>,
+    ) -> Result<Reply, CommandError> {
+        match row {
+            Some(row) => self.put(Table::Cluster, key, row)?,
+            None => self.delete(Table::Cluster, key)?,
+        }
+        Ok(Reply::Done)
+    }
+}

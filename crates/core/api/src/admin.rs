@@ -131,7 +131,7 @@ pub struct ClusterStatus {
     #[serde(default)]
     pub backup_age_seconds: Option<u64>,
     /// Time since the rehearsal of a restore from the data nodes has last worked. `None` if none
-    /// has since the last election.
+    /// has with the current version and secrets.
     #[serde(default)]
     pub rehearsal_age_seconds: Option<u64>,
     /// The 100 targets and mirrors of buckets that are furthest behind.

@@ -4,8 +4,9 @@
 //! `kvfs cluster recover`. It uses neither the records of the pieces, nor an old or unconfirmed
 //! secret, because a restore would not have them. Then it opens each sealed key in the result.
 //!
-//! This happens after each election, after each change of a secret or key, and once a day. After a
-//! failure, the status warns, and new backups replace the listed ones.
+//! This happens after each upgrade, restore and change of a secret or key, and once a day. The last
+//! success is in the tables, so an election starts none. After a failure, the status warns, and new
+//! backups replace the listed ones.
 //!
 //! **Cost:** room for one more copy of the tables, and at most a tenth of one core. The nodes serve
 //! its reads in the background, like those of scrubbing.
@@ -14,13 +15,18 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use api::MetaError;
+use api::pass::{PassKind, Share};
 use async_trait::async_trait;
+use consensus::passes::RunningPass;
+use domain::level::PASSES_LEVEL;
 use domain::view::Health;
-use meta::{backups, query};
+use meta::passes::{self, RehearsalRow};
+use meta::{Command, backups, query};
 use parking_lot::Mutex;
 use recovery::losses::locked_secrets;
 use recovery::{Backups, DataNode, Progress, RecoveryError, Workspace};
 
+use super::backup_body::PROGRAM;
 use super::dependencies::Dependencies;
 use crate::core::{Core, Rehearsal};
 
@@ -34,15 +40,12 @@ const LOOK_EVERY: Duration = Duration::from_secs(1);
 /// hour.
 const RETRY: Duration = Duration::from_secs(10);
 
-/// A rehearsal pauses for this many times as long as it has worked.
-const PAUSE_FACTOR: u32 = 9;
+/// The part of the time in which a rehearsal works.
+const SHARE: Share = Share::percent(10);
 
-/// The state of the keys. A rehearsal is due when it changes.
-#[derive(Clone, PartialEq, Eq)]
-struct KeyState {
-    digest: String,
-    revision: u64,
-}
+/// A longer rehearsal is not repeated at once for a new access key or setting. Otherwise a large
+/// store with frequent changes would rehearse all the time.
+const LONG: Duration = Duration::from_secs(60);
 
 /// Rehearses until it is dropped, if the settings ask for backups on the nodes.
 pub(crate) async fn run(core: Arc<Core>) {
@@ -54,33 +57,78 @@ pub(crate) async fn run(core: Arc<Core>) {
     let mut backoff = RETRY;
     loop {
         // The loop of the backups reports why the tables cannot be read.
-        let Ok(state) = until_due(&core, rehearsed.as_ref()).await else {
+        let Ok(mut state) = until_due(&core, &mut rehearsed).await else {
             continue;
         };
+        let begun = core.clock.monotonic();
         let problem = rehearse(&core).await.err();
         core.backups.rehearsal.lock().problem.clone_from(&problem);
         if let Some(problem) = problem {
             tracing::warn!(problem, "the rehearsal of a restore failed, will retry");
+            save(&core, None).await;
             tokio::time::sleep(backoff).await;
             backoff = (backoff * 2).min(EVERY / 24);
         } else {
             tracing::info!("the backup on the data nodes can be restored");
-            core.backups.rehearsal.lock().worked_at = Some(core.clock.monotonic());
+            state.worked_ms = core.clock.wall_ms();
+            state.took_ms = core.clock.monotonic().saturating_sub(begun).as_millis() as u64;
+            save(&core, Some(state.clone())).await;
+            note_success(&core, Duration::ZERO);
             rehearsed = Some(state);
             backoff = RETRY;
         }
     }
 }
 
-/// Returns the time since a rehearsal of this leader has last worked.
+/// Returns the time since a rehearsal has last worked. `None` on a follower.
 pub(crate) fn age(core: &Core) -> Option<Duration> {
     core.term().ok()?;
-    let worked_at = core.backups.rehearsal.lock().worked_at?;
-    Some(core.clock.monotonic().saturating_sub(worked_at))
+    let last = core.backups.rehearsal.lock();
+    Some(core.clock.monotonic().saturating_sub(last.worked_at?) + last.inherited_age)
+}
+
+fn note_success(core: &Core, age: Duration) {
+    let mut last = core.backups.rehearsal.lock();
+    last.worked_at = Some(core.clock.monotonic());
+    last.inherited_age = age;
+}
+
+/// Stores the result for later leaders.
+async fn save(core: &Core, row: Option<RehearsalRow>) {
+    let saved = async {
+        let tables = core.read().await?;
+        let is_needed =
+            query::level(&tables)? >= PASSES_LEVEL && passes::rehearsal(&tables)? != row;
+        drop(tables);
+        if is_needed {
+            core.propose_in_term(Command::SaveRehearsal { row }).await?;
+        }
+        Ok::<_, MetaError>(())
+    };
+    if let Err(error) = saved.await {
+        tracing::debug!(%error, "the result of the rehearsal was not stored");
+    }
+}
+
+/// Returns the age at which the `last` rehearsal no longer counts for the `current` state.
+fn valid_for(last: &RehearsalRow, current: &RehearsalRow) -> Duration {
+    let took = Duration::from_millis(last.took_ms);
+    if last.setup != current.setup {
+        Duration::ZERO
+    } else if last.keys_revision == current.keys_revision {
+        EVERY
+    } else if took > LONG {
+        SHARE.rest_after(took).min(EVERY)
+    } else {
+        Duration::ZERO
+    }
 }
 
 /// Waits until a rehearsal is due, and the nodes have a backup with the current keys.
-async fn until_due(core: &Core, rehearsed: Option<&KeyState>) -> Result<KeyState, MetaError> {
+async fn until_due(
+    core: &Core,
+    rehearsed: &mut Option<RehearsalRow>,
+) -> Result<RehearsalRow, MetaError> {
     let mut due = None;
     loop {
         tokio::time::sleep(LOOK_EVERY).await;
@@ -89,18 +137,36 @@ async fn until_due(core: &Core, rehearsed: Option<&KeyState>) -> Result<KeyState
             continue;
         };
         let dependencies = Dependencies::read(core, &tables)?;
-        let state = KeyState {
-            digest: dependencies.digest.clone(),
-            revision: cluster.keys_revision,
+        let state = RehearsalRow {
+            worked_ms: 0,
+            took_ms: 0,
+            setup: format!("{PROGRAM} {} {}", cluster.generation, dependencies.digest),
+            keys_revision: cluster.keys_revision,
         };
-        if rehearsed == Some(&state) && age(core).is_some_and(|age| age < EVERY) {
+        let has_failed = core.backups.rehearsal.lock().problem.is_some();
+        // During a hold, each leader must find the changes that a restore has left out.
+        if rehearsed.is_none()
+            && !has_failed
+            && cluster.hold_deletes.is_none()
+            && let Some(stored) = passes::rehearsal(&tables)?
+            && stored.setup == state.setup
+            && let Some(age_ms) = core.clock.wall_ms().checked_sub(stored.worked_ms)
+        {
+            note_success(core, Duration::from_millis(age_ms));
+            *rehearsed = Some(stored);
+        }
+        let last = rehearsed.as_ref();
+        if last
+            .zip(age(core))
+            .is_some_and(|(last, age)| age < valid_for(last, &state))
+        {
             continue;
         }
 
         // A new access key reaches the nodes with the next piece of the log.
         let now = core.clock.monotonic();
+        let is_in_log = last.is_some_and(|last| last.setup == state.setup);
         let (state, since) = due.get_or_insert((state, now));
-        let is_in_log = rehearsed.is_some_and(|rehearsal| rehearsal.digest == dependencies.digest);
         let is_sent = !is_in_log || now.saturating_sub(*since) > super::log_backups::EVERY;
         let newest = backups::newest_confirmed(&tables)?;
         let has_backup = newest.is_some_and(|backup| backup.info.generation == cluster.generation);
@@ -136,12 +202,19 @@ async fn rehearse(core: &Core) -> Result<(), String> {
     let sealer = core.settings.sealer.without_old_keys();
     let locked_anyway = locked_secrets(&tables, &core.settings.sealer).map_err(text)?;
     let begun_at = tables.index();
+    let bytes = match backups::newest_confirmed(&tables).map_err(text)? {
+        Some(full) => {
+            full.info.bytes + backups::log::bytes_after(&tables, &full.info).map_err(text)?
+        }
+        None => 0,
+    };
     drop(tables);
 
     let restore = async {
         let backups = Backups::find(nodes(core)).await?;
         let throttle = Throttle {
             core,
+            pass: core.group.passes().begin(PassKind::Rehearsal, "", bytes),
             works_since: Mutex::new(core.clock.monotonic()),
         };
         let workspace = Workspace {
@@ -191,18 +264,20 @@ fn text(error: impl ToString) -> String {
 
 struct Throttle<'a> {
     core: &'a Core,
+    pass: Arc<RunningPass>,
     works_since: Mutex<Duration>,
 }
 
 #[async_trait]
 impl Progress for Throttle<'_> {
-    async fn advance(&self, _: u64) {
+    async fn advance(&self, bytes: u64) {
+        self.pass.advance(bytes);
         let worked = self
             .core
             .clock
             .monotonic()
             .saturating_sub(*self.works_since.lock());
-        tokio::time::sleep(worked * PAUSE_FACTOR).await;
+        tokio::time::sleep(SHARE.rest_after(worked)).await;
         *self.works_since.lock() = self.core.clock.monotonic();
     }
 }

@@ -89,6 +89,8 @@ pub(crate) struct Runs {
 pub(crate) struct Rehearsal {
     /// Monotonic time at which one has last worked.
     pub worked_at: Option<Duration>,
+    /// Its age at that time, if it was the rehearsal of an earlier leader.
+    pub inherited_age: Duration,
     /// Why the last one has failed.
     pub problem: Option<String>,
     /// Full backups before this log index must be replaced.

@@ -186,6 +186,8 @@ pub(crate) struct Core {
     pub check: Mutex<CheckReport>,
     /// The objects that cannot be read. `None` until they were searched for.
     pub damaged: Mutex<Option<Damaged>>,
+    /// The lease of the gateway that applies lifecycle rules.
+    pub lifecycle_turn: Mutex<Option<domain::LogPosition>>,
     /// Whether an operator has asked for another check while one was running.
     pub check_again: AtomicBool,
     /// See `health::margin`.

@@ -9,7 +9,7 @@ use std::time::Duration;
 use api::MetaError;
 use domain::LogPosition;
 use domain::level::split_holder;
-use meta::{Command, query};
+use meta::{Command, Tables, query};
 
 use crate::core::Core;
 use crate::lease::HOLDER;
@@ -43,6 +43,26 @@ pub(crate) async fn close_those_of_earlier_leaders(core: &Core) -> Result<(), Me
         closed.map_err(|error| core.to_meta_error(error))?;
     }
     Ok(())
+}
+
+/// Returns whether the holder of `lease` applies the lifecycle rules. The first one that asks keeps
+/// the turn until it gives it up, or its lease ends. The turn only saves work, so it is not stored.
+pub(crate) fn lifecycle_turn(
+    core: &Core,
+    tables: &dyn Tables,
+    lease: LogPosition,
+    is_wanted: bool,
+) -> Result<bool, MetaError> {
+    core.term()?;
+    let leases = query::leases(tables)?;
+    let mut turn = core.lifecycle_turn.lock();
+    if !leases
+        .iter()
+        .any(|(id, _)| *id != lease && Some(*id) == *turn)
+    {
+        *turn = is_wanted.then_some(lease);
+    }
+    Ok(*turn == Some(lease))
 }
 
 /// `renewals` has the last renewal of each lease at the previous look.

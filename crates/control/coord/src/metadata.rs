@@ -23,6 +23,7 @@ use domain::{BucketName, ClassId, LogPosition, NodeId};
 use meta::{Command, Reply, Tables, query, usage};
 
 use crate::core::Core;
+use crate::leases::lifecycle_turn;
 use crate::service::Coordinator;
 
 #[async_trait]
@@ -271,6 +272,9 @@ impl Coordinator {
             }
             Read::Kept(bucket, places) => {
                 ReadResponse::Kept(meta::feed::rows_before(tables, bucket, places)?)
+            }
+            Read::LifecycleTurn(lease, is_wanted) => {
+                ReadResponse::LifecycleTurn(lifecycle_turn(&self.core, tables, *lease, *is_wanted)?)
             }
             Read::Waiting => ReadResponse::Waiting(meta::feed::waiting(tables)?),
             Read::Credentials => ReadResponse::Credentials(self.core.open_credentials(tables)?),

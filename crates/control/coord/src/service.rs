@@ -74,6 +74,7 @@ impl Coordinator {
                 check: Mutex::default(),
                 check_again: AtomicBool::new(false),
                 damaged: Mutex::default(),
+                lifecycle_turn: Mutex::default(),
                 queue_margin: Mutex::default(),
                 audits: Mutex::default(),
                 audit_now: Notify::new(),

@@ -81,6 +81,10 @@ pub enum Read {
     KeptVersion(BucketName, Cursor),
     /// The time since which the feed of a bucket has recorded changes, in Unix milliseconds.
     FeedBegan(BucketName),
+    /// Whether the holder of this lease applies the lifecycle rules. With `true`, it takes the turn
+    /// if that is free. With `false`, it gives it up. Coordinators before level 15 do not know this
+    /// read.
+    LifecycleTurn(LogPosition, bool),
 }
 
 /// Stands for the known settings of a reader who needs none.
@@ -123,6 +127,7 @@ pub enum ReadResponse {
     Waiting(Vec<Waiting>),
     Forecast(Forecast),
     FeedBegan(u64),
+    LifecycleTurn(bool),
 }
 
 /// The response to [`Read::Redundancy`].

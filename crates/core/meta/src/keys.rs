@@ -25,7 +25,7 @@ pub const PLACEMENT_SCAN: &[u8] = b"placement-scan";
 pub const SCRUB: &[u8] = b"scrub";
 
 /// The key of the position at which the members continue to compare their rows.
-pub const HASH_CURSOR: &[u8] = b"hash cursor";
+pub const HASH_CURSOR: &[u8] = b"hash-cursor";
 
 /// The key of the last rehearsal of a restore.
 pub const REHEARSAL: &[u8] = b"rehearsal";

@@ -39,6 +39,7 @@ use tokio::sync::watch;
 
 use self::buckets::RecentBuckets;
 pub use self::content::{Content, ObjectLookup, Opened, Reader};
+pub use self::expiry::RulesApplied;
 pub use self::notify::Notifier;
 pub use self::restores::{Restore, Restored};
 use crate::store::DecidedAt;

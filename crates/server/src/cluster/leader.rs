@@ -104,6 +104,8 @@ impl ToLeader {
         }
         match timeout(READ_HERE_WITHIN, rpc::respond_to(own, request.clone())).await {
             Ok(response @ (Ok(_) | Err(MetaError::NotFound))) => Some(response),
+            // Only the leader gives turns. Other reads still work here.
+            Ok(Err(MetaError::NotLeader { .. })) => None,
             _ => {
                 *self.0.failed_at.lock() = Some(Instant::now());
                 None

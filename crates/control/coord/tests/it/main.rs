@@ -4,6 +4,7 @@ mod audits;
 mod frames;
 mod heartbeat;
 mod keys;
+mod leases;
 mod lost_directories;
 mod node_backups;
 mod nodes;

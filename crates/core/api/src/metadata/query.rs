@@ -172,6 +172,10 @@ queries! {
     /// Reads since when the feed of a bucket has recorded changes.
     feed_began(bucket: BucketName) -> u64:
         Read::FeedBegan(bucket), FeedBegan(found) => found;
+
+    /// Asks for the turn to apply lifecycle rules, or gives it up. Reads whether the lease has it.
+    lifecycle_turn(lease: LogPosition, is_wanted: bool) -> bool:
+        Read::LifecycleTurn(lease, is_wanted), LifecycleTurn(found) => found;
 }
 
 fn with_envelope(mut found: FoundObject, envelope: Envelope) -> FoundObject {

@@ -392,5 +392,9 @@ fn samples() -> Vec<Command> {
         change(crate::state_machine::put("k", copies, 5)),
         convert,
         Command::DropCopies { until: 9 },
+        Command::SaveHashCursor {
+            at: Some(Default::default()),
+        },
+        Command::SaveRehearsal { row: None },
     ]
 }

@@ -1,8 +1,11 @@
 //! Deletes what lifecycle rules say.
 //!
-//! Each gateway does this by itself, several times a day. Two gateways can find the same object,
-//! so each delete names the version that was seen, and changes nothing if there is a newer one. It
-//! also names the settings, so a pass ends when the rules are changed.
+//! One gateway does this, several times a day, and lists only the prefixes of the rules. The leader
+//! gives it the turn. Another one takes over when its lease ends or its pass fails.
+//!
+//! After an election and during an upgrade, two gateways can find the same object. So each delete
+//! names the version that was seen, and changes nothing if there is a newer one. It also names the
+//! settings, so a pass ends when the rules are changed.
 //!
 //! If all versions of a key expire, the current one goes last, and only if the others are gone.
 //! Otherwise, an older version that is locked would become the current one.
@@ -15,10 +18,12 @@ use std::sync::Weak;
 use std::time::Duration;
 
 use api::Query;
+use api::pass::Share;
 use api::reads::FoundBucket;
 use axum::http::StatusCode;
 use bootstrap::audit::{Action, Audit, LogSlot, NamedKey, reserve};
 use domain::clock_history::ClockHistory;
+use domain::level::PASSES_LEVEL;
 use domain::record::ObjectName;
 use domain::version::{Deletion, ListRequest, Listed, MAX_DELETIONS, VersionId};
 use domain::{BucketName, LogPosition, ObjectKey};
@@ -28,7 +33,7 @@ use super::Cluster;
 use super::attributes::{self, Outline};
 use crate::store::{Bucket, Entry, NewMarker, Tags};
 use crate::wire::error::{Code, Result, S3Error};
-use crate::wire::lifecycle::{self, Due, Now, Seen};
+use crate::wire::lifecycle::{self, Due, Now, Rule, Seen};
 
 /// Passes in a day. Rules count whole days, so an object can stay for an hour more.
 const PASSES: u32 = 24;
@@ -39,12 +44,25 @@ const PAGE: usize = 1000;
 /// Time before the first pass. A gateway that restarts each hour must apply the rules, too.
 const FIRST_PASS_AFTER: Duration = Duration::from_secs(60);
 
+/// The part of the time in which a pass lists entries.
+const SHARE: Share = Share::percent(20);
+
+/// The result of a pass over all buckets.
+#[derive(Debug, Default)]
+pub struct RulesApplied {
+    /// Number of versions, delete markers and uploads that were read.
+    pub listed: usize,
+    /// Whether the rules of a bucket have failed.
+    pub has_failed: bool,
+}
+
 /// A pass over one bucket: its time, and the numbers of what it has deleted.
 struct Pass {
     now_ms: u64,
     clock: ClockHistory,
     day_ms: u64,
     audit: Option<Audit>,
+    listed: usize,
     versions: usize,
     uploads: usize,
 }
@@ -104,21 +122,50 @@ struct Found {
 impl Cluster {
     /// Applies the rules of all buckets until the store is dropped. `day` is the length of a day.
     pub async fn apply_rules(store: Weak<Self>, day: Duration, audit: Option<Audit>) {
-        let mut pause = FIRST_PASS_AFTER.min(day / PASSES);
+        let ask_every = FIRST_PASS_AFTER.min(day / PASSES);
+        let mut pause = ask_every;
         loop {
             tokio::time::sleep(pause).await;
-            pause = day / PASSES;
             let Some(store) = store.upgrade() else {
                 return;
             };
-            if let Err(error) = store.apply_rules_once(day, &audit).await {
-                tracing::warn!(%error, "lifecycle rules were not applied, will retry");
+            // Without a response, a pass is the safe choice. It reports a lasting error.
+            if !store.lifecycle_turn(true).await.unwrap_or(true) {
+                pause = ask_every;
+                continue;
             }
+
+            pause = day / PASSES;
+            match store.apply_rules_once(day, &audit).await {
+                Ok(applied) if !applied.has_failed => continue,
+                Ok(_) => {}
+                Err(error) => {
+                    tracing::warn!(%error, "lifecycle rules were not applied, will retry")
+                }
+            }
+            // The cause may be local, such as the audit log. The next failure repeats this request.
+            store.lifecycle_turn(false).await.ok();
+        }
+    }
+
+    /// Asks for the turn to apply the rules, or gives it up. Returns whether this gateway has it.
+    pub async fn lifecycle_turn(&self, is_wanted: bool) -> Result<bool> {
+        if !self.has_level(PASSES_LEVEL).await? {
+            return Ok(is_wanted);
+        }
+        match self.objects.lease() {
+            Some(lease) => self.query(Query::lifecycle_turn(lease, is_wanted)).await,
+            None => Ok(false),
         }
     }
 
     /// Applies the rules of each bucket. An error in one does not affect the others.
-    pub async fn apply_rules_once(&self, day: Duration, audit: &Option<Audit>) -> Result<()> {
+    pub async fn apply_rules_once(
+        &self,
+        day: Duration,
+        audit: &Option<Audit>,
+    ) -> Result<RulesApplied> {
+        let mut applied = RulesApplied::default();
         let mut page = self.buckets_after(None).await?;
         while !page.is_empty() {
             for found in page
@@ -130,10 +177,13 @@ impl Cluster {
                     now_ms: self.clock.wall_ms(),
                     day_ms: day.as_millis() as u64,
                     audit: audit.clone(),
+                    listed: 0,
                     versions: 0,
                     uploads: 0,
                 };
                 let outcome = self.apply_rules_of(found, &mut pass).await;
+                applied.listed += pass.listed;
+                applied.has_failed |= outcome.is_err();
                 let (bucket, versions, uploads) =
                     (found.name.as_str(), pass.versions, pass.uploads);
                 if versions + uploads > 0 {
@@ -145,7 +195,7 @@ impl Cluster {
             }
             page = self.buckets_after(page.last()).await?;
         }
-        Ok(())
+        Ok(applied)
     }
 
     async fn clock_history(&self) -> Result<ClockHistory> {
@@ -159,20 +209,29 @@ impl Cluster {
 
     async fn apply_rules_of(&self, found: &FoundBucket, pass: &mut Pass) -> Result<()> {
         let bucket = attributes::bucket(found)?;
-        self.expire_versions(&found.name, &bucket, pass).await?;
-        self.expire_uploads(&found.name, &bucket, pass).await
+        for prefix in prefixes(&bucket.lifecycle, Rule::deletes_versions) {
+            self.expire_versions(&found.name, &bucket, prefix, pass)
+                .await?;
+        }
+        for prefix in prefixes(&bucket.lifecycle, |rule| rule.uploads.is_some()) {
+            self.expire_uploads(&found.name, &bucket, prefix, pass)
+                .await?;
+        }
+        Ok(())
     }
 
     async fn expire_versions(
         &self,
         name: &BucketName,
         bucket: &Bucket,
+        prefix: &str,
         pass: &mut Pass,
     ) -> Result<()> {
         let mut key = ListedKey::default();
         let mut found = Found::default();
-        let mut pages = Pages::new(Listed::Versions);
+        let mut pages = Pages::new(Listed::Versions, prefix);
         while let Some(entry) = pages.next(self, name).await? {
+            pass.listed += 1;
             if entry.name() != key.name {
                 found.first.extend(Self::expired(bucket, &mut key, pass));
                 found.last.append(&mut key.last);
@@ -310,10 +369,12 @@ impl Cluster {
         &self,
         name: &BucketName,
         bucket: &Bucket,
+        prefix: &str,
         pass: &mut Pass,
     ) -> Result<()> {
-        let mut pages = Pages::new(Listed::Uploads);
+        let mut pages = Pages::new(Listed::Uploads, prefix);
         while let Some(entry) = pages.next(self, name).await? {
+            pass.listed += 1;
             let Entry::Upload { key, upload } = entry else {
                 continue;
             };
@@ -343,6 +404,17 @@ impl Cluster {
         }
         Ok(())
     }
+}
+
+/// Returns the prefixes of the enabled rules of one kind, without those that another one contains.
+fn prefixes(rules: &[Rule], is_of_kind: fn(&Rule) -> bool) -> Vec<&str> {
+    let rules = rules
+        .iter()
+        .filter(|rule| rule.is_enabled && is_of_kind(rule));
+    let mut prefixes: Vec<_> = rules.map(|rule| rule.filter.prefix.as_str()).collect();
+    prefixes.sort_unstable();
+    prefixes.dedup_by(|later, kept| later.starts_with(*kept));
+    prefixes
 }
 
 /// Writes the outcome of a change to its line in the audit log, and returns it.
@@ -388,11 +460,11 @@ struct Pages {
 }
 
 impl Pages {
-    fn new(what: Listed) -> Self {
+    fn new(what: Listed, prefix: &str) -> Self {
         Self {
             query: ListRequest {
                 what,
-                prefix: Vec::new(),
+                prefix: prefix.into(),
                 delimiter: Vec::new(),
                 after: Vec::new(),
                 after_place: None,
@@ -412,8 +484,9 @@ impl Pages {
                 self.query.after_place = last.place();
             }
             (self.entries, self.more) = (page.entries.into(), page.more);
-            // Clients come first: this uses at most half of the time.
-            tokio::time::sleep(begun.elapsed()).await;
+            if self.more {
+                tokio::time::sleep(SHARE.rest_after(begun.elapsed())).await;
+            }
         }
         Ok(self.entries.pop_front())
     }

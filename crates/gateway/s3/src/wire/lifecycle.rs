@@ -63,6 +63,11 @@ impl Rule {
         (self.all_versions || only_counts).then_some(FURTHER_S3_LEVEL)
     }
 
+    /// Returns whether it can delete versions or delete markers.
+    pub fn deletes_versions(&self) -> bool {
+        self.expire.is_some() || self.deletes_old_versions()
+    }
+
     fn deletes_old_versions(&self) -> bool {
         self.old_versions.is_some() || self.keep_versions > 0
     }

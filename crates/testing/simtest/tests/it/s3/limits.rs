@@ -363,3 +363,38 @@ fn a_request_that_outlasts_its_key_is_refused() {
         });
     }
 }
+
+#[test]
+fn lifecycle_rules_read_only_their_prefixes() {
+    on_one_thread(async {
+        let mut run = Run::dated(None).await;
+        run.line("alice PUT /docs -> 200").await;
+        for key in ["a/1", "a/b/2", "c/3", "d"] {
+            run.line(&format!("alice PUT /docs/{key} | x -> 200")).await;
+        }
+        let expire = "<Expiration><Days>9</Days></Expiration>";
+        let abort = "<AbortIncompleteMultipartUpload><DaysAfterInitiation>9</DaysAfterInitiation>\
+            </AbortIncompleteMultipartUpload>";
+        for (prefixes, status, action, listed) in [
+            ("unused/", "Enabled", expire, 0),
+            ("", "Enabled", abort, 0),
+            ("", "Disabled", expire, 0),
+            ("a/b/,c/,a/", "Enabled", expire, 3),
+            ("a/,", "Enabled", expire, 4),
+        ] {
+            let rule = |prefix| {
+                format!("<Rule><Prefix>{prefix}</Prefix><Status>{status}</Status>{action}</Rule>")
+            };
+            let all: String = prefixes.split(',').map(rule).collect();
+            let document = format!("<LifecycleConfiguration>{all}</LifecycleConfiguration>");
+            run.line(&format!("alice PUT /docs?lifecycle | {document} -> 200"))
+                .await;
+            let applied = run.store.apply_rules_once(SHORT_DAY, &None).await.unwrap();
+            assert_eq!(
+                (applied.listed, applied.has_failed),
+                (listed, false),
+                "{all}"
+            );
+        }
+    });
+}

@@ -50,6 +50,7 @@ use crate::raft::stall::{HANGS, successor};
 use crate::raft::transfer::Receiver;
 use crate::raft::transport::{Alone, Transport};
 use crate::settings::Settings;
+use crate::snapshot::Spools;
 use crate::tables::Store;
 use crate::wire::ClusterKey;
 
@@ -92,6 +93,7 @@ pub(crate) struct Inner {
     pub(crate) rolled_back: RolledBack,
     pub(crate) receiver: Receiver,
     comparison: Arc<Comparison>,
+    spools: Arc<Spools>,
     tasks: Mutex<Vec<JoinHandle<()>>>,
     /// Locks the directory until the group is shut down.
     lock: Mutex<Option<Box<dyn Send + Sync>>>,

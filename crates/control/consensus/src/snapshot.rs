@@ -42,6 +42,7 @@ pub(crate) mod format;
 mod hash;
 mod install;
 mod read;
+mod spool;
 mod stream;
 #[cfg(test)]
 mod tests;
@@ -56,5 +57,7 @@ pub use hash::{StateHash, state_hash};
 pub(crate) use install::Installer;
 pub(crate) use read::first_row;
 pub use read::{Block, Reader};
+pub use spool::SpooledStream;
+pub(crate) use spool::Spools;
 pub use stream::Stream;
 pub use write::Writer;

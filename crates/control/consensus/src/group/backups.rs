@@ -4,6 +4,7 @@ use std::io;
 use std::ops::RangeInclusive;
 
 use api::disk;
+use api::pass::PassKind;
 use domain::backup::LoggedEntry;
 use futures_util::future::BoxFuture;
 
@@ -17,20 +18,22 @@ impl Group {
     /// Returns all tables as a snapshot stream with all proposals that were acknowledged before
     /// this call.
     ///
-    /// Its header contains the time `now_ms`. Until the stream is dropped, the tables keep the
-    /// pages of this moment.
-    pub fn backup(&self, now_ms: u64) -> BoxFuture<'_, Result<snapshot::Stream, ReadError>> {
+    /// Its header contains the time `now_ms`.
+    pub fn backup(&self, now_ms: u64) -> BoxFuture<'_, Result<snapshot::SpooledStream, ReadError>> {
         Box::pin(async move {
             self.read().await?;
-            let store = self.inner.store.clone();
-            let begin = move || snapshot::Writer::new(store.snapshot()?, now_ms);
-            let writer = disk::run(&*self.inner.disk, begin).await;
-            let writer = writer.map_err(|error| ReadError::Failed(error.to_string()))?;
-            Ok(snapshot::Stream::new(writer, self.inner.disk.clone()))
+            self.spooled_backup(now_ms)
+                .map_err(|error| ReadError::Failed(error.to_string()))
         })
     }
 
     /// Returns a backup of this member's tables. Does not need a leader.
+    pub fn spooled_backup(&self, now_ms: u64) -> io::Result<snapshot::SpooledStream> {
+        let rows = self.inner.store.snapshot()?;
+        self.inner.spools.start(rows, now_ms, PassKind::Backup, "")
+    }
+
+    /// Does the same without a spool. The tables reuse no page until it is dropped.
     pub fn local_backup(&self, now_ms: u64) -> io::Result<snapshot::Writer> {
         snapshot::Writer::new(self.inner.store.snapshot()?, now_ms)
     }

@@ -25,7 +25,6 @@ use crate::failure_tracking_disk::FailureTrackingDisk;
 use crate::identity::Identity;
 use crate::log::Log;
 use crate::log::store::LogStore;
-use crate::passes::Passes;
 use crate::raft::divergence::Evidence;
 use crate::raft::leadership::{Leadership, Ticks, follow};
 use crate::raft::machine::{Applying, Machine, Raft};
@@ -36,6 +35,7 @@ use crate::raft::running::stop_on_failure;
 use crate::raft::stall::StallCheck;
 use crate::raft::transfer::{Receiver, Sender};
 use crate::settings::Settings;
+use crate::snapshot::Spools;
 use crate::tables::Store;
 
 impl Group {
@@ -64,11 +64,13 @@ impl Group {
         );
         let log_store = LogStore::new(log.clone(), failure.clone());
         let Identity { key, node, .. } = member.identity;
+        let spools = Spools::new(&settings, disk.clone());
         let sender = Arc::new(Sender::new(
             store.clone(),
             log.clone(),
             disk.clone(),
             evidence,
+            spools.clone(),
         ));
         let followers = Arc::new(Followers::default());
         let network = Network {
@@ -92,7 +94,7 @@ impl Group {
             dir: settings.dir.clone(),
             failure: failure.clone(),
             range_bytes: settings.compare_bytes,
-            passes: Passes::default(),
+            passes: spools.passes.clone(),
             own: Mutex::default(),
             reports: Mutex::default(),
         });
@@ -114,6 +116,7 @@ impl Group {
             sole_voter: SoleVoter::default(),
             confirmed: Mutex::default(),
             comparison,
+            spools,
             read_rounds: Arc::default(),
             raft,
             store,

@@ -15,7 +15,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use api::disk::{self, Disk};
-use bytes::{Bytes, BytesMut};
+use api::pass::PassKind;
+use bytes::Bytes;
 use openraft::async_runtime::WatchReceiver;
 use openraft::errors::StreamingError;
 use openraft::raft::SnapshotResponse;
@@ -29,13 +30,10 @@ use crate::raft::divergence::Evidence;
 use crate::raft::machine::{Raft, Snapshot, SnapshotSource};
 use crate::raft::peer::Peer;
 use crate::record::{EntryId, StoredVote};
-use crate::snapshot::{Header, Installer, Writer};
+use crate::snapshot::{Header, Installer, Spools};
 use crate::tables::{Ready, Store};
 use crate::types::{SnapshotMeta, TypeConfig, Vote};
 use crate::wire::{ClusterKey, MemberRequest, PeerResponse};
-
-/// Approximate number of bytes in a part.
-const PART_BYTES: usize = 1 << 20;
 
 /// Time in which a receiver must write a part. Otherwise the transfer starts again.
 const PART_TIMEOUT: Duration = Duration::from_secs(30);
@@ -51,6 +49,7 @@ pub(crate) struct Sender {
     store: Arc<Store>,
     disk: Arc<dyn Disk>,
     evidence: Arc<Evidence>,
+    spools: Arc<Spools>,
     transfers: AtomicU64,
     turn: tokio::sync::Mutex<()>,
     log: Arc<Log>,
@@ -70,8 +69,10 @@ impl Sender {
         log: Arc<Log>,
         disk: Arc<dyn Disk>,
         evidence: Arc<Evidence>,
+        spools: Arc<Spools>,
     ) -> Self {
         Self {
+            spools,
             evidence,
             store,
             log,
@@ -121,20 +122,6 @@ impl Sender {
             .await
             .map_err(io::Error::other)
     }
-
-    /// Returns the next part of the stream; empty at its end.
-    async fn part(&self, mut writer: Writer) -> io::Result<(Writer, Bytes)> {
-        let read = move || {
-            let mut part = BytesMut::new();
-            while part.len() < PART_BYTES
-                && let Some(block) = writer.next_block()?
-            {
-                part.extend_from_slice(&block);
-            }
-            Ok((writer, part.freeze()))
-        };
-        disk::run(&*self.disk, read).await
-    }
 }
 
 /// Sends the current tables to `peer`, with the leader's `vote`.
@@ -165,14 +152,24 @@ pub(crate) async fn send(
     if let Some(reason) = cluster.and_then(|cluster| cluster.outdated) {
         return Err(unreachable(&io::Error::other(reason)));
     }
-    let writer = Writer::new(rows, 0).map_err(broken)?;
-    let at = writer.header().index();
+    let stream = sender
+        .spools
+        .start(rows, 0, PassKind::Transfer, peer.address());
+    let mut stream = stream.map_err(broken)?;
+    let at = stream.header().index();
     tracing::info!(to = peer.address(), at, "sending a snapshot");
-    let (mut writer, mut part) = sender.part(writer).await.map_err(broken)?;
+    let mut part = stream
+        .next_block()
+        .await
+        .map_err(broken)?
+        .unwrap_or_default();
     let mut offset = 0;
     loop {
-        let (next_writer, next) = sender.part(writer).await.map_err(broken)?;
-        writer = next_writer;
+        let next = stream
+            .next_block()
+            .await
+            .map_err(broken)?
+            .unwrap_or_default();
         let (last, length) = (next.is_empty(), part.len() as u64);
         let request = MemberRequest::Snapshot {
             ballot: StoredVote::of(&vote),

@@ -78,6 +78,11 @@ impl Writer {
         self.written_bytes
     }
 
+    /// Returns the number of rows so far.
+    pub(super) fn written_rows(&self) -> u64 {
+        self.counts.values().sum()
+    }
+
     /// Returns the next piece of the stream, at most one frame; `None` after the last.
     pub fn next_block(&mut self) -> io::Result<Option<Bytes>> {
         let block = match &mut self.stage {

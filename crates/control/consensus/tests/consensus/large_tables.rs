@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use api::disk::Disk;
+use consensus::snapshot::{Reader, SpooledStream};
 use consensus::{Group, Settings};
 use domain::LogPosition;
 use meta::{Command, Reply};
@@ -170,5 +172,79 @@ fn marks_hash_ranges_from_their_level_on_and_continue_after_a_restart() {
         }
         assert!(last.steps >= 9, "{last:?}");
         assert_eq!(cursor_after(&group, 1).await, None);
+    });
+}
+
+fn spool_files(disk: &SimDisk) -> usize {
+    let names = disk.list(HOME.as_ref()).unwrap();
+    names.iter().filter(|name| name.contains("spool")).count()
+}
+
+async fn read_to_end(mut backup: SpooledStream) -> std::io::Result<()> {
+    let mut reader = Reader::new();
+    while let Some(block) = backup.next_block().await? {
+        reader.push(&block, &mut |_| Ok(())).unwrap();
+    }
+    reader.finish().unwrap();
+    Ok(())
+}
+
+#[test]
+fn stalled_backup_does_not_inflate_the_tables() {
+    let growth = |has_backup: bool| {
+        life(async {
+            let disk = SimDisk::new(1);
+            let group = open_sim_with(&disk, Settings::simulated(HOME))
+                .await
+                .unwrap();
+            let mut leases = fill(&group, 200).await;
+            group.checkpoint().await.unwrap();
+            let before = group.table_bytes();
+            let backup = has_backup.then(|| group.spooled_backup(0).unwrap());
+            for _ in 0..16 {
+                let closed = leases
+                    .into_iter()
+                    .map(|lease| Command::CloseLease { lease });
+                group.propose(closed.collect()).await.unwrap();
+                leases = fill(&group, 200).await;
+                group.checkpoint().await.unwrap();
+            }
+            if let Some(backup) = backup {
+                assert_eq!(spool_files(&disk), 1);
+                assert_eq!(group.passes().list().len(), 1);
+                read_to_end(backup).await.unwrap();
+                until("the spool is removed", || spool_files(&disk) == 0).await;
+                assert!(group.passes().list().is_empty());
+            }
+            group.table_bytes().saturating_sub(before)
+        })
+    };
+    let quiet = growth(false);
+    let stalled = growth(true);
+    assert!(stalled <= 2 * quiet, "{stalled} against {quiet} bytes");
+}
+
+#[test]
+fn backup_without_room_for_a_spool_works_until_the_disk_fills() {
+    life(async {
+        let disk = SimDisk::new(1);
+        let settings = Settings {
+            reserve_bytes: 32 << 20,
+            ..Settings::simulated(HOME)
+        };
+        let group = open_sim_with(&disk, settings).await.unwrap();
+        fill(&group, 200).await;
+        group.checkpoint().await.unwrap();
+        let space = disk.space(HOME.as_ref()).unwrap();
+        for (later_mib, works) in [(60, true), (20, false)] {
+            let backup = group.spooled_backup(0).unwrap();
+            for free_mib in [60u64, later_mib] {
+                disk.set_capacity(space.total - space.free + (free_mib << 20));
+                // waits: in simulated time, for the next look at the free space.
+                tokio::time::sleep(Duration::from_secs(2)).await;
+            }
+            assert_eq!(spool_files(&disk), 0);
+            assert_eq!(read_to_end(backup).await.is_ok(), works);
+        }
     });
 }

@@ -1,9 +1,9 @@
 //! Backups: streams the metadata of a running cluster.
 //!
 //! A backup reads the tables as of one moment, after a linearizable read. So it contains everything
-//! that was acknowledged before it was requested. Commands continue meanwhile. Until the backup
-//! ends, the pages of that moment cannot be reused. So only a few backups run at a time, and one
-//! that is not read is dropped with its connection.
+//! that was acknowledged before it was requested. Commands continue meanwhile. For a slow
+//! reader, it is spooled to the metadata disk. So only a few backups run at a time, and one that is
+//! not read is dropped with its connection.
 
 use api::endpoints::requests::{Force, Nothing};
 use api::meta_admin::{BackupHistory, HoldAudit, StateHash};
@@ -144,7 +144,7 @@ impl Coordinator {
 
 /// A backup that is being read.
 pub struct Backup {
-    stream: snapshot::Stream,
+    stream: snapshot::SpooledStream,
     _room: OwnedSemaphorePermit,
 }
 

@@ -23,11 +23,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use api::pass::Share;
 use api::{ChunkStore, MetaError, disk};
 use bootstrap::BackupKey;
 use bootstrap::backup_key::{OVERHEAD_BYTES, PieceId};
 use bytes::{Bytes, BytesMut};
-use consensus::snapshot::Stream;
+use consensus::snapshot::SpooledStream;
 use datapath::{Connect, LateAck, Nodes, WriteRequest};
 use domain::backup::BackupInfo;
 use domain::change::{
@@ -47,6 +48,15 @@ use crate::lease::open_lease;
 
 /// Bytes of the stream in a piece. Encrypted, it has 8 MiB: few chunks, and little memory.
 pub(super) const PIECE_BYTES: usize = (8 << 20) - OVERHEAD_BYTES;
+
+/// The part of the time in which a long backup stores pieces.
+const SHARE: Share = Share::percent(20);
+
+/// Pieces before the first rest. A small store has its backup at once.
+const PIECES_WITHOUT_REST: u32 = 8;
+
+/// The longest rest. The lease is only renewed with each piece.
+const MAX_REST: Duration = Duration::from_secs(5);
 
 /// Version of this program, as recorded in backups.
 pub(crate) const PROGRAM: &str = env!("CARGO_PKG_VERSION");
@@ -103,13 +113,13 @@ pub(crate) async fn write(core: &Core, copies: u8) -> Result<LogPosition, MetaEr
 
 /// The stream of a backup, in pieces.
 struct Pieces {
-    stream: Stream,
+    stream: SpooledStream,
     rest: BytesMut,
     has_ended: bool,
 }
 
 impl Pieces {
-    fn new(stream: Stream) -> Self {
+    fn new(stream: SpooledStream) -> Self {
         Self {
             stream,
             rest: BytesMut::new(),
@@ -179,12 +189,13 @@ impl<'a> Upload<'a> {
         mut pieces: Pieces,
         mut info: BackupInfo,
         key: Option<BackupKey>,
-        begun: Duration,
+        mut begun: Duration,
     ) -> Result<LogPosition, MetaError> {
         let has_index = query::level(&self.core.read().await?)? >= SCALE_LEVEL;
         let (mut body, mut size, mut stored) = (None, 0, Vec::new());
         let mut index: Option<Vec<u8>> = None;
         for number in 0.. {
+            let step_begun = self.core.clock.monotonic();
             let (written, is_last) = match index.take() {
                 // It contains only hashes, which the nodes know anyway.
                 Some(index) => (self.store(index.into(), None).await?, true),
@@ -205,7 +216,12 @@ impl<'a> Upload<'a> {
             let units = WrittenUnits::Chunks(vec![written]);
 
             if is_last {
-                info.took_ms = (self.core.clock.monotonic() - begun).as_millis() as u64;
+                info.took_ms = self
+                    .core
+                    .clock
+                    .monotonic()
+                    .saturating_sub(begun)
+                    .as_millis() as u64;
                 let class = ClassId::default();
                 let body = match body {
                     Some(body) => NewBody::Finish { body, last: units },
@@ -229,6 +245,14 @@ impl<'a> Upload<'a> {
                 units,
             };
             self.change(append).await?;
+
+            if number >= PIECES_WITHOUT_REST {
+                let worked = self.core.clock.monotonic().saturating_sub(step_begun);
+                let rest = SHARE.rest_after(worked).min(MAX_REST);
+                tokio::time::sleep(rest).await;
+                // The time until the next backup depends on the work alone.
+                begun += rest;
+            }
         }
         Err(failed("the backup has too many pieces"))
     }

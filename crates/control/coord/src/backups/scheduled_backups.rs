@@ -14,10 +14,11 @@ use std::path::Path;
 use std::sync::Arc;
 
 use api::AdminError;
-use api::disk::{self, Disk};
+use api::disk::{self, Disk, DiskFile};
 use api::meta_admin::{BackupFile, BackupHistory};
 use bootstrap::durations;
-use consensus::snapshot::{Reader, SnapshotError, Writer};
+use consensus::Group;
+use consensus::snapshot::{Reader, SnapshotError, SpooledStream};
 use domain::timestamp;
 
 use crate::core::{BackupSchedule, Core};
@@ -41,16 +42,7 @@ pub(crate) async fn run(core: Arc<Core>) {
 
 async fn once(core: &Core, schedule: &BackupSchedule) {
     let now_ms = core.clock.wall_ms();
-    let (disk, plan) = (core.group.disk().clone(), schedule.clone());
-    let written = match core.group.local_backup(now_ms) {
-        Ok(writer) => {
-            disk::run(&**core.group.disk(), move || {
-                write(&*disk, &plan, writer, now_ms)
-            })
-            .await
-        }
-        Err(error) => Err(error),
-    };
+    let written = write(&core.group, schedule, now_ms).await;
 
     let mut runs = core.backups.runs.lock();
     runs.total += 1;
@@ -71,46 +63,60 @@ async fn once(core: &Core, schedule: &BackupSchedule) {
 }
 
 /// Writes and verifies a backup, and removes surplus ones. Returns its name and length.
-fn write(
-    disk: &dyn Disk,
-    plan: &BackupSchedule,
-    writer: Writer,
-    now_ms: u64,
-) -> io::Result<(String, u64)> {
-    api::disk::make_dir(disk, &plan.dir)?;
-    for left in disk
-        .list(&plan.dir)?
-        .iter()
-        .filter(|name| name.strip_suffix(".tmp").is_some_and(is_ours))
-    {
-        disk.remove(&plan.dir.join(left))?;
-    }
-
+async fn write(group: &Group, plan: &BackupSchedule, now_ms: u64) -> io::Result<(String, u64)> {
+    let stream = group.spooled_backup(now_ms)?;
     let name = format!(
         "{PREFIX}{}-{}{SUFFIX}",
         timestamp::stamp(now_ms),
-        writer.header().index()
+        stream.header().index()
     );
-    let (path, temporary) = (plan.dir.join(&name), plan.dir.join(format!("{name}.tmp")));
-    let written = fill(disk, &temporary, writer).and_then(|()| verify(disk, &temporary));
-    if written.is_err() {
-        let _ = disk.remove(&temporary); // The next run removes it otherwise.
-    }
-    let bytes = written?;
-    disk.rename(&temporary, &path)?;
-    disk.sync_dir(&plan.dir)?;
-    prune(disk, plan)?;
-    Ok((name, bytes))
+    let temporary = plan.dir.join(format!("{name}.tmp"));
+    let begin = {
+        let (disk, dir, path) = (group.disk().clone(), plan.dir.clone(), temporary.clone());
+        move || prepare(&*disk, &dir).and_then(|()| disk.create(&path))
+    };
+    let file = disk::run(&**group.disk(), begin).await?;
+    let filled = fill(&**group.disk(), file.into(), stream).await;
+
+    let (disk, plan) = (group.disk().clone(), plan.clone());
+    let finish = move || {
+        let written = filled.and_then(|()| verify(&*disk, &temporary));
+        if written.is_err() {
+            let _ = disk.remove(&temporary); // The next run removes it otherwise.
+        }
+        let bytes = written?;
+        disk.rename(&temporary, &plan.dir.join(&name))?;
+        disk.sync_dir(&plan.dir)?;
+        prune(&*disk, &plan)?;
+        Ok((name, bytes))
+    };
+    disk::run(&**group.disk(), finish).await
 }
 
-fn fill(disk: &dyn Disk, path: &Path, mut writer: Writer) -> io::Result<()> {
-    let file = disk.create(path)?;
-    let mut offset = 0;
-    while let Some(block) = writer.next_block()? {
-        file.write_at(&block, offset)?;
-        offset += block.len() as u64;
+/// Creates the directory, and removes unfinished backups.
+fn prepare(disk: &dyn Disk, dir: &Path) -> io::Result<()> {
+    api::disk::make_dir(disk, dir)?;
+    for name in disk.list(dir)? {
+        if name.strip_suffix(".tmp").is_some_and(is_ours) {
+            disk.remove(&dir.join(name))?;
+        }
     }
-    file.sync_data()
+    Ok(())
+}
+
+async fn fill(
+    disk: &dyn Disk,
+    file: Arc<dyn DiskFile>,
+    mut stream: SpooledStream,
+) -> io::Result<()> {
+    let mut offset = 0;
+    while let Some(block) = stream.next_block().await? {
+        let file = file.clone();
+        let length = block.len() as u64;
+        disk::run(disk, move || file.write_at(&block, offset)).await?;
+        offset += length;
+    }
+    disk::run(disk, move || file.sync_data()).await
 }
 
 /// Reads the whole file from the disk and verifies it. Returns its length.
@@ -240,7 +246,7 @@ fn file(disk: &dyn Disk, dir: &Path, name: String) -> io::Result<Option<BackupFi
 mod tests {
     use std::time::Duration;
 
-    use consensus::{Group, Settings};
+    use consensus::Settings;
     use meta::Command;
     use testkit::clock::SimClock;
     use testkit::sim_disk::SimDisk;
@@ -296,8 +302,7 @@ mod tests {
         let group = group(&disk).await;
         for hour in [10, 11, 12, 1, 2] {
             group.propose(vec![Command::Barrier]).await.unwrap();
-            let backup = group.local_backup(7).unwrap();
-            write(&disk, &plan(3), backup, hour * 3_600_000).unwrap();
+            write(&group, &plan(3), hour * 3_600_000).await.unwrap();
         }
         let names = ours(&disk, &plan(3).dir).unwrap();
         let hours = names
@@ -312,13 +317,7 @@ mod tests {
         let disk = SimDisk::new(1);
         let group = group(&disk).await;
         for hour in 0..5 {
-            write(
-                &disk,
-                &plan(3),
-                group.local_backup(7).unwrap(),
-                hour * 3_600_000,
-            )
-            .unwrap();
+            write(&group, &plan(3), hour * 3_600_000).await.unwrap();
         }
 
         let names = ours(&disk, &plan(3).dir).unwrap();
@@ -352,10 +351,10 @@ mod tests {
     async fn a_backup_that_fails_leaves_the_others() {
         let disk = SimDisk::new(1);
         let group = group(&disk).await;
-        write(&disk, &plan(3), group.local_backup(7).unwrap(), 0).unwrap();
+        write(&group, &plan(3), 0).await.unwrap();
         let used = (1 << 40) - disk.space(Path::new("/")).unwrap().free;
         disk.set_capacity(used + 100);
-        write(&disk, &plan(3), group.local_backup(7).unwrap(), 3_600_000).unwrap_err();
+        write(&group, &plan(3), 3_600_000).await.unwrap_err();
         assert_eq!(
             disk.list(&plan(3).dir).unwrap().len(),
             1,
@@ -363,9 +362,9 @@ mod tests {
         );
         disk.set_capacity(1 << 40);
         disk.fail_sync(1);
-        write(&disk, &plan(3), group.local_backup(7).unwrap(), 3_600_000).unwrap_err();
+        write(&group, &plan(3), 3_600_000).await.unwrap_err();
         assert_eq!(disk.list(&plan(3).dir).unwrap().len(), 1);
-        write(&disk, &plan(3), group.local_backup(7).unwrap(), 7_200_000).unwrap();
+        write(&group, &plan(3), 7_200_000).await.unwrap();
         assert_eq!(ours(&disk, &plan(3).dir).unwrap().len(), 2);
     }
 }

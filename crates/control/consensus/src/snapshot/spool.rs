@@ -1,0 +1,288 @@
+//! Spools a stream to a file, so that a slow reader does not keep a snapshot open.
+//!
+//! While a snapshot exists, the tables reuse no page, and each checkpoint makes their file longer.
+//! So a task reads the rows at full speed. Parts that the reader is not ready for go to a file next
+//! to the tables. A short stream or a fast reader needs no file.
+//!
+//! **Space:** a file takes at most half of the free space above twice the reserve. Beyond that, the
+//! task waits for the reader with its snapshot open, because backups must work on a full disk. If
+//! the free space then halves, and is below twice the reserve, the stream fails.
+//!
+//! **Limits:** the callers allow five streams: two downloads, a backup to the disks, a scheduled
+//! one and a transfer. After a crash, the next start removes their files.
+
+use std::collections::VecDeque;
+use std::io;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use api::disk::{self, Disk, DiskFile};
+use api::pass::PassKind;
+use bytes::Bytes;
+use domain::Crc32c;
+use futures_util::future::BoxFuture;
+use tokio::sync::mpsc;
+
+use super::{Header, Writer};
+use crate::passes::{Passes, RunningPass};
+use crate::settings::Settings;
+use crate::tables::{NEW_FILE, Snapshot};
+
+/// Approximate number of bytes in a part.
+const PART_BYTES: usize = 1 << 20;
+
+/// Number of parts that wait in memory.
+const PARTS_AHEAD: usize = 2;
+
+/// The file is synced after this many bytes, so that no sync of the log waits for gigabytes.
+const SYNC_BYTES: u64 = 16 << 20;
+
+/// Interval between two looks at the free space while the reader stalls.
+const LOOK_EVERY: Duration = Duration::from_secs(1);
+
+/// A snapshot stream that may be read slowly.
+#[derive(Debug)]
+pub struct SpooledStream {
+    header: Header,
+    parts: mpsc::Receiver<io::Result<Part>>,
+    pass: Arc<RunningPass>,
+    has_ended: bool,
+}
+
+impl SpooledStream {
+    /// Returns the header.
+    pub fn header(&self) -> &Header {
+        &self.header
+    }
+
+    /// Returns the next part of the stream; `None` after the last.
+    pub fn next_block(&mut self) -> BoxFuture<'_, io::Result<Option<Bytes>>> {
+        Box::pin(async move {
+            if self.has_ended {
+                return Ok(None);
+            }
+            let part = self.parts.recv().await;
+            let part = part.ok_or_else(|| io::Error::other("the snapshot was interrupted"))??;
+            self.pass.advance(part.rows);
+            self.has_ended = part.bytes.is_empty();
+            Ok((!self.has_ended).then_some(part.bytes))
+        })
+    }
+}
+
+/// Starts the streams of a member.
+pub(crate) struct Spools {
+    disk: Arc<dyn Disk>,
+    dir: PathBuf,
+    /// Free bytes that no file may take.
+    floor_bytes: u64,
+    started: AtomicU64,
+    pub(crate) passes: Passes,
+}
+
+impl Spools {
+    pub(crate) fn new(settings: &Settings, disk: Arc<dyn Disk>) -> Arc<Self> {
+        Arc::new(Self {
+            disk,
+            dir: settings.dir.clone(),
+            floor_bytes: settings.reserve_bytes.saturating_mul(2),
+            started: AtomicU64::new(0),
+            passes: Passes::default(),
+        })
+    }
+
+    /// Returns a stream of `rows` with the time `now_ms`, and lists it as a pass.
+    pub(crate) fn start(
+        self: &Arc<Self>,
+        rows: Snapshot,
+        now_ms: u64,
+        kind: PassKind,
+        subject: &str,
+    ) -> io::Result<SpooledStream> {
+        let total = meta::passes::row_count(&rows).map_err(io::Error::other)?;
+        let writer = Writer::new(rows, now_ms)?;
+        let header = writer.header().clone();
+        let number = self.started.fetch_add(1, Ordering::Relaxed);
+        let spool = Spool {
+            home: self.clone(),
+            path: self.dir.join(format!("{NEW_FILE}.spool-{number}")),
+            writer: Some(writer),
+            file: None,
+            stored: VecDeque::new(),
+            end: 0,
+            first_free: None,
+        };
+        let (sender, parts) = mpsc::channel(PARTS_AHEAD);
+        tokio::spawn(async move {
+            if let Err(error) = spool.run(&sender).await {
+                // A reader that is gone needs no error.
+                let _ = sender.send(Err(error)).await;
+            }
+        });
+        Ok(SpooledStream {
+            header,
+            parts,
+            pass: self.passes.begin(kind, subject, total),
+            has_ended: false,
+        })
+    }
+}
+
+/// Some frames of a stream. An empty part ends it.
+#[derive(Debug, Default)]
+struct Part {
+    bytes: Bytes,
+    rows: u64,
+}
+
+/// A part in the file.
+struct StoredPart {
+    offset: u64,
+    length: usize,
+    crc: Crc32c,
+    rows: u64,
+}
+
+/// The rest of a stream: first the parts in the file, then those of the writer.
+struct Spool {
+    home: Arc<Spools>,
+    path: PathBuf,
+    /// `None` after its last block.
+    writer: Option<Writer>,
+    file: Option<Box<dyn DiskFile>>,
+    stored: VecDeque<StoredPart>,
+    /// Length of the file.
+    end: u64,
+    /// Free bytes when the reader first fell behind.
+    first_free: Option<u64>,
+}
+
+impl Spool {
+    async fn run(mut self, sender: &mpsc::Sender<io::Result<Part>>) -> io::Result<()> {
+        while !sender.is_closed() {
+            if let Ok(room) = sender.try_reserve() {
+                let (spool, part) = self.job(Self::next_part).await?;
+                self = spool;
+                let is_last = part.bytes.is_empty();
+                room.send(Ok(part));
+                if is_last {
+                    break;
+                }
+            } else {
+                let (spool, has_stored) = self.job(Self::store_part).await?;
+                self = spool;
+                if !has_stored {
+                    // The next round sees why the wait has ended.
+                    let _ = tokio::time::timeout(LOOK_EVERY, sender.reserve()).await;
+                }
+            }
+        }
+        // The removal of a long file blocks.
+        let disk = self.home.disk.clone();
+        disk.spawn(Box::new(move || drop(self)));
+        Ok(())
+    }
+
+    async fn job<T: Send + 'static>(
+        mut self,
+        step: fn(&mut Self) -> io::Result<T>,
+    ) -> io::Result<(Self, T)> {
+        let disk = self.home.disk.clone();
+        disk::run(&*disk, move || {
+            let result = step(&mut self)?;
+            Ok((self, result))
+        })
+        .await
+    }
+
+    fn next_part(&mut self) -> io::Result<Part> {
+        let (Some(stored), Some(file)) = (self.stored.pop_front(), &self.file) else {
+            return self.read_rows();
+        };
+        let mut bytes = vec![0; stored.length];
+        file.read_at(&mut bytes, stored.offset)?;
+        if Crc32c::of(&bytes) != stored.crc {
+            return Err(io::Error::other(
+                "the spool file is corrupt: check the disk",
+            ));
+        }
+        Ok(Part {
+            bytes: bytes.into(),
+            rows: stored.rows,
+        })
+    }
+
+    fn read_rows(&mut self) -> io::Result<Part> {
+        let Some(writer) = &mut self.writer else {
+            return Ok(Part::default());
+        };
+        let before = writer.written_rows();
+        let mut bytes = Vec::new();
+        while bytes.len() < PART_BYTES
+            && let Some(block) = writer.next_block()?
+        {
+            bytes.extend_from_slice(&block);
+        }
+        let rows = writer.written_rows() - before;
+        if bytes.len() < PART_BYTES {
+            self.writer = None;
+        }
+        Ok(Part {
+            bytes: bytes.into(),
+            rows,
+        })
+    }
+
+    /// Moves a part from the writer to the file. Returns `false` if there is no part or no room.
+    fn store_part(&mut self) -> io::Result<bool> {
+        let home = self.home.clone();
+        let free = home.disk.space(&home.dir)?.free;
+        if free
+            < home
+                .floor_bytes
+                .min(*self.first_free.get_or_insert(free) / 2)
+        {
+            let why = "the metadata disk filled up while a snapshot was read";
+            return Err(io::Error::new(io::ErrorKind::StorageFull, why));
+        }
+        let room = free.saturating_sub(home.floor_bytes);
+        if self.writer.is_none() || room < self.end + SYNC_BYTES {
+            return Ok(false);
+        }
+
+        let part = self.read_rows()?;
+        let file = match self.file.take() {
+            Some(file) => file,
+            None => {
+                let file = home.disk.create(&self.path)?;
+                home.disk.make_private(&self.path);
+                file
+            }
+        };
+        let file = self.file.insert(file);
+        let offset = self.end;
+        file.write_at(&part.bytes, offset)?;
+        self.end += part.bytes.len() as u64;
+        if offset / SYNC_BYTES < self.end / SYNC_BYTES {
+            file.sync_data()?;
+        }
+        self.stored.push_back(StoredPart {
+            offset,
+            length: part.bytes.len(),
+            crc: Crc32c::of(&part.bytes),
+            rows: part.rows,
+        });
+        Ok(true)
+    }
+}
+
+impl Drop for Spool {
+    fn drop(&mut self) {
+        if self.file.is_some() {
+            // The next start removes what is left.
+            let _ = self.home.disk.remove(&self.path);
+        }
+    }
+}

@@ -93,6 +93,8 @@ const CLUSTER: &[Row<ClusterSample>] = &[
     ("kvfs_audit_age_seconds",
         "Time since the node with the oldest audit was compared with the metadata",
         Gauge(|state| state.data()?.audit_age_seconds)),
+    ("kvfs_long_passes", "Long background passes that the status shows as running",
+        Gauge(|state| Some(state.data()?.passes.len() as u64))),
     ("kvfs_restore_rehearsal_age_seconds",
         "Time since the rehearsal of a restore last succeeded; only the leader knows it",
         Gauge(|state| state.status()?.rehearsal_age_seconds)),

@@ -28,6 +28,7 @@ pub(crate) mod feeds;
 mod history_space;
 mod limits;
 pub(crate) mod margin;
+mod passes;
 pub(crate) mod survey;
 pub(crate) mod warnings;
 
@@ -124,6 +125,7 @@ pub(crate) fn report(
             rate => cluster.repair.rate.unwrap_or(rate),
         },
         check,
+        passes: passes::running(core, tables)?,
         ..DataReport::default()
     };
     if facts.away.is_empty() && report.unreadable + report.critical == 0 {

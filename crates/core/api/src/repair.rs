@@ -3,6 +3,8 @@
 use domain::record::Paused;
 use serde::{Deserialize, Serialize};
 
+use crate::pass::Pass;
+
 /// Whether all data is complete.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
@@ -125,6 +127,9 @@ pub struct DataReport {
     pub rate: u64,
     /// The last complete check that an operator has asked for.
     pub check: CheckReport,
+    /// The long passes that are running, ordered by kind.
+    #[serde(default)]
+    pub passes: Vec<Pass>,
 }
 
 /// The state of a complete check.

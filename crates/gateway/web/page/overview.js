@@ -162,6 +162,10 @@ export function evidence({ data }, known) {
     ['File lists', compared === null ? 'not compared yet' : `compared ${span(compared)} ago`],
     ['Contents', verified ? `${verified} % read again` : 'not read again yet'],
     known.backups && ['Metadata backup', backup ? moment(backup) : 'none', backup ? '' : 'see kvfs meta backup'],
+    ...[...new Set(data.passes?.map(pass => pass.kind))].map(kind => {
+      const [last] = data.passes.filter(pass => pass.kind === kind).sort((a, b) => a.percent - b.percent);
+      return [`Running: ${kind}`, `${last.percent} %`, last.seconds_left ? `about ${span(last.seconds_left)} left` : ''];
+    }),
   ].filter(Boolean);
   return html`<section aria-labelledby="evidence">
     <header><h2 id="evidence">How this is known</h2>

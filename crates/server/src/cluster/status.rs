@@ -251,6 +251,9 @@ fn rename(status: &mut ClusterStatus, roster: &Roster) {
         });
         words.collect::<Vec<_>>().join(" ")
     };
+    for pass in &mut status.data.passes {
+        pass.subject = renamed(&pass.subject);
+    }
     let without_advice = |text: &str, separator: &str| {
         let parts = text.split(separator).filter(|part| {
             !["`kvfs node ", "`kvfs coord ", "add a node"]

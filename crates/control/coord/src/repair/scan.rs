@@ -22,8 +22,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use api::MetaError;
+use api::pass::{PassKind, Share};
 use domain::repair;
-use meta::{Command, MAX_UNITS, query};
+use meta::{Command, MAX_UNITS, Table, Tables, query};
 
 use crate::core::Core;
 
@@ -32,6 +33,9 @@ const PAGE: usize = 1024;
 
 /// Records after which the progress is stored, even if nothing has changed.
 const SAVE_EVERY: usize = 64 * PAGE;
+
+/// The part of the time in which the scan works. Repairs wait for it.
+const SHARE: Share = Share::percent(50);
 
 /// Pause after an error, and between two looks at the nodes.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
@@ -55,6 +59,7 @@ pub(crate) async fn run(core: Arc<Core>) {
 /// Scans until all records were planned with the current nodes.
 pub(crate) async fn complete(core: &Core) -> Result<(), MetaError> {
     let mut unsaved = 0;
+    let mut pass = None;
     let mut scan = query::placement_scan(&core.read().await?)?;
     loop {
         let begun = core.clock.monotonic();
@@ -65,13 +70,17 @@ pub(crate) async fn complete(core: &Core) -> Result<(), MetaError> {
         }
         if scan.epoch != layout.epoch {
             scan = scan.restarted(layout.epoch, core.clock.wall_ms());
+            pass = None;
         }
 
         let after = Some(&scan.at[..]).filter(|at| !at.is_empty());
         let page = query::unit_page(&tables, after, PAGE)?;
         let changed_nodes = query::changed_nodes(&tables)?;
         let changed_nodes = changed_nodes.map(|nodes| repair::ChangedNodes::new(&layout, nodes));
+        let total = tables.count(Table::Chunks)? + tables.count(Table::Stripes)?;
         drop(tables);
+        pass.get_or_insert_with(|| core.group.passes().begin(PassKind::Placement, "", total))
+            .advance(page.rows.len() as u64);
         unsaved += page.rows.len();
         let mut changed = Vec::new();
         for (at, row) in &page.rows {
@@ -112,7 +121,7 @@ pub(crate) async fn complete(core: &Core) -> Result<(), MetaError> {
         if is_complete {
             return Ok(());
         }
-        // Leave at least half of the processor to others.
-        tokio::time::sleep(core.clock.monotonic().saturating_sub(begun)).await;
+        let worked = core.clock.monotonic().saturating_sub(begun);
+        tokio::time::sleep(SHARE.rest_after(worked)).await;
     }
 }

@@ -6,6 +6,7 @@ use std::io::{self, Write};
 use anyhow::Result;
 use api::admin::{ClusterStatus, NodeInfo};
 use api::endpoints::STATUS;
+use api::pass::{Pass, PassKind};
 use api::repair::{DataReport, DataState};
 use api::verdict::{Verdict, VerdictCode};
 use api::warning::WarningCode;
@@ -21,6 +22,9 @@ use crate::session::Session;
 
 /// Maximum number of targets and mirrors in the text.
 const SHOWN_READERS: usize = 10;
+
+/// Maximum number of lines for the passes of one kind.
+const SHOWN_PASSES: usize = 3;
 
 /// Show whether the data is safe, and the state of the cluster.
 #[derive(Args)]
@@ -140,6 +144,7 @@ fn details(out: &mut dyn Write, report: &DataReport) -> io::Result<()> {
     }
     unreadable_objects(out, report)?;
     repairs(out, report)?;
+    passes(out, &report.passes)?;
 
     let audited = match report.audit_age_seconds {
         Some(seconds) => format!("files compared {} ago", span(seconds)),
@@ -150,6 +155,51 @@ fn details(out: &mut dyn Write, report: &DataReport) -> io::Result<()> {
         percent => format!("{percent} % of all bytes read in the last pass"),
     };
     writeln!(out, "checked   {audited}, {verified}")
+}
+
+/// Writes a line for each pass. Of many with the same kind, it shows the one that ends last.
+fn passes(out: &mut dyn Write, all: &[Pass]) -> io::Result<()> {
+    for group in all.chunk_by(|a, b| a.kind == b.kind) {
+        let slowest = group
+            .iter()
+            .max_by_key(|pass| pass.seconds_left.unwrap_or(u64::MAX));
+        if let Some(slowest) = slowest.filter(|_| group.len() > SHOWN_PASSES) {
+            writeln!(
+                out,
+                "{} (the slowest of {})",
+                pass_line(slowest),
+                group.len()
+            )?;
+        } else {
+            for pass in group {
+                writeln!(out, "{}", pass_line(pass))?;
+            }
+        }
+    }
+    Ok(())
+}
+
+fn pass_line(pass: &Pass) -> String {
+    let label = match pass.kind {
+        PassKind::Listing => "listing files",
+        PassKind::Audit => "comparing files with the metadata",
+        PassKind::Lengths => "checking file lengths",
+        PassKind::Scrub => "verifying all files",
+        PassKind::Placement => "checking the placement of chunks",
+        PassKind::Hash => "verifying the metadata",
+        PassKind::Backup => "backing up the metadata",
+        PassKind::Rehearsal => "rehearsing a restore",
+        PassKind::Transfer => "receiving the metadata",
+        PassKind::Unknown => "other background work",
+    };
+    let place = match pass.subject.as_str() {
+        "" => String::new(),
+        subject => format!(" on {}", OneLine(subject)),
+    };
+    let left = pass
+        .seconds_left
+        .map_or(String::new(), |left| format!(", about {} left", span(left)));
+    format!("running   {label}{place}: {} %{left}", pass.percent)
 }
 
 fn count_of(count: u64, one: &str, many: &str) -> String {
@@ -347,6 +397,28 @@ mod tests {
         let mut out = Vec::new();
         data(&mut out, &report).unwrap();
         String::from_utf8(out).unwrap()
+    }
+
+    #[test]
+    fn many_passes_of_a_kind_share_a_line() {
+        let pass = |kind, subject: &str, seconds_left| Pass {
+            kind,
+            subject: subject.into(),
+            percent: 7,
+            seconds_left,
+        };
+        let disks = [("a", 5), ("b", 43), ("c", 9), ("d", 1)];
+        let mut all = disks
+            .map(|(disk, left)| pass(PassKind::Listing, disk, Some(left)))
+            .to_vec();
+        all.push(pass(PassKind::Backup, "", None));
+        let mut out = Vec::new();
+        passes(&mut out, &all).unwrap();
+        assert_eq!(
+            String::from_utf8(out).unwrap(),
+            "running   listing files on b: 7 %, about 43 s left (the slowest of 4)\n\
+             running   backing up the metadata: 7 %\n"
+        );
     }
 
     #[test]

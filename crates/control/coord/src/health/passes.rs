@@ -1,0 +1,61 @@
+//! The long passes that the leader knows, for the status.
+
+use api::MetaError;
+use api::pass::{Pass, PassKind, Progress};
+use meta::{Tables, passes, query, totals};
+
+use crate::core::Core;
+
+/// A pass is shown after this time, so that the status of a small store stays the same.
+const SHOWN_AFTER_MS: u64 = 60_000;
+
+/// Scrubbing stretches any store over its period. Fewer bytes than this are minutes of work.
+const SHOWN_SCRUB_BYTES: u64 = 100 << 30;
+
+/// Returns the passes that are running and not short, ordered by kind.
+pub(super) fn running(core: &Core, tables: &dyn Tables) -> Result<Vec<Pass>, MetaError> {
+    let mut all = core.group.passes().list();
+    for (kind, progress) in [
+        (PassKind::Scrub, scrub(core, tables)?),
+        (PassKind::Hash, hash(core, tables)?),
+    ] {
+        all.extend(progress.map(|progress| (kind, String::new(), progress)));
+    }
+
+    all.retain(|(_, _, progress)| progress.elapsed_ms >= SHOWN_AFTER_MS);
+    all.sort_by_key(|(kind, _, _)| *kind);
+    Ok(all
+        .into_iter()
+        .map(|(kind, subject, progress)| progress.report(kind, subject))
+        .collect())
+}
+
+fn scrub(core: &Core, tables: &dyn Tables) -> Result<Option<Progress>, MetaError> {
+    let scan = query::scrub(tables)?;
+    let total = totals::totals(tables)?.stored_bytes;
+    let period = core.settings.scrub_period;
+    if scan.complete || period.is_zero() || total < SHOWN_SCRUB_BYTES {
+        return Ok(None);
+    }
+    let elapsed_ms = match scan.begun_ms {
+        // The first pass has no start time, so its planned speed counts.
+        0 => (period.as_millis() * u128::from(scan.bytes) / u128::from(total)) as u64,
+        begun_ms => core.clock.wall_ms().saturating_sub(begun_ms),
+    };
+    Ok(Some(Progress {
+        done: scan.bytes,
+        total,
+        elapsed_ms,
+    }))
+}
+
+fn hash(core: &Core, tables: &dyn Tables) -> Result<Option<Progress>, MetaError> {
+    let Some(cursor) = passes::hash_cursor(tables)? else {
+        return Ok(None);
+    };
+    Ok(Some(Progress {
+        done: cursor.rows,
+        total: passes::row_count(tables)?,
+        elapsed_ms: cursor.steps * core.group.compare_step_ms(),
+    }))
+}

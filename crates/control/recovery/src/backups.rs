@@ -261,7 +261,16 @@ impl<'a> Backups<'a> {
         for (number, chunk) in (0..).zip(&pieces) {
             let is_last = number as usize + 1 == count;
             let place = PieceId::new(backup.cluster_id, &backup.info, number, is_last);
-            let bytes = self.open(chunk, keys, place).await;
+            let opened = async {
+                let bytes = self.get(chunk).await?;
+                let keys = keys.map(<[BackupKey]>::to_vec);
+                // This takes some milliseconds, in which the thread could not serve requests.
+                let job = move || Ok(decrypt(bytes, keys.as_deref(), place));
+                api::disk::run(&*workspace.disk, job)
+                    .await
+                    .map_err(about("decrypting it"))?
+            };
+            let bytes: Result<Bytes> = opened.await;
             let bytes = bytes.map_err(about(format!("piece {} of {count}", number + 1)))?;
             candidate = candidate.push(bytes).await?;
             workspace.progress.advance(chunk.length.into()).await;
@@ -285,15 +294,7 @@ impl<'a> Backups<'a> {
         keys: Option<&[BackupKey]>,
         place: PieceId,
     ) -> Result<Bytes> {
-        let bytes = self.get(chunk).await?;
-        let Some(keys) = keys else { return Ok(bytes) };
-        let plain = keys.iter().find_map(|key| key.open(place, &bytes));
-        let cause = "KVFS_CLUSTER_SECRET is not the secret of this cluster; if that was changed, \
-            set KVFS_OLD_CLUSTER_SECRET too";
-        Ok(plain
-            .ok_or(cause)
-            .map_err(about("it cannot be decrypted"))?
-            .into())
+        decrypt(self.get(chunk).await?, keys, place)
     }
 
     /// Reads a chunk from the first node that has it intact.
@@ -334,6 +335,18 @@ pub fn describe(backup: &BackupRef) -> String {
     let info = backup.newest();
     let written = domain::timestamp::rfc3339(info.written_ms);
     format!("entry {} of {written}", info.index)
+}
+
+/// Decrypts a piece, if there are `keys`.
+fn decrypt(bytes: Bytes, keys: Option<&[BackupKey]>, place: PieceId) -> Result<Bytes> {
+    let Some(keys) = keys else { return Ok(bytes) };
+    let plain = keys.iter().find_map(|key| key.open(place, &bytes));
+    let cause = "KVFS_CLUSTER_SECRET is not the secret of this cluster; if that was changed, \
+            set KVFS_OLD_CLUSTER_SECRET too";
+    Ok(plain
+        .ok_or(cause)
+        .map_err(about("it cannot be decrypted"))?
+        .into())
 }
 
 /// Adds a backup of one node, or counts it.

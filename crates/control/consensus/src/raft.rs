@@ -6,6 +6,7 @@ pub(crate) mod leadership;
 pub(crate) mod machine;
 pub(crate) mod network;
 pub(crate) mod peer;
+mod read_ahead;
 pub(crate) mod rollback;
 pub(crate) mod running;
 pub(crate) mod slow_syncs;

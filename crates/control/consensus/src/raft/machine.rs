@@ -120,6 +120,7 @@ impl Machine {
         let files = self.disk.clone();
         let evidence = self.evidence.clone();
         let applying = self.applying.begin();
+        super::read_ahead::read_ahead(store.snapshot()?, &*files, &entries).await;
         let replies = disk::run(&*self.disk, move || {
             let replies = store.apply(&entries)?;
             evidence.note_applied(&store, &*files);

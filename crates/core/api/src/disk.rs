@@ -38,6 +38,11 @@ pub trait Disk: Send + Sync + 'static {
     fn create_dir_all(&self, path: &Path) -> io::Result<()>;
     /// Returns the names in a directory, in any order, without hidden directories.
     fn list(&self, path: &Path) -> io::Result<Vec<String>>;
+    /// Returns the same as [`Self::list`], but reads the names only when they are needed. A name
+    /// that is added or removed meanwhile may be left out.
+    fn names(&self, path: &Path) -> io::Result<Names> {
+        Ok(Box::new(self.list(path)?.into_iter().map(Ok)))
+    }
     /// Returns the length of a file in bytes.
     fn len(&self, path: &Path) -> io::Result<u64>;
     /// Opens a directory, so that its names can be made durable. Open it before the change whose
@@ -81,6 +86,9 @@ pub trait Disk: Send + Sync + 'static {
     /// runs the job at once.
     fn spawn(&self, job: Box<dyn FnOnce() + Send>);
 }
+
+/// The names in a directory. Taking the next one may wait for the disk.
+pub type Names = Box<dyn Iterator<Item = io::Result<String>> + Send>;
 
 /// Maximum size of a note of a file.
 pub const MAX_NOTE_BYTES: usize = 256;

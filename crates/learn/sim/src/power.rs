@@ -14,7 +14,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use api::disk::{Disk, DiskDir, DiskFile, Space};
+use api::disk::{Disk, DiskDir, DiskFile, Names, Space};
 use parking_lot::Mutex;
 use simio::sim_disk::SimDisk;
 use tokio::sync::watch;
@@ -84,6 +84,7 @@ struct Machine {
     process: Mutex<Arc<Process>>,
     /// Time that each job of the disk takes.
     disk_time: Mutex<Duration>,
+    seek_time: Mutex<Duration>,
 }
 
 /// All machines.
@@ -112,6 +113,7 @@ impl Power {
                 mounts: Mounts::default(),
                 process: Mutex::new(Process::new(true)),
                 disk_time: Mutex::new(disk_time),
+                seek_time: Mutex::default(),
             };
             (who, machine)
         };
@@ -142,6 +144,12 @@ impl Power {
         *self.machines[&who].disk_time.lock() = time;
     }
 
+    /// Makes the disks below `/mnt` hard disks. Each runs one job at a time, and is then busy for
+    /// the seeks of that job. Each process finds them cold.
+    pub fn set_seek_time(&self, who: ProcessId, time: Duration) {
+        *self.machines[&who].seek_time.lock() = time;
+    }
+
     /// Returns the current or last process of a machine.
     pub fn process(&self, who: ProcessId) -> Arc<Process> {
         self.machines[&who].process.lock().clone()
@@ -154,6 +162,7 @@ impl Power {
         if machine.disk.is_down() {
             machine.disk.restart();
         }
+        machine.disk.make_cold();
         let process = Process::new(false);
         *machine.process.lock() = process.clone();
         let disk = self.access(who, &process, Path::new("/"));
@@ -173,6 +182,7 @@ impl Power {
             power: self.clone(),
             who,
             place: place.into(),
+            head: Arc::default(),
         })
     }
 
@@ -230,6 +240,8 @@ struct Fenced {
     who: ProcessId,
     /// Its jobs wait while the file system at this path hangs.
     place: Arc<Path>,
+    /// Held while a hard disk seeks.
+    head: Arc<tokio::sync::Mutex<()>>,
 }
 
 impl Fenced {
@@ -305,6 +317,12 @@ impl Disk for Fenced {
         self.look(path)?.list(path)
     }
 
+    fn names(&self, path: &Path) -> io::Result<Names> {
+        let names = self.look(path)?.names(path)?;
+        let (fence, path) = (self.clone(), path.to_owned());
+        Ok(Box::new(names.map(move |name| fence.look(&path).and(name))))
+    }
+
     fn len(&self, path: &Path) -> io::Result<u64> {
         self.look(path)?.len(path)
     }
@@ -336,9 +354,20 @@ impl Disk for Fenced {
     }
 
     fn spawn(&self, job: Box<dyn FnOnce() + Send>) {
-        let time = *self.power.machines[&self.who].disk_time.lock();
+        let machine = &self.power.machines[&self.who];
+        let (time, seek_time) = (*machine.disk_time.lock(), *machine.seek_time.lock());
         let fence = self.clone();
         let job = move || fence.mounts().run(&fence.place, job);
+        if !seek_time.is_zero() && self.place.starts_with("/mnt") {
+            let (head, disk) = (self.head.clone(), self.disk.clone());
+            tokio::spawn(async move {
+                let _busy = head.lock().await;
+                let before = disk.seeks();
+                job();
+                tokio::time::sleep(time + seek_time * (disk.seeks() - before) as u32).await;
+            });
+            return;
+        }
         if time.is_zero() {
             return job();
         }

@@ -93,17 +93,20 @@ impl Disk for RealDisk {
     }
 
     fn list(&self, path: &Path) -> io::Result<Vec<String>> {
-        let mut names = Vec::new();
-        for entry in fs::read_dir(path)? {
-            let entry = entry?;
+        self.names(path)?.collect()
+    }
+
+    fn names(&self, path: &Path) -> io::Result<api::disk::Names> {
+        let visible = |entry: fs::DirEntry| {
             let name = entry.file_name().to_string_lossy().into_owned();
             // File servers add directories such as `.snapshot`, `@eaDir` and `#recycle`.
             let is_hidden = name.starts_with(['.', '@', '#']) && entry.path().is_dir();
-            if !is_hidden && name != LOCK_FILE {
-                names.push(name);
-            }
-        }
-        Ok(names)
+            (!is_hidden && name != LOCK_FILE).then_some(name)
+        };
+        let entries = fs::read_dir(path)?;
+        Ok(Box::new(
+            entries.filter_map(move |entry| entry.map(visible).transpose()),
+        ))
     }
 
     fn len(&self, path: &Path) -> io::Result<u64> {

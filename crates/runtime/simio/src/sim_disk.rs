@@ -24,13 +24,14 @@ use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use api::disk::{Disk, DiskDir, DiskFile, Space};
+use api::disk::{Disk, DiskDir, DiskFile, Names, Space};
 use parking_lot::{Mutex, MutexGuard};
 
 use crate::entropy::split_mix;
 use state::{Change, Contents, Dir, DiskState, Entry, Renaming, Synced, broken, dead, names, off};
 
 mod device;
+mod seeks;
 mod state;
 
 /// A simulated disk. Clones access the same disk.
@@ -214,13 +215,16 @@ impl SimDisk {
 
 impl Disk for SimDisk {
     fn open(&self, path: &Path) -> io::Result<Box<dyn DiskFile>> {
-        let state = self.up()?;
+        let mut state = self.up()?;
         match state.find(path)? {
-            Entry::File(file) => Ok(Box::new(SimFile {
-                disk: self.clone(),
-                file,
-                life: state.life,
-            })),
+            Entry::File(file) => {
+                state.read_inode(file);
+                Ok(Box::new(SimFile {
+                    disk: self.clone(),
+                    file,
+                    life: state.life,
+                }))
+            }
             Entry::Dir(_) => Err(ErrorKind::IsADirectory.into()),
         }
     }
@@ -300,18 +304,30 @@ impl Disk for SimDisk {
     }
 
     fn list(&self, path: &Path) -> io::Result<Vec<String>> {
-        let state = self.up()?;
-        Ok(state.dirs[state.find_dir(path)?]
-            .seen
-            .keys()
-            .cloned()
-            .collect())
+        self.names(path)?.collect()
+    }
+
+    fn names(&self, path: &Path) -> io::Result<Names> {
+        let mut state = self.up()?;
+        let dir = state.find_dir(path)?;
+        state.read_name(dir, 0);
+        let names: Vec<_> = state.dirs[dir].seen.keys().cloned().collect();
+        let disk = self.clone();
+        Ok(Box::new(names.into_iter().enumerate().map(
+            move |(nth, name)| {
+                disk.up()?.read_name(dir, nth);
+                Ok(name)
+            },
+        )))
     }
 
     fn len(&self, path: &Path) -> io::Result<u64> {
-        let state = self.up()?;
+        let mut state = self.up()?;
         match state.find(path)? {
-            Entry::File(file) => Ok(state.files[file].seen.len() as u64),
+            Entry::File(file) => {
+                state.read_inode(file);
+                Ok(state.files[file].seen.len() as u64)
+            }
             Entry::Dir(_) => Ok(0),
         }
     }
@@ -475,6 +491,7 @@ impl DiskFile for SimFile {
         if state.condition == Device::Dead && state.files[self.file].is_evicted {
             return Err(dead());
         }
+        state.seeks += u64::from(state.files[self.file].is_evicted);
         let contents = &mut state.files[self.file];
         check_readable(contents, offset, out.len())?;
         contents.is_evicted = false;
@@ -482,7 +499,8 @@ impl DiskFile for SimFile {
     }
 
     fn read_uncached_at(&self, out: &mut [u8], offset: u64) -> io::Result<()> {
-        let state = self.alive(self.disk.up()?)?;
+        let mut state = self.alive(self.disk.up()?)?;
+        state.seeks += 1;
         if state.condition == Device::Dead {
             return Err(dead());
         }

@@ -26,6 +26,7 @@ pub(super) struct DiskState {
     /// Identifies the disk.
     pub(super) device: u64,
     pub(super) counters: Counters,
+    pub(super) seeks: u64,
     pub(super) crash_at: Option<u64>,
     pub(super) fail_sync_at: Option<u64>,
     pub(super) sync_failed: bool,
@@ -50,6 +51,8 @@ pub(super) struct Dir {
     pub(super) seen: BTreeMap<String, Entry>,
     pub(super) durable: BTreeMap<String, Entry>,
     pub(super) pending: Vec<Renaming>,
+    /// The position of the first name that is not in the cache.
+    pub(super) cold_from: Option<usize>,
 }
 
 #[derive(Clone)]
@@ -68,6 +71,7 @@ pub(super) struct Contents {
     pub(super) bad_sector: Option<u64>,
     /// Whether the next read needs the device.
     pub(super) is_evicted: bool,
+    pub(super) is_inode_cold: bool,
 }
 
 #[derive(Clone)]
@@ -98,6 +102,7 @@ impl DiskState {
             random: seed,
             device: seed,
             counters: Counters::default(),
+            seeks: 0,
             crash_at: None,
             fail_sync_at: None,
             sync_failed: false,
@@ -141,6 +146,7 @@ impl DiskState {
         (self.down, self.life) = (true, self.life + 1);
         self.sync_failed = false;
         self.locks.clear();
+        self.make_cold();
         let mut random = self.random;
         self.dirs.iter_mut().for_each(|dir| dir.crash(&mut random));
         self.files

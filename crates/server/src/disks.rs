@@ -10,10 +10,12 @@ use anyhow::{Context, Result, ensure};
 use api::ChunkStore;
 use api::chunk_store::{HUNG_DISK, NodeIdentity};
 use api::endpoints::responses::DiskCondition;
+use api::pass::Progress;
 use axum::Router;
 use bootstrap::Secret;
 use client::HttpChunkStore;
 use datapath::Connect;
+use dn::segments::Opening;
 use domain::view::NodeView;
 use parking_lot::Mutex;
 
@@ -48,6 +50,7 @@ struct Slot {
     location: Location,
     node: OnceLock<dn::Node>,
     is_opening: AtomicBool,
+    opening: Opening,
     router: DeferredRouter,
     /// Why the last attempt to open it has failed.
     problem: Arc<Mutex<Option<String>>>,
@@ -64,7 +67,16 @@ impl Disks {
         let own = locations.into_iter().map(|location| {
             let problem = Arc::new(Mutex::new(None::<String>));
             let why = problem.clone();
+            let opening = Opening::default();
+            let (read, clock) = (opening.clone(), platform.clock.clone());
+            let begun = clock.monotonic();
+            let progress = move || {
+                let elapsed_ms = clock.monotonic().saturating_sub(begun).as_millis() as u64;
+                let read = *read.lock();
+                (read.total > 0).then_some(Progress { elapsed_ms, ..read })
+            };
             let slot = Slot {
+                opening,
                 location,
                 node: OnceLock::new(),
                 is_opening: AtomicBool::new(false),
@@ -72,7 +84,8 @@ impl Disks {
                     why.lock()
                         .clone()
                         .unwrap_or("its disk is being opened".into())
-                }),
+                })
+                .with_progress(progress),
                 problem,
             };
             (slot.location.address.clone(), slot)
@@ -109,7 +122,10 @@ impl Disks {
             clock.clone(),
             entropy,
             directory.clone(),
-            self.options.clone(),
+            dn::Options {
+                opening: slot.opening.clone(),
+                ..self.options.clone()
+            },
         );
         let mut node = opened
             .await
@@ -132,6 +148,7 @@ impl Disks {
         }
 
         while let Err(error) = self.open(address).await {
+            *slot.opening.lock() = Progress::default();
             let problem = format!("{error:#}");
             if slot.problem.lock().replace(problem.clone()).as_ref() != Some(&problem) {
                 tracing::error!(address, problem, "a disk cannot be opened, will retry");

@@ -238,14 +238,17 @@ fn facts(
             if is_counted && files > 0 {
                 facts.unreachable += files;
                 facts.away.insert(*id, domain_of(*id, row));
-                let last = probes.get(id).and_then(|probe| probe.last_good);
+                let last = probes.get(id).and_then(|probe| probe.silent_since());
                 let silent = last.map(|last| now.saturating_sub(last));
                 let left = silent.map(|silent| core.settings.repair_after.saturating_sub(silent));
                 facts.created_again_in = facts.created_again_in.into_iter().chain(left).min();
             }
             continue;
         };
-        let attempt = audits.attempts.get(id);
+        let listing = probes
+            .get(id)
+            .and_then(|probe| probe.progress(api::pass::PassKind::Listing));
+        let attempt = audits.attempts.get(id).filter(|_| listing.is_none());
         if let Some(problem) = attempt.and_then(|attempt| attempt.problem.as_ref()) {
             let addr = &row.addr;
             facts.audit_problems.push(format!("{addr}: {problem}"));
@@ -256,7 +259,10 @@ fn facts(
                 facts.audit_age = facts.audit_age.map(|oldest| oldest.max(age));
             }
             None => {
-                facts.unaudited.push(row.addr.clone());
+                let listed = listing.map(|progress| format!(" ({} % listed)", progress.percent()));
+                facts
+                    .unaudited
+                    .push(row.addr.clone() + &listed.unwrap_or_default());
                 facts.audit_age = None;
             }
         }

@@ -153,11 +153,11 @@ async fn find_objects(
 async fn present(ids: &[ChunkId], disks: &[Arc<dyn ChunkStore>]) -> Result<BTreeSet<ChunkId>> {
     let mut present = BTreeSet::new();
     for ids in ids.chunks(STAT_IDS) {
-        let held: Vec<_> = disks.iter().map(|disk| disk.stat(ids)).collect();
+        let held: Vec<_> = disks.iter().map(|disk| disk.tokens(ids)).collect();
         let held = try_join_all(held)
             .await
             .map_err(about("looking for the chunks"))?;
-        present.extend(held.into_iter().flatten().map(|stat| stat.id));
+        present.extend(held.into_iter().flatten().map(|(id, _)| id));
     }
     Ok(present)
 }

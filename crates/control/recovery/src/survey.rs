@@ -4,16 +4,18 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use api::ChunkStore;
 use api::chunk_store::NodeIdentity;
 use api::endpoints::responses::{DiskCondition, Mount};
+use api::pass::PassKind;
+use api::{ChunkError, ChunkStore};
 use bootstrap::BackupKey;
 use futures_util::future::join_all;
 use membership::{Profile, Report, gossip, names};
+use tokio::time::{Instant, timeout_at};
 
 use crate::{Backups, DataNode, Result};
 
-/// Time in which a disk must open and respond. Its server may have just started.
+/// Time in which a disk must respond, or make progress. Its server may have just started.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// A disk with an older operation responds from memory, and may hang.
@@ -32,11 +34,13 @@ pub struct Survey {
 }
 
 impl Survey {
-    /// Queries the disks of all `servers`, and reaches each through `connect`.
+    /// Queries the disks of all `servers`, and reaches each through `connect`. Waits for disks that
+    /// list their files, and passes their progress to `say`.
     pub async fn take(
         servers: impl Fn() -> Vec<gossip::Gossip>,
         connect: impl Fn(&str) -> Arc<dyn ChunkStore>,
         keys: Vec<BackupKey>,
+        say: impl Fn(&str),
     ) -> Self {
         let mut survey = Self {
             servers: BTreeMap::new(),
@@ -55,14 +59,14 @@ impl Survey {
             if addresses.is_empty() {
                 break;
             }
-            let stores = addresses.iter().map(|address| connect(address));
-            let asked: Vec<_> = stores
-                .map(|store| tokio::time::timeout(RESPONSE_TIMEOUT, until_open(store)))
+            let asked: Vec<_> = addresses
+                .iter()
+                .map(|address| until_listed(address.clone(), connect(address), &say))
                 .collect();
             for (address, response) in addresses.into_iter().zip(join_all(asked).await) {
                 match response {
-                    Ok(disk) => drop(survey.disks.insert(address, disk)),
-                    Err(_) => survey.silent_disks.push(address),
+                    Some(disk) => drop(survey.disks.insert(address, disk)),
+                    None => survey.silent_disks.push(address),
                 }
             }
         }
@@ -129,19 +133,38 @@ impl Survey {
 }
 
 /// Waits for two good responses in a row. The first request only starts a check of the device.
-async fn until_open(store: Arc<dyn ChunkStore>) -> (Arc<dyn ChunkStore>, NodeIdentity) {
-    let mut last = None;
-    loop {
-        let status = store
-            .status()
-            .await
+async fn until_listed(
+    address: String,
+    store: Arc<dyn ChunkStore>,
+    say: &impl Fn(&str),
+) -> Option<(Arc<dyn ChunkStore>, NodeIdentity)> {
+    let (mut last, mut best) = (None, None);
+    let mut deadline = Instant::now() + RESPONSE_TIMEOUT;
+    while Instant::now() < deadline {
+        let status = timeout_at(deadline, store.status()).await.ok()?;
+        let (chunks, listing) = match &status {
+            Ok(status) => (status.chunks, status.progress(PassKind::Listing)),
+            Err(ChunkError::Starting { progress }) => (0, Some(*progress)),
+            Err(_) => (0, None),
+        };
+        if let Some(progress) = listing.filter(|progress| Some((chunks, progress.done)) > best) {
+            best = Some((chunks, progress.done));
+            deadline = Instant::now() + RESPONSE_TIMEOUT;
+            say(&format!(
+                "{address} is listing its files ({} %)",
+                progress.percent()
+            ));
+        }
+
+        let good = status
             .ok()
-            .filter(|status| status.disk_wait_ms < SLOW_DISK_MS);
-        let stamp = status.and_then(|status| status.identity);
+            .filter(|status| listing.is_none() && status.disk_wait_ms < SLOW_DISK_MS);
+        let stamp = good.and_then(|status| status.identity);
         if let Some(stamp) = last.and(stamp) {
-            return (store, stamp);
+            return Some((store, stamp));
         }
         last = stamp;
         tokio::time::sleep(gossip::EVERY).await;
     }
+    None
 }

@@ -15,6 +15,7 @@ use domain::{ChunkId, Crc32c, Incarnation, NodeId, Token};
 use serde::{Deserialize, Serialize};
 
 use self::fetch::{Fetch, Fetched};
+use crate::pass::{PassKind, Progress};
 
 /// The response of a node that has made a chunk durable, or that has the chunk already.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -36,6 +37,40 @@ pub struct Held {
     pub length: u64,
     /// Its current token.
     pub token: Token,
+}
+
+/// A chunk whose length may not have been read since the node's start.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Listed {
+    /// Id of the chunk.
+    pub id: ChunkId,
+    /// Its length on disk, in bytes.
+    pub length: Option<u64>,
+    /// Its current token.
+    pub token: Token,
+}
+
+/// The chunks of one bucket: some by name, and the others as a sum.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Listing {
+    /// The named chunks, in any order.
+    pub files: Vec<Listed>,
+    /// All others.
+    pub rest: HoldingRow,
+}
+
+impl From<Vec<Held>> for Listing {
+    fn from(all: Vec<Held>) -> Self {
+        let listed = |Held { id, length, token }| Listed {
+            id,
+            length: Some(length),
+            token,
+        };
+        Self {
+            files: all.into_iter().map(listed).collect(),
+            rest: HoldingRow::default(),
+        }
+    }
 }
 
 /// Digest and count of each of the 256 inventory buckets, and the root over them (see
@@ -129,9 +164,19 @@ pub struct NodeStatus {
     /// Identifies the file system and the machine that it is mounted on. Nodes with the same value
     /// fail together.
     pub device: u64,
+    /// Its running pass over its files. A header carries it, because older callers would refuse a
+    /// longer record.
+    #[serde(skip)]
+    pub pass: Option<(PassKind, Progress)>,
 }
 
 impl NodeStatus {
+    /// Returns the progress of the running pass, if that is of this kind.
+    pub fn progress(&self, kind: PassKind) -> Option<Progress> {
+        self.pass
+            .and_then(|(running, progress)| (running == kind).then_some(progress))
+    }
+
     /// Returns `true` if less than twice one of the reserves is free.
     pub fn is_short_of_room(&self) -> bool {
         self.free_bytes < self.reserve_bytes.saturating_mul(2) || self.is_short_of_inodes()
@@ -148,8 +193,8 @@ impl NodeStatus {
     }
 }
 
-/// A node whose oldest disk job is older than this has a disk that hangs. A job can need
-/// several syncs, and a slow disk takes two seconds for each.
+/// A node whose oldest disk job is older than this has a disk that hangs. Long work consists of
+/// many jobs. But a job can need several syncs, and a slow disk takes two seconds for each.
 pub const HUNG_DISK: Duration = Duration::from_secs(8);
 
 /// The reason why an operation on a chunk failed. Each variant tells the caller what to do.
@@ -254,6 +299,13 @@ pub enum ChunkError {
         /// The newest generation that the node has seen.
         obeyed: u64,
     },
+    /// The node does not know all its chunks yet. The caller should try again later. Older callers
+    /// do not know this variant, so it is never sent as a record.
+    #[error("the node is listing its files ({} %)", progress.percent())]
+    Starting {
+        /// How far it is.
+        progress: Progress,
+    },
 }
 
 /// A part of a chunk. Together with the checksums of the other bytes, a reader can compare it with
@@ -337,6 +389,10 @@ pub trait ChunkStore: Send + Sync + 'static {
     /// Returns length and token of each chunk in `ids` that the node has. Reads no chunk. `ids` can
     /// contain up to 4,096 ids.
     async fn stat(&self, ids: &[ChunkId]) -> Result<Vec<Held>, ChunkError>;
+    /// The same as [`Self::stat`] without the lengths, each of which can cost a seek.
+    async fn tokens(&self, ids: &[ChunkId]) -> Result<Vec<(ChunkId, Token)>, ChunkError> {
+        Ok(tokens_of(&self.stat(ids).await?))
+    }
     /// Removes the chunk if `token` is its current token. Otherwise returns
     /// [`ChunkError::Touched`].
     async fn delete(&self, id: ChunkId, token: Token) -> Result<(), ChunkError>;
@@ -350,11 +406,15 @@ pub trait ChunkStore: Send + Sync + 'static {
     async fn merkle(&self) -> Result<MerkleSummary, ChunkError>;
     /// Returns the ids of one bucket, in order. Does not use the disk.
     async fn merkle_bucket(&self, bucket: u8) -> Result<Vec<ChunkId>, ChunkError>;
-    /// Returns the chunks of one bucket in order, as they are on the disk.
+    /// Returns the chunks of one bucket in order, with their lengths.
     async fn deep_scan(&self, bucket: u8) -> Result<Vec<Held>, ChunkError>;
-    /// Returns number, size and sum of the files in each bucket from `first` on, as they are on the
-    /// disk. Reads names and lengths only. Returns at least one bucket, and as many as the node can
-    /// read in a short time.
+    /// Returns one bucket. It names at least the `newest` chunks that were put or touched last, and
+    /// those without a known length.
+    async fn listing(&self, bucket: u8, _newest: usize) -> Result<Listing, ChunkError> {
+        self.deep_scan(bucket).await.map(Listing::from)
+    }
+    /// Returns number, size and sum of the files in at least one bucket, from `first` on. A node
+    /// with many files reports what it has last read from its disk, and 0 for an unread length.
     async fn tally(&self, first: u8) -> Result<Vec<HoldingRow>, ChunkError>;
     /// Reads the chunk and compares it with its id. With `from_disk`, the node does not use its
     /// copy in memory, so the next reader is slower.
@@ -391,6 +451,11 @@ pub trait ChunkStore: Send + Sync + 'static {
     async fn set_backups(&self, list: Bytes) -> Result<(), ChunkError>;
     /// Returns that list, unverified; `None` if there is none.
     async fn backups(&self) -> Result<Option<Bytes>, ChunkError>;
+}
+
+/// Returns the id and the token of each chunk.
+pub fn tokens_of(held: &[Held]) -> Vec<(ChunkId, Token)> {
+    held.iter().map(|held| (held.id, held.token)).collect()
 }
 
 /// The new stamp for an existing directory.

@@ -77,6 +77,8 @@ pub const QUERY_BACKUP: &str = "backup";
 pub const HEADER_TOKEN: &str = "x-kvfs-token";
 /// The incarnation of the node's directory.
 pub const HEADER_INCARNATION: &str = "x-kvfs-incarnation";
+/// The kind and the progress of a node's pass over its files, as a JSON array.
+pub const HEADER_PASS: &str = "x-kvfs-pass";
 /// The failure domain in the settings of a node.
 pub const HEADER_DOMAIN: &str = "x-kvfs-domain";
 /// Sender's Unix milliseconds, on requests between processes.

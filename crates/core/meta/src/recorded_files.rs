@@ -1,7 +1,7 @@
 //! Finds the files that records count in a part of a node's directory, for audits.
 //!
-//! There is no index by node, because it would cost every write. So this reads all records whose
-//! ids begin with the same byte, in pages, and keeps only those of the node.
+//! There is no index by node, because it would cost every write. So this either looks up given
+//! names, or reads all records whose ids begin with the same byte, and keeps those of the node.
 
 use std::collections::BTreeMap;
 
@@ -88,6 +88,19 @@ impl Search {
             }
         }
         Ok(!self.ranges.is_empty())
+    }
+
+    /// Finds the records of one file by its name, without reading a page.
+    pub fn look_up(
+        &mut self,
+        tables: &dyn Tables,
+        layout: &Layout,
+        id: ChunkId,
+    ) -> Result<(), StorageError> {
+        for (at, row) in query::records_with(tables, &id)? {
+            self.add(layout, at, &row, id);
+        }
+        Ok(())
     }
 
     fn add(&mut self, layout: &Layout, at: ClassUnit, row: &UnitRow, file: ChunkId) {

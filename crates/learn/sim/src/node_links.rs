@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use api::chunk_store::fetch::{Fetch, Fetched};
-use api::chunk_store::{ChunkPart, Held, MerkleSummary, NodeIdentity, Restamp, Stored};
+use api::chunk_store::{ChunkPart, Held, Listing, MerkleSummary, NodeIdentity, Restamp, Stored};
 use api::{ChunkError, ChunkStore, NodeStatus};
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -206,6 +206,10 @@ impl ChunkStore for NodeLink {
         carry!(self, Letter::routine("probe"), store => store.stat(ids))
     }
 
+    async fn tokens(&self, ids: &[ChunkId]) -> Result<Vec<(ChunkId, Token)>, ChunkError> {
+        carry!(self, Letter::routine("probe"), store => store.tokens(ids))
+    }
+
     async fn delete(&self, id: ChunkId, token: Token) -> Result<(), ChunkError> {
         let token = match self.planted() {
             Some(InjectedBug::DeletesIgnoreTokens) => {
@@ -235,6 +239,10 @@ impl ChunkStore for NodeLink {
 
     async fn deep_scan(&self, bucket: u8) -> Result<Vec<Held>, ChunkError> {
         carry!(self, Letter::routine("probe"), store => store.deep_scan(bucket))
+    }
+
+    async fn listing(&self, bucket: u8, newest: usize) -> Result<Listing, ChunkError> {
+        carry!(self, Letter::routine("probe"), store => store.listing(bucket, newest))
     }
 
     async fn tally(&self, first: u8) -> Result<Vec<HoldingRow>, ChunkError> {

@@ -14,11 +14,13 @@ use ::http::{Method, StatusCode};
 use api::bulk;
 use api::chunk_store::fetch::{FETCH_WITHIN, Fetch, Fetched};
 use api::chunk_store::{
-    CHUNK_TIMEOUT, ChunkPart, Held, MerkleSummary, NodeIdentity, Restamp, Stored, check_backup_list,
+    CHUNK_TIMEOUT, ChunkPart, Held, Listing, MerkleSummary, NodeIdentity, Restamp, Stored,
+    check_backup_list, tokens_of,
 };
 use api::frames::{self, Operation, Outcome};
+use api::pass::{PassKind, Progress};
 use api::routes::{
-    HEADER_CRC, HEADER_CRC_AROUND, HEADER_INCARNATION, HEADER_TOKEN, MEDIA_RECORD,
+    HEADER_CRC, HEADER_CRC_AROUND, HEADER_INCARNATION, HEADER_PASS, HEADER_TOKEN, MEDIA_RECORD,
     QUERY_BACKGROUND, QUERY_BACKUP, QUERY_BOOT, QUERY_GENERATION, QUERY_INCARNATION,
 };
 use api::{ChunkError, ChunkStore, NodeStatus};
@@ -40,6 +42,9 @@ const LIST_WITHIN: Duration = Duration::from_secs(60);
 
 /// Time for a request that needs two syncs of a slow disk.
 const SYNCS_WITHIN: Duration = Duration::from_secs(10);
+
+/// Time for a verification, which gives way to clients.
+const VERIFY_WITHIN: Duration = Duration::from_secs(10);
 
 /// A data node.
 #[derive(Clone)]
@@ -221,7 +226,10 @@ impl HttpChunkStore {
     }
 
     async fn record<T: DeserializeOwned>(&self, request: HttpRequest) -> Result<T, ChunkError> {
-        let reply = self.send(request).await?;
+        self.decode(&self.send(request).await?)
+    }
+
+    fn decode<T: DeserializeOwned>(&self, reply: &Reply) -> Result<T, ChunkError> {
         codec::decode(&reply.body).map_err(|error| self.strange(&error.to_string()))
     }
 
@@ -368,6 +376,12 @@ impl ChunkStore for HttpChunkStore {
             .await
     }
 
+    async fn tokens(&self, ids: &[ChunkId]) -> Result<Vec<(ChunkId, Token)>, ChunkError> {
+        let request = HttpRequest::new(Method::POST, "/chunks/stat?lengths=0");
+        let held: Vec<Held> = self.record(request.body(codec::encode(&ids))).await?;
+        Ok(tokens_of(&held))
+    }
+
     async fn delete(&self, id: ChunkId, token: Token) -> Result<(), ChunkError> {
         self.send(HttpRequest::new(
             Method::DELETE,
@@ -408,6 +422,17 @@ impl ChunkStore for HttpChunkStore {
         self.record(request.timeout(LIST_WITHIN)).await
     }
 
+    async fn listing(&self, bucket: u8, newest: usize) -> Result<Listing, ChunkError> {
+        let target = format!("/chunks/deep?idx={bucket}&newest={newest}");
+        let request = HttpRequest::new(Method::GET, target);
+        let reply = self.send(request.timeout(LIST_WITHIN)).await?;
+        if reply.status == StatusCode::PARTIAL_CONTENT {
+            return self.decode(&reply);
+        }
+        // An older node ignores `newest`.
+        self.decode::<Vec<Held>>(&reply).map(Listing::from)
+    }
+
     async fn tally(&self, first: u8) -> Result<Vec<HoldingRow>, ChunkError> {
         let request = HttpRequest::new(Method::GET, format!("/chunks/tally?idx={first}"));
         self.record(request.timeout(LIST_WITHIN)).await
@@ -415,15 +440,16 @@ impl ChunkStore for HttpChunkStore {
 
     async fn verify(&self, id: ChunkId, from_disk: bool) -> Result<(), ChunkError> {
         let query = if from_disk { "?disk=1" } else { "" };
-        self.record(HttpRequest::new(
-            Method::POST,
-            format!("/chunk/{id}/verify{query}"),
-        ))
-        .await
+        let request = HttpRequest::new(Method::POST, format!("/chunk/{id}/verify{query}"));
+        self.record(request.timeout(VERIFY_WITHIN)).await
     }
 
     async fn status(&self) -> Result<NodeStatus, ChunkError> {
-        self.record(HttpRequest::new(Method::GET, "/node")).await
+        let reply = self.send(HttpRequest::new(Method::GET, "/node")).await?;
+        Ok(NodeStatus {
+            pass: pass_of(&reply),
+            ..self.decode(&reply)?
+        })
     }
 
     async fn domain(&self) -> Result<Option<String>, ChunkError> {
@@ -509,11 +535,18 @@ fn error_of(address: &str, reply: &Reply) -> ChunkError {
     {
         return error;
     }
+    if let Some((_, progress)) = pass_of(reply) {
+        return ChunkError::Starting { progress };
+    }
     let reason = format!("{address} returned {}: {}", reply.status, reply.text());
     match reply.status {
         StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN => ChunkError::Refused { reason },
         _ => ChunkError::Unreachable { reason },
     }
+}
+
+fn pass_of(reply: &Reply) -> Option<(PassKind, Progress)> {
+    serde_json::from_str(reply.header(HEADER_PASS)).ok()
 }
 
 fn unreachable(error: &HttpError) -> ChunkError {

@@ -175,7 +175,7 @@ impl Recovery {
         {
             return Ok(RecoveryPlan::default());
         }
-        let survey = survey(state).await;
+        let survey = survey(state, |step| self.say(step)).await;
 
         self.say("reading the metadata");
         self.clear();
@@ -370,13 +370,14 @@ async fn planner<'a>(state: &'a State, source: &Source) -> Result<Planner<'a>> {
     })
 }
 
-async fn survey(state: &State) -> Survey {
+async fn survey(state: &State, say: impl Fn(&str)) -> Survey {
     until_all_are_known(state).await;
     let keys = state.keys.all().map(BackupKey::derive).collect();
     let mut survey = Survey::take(
         || messages(state),
         |address| state.disks.unregistered(address),
         keys,
+        say,
     )
     .await;
     if !state.settings.allows_shared_disk {

@@ -2,6 +2,7 @@
 
 use std::sync::{Arc, OnceLock};
 
+use api::pass::{PassKind, Progress};
 use axum::Router;
 use axum::extract::Request;
 use axum::http::{StatusCode, header};
@@ -16,6 +17,7 @@ use s3::wire::xml::XmlWriter;
 pub struct DeferredRouter {
     router: Arc<OnceLock<Router>>,
     why: Arc<dyn Fn() -> String + Send + Sync>,
+    progress: Arc<dyn Fn() -> Option<Progress> + Send + Sync>,
 }
 
 impl DeferredRouter {
@@ -24,6 +26,18 @@ impl DeferredRouter {
         Self {
             router: Arc::default(),
             why: Arc::new(why),
+            progress: Arc::new(|| None),
+        }
+    }
+
+    /// Adds the progress of a disk's start to these responses.
+    pub fn with_progress(
+        self,
+        progress: impl Fn() -> Option<Progress> + Send + Sync + 'static,
+    ) -> Self {
+        Self {
+            progress: Arc::new(progress),
+            ..self
         }
     }
 
@@ -31,7 +45,7 @@ impl DeferredRouter {
     pub fn twin(&self) -> Self {
         Self {
             router: Arc::default(),
-            why: self.why.clone(),
+            ..self.clone()
         }
     }
 
@@ -63,6 +77,8 @@ impl Respond for DeferredRouter {
             axum::Json(serde_json::json!({ "error": message })).into_response()
         };
         *response.status_mut() = StatusCode::SERVICE_UNAVAILABLE;
-        Box::pin(std::future::ready(response))
+        let pass =
+            (self.progress)().map(|progress| dn::wire::pass_header((PassKind::Listing, progress)));
+        Box::pin(std::future::ready((pass, response).into_response()))
     }
 }

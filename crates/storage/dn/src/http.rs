@@ -230,10 +230,12 @@ async fn verify_chunk(
     Ok(form.reply(&(), || json!({"dn": name(&node), "status": "verified"})))
 }
 
-/// `POST /chunks/stat`: returns length and token of the listed chunks that the node has.
+/// `POST /chunks/stat`: returns length and token of the listed chunks that the node has. With
+/// `lengths=0`, all lengths are 0.
 async fn stat(
     NodeForCaller(node): NodeForCaller,
     form: Form,
+    query: Parameters,
     request: Request,
 ) -> Result<Response, Failure> {
     let (body, _share) = wire::body(&node, request, MAX_REQUEST_BYTES).await?;
@@ -251,7 +253,16 @@ async fn stat(
         )));
     }
 
-    let held = node.stat(&ids).await?;
+    let held = if query.get::<u8>("lengths", "0 to read no lengths")? == Some(0) {
+        let held = |(id, token)| Held {
+            id,
+            length: 0,
+            token,
+        };
+        node.tokens(&ids).await?.into_iter().map(held).collect()
+    } else {
+        node.stat(&ids).await?
+    };
     Ok(form.reply(&held, || held.iter().map(show_held).collect::<Vec<_>>()))
 }
 
@@ -318,13 +329,18 @@ async fn merkle_bucket(
     }))
 }
 
-/// `GET /chunks/deep?idx=`: returns one bucket as it is on the disk.
+/// `GET /chunks/deep?idx=`: returns one bucket with its lengths. With `newest=`, returns 206 and
+/// the record of a `Listing`.
 async fn deep_scan(
     NodeForCaller(node): NodeForCaller,
     form: Form,
     query: Parameters,
 ) -> Result<Response, Failure> {
     let idx = query.need("idx", "0..255")?;
+    if let Some(newest) = query.get("newest", "a number of chunks")? {
+        let reply = Form::Record.reply(&node.listing(idx, newest).await?, || ());
+        return Ok((StatusCode::PARTIAL_CONTENT, reply).into_response());
+    }
     let held = node.deep_scan(idx).await?;
     Ok(form.reply(&held, || {
         let chunks: Vec<_> = held.iter().map(show_held).collect();
@@ -379,7 +395,7 @@ async fn status(NodeForCaller(node): NodeForCaller, form: Form) -> Result<Respon
             "reserve_bytes": status.reserve_bytes,
         })
     });
-    Ok((domain, reply).into_response())
+    Ok((domain, status.pass.map(wire::pass_header), reply).into_response())
 }
 
 /// `POST /node/format`: stamps the directory; the body is a record of cluster id, generation and

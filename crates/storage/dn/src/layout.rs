@@ -59,6 +59,9 @@ pub enum ChunkRead {
     Bytes(Bytes),
 }
 
+/// The ids of chunk files. Taking the next one may wait for the disk.
+pub type FileIds = Box<dyn Iterator<Item = io::Result<ChunkId>> + Send>;
+
 /// The files of one node.
 pub struct Layout {
     disk: Arc<dyn Disk>,
@@ -164,7 +167,8 @@ impl Layout {
 
     /// Returns the ids of one bucket as they are on the disk, in order. Ignores other files.
     pub fn scan(&self, bucket: u8) -> Result<Vec<ChunkId>, DiskError> {
-        let mut ids = self.files(bucket)?;
+        let files = self.files(bucket).and_then(Iterator::collect);
+        let mut ids: Vec<_> = files.map_err(DiskError::Io)?;
         ids.extend(self.segments.ids(bucket).map_err(DiskError::Io)?);
         // After a crash, a damaged file may be there as well as the chunk that replaced it.
         ids.sort_unstable();
@@ -173,10 +177,22 @@ impl Layout {
     }
 
     /// Returns the ids of one bucket with a file of their own, in any order. Ignores other files.
-    pub fn files(&self, bucket: u8) -> Result<Vec<ChunkId>, DiskError> {
-        let names = self.list(&self.bucket(bucket))?;
-        let id = |name: &String| format!("{bucket:02x}{name}").parse().ok();
-        Ok(names.iter().filter_map(id).collect())
+    pub fn files(&self, bucket: u8) -> io::Result<FileIds> {
+        let names = match self.disk.names(&self.bucket(bucket)) {
+            Err(error) if error.kind() == ErrorKind::NotFound => {
+                return Ok(Box::new([].into_iter()));
+            }
+            names => names?,
+        };
+        let id = move |name: String| format!("{bucket:02x}{name}").parse().ok();
+        Ok(Box::new(
+            names.filter_map(move |name| name.map(id).transpose()),
+        ))
+    }
+
+    /// Fails without the stamp. A disk that is no longer mounted looks empty.
+    pub fn check_mounted(&self) -> io::Result<()> {
+        self.disk.len(&self.root.join(STAMP)).map(drop)
     }
 
     /// Syncs the file of a chunk that another program wrote.

@@ -38,6 +38,7 @@ pub mod http;
 mod id_map;
 pub mod layout;
 pub mod node;
+mod options;
 pub mod poison;
 pub mod segments;
 pub mod stamp;
@@ -45,6 +46,7 @@ pub mod store;
 pub mod wire;
 
 pub use error::OpenError;
-pub use node::{Node, Options};
+pub use node::Node;
+pub use options::Options;
 pub use segments::SegmentSizes;
 pub use store::FilesStore;

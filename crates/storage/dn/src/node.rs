@@ -8,19 +8,21 @@
 //!   first, finds durable bytes, compares them, and returns `present`. There are 1,024 locks,
 //!   chosen by bits of the id. Two different chunks can share a lock, which only costs time.
 //! - Reads take no lock, because the file of a chunk is only ever replaced as a whole.
-//! - Clients come first. While they use the node, it runs one disk job of repairs, audits and
-//!   scrubs at a time, and otherwise up to four. So these need no limit that somebody has to tune.
+//! - Clients come first (see `jobs`), and long work runs in short steps (see `walker`).
 
-use std::collections::BTreeSet;
+mod jobs;
+mod walker;
+
+use std::collections::VecDeque;
 use std::ops::Range;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use api::chunk_store::fetch::{Fetch, Fetched};
 use api::chunk_store::{
-    ChunkPart, Held, MerkleSummary, NodeIdentity, Restamp, Stored, check_backup_list,
+    ChunkPart, Held, Listed, Listing, MerkleSummary, NodeIdentity, Restamp, Stored,
+    check_backup_list, tokens_of,
 };
 use api::{ChunkError, ChunkStore, Clock, Disk, Entropy, NodeStatus, disk};
 use async_trait::async_trait;
@@ -31,21 +33,15 @@ use domain::record::HoldingRow;
 use domain::registry::Directory;
 use domain::{ChunkId, Crc32c, NodeId, Token};
 use futures_util::future::BoxFuture;
-use tokio::sync::{Mutex, OwnedMutexGuard, OwnedSemaphorePermit, Semaphore, oneshot};
+use tokio::sync::{Mutex, OwnedMutexGuard, Semaphore, mpsc, oneshot};
 
+use self::jobs::{Jobs, Queue};
 use crate::blocks::{BLOCK_BYTES, Blocks, Verified, VerifiedPart};
 use crate::budget::{Budget, Share};
 use crate::error::OpenError;
 use crate::free_space::Purpose;
-use crate::segments::SegmentSizes;
+use crate::options::Options;
 use crate::store::{Callback, FilesStore};
-
-/// Maximum number of disk jobs of one node at the same time. Each has a thread, also while the disk
-/// hangs.
-const MAX_JOBS: usize = 16;
-
-/// Maximum number of these jobs for background requests.
-const BACKGROUND_JOBS: u32 = 4;
 
 /// Maximum number of files that are fetched at the same time: the largest number that a leader can
 /// be set to. Each needs up to 32 MiB.
@@ -63,37 +59,6 @@ const LOCKS: usize = 1024;
 
 /// Maximum number of ids that one `stat` over HTTP may ask for.
 pub const MAX_STAT_IDS: usize = 4096;
-
-/// Limits of a node.
-#[derive(Clone, Debug)]
-pub struct Options {
-    /// Bytes that stay free on the disk; `None` means 1 GiB, but between 2 % and 10 % of it.
-    pub reserve_bytes: Option<u64>,
-    /// Limit for the bytes of unfinished puts. Further puts fail with [`ChunkError::Busy`].
-    pub write_budget_bytes: u64,
-    /// Limit for the bytes of unfinished reads. Further reads fail with [`ChunkError::Busy`].
-    pub read_budget_bytes: u64,
-    /// Sizes of the files that new small chunks share (see [`crate::segments`]). `None` if each
-    /// chunk gets its own file.
-    pub segments: Option<SegmentSizes>,
-    /// The failure domain that the node asks for.
-    pub domain: Option<String>,
-    /// Interval between two checks of a device that has shown no error.
-    pub check_every: Duration,
-}
-
-impl Default for Options {
-    fn default() -> Self {
-        Self {
-            reserve_bytes: None,
-            write_budget_bytes: 64 << 20,
-            read_budget_bytes: 256 << 20,
-            segments: None,
-            domain: None,
-            check_every: Duration::from_secs(1),
-        }
-    }
-}
 
 /// A data node, as one caller sees it. Clones share their state.
 #[derive(Clone)]
@@ -123,10 +88,8 @@ struct Shared {
     jobs: Arc<Jobs>,
     /// The last status that the disk returned.
     last_status: parking_lot::Mutex<Option<NodeStatus>>,
-    /// Permits for disk jobs.
-    slots: Arc<Semaphore>,
-    /// Permits for disk jobs of background requests.
-    background_slots: Arc<Semaphore>,
+    /// Wakes the task that walks in the background, and ends it when it is dropped.
+    wake_walker: mpsc::Sender<()>,
     /// Permits to fetch a file from other nodes.
     fetches: Semaphore,
 }
@@ -143,14 +106,9 @@ impl Node {
     ) -> BoxFuture<'static, Result<Self, OpenError>> {
         Box::pin(async move {
             let (files, path) = (disk.clone(), directory.clone());
-            let job_clock = clock.clone();
-            let (reserve, segments) = (options.reserve_bytes, options.segments);
-            let open = move || FilesStore::open(files, clock, entropy, path, reserve, segments);
-            let jobs = Arc::new(Jobs {
-                clock: job_clock,
-                begun: parking_lot::Mutex::default(),
-                of_clients: AtomicUsize::new(0),
-            });
+            let jobs = Jobs::new(clock.clone());
+            let settings = options.clone();
+            let open = move || FilesStore::open(files, clock, entropy, path, &settings);
 
             let opened = disk::run(&*disk, move || Ok(open())).await;
             let store = opened.unwrap_or_else(|source| {
@@ -159,7 +117,8 @@ impl Node {
                     source,
                 })
             })?;
-            let shared = Shared {
+            let (wake_walker, woken) = mpsc::channel(1);
+            let shared = Arc::new(Shared {
                 disk,
                 store: Arc::new(store),
                 writes: Budget::new(options.write_budget_bytes),
@@ -170,12 +129,12 @@ impl Node {
                 check_every: options.check_every,
                 jobs,
                 last_status: parking_lot::Mutex::default(),
-                slots: Arc::new(Semaphore::new(MAX_JOBS)),
-                background_slots: Arc::new(Semaphore::new(BACKGROUND_JOBS as usize)),
+                wake_walker,
                 fetches: Semaphore::new(MAX_FETCHES),
-            };
+            });
+            walker::spawn(&shared, woken);
             Ok(Self {
-                shared: Arc::new(shared),
+                shared,
                 is_background: false,
                 purpose: Purpose::Objects,
                 generation: None,
@@ -480,89 +439,6 @@ impl Node {
             .lock_owned()
             .await
     }
-
-    /// Waits until a background request may use the disk.
-    async fn background_turn(&self) -> Option<OwnedSemaphorePermit> {
-        if !self.is_background {
-            return None;
-        }
-        let is_used = self.shared.jobs.of_clients.load(Ordering::Relaxed) > 0;
-        let share = if is_used { BACKGROUND_JOBS } else { 1 };
-        let slots = self.shared.background_slots.clone();
-        slots.acquire_many_owned(share).await.ok()
-    }
-
-    async fn job<T: Send + 'static>(
-        &self,
-        work: impl FnOnce(&FilesStore) -> Result<T, ChunkError> + Send + 'static,
-    ) -> Result<T, ChunkError> {
-        // A caller that gives up while it waits takes no thread.
-        let background = self.background_turn().await;
-        let slot = self.shared.slots.clone().acquire_owned().await;
-        let store = self.shared.store.clone();
-        let timed = self.shared.jobs.begin(self.is_background);
-        let work = move || {
-            let _until_done = (timed, slot, background);
-            work(&store)
-        };
-        let done = disk::run(&*self.shared.disk, move || Ok(work())).await;
-        done.unwrap_or_else(|error| {
-            Err(ChunkError::Disk {
-                reason: error.to_string(),
-            })
-        })
-    }
-}
-
-/// The disk jobs that have not ended, to notice a disk that hangs.
-struct Jobs {
-    clock: Arc<dyn Clock>,
-    /// Monotonic start times. Several jobs can start at the same time, so each has a number.
-    begun: parking_lot::Mutex<BTreeSet<(Duration, u64)>>,
-    /// Number of those that are not in the background.
-    of_clients: AtomicUsize,
-}
-
-impl Jobs {
-    fn begin(self: &Arc<Self>, is_background: bool) -> Job {
-        let now = self.clock.monotonic();
-        let mut begun = self.begun.lock();
-        let same = begun.range((now, 0)..=(now, u64::MAX)).next_back();
-        let number = same.map_or(0, |(_, number)| number + 1);
-        begun.insert((now, number));
-        if !is_background {
-            self.of_clients.fetch_add(1, Ordering::Relaxed);
-        }
-        Job {
-            jobs: self.clone(),
-            at: (now, number),
-            is_background,
-        }
-    }
-
-    /// Returns the age of the oldest job.
-    fn oldest(&self) -> Duration {
-        let oldest = self.begun.lock().first().map(|(begun, _)| *begun);
-        oldest.map_or(Duration::ZERO, |begun| {
-            self.clock.monotonic().saturating_sub(begun)
-        })
-    }
-}
-
-/// A disk job that has not ended. Dropping it ends it.
-struct Job {
-    jobs: Arc<Jobs>,
-    at: (Duration, u64),
-    is_background: bool,
-}
-
-impl Drop for Job {
-    fn drop(&mut self) {
-        self.jobs.begun.lock().remove(&self.at);
-        if !self.is_background {
-            self.jobs.of_clients.fetch_sub(1, Ordering::Relaxed);
-        }
-    }
 }
 
 /// Bytes that keep their share of the read budget until the last reader drops them.
@@ -646,8 +522,23 @@ impl ChunkStore for Node {
 
     async fn stat(&self, ids: &[ChunkId]) -> Result<Vec<Held>, ChunkError> {
         self.check_directory()?;
-        let ids = ids.to_vec();
-        self.job(move |store| store.stat(&ids)).await
+        self.shared.store.identity()?;
+        let next = |store: &FilesStore, (ids, held): &mut (VecDeque<_>, Vec<_>)| {
+            if let Some(id) = ids.pop_front() {
+                held.extend(store.stat(id)?);
+            }
+            Ok(!ids.is_empty())
+        };
+        let work = (ids.iter().copied().collect(), Vec::new());
+        Ok(self.in_steps(work, next).await?.1)
+    }
+
+    async fn tokens(&self, ids: &[ChunkId]) -> Result<Vec<(ChunkId, Token)>, ChunkError> {
+        if self.shared.store.is_small() {
+            return Ok(tokens_of(&self.stat(ids).await?));
+        }
+        self.check_directory()?;
+        self.shared.store.tokens(ids)
     }
 
     async fn delete(&self, id: ChunkId, token: Token) -> Result<(), ChunkError> {
@@ -688,22 +579,49 @@ impl ChunkStore for Node {
 
     async fn deep_scan(&self, bucket: u8) -> Result<Vec<Held>, ChunkError> {
         self.check_directory()?;
-        self.job(move |store| store.deep_scan(bucket)).await
+        self.read_lengths(bucket).await?;
+        let held = |Listed { id, length, token }| {
+            Some(Held {
+                id,
+                length: length?,
+                token,
+            })
+        };
+        let all = self.shared.store.entries(bucket)?;
+        Ok(all.into_iter().filter_map(held).collect())
+    }
+
+    async fn listing(&self, bucket: u8, newest: usize) -> Result<Listing, ChunkError> {
+        self.check_directory()?;
+        if self.shared.store.is_small() {
+            self.read_lengths(bucket).await?;
+        }
+        self.job(move |store| store.listing(bucket, newest)).await
     }
 
     async fn tally(&self, first: u8) -> Result<Vec<HoldingRow>, ChunkError> {
         self.check_directory()?;
+        if first == 0 {
+            self.check_files().await?;
+        }
         self.job(move |store| store.tally(first)).await
     }
 
     async fn verify(&self, id: ChunkId, from_disk: bool) -> Result<(), ChunkError> {
         self.check_directory()?;
+        let (jobs, is_paced) = (
+            self.shared.jobs.clone(),
+            self.is_background && !self.shared.store.is_small(),
+        );
+        if is_paced {
+            jobs.rest().await;
+        }
         // Otherwise a put could replace the copy after the read, and the new one would be
         // distrusted.
         let turn = self.lock_chunk(&id).await;
         self.job(move |store| {
             let _until_done = turn;
-            store.verify(id, from_disk)
+            jobs.charge(is_paced, || store.verify(id, from_disk))
         })
         .await
     }
@@ -722,9 +640,10 @@ impl ChunkStore for Node {
             // be current: an old witness would mean that its directory was rolled back.
             Some(known) if disk_wait > SLOW_DISK => NodeStatus {
                 identity: self.identity(),
+                pass: self.shared.store.pass(),
                 ..known
             },
-            _ => self.job(|store| store.status()).await?,
+            _ => self.shared.job(Queue::Probes, FilesStore::status).await?,
         };
 
         *self.shared.last_status.lock() = Some(status.clone());

@@ -28,11 +28,11 @@
 //! system has nothing to record. That halves its time. Long batches gain little from this, and each
 //! byte would be written twice. So after them, the next segment begins as an empty file.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
-use std::sync::{Arc, mpsc};
+use std::sync::{Arc, OnceLock, mpsc};
 
 use api::{Disk, DiskFile, disk};
 use bytes::Bytes;
@@ -42,6 +42,7 @@ use parking_lot::{MappedMutexGuard, Mutex, MutexGuard};
 use self::format::{Batch, Change, Scanned};
 use self::index::{Index, Position};
 use self::injected_bug::InjectedBug;
+pub use self::load::Opening;
 use self::queue::{Done, Queue, copy_of};
 use crate::error::DiskError;
 use crate::framed;
@@ -50,6 +51,7 @@ mod compact;
 mod format;
 mod index;
 mod injected_bug;
+mod load;
 mod queue;
 mod read;
 mod space;
@@ -112,6 +114,7 @@ pub struct Segments {
     reserve_bytes: AtomicU64,
     /// The largest size of a segment that suits the size of the disk.
     disk_limit: AtomicU64,
+    opening: OnceLock<Opening>,
 }
 
 /// The position of the next batch.
@@ -168,12 +171,13 @@ impl Segments {
             is_full: AtomicBool::new(false),
             reserve_bytes: AtomicU64::new(0),
             disk_limit: AtomicU64::new(u64::MAX),
+            opening: OnceLock::new(),
         }
     }
 
     /// Returns whether the directory exists.
     pub fn exist(&self) -> io::Result<bool> {
-        match self.disk.list(&self.dir) {
+        match self.disk.names(&self.dir) {
             Err(error) if error.kind() == ErrorKind::NotFound => Ok(false),
             listed => listed.map(|_| true),
         }
@@ -189,7 +193,9 @@ impl Segments {
         remove(disk, &dir.join(SPARE)).map_err(DiskError::Io)?;
         self.measure_disk().map_err(DiskError::Io)?;
         let numbers = numbers(disk, dir).map_err(DiskError::Io)?;
-        let is_open = |number: &&u32| disk.len(&index_path(dir, **number)).is_err();
+        let names = disk.list(dir).map_err(DiskError::Io)?;
+        let paths: BTreeSet<_> = names.iter().map(|name| dir.join(name)).collect();
+        let is_open = |number: &&u32| !paths.contains(&index_path(dir, **number));
         let open: Vec<u32> = numbers.iter().filter(is_open).copied().collect();
         for number in &open {
             let path = path(dir, *number);
@@ -235,59 +241,6 @@ impl Segments {
         {
             close(&*self.disk, &self.dir, open.number, &open.batches);
         }
-    }
-
-    /// Applies all batches on the disk. Returns the number of the last one as well.
-    fn read_index(&self) -> io::Result<(Index, u64)> {
-        let (mut index, mut last) = (Index::default(), 0);
-        // A segment is complete before the next one begins.
-        for number in numbers(&*self.disk, &self.dir)? {
-            let scanned = read_batches(&*self.disk, &self.dir, number)?;
-            for batch in scanned.batches {
-                index.apply(number, &batch);
-                last = batch.table.number;
-            }
-            if !scanned.is_complete {
-                let path = path(&self.dir, number);
-                tracing::warn!(path = %path.display(), "a segment has unreadable blocks");
-                index.keep(number);
-            }
-        }
-        for (number, length) in self.short_segments(index.lengths())? {
-            let chunks = index.cut(number, length);
-            tracing::error!(segment = number, chunks, "a segment was cut off or removed");
-        }
-        Ok((index, last))
-    }
-
-    /// Returns those of these segments whose files are shorter than expected, with their lengths.
-    fn short_segments(&self, expected: Vec<(u32, u64)>) -> io::Result<Vec<(u32, u64)>> {
-        let mut short = Vec::new();
-        for (number, expected) in expected {
-            let length = match self.disk.len(&path(&self.dir, number)) {
-                Err(error) if error.kind() == ErrorKind::NotFound => 0,
-                length => length?,
-            };
-            short.extend((length < expected).then_some((number, length)));
-        }
-        Ok(short)
-    }
-
-    /// Removes chunks from the index whose segment was cut off or removed. Returns their number.
-    pub fn forget_cut_off(&self) -> io::Result<usize> {
-        let expected = self.index()?.lengths();
-        let mut lost = 0;
-        for (segment, length) in self.short_segments(expected)? {
-            // A further batch would extend the file again, with zeros where the chunks were.
-            let mut writer = self.writer.lock();
-            writer.open.take_if(|open| open.number == segment);
-            let chunks = self.index()?.cut(segment, length);
-            if chunks > 0 {
-                tracing::error!(segment, chunks, "a segment was cut off or removed");
-            }
-            lost += chunks;
-        }
-        Ok(lost)
     }
 
     /// Returns the index. Reads it if this is the first access.
@@ -344,6 +297,16 @@ impl Segments {
     pub fn ids(&self, bucket: u8) -> io::Result<Vec<ChunkId>> {
         let index = self.index()?;
         Ok(index.places().bucket(bucket).map(|(id, _)| *id).collect())
+    }
+
+    /// Returns the id, the length and the counter of the token for each of these.
+    pub fn entries(&self, bucket: u8) -> io::Result<Vec<(ChunkId, u32, u64)>> {
+        Ok(self.index()?.entries(bucket))
+    }
+
+    /// Returns the number of segments.
+    pub fn file_count(&self) -> usize {
+        self.index.lock().as_ref().map_or(0, Index::file_count)
     }
 
     /// Returns up to `limit` ids after `after`, in order.

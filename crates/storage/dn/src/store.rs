@@ -10,6 +10,8 @@
 //!   request are refused.
 //! - **A damaged copy stays damaged** until it is written again, whatever the page cache has.
 //! - **Each response has a new token** (see `tokens`).
+//! - **An incomplete inventory proves nothing.** A large store serves before it has listed its
+//!   files (see `walk`).
 //! - **A failed sync ends the store** (see [`crate::poison`]). Other errors only fail their
 //!   operation.
 //!
@@ -19,6 +21,7 @@
 mod identity;
 mod inventory;
 mod tokens;
+pub(crate) mod walk;
 
 use std::io::{self, ErrorKind};
 use std::ops::Range;
@@ -28,20 +31,22 @@ use std::time::Duration;
 
 use api::chunk_store::{Held, NodeIdentity, Stored};
 use api::disk::Space;
+use api::pass::PassKind;
 use api::{ChunkError, Clock, Disk, Entropy, NodeStatus};
 use bytes::Bytes;
 use domain::merkle::{self, Bucket};
 use domain::{ChunkId, Crc32c};
 use parking_lot::Mutex;
 
+use self::walk::Walks;
 use crate::blocks::Verified;
 use crate::device::Device;
 use crate::error::{DiskError, OpenError};
 use crate::free_space::{FreeSpace, Purpose};
 use crate::id_map::IdMap;
 use crate::layout::{ChunkRead, Layout};
+use crate::options::Options;
 use crate::poison::Poison;
-use crate::segments::SegmentSizes;
 use crate::stamp::StampFile;
 
 /// Receives the result of a change.
@@ -57,6 +62,8 @@ pub struct FilesStore {
     poison: Poison,
     device: Device,
     room: FreeSpace,
+    /// See [`Options::small_files`].
+    small_files: usize,
     formatting: Mutex<()>,
     state: Mutex<StoreState>,
     _lock: Box<dyn Send + Sync>,
@@ -71,8 +78,7 @@ struct StoreState {
     /// The Merkle tree over all chunks. Changed buckets are `None` until they are needed.
     buckets: Box<[Option<Bucket>; merkle::BUCKETS]>,
     draws: u64,
-    /// Number of audits since the start.
-    audits: usize,
+    walks: Walks,
 }
 
 /// The entry of a chunk with a file of its own.
@@ -80,8 +86,24 @@ struct StoreState {
 struct OwnFile {
     /// The counter in its token.
     draw: u64,
-    /// Its length, if that was read since the last put or touch.
-    length: Option<u32>,
+    length: Length,
+}
+
+/// What the disk has last said about a file.
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+enum Length {
+    /// Only its name.
+    #[default]
+    Unread,
+    Bytes(u32),
+    /// It has disappeared.
+    Absent,
+}
+
+impl Length {
+    fn of(bytes: u64) -> Self {
+        Self::Bytes(bytes.try_into().unwrap_or(u32::MAX))
+    }
 }
 
 impl Default for StoreState {
@@ -92,7 +114,7 @@ impl Default for StoreState {
             files: IdMap::default(),
             buckets: Box::new([None; merkle::BUCKETS]),
             draws: 0,
-            audits: 0,
+            walks: Walks::default(),
         }
     }
 }
@@ -100,16 +122,13 @@ impl Default for StoreState {
 impl FilesStore {
     /// Opens `directory` and creates it if it is absent. Syncs it before trusting its chunks.
     ///
-    /// `reserve` is the space that stays free, see [`FreeSpace::new`]. With `segments`, new small
-    /// chunks share files of these sizes. If a sync fails, the store opens as poisoned and serves
-    /// reads.
+    /// If a sync fails, the store opens as poisoned and serves reads.
     pub fn open(
         disk: Arc<dyn Disk>,
         clock: Arc<dyn Clock>,
         entropy: Arc<dyn Entropy>,
         directory: PathBuf,
-        reserve: Option<u64>,
-        segments: Option<SegmentSizes>,
+        options: &Options,
     ) -> Result<Self, OpenError> {
         let failed = |source| OpenError::Disk {
             path: directory.clone(),
@@ -119,7 +138,12 @@ impl FilesStore {
         disk.create_dir_all(&directory).map_err(failed)?;
         let lock = disk.lock(&directory).map_err(failed)?;
         let poison = Poison::of(&*disk, &directory);
-        let layout = Layout::new(disk.clone(), directory.clone(), entropy.u64(), segments);
+        let layout = Layout::new(
+            disk.clone(),
+            directory.clone(),
+            entropy.u64(),
+            options.segments,
+        );
         let (stamp, identity) = StampFile::open(&*disk, layout.root())?;
         let store = Self {
             layout,
@@ -129,7 +153,8 @@ impl FilesStore {
             entropy,
             poison,
             device: Device::default(),
-            room: FreeSpace::new(reserve),
+            room: FreeSpace::new(options.reserve_bytes),
+            small_files: options.small_files,
             formatting: Mutex::new(()),
             state: Mutex::default(),
             _lock: lock,
@@ -138,6 +163,7 @@ impl FilesStore {
         let space = store.disk.space(&directory).map_err(failed)?;
         let segments = store.layout.segments();
         segments.set_reserve(store.room.reserve(space));
+        segments.report_to(options.opening.clone());
         match identity {
             Some(identity) => store.start(identity).map_err(failed)?,
             None => store.state.lock().unstamped = store.count_files().map_err(failed)?,
@@ -236,8 +262,8 @@ impl FilesStore {
     pub fn put(&self, id: ChunkId, bytes: &Bytes, purpose: Purpose) -> Result<Stored, ChunkError> {
         let identity = self.identity()?;
         self.poison.check()?;
-        let is_listed = self.is_listed(&id);
-        let present = is_listed && self.compare(id, bytes)?;
+        let is_there = self.look_up(id)?;
+        let present = is_there && self.compare(id, bytes)?;
         if !present {
             let _room =
                 self.room
@@ -245,14 +271,14 @@ impl FilesStore {
                         self.disk.space(self.layout.root())
                     })?;
             self.layout
-                .write(id, bytes, is_listed)
+                .write(id, bytes, is_there)
                 .map_err(|trouble| self.poison_if_sync_failed(trouble))?;
             self.device.forget(&id);
         }
 
         Ok(Stored {
             incarnation: identity.incarnation,
-            token: self.list_with_new_token(identity, id),
+            token: self.list_with_new_token(identity, id, bytes.len() as u64),
             present,
         })
     }
@@ -270,7 +296,7 @@ impl FilesStore {
 
     /// Stores a new small chunk together with others. Calls `done` when it is durable.
     pub fn begin_put(self: &Arc<Self>, id: ChunkId, bytes: &Bytes, done: Callback<Stored>) {
-        let store = self.clone();
+        let (store, length) = (self.clone(), bytes.len() as u64);
         let written = move |written: Result<(), DiskError>| {
             let written = written.map_err(|trouble| store.layout.segment_failed(trouble));
             let written = written.map_err(|trouble| store.poison_if_sync_failed(trouble));
@@ -279,7 +305,7 @@ impl FilesStore {
                 let identity = store.identity()?;
                 Ok(Stored {
                     incarnation: identity.incarnation,
-                    token: store.list_with_new_token(identity, id),
+                    token: store.list_with_new_token(identity, id, length),
                     present: false,
                 })
             }));
@@ -361,14 +387,17 @@ impl FilesStore {
             .ok_or(ChunkError::Missing { id })
     }
 
-    /// Returns length and token of each chunk in `ids` that the node has, in the same order.
-    pub fn stat(&self, ids: &[ChunkId]) -> Result<Vec<Held>, ChunkError> {
-        let listed: Vec<_> = ids
-            .iter()
-            .filter(|id| self.is_listed(id))
-            .copied()
-            .collect();
-        self.held(&listed)
+    /// Returns length and token of a chunk, if the node has it.
+    pub fn stat(&self, id: ChunkId) -> Result<Option<Held>, ChunkError> {
+        let identity = self.identity()?;
+        if !self.look_up(id)? {
+            return Ok(None);
+        }
+        Ok(self.measure(id)?.map(|length| Held {
+            id,
+            length,
+            token: self.token(identity, &id),
+        }))
     }
 
     /// Returns whether the chunk is in a segment. See [`Self::begin_delete`].
@@ -411,7 +440,12 @@ impl FilesStore {
             let state = self.state.lock();
             (state.identity, state.unstamped)
         };
-        let chunks = if identity.is_some() {
+        let pass = self.pass();
+        let chunks = if let Some((PassKind::Listing, _)) = pass {
+            self.check_walk()?;
+            // Callers take a node without chunks for empty.
+            self.chunks().max(1) as u64
+        } else if identity.is_some() {
             self.chunks() as u64
         } else {
             unstamped
@@ -428,6 +462,7 @@ impl FilesStore {
             poisoned: self.poison.reason(),
             disk_wait_ms: 0,
             device: space.device,
+            pass,
         })
     }
 
@@ -435,7 +470,7 @@ impl FilesStore {
         self.stamp.write(&self.layout, identity)
     }
 
-    /// Starts a stamped directory: syncs and cleans it, raises the boot counter, and reads the
+    /// Starts a stamped directory: syncs and cleans it, raises the boot counter, and begins the
     /// inventory. A poisoned directory is only read.
     fn start(&self, mut identity: NodeIdentity) -> io::Result<()> {
         if self.poison.reason().is_none()
@@ -450,12 +485,10 @@ impl FilesStore {
                 .or_else(|trouble| self.read_only_or(trouble))?;
         }
 
-        match self.list_files() {
-            Ok(files) => self.set_inventory(identity, files),
-            Err(DiskError::Io(error) | DiskError::Sync(error)) => return Err(error),
-        }
-        // The first request for the Merkle tree should not take longer than others.
-        self.merkle().map(drop).map_err(io::Error::other)
+        // A poisoned store reads the index at its first use.
+        self.layout.segments().count()?;
+        self.state.lock().identity = Some(identity);
+        self.list_if_small().map_err(io::Error::other)
     }
 
     /// Continues a start with reads only, if the disk is read-only or a sync has failed.
@@ -494,26 +527,12 @@ impl FilesStore {
         Ok(files)
     }
 
-    /// Returns the chunks with files of their own, as they are on the disk.
-    fn list_files(&self) -> Result<IdMap<OwnFile>, DiskError> {
-        let mut files = IdMap::default();
-        for bucket in 0..=255 {
-            for id in self.layout.files(bucket)? {
-                // After a crash, a damaged file may be there as well as the chunk that replaced it.
-                if !self.layout.is_in_segment(&id).map_err(DiskError::Io)? {
-                    files.insert(id, OwnFile::default());
-                }
-            }
+    /// Returns whether the inventory has a chunk, or will have it when its bucket is listed.
+    fn look_up(&self, id: ChunkId) -> Result<bool, ChunkError> {
+        if self.check_listed(id.as_bytes()[0]).is_ok() {
+            return Ok(self.is_listed(&id));
         }
-        Ok(files)
-    }
-
-    fn set_inventory(&self, identity: NodeIdentity, files: IdMap<OwnFile>) {
-        *self.state.lock() = StoreState {
-            identity: Some(identity),
-            files,
-            ..StoreState::default()
-        };
+        Ok(self.measure(id)?.is_some())
     }
 
     fn is_listed(&self, id: &ChunkId) -> bool {
@@ -540,21 +559,6 @@ impl FilesStore {
                 what: "id".into(),
             })
         }
-    }
-
-    fn held(&self, ids: &[ChunkId]) -> Result<Vec<Held>, ChunkError> {
-        let identity = self.identity()?;
-        let mut held = Vec::with_capacity(ids.len());
-        for &id in ids {
-            if let Some(length) = self.measure(id)? {
-                held.push(Held {
-                    id,
-                    length,
-                    token: self.token(identity, &id),
-                });
-            }
-        }
-        Ok(held)
     }
 
     fn failed(&self, error: io::Error) -> ChunkError {

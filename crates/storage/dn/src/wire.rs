@@ -12,9 +12,10 @@ use std::str::FromStr;
 use api::ChunkError;
 use api::chunk_store::CHUNK_TIMEOUT;
 use api::pages::Gathered;
+use api::pass::{PassKind, Progress};
 use api::routes::{
-    HEADER_CRC, HEADER_ERROR, MEDIA_RECORD, QUERY_BACKGROUND, QUERY_BACKUP, QUERY_BOOT,
-    QUERY_GENERATION, QUERY_INCARNATION,
+    HEADER_CRC, HEADER_ERROR, HEADER_PASS, MEDIA_RECORD, QUERY_BACKGROUND, QUERY_BACKUP,
+    QUERY_BOOT, QUERY_GENERATION, QUERY_INCARNATION,
 };
 use axum::Json;
 use axum::body::Body;
@@ -47,7 +48,13 @@ pub fn situation(error: &ChunkError) -> (StatusCode, &'static str) {
         ChunkError::Unreachable { .. } => (StatusCode::GATEWAY_TIMEOUT, "unreachable"),
         ChunkError::Refused { .. } => (StatusCode::UNAUTHORIZED, "refused"),
         ChunkError::Superseded { .. } => (StatusCode::CONFLICT, "superseded"),
+        ChunkError::Starting { .. } => (StatusCode::SERVICE_UNAVAILABLE, "starting"),
     }
+}
+
+/// Returns the header that describes a pass.
+pub fn pass_header(pass: (PassKind, Progress)) -> [(&'static str, String); 1] {
+    [(HEADER_PASS, serde_json::json!(pass).to_string())]
 }
 
 /// The reason why a request failed.
@@ -81,6 +88,9 @@ impl IntoResponse for Failure {
                 let (status, name) = situation(&error);
                 let mut response =
                     (status, [(HEADER_ERROR, name)], format!("{error}\n")).into_response();
+                if let ChunkError::Starting { progress } = error {
+                    return (pass_header((PassKind::Listing, progress)), response).into_response();
+                }
                 if error == ChunkError::Busy {
                     response
                         .headers_mut()

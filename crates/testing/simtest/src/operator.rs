@@ -93,6 +93,7 @@ pub(crate) async fn run(
     let shape = Shape {
         flaw,
         has_vault: seed as usize / SHAPES.len() % 2 == 1,
+        is_aged: seed as usize / SHAPES.len() / 2 % 2 == 1,
         ..SHAPES[seed as usize % SHAPES.len()]
     };
     notes.add(format!("{shape:?}"));

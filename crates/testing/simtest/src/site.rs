@@ -33,6 +33,9 @@ pub const REPAIR_AFTER: Duration = Duration::from_secs(50);
 /// The bytes that puts leave free on each disk.
 pub const RESERVE_BYTES: u64 = 4 << 20;
 
+/// With this, an aged disk needs five seconds for its 256 directories.
+const SEEK_TIME: Duration = Duration::from_millis(20);
+
 /// Time after which a command counts as hanging.
 const COMMAND_WITHIN: Duration = Duration::from_secs(400);
 
@@ -47,6 +50,8 @@ pub struct Shape {
     pub scheme: Option<&'static str>,
     /// Whether all objects are encrypted, with a master key from [`Site::vault`].
     pub has_vault: bool,
+    /// Whether the disks are hard disks that list their files in the background, like full ones.
+    pub is_aged: bool,
     /// A protection that is switched off.
     pub flaw: Option<Flaw>,
 }
@@ -99,6 +104,7 @@ impl Shape {
             has_racks: false,
             scheme: None,
             has_vault: false,
+            is_aged: false,
             flaw: None,
         }
     }
@@ -149,6 +155,11 @@ impl Site {
                 config.nodes.reserve_bytes = Some(RESERVE_BYTES);
                 key_settings(config).encrypts_new_buckets = shape.has_vault;
             });
+            if shape.is_aged {
+                site.cluster.power().set_seek_time(Server(nth), SEEK_TIME);
+                site.cluster
+                    .configure(Server(nth), |config| config.nodes.small_files = 0);
+            }
             if shape.has_vault {
                 site.use_vault(nth);
             }

@@ -401,6 +401,7 @@ impl ChunkStore for MemChunkStore {
         self.pass().await?;
         let state = self.state.lock();
         Ok(NodeStatus {
+            pass: None,
             identity: state.identity,
             free_bytes: 1 << 40,
             total_bytes: 1 << 40,

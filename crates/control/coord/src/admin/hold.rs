@@ -227,17 +227,16 @@ async fn audit_node(
     start: NodeStart,
     pieces: &[ChunkId],
 ) -> Result<Differences, MetaError> {
-    let (mut found, _) = audit::attempt(core, node, start).await?;
+    let (mut found, _) = audit::attempt(core, node, start, None).await?;
     let Some(store) = core.store(node) else {
         return Ok(found);
     };
     for some in pieces.chunks(PAGE) {
-        let held = store.stat(some).await.unwrap_or_default();
+        let held = store.tokens(some).await.unwrap_or_default();
         let tables = core.read().await?;
         let layout = core.layout(&tables)?;
-        for piece in held {
-            let is_unrecorded =
-                query::use_of(&tables, &layout, node, &piece.id)? == FileUse::Surplus;
+        for (piece, _) in held {
+            let is_unrecorded = query::use_of(&tables, &layout, node, &piece)? == FileUse::Surplus;
             found.unrecorded = found.unrecorded.saturating_sub(is_unrecorded.into());
         }
     }

@@ -42,6 +42,16 @@ pub(crate) struct NodeAudit {
     pub of: NodeStart,
     /// Monotonic time at which it began.
     pub begun: Duration,
+    /// Whether the node had not read all its lengths by then.
+    pub lacks_lengths: bool,
+}
+
+/// An audit that is not complete.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Cursor {
+    pub audit: NodeAudit,
+    /// All earlier parts were compared.
+    pub part: u8,
 }
 
 /// An attempt to audit a node.
@@ -51,6 +61,8 @@ pub(crate) struct Attempt {
     pub begun: Duration,
     /// Why it failed.
     pub problem: Option<String>,
+    /// Where it failed.
+    pub cursor: Option<Cursor>,
 }
 
 /// Files without a record, each with its token.

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use api::NodeStatus;
 use api::admin::WrongDirectory;
+use api::pass::{PassKind, Progress};
 use domain::Incarnation;
 use domain::view::Health;
 
@@ -47,9 +48,40 @@ pub(crate) struct Probe {
     pub domain: Option<String>,
     /// The incarnation and the boot counter of the start that was asked for `domain`.
     pub domain_of: Option<(Incarnation, u64)>,
+    /// The furthest that it has read its segments since its last good response, and when.
+    pub opening: Option<(Progress, Duration)>,
 }
 
 impl Probe {
+    /// Returns the monotonic time from which the repair delay counts.
+    pub fn silent_since(&self) -> Option<Duration> {
+        self.last_good.max(self.opening.map(|(_, at)| at))
+    }
+
+    /// Records that the node is reading its segments. One that hangs, or crashes again and again,
+    /// gets no further.
+    pub fn record_opening(&mut self, progress: Progress, now: Duration) {
+        if self
+            .opening
+            .is_none_or(|(best, _)| progress.done > best.done)
+        {
+            self.opening = Some((progress, now));
+        }
+    }
+
+    /// Returns the node's running pass over its files.
+    pub fn pass(&self) -> Option<(PassKind, Progress)> {
+        match self.health? {
+            Health::Up => self.status.as_ref()?.pass,
+            _ => None,
+        }
+    }
+
+    /// Returns the progress of that pass, if it is of this kind.
+    pub fn progress(&self, kind: PassKind) -> Option<Progress> {
+        self.pass().and(self.status.as_ref()?.progress(kind))
+    }
+
     /// Records a good response at `now` (monotonic) and `wall_ms`, which took `latency`.
     pub fn record_response(
         &mut self,
@@ -73,6 +105,7 @@ impl Probe {
             stamping: self.stamping,
             domain: self.domain.take(),
             domain_of: self.domain_of,
+            opening: None,
         };
     }
 
@@ -137,6 +170,7 @@ mod tests {
             poisoned: None,
             disk_wait_ms: 0,
             device: 0,
+            pass: None,
         }
     }
 
@@ -174,6 +208,20 @@ mod tests {
         );
         probe.record_response(status(), Duration::from_secs(69), 69_000, Duration::ZERO);
         assert_eq!((probe.misses, probe.problem), (0, None));
+    }
+
+    #[test]
+    fn only_progress_of_a_start_postpones_the_loss() {
+        let mut probe = Probe::default();
+        probe.record_response(status(), Duration::ZERO, 0, Duration::ZERO);
+        for (second, done, since) in [(10, 1, 10), (900, 7, 900), (950, 7, 900), (999, 2, 900)] {
+            let progress = Progress {
+                done,
+                ..Progress::default()
+            };
+            probe.record_opening(progress, Duration::from_secs(second));
+            assert_eq!(probe.silent_since(), Some(Duration::from_secs(since)));
+        }
     }
 
     #[test]

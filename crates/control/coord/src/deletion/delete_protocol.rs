@@ -52,10 +52,8 @@ pub(crate) async fn ask_tokens(core: &Core, holders: &BTreeMap<NodeId, Vec<Chunk
             let mut tokens = Vec::new();
             let Some(store) = store else { return tokens };
             for page in ids.chunks(IDS) {
-                match store.stat(page).await {
-                    Ok(held) => {
-                        tokens.extend(held.iter().map(|stat| ((node, stat.id), stat.token)))
-                    }
+                match store.tokens(page).await {
+                    Ok(held) => tokens.extend(held.iter().map(|(id, token)| ((node, *id), *token))),
                     Err(error) => {
                         tracing::info!(%node, %error, "a node does not respond, its files stay for \
                             now");

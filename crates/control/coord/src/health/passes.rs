@@ -1,6 +1,7 @@
 //! The long passes that the leader knows, for the status.
 
 use api::MetaError;
+use api::chunk_store::HUNG_DISK;
 use api::pass::{Pass, PassKind, Progress};
 use meta::{Tables, passes, query, totals};
 
@@ -22,7 +23,25 @@ pub(super) fn running(core: &Core, tables: &dyn Tables) -> Result<Vec<Pass>, Met
         all.extend(progress.map(|progress| (kind, String::new(), progress)));
     }
 
-    all.retain(|(_, _, progress)| progress.elapsed_ms >= SHOWN_AFTER_MS);
+    let (probes, now) = (core.probes.lock().clone(), core.clock.monotonic());
+    for (id, row) in query::nodes(tables)? {
+        let Some(probe) = probes.get(&id) else {
+            continue;
+        };
+        let opening = probe.opening.filter(|(_, at)| now < *at + HUNG_DISK);
+        let pass = probe
+            .pass()
+            .or(opening.map(|(progress, _)| (PassKind::Listing, progress)));
+        if let Some((kind, progress)) = pass {
+            // The leader's half of an audit is the shorter one.
+            all.retain(|(other, subject, _)| (*other, subject) != (kind, &row.addr));
+            all.push((kind, row.addr, progress));
+        }
+    }
+
+    // Only large disks have these.
+    let is_long = |kind: &PassKind| matches!(kind, PassKind::Listing | PassKind::Lengths);
+    all.retain(|(kind, _, progress)| is_long(kind) || progress.elapsed_ms >= SHOWN_AFTER_MS);
     all.sort_by_key(|(kind, _, _)| *kind);
     Ok(all
         .into_iter()

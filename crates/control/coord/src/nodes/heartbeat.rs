@@ -3,6 +3,7 @@
 //! After two missed probes a node is suspect. After five seconds without a response it is down,
 //! unless a gateway reaches it: perhaps only the cable between it and this coordinator is broken.
 //! After 15 minutes (a setting) it is lost, and repair creates its replicas again elsewhere.
+//! That time begins again as long as its start makes progress.
 //! A node whose disk has failed counts like one that does not respond, whoever reaches it.
 //! If another directory responds, the node is down at once, and the status says why: see
 //! [`crate::nodes::identity`].
@@ -151,7 +152,7 @@ async fn lose_silent(core: &Core, cluster: &ClusterRow, nodes: &[(NodeId, NodeRo
         let probe = probes
             .get(id)
             .filter(|probe| probe.health == Some(Health::Down));
-        let since = probe.and_then(|probe| probe.last_good);
+        let since = probe.and_then(|probe| probe.silent_since());
         row.incarnation.is_some()
             && since.is_some_and(|since| now.saturating_sub(since) >= core.settings.repair_after)
     };
@@ -206,6 +207,7 @@ async fn probe(store: &dyn ChunkStore) -> Result<NodeStatus, ProbeError> {
         Ok(Err(ChunkError::Disk { reason })) => {
             Err(ProbeError::Disk(format!("its disk has failed: {reason}")))
         }
+        Ok(Err(ChunkError::Starting { progress })) => Err(ProbeError::Opening(progress)),
         Ok(status) => status.map_err(|error| ProbeError::Unhealthy(error.to_string())),
         Err(_) => Err(ProbeError::Unhealthy(format!(
             "no response within {} s",
@@ -313,6 +315,11 @@ fn note(core: &Core, id: NodeId, verdict: Result<NodeStatus, ProbeError>, latenc
         Ok(status) => return probe.record_response(status, now, core.clock.wall_ms(), latency),
         Err(ProbeError::Unhealthy(problem)) => {
             probe.missed(problem, now, core.gateway_reports.reached(id, now))
+        }
+        Err(ProbeError::Opening(progress)) => {
+            probe.record_opening(progress, now);
+            let problem = format!("its disk is being opened ({} %)", progress.percent());
+            probe.missed(problem, now, false)
         }
         Err(ProbeError::Disk(problem)) => probe.failed(problem, now),
         Err(ProbeError::WrongIdentity(problem, directory)) => {

@@ -68,6 +68,8 @@ pub(crate) enum ProbeError {
     Unhealthy(String),
     /// The disk of the node has failed, hangs, or takes no writes.
     Disk(String),
+    /// The node is still reading its segments.
+    Opening(api::pass::Progress),
 }
 
 /// Checks that `status` comes from the right directory, and that the node can be used.

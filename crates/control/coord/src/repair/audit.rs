@@ -14,34 +14,37 @@
 //!   which keep the files of uploads in progress. It must have been without a record for
 //!   `Settings::sweep_delay`, unless a node is short of room.
 //!
-//! Each node is audited when it starts or returns, and then in the interval
+//! Each node is audited when it has listed its files, and then in the interval
 //! `Settings::sweep_every`, or a longer one if it has millions of files.
 //!
 //! The order of the steps matters. A record changes before its files are deleted, and after they
-//! are written. So the node is asked first, and the records are read afterwards. A file that is
-//! recorded then and was absent before is missing, unless its record has changed in between.
+//! are written. So the records are read first, and the node is asked afterwards. A file that was
+//! recorded and is absent now is missing, unless its record has changed in between.
+
+mod part;
+mod schedule;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use api::chunk_store::Held;
 use api::inventory::{self, Inventories};
+use api::pass::PassKind;
 use api::{ChunkStore, MetaError};
 use async_trait::async_trait;
 use domain::change::{BadCopy, Change, LateReplica, ShardAt};
 use domain::record::{ClusterRow, HoldingRow, RepairCause};
 use domain::stripe::ClassUnit;
 use domain::view::Health;
-use domain::{ChunkId, NodeId, Token};
+use domain::{ChunkId, Incarnation, NodeId, Token};
 use futures_util::future::join_all;
 use meta::objects::MAX_CONFIRM;
 use meta::query::{self, FileUse};
-use meta::recorded_files::Search;
 use tokio::task::JoinSet;
 
+use self::part::Part;
 use crate::core::Core;
-use crate::core::audits::{Attempt, NodeAudit, NodeStart, Unrecorded};
+use crate::core::audits::{Attempt, Cursor, NodeAudit, NodeStart, Unrecorded};
 use crate::deletion::delete_protocol::{delete, pass_barrier};
 use crate::deletion::release::with_good_replicas;
 use crate::lease::{change_and_close, change_under_lease, open_lease};
@@ -49,18 +52,6 @@ use crate::lease::{change_and_close, change_under_lease, open_lease};
 /// Pause after an error, and between two looks at the nodes.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 
-/// Interval between two audits while a node is short of room.
-const URGENT_EVERY: Duration = Duration::from_secs(15);
-
-/// Maximum number of names that audits read on a node in a second, on average. They take 400 KB of
-/// its disk.
-const FILES_PER_S: u64 = 5_000;
-
-/// Records that are read at once.
-const PAGE: usize = 1024;
-/// Maximum number of nodes that are audited at the same time. Each needs the list of 1/256 of its
-/// files.
-const MAX_AT_A_TIME: usize = 32;
 /// Files that are verified under one lease: 256 MiB of whole chunks, which even a slow disk reads
 /// within the lease's minute.
 const VERIFIED: usize = 64;
@@ -90,15 +81,17 @@ pub(crate) async fn run(core: Arc<Core>) {
     // Deletes wait for the slowest request, and audits do not wait for them.
     let mut deletions = JoinSet::new();
     loop {
-        let due = due(&core);
+        let due = schedule::due(&core);
         if due.is_empty() {
             tokio::time::timeout(LOOK_EVERY, core.audit_now.notified())
                 .await
                 .ok();
             continue;
         }
-        let attempts = due.into_iter();
-        let results = join_all(attempts.map(|(node, start)| attempt(&core, node, start))).await;
+        let attempts = due
+            .into_iter()
+            .map(|(node, start, cursor)| attempt(&core, node, start, cursor));
+        let results = join_all(attempts).await;
         while deletions.try_join_next().is_some() {}
         let mut has_failed = false;
         for done in results {
@@ -131,7 +124,7 @@ pub(crate) async fn run(core: Arc<Core>) {
 pub(crate) async fn all(core: &Arc<Core>) -> Result<(), MetaError> {
     let mut outcome = Ok(());
     for (node, start) in present(core) {
-        let done = match attempt(core, node, start).await {
+        let done = match attempt(core, node, start, None).await {
             Ok((_, doomed)) => delete_unrecorded(core, doomed).await,
             Err(error) => Err(error),
         };
@@ -141,16 +134,35 @@ pub(crate) async fn all(core: &Arc<Core>) -> Result<(), MetaError> {
 }
 
 /// Compares all files of a node with the records, and notes the attempt. Also returns the files
-/// that can be deleted.
+/// that can be deleted. Waits while the node lists its files.
 pub(crate) async fn attempt(
     core: &Core,
     node: NodeId,
     start: NodeStart,
+    cursor: Option<Cursor>,
 ) -> Result<(Differences, Doomed), MetaError> {
+    let progress = |kind| core.probes.lock().get(&node)?.progress(kind);
+    while progress(PassKind::Listing).is_some() {
+        core.term()?;
+        tokio::time::sleep(LOOK_EVERY).await;
+    }
+
     let begun = core.clock.monotonic();
-    let audited = audit(core, node, start).await;
-    let problem = audited.as_ref().err().map(ToString::to_string);
-    let attempt = Attempt { begun, problem };
+    let lacks_lengths = progress(PassKind::Lengths).is_some();
+    let mut cursor = cursor.unwrap_or(Cursor {
+        audit: NodeAudit {
+            of: start,
+            begun,
+            lacks_lengths,
+        },
+        part: 0,
+    });
+    let audited = audit(core, node, &mut cursor).await;
+    let attempt = Attempt {
+        begun,
+        problem: audited.as_ref().err().map(ToString::to_string),
+        cursor: (audited.is_err() && cursor.part > 0).then_some(cursor),
+    };
     core.audits.lock().attempts.insert(node, attempt);
     audited
 }
@@ -174,38 +186,6 @@ pub(crate) fn present(core: &Core) -> Vec<(NodeId, NodeStart)> {
     view.nodes.iter().filter_map(start).collect()
 }
 
-/// Returns the nodes that should be audited next, at the same time.
-fn due(core: &Core) -> Vec<(NodeId, NodeStart)> {
-    let now = core.clock.monotonic();
-    let is_urgent = core.is_short_of_room();
-    let (present, at_a_time) = (present(core), core.width().min(MAX_AT_A_TIME));
-    let probes = core.probes.lock().clone();
-    let audits = core.audits.lock();
-    let is_due = |(node, start): &(NodeId, NodeStart)| {
-        let status = probes.get(node).and_then(|probe| probe.status.as_ref());
-        let files = status.map_or(0, |status| status.chunks);
-        let every = interval(core.settings.sweep_every, files, is_urgent);
-        audits
-            .nodes
-            .get(node)
-            .is_none_or(|last| last.of != *start || now.saturating_sub(last.begun) >= every)
-    };
-    let mut due: Vec<_> = present.into_iter().filter(is_due).collect();
-    // A node that cannot be audited must not hold up the others.
-    due.sort_by_key(|(node, _)| audits.attempts.get(node).map(|last| last.begun));
-    due.truncate(at_a_time);
-    due
-}
-
-/// Returns the time between two audits of a node with this many files.
-fn interval(usual: Duration, files: u64, is_urgent: bool) -> Duration {
-    if is_urgent {
-        return usual.min(URGENT_EVERY);
-    }
-    // After two hours, the alert `KvfsAuditsOverdue` fires.
-    usual.max(Duration::from_secs((files / FILES_PER_S).min(3600)))
-}
-
 /// Files without a record that can be deleted.
 pub(crate) struct Doomed {
     /// The log index before their tokens were read.
@@ -216,16 +196,22 @@ pub(crate) struct Doomed {
 async fn audit(
     core: &Core,
     node: NodeId,
-    of: NodeStart,
+    cursor: &mut Cursor,
 ) -> Result<(Differences, Doomed), MetaError> {
-    let begun = core.clock.monotonic();
     let store = core.background_store(node);
     let store = store.ok_or_else(|| unavailable(format!("node {node} has no directory")))?;
     let seen = core.read().await?.index();
+    let view = core.view.borrow().clone();
+    let address = view
+        .nodes
+        .iter()
+        .find(|other| other.id == node)
+        .map_or("", |node| &node.addr);
     let mut sides = Sides {
         core,
         node,
-        of,
+        cursor,
+        pass: core.group.passes().begin(PassKind::Audit, address, 256),
         store: &*store,
         found: Differences::default(),
         files: Unrecorded::new(),
@@ -233,8 +219,7 @@ async fn audit(
     inventory::compare(&mut sides).await?;
     let Sides { found, files, .. } = sides;
 
-    let audit = NodeAudit { of, begun };
-    core.audits.lock().nodes.insert(node, audit);
+    core.audits.lock().nodes.insert(node, cursor.audit);
     Ok((found, Doomed { seen, files }))
 }
 
@@ -242,7 +227,8 @@ async fn audit(
 struct Sides<'a> {
     core: &'a Core,
     node: NodeId,
-    of: NodeStart,
+    cursor: &'a mut Cursor,
+    pass: Arc<consensus::passes::RunningPass>,
     store: &'a dyn ChunkStore,
     found: Differences,
     /// Files that can be deleted.
@@ -266,12 +252,19 @@ impl Inventories for Sides<'_> {
     ) -> Result<Vec<HoldingRow>, MetaError> {
         let tables = self.core.read().await?;
         let parts = (first..=u8::MAX).take(count);
-        let sums = parts.map(|part| query::holding(&tables, self.node, self.of.incarnation, part));
+        let incarnation = self.cursor.audit.of.incarnation;
+        let sums = parts.map(|part| query::holding(&tables, self.node, incarnation, part));
         Ok(sums.collect::<Result<_, _>>()?)
     }
 
     async fn compare_files(&mut self, part: u8) -> Result<(), MetaError> {
-        let (found, due) = settle(self.core, self.node, self.store, part).await?;
+        self.pass.advance(1);
+        if part < self.cursor.part {
+            return Ok(());
+        }
+        self.cursor.part = part;
+        let directory = (self.node, self.cursor.audit.of.incarnation);
+        let (found, due) = settle(self.core, directory, self.store, part).await?;
         self.found.missing += found.missing;
         self.found.unrecorded += found.unrecorded;
         self.files.extend(due);
@@ -279,6 +272,7 @@ impl Inventories for Sides<'_> {
     }
 
     fn note_equal(&mut self, part: u8) {
+        self.pass.advance(1);
         forget_unrecorded(self.core, self.node, part);
     }
 }
@@ -286,17 +280,17 @@ impl Inventories for Sides<'_> {
 /// Compares the files of one part of a directory until nothing is missing that is not known.
 /// Returns what was found, and the files that can be deleted.
 ///
-/// A report is ignored if the record has changed since the node was asked. So only another look
+/// A report is ignored if the record has changed since it was read. So only another look
 /// shows whether everything was recorded.
 async fn settle(
     core: &Core,
-    node: NodeId,
+    (node, incarnation): (NodeId, Incarnation),
     store: &dyn ChunkStore,
     part: u8,
 ) -> Result<(Differences, Unrecorded), MetaError> {
     let mut missing = 0;
     for _ in 0..LOOKS {
-        let (found, due) = compare(core, node, store, part).await?;
+        let (found, due) = compare(core, (node, incarnation), store, part).await?;
         missing = found.missing.max(missing);
         if found.missing == 0 {
             return Ok((Differences { missing, ..found }, due));
@@ -310,27 +304,24 @@ async fn settle(
 /// deleted.
 async fn compare(
     core: &Core,
-    node: NodeId,
+    (node, incarnation): (NodeId, Incarnation),
     store: &dyn ChunkStore,
     first: u8,
 ) -> Result<(Differences, Unrecorded), MetaError> {
-    let seen = *core.group.applied().borrow();
-    let held = store.deep_scan(first).await.map_err(unavailable)?;
-    let held: BTreeMap<ChunkId, Held> = held.into_iter().map(|held| (held.id, held)).collect();
+    let Part {
+        seen,
+        held,
+        recorded,
+    } = part::read(core, (node, incarnation), store, first).await?;
     let tables = core.read().await?;
     let layout = core.layout(&tables)?;
-    let mut search = Search::new(&tables, node, first)?;
-    while search.read_page(&tables, &layout, PAGE)? {
-        tokio::task::yield_now().await;
-    }
-    let recorded = search.files;
 
     let mut bad = BTreeMap::<ClassUnit, Vec<BadCopy>>::new();
     for (id, files) in &recorded {
         for file in files {
-            let cause = match held.get(id) {
+            let cause = match held.get(id).map(|held| held.length) {
                 None => RepairCause::Absent,
-                Some(held) if held.length != u64::from(file.bytes) => RepairCause::Damaged,
+                Some(Some(length)) if length != u64::from(file.bytes) => RepairCause::Damaged,
                 Some(_) => continue,
             };
             bad.entry(file.at).or_default().push(BadCopy {
@@ -544,22 +535,4 @@ async fn delete_files(core: &Core, seen: u64, files: Vec<UnrecordedFile>) -> Res
 fn unavailable(reason: impl ToString) -> MetaError {
     let reason = reason.to_string();
     MetaError::Unavailable { reason }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn large_nodes_are_audited_less_often_unless_room_is_short() {
-        for (millions, is_urgent, seconds) in [
-            (1, false, 600),
-            (8, false, 1600),
-            (90, false, 3600),
-            (90, true, 15),
-        ] {
-            let found = interval(Duration::from_secs(600), millions * 1_000_000, is_urgent);
-            assert_eq!(found.as_secs(), seconds, "{millions} million files");
-        }
-    }
 }

@@ -107,6 +107,19 @@ impl Index {
         found.map(|entry| entry.draw = draw.to_le_bytes()).is_some()
     }
 
+    /// Returns id, length and that counter for each chunk of a bucket.
+    pub fn entries(&self, bucket: u8) -> Vec<(ChunkId, u32, u64)> {
+        self.places
+            .bucket(bucket)
+            .map(|(id, entry)| (*id, entry.place.length, u64::from_le_bytes(entry.draw)))
+            .collect()
+    }
+
+    /// Returns the number of segments.
+    pub fn file_count(&self) -> usize {
+        self.segments.len()
+    }
+
     /// Returns the position of each chunk.
     pub fn places(&self) -> &IdMap<Indexed> {
         &self.places
@@ -232,6 +245,10 @@ impl Index {
 
     /// Removes the chunks that end after byte `length` of a segment. Returns their number.
     pub fn cut(&mut self, segment: u32, length: u64) -> usize {
+        // Compaction removes segments during a walk, and the search below reads the whole index.
+        if !self.segments.contains_key(&segment) {
+            return 0;
+        }
         let all = (0..=u8::MAX).flat_map(|first| self.places.bucket(first));
         let lost =
             all.filter(|(_, entry)| entry.place.segment == segment && entry.place.end() > length);

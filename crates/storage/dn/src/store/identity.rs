@@ -54,16 +54,19 @@ impl FilesStore {
             .prepare()
             .and_then(|()| self.layout.clean())
             .map_err(|trouble| self.poison_if_sync_failed(trouble))?;
-        let files = self
-            .list_files()
-            .map_err(|trouble| self.poison_if_sync_failed(trouble))?;
+        let mut files = Vec::new();
+        for bucket in 0..=u8::MAX {
+            let ids = self.layout.files(bucket).and_then(Iterator::collect);
+            files.append(&mut ids.map_err(|error| self.failed(error))?);
+        }
         files
-            .ids_after(None)
-            .try_for_each(|id| self.layout.adopt(id))
+            .iter()
+            .try_for_each(|id| self.layout.adopt(*id))
             .map_err(|trouble| self.poison_if_sync_failed(trouble))?;
         self.write_stamp(&identity)
             .map_err(|trouble| self.poison_if_sync_failed(trouble))?;
-        self.set_inventory(identity, files);
+        self.merge(&files);
+        self.state.lock().identity = Some(identity);
         Ok(identity)
     }
 

@@ -1,25 +1,22 @@
-//! Lists and sums of a directory's chunks, for audits.
-//!
-//! To read the length of a file can cost a seek, and a disk has millions of them. So a tally reads
-//! all names, but only some lengths, in turn. It takes the others from memory.
+//! Lists and sums of a directory's chunks, for audits. They come from memory, which `walk` compares
+//! with the disk.
+
+use std::cmp::Reverse;
 
 use api::ChunkError;
-use api::chunk_store::{Held, MerkleSummary};
+use api::chunk_store::{Listed, Listing, MerkleSummary};
 use domain::record::HoldingRow;
-use domain::{ChunkId, merkle};
+use domain::{ChunkId, Token, merkle};
 
-use super::{FilesStore, StoreState};
+use super::{FilesStore, Length, StoreState};
 
-/// Files that one request adds up, roughly. That takes about 100 ms.
+/// Files that one request adds up, roughly.
 const TALLY_FILES: u64 = 1 << 15;
-
-/// Maximum number of known lengths in a bucket that a tally reads again: 8,192 on a disk.
-const MEASURED_FILES: usize = 32;
 
 impl FilesStore {
     /// Returns up to `limit` ids after `after`, in order.
     pub fn page(&self, after: Option<ChunkId>, limit: usize) -> Result<Vec<ChunkId>, ChunkError> {
-        self.identity()?;
+        self.check_listed(u8::MAX)?;
         let in_segments = self.layout.segments().page(after, limit);
         let mut ids = in_segments.map_err(|error| self.failed(error))?;
         ids.extend(self.state.lock().files.ids_after(after).take(limit));
@@ -31,10 +28,10 @@ impl FilesStore {
     /// Returns the Merkle tree of the inventory. Only buckets that changed since the last call are
     /// hashed.
     pub fn merkle(&self) -> Result<MerkleSummary, ChunkError> {
-        self.identity()?;
-        let mut state = self.state.lock();
+        self.check_listed(u8::MAX)?;
         let mut buckets = [merkle::bucket([].iter()); merkle::BUCKETS];
         for (first, bucket) in (0..=u8::MAX).zip(&mut buckets) {
+            let mut state = self.state.lock();
             *bucket = match state.buckets[usize::from(first)] {
                 Some(known) => known,
                 None => merkle::bucket(self.ids_of(&state, first)?.iter()),
@@ -46,7 +43,7 @@ impl FilesStore {
 
     /// Returns the ids of one bucket, in order.
     pub fn bucket(&self, bucket: u8) -> Result<Vec<ChunkId>, ChunkError> {
-        self.identity()?;
+        self.check_listed(bucket)?;
         self.ids_of(&self.state.lock(), bucket)
     }
 
@@ -61,38 +58,61 @@ impl FilesStore {
         Ok(ids)
     }
 
-    /// Returns names, lengths and tokens of one bucket as they are on the disk, in order.
-    pub fn deep_scan(&self, bucket: u8) -> Result<Vec<Held>, ChunkError> {
-        let ids = self
-            .layout
-            .scan(bucket)
-            .map_err(|trouble| self.poison_if_sync_failed(trouble))?;
-        self.held(&ids)
+    /// Returns the chunks of one bucket in order, without files that have disappeared.
+    pub fn entries(&self, bucket: u8) -> Result<Vec<Listed>, ChunkError> {
+        self.check_listed(bucket)?;
+        let boot = self.identity()?.boot;
+        let listed = |id, length: Option<u32>, draw| Listed {
+            id,
+            length: length.map(u64::from),
+            token: Token { boot, draw },
+        };
+
+        let state = self.state.lock();
+        let in_segments = self.layout.segments().entries(bucket);
+        let mut all: Vec<_> = in_segments
+            .map_err(|error| self.failed(error))?
+            .into_iter()
+            .map(|(id, length, draw)| listed(id, Some(length), draw))
+            .collect();
+        for (id, file) in state.files.bucket(bucket) {
+            match file.length {
+                Length::Unread => all.push(listed(*id, None, file.draw)),
+                Length::Bytes(bytes) => all.push(listed(*id, Some(bytes), file.draw)),
+                Length::Absent => {}
+            }
+        }
+        drop(state);
+
+        // After a failed put, a chunk can be in both places.
+        all.sort_by_key(|file| (file.id, Reverse(file.token.draw)));
+        all.dedup_by_key(|file| file.id);
+        Ok(all)
+    }
+
+    /// See [`api::ChunkStore::listing`].
+    pub fn listing(&self, bucket: u8, newest: usize) -> Result<Listing, ChunkError> {
+        let mut all = self.entries(bucket)?;
+        all.sort_by_key(|file| Reverse(file.token.draw));
+        let mut listing = Listing::default();
+        for (nth, file) in all.into_iter().enumerate() {
+            match file.length {
+                Some(length) if nth >= newest => listing.rest.add(&file.id, length),
+                _ => listing.files.push(file),
+            }
+        }
+        Ok(listing)
     }
 
     /// Returns number, size and sum of the files in each bucket from `first` on, until it has
     /// counted [`TALLY_FILES`].
     pub fn tally(&self, first: u8) -> Result<Vec<HoldingRow>, ChunkError> {
-        self.identity()?;
-        if first == 0 {
-            self.state.lock().audits += 1;
-            let lost = self.layout.segments().forget_cut_off();
-            if lost.map_err(|error| self.failed(error))? > 0 {
-                self.state.lock().buckets.fill(None);
-            }
-        }
+        self.check_walk()?;
         let (mut tallies, mut files) = (Vec::new(), 0);
         for bucket in first..=u8::MAX {
-            let ids = self
-                .layout
-                .scan(bucket)
-                .map_err(|trouble| self.poison_if_sync_failed(trouble))?;
-            self.forget_some_lengths(bucket);
             let mut tally = HoldingRow::default();
-            for id in ids {
-                if let Some(length) = self.known_length(id)? {
-                    tally.add(&id, length);
-                }
+            for file in self.entries(bucket)? {
+                tally.add(&file.id, file.length.unwrap_or(0));
             }
             files += tally.files;
             tallies.push(tally);
@@ -101,37 +121,5 @@ impl FilesStore {
             }
         }
         Ok(tallies)
-    }
-
-    /// Forgets the lengths of those files in a bucket whose turn it is.
-    fn forget_some_lengths(&self, bucket: u8) {
-        let mut state = self.state.lock();
-        let ids: Vec<_> = state.files.bucket(bucket).map(|(id, _)| *id).collect();
-        let turn = state.audits % ids.len().div_ceil(MEASURED_FILES).max(1);
-        for id in ids.iter().skip(turn * MEASURED_FILES).take(MEASURED_FILES) {
-            if let Some(file) = state.files.get_mut(id) {
-                file.length = None;
-            }
-        }
-    }
-
-    /// Returns the length of a chunk, from memory if possible.
-    fn known_length(&self, id: ChunkId) -> Result<Option<u64>, ChunkError> {
-        let known = self
-            .state
-            .lock()
-            .files
-            .get(&id)
-            .and_then(|file| file.length);
-        known.map_or_else(|| self.measure(id), |length| Ok(Some(length.into())))
-    }
-
-    /// Returns the length of a chunk as it is on the disk, and remembers it.
-    pub(super) fn measure(&self, id: ChunkId) -> Result<Option<u64>, ChunkError> {
-        let length = self.layout.length(id).map_err(|error| self.failed(error))?;
-        if let Some(file) = self.state.lock().files.get_mut(&id) {
-            file.length = length.and_then(|length| length.try_into().ok());
-        }
-        Ok(length)
     }
 }

@@ -12,7 +12,7 @@ use api::ChunkError;
 use api::chunk_store::{NodeIdentity, Stored};
 use domain::{ChunkId, Token};
 
-use super::{Callback, FilesStore, OwnFile, bucket_of};
+use super::{Callback, FilesStore, Length, OwnFile, bucket_of};
 use crate::error::DiskError;
 
 impl FilesStore {
@@ -23,21 +23,27 @@ impl FilesStore {
         if self.device.is_damaged(&id) {
             return Err(ChunkError::Damaged { id });
         }
-        if self.is_listed(&id)
-            && self
-                .layout
-                .length(id)
-                .map_err(|error| self.failed(error))?
-                .is_some()
-        {
-            Ok(Stored {
-                incarnation: identity.incarnation,
-                token: self.list_with_new_token(identity, id),
-                present: true,
-            })
-        } else {
-            Err(ChunkError::Missing { id })
-        }
+        let held = self.stat(id)?.ok_or(ChunkError::Missing { id })?;
+        Ok(Stored {
+            incarnation: identity.incarnation,
+            token: self.list_with_new_token(identity, id, held.length),
+            present: true,
+        })
+    }
+
+    /// Returns the tokens of those of `ids` that the node has, from memory.
+    pub fn tokens(&self, ids: &[ChunkId]) -> Result<Vec<(ChunkId, Token)>, ChunkError> {
+        let identity = self.identity()?;
+        self.check_listed(u8::MAX)?;
+        let is_there = |id: &&ChunkId| {
+            let file = self.state.lock().files.get(id);
+            file.is_some_and(|file| file.length != Length::Absent) || self.is_in_segment(id)
+        };
+        Ok(ids
+            .iter()
+            .filter(is_there)
+            .map(|id| (*id, self.token(identity, id)))
+            .collect())
     }
 
     /// Removes the chunk if `token` is its current token.
@@ -62,6 +68,8 @@ impl FilesStore {
     fn check_token(&self, id: ChunkId, token: Token) -> Result<(), ChunkError> {
         let identity = self.identity()?;
         self.poison.check()?;
+        // The listing could bring back the name of a deleted file.
+        self.check_listed(id.as_bytes()[0])?;
         if !self.is_listed(&id) {
             return Err(ChunkError::Missing { id });
         }
@@ -86,14 +94,25 @@ impl FilesStore {
         Ok(())
     }
 
-    pub(super) fn list_with_new_token(&self, identity: NodeIdentity, id: ChunkId) -> Token {
+    pub(super) fn list_with_new_token(
+        &self,
+        identity: NodeIdentity,
+        id: ChunkId,
+        bytes: u64,
+    ) -> Token {
         let mut state = self.state.lock();
         state.draws += 1;
         let draw = state.draws;
         if self.layout.segments().set_draw(&id, draw) {
             state.files.remove(&id);
         } else {
-            state.files.insert(id, OwnFile { draw, length: None });
+            state.files.insert(
+                id,
+                OwnFile {
+                    draw,
+                    length: Length::of(bytes),
+                },
+            );
         }
         state.buckets[bucket_of(&id)] = None;
         Token {

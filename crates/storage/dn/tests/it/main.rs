@@ -8,6 +8,7 @@ mod devices;
 mod faults;
 mod frames;
 mod generations;
+mod large;
 mod space;
 mod support;
 mod wire;

@@ -1,6 +1,7 @@
 //! The status and the real commands, while servers and disks fail.
 
 mod advice;
+mod aged_disks;
 mod bad_disks;
 mod full_disks;
 mod generations;

@@ -80,6 +80,12 @@ fn server_with_bad_links_is_named() {
     passes(Task::FailLinks, 0);
 }
 
+#[test]
+fn servers_stop_and_recover_while_disks_are_listed() {
+    passes(Task::Stop, 17);
+    passes(Task::RecoverWithBadDisk, 19);
+}
+
 /// The seed chooses the hardware.
 fn passes(task: Task, seed: u64) {
     run_task(seed, task, None).unwrap_or_else(|finding| panic!("{finding}"));

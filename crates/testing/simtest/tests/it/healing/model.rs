@@ -4,8 +4,8 @@
 //! The model has one chunk, three nodes and two wanted replicas. Processes take steps in any order:
 //! a gateway writes the chunk and loses its lease, the reconciler copies it, a release removes
 //! replicas and garbage, an audit removes files without a record, a reader looks the chunk up, and
-//! nodes fall silent and return. All reachable states are visited, breadth first, so a violation is
-//! found by the shortest sequence of events.
+//! nodes fall silent and return, or restart and list their files. All reachable states are
+//! visited, breadth first, so a violation is found by the shortest sequence of events.
 //!
 //! Each rule of the protocol can be left out. Then there must be a violation, which shows that the
 //! rule is needed and that the model would notice.
@@ -44,6 +44,10 @@ enum Rule {
     ZeroBefore,
     /// The record changes before the files are deleted.
     RecordFirst,
+    /// A node that lists its files is no evidence of a missing copy.
+    Listed,
+    /// The listing keeps the tokens that were drawn meanwhile.
+    Merge,
 }
 
 /// Which processes take part, besides the deletes.
@@ -55,6 +59,7 @@ struct Cast {
     audit: bool,
     reader: bool,
     faults: bool,
+    restarts: bool,
 }
 
 /// A put on its way: what its process knows, and under which lease.
@@ -108,6 +113,8 @@ struct ModelState {
     record: Option<Record>,
     /// The nodes that have the file.
     disk: Nodes,
+    /// The node that has not listed its files yet. It refuses deletes.
+    listing: Nodes,
     gateway: Writer,
     reconciler: Writer,
     release: Option<Doomed>,
@@ -138,8 +145,9 @@ fn run(scale: Scale) -> Result<()> {
         audit: names.contains('A'),
         reader: names.contains('D'),
         faults: names.contains('N'),
+        restarts: names.contains('L'),
     };
-    for names in ["GCR", "GRA", "CRD", "GAD", "CRN"] {
+    for names in ["GCR", "GRA", "CRD", "GAD", "CRN", "GRL", "GAL"] {
         let (states, violation) = explore(None, cast(names), limit);
         if let Some(violation) = violation {
             bail!("the protocol is wrong ({names}): {violation}");
@@ -155,6 +163,8 @@ fn run(scale: Scale) -> Result<()> {
         (Rule::Unchanged, "GRAD"),
         (Rule::ZeroBefore, "GRD"),
         (Rule::RecordFirst, "GR"),
+        (Rule::Listed, "L"),
+        (Rule::Merge, "GAL"),
     ];
     // The shortest violation without `Unchanged` is behind a million states.
     let is_fast = |(rule, _): &(Rule, &str)| !scale.is_small() || *rule != Rule::Unchanged;
@@ -183,6 +193,7 @@ fn explore(without: Option<Rule>, cast: Cast, limit: usize) -> (usize, Option<St
         present: ALL,
         record: (!cast.gateway).then_some(record),
         disk: if cast.gateway { 0 } else { 5 },
+        listing: 0,
         gateway: nobody,
         reconciler: nobody,
         release: None,
@@ -275,12 +286,18 @@ impl Model {
             };
             steps.push(("the object is removed", s.with_record(Some(removed))));
         }
-        for node in [1, 2, 4].into_iter().filter(|node| s.deletes & node != 0) {
+        for node in [1, 2, 4]
+            .into_iter()
+            .filter(|node| s.deletes & !s.listing & node != 0)
+        {
             let (deletes, disk) = (s.deletes & !node, s.disk & !node);
             steps.push(("a node deletes", ModelState { deletes, disk, ..s }));
         }
         if self.cast.faults {
             self.faults(s, &mut steps);
+        }
+        if self.cast.restarts {
+            self.restarts(s, &mut steps);
         }
         if self.cast.gateway {
             self.gateway(s, &mut steps);
@@ -312,6 +329,27 @@ impl Model {
                 let present = ALL & !node;
                 steps.push(("a node falls silent", ModelState { present, ..s }));
             }
+        }
+    }
+
+    /// One node at a time restarts, and serves before it has listed its files.
+    fn restarts(&self, s: ModelState, steps: &mut Steps) {
+        if s.listing == 0 {
+            for listing in [1, 2, 4] {
+                steps.push((
+                    "a node restarts",
+                    ModelState { listing, ..s }.with_new_token(listing),
+                ));
+            }
+            return;
+        }
+        steps.push(("its listing ends", ModelState { listing: 0, ..s }));
+        if let Some(record) = s.record.filter(|_| !self.has(Rule::Listed)) {
+            let replicas = record.replicas & !s.listing;
+            steps.push((
+                "an audit misses its file",
+                s.with_record(Some(Record { replicas, ..record })),
+            ));
         }
     }
 
@@ -451,17 +489,16 @@ impl Model {
 
     /// A node has stored the file, and has drawn a new token.
     fn respond_to(&self, s: ModelState, node: Nodes) -> ModelState {
-        let mut next = ModelState {
+        let next = ModelState {
             disk: s.disk | node,
             ..s
         };
-        if self.has(Rule::Token) {
-            next.deletes &= !node;
-            for plan in [&mut next.release, &mut next.audit].into_iter().flatten() {
-                plan.valid &= !node;
-            }
+        let is_reset = s.listing == node && !self.has(Rule::Merge);
+        if self.has(Rule::Token) && !is_reset {
+            next.with_new_token(node)
+        } else {
+            next
         }
-        next
     }
 
     fn release(&self, s: ModelState, steps: &mut Steps) {
@@ -634,6 +671,14 @@ fn first_two(layout: bool, nodes: Nodes) -> Nodes {
 impl ModelState {
     fn with_record(self, record: Option<Record>) -> Self {
         Self { record, ..self }
+    }
+
+    fn with_new_token(mut self, node: Nodes) -> Self {
+        self.deletes &= !node;
+        for plan in [&mut self.release, &mut self.audit].into_iter().flatten() {
+            plan.valid &= !node;
+        }
+        self
     }
 
     /// Removes replicas that do not count, once two others do. No file is deleted by that.

@@ -1,0 +1,105 @@
+//! Finds the files that make the sums of a part differ, with as few reads of records as possible.
+//!
+//! 1. Usually, puts were in progress. So the node names its newest files, and sums up the rest.
+//! 2. Otherwise it names all files of the part. This finds old files without a record.
+//! 3. Only a missing file needs all records of the part, of all nodes: its name is unknown.
+//!
+//! The first two steps look the names up. If the recorded ones and the rest add up to the recorded
+//! sum, nothing is missing. That needs no length from the disk for the named files, so it also
+//! works right after a start.
+
+use std::collections::BTreeMap;
+
+use api::chunk_store::Listed;
+use api::pass::Share;
+use api::{ChunkStore, MetaError};
+use domain::{ChunkId, Incarnation, NodeId};
+use meta::query;
+use meta::recorded_files::{RecordedFile, Search};
+
+use super::unavailable;
+use crate::core::Core;
+
+/// Files that the first step names.
+const NEWEST: usize = 256;
+
+/// Records that are read at once.
+const PAGE: usize = 1024;
+
+/// The share of a thread for these reads.
+const SHARE: Share = Share::percent(50);
+
+/// Both sides of a part. Files that are known to be in order may be left out of both.
+pub(super) struct Part {
+    /// The log index of the records. The node was asked later.
+    pub seen: u64,
+    pub held: BTreeMap<ChunkId, Listed>,
+    pub recorded: BTreeMap<ChunkId, Vec<RecordedFile>>,
+}
+
+pub(super) async fn read(
+    core: &Core,
+    (node, incarnation): (NodeId, Incarnation),
+    store: &dyn ChunkStore,
+    part: u8,
+) -> Result<Part, MetaError> {
+    for newest in [NEWEST, u32::MAX as usize] {
+        let tables = core.read().await?;
+        let (seen, layout) = (tables.index(), core.layout(&tables)?);
+        let listing = store.listing(part, newest).await.map_err(unavailable)?;
+        let held: BTreeMap<_, _> = listing.files.iter().map(|file| (file.id, *file)).collect();
+
+        let mut ids: Vec<_> = held.keys().copied().collect();
+        let (rows, nodes) = (tables.clone(), layout.clone());
+        let look_up = move |search: &mut Search| {
+            for id in ids.split_off(ids.len().saturating_sub(PAGE)) {
+                search.look_up(&rows, &nodes, id)?;
+            }
+            Ok(!ids.is_empty())
+        };
+        let recorded = in_pages(core, Search::new(&tables, node, part)?, look_up).await?;
+        let mut sum = listing.rest;
+        for (id, files) in &recorded {
+            sum.add(id, files[0].bytes.into());
+        }
+        if sum == query::holding(&tables, node, incarnation, part)? {
+            return Ok(Part {
+                seen,
+                held,
+                recorded,
+            });
+        }
+
+        if listing.rest.files == 0 {
+            let search = Search::new(&tables, node, part)?;
+            let scan = move |search: &mut Search| Ok(search.read_page(&tables, &layout, PAGE)?);
+            let recorded = in_pages(core, search, scan).await?;
+            return Ok(Part {
+                seen,
+                held,
+                recorded,
+            });
+        }
+    }
+    Err(unavailable(format!("node {node} does not name its files")))
+}
+
+/// Calls `page` until it returns `false`. Rows may not be in memory, so each call is a disk job.
+async fn in_pages(
+    core: &Core,
+    mut search: Search,
+    mut page: impl FnMut(&mut Search) -> Result<bool, MetaError> + Send + 'static,
+) -> Result<BTreeMap<ChunkId, Vec<RecordedFile>>, MetaError> {
+    loop {
+        let begun = core.clock.monotonic();
+        let job = move || Ok((page(&mut search), search, page));
+        let has_more;
+        (has_more, search, page) = api::disk::run(&**core.group.disk(), job)
+            .await
+            .map_err(unavailable)?;
+        if !has_more? {
+            return Ok(search.files);
+        }
+        tokio::time::sleep(SHARE.rest_after(core.clock.monotonic().saturating_sub(begun))).await;
+    }
+}

@@ -1,0 +1,195 @@
+//! The disk jobs of a node: how many run, whose come first, and whether the disk hangs.
+//!
+//! While clients use the node, it runs one job of repairs, audits and scrubs at a time, and
+//! otherwise up to four. Work that can wait also rests then, so that it takes only a share of the
+//! disk. So nothing needs a limit that somebody has to tune.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use api::pass::Share;
+use api::{ChunkError, Clock, disk};
+use parking_lot::Mutex;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+
+use super::{Node, Shared};
+use crate::store::FilesStore;
+
+/// Maximum number of jobs at the same time, apart from a probe. Each has a thread, also while the
+/// disk hangs.
+const MAX_JOBS: usize = 16;
+
+/// Maximum number of these jobs for background requests.
+const BACKGROUND_JOBS: u32 = 4;
+
+/// The share of all work that can wait, while clients use the disk.
+const SHARE: Share = Share::percent(12);
+
+/// Time after a client's job in which its next one is expected.
+const CLIENT_PAUSE: Duration = Duration::from_millis(200);
+
+/// Shorter rests add up, because timers are not more exact.
+const MIN_REST: Duration = Duration::from_millis(5);
+
+/// Callers have time limits.
+const MAX_REST: Duration = Duration::from_secs(1);
+
+/// The queue in which a job waits.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Queue {
+    Clients,
+    Background,
+    /// A busy node must not look silent.
+    Probes,
+}
+
+/// The disk jobs that have not ended.
+pub(super) struct Jobs {
+    pub clock: Arc<dyn Clock>,
+    slots: Arc<Semaphore>,
+    background_slots: Arc<Semaphore>,
+    probe_slot: Arc<Semaphore>,
+    state: Mutex<JobsState>,
+}
+
+/// All times are monotonic.
+#[derive(Default)]
+struct JobsState {
+    /// Start times. Several jobs can start at the same time, so each has a number.
+    begun: BTreeSet<(Duration, u64)>,
+    /// Number of those that are not in the background.
+    of_clients: u32,
+    used_until: Duration,
+    rest_until: Duration,
+}
+
+/// A disk job that has not ended. Dropping it ends it.
+pub(super) struct Job {
+    jobs: Arc<Jobs>,
+    at: (Duration, u64),
+    is_background: bool,
+}
+
+impl Jobs {
+    pub fn new(clock: Arc<dyn Clock>) -> Arc<Self> {
+        Arc::new(Self {
+            clock,
+            slots: Arc::new(Semaphore::new(MAX_JOBS)),
+            background_slots: Arc::new(Semaphore::new(BACKGROUND_JOBS as usize)),
+            probe_slot: Arc::new(Semaphore::new(1)),
+            state: Mutex::default(),
+        })
+    }
+
+    pub fn begin(self: &Arc<Self>, is_background: bool) -> Job {
+        let now = self.clock.monotonic();
+        let mut state = self.state.lock();
+        let same = state.begun.range((now, 0)..=(now, u64::MAX)).next_back();
+        let at = (now, same.map_or(0, |(_, number)| number + 1));
+        state.begun.insert(at);
+        if !is_background {
+            state.of_clients += 1;
+            state.used_until = now + CLIENT_PAUSE;
+        }
+        Job {
+            jobs: self.clone(),
+            at,
+            is_background,
+        }
+    }
+
+    /// Returns the age of the oldest job.
+    pub fn oldest(&self) -> Duration {
+        let oldest = self.state.lock().begun.first().map(|(begun, _)| *begun);
+        oldest.map_or(Duration::ZERO, |begun| {
+            self.clock.monotonic().saturating_sub(begun)
+        })
+    }
+
+    /// Runs `work`. If it `is_paced`, its time adds to the next [`Self::rest`].
+    pub fn charge<T>(&self, is_paced: bool, work: impl FnOnce() -> T) -> T {
+        let begun = self.clock.monotonic();
+        let result = work();
+        let (now, mut state) = (self.clock.monotonic(), self.state.lock());
+        if is_paced && (state.of_clients > 0 || now < state.used_until) {
+            // The jobs of the clients had their turns in this time, too.
+            let worked = now.saturating_sub(begun) / (1 + state.of_clients);
+            let until = state.rest_until.max(now) + SHARE.rest_after(worked);
+            state.rest_until = until.min(now + MAX_REST);
+        }
+        result
+    }
+
+    /// Waits until paced work may go on.
+    pub async fn rest(&self) {
+        let until = self.state.lock().rest_until;
+        let rest = until.saturating_sub(self.clock.monotonic());
+        if rest >= MIN_REST {
+            tokio::time::sleep(rest).await;
+        }
+    }
+
+    /// Waits until a job may use the disk.
+    async fn turn(&self, queue: Queue) -> [Option<OwnedSemaphorePermit>; 2] {
+        let (background, slots) = match queue {
+            Queue::Clients => (None, &self.slots),
+            Queue::Probes => (None, &self.probe_slot),
+            Queue::Background => {
+                let is_used = self.state.lock().of_clients > 0;
+                let share = if is_used { BACKGROUND_JOBS } else { 1 };
+                let permit = self.background_slots.clone().acquire_many_owned(share);
+                (permit.await.ok(), &self.slots)
+            }
+        };
+        [background, slots.clone().acquire_owned().await.ok()]
+    }
+}
+
+impl Drop for Job {
+    fn drop(&mut self) {
+        let mut state = self.jobs.state.lock();
+        state.begun.remove(&self.at);
+        state.of_clients -= u32::from(!self.is_background);
+    }
+}
+
+impl Shared {
+    pub(super) async fn job<T: Send + 'static>(
+        &self,
+        queue: Queue,
+        work: impl FnOnce(&FilesStore) -> Result<T, ChunkError> + Send + 'static,
+    ) -> Result<T, ChunkError> {
+        // A caller that gives up while it waits takes no thread.
+        let turn = self.jobs.turn(queue).await;
+        let store = self.store.clone();
+        let timed = self.jobs.begin(queue != Queue::Clients);
+        let work = move || {
+            let _until_done = (timed, turn);
+            work(&store)
+        };
+        let done = disk::run(&*self.disk, move || Ok(work())).await;
+        done.unwrap_or_else(|error| {
+            Err(ChunkError::Disk {
+                reason: error.to_string(),
+            })
+        })
+    }
+}
+
+impl Node {
+    pub(super) fn queue(&self) -> Queue {
+        if self.is_background {
+            Queue::Background
+        } else {
+            Queue::Clients
+        }
+    }
+
+    pub(super) async fn job<T: Send + 'static>(
+        &self,
+        work: impl FnOnce(&FilesStore) -> Result<T, ChunkError> + Send + 'static,
+    ) -> Result<T, ChunkError> {
+        self.shared.job(self.queue(), work).await
+    }
+}

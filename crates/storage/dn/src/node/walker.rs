@@ -1,0 +1,137 @@
+//! Runs work that grows with the number of files in short steps, each a disk job of its own.
+//!
+//! So clients get their turns in between, and an old job always means that the disk makes no
+//! progress. A small store is walked while its audit waits. A large one is walked in the
+//! background, and the next audit sees the result.
+
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use api::ChunkError;
+use api::background::essential;
+use tokio::sync::mpsc;
+
+use super::jobs::Queue;
+use super::{Node, Shared};
+use crate::store::FilesStore;
+use crate::store::walk::{Goal, Walk};
+
+/// A step ends after this time.
+const STEP_TIME: Duration = Duration::from_millis(20);
+
+/// Maximum number of operations in a step of a large store. Simulated time stands still in a job.
+const STEP_OPERATIONS: usize = 16;
+
+/// Pause after an error of a walk.
+const RETRY: Duration = Duration::from_secs(5);
+
+/// One operation of some work. Returns whether there are more.
+type Operation<W> = fn(&FilesStore, &mut W) -> Result<bool, ChunkError>;
+
+/// Starts the task for the walks in the background. It does not keep the directory open.
+pub(super) fn spawn(shared: &Arc<Shared>, mut woken: mpsc::Receiver<()>) {
+    let node = Arc::downgrade(shared);
+    tokio::spawn(essential("walks", async move {
+        loop {
+            while let Some(walk) = node.upgrade().and_then(|node| node.store.running_walk()) {
+                if let Err(error) = complete(&node, walk).await {
+                    tracing::warn!(%error, "the files of a disk cannot be listed, will retry");
+                    tokio::time::sleep(RETRY).await;
+                }
+            }
+            if woken.recv().await.is_none() {
+                return;
+            }
+        }
+    }));
+}
+
+async fn complete(node: &Weak<Shared>, mut walk: Walk) -> Result<(), ChunkError> {
+    // Deletes and the next restart of a server wait for the listing.
+    let is_paced = walk.goal != Goal::Listing;
+    let mut has_more = true;
+    while has_more && let Some(shared) = node.upgrade() {
+        let step = shared.step(Queue::Background, is_paced, walk, FilesStore::advance);
+        (walk, has_more) = step.await?;
+        let jobs = shared.jobs.clone();
+        drop(shared);
+        if is_paced {
+            jobs.rest().await;
+        }
+        tokio::task::yield_now().await;
+    }
+    Ok(())
+}
+
+impl Shared {
+    /// Runs some operations in one job. Also returns whether there are more.
+    async fn step<W: Send + 'static>(
+        &self,
+        queue: Queue,
+        is_paced: bool,
+        mut work: W,
+        operation: Operation<W>,
+    ) -> Result<(W, bool), ChunkError> {
+        let jobs = self.jobs.clone();
+        let limit = if self.store.is_small() {
+            usize::MAX
+        } else {
+            STEP_OPERATIONS
+        };
+        let step = move |store: &FilesStore| {
+            let end = jobs.clock.monotonic() + STEP_TIME;
+            for _ in (0..limit).take_while(|_| jobs.clock.monotonic() < end) {
+                if !jobs.charge(is_paced, || operation(store, &mut work))? {
+                    return Ok((work, false));
+                }
+            }
+            Ok((work, true))
+        };
+        self.job(queue, step).await
+    }
+}
+
+impl Node {
+    /// Runs all operations of some work for the caller.
+    pub(super) async fn in_steps<W: Send + 'static>(
+        &self,
+        mut work: W,
+        operation: Operation<W>,
+    ) -> Result<W, ChunkError> {
+        let mut has_more = true;
+        while has_more {
+            (work, has_more) = self
+                .shared
+                .step(self.queue(), false, work, operation)
+                .await?;
+        }
+        Ok(work)
+    }
+
+    /// Compares the inventory with the disk, or begins to.
+    pub(super) async fn check_files(&self) -> Result<(), ChunkError> {
+        let store = &self.shared.store;
+        store.check_listed(u8::MAX)?;
+        if store.is_small() {
+            self.in_steps(store.check()?, FilesStore::advance).await?;
+        } else if store.begin_check() {
+            // If the channel is full, the task wakes anyway.
+            self.shared.wake_walker.try_send(()).ok();
+        }
+        Ok(())
+    }
+
+    /// Reads the lengths in a bucket. A large store trusts those that it knows.
+    pub(super) async fn read_lengths(&self, bucket: u8) -> Result<(), ChunkError> {
+        let store = &self.shared.store;
+        store.check_listed(bucket)?;
+        let goal = if store.is_small() {
+            Goal::AllLengths
+        } else {
+            Goal::UnreadLengths
+        };
+        self.in_steps(Walk::of_bucket(goal, bucket), FilesStore::advance)
+            .await
+            .map(drop)
+    }
+}

@@ -1,0 +1,133 @@
+//! Hard disks whose listing takes longer than the repair delay.
+
+use std::path::PathBuf;
+
+use api::Disk;
+use api::pass::PassKind;
+use api::repair::DataState;
+use domain::ChunkId;
+use domain::view::Health;
+use sim::cluster::on_one_thread;
+use sim::mounts::MountFault;
+use simtest::site::REPAIR_AFTER;
+
+use super::*;
+
+#[test]
+fn rebooted_disk_serves_and_is_neither_down_nor_safe_while_it_is_listed() {
+    on_one_thread(async {
+        let site = start_aged(THREE).await;
+        reboot(&site, 2).await;
+        until(&site, 0, is_listing).await;
+        read(&site, 2, 0..10).await;
+        put(&site, 2, 10..12).await;
+        expect(
+            &site,
+            0,
+            "kvfs cluster check --without server1",
+            1,
+            "% listed",
+        )
+        .await;
+
+        let mut listed_for = SECOND;
+        while let Some(status) = site.status(0).await.ok().filter(is_listing) {
+            assert!(
+                status
+                    .nodes
+                    .iter()
+                    .all(|node| node.health == Health::Up && !node.lost)
+            );
+            assert_ne!(status.data.state, DataState::Safe);
+            assert!(listed_for < 4 * REPAIR_AFTER, "the listing does not end");
+            pass(SECOND).await;
+            listed_for += SECOND;
+        }
+        assert!(listed_for > REPAIR_AFTER, "{listed_for:?}");
+        let status = until_verdict(&site, 0, VerdictCode::Safe).await;
+        assert!(
+            status.repair.replicas < 5,
+            "only missed writes are copied: {:?}",
+            status.repair
+        );
+    })
+}
+
+#[test]
+fn disk_that_hangs_during_its_listing_is_found_and_lost() {
+    on_one_thread(async {
+        let site = start_aged(Shape::of(&[3])).await;
+        reboot(&site, 0).await;
+        until(&site, 0, is_listing).await;
+        site.mounts(0).fail("/mnt/d2".as_ref(), MountFault::Hanging);
+        pass(api::chunk_store::HUNG_DISK + 8 * SECOND).await;
+        assert_eq!(site.status(0).await.unwrap().nodes[1].health, Health::Down);
+        until(&site, 0, |status| status.nodes[1].lost).await;
+    })
+}
+
+#[test]
+fn missing_file_is_repaired_before_safe_and_a_short_one_after_the_lengths() {
+    on_one_thread(async {
+        let site = start_aged(Shape::of(&[3])).await;
+        let path = |nth| {
+            let name = ChunkId::of(&body(nth)).to_hex();
+            PathBuf::from(format!("/mnt/d2/kvfs/chunks/{}/{}", &name[..2], &name[2..]))
+        };
+        let files = site.files(0);
+        files.remove(&path(5)).unwrap();
+        files.open(&path(6)).unwrap().set_len(1).unwrap();
+        reboot(&site, 0).await;
+
+        until_verdict(&site, 0, VerdictCode::Safe).await;
+        assert!(files.exists(&path(5)));
+        until(&site, 0, |_| files.len(&path(6)).unwrap() == 100).await;
+    })
+}
+
+#[test]
+fn recovery_waits_for_the_listing() {
+    on_one_thread(async {
+        let site = start_aged(Shape::of(&[3])).await;
+        lose_data_dirs(&site).await;
+        reboot(&site, 0).await;
+        expect(&site, 0, "kvfs cluster recover", 0, "recovered;").await;
+        until_verdict(&site, 0, VerdictCode::Safe).await;
+        read(&site, 0, 0..10).await;
+    })
+}
+
+/// The objects 5 to 9 have files of their own.
+async fn start_aged(shape: Shape) -> Site {
+    let site = start(Shape {
+        is_aged: true,
+        ..shape
+    })
+    .await;
+    for nth in site.running() {
+        site.cluster
+            .configure(Server(nth), |config| config.nodes.segments = None);
+        site.restart(nth).await;
+        until_verdict(&site, 0, VerdictCode::Safe).await;
+    }
+    put(&site, 0, 5..10).await;
+    pass(10 * SECOND).await;
+    site
+}
+
+async fn reboot(site: &Site, nth: usize) {
+    site.cluster
+        .power()
+        .set_seek_time(Server(nth), SECOND * 3 / 10);
+    site.cluster.kill(Server(nth));
+    site.switch_on(nth);
+    pass(10 * SECOND).await;
+}
+
+fn is_listing(status: &ClusterStatus) -> bool {
+    status
+        .data
+        .passes
+        .iter()
+        .any(|pass| pass.kind == PassKind::Listing)
+}

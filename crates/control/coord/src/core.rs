@@ -24,6 +24,7 @@ use datapath::Connect;
 use domain::NodeId;
 use domain::layout::Layout;
 use domain::record::ClusterRow;
+use domain::redundancy::count_disks;
 use domain::registry::{Loss, LossCause, NodeRow};
 use domain::urlkey::UrlKey;
 use domain::view::{ClusterView, Health, NodeView};
@@ -385,6 +386,8 @@ impl Core {
             NodeView::of(id, row, health(&id), cluster.generation)
         };
         let nodes: Vec<_> = rows.into_iter().map(view).collect();
+        let setting = query::store_redundancy(&tables)?;
+        let scheme = setting.and_then(|setting| setting.scheme(&count_disks(&nodes)));
         self.view.send_if_modified(|known| {
             let next = ClusterView {
                 revision: known.revision,
@@ -396,7 +399,8 @@ impl Core {
                 keys_revision: cluster.keys_revision,
                 policies,
                 outdated: cluster.outdated,
-            };
+            }
+            .with_store_scheme(scheme);
             let changed = next != *known;
             *known = next;
             known.revision += u64::from(changed);

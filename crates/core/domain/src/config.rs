@@ -34,6 +34,9 @@ pub const UNCONFIRMED_SECRET: &str = "servers/unconfirmed-secret";
 /// JSON string, or `null`.
 pub const DEFAULT_HISTORY: &str = "servers/default-history";
 
+/// The path of the row with the [redundancy](crate::redundancy) of the store, as a JSON string.
+pub const REDUNDANCY: &str = "servers/redundancy";
+
 /// The path of the row whose secret has the [`root_key_hash`] of each root key that was set, newest
 /// first. The first one is the root key of the store.
 pub const ROOT_KEYS: &str = "servers/root-keys";

@@ -116,6 +116,10 @@ pub const SIGN_OUT_LEVEL: u32 = 15;
 /// recorded, and one gateway applies the lifecycle rules.
 pub const PASSES_LEVEL: u32 = 15;
 
+/// From this level on, a store can choose its [redundancy](crate::redundancy). Gateways need it as
+/// soon as it has that setting.
+pub const REDUNDANCY_LEVEL: u32 = 15;
+
 /// The longest name of a lease's holder, in characters, including its level.
 pub const MAX_HOLDER_CHARS: usize = 128;
 

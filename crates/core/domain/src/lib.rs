@@ -36,6 +36,7 @@ pub mod placement;
 pub mod policy;
 pub mod quorum;
 pub mod record;
+pub mod redundancy;
 pub mod registry;
 pub mod repair;
 pub mod secret;

@@ -16,6 +16,9 @@ pub const SELF_CHECK_BUCKET: &str = "kvfs-selfcheck";
 pub struct BucketName(String);
 
 impl BucketName {
+    /// The empty name, which stands for the whole store in the policies of a view.
+    pub(crate) const STORE: Self = Self(String::new());
+
     /// Checks `name` against the rule above.
     pub fn parse(name: &str) -> Result<Self, ParseError> {
         let allowed = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'.' | b'_' | b'-');

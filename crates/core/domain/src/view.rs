@@ -4,9 +4,9 @@
 use serde::{Deserialize, Serialize};
 
 use crate::placement::topology::{self, PlacementRequest, Ranked, Site};
-use crate::policy::StoragePolicy;
+use crate::policy::{Redundancy, StoragePolicy};
 use crate::registry::{Directory, NodeRow, NodeState};
-use crate::{BucketName, ChunkId, ClassId, Incarnation, NodeId, StripeId};
+use crate::{BucketName, ChunkId, ClassId, Incarnation, NodeId, Scheme, StripeId};
 
 /// The health of a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -144,7 +144,8 @@ pub struct ClusterView {
     pub classes: Vec<String>,
     /// Grows with every change of a URL key or credential. Gateways then request them again.
     pub keys_revision: u64,
-    /// The policies of buckets that have one, by name.
+    /// The policies of buckets that have one, by name. The format of a view is fixed, so
+    /// [`Self::store_scheme`] is here too, under the empty name.
     pub policies: Vec<(BucketName, StoragePolicy)>,
     /// The reason why the metadata accepts no changes, if a data node has seen newer ones.
     pub outdated: Option<String>,
@@ -200,6 +201,26 @@ impl ClusterView {
             .policies
             .binary_search_by(|(name, _)| name.as_str().cmp(bucket.as_str()));
         found.map_or_else(|_| StoragePolicy::default(), |place| self.policies[place].1)
+    }
+
+    /// Returns the scheme that the store has [chosen](crate::redundancy). `None` means copies.
+    pub fn store_scheme(&self) -> Option<Scheme> {
+        match self.policy(&BucketName::STORE).keep {
+            Redundancy::Stripes(scheme) => Some(scheme),
+            Redundancy::AsConfigured | Redundancy::Copies(_) => None,
+        }
+    }
+
+    /// Adds the scheme of the store to a view that has none.
+    pub fn with_store_scheme(mut self, scheme: Option<Scheme>) -> Self {
+        if let Some(scheme) = scheme {
+            let policy = StoragePolicy {
+                keep: Redundancy::Stripes(scheme),
+                ..StoragePolicy::default()
+            };
+            self.policies.insert(0, (BucketName::STORE, policy));
+        }
+        self
     }
 
     /// Returns the node with this number.

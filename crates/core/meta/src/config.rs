@@ -2,8 +2,9 @@
 
 use domain::config::{
     ConfigRow, IDENTITIES, MAX_ALL_ROWS, MAX_CHANGED_ROWS, MAX_IDENTITY_BYTES, MAX_ROW_BYTES,
-    MAX_ROWS, SealedValue, USER_KEYS,
+    MAX_ROWS, REDUNDANCY, SealedValue, USER_KEYS,
 };
+use domain::redundancy::StoreRedundancy;
 
 use crate::command::{Reply, level_of_rows};
 use crate::machine::{CommandError, Machine, damaged_key, decode};
@@ -36,6 +37,17 @@ pub fn has_identities(tables: &dyn Tables, account: &str) -> Result<bool, Storag
 pub fn was_removed(tables: &dyn Tables, account: &str) -> Result<bool, StorageError> {
     let path = domain::former::removed_account(account);
     Ok(tables.get(Table::Config, path.as_bytes())?.is_some())
+}
+
+/// Returns the redundancy of the store, if it has that setting.
+pub fn store_redundancy(tables: &dyn Tables) -> Result<Option<StoreRedundancy>, StorageError> {
+    let Some(bytes) = tables.get(Table::Config, REDUNDANCY.as_bytes())? else {
+        return Ok(None);
+    };
+    let row: ConfigRow = decode(Table::Config, &bytes)?;
+    // Without a known value the store has copies, which fit all disks.
+    let text = serde_json::from_slice::<String>(&row.value.document).ok();
+    Ok(text.and_then(|text| text.parse().ok()))
 }
 
 /// Returns all rows but those of identities.

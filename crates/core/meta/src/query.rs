@@ -27,7 +27,9 @@ use crate::tables::{StorageError, Table, Tables};
 
 pub use crate::accounts::bucket_limit;
 pub use crate::browse::browse;
-pub use crate::config::{config, has_identities, identities, plain_config, was_removed};
+pub use crate::config::{
+    config, has_identities, identities, plain_config, store_redundancy, was_removed,
+};
 pub use crate::encryption::{bucket_encryption, envelope};
 pub use crate::machine::{body, leases, nodes, unit};
 pub use crate::uploads::{parts, parts_of_body, upload};

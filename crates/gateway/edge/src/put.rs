@@ -44,9 +44,9 @@ pub(crate) async fn put(
     }
     let request = request(edge, &name, &parts.headers)?;
     // Only for the metrics. `Objects::put` resolves it again.
-    let policy = edge
-        .objects
-        .resolve_policy(&name.bucket, request.keep, request.write_quorum)?;
+    let policy =
+        edge.objects
+            .resolve_native_policy(&name.bucket, request.keep, request.write_quorum)?;
     let own_quorum = request.write_quorum.filter(|_| policy.scheme.is_none());
 
     edge.counts.put(policy.scheme.is_some(), own_quorum);
@@ -102,7 +102,7 @@ fn request(edge: &Edge, name: &ObjectName, headers: &HeaderMap) -> Result<PutReq
             Some(wanted) => {
                 let copies = edge
                     .objects
-                    .resolve_policy(&name.bucket, keep, Some(1))?
+                    .resolve_native_policy(&name.bucket, keep, Some(1))?
                     .copies;
                 let parsed = quorum::parse("X-KVFS-W", wanted, copies, 1);
                 Some(parsed.map_err(|error| bad_argument(error.to_string()))?)

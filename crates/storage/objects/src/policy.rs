@@ -1,13 +1,16 @@
 //! The redundancy of a new object. The request decides first, then the policy of the bucket, then
-//! the configuration of the service.
+//! the configuration of the service, and then the [choice of the store](domain::redundancy).
 
 use api::reads::BodyRedundancy;
+use domain::chunking::ChunkMode;
 use domain::policy::{Redundancy, StoragePolicy};
 use domain::quorum::{self, QuorumError};
+use domain::redundancy::COPIED_BYTES;
 use domain::stripe::SMALL_BODY_BYTES;
 use domain::{BucketName, Scheme};
 
 use crate::error::ObjectError;
+use crate::put::BodyRequest;
 use crate::service::Objects;
 
 /// The redundancy of an object.
@@ -19,6 +22,8 @@ pub struct ResolvedPolicy {
     pub copies: u8,
     /// Write quorum: the number of copies that must be durable.
     pub quorum: u8,
+    /// With a scheme, bodies up to this length have M + 1 copies.
+    pub small_bytes: u64,
 }
 
 impl ResolvedPolicy {
@@ -36,7 +41,7 @@ impl ResolvedPolicy {
 
     /// Returns whether a body is stored with this redundancy, or with more copies.
     pub fn is_met_by(&self, body: &BodyRedundancy) -> bool {
-        let is_small = u64::from(body.longest_chunk) <= SMALL_BODY_BYTES;
+        let is_small = u64::from(body.longest_chunk) <= self.small_bytes;
         let has_chunks = |copies| body.fewest_copies.is_none_or(|fewest| fewest >= copies);
         body.schemes.iter().all(|found| Some(*found) == self.scheme)
             && match self.scheme {
@@ -52,16 +57,31 @@ impl Objects {
         self.view().policy(bucket)
     }
 
+    /// Returns the redundancy of S3 objects in buckets without a policy.
+    pub fn default_policy(&self) -> Result<ResolvedPolicy, ObjectError> {
+        let policy = StoragePolicy::default();
+        self.resolve(policy, self.chosen_scheme(policy), policy.keep, None)
+    }
+
     /// Returns the redundancy of the settings, and that of each bucket with a policy.
     pub fn all_policies(&self) -> Vec<ResolvedPolicy> {
         let view = self.view();
         let policies = view
             .policies
             .iter()
+            .filter(|(bucket, _)| !bucket.as_str().is_empty())
             .map(|(_, policy)| *policy)
             .chain([StoragePolicy::default()]);
         policies
-            .filter_map(|policy| self.resolve(policy, Redundancy::AsConfigured, None).ok())
+            .filter_map(|policy| {
+                self.resolve(
+                    policy,
+                    self.chosen_scheme(policy),
+                    Redundancy::AsConfigured,
+                    None,
+                )
+                .ok()
+            })
             .collect()
     }
 
@@ -79,7 +99,7 @@ impl Objects {
         quorums.max().unwrap_or(1)
     }
 
-    /// Returns the redundancy of a new object in `bucket` whose request contains `keep` and
+    /// Returns the redundancy of a new S3 object in `bucket` whose request contains `keep` and
     /// `write_quorum`.
     pub fn resolve_policy(
         &self,
@@ -87,12 +107,59 @@ impl Objects {
         keep: Redundancy,
         write_quorum: Option<u8>,
     ) -> Result<ResolvedPolicy, ObjectError> {
-        self.resolve(self.policy(bucket), keep, write_quorum)
+        let policy = self.policy(bucket);
+        self.resolve(policy, self.chosen_scheme(policy), keep, write_quorum)
+    }
+
+    /// Does the same for the native API. Its responses and ETags show how an object is stored, so
+    /// it ignores the choice of the store.
+    pub fn resolve_native_policy(
+        &self,
+        bucket: &BucketName,
+        keep: Redundancy,
+        write_quorum: Option<u8>,
+    ) -> Result<ResolvedPolicy, ObjectError> {
+        self.resolve(self.policy(bucket), None, keep, write_quorum)
+    }
+
+    /// Returns the redundancy of one body. With the scheme of the store, a short one takes the
+    /// path of copies from the start.
+    pub(crate) fn policy_of(&self, request: &BodyRequest) -> Result<ResolvedPolicy, ObjectError> {
+        if !request.has_long_shards {
+            return self.resolve_native_policy(&request.bucket, request.keep, request.write_quorum);
+        }
+        let policy = self.resolve_policy(&request.bucket, request.keep, request.write_quorum)?;
+        let is_copied = policy.small_bytes == COPIED_BYTES
+            && request.length.is_some_and(|length| length <= COPIED_BYTES);
+        Ok(match policy.scheme {
+            Some(scheme) if is_copied => ResolvedPolicy {
+                scheme: None,
+                copies: scheme.small_copies(),
+                quorum: self
+                    .settings()
+                    .possible(scheme.small_quorum(), &self.view().nodes),
+                ..policy
+            },
+            _ => policy,
+        })
+    }
+
+    /// Returns the scheme of the store, unless a policy or a setting asks for something else.
+    fn chosen_scheme(&self, policy: StoragePolicy) -> Option<Scheme> {
+        let settings = self.settings();
+        let applies = policy == StoragePolicy::default()
+            && settings.begins_small
+            && settings.keep == Redundancy::AsConfigured
+            && settings.chunk_mode == ChunkMode::Fixed
+            && settings.prefer.is_none();
+        let scheme = self.view().store_scheme();
+        scheme.filter(|scheme| applies && self.has_memory_for(*scheme))
     }
 
     fn resolve(
         &self,
         policy: StoragePolicy,
+        chosen: Option<Scheme>,
         keep: Redundancy,
         write_quorum: Option<u8>,
     ) -> Result<ResolvedPolicy, ObjectError> {
@@ -103,7 +170,7 @@ impl Objects {
             .unwrap_or(keep);
 
         let (scheme, copies) = match keep {
-            Redundancy::AsConfigured => (None, settings.copies),
+            Redundancy::AsConfigured => (chosen, settings.copies),
             Redundancy::Copies(copies) => (None, copies),
             Redundancy::Stripes(scheme) => (Some(scheme), settings.copies),
         };
@@ -131,10 +198,16 @@ impl Objects {
             .into());
         }
 
+        let small_bytes = if scheme.is_some() && scheme == chosen {
+            COPIED_BYTES
+        } else {
+            SMALL_BODY_BYTES
+        };
         Ok(ResolvedPolicy {
             scheme,
             copies,
             quorum,
+            small_bytes,
         })
     }
 }
@@ -164,6 +237,7 @@ mod tests {
                 scheme,
                 copies: 3,
                 quorum: 2,
+                small_bytes: SMALL_BODY_BYTES,
             };
             let body = BodyRedundancy {
                 schemes,

@@ -121,7 +121,8 @@ pub struct BodyRequest {
     pub encryption: Option<Encryption>,
     /// Set if the caller hashes the body anyway.
     pub hash: Option<BodyHash>,
-    /// Allows [`Scheme::long_shard`]. Then [`StoredBody::etag`] depends on the gateway's memory.
+    /// Allows [`Scheme::long_shard`], and the scheme that the store has chosen. Then
+    /// [`StoredBody::etag`] depends on the gateway's memory and on the disks.
     pub has_long_shards: bool,
 }
 
@@ -236,8 +237,7 @@ impl Objects {
             }
 
             // All that can refuse the put comes before the first byte is read.
-            let policy =
-                self.resolve_policy(&request.bucket, request.keep, request.write_quorum)?;
+            let policy = self.policy_of(&request)?;
             let mut fallback = match policy.scheme {
                 Some(scheme) => {
                     self.prepare_stripes(&request, scheme, policy.quorum)

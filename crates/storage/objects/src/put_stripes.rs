@@ -116,6 +116,11 @@ impl Objects {
         }
     }
 
+    /// Returns whether the byte budget has room for two stripes of an S3 object.
+    pub(crate) fn has_memory_for(&self, scheme: Scheme) -> bool {
+        2 * self.shape(scheme, ChunkMode::Fixed, true).room() <= self.settings().budget_bytes as u64
+    }
+
     /// Returns the fallback of a body. `quorum` is that of replicated writes. Fails if the byte
     /// budget has no room for two stripes, or without a fallback if there are too few nodes.
     pub(crate) async fn prepare_stripes(

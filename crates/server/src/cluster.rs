@@ -34,6 +34,7 @@ mod ports;
 mod preflight;
 mod readiness;
 mod recovery;
+mod redundancy;
 mod registration;
 mod report;
 mod rollback;

@@ -7,6 +7,7 @@ use std::time::Duration;
 use api::keys::NewAccessKey;
 use bootstrap::Secret;
 use bootstrap::proxies::TrustedProxies;
+use domain::redundancy::StoreRedundancy;
 use http::HeaderValue;
 use objects::encryption::MasterKeys;
 
@@ -146,6 +147,8 @@ pub struct ClusterConfig {
     pub voters: usize,
     /// Whether two new disks can be on the same file system.
     pub allows_shared_disk: bool,
+    /// The redundancy that a new store records.
+    pub first_redundancy: StoreRedundancy,
     /// The access key of the administrator.
     pub root: Option<NewAccessKey>,
     /// The buckets to create, and whether each allows anonymous reads.

@@ -34,6 +34,8 @@ pub struct Advice<'a> {
     pub copies: usize,
     /// The schemes of the settings and of the buckets.
     pub schemes: &'a [Scheme],
+    /// The scheme of the widest stripes, if the store may have chosen it.
+    pub stored: Option<Scheme>,
 }
 
 impl Advice<'_> {
@@ -75,11 +77,13 @@ impl Advice<'_> {
                 .iter()
                 .filter_map(|scheme| self.misfit(*scheme)),
         );
+        all.extend(self.old_stripes());
         all
     }
 
     fn server_down(&self, name: &str) -> Warning {
-        let step = if self.may_remove(|node| names::server(&node.addr) == Some(name)) {
+        let leaves = |node: &NodeInfo| names::server(&node.addr) == Some(name);
+        let step = if self.may_remove(leaves) {
             Step::run(
                 format!(
                     "start {name}, or a new machine with its name. To continue without it, run"
@@ -88,7 +92,8 @@ impl Advice<'_> {
             )
         } else {
             Step::by_hand(format!(
-                "start {name}. If it is dead, start a new machine with its name"
+                "start {name}. If it is dead, start a new machine with its name{}",
+                self.way_to_copies(leaves)
             ))
         };
         let mut problem = format!("server {name} does not respond");
@@ -163,7 +168,7 @@ impl Advice<'_> {
                 format!("kvfs cluster remove {name} --disk {slot}"),
             )
         } else {
-            Step::by_hand(remedy)
+            Step::by_hand(remedy + self.way_to_copies(|other| other.id == node.id))
         };
         Some(
             Warning::new(
@@ -245,6 +250,37 @@ impl Advice<'_> {
         };
         let step = Step::by_hand(remedy + ", or choose another scheme");
         Some(Warning::new(Code::SchemeMisfit, scheme, problem).then(step))
+    }
+
+    /// Warns of stripes that were written for other disks than the store has now.
+    fn old_stripes(&self) -> Option<Warning> {
+        let scheme = self
+            .stored
+            .filter(|scheme| !self.schemes.contains(scheme))?;
+        self.misfit(scheme)?;
+        let problem = format!(
+            "older stripes of {scheme} lack disks or failure domains, so one loss can make their \
+             objects unreadable"
+        );
+        let step = Step::run(
+            "add servers, or rewrite the objects. Unused stripes count until they are collected. \
+             To rewrite, run",
+            "kvfs bucket rewrite --all --wait",
+        );
+        Some(Warning::new(Code::SchemeMisfit, scheme, problem).then(step))
+    }
+
+    /// Returns a further sentence if the stripes of the store prevent the removal of these disks.
+    fn way_to_copies(&self, leaves: impl Fn(&NodeInfo) -> bool) -> &'static str {
+        let stays = |node: &&NodeInfo| !leaves(node) && node.state == NodeState::In;
+        let staying = self.nodes.iter().filter(stays).count();
+        let is_too_wide = self.stored.is_some_and(|scheme| scheme.shards() > staying);
+        if is_too_wide && self.losses.now().has_all_data {
+            ". To continue without it, first run `kvfs cluster redundancy copies`, `kvfs bucket \
+             rewrite --all --wait` and `kvfs gc --apply`"
+        } else {
+            ""
+        }
     }
 
     /// Returns whether the removal of these disks, which are down, can come to an end.

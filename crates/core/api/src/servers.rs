@@ -24,6 +24,28 @@ pub struct ServerState {
     pub version: Option<String>,
 }
 
+/// A change of the redundancy of the store.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
+pub struct NewRedundancy {
+    /// `auto`, `copies`, or `EC:N`.
+    pub setting: String,
+}
+
+/// The redundancy of new S3 objects in buckets without a policy, on the server that responds.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
+pub struct RedundancyReport {
+    /// The setting of the store: `auto`, `copies`, or `EC:N`.
+    pub setting: String,
+    /// The scheme of large objects, such as `4+2`. `None` if they get copies.
+    pub ec: Option<String>,
+    /// The number of copies of all others.
+    pub copies: u8,
+    /// Whether the settings of this server give another scheme than the store has chosen.
+    pub is_overridden: bool,
+}
+
 /// The share of a server in the metadata.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]

@@ -242,7 +242,9 @@ pub const SERVER: Role = Role {
             "Buckets to create, separated by commas. NAME:public allows anonymous reads. \
             MINIO_DEFAULT_BUCKETS works too"),
         setting("REDUNDANCY", "", "",
-            "Erasure coding for buckets without a policy, such as 4+2. Default: copies"),
+            "For buckets without a policy: copies, or a scheme such as 4+2. Otherwise the store \
+            chooses, and a new one records auto (the default) or EC:N. \
+            MINIO_STORAGE_CLASS_STANDARD works too"),
         setting("MEMORY", "", "",
             "Memory for buffers and caches, at least 64MiB. It replaces the defaults of \
             KVFS_BODY_BUDGET and KVFS_TABLE_CACHE_BYTES. Default: a share of the machine or \

@@ -7,6 +7,7 @@ use api::keys::NewAccessKey;
 use bootstrap::settings::Sources;
 use bootstrap::{RealDisk, durations, text};
 use domain::policy::Redundancy;
+use domain::redundancy::StoreRedundancy;
 use domain::registry::NodeLabels;
 use minio::variables::ALIASES;
 use s3::cluster::ADMIN;
@@ -67,15 +68,12 @@ fn read_all(reader: &mut RoleReader, root_names: [&str; 2], places: Places) -> S
             .ok()
     });
     let root = root_key(reader, root_names);
-    let scheme = reader.optional(
-        "REDUNDANCY",
-        "data and parity shards, such as 4+2",
-        |text| text.parse().ok(),
-    );
+    let objects = parts::objects(reader);
+    let (keep, first_redundancy) = redundancy(reader, objects.copies);
     let objects = objects::Settings {
         begins_small: true,
-        keep: scheme.map_or(Redundancy::AsConfigured, Redundancy::Stripes),
-        ..parts::objects(reader)
+        keep,
+        ..objects
     };
     let mut coordinator = parts::coordinator(reader, &DataDir::real(&places.data_dir).meta());
     coordinator.loops.copies = objects.copies;
@@ -119,7 +117,7 @@ fn read_all(reader: &mut RoleReader, root_names: [&str; 2], places: Places) -> S
             website_domain,
             ..gateway(reader, tls.is_some())
         }),
-        peers: Peers::Gossip(Box::new(cluster(reader, root))),
+        peers: Peers::Gossip(Box::new(cluster(reader, root, first_redundancy))),
         secrets: Secrets {
             cluster: reader.reader.secret("KVFS_CLUSTER_SECRET"),
             old: reader.reader.secret(OLD_SECRET),
@@ -150,6 +148,30 @@ fn read_all(reader: &mut RoleReader, root_names: [&str; 2], places: Places) -> S
     }
 }
 
+/// Returns the redundancy that this server insists on, and the one that a new store records.
+fn redundancy(reader: &mut RoleReader, copies: u8) -> (Redundancy, StoreRedundancy) {
+    let names_copies = ["REPLICAS", "QUORUM_WRITE"]
+        .iter()
+        .any(|name| reader.given(name).is_some());
+    let own = if names_copies {
+        Redundancy::Copies(copies)
+    } else {
+        Redundancy::AsConfigured
+    };
+    let parse = |text: &str| match text.parse::<StoreRedundancy>() {
+        Ok(StoreRedundancy::Copies) => Some((Redundancy::Copies(copies), StoreRedundancy::Copies)),
+        Ok(setting) => Some((own, setting)),
+        Err(_) => Some((
+            Redundancy::Stripes(text.parse().ok()?),
+            StoreRedundancy::Auto,
+        )),
+    };
+    let expected = "auto, copies, EC:1 to EC:8, or data and parity shards, such as 4+2";
+    reader
+        .optional("REDUNDANCY", expected, parse)
+        .unwrap_or((own, StoreRedundancy::Auto))
+}
+
 /// Returns the name and the addresses of this machine, for a listener on all interfaces.
 fn hosts_of(address: &str) -> Vec<String> {
     if ![":", "0.0.0.0:", "[::]:"]
@@ -175,7 +197,11 @@ fn history_of(text: &str) -> Option<std::time::Duration> {
         .then_some(keep)
 }
 
-fn cluster(reader: &mut RoleReader, root: Option<NewAccessKey>) -> ClusterConfig {
+fn cluster(
+    reader: &mut RoleReader,
+    root: Option<NewAccessKey>,
+    first_redundancy: StoreRedundancy,
+) -> ClusterConfig {
     let is_label = |text: &str| {
         NodeLabels {
             domain: Some(text.into()),
@@ -219,7 +245,7 @@ fn cluster(reader: &mut RoleReader, root: Option<NewAccessKey>) -> ClusterConfig
             is_label(text).then(|| text.into())
         }),
         voters,
-
+        first_redundancy,
         allows_shared_disk: reader.switch("ALLOW_SHARED_DISK"),
         buckets: buckets(reader),
         root,

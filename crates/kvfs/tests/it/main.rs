@@ -42,6 +42,7 @@ mod real_demos;
 mod repair;
 mod restores;
 mod rewrites;
+mod risk_plot;
 mod roles;
 mod s3;
 mod s3_data;

@@ -27,6 +27,22 @@ pub fn path_in(variable: &str) -> PathBuf {
     std::env::var_os(variable).unwrap_or_default().into()
 }
 
+/// Returns `TEST_DISKS`: the number of disks for the server of a test that works with any number.
+pub fn chosen_disks() -> Option<usize> {
+    let text = std::env::var("TEST_DISKS").ok()?;
+    Some(text.parse().expect("TEST_DISKS is a number"))
+}
+
+/// Creates that many directories. Returns them as arguments, each after a space.
+pub fn create_chosen_disks(dir: &Path) -> String {
+    let mut arguments = String::new();
+    for nth in 0..chosen_disks().unwrap_or(0) {
+        std::fs::create_dir_all(dir.join(format!("disk{nth}"))).unwrap();
+        arguments += &format!(" disk{nth}");
+    }
+    arguments
+}
+
 /// Starts `kvfs` and waits until it is ready.
 pub fn start(dir: &Path, name: &str, arguments: &[&str], variables: &[(&str, &str)]) -> Process {
     // Tests only read what this process logs.

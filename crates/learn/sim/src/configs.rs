@@ -135,6 +135,7 @@ fn server(options: &Options, entropy: Arc<dyn Entropy>, common: Config) -> Confi
         flaw: None,
         memory_bytes: None,
         allows_shared_disk: false,
+        first_redundancy: domain::redundancy::StoreRedundancy::Auto,
         root: Some(NewAccessKey {
             id: ROOT_USER.into(),
             secret: ROOT_PASSWORD.into(),

@@ -6,7 +6,10 @@ use std::sync::Arc;
 use anyhow::{Context, Result, ensure};
 use api::endpoints::requests::{Nothing, WhichSecret};
 use api::endpoints::responses::{Confirmed, Listing};
-use api::endpoints::{CHECK_SERVERS, CONFIRM_SECRET, LOCAL_STATUS, RECOVER, SERVERS, STATUS};
+use api::endpoints::{
+    CHECK_SERVERS, CONFIRM_SECRET, LOCAL_STATUS, RECOVER, SERVERS, SET_STORE_REDUNDANCY, STATUS,
+    STORE_REDUNDANCY,
+};
 use api::servers::{Check, Without};
 use api::{AdminError, ErrorCode};
 use axum::extract::Request;
@@ -24,7 +27,7 @@ use serde_json::{Value, json};
 use super::calls::{self, Call, StopQuery};
 use super::recovery::Recovery;
 use super::state::State;
-use super::{check, generation, next_start, seed, status};
+use super::{check, generation, next_start, redundancy, seed, status};
 
 const NO_LEADER: &str = "no server is the leader";
 
@@ -41,6 +44,8 @@ pub fn router(state: &Arc<State>) -> Router {
         })
         .serve(&CHECK_SERVERS, check)
         .serve(&CONFIRM_SECRET, confirm_secret)
+        .serve(&STORE_REDUNDANCY, redundancy::show)
+        .serve(&SET_STORE_REDUNDANCY, redundancy::set)
         .bind(move |_| for_handlers.clone())
         .map(|own| own.fallback(move |request: Request| pass_on(for_others, request)))
         .guard((&state.keys.admin).into())

@@ -14,7 +14,10 @@ use api::reads::Credential;
 use api::{AdminError, Query};
 use bootstrap::client_file::{ClientFile, secret_text};
 use bootstrap::{BackupKey, Secret};
-use domain::config::{DEFAULT_HISTORY, ROOT_KEYS, UNCONFIRMED_SECRET, Value, root_key_hash};
+use domain::config::{
+    DEFAULT_HISTORY, REDUNDANCY, ROOT_KEYS, UNCONFIRMED_SECRET, Value, root_key_hash,
+};
+use domain::policy::Redundancy;
 use domain::sigv4::AccessKey;
 use domain::view::ClusterView;
 use membership::secret::fingerprint;
@@ -52,6 +55,7 @@ pub async fn register(state: &State) -> Result<()> {
     state.keys.retire(&state.data_dir)?;
     state.gossiper.report.lock().has_proven_secret = true;
 
+    first_redundancy(state).await?;
     mark_generated_secret(state).await?;
     default_history(state).await?;
     let command_key = command_key(state).await?;
@@ -147,6 +151,28 @@ pub async fn set_mark(state: &State, name: &str, text: &str) -> Result<()> {
     }
     row.name = (!text.is_empty()).then(|| text.into());
     row.write(state).await
+}
+
+/// Records the redundancy of a new store, unless the settings of this server name their own.
+///
+/// A store is new until it has an access key. So this must come before those, and a start that was
+/// interrupted decides in the same way.
+async fn first_redundancy(state: &State) -> Result<()> {
+    let objects = state.process.config.objects.as_ref();
+    if objects.is_some_and(|objects| objects.keep != Redundancy::AsConfigured) {
+        return Ok(());
+    }
+    let mut row = Row::read(state, REDUNDANCY).await?;
+    // Stores of the first release have buckets and no keys.
+    let is_new = !row.exists
+        && !Row::read(state, COMMAND_KEY).await?.exists
+        && credentials(state).await?.is_empty()
+        && state.meta().buckets(None, 1).await?.is_empty();
+    if is_new {
+        row.name = Some(state.settings.first_redundancy.to_string());
+        row.write(state).await?;
+    }
+    Ok(())
 }
 
 /// Stores the setting, if this server has it. So one that lacks it takes no protection away.
@@ -304,17 +330,17 @@ async fn credentials(state: &State) -> Result<Vec<Credential>> {
 }
 
 /// A row of the configuration whose document is a JSON string, or `null`.
-struct Row {
+pub struct Row {
     path: String,
-    revision: u64,
+    pub revision: u64,
     exists: bool,
-    name: Option<String>,
+    pub name: Option<String>,
     /// `None` also if it was sealed with a secret that is lost.
     secret: Option<Vec<u8>>,
 }
 
 impl Row {
-    async fn read(state: &State, path: &str) -> Result<Self> {
+    pub async fn read(state: &State, path: &str) -> Result<Self> {
         let config = Query::config().send(&*state.meta()).await?;
         let value = config
             .rows
@@ -335,7 +361,7 @@ impl Row {
     }
 
     /// Fails if a key has changed since the row was read.
-    async fn write(&self, state: &State) -> Result<()> {
+    pub async fn write(&self, state: &State) -> Result<()> {
         let value = Value {
             document: serde_json::to_vec(&self.name)?,
             secret: self.secret.clone(),

@@ -102,6 +102,7 @@ fn describe(state: &State, mut survey: Survey) -> ClusterStatus {
             .max()
             .unwrap_or(1),
         schemes: &schemes(state),
+        stored: super::redundancy::stored_scheme(state, survey.fewest_disks),
     };
 
     let notices = report::all_notices(state);

@@ -10,7 +10,6 @@ use domain::stripe::SMALL_BODY_BYTES;
 use domain::{BucketName, Scheme};
 
 use crate::error::ObjectError;
-use crate::put::BodyRequest;
 use crate::service::Objects;
 
 /// The redundancy of an object.
@@ -120,28 +119,6 @@ impl Objects {
         write_quorum: Option<u8>,
     ) -> Result<ResolvedPolicy, ObjectError> {
         self.resolve(self.policy(bucket), None, keep, write_quorum)
-    }
-
-    /// Returns the redundancy of one body. With the scheme of the store, a short one takes the
-    /// path of copies from the start.
-    pub(crate) fn policy_of(&self, request: &BodyRequest) -> Result<ResolvedPolicy, ObjectError> {
-        if !request.has_long_shards {
-            return self.resolve_native_policy(&request.bucket, request.keep, request.write_quorum);
-        }
-        let policy = self.resolve_policy(&request.bucket, request.keep, request.write_quorum)?;
-        let is_copied = policy.small_bytes == COPIED_BYTES
-            && request.length.is_some_and(|length| length <= COPIED_BYTES);
-        Ok(match policy.scheme {
-            Some(scheme) if is_copied => ResolvedPolicy {
-                scheme: None,
-                copies: scheme.small_copies(),
-                quorum: self
-                    .settings()
-                    .possible(scheme.small_quorum(), &self.view().nodes),
-                ..policy
-            },
-            _ => policy,
-        })
     }
 
     /// Returns the scheme of the store, unless a policy or a setting asks for something else.

@@ -25,6 +25,7 @@ use domain::etag::EtagHasher;
 use domain::fallback::max_chunks;
 use domain::policy::Redundancy;
 use domain::record::{MAX_EXTENT_CHUNKS, ObjectName};
+use domain::redundancy::COPIED_BYTES;
 use domain::stripe::{MAX_EXTENT_ROWS, rows_of};
 use domain::usage::Destination;
 use domain::version::MAX_OBJECT_BYTES;
@@ -206,6 +207,28 @@ impl Objects {
         let mut body = body.map(|frame| frame.map_err(Into::into)).fuse();
         self.upload(request, None, &mut body, Box::new(change))
             .await
+    }
+
+    /// Returns the redundancy of one body. With the scheme of the store, a short one takes the
+    /// path of copies from the start.
+    fn policy_of(&self, request: &BodyRequest) -> Result<ResolvedPolicy, ObjectError> {
+        if !request.has_long_shards {
+            return self.resolve_native_policy(&request.bucket, request.keep, request.write_quorum);
+        }
+        let policy = self.resolve_policy(&request.bucket, request.keep, request.write_quorum)?;
+        let is_copied = policy.small_bytes == COPIED_BYTES
+            && request.length.is_some_and(|length| length <= COPIED_BYTES);
+        Ok(match policy.scheme {
+            Some(scheme) if is_copied => ResolvedPolicy {
+                scheme: None,
+                copies: scheme.small_copies(),
+                quorum: self
+                    .settings()
+                    .possible(scheme.small_quorum(), &self.view().nodes),
+                ..policy
+            },
+            _ => policy,
+        })
     }
 
     /// Does the work of [`Self::put_body`]. It is not generic, so that it is compiled only once.

@@ -14,6 +14,7 @@ pub(crate) mod placement_sim;
 mod pre_stop;
 pub(crate) mod ready;
 mod recover;
+mod redundancy;
 mod remove;
 pub(crate) mod repair;
 mod replace;
@@ -68,6 +69,8 @@ pub enum Cluster {
     /// Move all data and the vote away from a server, and remove it, or one of its disks.
     /// It can be down.
     Remove(remove::Remove),
+    /// Show or set the redundancy of new objects in buckets without a policy.
+    Redundancy(redundancy::Redundancy),
 }
 
 impl Cluster {
@@ -116,6 +119,7 @@ impl Cluster {
             Self::Choose(choose) => choose.run(session).await,
             Self::Replace(replace) => replace.run(session).await,
             Self::Remove(remove) => remove.run(session).await,
+            Self::Redundancy(redundancy) => redundancy.run(session).await,
         }
     }
 }

@@ -4,13 +4,14 @@ use Support::{Harmless, Protective, Unsupported};
 
 /// Other names of settings. The first one that is set counts.
 #[rustfmt::skip]
-pub const ALIASES: [(&str, &[&str]); 6] = [
+pub const ALIASES: [(&str, &[&str]); 7] = [
     ("KVFS_ROOT_USER", &["MINIO_ROOT_USER", "MINIO_ACCESS_KEY"]),
     ("KVFS_ROOT_PASSWORD", &["MINIO_ROOT_PASSWORD", "MINIO_SECRET_KEY"]),
     ("KVFS_BUCKETS", &["MINIO_DEFAULT_BUCKETS"]),
     ("KVFS_CORS_ORIGINS", &["MINIO_API_CORS_ALLOW_ORIGIN"]),
     ("KVFS_S3_REGION", &["MINIO_SITE_REGION", "MINIO_REGION", "MINIO_REGION_NAME"]),
     ("KVFS_S3_DOMAIN", &["MINIO_DOMAIN"]),
+    ("KVFS_REDUNDANCY", &["MINIO_STORAGE_CLASS_STANDARD"]),
 ];
 
 /// The treatment of a variable of MinIO that no setting reads.

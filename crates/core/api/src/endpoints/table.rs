@@ -24,7 +24,7 @@ use crate::kms::{KeyChange, KeyUsage, NamedKeys, WhichKeyVersion};
 use crate::meta_admin::{BackupHistory, HoldAudit, StateHash};
 use crate::recovery::{RecoveryRequest, RecoveryState};
 use crate::repair::{DataReport, GcReport, RepairChange, RepairPlan, RepairRun, WhatIf};
-use crate::servers::{Check, LocalStatus, Without};
+use crate::servers::{Check, LocalStatus, NewRedundancy, RedundancyReport, Without};
 use crate::sign_on::{Issuer, NewIssuer, WhichIssuer};
 use crate::summary::{BucketList, BucketPage, BucketSummary, WhichSummary};
 use crate::trace::{Explanation, Trace, TraceQuery, WhichRequest};
@@ -130,6 +130,12 @@ endpoints! {
     /// Records that the cluster secret has a copy elsewhere. Only `kvfs server` has this endpoint.
     CONFIRM_SECRET: POST "/v1/admin/servers/secret" (WhichSecret, Nothing) -> Confirmed,
         by: Gateway;
+    /// Returns the redundancy of the store. Only `kvfs server` has this endpoint.
+    STORE_REDUNDANCY: GET "/v1/admin/servers/redundancy" (Nothing, Nothing) -> RedundancyReport,
+        by: Gateway, needs: Monitor;
+    /// Sets the redundancy of the store's new objects. Only `kvfs server` has this endpoint.
+    SET_STORE_REDUNDANCY: PUT "/v1/admin/servers/redundancy" (Nothing, NewRedundancy)
+        -> RedundancyReport, by: Gateway, example: r#"{"setting": "auto"}"#, needs: Operate;
     /// Lists the coordinators.
     MEMBERS: GET "/v1/admin/members" (Here, Nothing) -> Vec<CoordInfo>, needs: Monitor;
     /// Adds, promotes, removes or replaces a coordinator.

@@ -63,8 +63,9 @@ impl Cluster {
     }
 
     /// Starts a server, like [`Cluster::command`]. The placeholder `{name}` then stands for its
-    /// address.
+    /// address. `{disks}` stands for the directories of `TEST_DISKS`.
     pub fn launch(&mut self, name: &str, command: &str) {
+        let command = command.replace(" {disks}", &support::create_chosen_disks(self.dir.path()));
         let words = self.words(&format!("{command} --addr 127.0.0.1:0"));
         let words: Vec<&str> = words.iter().map(String::as_str).collect();
         let mut variables: Vec<_> = words

@@ -13,7 +13,7 @@ use crate::support::{self, SECRETS};
 
 const NAME: &str = "a";
 
-/// A server with one disk.
+/// A server with one disk, or with `TEST_DISKS`.
 pub struct Server {
     pub process: Process,
     /// Signs the native API.
@@ -29,7 +29,9 @@ impl Server {
         let cluster_address = format!("127.0.0.1:{}", free_port().unwrap());
         let line =
             format!("server --data-dir server --addr 127.0.0.1:0 --cluster-addr {cluster_address}");
+        let line = line + &support::create_chosen_disks(dir);
         let variables = [
+            ("KVFS_ALLOW_SHARED_DISK", "true"),
             ("KVFS_NAME", NAME),
             ("KVFS_CLUSTER_SECRET", RANDOM_SECRET),
             ("KVFS_CLUSTER_TLS", "false"),

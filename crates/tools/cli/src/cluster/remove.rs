@@ -16,6 +16,7 @@ use membership::names;
 use serde_json::json;
 
 use super::check::has_all_data;
+use super::redundancy::steps_to_shrink;
 use super::servers::disk_name;
 use super::{list, named};
 use crate::output::human;
@@ -70,14 +71,12 @@ impl Remove {
             )));
         }
 
-        match drain(&admin, &disks).await {
-            // The refusal also counts stripes that no object uses any more.
-            Err(AdminError::Conflict(reason)) if reason.contains(TOO_WIDE) => {
-                admin.fetch(&COLLECT_GARBAGE).await?;
-                drain(&admin, &disks).await?;
-            }
-            drained => drained?,
-        }
+        let disk = self
+            .disk
+            .as_ref()
+            .map_or(String::new(), |disk| format!(" --disk {disk}"));
+        let command = format!("kvfs cluster remove {}{disk}", self.name);
+        drain_or_advise(&admin, &disks, all - disks.len(), &command).await?;
         self.wait(&admin, &disks).await?;
         until_votes_are_odd(&admin).await;
 
@@ -160,6 +159,28 @@ async fn until_votes_are_odd(admin: &HttpAdmin) {
             }
         }
         tokio::time::sleep(LOOK_EVERY).await;
+    }
+}
+
+/// Drains the disks. If stripes need more than are `left`, says how `command` can succeed.
+async fn drain_or_advise(
+    admin: &HttpAdmin,
+    disks: &[NodeInfo],
+    left: usize,
+    command: &str,
+) -> Result<(), AdminError> {
+    match drain(admin, disks).await {
+        Err(AdminError::Conflict(reason)) if reason.contains(TOO_WIDE) => {}
+        drained => return drained,
+    }
+    // The refusal also counts stripes that no object uses any more.
+    admin.fetch(&COLLECT_GARBAGE).await?;
+    match drain(admin, disks).await {
+        Err(AdminError::Conflict(reason)) if reason.contains(TOO_WIDE) => {
+            let steps = steps_to_shrink(admin, left, command).await;
+            Err(AdminError::Conflict(format!("{reason}. {steps}")))
+        }
+        drained => drained,
     }
 }
 

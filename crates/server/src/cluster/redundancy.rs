@@ -1,0 +1,77 @@
+//! Shows and changes the [redundancy of the store](domain::redundancy).
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::{Context, Result};
+use api::AdminError;
+use api::endpoints::requests::Nothing;
+use api::servers::{NewRedundancy, RedundancyReport};
+use domain::Scheme;
+use domain::config::REDUNDANCY;
+use domain::redundancy::StoreRedundancy;
+
+use super::seed::Row;
+use super::state::State;
+
+/// Time for which a report waits for a view with the newest setting: two probes of the leader.
+const VIEW_WITHIN: Duration = Duration::from_secs(2);
+
+type Outcome = Result<RedundancyReport, AdminError>;
+
+/// Returns the setting, and its effect on this server.
+pub async fn show(state: Arc<State>, _: Nothing, _: Nothing) -> Outcome {
+    report(&state).await.map_err(unavailable)
+}
+
+/// Changes the setting. That fails until all servers know it.
+pub async fn set(state: Arc<State>, _: Nothing, new: NewRedundancy) -> Outcome {
+    let setting = new.setting.parse::<StoreRedundancy>();
+    let setting = setting.map_err(|why| AdminError::Invalid(format!("setting: {why}")))?;
+    let mut row = Row::read(&state, REDUNDANCY).await.map_err(unavailable)?;
+    if setting_of(&row) != setting.to_string() {
+        row.name = Some(setting.to_string());
+        row.write(&state).await.map_err(unavailable)?;
+        tracing::info!(%setting, "changed the redundancy of the store");
+    }
+    report(&state).await.map_err(unavailable)
+}
+
+/// Returns the scheme of stored stripes with this number of shards, if the store may have chosen
+/// it. The status must not fail for this, so errors give `None`.
+pub fn stored_scheme(state: &State, shards: usize) -> Option<Scheme> {
+    let tables = state.leader.own()?.group().stale_read().ok()?;
+    let setting = meta::query::store_redundancy(&tables).ok()??;
+    setting.scheme_of_width(shards)
+}
+
+async fn report(state: &State) -> Result<RedundancyReport> {
+    let row = Row::read(state, REDUNDANCY).await?;
+    let objects = state
+        .process
+        .objects
+        .get()
+        .context("the server is starting")?;
+    let mut views = objects.views();
+    let current = views.wait_for(|view| view.keys_revision >= row.revision);
+    // After a timeout, the report still has the scheme that puts use.
+    tokio::time::timeout(VIEW_WITHIN, current).await.ok();
+
+    let policy = objects.default_policy()?;
+    Ok(RedundancyReport {
+        setting: setting_of(&row),
+        ec: policy.scheme.map(|scheme| scheme.to_string()),
+        copies: policy.scheme.map_or(policy.copies, Scheme::small_copies),
+        is_overridden: policy.scheme != objects.view().store_scheme(),
+    })
+}
+
+fn setting_of(row: &Row) -> String {
+    row.name
+        .clone()
+        .unwrap_or_else(|| StoreRedundancy::Copies.to_string())
+}
+
+fn unavailable(error: anyhow::Error) -> AdminError {
+    AdminError::Unavailable(format!("{error:#}"))
+}

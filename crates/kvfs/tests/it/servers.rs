@@ -10,6 +10,7 @@ mod install;
 mod mixed_versions;
 mod predictions;
 mod recoveries;
+mod redundancy;
 mod reporting;
 mod rolls;
 mod starts;

@@ -12,6 +12,7 @@
 
 mod advice;
 mod gray;
+mod growth;
 mod load;
 mod tasks;
 
@@ -96,6 +97,38 @@ pub(crate) async fn run(
         is_aged: seed as usize / SHAPES.len() / 2 % 2 == 1,
         ..SHAPES[seed as usize % SHAPES.len()]
     };
+    run_on(seed, shape, off, Work::Tasks(tasks), notes).await
+}
+
+/// Begins with one disk, and goes through `layouts` with one of `faults` at each.
+pub(crate) async fn grow(
+    seed: u64,
+    layouts: &[Vec<usize>],
+    faults: &[Task],
+    notes: &mut Notes,
+) -> Result<(), String> {
+    run_on(
+        seed,
+        Shape::of(&[1]),
+        None,
+        Work::Resize(layouts, faults),
+        notes,
+    )
+    .await
+}
+
+enum Work<'a> {
+    Tasks(&'a [Option<Task>]),
+    Resize(&'a [Vec<usize>], &'a [Task]),
+}
+
+async fn run_on(
+    seed: u64,
+    shape: Shape,
+    off: Option<SwitchedOff>,
+    work: Work<'_>,
+    notes: &mut Notes,
+) -> Result<(), String> {
     notes.add(format!("{shape:?}"));
     let site = Site::start(seed, shape).await?;
     site.cluster
@@ -119,7 +152,7 @@ pub(crate) async fn run(
     };
 
     let result = tokio::select! {
-        result = operator.work(tasks) => result,
+        result = operator.work(work) => result,
         never = writing => never,
     };
     if result.is_err()
@@ -133,8 +166,12 @@ pub(crate) async fn run(
 }
 
 impl Operator<'_> {
-    async fn work(&mut self, tasks: &[Option<Task>]) -> Result<(), String> {
+    async fn work(&mut self, work: Work<'_>) -> Result<(), String> {
         self.follow_advice().await?;
+        let tasks = match work {
+            Work::Tasks(tasks) => tasks,
+            Work::Resize(layouts, faults) => return Box::pin(self.resize(layouts, faults)).await,
+        };
         for task in tasks {
             self.do_task(*task).await?;
             // Sometimes the next server stops as soon as the check allows it.

@@ -85,6 +85,18 @@ pub fn run_task(
     })
 }
 
+/// Lets the simulated [`operator`] change a store of one disk to each of `layouts`, which have the
+/// number of disks in each server. One of `faults` follows each change.
+pub fn run_growth(
+    seed: u64,
+    layouts: &[Vec<usize>],
+    faults: &[Task],
+) -> Result<RunSummary, Box<Finding>> {
+    report(seed, async |notes| {
+        Box::pin(operator::grow(seed, layouts, faults, notes)).await
+    })
+}
+
 fn report(
     seed: u64,
     scenario: impl AsyncFnOnce(&mut Notes) -> Result<(), String>,

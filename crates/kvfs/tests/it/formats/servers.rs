@@ -258,6 +258,10 @@ impl Store {
             ensure!(users.to_string().contains("\"ann\""), "{users}");
             put(machine, "new", 100, true).await?;
         }
+        if [FIRST, "1db3519"].iter().any(|name| golden.ends_with(name)) {
+            let redundancy = self.machines[0].kvfs(&["cluster", "redundancy"]).await?;
+            ensure!(redundancy["setting"] == "copies", "{redundancy}");
+        }
         Ok(())
     }
 }

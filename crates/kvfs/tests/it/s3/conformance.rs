@@ -106,7 +106,8 @@ async fn run(tests: &Path) -> Result<()> {
     let tools = place.path().join("python/bin");
     install(&tools, &["-r", &requirements.display().to_string()]).await?;
 
-    let mut servers = Servers::new_in(place.path(), 1, 1)?;
+    let disks = crate::support::chosen_disks().unwrap_or(1);
+    let mut servers = Servers::new_in(place.path(), 1, disks)?;
     servers.set("KVFS_S3_DAY", DAY);
     servers.start().await?;
     let admin = servers[0].admin()?;

@@ -90,6 +90,7 @@ with running([KVFS, "up", "--addr", "127.0.0.1:0"], cwd="grown"):
     grown.kvfs("ready", "--wait", "60s")
     grown.kvfs("put", "../password", "demo/a")
 secret = grown.start().ready().kvfs("cluster", "token")
+assert grown.kvfs("cluster", "redundancy")["setting"] == "copies"
 second = Machine("second", KVFS_JOIN=secret["join"], KVFS_CLUSTER_SECRET=secret["secret"]).start().ready()
 assert b"minioadmin" in second.store().s3.get_object(Bucket="demo", Key="a")["Body"].read()
 second.until("a learner", lambda it: [(len(one["disks"]), bool(one["coordinator"])) for one in it] == [(3, True), (1, True)], "cluster", "list")

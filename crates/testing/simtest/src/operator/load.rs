@@ -20,6 +20,9 @@ use crate::site::MACHINES;
 /// A chunk in a segment, and an object that is large enough for a stripe.
 const SIZES: [usize; 2] = [300, 66_000];
 
+/// An object that gets the scheme that the store has chosen.
+const LARGE: usize = domain::redundancy::COPIED_BYTES as usize + 1;
+
 /// Keys that are written once, and as many that are overwritten and deleted.
 const KEYS: u64 = 8;
 
@@ -35,6 +38,8 @@ pub(super) struct Load {
     counts: RefCell<Counts>,
     /// The machine of a drill, which has no clients.
     avoided: Cell<Option<usize>>,
+    /// A further size for the checks of writes.
+    large: Cell<Option<usize>>,
 }
 
 struct Write {
@@ -54,12 +59,19 @@ impl Load {
             writes: RefCell::default(),
             counts: RefCell::default(),
             avoided: Cell::default(),
+            large: Cell::default(),
         };
         for nth in 0..KEYS {
             load.write(0, &format!("old/{nth}"), Some(SIZES[usize::from(nth < 2)]))
                 .await?;
         }
         Ok(load)
+    }
+
+    /// Writes a large object that stays. From now on, each check of writes replaces a second one.
+    pub async fn add_large_objects(&self) -> Result<(), String> {
+        self.large.set(Some(LARGE));
+        self.write(0, "old/large", Some(LARGE)).await
     }
 
     /// Writes through any machine that runs, also if it should not.
@@ -83,7 +95,7 @@ impl Load {
 
     pub async fn write_each_size(&self, nth: usize) -> Result<(), String> {
         let begun = Instant::now();
-        for size in SIZES {
+        for size in SIZES.into_iter().chain(self.large.get()) {
             retry(begun, async || {
                 self.write(nth, &format!("probe/{size}"), Some(size)).await
             })

@@ -101,7 +101,7 @@ impl Operator<'_> {
     }
 
     /// Returns whether the task was possible.
-    async fn attempt(&mut self, task: Task, nth: usize) -> Result<bool, String> {
+    pub(super) async fn attempt(&mut self, task: Task, nth: usize) -> Result<bool, String> {
         let machine = self.site.machines[&nth].clone();
         let disk = self.random.pick(&machine.disks).clone();
         let may_shrink = machine.disks.len() > 1 && self.keeps_stripes(1);

@@ -7,6 +7,7 @@ mod full_disks;
 mod generations;
 mod links;
 mod master_keys;
+mod redundancy;
 mod repairs;
 mod rewrites;
 mod status;

@@ -31,7 +31,7 @@ pub fn home(name: &str) -> Result<(PathBuf, TempDir)> {
     Ok((home, temporary))
 }
 
-/// Returns the machines of a cluster, which are off. A single one keeps one copy.
+/// Returns the machines of a cluster, which are off. A single one keeps one copy, and others three.
 pub fn machines(home: &Path, servers: usize, disks: usize) -> Result<Vec<Machine>> {
     let names = ["a", "b", "c"].into_iter().take(servers);
     let machines = names.map(|name| Machine::new(home, name, disks));
@@ -45,6 +45,7 @@ pub fn machines(home: &Path, servers: usize, disks: usize) -> Result<Vec<Machine
         if servers == 1 {
             machine.set("KVFS_REPLICAS", "1");
         } else {
+            machine.set("KVFS_REPLICAS", "3");
             machine.set("KVFS_JOIN", &all.join(","));
         }
     }

@@ -49,7 +49,7 @@ pub enum Setup {
     One,
     /// Three servers with three copies. MinIO has no copies, and is set up as in [`Self::Coded`].
     Three,
-    /// Three servers with two disks each, and erasure coding 4+2.
+    /// Three servers with two disks each, for which kvfs chooses 4+2.
     Coded,
     /// One server with one disk, and TLS for its clients.
     Tls,
@@ -368,8 +368,6 @@ impl Store {
             ]);
         }
         variables.extend((shape.disks > 0).then_some(("KVFS_ALLOW_SHARED_DISK", "true")));
-        let is_coded = self.setup == Setup::Coded && self.hard_disks.is_empty();
-        variables.extend(is_coded.then_some(("KVFS_REDUNDANCY", "4+2")));
         variables.extend(shape.settings);
         let chosen = std::env::var("BENCH_SETTINGS").unwrap_or_default();
         variables.extend(chosen.split(' ').filter_map(|pair| pair.split_once('=')));

@@ -5,4 +5,5 @@ pub(crate) mod gc;
 pub(crate) mod lost_changes;
 pub(crate) mod references;
 pub(crate) mod release;
+mod rewritten;
 pub(crate) mod trim;

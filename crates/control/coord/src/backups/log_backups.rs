@@ -95,7 +95,12 @@ async fn round(core: &Core, hold: &LogHold, is_last: bool) -> Result<(), MetaErr
     let fresh =
         restorable.filter(|backup| age_ms(backup.written_ms).is_some_and(|age| age < idle_ms));
     let is_due = match fresh {
-        Some(fresh) => has_changes(core, first.max(fresh.index + 1), last).await?,
+        Some(fresh) => {
+            let unsaved = first.max(fresh.index + 1);
+            find(core, unsaved, last, |command| !command.is_routine())
+                .await?
+                .is_some()
+        }
         None => true,
     };
     if is_due && first <= last {
@@ -108,20 +113,25 @@ async fn round(core: &Core, hold: &LogHold, is_last: bool) -> Result<(), MetaErr
     publish(core).await
 }
 
-/// Returns whether one of these entries changes something that a restore should have.
-async fn has_changes(core: &Core, mut first: u64, last: u64) -> Result<bool, MetaError> {
+/// Returns the first entry with such a command. Reads from `first` to at least `last`.
+pub(crate) async fn find(
+    core: &Core,
+    mut first: u64,
+    last: u64,
+    is_wanted: fn(&Command) -> bool,
+) -> Result<Option<u64>, MetaError> {
     while first <= last {
         for entry in entries(core, first).await? {
             first = entry.index + 1;
             if !entry.commands.is_empty() {
                 let batch = Batch::decode(&entry.commands).map_err(failed)?;
-                if !batch.commands.iter().all(Command::is_routine) {
-                    return Ok(true);
+                if batch.commands.iter().any(is_wanted) {
+                    return Ok(Some(entry.index));
                 }
             }
         }
     }
-    Ok(false)
+    Ok(None)
 }
 
 /// Returns at least one applied entry, from `first` on.

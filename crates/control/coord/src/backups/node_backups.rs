@@ -17,7 +17,7 @@
 //! **Guarantee:** the chunks of the newest backup on the nodes exist, and so do those of all
 //! objects in it. For the latter, garbage is kept until a later backup is complete
 //! ([`limit_garbage`]). Backups may use the reserve of a full disk. Deletes come first only if the
-//! backup fails even so.
+//! backup fails even so, and only up to the first rewrite that it lacks.
 //!
 //! **Cost:** up to four backups, with three copies each: two that are listed, one that is garbage,
 //! and one that is being written. The log since the older one is about as long as one more. A full

@@ -22,6 +22,7 @@ use crate::core::Core;
 use crate::deletion::delete_protocol::pass_barrier;
 use crate::deletion::references::References;
 use crate::deletion::release::release;
+use crate::deletion::rewritten::UnsavedRewrites;
 
 /// Maximum number of chunks and stripes in one batch. They share one barrier.
 const BATCH_UNITS: usize = 4096;
@@ -41,8 +42,12 @@ const END_OF_LOG: u64 = u64::MAX >> 16;
 /// Collects garbage until it is dropped.
 pub(crate) async fn run(core: Arc<Core>) {
     let mut collector = Collector::default();
+    let mut rewrites = UnsavedRewrites::default();
     loop {
-        let more = collector.step(&core, deletable_before(&core)).await;
+        let more = match deletable_before(&core, &mut rewrites).await {
+            Ok(until) => collector.step(&core, until).await,
+            Err(error) => Err(error),
+        };
         if !matches!(more, Ok(true)) {
             tokio::time::sleep(core.settings.gc_every).await;
         }
@@ -51,17 +56,17 @@ pub(crate) async fn run(core: Arc<Core>) {
 }
 
 /// Returns the log index before which garbage may be deleted now.
-fn deletable_before(core: &Core) -> u64 {
+async fn deletable_before(core: &Core, rewrites: &mut UnsavedRewrites) -> Result<u64, MetaError> {
     // Then the backup may be waiting for the room that only deletes can free.
     if core.any_node(api::NodeStatus::is_full) && core.backups.error_on_nodes().is_some() {
-        return END_OF_LOG;
+        return rewrites.limit(core).await;
     }
     let old = if core.is_short_of_room() {
         Some(END_OF_LOG - 1)
     } else {
         core.old_entry()
     };
-    old.map_or(0, |old| node_backups::limit_garbage(core, old) + 1)
+    Ok(old.map_or(0, |old| node_backups::limit_garbage(core, old) + 1))
 }
 
 /// Collects all garbage of any age, and returns when it is deleted.
@@ -76,6 +81,7 @@ pub(crate) async fn all(core: &Arc<Core>) -> Result<(), MetaError> {
         if let Err(error) = log_backups::flush(core).await {
             tracing::warn!(%error, "deleting garbage although the log could not be backed up");
         }
+        until = until.min(UnsavedRewrites::default().limit(core).await?);
     }
 
     let mut collector = Collector::default();

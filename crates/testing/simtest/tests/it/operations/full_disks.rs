@@ -85,6 +85,26 @@ fn garbage_waits_for_the_backup_while_room_is_short() {
 }
 
 #[test]
+fn rewritten_copies_outlast_a_failing_backup() {
+    on_one_thread(async {
+        let site = start(Shape::of(&[3])).await;
+        expect(&site, 0, "kvfs bucket redundancy data --ec 2+1", 0, "").await;
+        // The next backup is ten seconds away.
+        until(&site, 0, |status| status.backup_age_seconds <= Some(1)).await;
+        expect(&site, 0, "kvfs bucket rewrite data --wait", 0, "").await;
+        fill(&site, 0).await;
+        pass(60 * SECOND).await;
+        site.run(0, "kvfs gc --apply").await;
+        assert!(has_chunk(&site, 0));
+
+        site.mounts(0).mend();
+        fill(&site, RESERVE_BYTES).await;
+        until(&site, 0, |_| !has_chunk(&site, 0)).await;
+        read(&site, 0, 0..5).await;
+    })
+}
+
+#[test]
 fn disk_with_a_damaged_list_still_gives_its_chunks() {
     on_one_thread(async {
         let site = start(Shape::of(&[2])).await;

@@ -1,0 +1,53 @@
+//! Keeps the old copies of rewritten objects until the backup on the disks has the rewrite.
+//!
+//! If that backup fails on full disks, garbage is deleted without it. A restore then lacks objects
+//! that a client has deleted anyway. But nobody has deleted a rewritten or converted object, and
+//! the backup knows only its old copies. So deletes stop at the first such entry of the log.
+
+use api::MetaError;
+use domain::change::rewrite::{Rewrite, RewriteStep};
+use domain::change::{Change, FeedChange};
+use meta::{Command, backups, rewrites};
+
+use crate::backups::log_backups;
+use crate::core::Core;
+
+/// A search in the entries that the backup lacks. Each call continues the last one.
+#[derive(Default)]
+pub(super) struct UnsavedRewrites {
+    next: u64,
+}
+
+impl UnsavedRewrites {
+    /// Returns the log index before which the backup lacks no rewrite.
+    pub async fn limit(&mut self, core: &Core) -> Result<u64, MetaError> {
+        let tables = core.read().await?;
+        let last = tables.index();
+        let Some(backup) = backups::newest_state(&tables)? else {
+            return Ok(last + 1);
+        };
+        self.next = self.next.max(backup.index + 1);
+        let oldest = core.group.first_entry();
+        if self.next < oldest && !rewrites::all(&tables)?.is_empty() {
+            // Any of the entries that this leader lacks can be one.
+            return Ok(self.next);
+        }
+        drop(tables);
+
+        let found = log_backups::find(core, self.next.max(oldest), last, replaces_copies).await?;
+        self.next = found.unwrap_or(last + 1);
+        Ok(self.next)
+    }
+}
+
+fn replaces_copies(command: &Command) -> bool {
+    let Command::Change { change, .. } = command else {
+        return false;
+    };
+    match change {
+        Change::Rewrite(Rewrite { step, .. }) | Change::Feed(FeedChange::Rewrite { step, .. }) => {
+            matches!(step, RewriteStep::Swap { .. })
+        }
+        other => matches!(other, Change::Convert { .. }),
+    }
+}

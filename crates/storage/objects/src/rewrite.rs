@@ -124,7 +124,8 @@ struct Job<'a> {
 type Found = (ObjectKey, Holder, u64);
 
 impl Job<'_> {
-    /// Fails with [`Refusal::Changed`] if the rewrite was stopped, or another gateway has it.
+    /// Fails with [`Refusal::Changed`] if the rewrite was stopped, another gateway has it, or the
+    /// store has chosen another scheme.
     async fn run(&self) -> Result<(), ObjectError> {
         let mut progress = self.row.progress.clone();
         let mut last_change = None;
@@ -150,6 +151,12 @@ impl Job<'_> {
     }
 
     async fn save(&self, progress: RewriteProgress) -> Result<(), ObjectError> {
+        let current = self
+            .objects
+            .resolve_policy(self.bucket, self.row.keep, None)?;
+        if current.scheme != self.policy.scheme {
+            return Err(ObjectError::Refused(Refusal::Changed));
+        }
         let save = Rewrite {
             bucket: self.bucket.clone(),
             id: self.row.id,

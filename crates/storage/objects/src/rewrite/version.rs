@@ -10,6 +10,7 @@ use domain::change::{Change, FeedChange, Outcome, Refusal};
 use domain::feed::Cursor;
 use domain::policy::Redundancy;
 use domain::record::ObjectName;
+use domain::stripe::SMALL_BODY_BYTES;
 use domain::version::{PartRef, VersionId};
 use futures_util::{StreamExt, TryStreamExt};
 
@@ -119,15 +120,19 @@ impl Task<'_> {
     ) -> Result<LogPosition, ObjectError> {
         let bytes = reader.read_stored(vec![old.clone()], 0..old.size).await?;
         let mut bytes = bytes.map_err(|error| error.to_string().into()).fuse();
+        // A request for stripes would ignore the higher limit of the store's scheme.
+        let is_copied = old.size > SMALL_BODY_BYTES && old.size <= self.policy.small_bytes;
+        let keep = match self.policy.scheme {
+            None => Redundancy::Copies(self.policy.copies),
+            Some(scheme) if is_copied => Redundancy::Copies(scheme.small_copies()),
+            Some(scheme) => Redundancy::Stripes(scheme),
+        };
         let request = BodyRequest {
             hash: None,
             has_long_shards: true,
             bucket: self.name.bucket.clone(),
             length: Some(old.size),
-            keep: self
-                .policy
-                .scheme
-                .map_or(Redundancy::Copies(self.policy.copies), Redundancy::Stripes),
+            keep,
             write_quorum: None,
             chunk_mode: self
                 .policy

@@ -3,12 +3,16 @@
 use std::io::{self, Write};
 use std::time::Duration;
 
-use anyhow::{Result, bail};
+use anyhow::{Result, bail, ensure};
+use api::AdminError;
 use api::bucket_policy::{RewriteReport, RewriteState};
 use api::endpoints::requests::WhichBucket;
 use api::endpoints::{REWRITE, START_REWRITE, STOP_REWRITE};
 use clap::Args;
+use client::HttpAdmin;
 use domain::BucketName;
+use domain::change::rewrite::MAX_REWRITES;
+use tokio::time::Instant;
 
 use crate::output::human;
 use crate::output::progress::Progress;
@@ -17,6 +21,9 @@ use crate::session::Session;
 
 /// Interval between looks at the progress.
 const LOOK_EVERY: Duration = Duration::from_millis(250);
+
+/// Time for which `--wait` outlasts a store that does not respond. Enough for a reboot.
+const BACK_WITHIN: Duration = Duration::from_secs(600);
 
 const NEW_BACKUP: &str = "earlier backup files cannot restore rewritten objects: run `kvfs meta \
                           backup` after the rewrite";
@@ -32,11 +39,16 @@ the old copies, so run `kvfs meta backup` afterwards.
 
 Examples:
   kvfs bucket redundancy photos --ec 4+2 && kvfs bucket rewrite photos --wait
+  kvfs bucket rewrite --all --wait
   kvfs bucket rewrite photos --status
   kvfs bucket rewrite photos --stop")]
 pub struct Rewrite {
     /// Name of the bucket.
-    bucket: String,
+    #[arg(required_unless_present = "all")]
+    bucket: Option<String>,
+    /// Rewrite all buckets.
+    #[arg(long, conflicts_with = "bucket")]
+    all: bool,
     /// Show the progress without starting a rewrite.
     #[arg(long, conflicts_with = "stop")]
     status: bool,
@@ -51,43 +63,138 @@ pub struct Rewrite {
 impl Rewrite {
     /// Runs the command.
     pub async fn run(self, session: &mut Session<'_>) -> Result<()> {
-        let name = BucketName::parse(&self.bucket)?;
         let admin = session.admin()?;
-        let runs = |report: &RewriteReport| {
-            matches!(report.state, RewriteState::Waiting | RewriteState::Running)
-        };
-        let bucket = WhichBucket::new(&name);
-        let first = if self.stop { &STOP_REWRITE } else { &REWRITE };
-        let mut report = admin.query(first, &bucket).await?;
-        if !self.status && !self.stop && !runs(&report) {
-            report = admin.query(&START_REWRITE, &bucket).await?;
+        let mut buckets = Vec::new();
+        if let Some(name) = &self.bucket {
+            let which = WhichBucket::new(&BucketName::parse(name)?);
+            buckets.push((which, RewriteReport::default()));
+        } else {
+            for usage in super::usage::fetch(&admin, None).await? {
+                let report = RewriteReport {
+                    objects: usage.objects,
+                    ..RewriteReport::default()
+                };
+                buckets.push((
+                    WhichBucket {
+                        bucket: usage.bucket,
+                    },
+                    report,
+                ));
+            }
         }
 
+        let starts = !self.status && !self.stop;
+        // Beyond its limit, the store drops the result of one rewrite to begin the next.
+        let takes_turns = starts && buckets.len() > MAX_REWRITES;
+        ensure!(
+            self.wait || !takes_turns,
+            "more than {MAX_REWRITES} buckets are rewritten one after the other: add --wait"
+        );
         let progress = Progress::of_text().only_on_terminal();
-        while self.wait && runs(&report) {
-            progress.show(format!("{} of {} objects", report.checked, report.objects));
-            tokio::time::sleep(LOOK_EVERY).await;
-            report = admin.query(&REWRITE, &bucket).await?;
+        for nth in 0..buckets.len() {
+            let (bucket, report) = &mut buckets[nth];
+            let first = if self.stop { &STOP_REWRITE } else { &REWRITE };
+            *report = self.or_removed(admin.query(first, bucket).await)?;
+            if starts && !runs(report) {
+                *report = self.or_removed(admin.query(&START_REWRITE, bucket).await)?;
+            }
+            if takes_turns {
+                self.until_done(&admin, &mut buckets, &progress).await?;
+            }
+        }
+        if self.wait {
+            self.until_done(&admin, &mut buckets, &progress).await?;
         }
         progress.end();
 
-        session.show(&report, |out, report| show(out, &name, report))?;
-        match report.state {
-            RewriteState::Done if self.wait && report.failed > 0 => {
-                bail!(
-                    "{} objects were not rewritten; run this again",
-                    report.failed
-                )
+        let report = sum(&buckets);
+        let left_out = buckets
+            .iter()
+            .filter(|(_, report)| report.state == RewriteState::None)
+            .count();
+        let subject = match &self.bucket {
+            Some(name) => name.clone(),
+            None if left_out == 0 || left_out == buckets.len() => "all buckets".into(),
+            None => format!("{} of {} buckets", buckets.len() - left_out, buckets.len()),
+        };
+        session.show(&report, |out, report| show(out, &subject, report))?;
+        if self.wait && report.failed > 0 {
+            bail!(
+                "{} objects were not rewritten; run this again",
+                report.failed
+            );
+        }
+        if self.wait && starts && left_out > 0 {
+            bail!("the rewrite was stopped, or the policy has changed");
+        }
+        Ok(())
+    }
+
+    /// Updates the reports until no rewrite runs.
+    async fn until_done(
+        &self,
+        admin: &HttpAdmin,
+        buckets: &mut [(WhichBucket, RewriteReport)],
+        progress: &Progress,
+    ) -> Result<()> {
+        let mut responded_at = Instant::now();
+        while let Some((bucket, report)) = buckets.iter_mut().find(|(_, report)| runs(report)) {
+            match self.or_removed(admin.query(&REWRITE, bucket).await) {
+                Err(AdminError::Unavailable(_)) if responded_at.elapsed() < BACK_WITHIN => {}
+                outcome => {
+                    *report = outcome?;
+                    responded_at = Instant::now();
+                }
             }
-            RewriteState::None if self.wait && !self.status => {
-                bail!("the rewrite was stopped, or the policy has changed")
+            if runs(report) {
+                let all = sum(buckets);
+                progress.show(format!("{} of {} objects", all.checked, all.objects));
+                tokio::time::sleep(LOOK_EVERY).await;
             }
-            _ => Ok(()),
+        }
+        Ok(())
+    }
+
+    /// With `--all`, a bucket that was removed meanwhile counts as done.
+    fn or_removed(
+        &self,
+        outcome: Result<RewriteReport, AdminError>,
+    ) -> Result<RewriteReport, AdminError> {
+        match outcome {
+            Err(AdminError::NotFound(_)) if self.all => Ok(RewriteReport {
+                state: RewriteState::Done,
+                ..RewriteReport::default()
+            }),
+            other => other,
         }
     }
 }
 
-fn show(out: &mut dyn Write, bucket: &BucketName, report: &RewriteReport) -> io::Result<()> {
+fn runs(report: &RewriteReport) -> bool {
+    matches!(report.state, RewriteState::Waiting | RewriteState::Running)
+}
+
+fn sum(buckets: &[(WhichBucket, RewriteReport)]) -> RewriteReport {
+    let reports = || buckets.iter().map(|(_, report)| report);
+    let state = [
+        RewriteState::Running,
+        RewriteState::Waiting,
+        RewriteState::Done,
+    ]
+    .into_iter()
+    .find(|state| reports().any(|report| report.state == *state));
+    RewriteReport {
+        state: state.unwrap_or_default(),
+        objects: reports().map(|report| report.objects).sum(),
+        checked: reports().map(|report| report.checked).sum(),
+        rewritten: reports().map(|report| report.rewritten).sum(),
+        bytes: reports().map(|report| report.bytes).sum(),
+        failed: reports().map(|report| report.failed).sum(),
+        last_error: reports().rev().find_map(|report| report.last_error.clone()),
+    }
+}
+
+fn show(out: &mut dyn Write, bucket: &str, report: &RewriteReport) -> io::Result<()> {
     let state = match report.state {
         RewriteState::None => return writeln!(out, "{bucket}: no rewrite"),
         RewriteState::Waiting => "is waiting for a gateway",

@@ -6,6 +6,7 @@ use anyhow::Result;
 use api::endpoints::USAGE;
 use api::usage::{BucketUsage, UsageQuery};
 use clap::Args;
+use client::HttpAdmin;
 use serde_json::json;
 
 use crate::output::Column::{Left, Right};
@@ -28,24 +29,29 @@ pub struct Usage {
 impl Usage {
     /// Runs the command.
     pub async fn run(self, session: &mut Session<'_>) -> Result<()> {
-        let admin = session.admin()?;
-        let mut query = UsageQuery {
-            bucket: self.bucket,
-            after: None,
-        };
-        let mut buckets = Vec::new();
-        loop {
-            let page = admin.query(&USAGE, &query).await?;
-            buckets.extend(page.buckets);
-            query.after = page.next;
-            if query.after.is_none() {
-                break;
-            }
-        }
+        let buckets = fetch(&session.admin()?, self.bucket).await?;
         session.show(&json!({ "buckets": buckets }), |out, _| {
             table(out, &buckets)
         })
     }
+}
+
+/// Returns the usage of one bucket, or of all.
+pub(super) async fn fetch(admin: &HttpAdmin, bucket: Option<String>) -> Result<Vec<BucketUsage>> {
+    let mut query = UsageQuery {
+        bucket,
+        after: None,
+    };
+    let mut buckets = Vec::new();
+    loop {
+        let page = admin.query(&USAGE, &query).await?;
+        buckets.extend(page.buckets);
+        query.after = page.next;
+        if query.after.is_none() {
+            break;
+        }
+    }
+    Ok(buckets)
 }
 
 /// Writes a line for each bucket, below a line with the titles.

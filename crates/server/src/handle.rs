@@ -53,6 +53,11 @@ impl Handle {
         self.0.coordinator.get().cloned()
     }
 
+    /// Returns a client for the administration of the leader. Only a server that is ready has one.
+    pub fn admin(&self) -> Option<client::HttpAdmin> {
+        self.0.admin.get().cloned()
+    }
+
     /// Returns the object service.
     pub fn objects(&self) -> Option<Objects> {
         self.0.objects.get().cloned()

@@ -98,6 +98,7 @@ pub struct Process {
     pub coordinator: OnceLock<Coordinator>,
     pub metadata: OnceLock<Arc<dyn Metadata>>,
     pub objects: OnceLock<Objects>,
+    pub admin: OnceLock<client::HttpAdmin>,
     pub address: SetOnce<String>,
     pub ready: SetOnce<Ready>,
     pub stop: CancellationToken,

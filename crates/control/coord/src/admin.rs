@@ -6,6 +6,7 @@
 mod backup;
 mod buckets;
 mod diagnostics;
+mod footprint;
 mod former_keys;
 pub(crate) mod forwarding;
 mod history;
@@ -117,6 +118,7 @@ impl Coordinator {
             verdict: Some(verdict),
             servers: Vec::new(),
             losses: Vec::new(),
+            space: None,
             cluster_id: format!("{:032x}", cluster.cluster_id),
             epoch: cluster.epoch,
             nodes: nodes

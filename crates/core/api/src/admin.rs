@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 use crate::kms::NamedKeys;
 use crate::repair::{DataReport, DataState, GcReport};
 use crate::servers::{Loss, ServerState};
+use crate::space::SpaceReport;
 use crate::verdict::Verdict;
 use crate::warning::Warning;
 
@@ -95,6 +96,9 @@ pub struct ClusterStatus {
     /// Whether the data is complete, and the progress of repairs.
     #[serde(default)]
     pub data: DataReport,
+    /// How much more fits. `None` for the separate roles, and if the leader is older or starting.
+    #[serde(default)]
+    pub space: Option<SpaceReport>,
     /// Its nodes.
     pub nodes: Vec<NodeInfo>,
     /// Upper bound for the number of chunks with fewer good copies than wanted. A chunk that is

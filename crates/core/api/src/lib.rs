@@ -42,6 +42,7 @@ pub mod rpc;
 pub mod servers;
 pub mod shares;
 pub mod sign_on;
+pub mod space;
 pub mod summary;
 pub mod trace;
 pub mod traffic;

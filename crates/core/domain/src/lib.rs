@@ -6,6 +6,7 @@
 //! and a coordinator can check the placement.
 
 pub mod backup;
+pub mod capacity;
 pub mod cdc;
 pub mod change;
 pub mod chunking;

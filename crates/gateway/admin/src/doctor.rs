@@ -1,5 +1,7 @@
 //! Looks for what works today, and can go wrong later.
 
+mod rewrite;
+
 use api::doctor::{Finding, Findings};
 use api::endpoints::requests::Nothing;
 use api::endpoints::{HISTORIES, STATUS};
@@ -27,6 +29,7 @@ pub async fn findings(call: Call, _: Nothing, _: Nothing) -> Outcome<Findings> {
     let with_leader = async {
         found.extend(of_status(&call).await?);
         found.extend(of_buckets(&call).await?);
+        found.extend(rewrite::finding(&call).await?);
         Outcome::Ok(())
     };
     if let Err(error) = with_leader.await {

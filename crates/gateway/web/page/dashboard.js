@@ -99,8 +99,15 @@ async function readUsage() {
 /** @type {<T>(items: T[], value: (item: T) => number | null | undefined) => number} */
 const sum = (items, value) => items.reduce((total, item) => total + (value(item) ?? 0), 0);
 
+/** @param {Admin.SpaceReport} space */
+function aboutSpace(space) {
+  const isPartial = space.protected_bytes < 0.99 * space.usable_bytes;
+  const limit = isPartial ? `, but only ${size(space.protected_bytes)} with the full protection` : '';
+  return `with ${space.redundancy}${limit}; ${space.protection[0]}`;
+}
+
 /** @type {(status: Admin.ClusterStatus, usage?: Admin.UsageReport, traffic?: Admin.TrafficReport) => unknown} */
-function figures({ nodes }, usage, traffic) {
+function figures({ nodes, space }, usage, traffic) {
   const disks = nodes.filter(node => !isAway(node)).slice(0, areOnOneDisk(nodes) ? 1 : undefined);
   const buckets = usage?.buckets ?? [];
   const isPartial = usage?.next || buckets.some(it => !it.is_counted);
@@ -111,7 +118,7 @@ function figures({ nodes }, usage, traffic) {
   const tiles = [
     ['Stored', usage && `${isPartial ? 'over ' : ''}${size(sum(buckets, it => it.bytes))}`,
       `${count(sum(buckets, it => it.objects), 'object')} in ${count(buckets.length, 'bucket')}`],
-    ['Free', size(sum(disks, it => it.free_bytes)),
+    space ? ['Usable', size(space.usable_bytes), aboutSpace(space)] : ['Free', size(sum(disks, it => it.free_bytes)),
       `of ${size(sum(disks, it => it.total_bytes))} on ${count(disks.length, 'disk')}`],
     ['Requests', samples.length && number(Math.round(requests)), 'measured in the last hour'],
     ['Failed requests', samples.length && share('server_errors_per_s'), `${share('client_errors_per_s')} refused or not found`],

@@ -4,11 +4,14 @@ use std::collections::BTreeSet;
 use std::path::Path;
 use std::process::ExitCode;
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
+use api::endpoints::STATUS;
+use api::space::SpaceReport;
 use bootstrap::settings::Sources;
 use bootstrap::shutdown;
+use domain::view::Health;
 use server::data_dir::DataDir;
 use server::{Exit, Handle, Peers};
 
@@ -16,6 +19,10 @@ use super::{owner, serve};
 use crate::runtime;
 use crate::settings::start_check::Content;
 use crate::settings::{self, Read, Settings};
+
+/// Interval in which a start asks for the usable space, and the number of its attempts.
+const ASK_EVERY: Duration = Duration::from_millis(500);
+const ATTEMPTS: usize = 20;
 
 /// Reads the settings with their secrets, and then gives up root. Call it before any thread starts,
 /// because that thread would stay root.
@@ -112,7 +119,28 @@ async fn say_ready(settings: &Settings, handle: &Handle) -> Result<()> {
         let line = format!("{}\n", minio::launch::ready_line(&url));
         std::io::Write::write_all(&mut bootstrap::log_queue::Stderr, line.as_bytes())?;
     }
+    if let Some(space) = settled_space(handle).await {
+        // A script may have closed the pipe after the first lines.
+        cli::output::space(&mut std::io::stdout(), "space:", &space).ok();
+    }
     Ok(())
+}
+
+/// Returns the usable space once all disks are up and no further ones join, if that happens soon.
+async fn settled_space(handle: &Handle) -> Option<SpaceReport> {
+    let admin = handle.admin()?;
+    let mut last_epoch = None;
+    for _ in 0..ATTEMPTS {
+        if let Ok(status) = admin.fetch(&STATUS).await
+            && last_epoch.replace(status.epoch) == Some(status.epoch)
+            && status.nodes.iter().all(|node| node.health == Health::Up)
+            && status.space.is_some()
+        {
+            return status.space;
+        }
+        tokio::time::sleep(ASK_EVERY).await;
+    }
+    None
 }
 
 /// Names the directories that MinIO would have taken for buckets, when a new store finds some.

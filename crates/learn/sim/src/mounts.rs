@@ -4,6 +4,8 @@ use std::collections::BTreeMap;
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 
+use api::Disk;
+use api::disk::Space;
 use parking_lot::Mutex;
 
 /// A fault of the file system at a mount point.
@@ -17,6 +19,8 @@ pub enum MountFault {
     Hanging,
     /// It reports this many free bytes, and refuses to grow a file by more.
     Full(u64),
+    /// It reports this size, and as free what its own files leave of that.
+    Small(u64),
     /// Longer files fail with `EFBIG`.
     LargestFile(u64),
 }
@@ -61,6 +65,21 @@ impl Mounts {
         found.map(|(_, fault)| *fault)
     }
 
+    /// Returns the space that the file system with `path` reports.
+    pub(crate) fn space(&self, disk: &dyn Disk, path: &Path) -> io::Result<Space> {
+        let mut space = disk.space(path)?;
+        let faults = self.faults.lock();
+        match faults.iter().find(|(point, _)| path.starts_with(point)) {
+            Some((_, MountFault::Full(free))) => space.free = *free,
+            Some((point, MountFault::Small(size))) => {
+                space.total = *size;
+                space.free = size.saturating_sub(used_bytes(disk, point));
+            }
+            _ => {}
+        }
+        Ok(space)
+    }
+
     /// Returns the error of a read.
     ///
     /// # Panics
@@ -92,5 +111,16 @@ impl Mounts {
             }
             _ => Ok(()),
         }
+    }
+}
+
+/// Returns the length of a file, or of all files below a directory.
+pub fn used_bytes(disk: &dyn Disk, path: &Path) -> u64 {
+    match disk.list(path) {
+        Ok(names) => names
+            .iter()
+            .map(|name| used_bytes(disk, &path.join(name)))
+            .sum(),
+        Err(_) => disk.len(path).unwrap_or(0),
     }
 }

@@ -19,7 +19,7 @@ use parking_lot::Mutex;
 use simio::sim_disk::SimDisk;
 use tokio::sync::watch;
 
-use crate::mounts::{MountFault, Mounts};
+use crate::mounts::Mounts;
 use crate::process_id::ProcessId;
 use crate::recorder::Recorder;
 
@@ -336,11 +336,7 @@ impl Disk for Fenced {
     }
 
     fn space(&self, path: &Path) -> io::Result<Space> {
-        let mut space = self.look(path)?.space(path)?;
-        if let Some(MountFault::Full(free)) = self.mounts().fault(path) {
-            space.free = free;
-        }
-        Ok(space)
+        self.mounts().space(self.look(path)?, path)
     }
 
     fn drop_cache(&self, path: &Path) -> io::Result<()> {

@@ -25,6 +25,23 @@ pub fn parse_rate(text: &str) -> Result<u64, InvalidSize> {
     parse(trimmed(text).strip_suffix("/s").unwrap_or(text))
 }
 
+/// Formats a size with three digits and a binary unit, such as `15.0 MiB`.
+pub fn human(bytes: u64) -> String {
+    const UNITS: [&str; 6] = ["B", "KiB", "MiB", "GiB", "TiB", "PiB"];
+    let mut value = bytes as f64;
+    let mut unit = 0;
+    while value >= 1024.0 && unit < UNITS.len() - 1 {
+        value /= 1024.0;
+        unit += 1;
+    }
+    match (unit, value) {
+        (0, _) => format!("{bytes} B"),
+        (_, ..10.0) => format!("{value:.2} {}", UNITS[unit]),
+        (_, ..100.0) => format!("{value:.1} {}", UNITS[unit]),
+        _ => format!("{value:.0} {}", UNITS[unit]),
+    }
+}
+
 /// The value of a setting in bytes. With a signed `T`, it can also be a number such as -1.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Size<T>(pub T);

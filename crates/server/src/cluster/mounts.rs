@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 
 use api::chunk_store::NodeIdentity;
 use api::endpoints::responses::{DiskCondition, Mount};
-use domain::registry::MAX_WEIGHT;
+use domain::capacity;
 use membership::names;
 
 use super::inspection::{self, Inspections};
@@ -82,7 +82,7 @@ pub async fn weight(state: &State, layout: &Layout, disk: &Disk) -> Option<u32> 
         .count() as u64;
     let path = disk.path.as_ref().unwrap_or(&state.data_dir.path);
     let space = inspection::on_disk(&state.machine, path, |mount| mount.disk.space(&mount.path));
-    Some(((space.await.ok()?.total >> 30) / sharing).clamp(1, MAX_WEIGHT.into()) as u32)
+    Some(capacity::weight(space.await.ok()?.total / sharing))
 }
 
 fn doubt(layout: &Layout, found: &Inspections, disk: &Disk, allows_shared: bool) -> Option<String> {

@@ -165,6 +165,7 @@ impl Serving {
         self.routers.readable.set(readable);
         self.routers.writable.set(gateway.native.clone());
         let unconfirmed = is_unconfirmed.then_some(api::warning::KEEP_THE_SECRET);
+        state.process.admin.get_or_init(|| state.leader.admin());
         state.process.ready.set(Ready {
             name: state.name.clone(),
             secret_advice: unconfirmed.or(report::weak_secret(state)),

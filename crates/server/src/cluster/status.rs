@@ -6,10 +6,12 @@ use std::time::Duration;
 use api::admin::ClusterStatus;
 use api::repair::{DataState, Reason};
 use api::servers::LocalStatus;
+use api::space::SpaceReport;
 use api::verdict::{Verdict, VerdictCode};
 use api::warning::{Step, WarningCode};
 use coord::{Coordinator, Survey};
 use domain::Scheme;
+use domain::capacity::Layout;
 use domain::registry::NodeState;
 use membership::advice::Advice;
 use membership::losses::Losses;
@@ -114,6 +116,18 @@ fn describe(state: &State, mut survey: Survey) -> ClusterStatus {
             .retain(|warning| warning.code != WarningCode::ServerUnready);
     }
     status.notes = notices.notes;
+    let objects = state.process.objects.get();
+    let objects =
+        objects.filter(|objects| objects.view().cluster_id != 0 && !survey.room.is_empty());
+    let policy = objects.and_then(|objects| objects.default_policy().ok());
+    status.space = policy.map(|policy| {
+        SpaceReport::of(&Layout {
+            disks: &survey.room,
+            scheme: policy.scheme,
+            copies: policy.copies,
+            quorum: policy.quorum,
+        })
+    });
 
     let members = state
         .leader

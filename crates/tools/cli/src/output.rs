@@ -7,6 +7,8 @@ pub mod terminal;
 
 use std::io::{self, Write};
 
+use api::space::SpaceReport;
+pub use bootstrap::sizes::human;
 use clap::ValueEnum;
 use serde::Serialize;
 
@@ -40,21 +42,19 @@ impl Output {
     }
 }
 
-/// Formats a size with three digits and a binary unit, such as `15.0 MiB`.
-pub fn human(bytes: u64) -> String {
-    const UNITS: [&str; 6] = ["B", "KiB", "MiB", "GiB", "TiB", "PiB"];
-    let mut value = bytes as f64;
-    let mut unit = 0;
-    while value >= 1024.0 && unit < UNITS.len() - 1 {
-        value /= 1024.0;
-        unit += 1;
+/// Writes how much fits, and what it survives. `label` begins the first line.
+pub fn space(out: &mut dyn Write, label: &str, space: &SpaceReport) -> io::Result<()> {
+    let usable = human(space.usable_bytes);
+    let redundancy = terminal::OneLine(&space.redundancy);
+    write!(out, "{label:<10}{usable} usable with {redundancy}")?;
+    // The disks of any store fill up at slightly different times.
+    if space.protected_bytes < space.usable_bytes / 100 * 99 {
+        let protected = human(space.protected_bytes);
+        write!(out, ", but only {protected} with the full protection")?;
     }
-    match (unit, value) {
-        (0, _) => format!("{bytes} B"),
-        (_, ..10.0) => format!("{value:.2} {}", UNITS[unit]),
-        (_, ..100.0) => format!("{value:.1} {}", UNITS[unit]),
-        _ => format!("{value:.0} {}", UNITS[unit]),
-    }
+    writeln!(out)?;
+    let mut lines = space.protection.iter();
+    lines.try_for_each(|line| writeln!(out, "          {}", terminal::OneLine(line)))
 }
 
 /// Formats a time for people, such as `43 s`, `12 min` or `3 days`.

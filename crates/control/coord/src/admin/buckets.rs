@@ -36,6 +36,7 @@ pub(super) fn add_to(routes: Routes) -> Routes {
         .serve(&endpoints::USAGE, |coordinator, query, _| async move {
             coordinator.usage(&query).await
         })
+        .serve(&endpoints::FOOTPRINT, super::footprint::estimate)
         .serve(&endpoints::SET_QUOTA, set_quota)
         .serve(&endpoints::SET_BUCKET_LIMIT, set_limit)
 }

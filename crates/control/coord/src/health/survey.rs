@@ -5,8 +5,10 @@ use std::collections::BTreeSet;
 use api::MetaError;
 use api::admin::ClusterStatus;
 use consensus::Snapshot;
+use domain::capacity;
 use domain::outlook::{Disk, Placement, Store, Voter};
 use domain::record::ShardRow;
+use domain::view::{Health, NodeView};
 use meta::{Table, Tables, query};
 
 use super::{facts, warnings};
@@ -30,6 +32,8 @@ pub struct Survey {
     pub store: Store,
     /// The number of disks that the widest stripe needs, and at least 1.
     pub fewest_disks: usize,
+    /// The disks that accept chunks, with their room. Empty until all were probed.
+    pub room: Vec<capacity::Disk>,
 }
 
 /// Says when a survey reads all records, to be exact.
@@ -102,6 +106,7 @@ pub(crate) async fn take(
 
     Ok(Survey {
         status,
+        room: room(core, &view.nodes).unwrap_or_default(),
         store: Store {
             disks,
             voters: voters.collect(),
@@ -116,6 +121,31 @@ pub(crate) async fn take(
             .max()
             .map_or(1, |width| usize::from(*width)),
     })
+}
+
+fn room(core: &Core, nodes: &[NodeView]) -> Option<Vec<capacity::Disk>> {
+    let probes = core.probes.lock();
+    let disk = |node: &NodeView| {
+        let status = probes.get(&node.id).and_then(|probe| probe.status.as_ref());
+        let room_bytes = if node.health == Health::Down || node.site().is_none() {
+            None
+        } else if status?.is_full() {
+            Some(0)
+        } else {
+            Some(status?.free_bytes - status?.reserve_bytes)
+        };
+        Some(capacity::Disk {
+            domain: node.domain.clone(),
+            device: status.map(|status| status.device),
+            weight: node.weight,
+            room_bytes,
+        })
+    };
+    nodes
+        .iter()
+        .filter(|node| node.counts_for_quorum())
+        .map(disk)
+        .collect()
 }
 
 /// Returns where all units are, unless there are too many different placements.

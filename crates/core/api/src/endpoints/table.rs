@@ -26,6 +26,7 @@ use crate::recovery::{RecoveryRequest, RecoveryState};
 use crate::repair::{DataReport, GcReport, RepairChange, RepairPlan, RepairRun, WhatIf};
 use crate::servers::{Check, LocalStatus, NewRedundancy, RedundancyReport, Without};
 use crate::sign_on::{Issuer, NewIssuer, WhichIssuer};
+use crate::space::Footprint;
 use crate::summary::{BucketList, BucketPage, BucketSummary, WhichSummary};
 use crate::trace::{Explanation, Trace, TraceQuery, WhichRequest};
 use crate::traffic::{Scrape, TrafficReport};
@@ -224,6 +225,8 @@ endpoints! {
         example: r#"{"action": "keep", "seconds": 604800}"#, timeout: LONG, needs: Operate;
     /// Returns the usage and the quotas of buckets.
     USAGE: GET "/v1/admin/usage" (UsageQuery, Nothing) -> UsageReport, needs: Monitor;
+    /// Estimates what small and large objects take on the disks.
+    FOOTPRINT: GET "/v1/admin/footprint" (Nothing, Nothing) -> Footprint, needs: Monitor;
     /// Replaces a bucket's quota. An empty object removes it.
     SET_QUOTA: PUT "/v1/admin/bucket/quota" (WhichBucket, QuotaJson) -> QuotaJson,
         example: r#"{"bytes": 1073741824, "objects": 100000}"#, needs: Operate;

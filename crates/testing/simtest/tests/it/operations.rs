@@ -3,6 +3,7 @@
 mod advice;
 mod aged_disks;
 mod bad_disks;
+mod capacity;
 mod full_disks;
 mod generations;
 mod links;

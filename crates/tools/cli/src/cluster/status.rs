@@ -71,6 +71,9 @@ impl Status {
             if status.servers.len() > 1 {
                 servers::summary(out, &status.servers, &status.losses)?;
             }
+            if let Some(space) = &status.space {
+                crate::output::space(out, "space", space)?;
+            }
             servers::sole_version(out, &status.servers)?;
             metadata(out, status)?;
             if let Some(roots) = keys.as_ref().and_then(crate::identities::kms::about_roots) {

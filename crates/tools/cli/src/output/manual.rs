@@ -26,6 +26,7 @@ mod tests {
             "key-expires",
             "bucket-public",
             "bucket-not-restorable",
+            "rewrite-frees-space",
             "data",
             "not-checked",
         ];

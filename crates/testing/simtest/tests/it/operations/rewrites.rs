@@ -1,7 +1,11 @@
 //! Rewrites of buckets on full disks, and the garbage that they leave.
 
 use api::disk::Disk;
+use client::s3::S3Path;
+use http::HeaderMap;
 use sim::cluster::on_one_thread;
+use sim::mounts::{MountFault, used_bytes};
+use simtest::site::RESERVE_BYTES;
 
 use super::*;
 
@@ -71,4 +75,121 @@ fn only_stripes_in_use_block_a_removal() {
         expect(&site, 0, remove, 0, "removed").await;
         read(&site, 0, 0..5).await;
     })
+}
+
+#[test]
+fn rewrite_of_all_buckets_survives_restarts_at_90_percent() {
+    on_one_thread(async {
+        let site = start(Shape::of(&[2, 2, 2])).await;
+        send(&site, Method::PUT, "other/", Vec::new()).await;
+        let path = |nth: u64| format!("{}/{nth}", if nth < 70 { "data" } else { "other" });
+        set_redundancy(&site, "--copies 3").await;
+        for nth in 10..130 {
+            send(&site, Method::PUT, &path(nth), content(nth, 160 << 10)).await;
+        }
+        let before = used(&site);
+        for (nth, machine) in &site.machines {
+            for disk in &machine.disks {
+                let size = used_bytes(site.files(*nth), disk) * 10 / 9 + RESERVE_BYTES;
+                site.mounts(*nth).fail(disk, MountFault::Small(size));
+            }
+        }
+
+        set_redundancy(&site, "--ec 4+2").await;
+        expect(&site, 0, "kvfs bucket rewrite --all", 0, "all buckets").await;
+        pass(3 * SECOND).await;
+        expect(&site, 0, "kvfs bucket rewrite --all --status", 0, "runs").await;
+        let restarts = async {
+            pass(SECOND).await;
+            site.cluster.power_cut();
+            site.switch_all_on();
+            pass(80 * SECOND).await;
+            site.restart(1).await;
+        };
+        let wait = "kvfs bucket rewrite --all --status --wait";
+        tokio::join!(expect(&site, 0, wait, 0, "is done; 125 of 125"), restarts);
+
+        expect(
+            &site,
+            0,
+            "kvfs bucket rewrite --all --wait",
+            0,
+            " 0 rewritten",
+        )
+        .await;
+        site.run(0, "kvfs gc --apply").await;
+        until(&site, 0, |_| used(&site) < before / 10 * 7).await;
+        for nth in 10..130 {
+            let found = send(&site, Method::GET, &path(nth), Vec::new()).await;
+            assert!(found == content(nth, 160 << 10), "object {nth}");
+        }
+    })
+}
+
+#[test]
+fn doctor_predicts_a_rewrite_and_copies_stay_shared() {
+    on_one_thread(async {
+        let site = start(Shape::of(&[6])).await;
+        send(&site, Method::PUT, "other/", Vec::new()).await;
+        set_redundancy(&site, "--copies 3").await;
+        send(&site, Method::PUT, "data/large", content(9, 7 << 20)).await;
+        let copy = S3Path {
+            bucket: "other",
+            key: b"copy",
+            query: &[],
+        };
+        let mut headers = HeaderMap::new();
+        headers.insert("x-amz-copy-source", "/data/large".parse().unwrap());
+        site.clients[0]
+            .s3()
+            .send_request(Method::PUT, copy, headers, "")
+            .await
+            .unwrap();
+        let advises = async || site.run(0, "kvfs doctor").await.text.contains("would free");
+        assert!(!advises().await);
+
+        set_redundancy(&site, "--ec 4+2").await;
+        expect(&site, 0, "kvfs doctor", 0, "would free about 10.").await;
+        let before = used(&site);
+        expect(
+            &site,
+            0,
+            "kvfs bucket rewrite --all --wait",
+            0,
+            "3 rewritten",
+        )
+        .await;
+        expect(&site, 0, "kvfs gc --apply", 0, "").await;
+        until(&site, 0, |_| used(&site) + (9 << 20) < before).await;
+        assert!(!advises().await);
+    })
+}
+
+async fn send(site: &Site, method: Method, path: &str, body: Vec<u8>) -> Vec<u8> {
+    let (bucket, key) = path.split_once('/').unwrap();
+    let target = S3Path {
+        bucket,
+        key: key.as_bytes(),
+        query: &[],
+    };
+    let sent = site.clients[0]
+        .s3()
+        .send_request(method, target, HeaderMap::new(), body);
+    sent.await.unwrap().1.to_vec()
+}
+
+async fn set_redundancy(site: &Site, flags: &str) {
+    for bucket in ["data", "other"] {
+        let line = format!("kvfs bucket redundancy {bucket} {flags}");
+        expect(site, 0, &line, 0, "").await;
+    }
+    pass(3 * SECOND).await;
+}
+
+/// Returns the bytes on all disks.
+fn used(site: &Site) -> u64 {
+    site.machines
+        .keys()
+        .map(|nth| used_bytes(site.files(*nth), "/mnt".as_ref()))
+        .sum()
 }

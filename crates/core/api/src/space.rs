@@ -1,0 +1,111 @@
+//! The space of a store: how much more fits, and what its contents take.
+
+use domain::capacity::Layout;
+use serde::{Deserialize, Serialize};
+
+/// The room for large objects in buckets without a redundancy of their own.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
+pub struct SpaceReport {
+    /// Their redundancy, such as `4+2` or `3 copies`.
+    pub redundancy: String,
+    /// The copies of a small object.
+    pub small_copies: u32,
+    /// The bytes that fit on the disks that are up, until a put is refused.
+    pub usable_bytes: u64,
+    /// The part of them that gets the full protection.
+    pub protected_bytes: u64,
+    /// With the full protection, any this many disks may be lost.
+    pub disks_may_fail: u32,
+    /// Or any this many failure domains, which are servers by default.
+    pub domains_may_fail: u32,
+    /// Whether repairs restore the full protection before a failed disk is replaced.
+    pub has_spare_disk: bool,
+    /// The full protection in words, and then its limits.
+    pub protection: Vec<String>,
+}
+
+/// An estimate of what objects take on the disks, from a sample of the chunks and stripes.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
+pub struct Footprint {
+    /// Bytes of the chunks that are too short for stripes, each counted once.
+    pub small_bytes: u64,
+    /// The same for all other chunks, and for stripes.
+    pub large_bytes: u64,
+    /// Bytes of all their copies and shards.
+    pub stored_bytes: u64,
+    /// The part of `small_bytes` and `large_bytes` that is backups of the metadata.
+    pub backup_bytes: u64,
+    /// Bytes of objects that take no space, because other objects have them too.
+    pub shared_bytes: u64,
+    /// `false` for a store that is older than `auto`, until an operator sets its redundancy.
+    pub has_store_redundancy: bool,
+}
+
+impl SpaceReport {
+    /// Predicts the space of a layout.
+    pub fn of(layout: &Layout<'_>) -> Self {
+        let whole = layout.protection();
+        let filled = layout.fill();
+        let has_spare_disk = layout.has_spare_disk();
+        // The disks of a single server have no labels.
+        let has_domains = layout.disks.iter().any(|disk| !disk.domain.is_empty());
+        let domains = if has_domains {
+            whole.domains.min(whole.disks)
+        } else {
+            0
+        };
+
+        let disks = count(whole.disks, "disk", "disks");
+        let mut protection = vec![match (whole.disks, domains) {
+            (0, _) => "the loss of one disk can destroy objects".to_string(),
+            (_, 0) => {
+                format!("complete objects survive the loss of any {disks}, but not of a server")
+            }
+            _ => {
+                let domains = count(domains, "failure domain", "failure domains");
+                format!("complete objects survive the loss of any {disks}, or of {domains}")
+            }
+        }];
+        if whole.scheme.is_some() && whole.disks > 0 && !has_spare_disk {
+            let further = if domains == 1 {
+                ", and the loss of another server can destroy objects"
+            } else {
+                ""
+            };
+            protection.push(format!(
+                "no spare disk: until a failed disk is replaced, they survive less{further}"
+            ));
+        }
+        let copies = Layout {
+            scheme: None,
+            copies: 3,
+            ..*layout
+        };
+        if domains == 1 && whole.scheme.is_some() && copies.protection().domains == 2 {
+            protection.push(
+                "three copies would survive 2 failure domains: `kvfs cluster redundancy copies`"
+                    .into(),
+            );
+        }
+
+        Self {
+            redundancy: match whole.scheme {
+                Some(scheme) => scheme.to_string(),
+                None => count(whole.files, "copy", "copies"),
+            },
+            small_copies: layout.disks.len().min(layout.chunk_copies().into()) as u32,
+            usable_bytes: filled.usable_bytes,
+            protected_bytes: filled.protected_bytes,
+            disks_may_fail: whole.disks as u32,
+            domains_may_fail: domains as u32,
+            has_spare_disk,
+            protection,
+        }
+    }
+}
+
+fn count(number: usize, one: &str, many: &str) -> String {
+    format!("{number} {}", if number == 1 { one } else { many })
+}

@@ -1,0 +1,344 @@
+//! Predicts how many bytes of large objects fit on some disks, and which losses they survive.
+//!
+//! The sum of the free bytes says little: with 4+2 on six disks, the smallest one ends the stripes.
+//! So [`Layout::fill`] fills the disks at the rates that placement gives them, until one is full.
+//! It continues with the others as puts do: with stripes, then with copies, then with fewer copies.
+//!
+//! Example: three copies on disks of 1, 2 and 2 TB. The first terabyte gets all its copies. Puts
+//! accept a second one, with two.
+//!
+//! It takes at most one step for each disk. Left out: small objects, storage classes, garbage, and
+//! the moves after a disk was added.
+
+use std::collections::BTreeMap;
+
+use crate::Scheme;
+use crate::registry::MAX_WEIGHT;
+
+/// A disk counts as full with this part of its room left, so that similar disks share a step.
+const NEGLIGIBLE: f64 = 0.002;
+
+/// A disk that accepts chunks.
+#[derive(Clone, Debug, Default)]
+pub struct Disk {
+    /// Empty if it is its own failure domain.
+    pub domain: String,
+    /// Disks with the same value share their room, and fail together.
+    pub device: Option<u64>,
+    /// Its weight in the placement.
+    pub weight: u32,
+    /// Free bytes above its reserve. `None` while it is down.
+    pub room_bytes: Option<u64>,
+}
+
+/// Disks, and the redundancy of new objects.
+#[derive(Clone, Copy, Debug)]
+pub struct Layout<'a> {
+    /// The disks.
+    pub disks: &'a [Disk],
+    /// `None` for copies.
+    pub scheme: Option<Scheme>,
+    /// Copies of each chunk. A scheme has its own number.
+    pub copies: u8,
+    /// The fewest copies with which a put succeeds.
+    pub quorum: u8,
+}
+
+/// The result of [`Layout::fill`].
+#[derive(Clone, Debug, Default)]
+pub struct Filled {
+    /// Bytes of objects until a put is refused.
+    pub usable_bytes: u64,
+    /// Those that get the whole [`Layout::protection`].
+    pub protected_bytes: u64,
+    /// The bytes that each disk takes.
+    pub taken_bytes: Vec<u64>,
+}
+
+/// How an object is stored, and what it survives.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Protection {
+    /// `None` for copies.
+    pub scheme: Option<Scheme>,
+    /// Its copies, or the shards of each stripe.
+    pub files: usize,
+    /// Any this many devices may fail.
+    pub disks: usize,
+    /// Or any this many failure domains.
+    pub domains: usize,
+}
+
+/// Returns the weight that a server gives a disk: its size in GiB.
+pub fn weight(size_bytes: u64) -> u32 {
+    (size_bytes >> 30).clamp(1, MAX_WEIGHT.into()) as u32
+}
+
+impl Protection {
+    /// Returns the number of files that a read needs.
+    pub fn needed(&self) -> usize {
+        self.scheme.map_or(1, Scheme::data)
+    }
+
+    fn covers(&self, other: &Self) -> bool {
+        self.disks >= other.disks && self.domains >= other.domains
+    }
+}
+
+impl Layout<'_> {
+    /// Returns the protection while all disks are up and have room.
+    pub fn protection(&self) -> Protection {
+        self.protection_on(&self.domains(|_| true), false)
+    }
+
+    /// Returns whether repairs can restore that protection after the loss of any one disk.
+    pub fn has_spare_disk(&self) -> bool {
+        let whole = self.protection();
+        let mut domains = self.domains(|_| true);
+        domains.dedup_by_key(|domain| domain.len());
+        domains.iter().all(|domain| {
+            let rest = self.protection_on(&self.domains(|disk| disk != domain[0]), false);
+            rest.scheme == whole.scheme && rest.files == whole.files && rest.covers(&whole)
+        })
+    }
+
+    /// Fills the disks that are up.
+    pub fn fill(&self) -> Filled {
+        let whole = self.protection();
+        let devices = self.sharing(0..self.disks.len());
+        let room_of = |disk: &Disk| {
+            let sharing = disk.device.map_or(1, |device| devices[&device]);
+            disk.room_bytes.unwrap_or(0) as f64 / sharing as f64
+        };
+        let room: Vec<_> = self.disks.iter().map(room_of).collect();
+        let up = self.domains(|disk| self.disks[disk].room_bytes.is_some());
+        let quorum = usize::from(self.quorum.min(self.chunk_copies()).max(1));
+
+        let mut left = room.clone();
+        let mut filled = Filled::default();
+        loop {
+            let open = self.domains(|disk| left[disk] > room[disk] * NEGLIGIBLE);
+            let now = self.protection_on(&open, whole.domains > 0);
+            if now.files < quorum || open.len() < quorum.min(up.len()) {
+                break;
+            }
+            let rates = self.rates(&open, now.files);
+            let times = rates.iter().map(|(disk, rate)| left[*disk] / rate);
+            let step = times.fold(f64::INFINITY, f64::min);
+            for (disk, rate) in rates {
+                left[disk] -= step * rate;
+            }
+            let bytes = (step * now.needed() as f64).round() as u64;
+            filled.usable_bytes = filled.usable_bytes.saturating_add(bytes);
+            if now.covers(&whole) {
+                filled.protected_bytes = filled.protected_bytes.saturating_add(bytes);
+            }
+        }
+        let taken = room
+            .iter()
+            .zip(left)
+            .map(|(room, left)| (room - left) as u64);
+        filled.taken_bytes = taken.collect();
+        filled
+    }
+
+    /// Returns the copies of small objects, and of those that get no stripes.
+    pub fn chunk_copies(&self) -> u8 {
+        self.scheme.map_or(self.copies, Scheme::small_copies)
+    }
+
+    /// Groups the indexes of some disks by their failure domains, the largest first.
+    fn domains(&self, includes: impl Fn(usize) -> bool) -> Vec<Vec<usize>> {
+        let mut groups = BTreeMap::<_, Vec<usize>>::new();
+        for (nth, disk) in self.disks.iter().enumerate() {
+            if includes(nth) {
+                let own = disk.domain.is_empty().then_some(nth);
+                groups.entry((&disk.domain, own)).or_default().push(nth);
+            }
+        }
+        let mut groups: Vec<_> = groups.into_values().collect();
+        groups.sort_by_key(|group| std::cmp::Reverse(group.len()));
+        groups
+    }
+
+    /// Counts these disks by their devices.
+    fn sharing(&self, disks: impl Iterator<Item = usize>) -> BTreeMap<u64, usize> {
+        let mut counts = BTreeMap::new();
+        for device in disks.filter_map(|disk| self.disks[disk].device) {
+            *counts.entry(device).or_default() += 1;
+        }
+        counts
+    }
+
+    /// With `must_spread`, copies replace a stripe that would not survive a domain.
+    fn protection_on(&self, domains: &[Vec<usize>], must_spread: bool) -> Protection {
+        let scheme = self.scheme.filter(|scheme| {
+            let most = if must_spread {
+                scheme.parity()
+            } else {
+                usize::MAX
+            };
+            places(domains, most) >= scheme.shards()
+        });
+        let copies = places(domains, usize::MAX).min(self.chunk_copies().into());
+        let files = scheme.map_or(copies, Scheme::shards);
+        let spare = scheme.map_or(copies.saturating_sub(1), Scheme::parity);
+
+        // At worst, the same domains get the files of the last round, and then fail.
+        let (rounds, rest) = rounds(domains, files);
+        let in_domains = domains
+            .iter()
+            .enumerate()
+            .map(|(nth, domain)| domain.len().min(rounds + usize::from(nth < rest)));
+        let devices = self.sharing(domains.iter().flatten().copied());
+        let mut on_devices: Vec<_> = devices.into_values().collect();
+        on_devices.sort_unstable();
+        let on_devices = on_devices.into_iter().rev().chain(std::iter::repeat(1));
+        Protection {
+            scheme,
+            files,
+            disks: may_fail(on_devices, spare),
+            domains: may_fail(in_domains, spare),
+        }
+    }
+
+    /// Returns for each disk the probability that it gets one of the `files` of a unit.
+    fn rates(&self, domains: &[Vec<usize>], files: usize) -> Vec<(usize, f64)> {
+        let weight_of = |disk: &usize| f64::from(self.disks[*disk].weight.max(1));
+        let (rounds, rest) = rounds(domains, files);
+        let larger = domains.iter().filter(|domain| domain.len() > rounds);
+        let weights: Vec<f64> = larger
+            .map(|domain| domain.iter().map(weight_of).sum())
+            .collect();
+        let mut last_round = chances(&weights, rest as f64).into_iter();
+
+        let mut rates = Vec::new();
+        for domain in domains {
+            let count = domain.len().min(rounds) as f64 + last_round.next().unwrap_or(0.0);
+            let weights: Vec<_> = domain.iter().map(weight_of).collect();
+            rates.extend(domain.iter().copied().zip(chances(&weights, count)));
+        }
+        rates
+    }
+}
+
+/// Returns the number of files that fit with at most `most` in each domain.
+fn places(domains: &[Vec<usize>], most: usize) -> usize {
+    domains.iter().map(|domain| domain.len().min(most)).sum()
+}
+
+/// Returns the complete rounds of a placement, and the number of files in the next one.
+fn rounds(domains: &[Vec<usize>], files: usize) -> (usize, usize) {
+    let complete = (1..=files)
+        .take_while(|round| places(domains, *round) <= files)
+        .count();
+    (complete, files - places(domains, complete))
+}
+
+/// Returns how many of the first groups have at most `spare` files together.
+fn may_fail(groups: impl Iterator<Item = usize>, spare: usize) -> usize {
+    let fitting = groups.scan(spare, |left, files| {
+        *left = left.checked_sub(files)?;
+        Some(())
+    });
+    fitting.count()
+}
+
+/// Approximates the probability of each weight to be among the first `count` in the race of
+/// [`crate::placement::weights`]: that of having arrived when `count` have on average.
+fn chances(weights: &[f64], count: f64) -> Vec<f64> {
+    if count >= weights.len() as f64 {
+        return vec![1.0; weights.len()];
+    }
+    if count <= 1.0 {
+        let sum: f64 = weights.iter().sum();
+        return weights.iter().map(|weight| count * weight / sum).collect();
+    }
+    // Newton's method. The sum is concave, so the time approaches its solution from below.
+    let mut time = 0.0_f64;
+    loop {
+        let arrived: Vec<_> = weights
+            .iter()
+            .map(|weight| 1.0 - (-weight * time).exp())
+            .collect();
+        let missing = count - arrived.iter().sum::<f64>();
+        if missing < 1e-6 {
+            return arrived;
+        }
+        let slopes = weights
+            .iter()
+            .zip(arrived)
+            .map(|(weight, chance)| weight * (1.0 - chance));
+        time += missing / slopes.sum::<f64>();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A disk is its domain or `-`, and its room in GB. Without a number, it is down.
+    fn disks(text: &str) -> Vec<Disk> {
+        let disk = |word: &str| Disk {
+            domain: word[..1].replace('-', ""),
+            device: None,
+            weight: word[1..].parse().unwrap_or(1),
+            room_bytes: word[1..]
+                .parse::<u64>()
+                .ok()
+                .map(|room| room * 1_000_000_000),
+        };
+        text.split_whitespace().map(disk).collect()
+    }
+
+    fn layout<'a>(disks: &'a [Disk], scheme: &str) -> Layout<'a> {
+        Layout {
+            disks,
+            scheme: scheme.parse().ok(),
+            copies: 3,
+            quorum: 2,
+        }
+    }
+
+    #[test]
+    fn predicts_space_and_losses() {
+        #[rustfmt::skip]
+        let cases = [
+            // disks                       scheme usable, protected; disks, domains; spare
+            ("-1 -2 -2",                   "",    [2, 1],   (2, 2), false),
+            ("-3 -3 -3 -3",                "",    [4, 4],   (2, 2), true),
+            ("a1 a1 b9 b9",                "",    [1, 1],   (2, 1), true),
+            ("a2 b2 c",                    "",    [2, 0],   (2, 2), false),
+            ("a2 b2 c2",                   "4+2", [2, 2],   (2, 2), false),
+            ("a2 a2 b2 b2 c2 c2",          "4+2", [8, 8],   (2, 1), false),
+            ("a2 a2 a2 b2 b2 b2 c2 c2 c2", "4+2", [12, 12], (2, 1), true),
+            ("-1 -4 -4 -4 -4 -4",          "4+2", [9, 9],   (2, 2), false),
+            ("a1 a1 b1 b1 c9 c9",          "4+2", [4, 4],   (2, 1), false),
+            ("a1 a1 a1 a1 b1 c1",          "4+2", [4, 4],   (2, 0), false),
+        ];
+        for (text, scheme, space, losses, has_spare) in cases {
+            let disks = disks(text);
+            let layout = layout(&disks, scheme);
+            let filled = layout.fill();
+            let found = [filled.usable_bytes, filled.protected_bytes];
+            assert_eq!(
+                found.map(|bytes| (bytes + 1_000_000) / 1_000_000_000),
+                space,
+                "{text}"
+            );
+            let protection = layout.protection();
+            assert_eq!((protection.disks, protection.domains), losses, "{text}");
+            assert_eq!(layout.has_spare_disk(), has_spare, "{text}");
+        }
+        assert_eq!(layout(&[], "4+2").fill().usable_bytes, 0);
+    }
+
+    #[test]
+    fn directories_on_one_device_count_once() {
+        let mut disks = disks("-3 -3 -3");
+        for disk in &mut disks {
+            disk.device = Some(7);
+        }
+        assert_eq!(layout(&disks, "").fill().usable_bytes, 1_000_000_000);
+        assert_eq!(layout(&disks, "").protection().disks, 0);
+    }
+}

@@ -21,6 +21,8 @@ const SSD_FACTOR: u64 = FILE_FACTOR + 2;
 
 /// Memory for each copy of a chunk and each shard.
 const INDEX_BYTES: u64 = 100;
+/// Memory for the buffers and caches of a server with small indexes.
+const MIN_CACHE_BYTES: u64 = 1 << 30;
 
 /// The default length of a chunk.
 const CHUNK_LENGTH: u64 = 4 << 20;
@@ -107,6 +109,12 @@ impl Contents {
         let rows = self.rows();
         let copies = self.scheme.map_or(self.copies, Scheme::small_copies);
         (rows.chunks * u64::from(copies) + rows.shards) / disks.max(1) * INDEX_BYTES
+    }
+
+    /// Returns the memory for a server with this share of all files. Indexes take at most half.
+    pub fn memory_bytes(&self, share: f64) -> u64 {
+        let indexes = (self.index_bytes(1) as f64 * share) as u64;
+        indexes + indexes.max(MIN_CACHE_BYTES)
     }
 }
 

@@ -11,6 +11,7 @@ pub(crate) mod go_commands;
 pub(crate) mod members;
 pub(crate) mod node;
 pub(crate) mod placement_sim;
+mod plan;
 mod pre_stop;
 pub(crate) mod ready;
 mod recover;
@@ -49,6 +50,8 @@ pub enum Cluster {
     List,
     /// Check whether a server can stop now without disrupting reads and writes.
     Check(check::CheckArgs),
+    /// Estimate the usable space and the needs of a store on given disks. Needs no running store.
+    Plan(plan::Plan),
     /// Wait while the store needs this server because another one is missing.
     PreStop(pre_stop::PreStop),
     /// Print the command that lets another machine join. It contains the cluster secret.
@@ -83,6 +86,7 @@ impl Cluster {
                 session.show(&listing.servers, |out, servers| table(out, servers))
             }
             Self::Check(check) => check.run(session).await,
+            Self::Plan(plan) => plan.run(session),
             Self::PreStop(pre_stop) => pre_stop.run(session).await,
             Self::Token => token(session, &list(&session.admin()?).await?.join),
             Self::Secret { confirm: false } => {

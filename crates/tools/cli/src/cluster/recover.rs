@@ -6,12 +6,14 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
 use api::AdminError;
+use api::admin::NodeInfo;
 use api::endpoints::requests::{Force, NodeLoss, Nothing, WhichNode};
 use api::endpoints::{
     AUDIT_HOLD, CHANGE_NAMED_KEYS, HOLD, LOSE_NODE, RECOVER, RELEASE_HOLD, REPLACE_NODE, STATUS,
 };
 use api::kms::KeyChange;
 use api::meta_admin::AuditState;
+use api::pass::PassKind;
 use api::recovery::{
     RecoveryJob, RecoveryOptions, RecoveryPlan, RecoveryRequest, RecoverySource, RecoveryState,
 };
@@ -147,12 +149,26 @@ async fn complete(session: &Session<'_>, plan: &RecoveryPlan, force: bool) -> Re
         let accepted = accept_disks(session, plan).await;
         accepted.inspect_err(|why| progress.show(format!("waiting for the servers: {why:#}")))
     };
-    let working = retry(accept).await?;
+    let mut working = retry(accept).await?;
     if plan.lacks_master_key {
         session
             .admin()?
             .send(&CHANGE_NAMED_KEYS, &KeyChange::GiveUp {})
             .await?;
+    }
+
+    // Full disks list their files for many minutes, and one missed probe would end an audit.
+    loop {
+        let status = retry(async || Ok(session.admin()?.fetch(&STATUS).await?)).await?;
+        let passes = status.data.passes.iter();
+        let listings = passes.filter(|pass| pass.kind == PassKind::Listing);
+        let is_silent = |node: &NodeInfo| node.health != Health::Up && working.contains(&node.addr);
+        match listings.map(|pass| pass.percent).min() {
+            Some(percent) => progress.show(format!("the disks list their files: {percent} %")),
+            None if status.nodes.iter().any(is_silent) => working = retry(accept).await?,
+            None => break,
+        }
+        tokio::time::sleep(LOOK_EVERY).await;
     }
 
     // The audit records the copies that have moved since. It starts again after an election.

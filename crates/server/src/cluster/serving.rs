@@ -12,6 +12,7 @@ use axum::routing::get;
 use axum::{Json, Router};
 use bootstrap::admin_router::failure;
 
+use domain::view::{Health, NodeView};
 use futures_util::future::join_all;
 use objects::Objects;
 
@@ -113,6 +114,8 @@ impl Serving {
                 .ok();
         }
 
+        self.until_disks_are_probed(objects).await;
+
         if let Some(added) = &self.added {
             added.extension.fill(&store).await?;
             added.store.get_or_init(|| store.clone());
@@ -173,6 +176,22 @@ impl Serving {
         // A check that follows the first "ready" must count this server.
         report::refresh(state);
         Ok(())
+    }
+
+    /// Waits for a moment until the leader has seen the open disks. Its last probe may have come
+    /// while they were opened, and the status would call objects unreadable that are served.
+    async fn until_disks_are_probed(&self, objects: &Objects) {
+        let disks = &self.state.disks;
+        let is_awaited = |node: &NodeView| {
+            node.health != Health::Up
+                && disks.fault(&node.addr).is_none()
+                && (disks.stamp(&node.addr))
+                    .is_some_and(|own| node.incarnation == Some(own.incarnation))
+        };
+        let mut views = objects.views();
+        let probed =
+            views.wait_for(|view| !view.nodes.is_empty() && !view.nodes.iter().any(is_awaited));
+        tokio::time::timeout(STEP_TIMEOUT, probed).await.ok();
     }
 
     /// Waits for the key service, if there is one. The disks and the vote of this server already

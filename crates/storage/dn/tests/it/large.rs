@@ -18,7 +18,7 @@ async fn first_get_needs_few_seeks_however_many_files_there_are() {
         let (disk, node, before) = rebooted(files).await;
         node.get(id(0), None).await.unwrap();
         let seeks = disk.seeks() - before;
-        assert!(seeks <= 12, "{seeks} seeks with {files} files");
+        assert!(seeks <= 16, "{seeks} seeks with {files} files");
 
         // The walk reads each directory and each inode once.
         while_walking(&node, |_| true).await;

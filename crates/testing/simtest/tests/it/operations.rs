@@ -37,6 +37,15 @@ async fn start(shape: Shape) -> Site {
     site
 }
 
+async fn store_chunks_as_files(site: &Site) {
+    for nth in site.running() {
+        site.cluster
+            .configure(Server(nth), |config| config.nodes.segments = None);
+        site.restart(nth).await;
+        until_verdict(site, 0, VerdictCode::Safe).await;
+    }
+}
+
 async fn put(site: &Site, server: usize, numbers: Range<u64>) {
     for nth in numbers {
         site.clients[server]

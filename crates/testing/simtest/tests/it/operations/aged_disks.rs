@@ -1,6 +1,7 @@
 //! Hard disks whose listing takes longer than the repair delay.
 
 use std::path::PathBuf;
+use std::time::Duration;
 
 use api::Disk;
 use api::pass::PassKind;
@@ -9,9 +10,15 @@ use domain::ChunkId;
 use domain::view::Health;
 use sim::cluster::on_one_thread;
 use sim::mounts::MountFault;
-use simtest::site::REPAIR_AFTER;
 
 use super::*;
+
+/// With longer seeks, a probe would time out behind one step of the listing: a simulated disk runs
+/// whole jobs in turn.
+const SEEK_TIME: Duration = Duration::from_millis(80);
+
+/// Shorter than the listing, which takes 256 seeks.
+const REPAIR_AFTER: Duration = Duration::from_secs(10);
 
 #[test]
 fn rebooted_disk_serves_and_is_neither_down_nor_safe_while_it_is_listed() {
@@ -21,11 +28,12 @@ fn rebooted_disk_serves_and_is_neither_down_nor_safe_while_it_is_listed() {
         until(&site, 0, is_listing).await;
         read(&site, 2, 0..10).await;
         put(&site, 2, 10..12).await;
+        pass(2 * SECOND).await;
         expect(
             &site,
             0,
             "kvfs cluster check --without server1",
-            1,
+            12,
             "% listed",
         )
         .await;
@@ -91,6 +99,9 @@ fn recovery_waits_for_the_listing() {
         let site = start_aged(Shape::of(&[3])).await;
         lose_data_dirs(&site).await;
         reboot(&site, 0).await;
+        // The disks miss probes now and then.
+        let power = site.cluster.power();
+        power.set_seek_time(Server(0), Duration::from_millis(130));
         expect(&site, 0, "kvfs cluster recover", 0, "recovered;").await;
         until_verdict(&site, 0, VerdictCode::Safe).await;
         read(&site, 0, 0..10).await;
@@ -105,23 +116,29 @@ async fn start_aged(shape: Shape) -> Site {
     })
     .await;
     for nth in site.running() {
-        site.cluster
-            .configure(Server(nth), |config| config.nodes.segments = None);
-        site.restart(nth).await;
-        until_verdict(&site, 0, VerdictCode::Safe).await;
+        site.cluster.configure(Server(nth), |config| {
+            config.coordinator.as_mut().unwrap().loops.repair_after = REPAIR_AFTER;
+        });
     }
+    store_chunks_as_files(&site).await;
     put(&site, 0, 5..10).await;
     pass(10 * SECOND).await;
     site
 }
 
 async fn reboot(site: &Site, nth: usize) {
-    site.cluster
-        .power()
-        .set_seek_time(Server(nth), SECOND * 3 / 10);
+    // A full disk has all directories, and each costs a seek.
+    for disk in &site.machines[&nth].disks {
+        for bucket in 0..=u8::MAX {
+            let dir = disk.join(format!("kvfs/chunks/{bucket:02x}"));
+            site.files(nth).create_dir_all(&dir).unwrap();
+        }
+    }
+    site.files(nth).write_back();
+    site.cluster.power().set_seek_time(Server(nth), SEEK_TIME);
     site.cluster.kill(Server(nth));
     site.switch_on(nth);
-    pass(10 * SECOND).await;
+    pass(2 * SECOND).await;
 }
 
 fn is_listing(status: &ClusterStatus) -> bool {

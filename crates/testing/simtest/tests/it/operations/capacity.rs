@@ -46,6 +46,8 @@ fn compare(disks: &'static [usize], scheme: Option<&'static str>, room_mib: &'st
             ..Shape::of(disks)
         })
         .await;
+        // Like the chunks of large objects. The simulator's tiny segments would add their zeros.
+        store_chunks_as_files(&site).await;
         let nodes = site.status(0).await.unwrap().nodes;
         let mut rooms = room_mib.iter();
         for (nth, machine) in &site.machines {

@@ -19,6 +19,7 @@ use transfer::remote::Remote;
 use transfer::{Options, Report, Skipped, TransferError};
 
 use crate::identities::Identities;
+use crate::obstacle::{Kind, Obstacle, Skips};
 use crate::volume::Volume;
 use crate::webhooks::{self, Webhook};
 
@@ -52,6 +53,23 @@ pub struct Extras {
     pub admin: HttpAdmin,
     /// The options of the import.
     pub options: Options,
+    /// The items that are left out.
+    pub skips: Skips,
+}
+
+/// Returns the identities and the settings of buckets that cannot be taken over, and are not
+/// skipped. It only reads the volume, needs no store, and blocks.
+pub fn obstacles(volume: &Volume, skips: &Skips) -> Result<Vec<Obstacle>> {
+    let mut found = Vec::new();
+    for bucket in volume.buckets()? {
+        if let Some(text) = volume.settings(&bucket)?.get("QuotaConfigJSON")
+            && let Err(error) = quota::in_document(&serde_json::from_slice(text)?)
+        {
+            found.push(Obstacle::new(Kind::Quota, &bucket, error));
+        }
+    }
+    found.retain(|obstacle| !skips.has(obstacle.kind, &obstacle.name));
+    Ok(found)
 }
 
 impl Source {
@@ -94,7 +112,7 @@ impl Extras {
         if report.failure.is_some() || self.skips(Skipped::Settings) {
             return;
         }
-        if !self.skips(Skipped::Quotas) {
+        if !self.skips.has(Kind::Quota, &bucket) {
             match self.carry_quota(&bucket, report).await {
                 Ok(()) => {}
                 Err(error) if is_denied(&error) => {

@@ -22,6 +22,7 @@ use transfer::{Amount, Options, Report, Skipped, Transfer};
 use crate::extras::{Extras, Source, quota};
 use crate::folders;
 use crate::identities::Identities;
+use crate::obstacle::Skips;
 use crate::volume::{OTHER_WAY, SYSTEM, Volume};
 
 /// The variable with the things that are left out, as for `kvfs import --skip`.
@@ -61,7 +62,7 @@ pub(crate) struct FirstStart {
     pub volume: Arc<Volume>,
     /// Whether the user has named the reverse proxies, or has said that there are none.
     pub knows_proxies: bool,
-    pub skipped: Vec<Skipped>,
+    pub skips: Skips,
     /// The value of [`KEEP`].
     pub kept: Option<String>,
     /// Whether MinIO has written since the start, and the status does not say so yet.
@@ -273,7 +274,7 @@ impl FirstStart {
             return Ok(None);
         }
         let volume = self.volume.clone();
-        let skipped = self.skipped.clone();
+        let skipped = self.skips.words.clone();
         let search = move || policy_with_address(&volume, &skipped);
         Ok(tokio::task::spawn_blocking(search).await?.map(|name| {
             format!(
@@ -305,7 +306,7 @@ impl FirstStart {
                 deletes: true,
                 overwrites: true,
                 is_from_files: true,
-                skipped: self.skipped.clone(),
+                skipped: self.skips.words.clone(),
                 ..Options::default()
             },
             tally: Arc::default(),
@@ -320,6 +321,7 @@ impl FirstStart {
             s3,
             admin: store.admin(),
             options: transfer.options.clone(),
+            skips: self.skips.clone(),
         };
         // The users come first: they are few, and can be the reason to stop.
         if let Some(report) = extras.of_server().await {
@@ -327,7 +329,9 @@ impl FirstStart {
         }
         let buckets = self.volume.buckets()?;
         for bucket in &buckets {
-            let mut report = transfer::transfer(transfer, bucket, "").await;
+            let mut transfer = transfer.clone();
+            transfer.options.skipped = self.skips.of_bucket(bucket);
+            let mut report = transfer::transfer(&transfer, bucket, "").await;
             if report.is_equal() {
                 extras.of_bucket(&mut report).await;
             }

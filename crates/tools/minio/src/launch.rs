@@ -14,7 +14,6 @@ use anyhow::{Context, Result, bail, ensure};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bootstrap::text;
-use transfer::Skipped;
 
 use self::arguments::Arguments;
 use self::disks::Disks;
@@ -22,6 +21,7 @@ pub use self::disks::{BITNAMI, MINIO_DISKS, ON_DISK};
 use crate::compatibility::{Compatibility, DEFAULT_KEY, InPlace};
 use crate::first_start::{FirstStart, KEEP, SKIP};
 use crate::folders::Folders;
+use crate::obstacle::Skips;
 use crate::variables::{ALIASES, is_on};
 use crate::volume::{OTHER_WAY, Volume};
 use crate::webhooks::{self, Webhook};
@@ -79,7 +79,7 @@ pub fn translate(words: &[String], variables: BTreeMap<String, String>) -> Resul
     let disks = variables.disks(&arguments)?;
     let volume = disks.named.iter().find(|disk| Volume::is_in(disk));
     let volume = volume.map(|path| Volume::open(path)).transpose()?;
-    let skipped = variables.skipped()?;
+    let skips = Skips::parse(&variables.take(SKIP).unwrap_or_default()).context(SKIP)?;
     let kept = variables.take(KEEP);
     variables.root_key(&disks, volume.is_some())?;
     variables.listeners(&arguments);
@@ -98,7 +98,7 @@ pub fn translate(words: &[String], variables: BTreeMap<String, String>) -> Resul
         first_start: volume.map(|volume| FirstStart {
             volume,
             knows_proxies: variables.has("KVFS_TRUSTED_PROXIES"),
-            skipped,
+            skips,
             kept,
             has_new_write: Arc::default(),
         }),
@@ -234,20 +234,6 @@ impl Variables {
              a cluster. Check that this directory is on a persistent volume",
             disks.named[0].display()
         )))
-    }
-
-    fn skipped(&mut self) -> Result<Vec<Skipped>> {
-        let list = self.take(SKIP).unwrap_or_default();
-        let names = list
-            .split(',')
-            .map(str::trim)
-            .filter(|name| !name.is_empty());
-        let named = |name| {
-            Skipped::named(name).with_context(|| {
-                format!("{SKIP} has {name:?}; expected the words of `kvfs import --skip`")
-            })
-        };
-        names.map(named).collect()
     }
 
     /// Gives a new store MinIO's default key, if nothing says that the user meant another one.

@@ -25,6 +25,7 @@ mod fuzz;
 mod identities;
 pub mod launch;
 pub mod mc;
+pub mod obstacle;
 mod policy;
 pub mod variables;
 pub mod volume;

@@ -14,6 +14,7 @@ use clap::Args;
 use clap::builder::{PossibleValuesParser, TypedValueParser};
 use client::Endpoint;
 use minio::extras::{Extras, Source, USERS};
+use minio::obstacle::Skips;
 use minio::volume::Volume;
 use tokio::task::JoinSet;
 use transfer::remote::Remote;
@@ -79,6 +80,9 @@ pub struct Import {
     /// Neither copy nor compare these things. Separate them with commas.
     #[arg(long, value_delimiter = ',', value_name = "WHAT", value_parser = skipped())]
     skip: Vec<Skipped>,
+    /// Leave out single items of a MinIO, as messages name them: user:ann,lifecycle:logs.
+    #[arg(long, value_name = "KIND:NAME")]
+    skip_item: Vec<String>,
 }
 
 fn skipped() -> impl TypedValueParser<Value = Skipped> {
@@ -89,6 +93,8 @@ fn skipped() -> impl TypedValueParser<Value = Skipped> {
 impl Import {
     /// Runs the command.
     pub async fn run(self, session: &mut Session<'_>) -> Result<()> {
+        let mut skips = Skips::parse(&self.skip_item.join(",")).context("--skip-item")?;
+        skips.words.extend(&self.skip);
         let volume = self.from_dir.as_deref().map(Volume::open).transpose()?;
         let transfer = Transfer {
             source: match &volume {
@@ -102,7 +108,7 @@ impl Import {
                 compares_content: self.content,
                 deletes: self.delete,
                 overwrites: self.overwrite,
-                skipped: self.skip.clone(),
+                skipped: skips.words.clone(),
                 is_from_files: volume.is_some(),
             },
             tally: Arc::default(),
@@ -116,7 +122,7 @@ impl Import {
             let only = (!is_whole).then(|| buckets.clone());
             scan(volume, only, is_text.then_some(&progress)).await?;
         }
-        let extras = extras(session, &transfer, volume.clone()).await?;
+        let extras = extras(session, &transfer, volume.clone(), &skips).await?;
         let mut reports = Vec::new();
         // The rules of buckets need their webhooks.
         let of_server = match &extras {
@@ -134,6 +140,8 @@ impl Import {
             ));
         }
         for (bucket, prefix) in &buckets {
+            let mut transfer = transfer.clone();
+            transfer.options.skipped = skips.of_bucket(bucket);
             let mut report = transfer::transfer(&transfer, bucket, prefix).await;
             if let Some(extras) = extras.as_ref().filter(|_| prefix.is_empty()) {
                 extras.of_bucket(&mut report).await;
@@ -227,6 +235,7 @@ async fn extras(
     session: &Session<'_>,
     transfer: &Transfer,
     volume: Option<Arc<Volume>>,
+    skips: &Skips,
 ) -> Result<Option<Extras>> {
     let (source, root) = match volume {
         Some(volume) => (Some(Source::Volume(volume)), variable("MINIO_ROOT_USER")),
@@ -247,6 +256,7 @@ async fn extras(
         s3: session.s3()?,
         admin: session.admin()?,
         options: transfer.options.clone(),
+        skips: skips.clone(),
     }))
 }
 

@@ -44,7 +44,9 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 
+pub use self::attachments::MAX_ATTACHED;
 pub use self::directory::{ADMIN, Directory};
+pub use self::entities::MAX_GROUPS;
 use self::rows::Row;
 use crate::access::arn::is_account;
 use crate::wire::error::{Code, Result, S3Error};

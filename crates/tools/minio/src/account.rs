@@ -16,10 +16,14 @@ use client::{ErrorCode, S3};
 use serde_json::{Value, json};
 
 use crate::error::{Refusal, Result};
+use crate::names;
 use crate::policy::{self, CANNED};
 
 /// The user whose keys are the service accounts of the root key.
 pub(crate) const OF_ROOT: &str = "minio-root";
+
+/// The path of imported identities.
+pub(crate) const IMPORTED: &str = "/imported/";
 
 /// The inline policy of a disabled user.
 const DISABLED: &str = "minio-disabled";
@@ -258,8 +262,32 @@ impl Account {
 
     /// Returns the ARN for the name of a policy. One of the account comes before a canned one.
     pub async fn policy_arn(&self, name: &str) -> Result<String> {
-        let found = self.own_policy(name).await?.or_else(|| canned_arn(name));
-        found.ok_or_else(|| Refusal::missing("Policy", name))
+        let own = self
+            .own_policy(&names::local(name, names::MAX_POLICY))
+            .await?;
+        own.or_else(|| canned_arn(name)).ok_or_else(|| {
+            let mut refusal = Refusal::missing("Policy", name);
+            if name == "diagnostics" {
+                refusal.message +=
+                    " This store is kvfs, which has KvfsMonitor for its own commands.";
+            }
+            refusal
+        })
+    }
+
+    /// Returns the ARN of a policy, and those of its further parts if an import has split it.
+    pub async fn policy_parts(&self, name: &str) -> Result<Vec<String>> {
+        let first = self.policy_arn(name).await?;
+        let mut arns = vec![first.clone()];
+        if first.contains(IMPORTED) {
+            while let Some(arn) = self
+                .own_policy(&names::of_part(policy_name(&first), arns.len() + 1))
+                .await?
+            {
+                arns.push(arn);
+            }
+        }
+        Ok(arns)
     }
 
     /// Returns the names of the account's own policies.

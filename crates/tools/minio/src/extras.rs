@@ -3,6 +3,7 @@
 //! As with the settings of a bucket, what is missing here is added. What differs is reported, and
 //! replaced only on request.
 
+mod plan;
 pub(crate) mod quota;
 mod users;
 
@@ -14,17 +15,23 @@ use api::endpoints::TARGETS;
 use client::s3::S3Path;
 use client::{HttpAdmin, S3};
 use http::{HeaderMap, Method, StatusCode};
+use s3::access::policy::Policy;
 use serde_json::Value;
 use transfer::remote::Remote;
 use transfer::{Options, Report, Skipped, TransferError};
 
+use self::plan::Plan;
 use crate::identities::Identities;
 use crate::obstacle::{Kind, Obstacle, Skips};
 use crate::volume::Volume;
 use crate::webhooks::{self, Webhook};
+use crate::{lifecycle, policy};
 
 /// The name of the report about all that belongs to no bucket.
 pub const USERS: &str = "(users)";
+
+/// The name of the lifecycle rules among the settings of a bucket.
+const LIFECYCLE: &str = "LifecycleConfigXML";
 
 /// The settings of MinIO that name another service. One with a value is in use.
 #[rustfmt::skip]
@@ -61,15 +68,40 @@ pub struct Extras {
 /// skipped. It only reads the volume, needs no store, and blocks.
 pub fn obstacles(volume: &Volume, skips: &Skips) -> Result<Vec<Obstacle>> {
     let mut found = Vec::new();
+    if !skips.words.contains(&Skipped::Users) {
+        found = Plan::new(&Identities::in_volume(volume)?, skips, None).obstacles;
+    }
     for bucket in volume.buckets()? {
-        if let Some(text) = volume.settings(&bucket)?.get("QuotaConfigJSON")
-            && let Err(error) = quota::in_document(&serde_json::from_slice(text)?)
-        {
-            found.push(Obstacle::new(Kind::Quota, &bucket, error));
+        let settings = volume
+            .settings(&bucket)
+            .with_context(|| format!("the bucket {bucket}"))?;
+        for (kind, name) in [
+            (Kind::BucketPolicy, "PolicyConfigJSON"),
+            (Kind::Lifecycle, LIFECYCLE),
+            (Kind::Quota, "QuotaConfigJSON"),
+        ] {
+            if !skips.has(kind, &bucket)
+                && let Some(text) = settings.get(name)
+                && let Err(error) = check_setting(kind, &bucket, text)
+            {
+                found.push(Obstacle::new(kind, &bucket, error));
+            }
         }
     }
-    found.retain(|obstacle| !skips.has(obstacle.kind, &obstacle.name));
     Ok(found)
+}
+
+/// Fails if a store would refuse the translation of a bucket's setting.
+fn check_setting(kind: Kind, bucket: &str, text: &[u8]) -> Result<()> {
+    if kind == Kind::BucketPolicy {
+        let translated = policy::of_bucket(serde_json::from_slice(text)?);
+        Policy::parse(translated.to_string())?.check_resources(bucket)?;
+    } else if kind == Kind::Quota {
+        quota::in_document(&serde_json::from_slice(text)?)?;
+    } else if let Some(document) = lifecycle::translate(text)?.document {
+        s3::wire::lifecycle::parse(document.as_bytes())?;
+    }
+    Ok(())
 }
 
 impl Source {
@@ -121,6 +153,15 @@ impl Extras {
                 Err(error) => report.differ(format!(
                     "{bucket}: its quota: {error:#}; --skip quotas accepts that"
                 )),
+            }
+        }
+        // The transfer has reported rules that cannot be read.
+        if let Source::Volume(volume) = &self.source
+            && let Some(text) = volume.settings(&bucket).unwrap_or_default().get(LIFECYCLE)
+            && let Ok(rules) = lifecycle::translate(text)
+        {
+            for action in rules.left_behind {
+                report.leave_behind(format!("{bucket}: {action}"));
             }
         }
         if let Source::Volume(volume) = &self.source

@@ -1,6 +1,6 @@
 //! The users, groups, policies and service accounts of a MinIO, from its export or its volume.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::{Cursor, Read};
 
 use anyhow::{Context, Result, ensure};
@@ -12,6 +12,7 @@ use serde_json::Value;
 use zip::ZipArchive;
 
 use crate::account::Key;
+use crate::obstacle::{Kind, Obstacle};
 use crate::policy;
 use crate::volume::Volume;
 
@@ -30,6 +31,10 @@ pub(crate) struct Identities {
     pub service_accounts: BTreeMap<String, ServiceAccount>,
     pub of_users: BTreeMap<String, Mapping>,
     pub of_groups: BTreeMap<String, Mapping>,
+    /// The items of a volume with a file that is damaged or encrypted.
+    pub unreadable: Vec<Obstacle>,
+    /// The groups among them whose policies are unknown.
+    pub unreadable_mappings: BTreeSet<String>,
 }
 
 #[derive(Deserialize)]
@@ -80,6 +85,7 @@ impl Identities {
             service_accounts: exported(&mut zip, "svcaccts")?,
             of_users: exported(&mut zip, "user_mappings")?,
             of_groups: exported(&mut zip, "group_mappings")?,
+            ..Self::default()
         })
     }
 
@@ -88,19 +94,54 @@ impl Identities {
         let mut all = Self::default();
         for key in volume.own_keys(IN_VOLUME)? {
             let path = &key[IN_VOLUME.len()..];
-            // Temporary credentials end with MinIO.
-            if !path.starts_with("sts/")
-                && let Some(document) = volume.own_json(&key)?
-            {
-                all.add(path, document)
-                    .with_context(|| format!("{key} has an unknown format"))?;
+            let Some((kind, name)) = item_at(path) else {
+                continue;
+            };
+            let is_mapping = path.starts_with("policydb/");
+            let added = volume.own_json(&key).and_then(|found| {
+                found
+                    .map_or(Some(()), |document| {
+                        all.add(kind, name.into(), is_mapping, document)
+                    })
+                    .with_context(|| format!("{key} has an unknown format"))
+            });
+            if let Err(error) = added {
+                if is_mapping && kind == Kind::Group {
+                    all.unreadable_mappings.insert(name.into());
+                }
+                if !all.is_unreadable(kind, name) {
+                    all.unreadable.push(Obstacle::new(kind, name, error));
+                }
             }
         }
         Ok(all)
     }
 
+    pub fn is_unreadable(&self, kind: Kind, name: &str) -> bool {
+        self.unreadable
+            .iter()
+            .any(|item| item.kind == kind && item.name == name)
+    }
+
+    /// Returns the groups of a user, and those whose members are unknown.
+    pub fn possible_groups_of(&self, user: &str) -> Vec<&str> {
+        let known = self
+            .groups
+            .iter()
+            .filter(|(_, group)| group.members.iter().flatten().any(|member| member == user));
+        let unknown = self
+            .unreadable
+            .iter()
+            .filter(|item| item.kind == Kind::Group && !self.groups.contains_key(&item.name));
+        known
+            .map(|(name, _)| name.as_str())
+            .chain(unknown.map(|item| item.name.as_str()))
+            .collect()
+    }
+
     pub fn is_empty(&self) -> bool {
         self.users.is_empty()
+            && self.unreadable.is_empty()
             && self.groups.is_empty()
             && self.service_accounts.is_empty()
             && self.own_policies().next().is_none()
@@ -115,22 +156,27 @@ impl Identities {
     }
 
     /// Returns `None` if the document is not what its path promises.
-    fn add(&mut self, path: &str, mut document: Value) -> Option<()> {
-        let (table, rest) = path.split_once('/').unwrap_or_default();
-        let name = rest.rsplit_once('/').unwrap_or_default().0.to_string();
-        let mapped = |kind: &str| Some(rest.strip_prefix(kind)?.strip_suffix(".json")?.to_string());
-        match table {
-            "users" => drop(
+    fn add(
+        &mut self,
+        kind: Kind,
+        name: String,
+        is_mapping: bool,
+        mut document: Value,
+    ) -> Option<()> {
+        match kind {
+            Kind::User if is_mapping => drop(self.of_users.insert(name, parse(&mut document)?)),
+            Kind::Group if is_mapping => drop(self.of_groups.insert(name, parse(&mut document)?)),
+            Kind::User => drop(
                 self.users
                     .insert(name, parse(document.get_mut("credentials")?)?),
             ),
-            "groups" => drop(self.groups.insert(name, parse(&mut document)?)),
-            "policies" => {
+            Kind::Group => drop(self.groups.insert(name, parse(&mut document)?)),
+            Kind::Policy => {
                 // Older releases store the policy alone.
                 let policy = document.get("Policy").cloned().unwrap_or(document);
                 self.policies.insert(name, policy);
             }
-            "service-accounts" => {
+            Kind::Key => {
                 let credentials = document.get_mut("credentials")?;
                 let policy = policy_in_token(credentials["sessionToken"].as_str()?)?;
                 let account = ServiceAccount {
@@ -138,13 +184,6 @@ impl Identities {
                     ..parse(credentials)?
                 };
                 self.service_accounts.insert(name, account);
-            }
-            "policydb" => {
-                if let Some(name) = mapped("users/") {
-                    self.of_users.insert(name, parse(&mut document)?);
-                } else if let Some(name) = mapped("groups/") {
-                    self.of_groups.insert(name, parse(&mut document)?);
-                }
             }
             _ => {}
         }
@@ -190,6 +229,25 @@ impl ServiceAccount {
             description: description.trim_end().into(),
         }
     }
+}
+
+/// Returns the item that a file describes. Temporary credentials and `format.json` are not needed.
+fn item_at(path: &str) -> Option<(Kind, &str)> {
+    let (table, name) = match path.strip_prefix("policydb/") {
+        Some(mapping) => mapping
+            .strip_suffix(".json")?
+            .split_once('/')
+            .filter(|parts| ["users", "groups"].contains(&parts.0))?,
+        None => path.rsplit_once('/')?.0.split_once('/')?,
+    };
+    let kind = match table {
+        "users" => Kind::User,
+        "groups" => Kind::Group,
+        "policies" => Kind::Policy,
+        "service-accounts" => Kind::Key,
+        _ => return None,
+    };
+    Some((kind, name))
 }
 
 fn is_enabled(status: &str) -> bool {

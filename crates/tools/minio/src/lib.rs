@@ -3,7 +3,7 @@
 //! | Module | From | To |
 //! |---|---|---|
 //! | [`launch`] | the arguments and variables of `minio server` | the settings of `kvfs server` |
-//! | [`mc`] | four commands of its client | requests for S3 |
+//! | [`mc`] | the commands of its client that scripts use | our commands and requests |
 //! | `admin` | the calls of `mc admin` | actions of IAM, and the admin API |
 //! | [`volume`] | the files of one drive | a source for `transfer` |
 //! | [`extras`] | users, quotas and webhooks of a source | the same as `admin` |
@@ -24,7 +24,9 @@ pub mod folders;
 mod fuzz;
 mod identities;
 pub mod launch;
+mod lifecycle;
 pub mod mc;
+mod names;
 pub mod obstacle;
 mod policy;
 pub mod variables;

@@ -1,5 +1,7 @@
 //! Gives a policy of MinIO the same meaning here.
 
+pub(crate) mod parts;
+
 use s3::access::policy::names_action;
 use serde_json::{Value, json};
 
@@ -29,8 +31,18 @@ const IMPLIED: [(&str, &str); 7] = [
     ("s3:ListBucket",          "s3:ListBucketVersions"),
 ];
 
+/// Translates the policy of a user, a group or a key. MinIO ignores a `Principal` in those.
+pub(crate) fn translate(mut policy: Value) -> Value {
+    for statement in statements_mut(&mut policy) {
+        if let Some(fields) = statement.as_object_mut() {
+            fields.remove("Principal");
+        }
+    }
+    add_implied(policy)
+}
+
 /// Returns a policy with the actions and the resources that MinIO implies.
-pub(crate) fn translate(policy: Value) -> Value {
+fn add_implied(policy: Value) -> Value {
     // In MinIO, the id of a user is its name. The other spelling keeps a condition on both keys.
     let text = policy
         .to_string()
@@ -49,7 +61,7 @@ pub(crate) fn translate(policy: Value) -> Value {
 
 /// Translates the policy of a bucket. MinIO applies it only to anonymous requests.
 pub(crate) fn of_bucket(policy: Value) -> Value {
-    let mut policy = translate(policy);
+    let mut policy = add_implied(policy);
     let can_have_fields = |value: &Value| value.is_object() || value.is_null();
     for statement in statements_mut(&mut policy) {
         // The store refuses a malformed condition later.
@@ -224,7 +236,7 @@ pub(crate) fn limits_of_key(policy: &Value) -> (Option<Value>, Option<String>) {
     let end = ends
         .first()
         .map(|statement| &statement["Condition"]["DateGreaterThan"]["aws:CurrentTime"]);
-    let is_limited = !others.is_empty() && others != [&everything()];
+    let is_limited = others != [&everything()];
     (
         is_limited.then(|| json!({"Version": "2012-10-17", "Statement": others})),
         end.and_then(Value::as_str).map(Into::into),
@@ -257,7 +269,8 @@ fn is_of_minio(action: &str) -> bool {
     action.starts_with("admin:") || action.starts_with("kms:")
 }
 
-fn everything() -> Value {
+/// Returns a statement that allows everything.
+pub(crate) fn everything() -> Value {
     json!({"Effect": "Allow", "Action": "*", "Resource": "*"})
 }
 
@@ -307,9 +320,9 @@ mod tests {
             if is_of_bucket {
                 statement["Principal"] = "*".into();
             }
-            let once = translate(json!({"Statement": statement}));
+            let once = add_implied(json!({"Statement": statement}));
             assert_eq!(texts(&once["Statement"][field]).join(" "), after);
-            assert_eq!(translate(once.clone()), once);
+            assert_eq!(add_implied(once.clone()), once);
         }
     }
 

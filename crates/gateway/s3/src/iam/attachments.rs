@@ -8,7 +8,10 @@ use crate::wire::error::{Code, Result};
 use crate::wire::query::encode;
 use crate::wire::xml::XmlWriter;
 
-/// Maximum number of inline policies of an entity, and the most attached ones.
+/// Maximum number of attached policies of an entity. Users of MinIO often have one for each bucket.
+pub const MAX_ATTACHED: usize = 100;
+
+/// Maximum number of inline policies of an entity.
 pub(super) const MAX_POLICIES: usize = 20;
 
 /// The longest name of a policy, in characters.
@@ -62,7 +65,7 @@ pub(super) fn delete(request: &Request<'_>, kind: Kind) -> Rows {
 pub(super) fn attach(request: &Request<'_>, kind: Kind) -> Rows {
     let mut rows = request.edit(kind, |entity| {
         entity.attached.insert(request.policy()?.0);
-        at_most(entity.attached.len(), MAX_POLICIES, "attached policies")
+        at_most(entity.attached.len(), MAX_ATTACHED, "attached policies")
     })?;
     if let Some(level) = level_of_policy(&request.policy()?.0) {
         rows.extend(request.missing_level_row(level));

@@ -15,7 +15,7 @@ use crate::wire::xml::XmlWriter;
 const MAX_ENTITIES: usize = 20_000;
 
 /// Maximum number of groups of a user. Each request evaluates the policies of all of them.
-const MAX_GROUPS: usize = 20;
+pub const MAX_GROUPS: usize = 20;
 
 /// The longest name, in characters.
 const MAX_NAME: usize = 64;
@@ -211,7 +211,7 @@ pub(super) fn summary(request: &Request<'_>, xml: &mut XmlWriter) -> Rows {
         ("RolesQuota", MAX_ENTITIES),
         ("GroupsPerUserQuota", MAX_GROUPS),
         ("AccessKeysPerUserQuota", keys::MAX_KEYS),
-        ("AttachedPoliciesPerUserQuota", attachments::MAX_POLICIES),
+        ("AttachedPoliciesPerUserQuota", attachments::MAX_ATTACHED),
         ("PolicySizeQuota", policy::MAX_BYTES),
     ];
     xml.element("SummaryMap", |xml| {

@@ -9,6 +9,7 @@ use serde_json::{Map, Value, json};
 use super::call::Call;
 use crate::account::{Holder, canned_arn};
 use crate::error::{Refusal, Result};
+use crate::names;
 use crate::policy::{self, CANNED};
 
 #[derive(Deserialize)]
@@ -24,6 +25,14 @@ pub(super) async fn add(call: &Call<'_>) -> Result<Response> {
     if name.contains(',') {
         return Err(Refusal::invalid(
             "The name of a policy cannot contain a comma.",
+        ));
+    }
+    let name = names::local(&name, names::MAX_POLICY);
+    if call.account.own_policy(&name).await?.is_some()
+        && call.account.policy_parts(&name).await?.len() > 1
+    {
+        return Err(Refusal::invalid(
+            "An import has split this policy. Detach and remove it first.",
         ));
     }
     let document: Value = call.json()?;
@@ -61,11 +70,13 @@ pub(super) async fn list(call: &Call<'_>) -> Result<Response> {
 }
 
 pub(super) async fn remove(call: &Call<'_>) -> Result<Response> {
-    let arn = call.account.policy_arn(&call.required("name")?).await?;
-    call.account
-        .0
-        .iam("DeletePolicy", &[("PolicyArn", &arn)])
-        .await?;
+    let parts = call.account.policy_parts(&call.required("name")?).await?;
+    for arn in parts.iter().rev() {
+        call.account
+            .0
+            .iam("DeletePolicy", &[("PolicyArn", arn.as_str())])
+            .await?;
+    }
     Ok(().into_response())
 }
 
@@ -81,7 +92,7 @@ pub(super) async fn detach(call: &Call<'_>) -> Result<Response> {
 
 /// Replaces all policies of a user or a group, for older clients.
 pub(super) async fn set(call: &Call<'_>) -> Result<Response> {
-    let name = call.required("userOrGroup")?;
+    let name = names::local(&call.required("userOrGroup")?, names::MAX_HOLDER);
     let holder = if call.optional("isGroup") == "true" {
         Holder::Group(&name)
     } else {
@@ -91,7 +102,7 @@ pub(super) async fn set(call: &Call<'_>) -> Result<Response> {
     let mut arns = Vec::new();
     for policy in call.optional("policyName").split(',').map(str::trim) {
         if !policy.is_empty() {
-            arns.push(call.account.policy_arn(policy).await?);
+            arns.extend(call.account.policy_parts(policy).await?);
         }
     }
     call.account.set_policies(holder, &arns).await?;
@@ -102,7 +113,10 @@ pub(super) async fn set(call: &Call<'_>) -> Result<Response> {
 async fn associate(call: &Call<'_>, attaches: bool) -> Result<Vec<String>> {
     let account = &call.account;
     let wanted: Association = call.decrypted_json().await?;
-    let given = |name: Option<String>| name.filter(|name| !name.is_empty());
+    let given = |name: Option<String>| {
+        name.filter(|name| !name.is_empty())
+            .map(|name| names::local(&name, names::MAX_HOLDER))
+    };
     let (user, group) = (given(wanted.user), given(wanted.group));
     let holder = match (&user, &group) {
         (Some(user), None) => Holder::User(user),
@@ -115,10 +129,14 @@ async fn associate(call: &Call<'_>, attaches: bool) -> Result<Vec<String>> {
     let attached = account.attached(holder).await?;
     let mut changes: Vec<(String, String)> = Vec::new();
     for name in wanted.policies {
-        let arn = account.policy_arn(&name).await?;
+        let mut parts = account.policy_parts(&name).await?;
+        if !attaches {
+            // The first parts have the denials.
+            parts.reverse();
+        }
         // A holder can have the built-in policy beside the account's own one of that name.
         let built_in = canned_arn(&name).filter(|_| !attaches);
-        for arn in std::iter::once(arn).chain(built_in) {
+        for arn in parts.into_iter().chain(built_in) {
             if attached.contains(&arn) != attaches
                 && changes.iter().all(|(_, changed)| *changed != arn)
             {

@@ -9,6 +9,7 @@ use super::call::Call;
 use crate::account::Holder::{self, Group, User};
 use crate::account::{Key, OF_ROOT, policy_name};
 use crate::error::{Refusal, Result};
+use crate::names;
 
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
@@ -110,7 +111,8 @@ pub(super) async fn update_group(call: &Call<'_>) -> Result<Response> {
             "A group cannot be disabled. Detach its policies.",
         ));
     }
-    let (name, members) = (&change.group, change.members.unwrap_or_default());
+    let name = &names::local(&change.group, names::MAX_HOLDER);
+    let members = change.members.unwrap_or_default();
     for member in &members {
         account.require(User(member)).await?;
     }
@@ -136,7 +138,7 @@ pub(super) async fn update_group(call: &Call<'_>) -> Result<Response> {
 
 /// `mc admin user info` makes this call for each group of the user.
 pub(super) async fn group(call: &Call<'_>) -> Result<Response> {
-    let name = call.required("group")?;
+    let name = names::local(&call.required("group")?, names::MAX_HOLDER);
     call.account.require(Group(&name)).await?;
     let group = json!({
         "name": name,

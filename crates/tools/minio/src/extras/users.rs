@@ -11,24 +11,15 @@ use serde_json::Value;
 use transfer::{Options, Report};
 
 use super::Extras;
+use super::plan::{Plan, Wanted};
 use crate::account::Holder::{Group, User};
-use crate::account::{Account, Key, OF_ROOT, canned_arn};
+use crate::account::{Account, IMPORTED, Key, OF_ROOT, canned_arn};
 use crate::error::{Refusal, Result};
-use crate::identities::{Identities, Mapping};
+use crate::identities::Identities;
 use crate::policy;
 
-/// The paths of imported identities.
-const IMPORTED: &str = "/imported/";
+/// The path of an imported identity that is not complete.
 const BEGUN: &str = "/imported/begun/";
-
-/// A user as it should be.
-#[derive(Default)]
-struct Wanted {
-    is_enabled: bool,
-    policies: Vec<String>,
-    groups: Vec<String>,
-    keys: Vec<Key>,
-}
 
 /// The result for one identity.
 enum Outcome {
@@ -41,7 +32,6 @@ enum Outcome {
 struct Work<'a> {
     account: Account,
     options: &'a Options,
-    source: &'a Identities,
     /// The ARN of each policy that is the same here. `None` for those that are not.
     policies: BTreeMap<&'a str, Option<String>>,
     /// The groups that are the same here.
@@ -57,42 +47,44 @@ pub(super) async fn carry(extras: &Extras, source: &Identities, report: &mut Rep
         report.leave_behind(format!("users: this store returned {error}"));
         return;
     }
+    let plan = Plan::new(source, &extras.skips, extras.root.as_deref());
+    for obstacle in &plan.obstacles {
+        report.differ(format!(
+            "{obstacle}; --skip-item {} accepts that",
+            obstacle.item()
+        ));
+    }
+    for line in &plan.left_behind {
+        report.leave_behind(line);
+    }
     let mut work = Work {
         account,
         options: &extras.options,
-        source,
         policies: BTreeMap::new(),
         groups: BTreeSet::new(),
         report,
     };
 
-    for (name, document) in source.own_policies() {
+    for (name, document) in &plan.policies {
         let outcome = work.policy(name, document).await;
         let arn = work.account.own_policy(name).await.ok().flatten();
         let is_same = work.note(&format!("the policy {name}"), outcome);
         work.policies.insert(name, arn.filter(|_| is_same));
     }
-    for name in source.groups.keys() {
-        let outcome = work.group(name).await;
+    for (name, policies) in &plan.groups {
+        let outcome = work.group(name, policies).await;
         if work.note(&format!("the group {name}"), outcome) {
             work.groups.insert(name);
         }
     }
-    let has_root_keys = work.leave_others_behind(extras.root.as_deref());
-    let users = source
-        .users
-        .keys()
-        .map(|name| (name.as_str(), name.as_str()));
-    let root = extras
-        .root
-        .as_deref()
-        .filter(|_| has_root_keys)
-        .map(|root| (OF_ROOT, root));
-    for (name, parent) in users.chain(root) {
-        let outcome = work.user(name, parent).await;
+    for (name, wanted) in &plan.users {
+        let outcome = work.user(name, wanted).await;
         work.note(&format!("the user {name}"), outcome);
     }
-    if let Err(error) = work.find_surplus(has_root_keys).await {
+    // An obstacle can hide users that the source still has.
+    if plan.obstacles.is_empty()
+        && let Err(error) = work.find_surplus(&plan).await
+    {
         work.note("the users that MinIO no longer has", Err(error));
     }
 }
@@ -132,15 +124,11 @@ impl Work<'_> {
         }
     }
 
-    async fn policy(&mut self, name: &str, document: &Value) -> Result<Outcome> {
-        if policy::allows_administration(document) {
-            self.report
-                .leave_behind(format!("the policy {name}: its actions of admin: and kms:"));
-        }
-        let (account, document) = (&self.account, policy::translate(document.clone()));
+    async fn policy(&self, name: &str, document: &Value) -> Result<Outcome> {
+        let account = &self.account;
         let mut path = None;
         if let Some(arn) = account.own_policy(name).await? {
-            if policy::sorted(&account.document(&arn).await?) == policy::sorted(&document) {
+            if policy::sorted(&account.document(&arn).await?) == policy::sorted(document) {
                 return Ok(Outcome::Equal);
             }
             path = arn.split_once(":policy").map(|parts| parts.1.to_string());
@@ -156,20 +144,14 @@ impl Work<'_> {
                 ];
                 account.0.iam("CreatePolicy", &pairs).await?;
             }
-            Outcome::Replaced => account.put_policy(name, &document).await?,
+            Outcome::Replaced => account.put_policy(name, document).await?,
             Outcome::Equal | Outcome::Differs => {}
         }
         Ok(outcome)
     }
 
-    async fn group(&mut self, name: &str) -> Result<Outcome> {
-        let mut arns = self.arns(self.source.of_groups.get(name))?;
-        if !self.source.groups[name].is_enabled() {
-            self.report.leave_behind(format!(
-                "the group {name} is disabled, so it has no policies here"
-            ));
-            arns.clear();
-        }
+    async fn group(&self, name: &str, policies: &[String]) -> Result<Outcome> {
+        let arns = self.arns(policies)?;
         let account = &self.account;
         let found = account.find(Group(name)).await?;
         let path = found.as_ref().map(|node| node.get("Path"));
@@ -194,13 +176,25 @@ impl Work<'_> {
         Ok(outcome)
     }
 
-    /// `parent` is the name that its service accounts have for it.
-    async fn user(&self, name: &str, parent: &str) -> Result<Outcome> {
+    async fn user(&self, name: &str, wanted: &Wanted) -> Result<Outcome> {
         let account = &self.account;
-        let wanted = self.wanted(name, parent)?;
+        if let Some(group) = wanted
+            .groups
+            .iter()
+            .find(|group| !self.groups.contains(group.as_str()))
+        {
+            return Err(Refusal::invalid(format!(
+                "its group {group} is not the same here"
+            )));
+        }
+        let arns = if name == OF_ROOT {
+            Vec::from_iter(canned_arn("consoleAdmin"))
+        } else {
+            self.arns(&wanted.policies)?
+        };
         let found = account.find(User(name)).await?;
         let path = found.as_ref().map(|node| node.get("Path"));
-        if path == Some(IMPORTED) && self.is_same(name, &wanted).await? {
+        if path == Some(IMPORTED) && self.is_same(name, wanted, &arns).await? {
             return Ok(Outcome::Equal);
         }
 
@@ -212,7 +206,7 @@ impl Work<'_> {
                 .0
                 .iam(action, &[("UserName", name), (field, BEGUN)])
                 .await?;
-            self.write(name, &wanted).await?;
+            self.write(name, wanted, &arns).await?;
             account
                 .0
                 .iam("UpdateUser", &[("UserName", name), ("NewPath", IMPORTED)])
@@ -221,70 +215,16 @@ impl Work<'_> {
         Ok(outcome)
     }
 
-    fn wanted(&self, name: &str, parent: &str) -> Result<Wanted> {
-        let source = self.source;
-        let accounts = source
-            .service_accounts
-            .values()
-            .filter(|account| account.parent == parent);
-        let mut wanted = Wanted {
-            keys: accounts.map(|account| account.key()).collect(),
-            ..Wanted::default()
+    fn arns(&self, policies: &[String]) -> Result<Vec<String>> {
+        let arn = |name: &String| {
+            let own = self.policies.get(name.as_str()).cloned();
+            own.unwrap_or_else(|| canned_arn(name))
+                .ok_or_else(|| Refusal::invalid(format!("its policy {name} is not the same here")))
         };
-        if name != parent {
-            let policies = Vec::from_iter(canned_arn("consoleAdmin"));
-            return Ok(Wanted {
-                is_enabled: true,
-                policies,
-                ..wanted
-            });
-        }
-        if name.eq_ignore_ascii_case(OF_ROOT) {
-            return Err(Refusal::invalid(
-                "this name is for the service accounts of the root key",
-            ));
-        }
-
-        let user = &source.users[name];
-        wanted.is_enabled = user.is_enabled();
-        wanted.policies = self.arns(source.of_users.get(name))?;
-        let own = Key {
-            id: name.into(),
-            secret: user.secret_key.clone(),
-            is_enabled: wanted.is_enabled,
-            ..Key::default()
-        };
-        wanted.keys.insert(0, own);
-        for (group, found) in &source.groups {
-            if found.members.iter().flatten().any(|member| member == name) {
-                if !self.groups.contains(group.as_str()) {
-                    return Err(Refusal::invalid(format!(
-                        "its group {group} is not the same here"
-                    )));
-                }
-                wanted.groups.push(group.clone());
-            }
-        }
-        Ok(wanted)
+        policies.iter().map(arn).collect()
     }
 
-    /// Returns the ARNs of the policies in a mapping. MinIO ignores names that have no policy.
-    fn arns(&self, mapping: Option<&Mapping>) -> Result<Vec<String>> {
-        let arn = |name: &str| match self.policies.get(name) {
-            Some(Some(arn)) => Some(Ok(arn.clone())),
-            Some(None) => Some(Err(Refusal::invalid(format!(
-                "its policy {name} is not the same here"
-            )))),
-            None => canned_arn(name).map(Ok),
-        };
-        mapping
-            .into_iter()
-            .flat_map(Mapping::names)
-            .filter_map(arn)
-            .collect()
-    }
-
-    async fn is_same(&self, name: &str, wanted: &Wanted) -> Result<bool> {
+    async fn is_same(&self, name: &str, wanted: &Wanted, arns: &[String]) -> Result<bool> {
         let account = &self.account;
         let keys = account.keys(name).await?;
         for key in &wanted.keys {
@@ -294,7 +234,7 @@ impl Work<'_> {
         }
         Ok(keys.len() == wanted.keys.len()
             && account.is_enabled(name).await? == wanted.is_enabled
-            && is_same_set(&account.attached(User(name)).await?, &wanted.policies)
+            && is_same_set(&account.attached(User(name)).await?, arns)
             && is_same_set(&account.groups_of(name).await?, &wanted.groups))
     }
 
@@ -322,7 +262,7 @@ impl Work<'_> {
         }
     }
 
-    async fn write(&self, name: &str, wanted: &Wanted) -> Result<()> {
+    async fn write(&self, name: &str, wanted: &Wanted, arns: &[String]) -> Result<()> {
         let account = &self.account;
         let mut kept = Vec::new();
         for key in account.keys(name).await? {
@@ -345,7 +285,7 @@ impl Work<'_> {
         for group in wanted.groups.iter().filter(|group| !groups.contains(group)) {
             account.set_member(group, name, true).await?;
         }
-        account.set_policies(User(name), &wanted.policies).await?;
+        account.set_policies(User(name), arns).await?;
         if wanted.is_enabled {
             account.set_enabled(name, true).await?;
         }
@@ -355,34 +295,15 @@ impl Work<'_> {
         Ok(())
     }
 
-    /// Names the service accounts that have no user. Returns whether the root key has some.
-    fn leave_others_behind(&mut self, root: Option<&str>) -> bool {
-        let source = self.source;
-        let without_user = source
-            .service_accounts
-            .iter()
-            .filter(|entry| !source.users.contains_key(&entry.1.parent));
-        let (of_root, others): (Vec<_>, Vec<_>) =
-            without_user.partition(|entry| Some(&*entry.1.parent) == root);
-        for (id, account) in others {
-            self.report.leave_behind(format!(
-                "the service account {id}: {} is not a user of MinIO, and not the root key \
-                 of this import",
-                account.parent
-            ));
-        }
-        !of_root.is_empty()
-    }
-
     /// Reports the imported users that the source no longer has, or removes them.
-    async fn find_surplus(&mut self, has_root_keys: bool) -> Result<()> {
+    async fn find_surplus(&mut self, plan: &Plan) -> Result<()> {
         let imported = self
             .account
             .0
             .iam_list("ListUsers", &[("PathPrefix", IMPORTED)], "Users")
             .await?;
         for name in imported.iter().map(|user| user.get("UserName")) {
-            if self.source.users.contains_key(name) || name == OF_ROOT && has_root_keys {
+            if plan.users.contains_key(name) {
                 continue;
             }
             if self.options.deletes {
@@ -390,7 +311,7 @@ impl Work<'_> {
                 self.report.deleted += 1;
             } else {
                 self.report.differ(format!(
-                    "the user {name} is not in the source; --delete removes it here"
+                    "the user {name} is not in the source, or skipped; --delete removes it here"
                 ));
             }
         }

@@ -142,24 +142,10 @@ impl Source {
             ("policy", Some(text)) => policy::of_bucket(serde_json::from_slice(&text)?)
                 .to_string()
                 .into_response(),
-            ("lifecycle", Some(text)) => {
-                // MinIO keeps this element to itself.
-                let mut text = String::from_utf8(text)?;
-                let end = "</ExpiryUpdatedAt>";
-                if let Some((from, to)) = text
-                    .find("<ExpiryUpdatedAt>")
-                    .zip(text.find(end))
-                    .filter(|bounds| bounds.0 < bounds.1)
-                {
-                    text.replace_range(from..to + end.len(), "");
-                }
-                // It also keeps that element after the last rule was removed.
-                if text.contains("<Rule") {
-                    text.into_response()
-                } else {
-                    missing("NoSuchConfiguration")
-                }
-            }
+            ("lifecycle", Some(text)) => match crate::lifecycle::translate(&text)?.document {
+                Some(rules) => rules.into_response(),
+                None => missing("NoSuchConfiguration"),
+            },
             (_, Some(text)) => text.into_response(),
         })
     }

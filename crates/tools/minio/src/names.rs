@@ -1,0 +1,34 @@
+//! Gives the names that MinIO accepts a form that IAM accepts.
+
+use domain::ChunkId;
+use s3::iam::parameters::is_in_names;
+
+/// The longest name of a user or a group.
+pub(crate) const MAX_HOLDER: usize = 64;
+
+/// The longest name of a policy.
+pub(crate) const MAX_POLICY: usize = 128;
+
+/// Returns a valid name as it is, and the [`substitute`] of any other.
+pub(crate) fn local(name: &str, max_length: usize) -> String {
+    if name.len() <= max_length && name.chars().all(is_in_names) {
+        name.into()
+    } else {
+        substitute(name)
+    }
+}
+
+/// Returns a valid name that ends with a hash of the original, so that two names stay different.
+pub(crate) fn substitute(name: &str) -> String {
+    let plain = name.replace(|character: char| !character.is_ascii_alphanumeric(), "-");
+    format!("{plain:.48}-{:.8}", ChunkId::of(name.as_bytes()).to_hex())
+}
+
+/// Returns the name of a part of a long policy. The numbers begin with 1.
+pub(crate) fn of_part(policy: &str, number: usize) -> String {
+    if number == 1 {
+        policy.into()
+    } else {
+        local(&format!("{policy}+part{number}"), MAX_POLICY)
+    }
+}

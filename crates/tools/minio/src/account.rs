@@ -349,13 +349,8 @@ impl Account {
         };
         let own = self.policy_arn(name).await?;
         for kind in ["Role", "Group", "User"] {
-            let pairs = [("PolicyArn", built_in.as_str()), ("EntityFilter", kind)];
-            let holders = self
-                .0
-                .iam_list("ListEntitiesForPolicy", &pairs, &format!("Policy{kind}s"))
-                .await?;
             let field = format!("{kind}Name");
-            for holder in fields(&holders, &field) {
+            for holder in self.holders(&built_in, kind).await? {
                 // In MinIO, no named policy limits the root key.
                 if kind == "User" && holder == OF_ROOT {
                     continue;
@@ -371,6 +366,27 @@ impl Account {
             }
         }
         Ok(())
+    }
+
+    /// Returns the names of a policy's holders. `kind` is `User`, `Group` or `Role`.
+    pub async fn holders(&self, arn: &str, kind: &str) -> Result<Vec<String>> {
+        let pairs = [("PolicyArn", arn), ("EntityFilter", kind)];
+        let all = self
+            .0
+            .iam_list("ListEntitiesForPolicy", &pairs, &format!("Policy{kind}s"))
+            .await?;
+        Ok(fields(&all, &format!("{kind}Name")))
+    }
+
+    /// Returns the names of the attached policies, in order.
+    pub async fn attached_names(&self, holder: Holder<'_>) -> Result<Vec<String>> {
+        let attached = self.attached(holder).await?;
+        let mut names: Vec<_> = attached
+            .iter()
+            .map(|arn| policy_name(arn).to_string())
+            .collect();
+        names.sort_unstable();
+        Ok(names)
     }
 
     /// Returns the ARNs of the attached policies.

@@ -2,10 +2,12 @@
 //!
 //! A call about identities becomes actions of IAM, which are signed with the caller's key. So IAM
 //! checks the permissions, and the audit log has each action. The other calls need the root key.
+//! [`permissions`] has the exceptions.
 
 mod call;
 mod cipher;
 mod operator;
+mod permissions;
 mod policies;
 mod service_accounts;
 mod users;
@@ -20,6 +22,7 @@ use server::extension::Store;
 
 use self::call::Call;
 pub(crate) use self::cipher::Cipher;
+pub(crate) use self::permissions::has_metrics_token;
 use crate::error::{Refusal, Result};
 
 /// The beginning of all paths.
@@ -30,6 +33,10 @@ enum Needs {
     /// A caller with a statement that allows one of these actions. This keeps others from making
     /// the server derive a key. IAM decides about each action later.
     AnyOf(&'static [&'static str]),
+    /// A caller with this action, or a user that acts on its own service accounts.
+    OwnKeysOr(&'static str),
+    /// The root key, or a caller with this action of MinIO.
+    Watching(&'static str),
     RootKey,
 }
 
@@ -54,19 +61,21 @@ macro_rules! routes {
 const ATTACH: Needs = Needs::AnyOf(&["iam:AttachUserPolicy", "iam:AttachGroupPolicy"]);
 const DETACH: Needs = Needs::AnyOf(&["iam:DetachUserPolicy", "iam:DetachGroupPolicy"]);
 const MEMBERS: Needs = Needs::AnyOf(&["iam:AddUserToGroup", "iam:RemoveUserFromGroup"]);
-const CREATE_KEY: Needs = Needs::AnyOf(&["iam:CreateAccessKey"]);
-const UPDATE_KEY: Needs = Needs::AnyOf(&["iam:UpdateAccessKey"]);
-const DELETE_KEY: Needs = Needs::AnyOf(&["iam:DeleteAccessKey"]);
-const LIST_KEYS: Needs = Needs::AnyOf(&["iam:ListAccessKeys"]);
+const CREATE_KEY: Needs = Needs::OwnKeysOr("iam:CreateAccessKey");
+const UPDATE_KEY: Needs = Needs::OwnKeysOr("iam:UpdateAccessKey");
+const DELETE_KEY: Needs = Needs::OwnKeysOr("iam:DeleteAccessKey");
+const LIST_KEYS: Needs = Needs::OwnKeysOr("iam:ListAccessKeys");
+const ENTITIES: Needs = Needs::AnyOf(&["iam:ListEntitiesForPolicy"]);
 const PUT_POLICY: Needs = Needs::AnyOf(&["iam:CreatePolicy", "iam:CreatePolicyVersion"]);
 
 routes! {
-    PUT "add-user" CREATE_KEY, users::add;
+    PUT "add-user" Needs::AnyOf(&["iam:CreateAccessKey"]), users::add;
     GET "user-info" Needs::AnyOf(&["iam:GetUser"]), users::info;
     GET "list-users" Needs::AnyOf(&["iam:ListUsers"]), users::list;
-    PUT "set-user-status" UPDATE_KEY, users::set_status;
+    PUT "set-user-status" Needs::AnyOf(&["iam:UpdateAccessKey"]), users::set_status;
     DELETE "remove-user" Needs::AnyOf(&["iam:DeleteUser"]), users::remove;
     PUT "update-group-members" MEMBERS, users::update_group;
+    PUT "set-group-status" Needs::AnyOf(&["iam:UpdateGroup"]), users::set_group_status;
     GET "group" Needs::AnyOf(&["iam:GetGroup"]), users::group;
     GET "groups" Needs::AnyOf(&["iam:ListGroups"]), users::groups;
 
@@ -77,6 +86,7 @@ routes! {
     POST "idp/builtin/policy/attach" ATTACH, policies::attach;
     POST "idp/builtin/policy/detach" DETACH, policies::detach;
     PUT "set-user-or-group-policy" ATTACH, policies::set;
+    GET "idp/builtin/policy-entities" ENTITIES, policies::entities;
 
     PUT "add-service-account" CREATE_KEY, service_accounts::add;
     GET "info-service-account" LIST_KEYS, service_accounts::info;
@@ -88,13 +98,19 @@ routes! {
     PUT "set-bucket-quota" Needs::RootKey, operator::set_quota;
     GET "get-bucket-quota" Needs::RootKey, operator::quota;
     PUT "set-config-kv" Needs::RootKey, operator::set_config;
+    GET "get-config-kv" Needs::RootKey, operator::config;
     POST "service" Needs::RootKey, operator::service;
-    GET "info" Needs::RootKey, operator::info;
+    GET "info" Needs::Watching("admin:ServerInfo"), operator::info;
 }
 
 /// Responds to a request below [`PREFIX`]. `store` is `None` while the server starts.
-pub(crate) async fn respond(store: Option<&Store>, cipher: &Cipher, request: Request) -> Response {
-    let mut response = dispatch(store, cipher, request)
+pub(crate) async fn respond(
+    store: Option<&Store>,
+    cipher: &Cipher,
+    is_in_place: bool,
+    request: Request,
+) -> Response {
+    let mut response = dispatch(store, cipher, is_in_place, request)
         .await
         .unwrap_or_else(|refusal| {
             let document = json!({"Code": refusal.code, "Message": refusal.message});
@@ -105,7 +121,12 @@ pub(crate) async fn respond(store: Option<&Store>, cipher: &Cipher, request: Req
     response
 }
 
-async fn dispatch(store: Option<&Store>, cipher: &Cipher, request: Request) -> Result<Response> {
+async fn dispatch(
+    store: Option<&Store>,
+    cipher: &Cipher,
+    is_in_place: bool,
+    request: Request,
+) -> Result<Response> {
     let path = request
         .uri()
         .path()
@@ -137,19 +158,41 @@ async fn dispatch(store: Option<&Store>, cipher: &Cipher, request: Request) -> R
         Refusal::new(status, code, "The server is not ready yet. Try again.")
     })?;
 
-    let call = Call::begin(store, cipher, request).await?;
+    let mut call = Call::begin(store, cipher, request).await?;
+    let denied =
+        |action: &str| Refusal::denied(format!("No policy of the caller allows {action}."));
     match route.needs {
-        Needs::RootKey if !call.is_root() => Err(Refusal::denied("This call needs the root key.")),
+        Needs::Watching(action) if is_in_place && permissions::may_watch(&call.caller, action) => {}
+        Needs::RootKey | Needs::Watching(_) if !call.is_root() => {
+            return Err(Refusal::denied("This call needs the root key."));
+        }
         Needs::AnyOf(actions)
             if !actions
                 .iter()
                 .any(|action| call.caller.has_statement_for(action)) =>
         {
-            Err(Refusal::denied(format!(
-                "No policy of the caller allows {}.",
-                actions[0]
-            )))
+            return Err(denied(actions[0]));
         }
-        _ => (route.run)(&call).await,
+        Needs::OwnKeysOr(action) if !call.caller.has_statement_for(action) => {
+            if !is_in_place
+                || !permissions::may_manage_own_keys(store, &call.caller, call.key_id(), action)
+            {
+                return Err(denied(action));
+            }
+            // The audit log has these actions under the store's key.
+            tracing::info!(
+                user = call.key_id(),
+                call = route.path,
+                "a user manages its own service accounts"
+            );
+            let key = store
+                .own_key()
+                .await
+                .map_err(|error| Refusal::unavailable(error.to_string()))?;
+            call.account.0 = call.account.0.clone().with_key(&key.id, &key.secret);
+            call.is_self_service = true;
+        }
+        _ => {}
     }
+    (route.run)(&call).await
 }

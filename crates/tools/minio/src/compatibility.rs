@@ -85,7 +85,7 @@ impl Compatibility {
                 return next.respond(request).await;
             }
         }
-        admin::respond(store, &self.cipher, request).await
+        admin::respond(store, &self.cipher, self.in_place.is_some(), request).await
     }
 
     /// Returns whether a bucket `minio` may exist. Its keys below `admin/` must stay reachable.
@@ -126,7 +126,9 @@ impl InPlace {
         }
         if METRICS.iter().any(|prefix| path.starts_with(prefix)) {
             *request.uri_mut() = Uri::from_static("/metrics");
-            let metrics = store.metrics(self.has_public_metrics);
+            let is_open =
+                self.has_public_metrics || admin::has_metrics_token(store, request.headers());
+            let metrics = store.metrics(is_open);
             let mut response = metrics.respond(request).await;
             if response.status() == StatusCode::UNAUTHORIZED {
                 *response.status_mut() = StatusCode::FORBIDDEN;

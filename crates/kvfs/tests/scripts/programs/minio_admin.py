@@ -7,7 +7,7 @@ from pathlib import Path
 
 from minio import MinioAdmin
 from minio.credentials import StaticProvider
-from minio_tools import InPlace, mc, policy_file, status, with_key
+from minio_tools import InPlace, mc, policy_file, send, status, with_key
 from stores import KVFS, here
 
 FOLDER = policy_file("Allow s3:GetObject,s3:PutObject docs/in/*")
@@ -41,6 +41,17 @@ def by_mc(store):
     mc(store, "admin accesskey create s --access-key of-root --secret-key secret-of-of-root")
     mc(store, "admin user disable s off")
     mc(store, "admin user remove s removed")
+
+    mc(store, "admin group enable s staff")
+    mc(store, "admin user svcacct edit s limited --name renamed")
+    mc(with_key(store, "reader"), "admin accesskey create s --access-key own --secret-key secret-of-own")
+    mc(with_key(store, "reader"), "admin accesskey remove s own")
+    mc(with_key(store, "manager"), "admin info s")
+    assert "enable=off" in mc(store, "admin config get s notify_webhook")
+    (holders,) = json.loads(mc(store, "admin policy entities s --policy whole --json"))["result"]["policyMappings"]
+    assert holders == dict(policy="whole", users=["whole"], groups=["staff"]), holders
+    token = mc(store, "admin prometheus generate s").split("bearer_token:")[1].split()[0]
+    assert send(f"{store.url}/minio/v2/metrics/cluster", headers={"Authorization": f"Bearer {token}"})[0] == 200
 
     users = [json.loads(it) for it in mc(store, "admin user list s --json").splitlines()]
     member = json.loads(mc(store, "admin user info s member --json"))

@@ -1,4 +1,6 @@
 """The admin API of MinIO gives no caller more than its rights, on `kvfs server` and under the name `minio`."""
+import base64
+import hmac
 import json
 import os
 import re
@@ -44,7 +46,8 @@ def each_call_needs_its_right(root):
     temporary = with_key(root, session["AccessKeyId"], session["SecretAccessKey"])
     for method, path, needs_root in ROUTES:
         line = f"{method} {path}?accessKey=writer&name=x&bucket=docs&action=restart"
-        for caller in [writer, limited, with_key(root, root.key), *[manager] * bool(needs_root)]:
+        is_about_keys = "service-account" in path or "access-keys" in path
+        for caller in [*[writer] * (not is_about_keys), limited, with_key(root, root.key), *[manager] * bool(needs_root)]:
             assert admin(caller, line)[0] == 403, (caller.key, line)
         assert admin(temporary, line, token=session["SessionToken"])[0] == 403, line
         assert send(f"{root.url}/minio/admin/v3/{path}", method)[0] == 403, line
@@ -81,6 +84,42 @@ def keys_keep_their_limits(root):
         assert reads(ann) == reads(job) == (state == "enabled")
     ok(root, "DELETE remove-user?accessKey=ann")
     assert not reads(add_user(root, "ann", "")) and not reads(job)
+
+
+def users_manage_only_their_own_keys(root):
+    user = add_user(root, "owner", "readonly")
+    key = add_key(user, "of-owner", policy=policy("Allow s3:* docs/a"))
+    assert reads(key) and not reads(key, "b") and status(key.s3.put_object, Bucket="docs", Key="a") == 403
+    edit = "POST update-service-account?accessKey=of-owner"
+    ok(user, edit, dict(newPolicy=policy("Allow s3:* docs/b")), True)
+    assert reads(key, "b") and not reads(key)
+    ok(root, edit, dict(newSecretKey="another-secret", newExpiration="2090-01-01T00:00:00Z"), True)
+    renewed = with_key(root, "of-owner", "another-secret")
+    assert reads(renewed, "b") and not reads(renewed) and not reads(key, "b")
+
+    assert admin(user, "PUT add-service-account", encrypted(user, dict(targetUser="manager")))[0] == 403
+    assert admin(user, "GET list-service-accounts?user=manager")[0] == admin(renewed, "PUT add-service-account")[0] == 403
+    assert admin(user, "DELETE delete-service-account?accessKey=limited")[0] == 404
+    ok(root, "PUT add-canned-policy?name=no-keys", {"Statement": [dict(Effect="Deny", Action="admin:CreateServiceAccount")]})
+    ok(root, "PUT set-user-or-group-policy?userOrGroup=owner&policyName=readonly,no-keys")
+    assert admin(user, "PUT add-service-account")[0] == 403
+
+
+def only_administrators_watch(root):
+    def encode(data):
+        return base64.urlsafe_b64encode(data).rstrip(b"=")
+
+    def scrape(store, end=2**33):
+        signed = b".".join(encode(json.dumps(it).encode()) for it in [dict(alg="HS512"), dict(iss="prometheus", sub=store.key, exp=end)])
+        token = signed + b"." + encode(hmac.digest(store.secret.encode(), signed, "sha512"))
+        return send(f"{root.url}/minio/v2/metrics/cluster", headers={"Authorization": f"Bearer {token.decode()}"})[0]
+
+    for name, code in ("manager", 200), ("writer", 403), ("limited", 403), ("remote", 403), (root.key, 403):
+        caller = with_key(root, name)
+        assert scrape(caller) == admin(caller, "GET info")[0] == code, name
+    assert (scrape(root), scrape(root, end=1)) == (200, 403)
+    for line in "GET idp/builtin/policy-entities", "GET get-config-kv?key=notify_webhook":
+        ok(root, line)
 
 
 def bad_input_changes_nothing(root):
@@ -144,6 +183,8 @@ with InPlace("volume") as server:
         root.s3.put_object(Bucket="docs", Key=key)
     for check in each_call_needs_its_right, keys_keep_their_limits, bad_input_changes_nothing, denials_keep_their_meaning, acl_headers_publish_nothing:
         check(root)
+    users_manage_only_their_own_keys(root)
+    only_administrators_watch(root)
     assert " access: " not in server.output()
     directories_become_buckets_once(server)
     a_name_means_one_policy(root)
@@ -165,7 +206,7 @@ with InPlace("refused", MINIO_AUDIT_WEBHOOK_ENABLE="on") as server:
 # `kvfs server` has the calls too, until it has a bucket `minio`. It has no root key here.
 here = stores.here()
 add_user(here, "ann", "readwrite").s3.create_bucket(Bucket="docs")
-assert admin(here, "GET info")[0] == 403
+assert admin(here, "GET info")[0] == admin(with_key(here, "ann"), "PUT add-service-account")[0] == 403
 here.s3.create_bucket(Bucket="minio")
 here.s3.put_object(Bucket="minio", Key="admin/v3/groups", Body=b"an object")
 assert admin(here, "GET groups")[1] == b"an object"

@@ -28,6 +28,8 @@ pub(super) struct Call<'a> {
     /// Acts with the caller's key, and from the caller's address.
     pub account: Account,
     pub caller: Caller,
+    /// Whether `account` has the store's key instead. It must then touch only the caller's keys.
+    pub is_self_service: bool,
     key: AccessKey,
     query: String,
     body: Bytes,
@@ -79,6 +81,7 @@ impl<'a> Call<'a> {
             store,
             account: Account(store.s3(key.clone(), Some(&parts.extensions))),
             caller: credential.caller,
+            is_self_service: false,
             key,
             query: signed.query.into(),
             body,
@@ -131,7 +134,10 @@ impl<'a> Call<'a> {
 
     /// Returns a response with encrypted JSON.
     pub async fn encrypted(&self, value: &Value) -> Result<Response> {
-        let text = value.to_string();
+        self.encrypted_text(&value.to_string()).await
+    }
+
+    pub async fn encrypted_text(&self, text: &str) -> Result<Response> {
         Ok(self
             .cipher
             .encrypt(&self.key.secret, text.as_bytes())

@@ -1,6 +1,6 @@
-//! The calls that need the root key: quotas, webhooks, and the state of the store.
+//! The calls of operators: quotas, webhooks, and the state of the store.
 
-use api::endpoints::SERVERS;
+use api::endpoints::{SERVERS, TARGETS};
 use api::usage::BucketUsage;
 use axum::Json;
 use axum::response::{IntoResponse, Response};
@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 use super::call::Call;
 use crate::error::{Refusal, Result};
 use crate::extras::quota;
-use crate::webhooks::Webhook;
+use crate::webhooks::{NO_ID, SUBSYSTEM, Webhook};
 
 pub(super) async fn set_quota(call: &Call<'_>) -> Result<Response> {
     let bytes = quota::in_document(&call.json()?)?;
@@ -35,6 +35,52 @@ pub(super) async fn set_config(call: &Call<'_>) -> Result<Response> {
     }
     // Without this header, `mc` asks for a restart.
     Ok([("x-minio-config-applied", "true")].into_response())
+}
+
+/// Shows the region, or the webhooks without their tokens.
+pub(super) async fn config(call: &Call<'_>) -> Result<Response> {
+    let key = call.required("key")?;
+    let (subsystem, id) = key.split_once(':').unwrap_or((key.as_str(), ""));
+    let region = call
+        .store
+        .settings()
+        .front
+        .region
+        .as_deref()
+        .unwrap_or_default();
+    let text = match subsystem {
+        "region" => format!("region name={region}"),
+        "site" => format!("site name= region={region}"),
+        SUBSYSTEM => webhook_lines(call, id).await?,
+        _ => {
+            return Err(Refusal::unsupported(format!(
+                "This store is kvfs, which has no setting {subsystem:.80}. See `kvfs config show`."
+            )));
+        }
+    };
+    call.encrypted_text(&text).await
+}
+
+/// An empty `id` stands for all webhooks.
+async fn webhook_lines(call: &Call<'_>, id: &str) -> Result<String> {
+    let mut lines = Vec::new();
+    for target in call.store.admin().fetch(&TARGETS).await? {
+        if id.is_empty() || target.name == id {
+            let suffix = if target.name == NO_ID {
+                String::new()
+            } else {
+                format!(":{}", target.name)
+            };
+            lines.push(format!("{SUBSYSTEM}{suffix} endpoint={}", target.url));
+        }
+    }
+    if !lines.is_empty() {
+        Ok(lines.join("\n"))
+    } else if id.is_empty() {
+        Ok(format!("{SUBSYSTEM} enable=off endpoint="))
+    } else {
+        Err(Refusal::invalid(format!("There is no webhook {id:.80}.")))
+    }
 }
 
 /// Scripts restart MinIO so that its settings apply. Here they do at once.

@@ -2,12 +2,14 @@
 
 use axum::Json;
 use axum::response::{IntoResponse, Response};
+use domain::timestamp::rfc3339;
 use http::StatusCode;
+use s3::iam::Identities;
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
 
 use super::call::Call;
-use crate::account::{Holder, canned_arn};
+use crate::account::{Holder, OF_ROOT, canned_arn};
 use crate::error::{Refusal, Result};
 use crate::names;
 use crate::policy::{self, CANNED};
@@ -107,6 +109,55 @@ pub(super) async fn set(call: &Call<'_>) -> Result<Response> {
     }
     call.account.set_policies(holder, &arns).await?;
     Ok(().into_response())
+}
+
+/// Lists the policies of the named users and groups, and the holders of the named policies. Without
+/// any name, it lists the holders of all policies.
+pub(super) async fn entities(call: &Call<'_>) -> Result<Response> {
+    let account = &call.account;
+    let mut of_users = Vec::new();
+    for user in call.all("user") {
+        let policies = account.attached_names(Holder::User(&user)).await?;
+        let groups = group_mappings(call, account.groups_of(&user).await?).await?;
+        of_users.push(json!({"user": user, "policies": policies, "memberOfMappings": groups}));
+    }
+    let of_groups = group_mappings(call, call.all("group")).await?;
+
+    let mut wanted = call.all("policy");
+    if wanted.is_empty() && of_users.is_empty() && of_groups.is_empty() {
+        wanted = account.policy_names().await?;
+        wanted.extend(CANNED.map(|canned| canned.0.to_string()));
+        wanted.sort();
+        wanted.dedup();
+    }
+    let mut of_policies = Vec::new();
+    for name in wanted {
+        let arn = match account.policy_arn(&name).await {
+            Err(error) if error.is_taken() || error.status == StatusCode::NOT_FOUND => continue,
+            arn => arn?,
+        };
+        let mut users = account.holders(&arn, "User").await?;
+        users.retain(|user| user != OF_ROOT);
+        let groups = account.holders(&arn, "Group").await?;
+        if !users.is_empty() || !groups.is_empty() {
+            of_policies.push(json!({"policy": name, "users": users, "groups": groups}));
+        }
+    }
+    let result = json!({
+        "timestamp": rfc3339(call.store.buckets().now_ms()),
+        "userMappings": of_users, "groupMappings": of_groups, "policyMappings": of_policies,
+    });
+    call.encrypted(&result).await
+}
+
+async fn group_mappings(call: &Call<'_>, groups: Vec<String>) -> Result<Vec<Value>> {
+    let mut all = Vec::new();
+    for group in groups {
+        let local = names::local(&group, names::MAX_HOLDER);
+        let policies = call.account.attached_names(Holder::Group(&local)).await?;
+        all.push(json!({"group": group, "policies": policies}));
+    }
+    Ok(all)
 }
 
 /// Attaches or detaches the policies in the body. Returns the names of those that have changed.

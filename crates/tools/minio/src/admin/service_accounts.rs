@@ -4,10 +4,12 @@ use axum::response::{IntoResponse, Response};
 use domain::id::hex;
 use http::StatusCode;
 use s3::iam::Identities;
+use s3::iam::credentials::identify;
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
 
 use super::call::Call;
+use super::permissions::may_manage_own_keys;
 use crate::account::{Holder, Key, OF_ROOT};
 use crate::error::{Refusal, Result};
 use crate::identities::ServiceAccount;
@@ -19,6 +21,21 @@ struct New {
     target_user: Option<String>,
     #[serde(flatten)]
     account: ServiceAccount,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Edit {
+    #[serde(rename = "newSecretKey")]
+    secret: Option<String>,
+    #[serde(rename = "newPolicy")]
+    policy: Option<Value>,
+    #[serde(rename = "newExpiration")]
+    expiration: Option<String>,
+    #[serde(rename = "newName")]
+    name: Option<String>,
+    #[serde(rename = "newDescription")]
+    description: Option<String>,
 }
 
 pub(super) async fn add(call: &Call<'_>) -> Result<Response> {
@@ -71,7 +88,7 @@ pub(super) async fn list(call: &Call<'_>) -> Result<Response> {
 /// Lists those of several users, for `mc admin accesskey list`. Temporary keys are not stored.
 pub(super) async fn list_many(call: &Call<'_>) -> Result<Response> {
     let mut users = call.all("users");
-    if call.optional("all") == "true" {
+    if call.optional("all") == "true" && !call.is_self_service {
         users = call.account.names("User").await?;
     } else if users.is_empty() {
         users.push(call.key_id().into());
@@ -91,17 +108,70 @@ pub(super) async fn update(call: &Call<'_>) -> Result<Response> {
     let (user, key) = named(call).await?;
     let mut change: Map<String, Value> = call.decrypted_json().await?;
     change.retain(|_, value| !value.is_null() && value != "");
-    let is_enabled = match change.get("newStatus").and_then(Value::as_str) {
-        Some("on" | "enabled") if change.len() == 1 => true,
-        Some("off" | "disabled") if change.len() == 1 => false,
-        _ => {
-            return Err(Refusal::unsupported(
-                "A service account can only be enabled or disabled. Remove it, and add it again.",
-            ));
-        }
+    let status = change.remove("newStatus");
+    let is_enabled = match status.as_ref().map(Value::as_str) {
+        None => key.is_enabled,
+        Some(Some("on" | "enabled")) => true,
+        Some(Some("off" | "disabled")) => false,
+        Some(_) => return Err(Refusal::invalid("The status is neither on nor off.")),
     };
-    call.account.switch_key(&user, &key.id, is_enabled).await?;
+    if !change.is_empty() {
+        // The text of the error could quote a secret.
+        let edit = serde_json::from_value(Value::Object(change))
+            .map_err(|_| Refusal::invalid("The change has an unknown form."))?;
+        call.account
+            .put_key(&user, &edited(call, &key, edit)?)
+            .await?;
+    }
+    if status.is_some() {
+        call.account.switch_key(&user, &key.id, is_enabled).await?;
+    }
     Ok(StatusCode::NO_CONTENT.into_response())
+}
+
+/// Returns a key after an edit. It keeps each limit that the edit does not name.
+fn edited(call: &Call<'_>, old: &Key, edit: Edit) -> Result<Key> {
+    // An edit can do as much as a new key.
+    if call.is_self_service
+        && !may_manage_own_keys(
+            call.store,
+            &call.caller,
+            call.key_id(),
+            "iam:CreateAccessKey",
+        )
+    {
+        return Err(Refusal::denied(
+            "A policy of the caller denies iam:CreateAccessKey.",
+        ));
+    }
+    let mut key = old.clone();
+    let keys = call.store.buckets();
+    let current =
+        || String::from_utf8(identify(keys, &old.id, None, keys.now_ms()).ok()?.secret).ok();
+    key.secret = edit.secret.or_else(current).ok_or_else(|| {
+        Refusal::invalid("Enable this service account first, or name its secret key.")
+    })?;
+
+    if edit.policy.is_some() || edit.expiration.is_some() {
+        let (limit, end) = old
+            .policy
+            .as_ref()
+            .map(policy::limits_of_key)
+            .unwrap_or_default();
+        let new = policy::of_key(edit.policy.or(limit), edit.expiration.or(end).as_deref());
+        // IAM never removes the policy of a key.
+        let unlimited = json!({"Version": "2012-10-17", "Statement": [policy::everything()]});
+        key.policy = new.or(old.policy.is_some().then_some(unlimited));
+    }
+
+    let (name, description) = old
+        .description
+        .split_once('\n')
+        .unwrap_or((&old.description, ""));
+    let name = edit.name.as_deref().unwrap_or(name).replace('\n', " ");
+    let description = edit.description.as_deref().unwrap_or(description);
+    key.description = format!("{name}\n{description}").trim_end().into();
+    Ok(key)
 }
 
 pub(super) async fn delete(call: &Call<'_>) -> Result<Response> {
@@ -119,6 +189,11 @@ async fn user_named(call: &Call<'_>, name: &str) -> Result<String> {
             .map_or(OF_ROOT, |member| &member.name)
             .into());
     }
+    if call.is_self_service {
+        return Err(Refusal::denied(
+            "The caller can manage only its own service accounts.",
+        ));
+    }
     call.account.require(Holder::User(name)).await?;
     Ok(name.into())
 }
@@ -135,7 +210,7 @@ async fn named(call: &Call<'_>) -> Result<(String, Key)> {
         )
     };
     let user = owner_of(call, &id)
-        .filter(|owner| *owner != id)
+        .filter(|owner| *owner != id && (!call.is_self_service || owner == call.key_id()))
         .ok_or_else(missing)?;
     let key = call
         .account

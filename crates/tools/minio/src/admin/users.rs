@@ -7,9 +7,11 @@ use serde_json::{Map, Value, json};
 
 use super::call::Call;
 use crate::account::Holder::{self, Group, User};
-use crate::account::{Key, OF_ROOT, policy_name};
+use crate::account::{Key, OF_ROOT};
 use crate::error::{Refusal, Result};
 use crate::names;
+
+const ALWAYS_ENABLED: &str = "A group cannot be disabled. Detach its policies.";
 
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
@@ -107,9 +109,7 @@ pub(super) async fn update_group(call: &Call<'_>) -> Result<Response> {
     let account = &call.account;
     let change: Members = call.json()?;
     if change.group_status == "disabled" {
-        return Err(Refusal::unsupported(
-            "A group cannot be disabled. Detach its policies.",
-        ));
+        return Err(Refusal::unsupported(ALWAYS_ENABLED));
     }
     let name = &names::local(&change.group, names::MAX_HOLDER);
     let members = change.members.unwrap_or_default();
@@ -132,6 +132,15 @@ pub(super) async fn update_group(call: &Call<'_>) -> Result<Response> {
             ));
         }
         account.remove(Group(name)).await?;
+    }
+    Ok(().into_response())
+}
+
+pub(super) async fn set_group_status(call: &Call<'_>) -> Result<Response> {
+    let name = names::local(&call.required("group")?, names::MAX_HOLDER);
+    call.account.require(Group(&name)).await?;
+    if !is_enabled(&call.required("status")?)? {
+        return Err(Refusal::unsupported(ALWAYS_ENABLED));
     }
     Ok(().into_response())
 }
@@ -169,10 +178,7 @@ async fn describe(call: &Call<'_>, name: &str) -> Result<Value> {
 
 /// Returns the names of the attached policies, separated by commas.
 async fn policies(call: &Call<'_>, holder: Holder<'_>) -> Result<String> {
-    let attached = call.account.attached(holder).await?;
-    let mut names: Vec<_> = attached.iter().map(|arn| policy_name(arn)).collect();
-    names.sort_unstable();
-    Ok(names.join(","))
+    Ok(call.account.attached_names(holder).await?.join(","))
 }
 
 /// A user that takes its own permissions away could not finish the change.

@@ -1,0 +1,108 @@
+//! The permissions that MinIO gives, and that IAM does not know. They apply only in MinIO's place.
+//!
+//! No condition is evaluated: an `Allow` with one gives nothing, and a `Deny` with one applies.
+
+use aws_lc_rs::hmac;
+use base64::Engine;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use http::HeaderMap;
+use s3::access::Caller;
+use s3::access::policy::{Policy, names_action};
+use s3::iam::credentials::identify;
+use s3::iam::{ADMIN, Identities, user_keys};
+use serde_json::Value;
+use server::extension::Store;
+
+use crate::policy::{statements, texts};
+
+/// Returns whether a request has a valid token of `mc admin prometheus generate`. That is a JWT
+/// whose subject is an access key id, signed with the secret of that key.
+pub(crate) fn has_metrics_token(store: &Store, headers: &HeaderMap) -> bool {
+    caller_of_token(store, headers).is_some_and(|caller| may_watch(&caller, "admin:Prometheus"))
+}
+
+/// Returns whether a caller has an action of MinIO that only reads. `iam:*` stands for
+/// `consoleAdmin`: its holder could give itself any policy.
+pub(super) fn may_watch(caller: &Caller, action: &str) -> bool {
+    let allows = |statement: &Value| {
+        statement["Effect"] == "Allow"
+            && statement.get("Condition").is_none()
+            && (has_action(statement, action)
+                || has_action(statement, "iam:*") && texts(&statement["Resource"]).contains(&"*"))
+    };
+    let permits =
+        |all: &[Value]| all.iter().any(allows) && !may_deny(all, action) && !may_deny(all, "iam:*");
+    let limit = caller.session().and_then(|session| session.policy.as_ref());
+    caller.account() == Some(ADMIN)
+        && limit.is_none_or(|policy| permits(&statements_in(policy)))
+        && (caller.member().is_none() || permits(&statements_of(caller)))
+}
+
+/// Returns whether a user may apply an action to its own service accounts, without an `Allow`. It
+/// must sign with its own, unlimited key. Only the root key creates keys for operators.
+pub(super) fn may_manage_own_keys(
+    store: &Store,
+    caller: &Caller,
+    key_id: &str,
+    action: &str,
+) -> bool {
+    let keys = store.buckets();
+    let key = user_keys::find(&keys.directory(), key_id, keys.now_ms());
+    caller.account() == Some(ADMIN)
+        && caller.session().is_none()
+        && caller.member().is_some_and(|member| member.name == key_id)
+        && key.is_some_and(|key| key.expires_at.is_none())
+        && !caller.has_statement_for("kvfs:Monitor")
+        && !may_deny(&statements_of(caller), action)
+}
+
+fn caller_of_token(store: &Store, headers: &HeaderMap) -> Option<Caller> {
+    let token = headers
+        .get("authorization")?
+        .to_str()
+        .ok()?
+        .strip_prefix("Bearer ")?;
+    let (signed, signature) = token.rsplit_once('.')?;
+    let claims = URL_SAFE_NO_PAD.decode(signed.split_once('.')?.1).ok()?;
+    let claims: Value = serde_json::from_slice(&claims).ok()?;
+    let keys = store.buckets();
+    let found = identify(keys, claims["sub"].as_str()?, None, keys.now_ms()).ok()?;
+
+    // The algorithm is fixed, whatever the token's header says.
+    let key = hmac::Key::new(hmac::HMAC_SHA512, &found.secret);
+    hmac::verify(
+        &key,
+        signed.as_bytes(),
+        &URL_SAFE_NO_PAD.decode(signature).ok()?,
+    )
+    .ok()?;
+    let is_valid = claims["iss"] == "prometheus" && claims["exp"].as_u64()? > keys.now_ms() / 1000;
+    is_valid.then_some(found.caller)
+}
+
+fn may_deny(all: &[Value], action: &str) -> bool {
+    all.iter().any(|statement| {
+        statement["Effect"] == "Deny"
+            && (statement.get("NotAction").is_some() || has_action(statement, action))
+    })
+}
+
+fn has_action(statement: &Value, action: &str) -> bool {
+    texts(&statement["Action"])
+        .into_iter()
+        .any(|pattern| names_action(pattern, action))
+}
+
+fn statements_of(caller: &Caller) -> Vec<Value> {
+    caller
+        .policies()
+        .iter()
+        .flat_map(|named| statements_in(&named.policy))
+        .collect()
+}
+
+fn statements_in(policy: &Policy) -> Vec<Value> {
+    // IAM stores only valid JSON.
+    let document: Value = serde_json::from_str(policy.text()).unwrap_or_default();
+    statements(&document).to_vec()
+}

@@ -17,6 +17,7 @@ RUN cargo build --release --locked --package kvfs \
  && rm -rf target
 
 # Entrypoints and health checks that were written for MinIO need sh, bash, coreutils and curl.
+# In MinIO's image, sh is bash. Older set-ups call its programs in /opt/bin.
 FROM ${SLIM} AS minio
 RUN apt-get update \
  && apt-get install --yes --no-install-recommends ca-certificates curl \
@@ -24,11 +25,14 @@ RUN apt-get update \
  && ln -s kvfs /usr/bin/minio \
  && ln -s kvfs /usr/bin/mc \
  && ln -s kvfs /usr/bin/docker-entrypoint.sh \
+ && ln -s kvfs /usr/bin/wait-for-port \
+ && ln -sf bash /usr/bin/sh \
+ && ln -s /usr/bin /opt/bin \
  && install -d -m 777 /data
 COPY --from=build /image/usr/bin/kvfs /usr/bin/kvfs
 COPY --from=build /image/usr/share/doc/kvfs /usr/share/doc/kvfs
 # Like MinIO's image, this one stays root, exposes one port, and has no health check of its own.
-ENV KVFS_IMAGE_VOLUME=/data
+ENV KVFS_IMAGE_VOLUME=/data MC_CONFIG_DIR=/tmp/.mc
 VOLUME /data
 EXPOSE 9000
 ENTRYPOINT ["minio"]

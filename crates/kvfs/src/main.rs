@@ -51,6 +51,14 @@ fn start() -> anyhow::Result<ExitCode> {
             commands::minio::client(&words).await
         });
     }
+    if name == minio::wait_for_port::NAME {
+        return runtime::block_on(async {
+            signals::end_on_signals()?;
+            minio::wait_for_port::run(&words)
+                .await
+                .map(|()| ExitCode::SUCCESS)
+        });
+    }
 
     let is_minio = minio::launch::NAMES.iter().any(|known| name == *known);
     if let Some(text) = help::of_all(&words).filter(|_| !is_minio) {

@@ -26,8 +26,10 @@ pub struct Start {
 /// Runs `mc`.
 pub async fn client(words: &[String]) -> Result<ExitCode> {
     let output = minio::mc::run(words, cli::container::client_file).await?;
-    // The work is done, even if the pipe is closed.
-    writeln!(Filter(std::io::stdout()), "{output}").ok();
+    if !output.is_empty() {
+        // The work is done, even if the pipe is closed.
+        writeln!(Filter(std::io::stdout()), "{output}").ok();
+    }
     Ok(ExitCode::SUCCESS)
 }
 

@@ -32,6 +32,16 @@ pub const NAMES: [&str; 2] = ["minio", "docker-entrypoint.sh"];
 /// Where Docker and Podman mount secrets.
 const SECRETS: &str = "/run/secrets";
 
+/// The variables that MinIO's image sets. Tools that recreate a container keep them.
+const DEFAULT_FILES: [(&str, &str); 6] = [
+    ("MINIO_CONFIG_ENV_FILE", "config.env"),
+    ("MINIO_ROOT_USER_FILE", "access_key"),
+    ("MINIO_ROOT_PASSWORD_FILE", "secret_key"),
+    ("MINIO_ACCESS_KEY_FILE", "access_key"),
+    ("MINIO_SECRET_KEY_FILE", "secret_key"),
+    ("MINIO_KMS_SECRET_KEY_FILE", "kms_master_key"),
+];
+
 /// The result of a command line.
 pub enum Command {
     /// Print this, and end.
@@ -74,6 +84,7 @@ pub fn translate(words: &[String], variables: BTreeMap<String, String>) -> Resul
         return Ok(Command::Print(text));
     }
     let mut variables = Variables(variables);
+    variables.drop_missing_defaults();
     let variables_file = variables.read_file()?;
 
     let disks = variables.disks(&arguments)?;
@@ -148,6 +159,16 @@ impl Variables {
         if !self.has(name) {
             self.set(name, value);
         }
+    }
+
+    /// Removes those of [`DEFAULT_FILES`] whose files do not exist.
+    fn drop_missing_defaults(&mut self) {
+        let is_missing = |path: &Path| matches!(path.try_exists(), Ok(false));
+        self.0.retain(|name, file| {
+            !(DEFAULT_FILES.contains(&(name.as_str(), file.as_str()))
+                && is_missing(Path::new(file.as_str()))
+                && is_missing(&Path::new(SECRETS).join(file.as_str())))
+        });
     }
 
     /// Adds the lines `NAME=VALUE` of `MINIO_CONFIG_ENV_FILE`. They replace other variables.
@@ -526,6 +547,8 @@ mod tests {
         #[rustfmt::skip]
         let cases = [
             // variables                              the result has                   and lacks
+            ("MINIO_CONFIG_ENV_FILE=config.env",      "KVFS_DISKS",                    "MINIO_"),
+            ("MINIO_CONFIG_ENV_FILE=other.env",       "reading other.env",             "KVFS_"),
             ("MINIO_BROWSER=off",                     "KVFS_UI=false",                 "MINIO_"),
             ("MINIO_CONSOLE_ADDRESS=\":9001\"",       "KVFS_UI_ADDR=:9001",            "MINIO_"),
             ("MINIO_KMS_AUTO_ENCRYPTION=on",          "KVFS_ENCRYPT_NEW_BUCKETS=true", "MINIO_"),

@@ -31,6 +31,7 @@ pub mod obstacle;
 mod policy;
 pub mod variables;
 pub mod volume;
+pub mod wait_for_port;
 mod webhooks;
 
 pub use compatibility::Compatibility;

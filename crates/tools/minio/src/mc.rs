@@ -1,14 +1,17 @@
-//! The four commands of `mc` that health checks and start scripts use in MinIO's own container.
+//! The commands of `mc` that health checks and start scripts use in MinIO's own container.
 
+mod admin;
 mod aliases;
 mod anonymous;
+mod objects;
+mod settings;
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use anyhow::{Context, Result, bail, ensure};
+use anyhow::{Context, Result, anyhow, ensure};
 use bootstrap::{SystemClock, text};
 use client::s3::S3Path;
 use client::{ErrorCode, Http, HttpRequest, NativeError, S3};
@@ -20,23 +23,42 @@ use self::aliases::{Alias, Aliases};
 pub const NAME: &str = "mc";
 
 const HELP: &str = "\
-This is kvfs, with four commands of MinIO's client. It is not made by MinIO.
+This is kvfs, with some commands of MinIO's client. It is not made by MinIO.
 
   mc ready ALIAS
   mc alias set ALIAS URL ACCESS_KEY SECRET_KEY
   mc mb [--ignore-existing] [--with-lock] [--with-versioning] ALIAS/BUCKET...
   mc anonymous set private|download|upload|public ALIAS/BUCKET[/PREFIX]
+  mc ls ALIAS[/BUCKET[/PREFIX]]
+  mc cp [--recursive] SOURCE... TARGET
+  mc version enable|suspend|info ALIAS/BUCKET
+  mc ilm [rule] add|ls|rm|import ALIAS/BUCKET [--id ID] [--prefix TEXT] [--expire-days N]
+      [--noncurrent-expire-days N] [--noncurrent-expire-newer N] [--expire-delete-marker]
+  mc event add|ls|rm ALIAS/BUCKET [ARN] [--event put,delete] [--prefix TEXT] [--suffix TEXT]
+  mc admin user add|info|ls|enable|disable|rm ALIAS [NAME [SECRET_KEY]]
+  mc admin group add|info|ls|enable|rm ALIAS [NAME [MEMBER...]]
+  mc admin policy create|info|ls|rm ALIAS [NAME [FILE]]
+  mc admin policy attach|detach ALIAS POLICY... --user NAME|--group NAME
+  mc admin accesskey|user svcacct add|info|rm ALIAS [USER|ID]
+      [--access-key ID] [--secret-key KEY] [--policy FILE] [--name TEXT] [--description TEXT]
+  mc admin config set ALIAS notify_webhook:ID endpoint=URL
+  mc admin info|service restart ALIAS
 
 The alias `local` is the server in this container.
 For all other commands, use the real mc, or `kvfs`.";
 
 /// The flags that take a value.
-const WITH_VALUE: [&str; 5] = ["api", "path", "region", "config-dir", "C"];
+#[rustfmt::skip]
+const WITH_VALUE: [&str; 20] = [
+    "api", "path", "region", "config-dir", "C", "user", "group", "access-key", "secret-key",
+    "policy", "name", "description", "id", "prefix", "suffix", "event", "expire-days",
+    "expiry-days", "noncurrent-expire-days", "noncurrent-expire-newer",
+];
 
 #[rustfmt::skip]
-const SWITCHES: [&str; 10] = [
+const SWITCHES: [&str; 16] = [
     "p", "ignore-existing", "l", "with-lock", "with-versioning", "q", "quiet", "no-color", "insecure",
-    "disable-pager",
+    "disable-pager", "r", "recursive", "all", "force", "wait", "expire-delete-marker",
 ];
 
 /// Interval between checks of `mc ready`.
@@ -51,7 +73,7 @@ struct Mc {
 /// of the server in this container.
 pub async fn run(words: &[String], own_server: fn() -> Option<PathBuf>) -> Result<String> {
     let mut flags = BTreeMap::new();
-    let mut plain = Vec::new();
+    let mut plain: Vec<&str> = Vec::new();
     let mut words = words.iter().map(String::as_str);
     while let Some(word) = words.next() {
         let flag = word.trim_start_matches('-');
@@ -77,6 +99,10 @@ pub async fn run(words: &[String], own_server: fn() -> Option<PathBuf>) -> Resul
     let directory =
         named.unwrap_or_else(|| format!("{}/.mc", text::variable("HOME").unwrap_or_default()));
     let file = PathBuf::from(directory).join("config.json");
+    if matches!(plain[..], ["admin", "info" | "service", ..]) {
+        // These always print JSON.
+        flags.remove("json");
+    }
     // A secret can begin with a dash, so the flag is not shown.
     let are_known = flags.keys().all(|flag| {
         WITH_VALUE
@@ -84,7 +110,11 @@ pub async fn run(words: &[String], own_server: fn() -> Option<PathBuf>) -> Resul
             .chain(&SWITCHES)
             .any(|known| flag == known)
     });
-    ensure!(are_known, "one of these flags does not exist here.\n{HELP}");
+    let verb = plain.first().copied().unwrap_or_default();
+    ensure!(
+        are_known,
+        "`mc {verb}` does not exist here with these flags.\n{HELP}"
+    );
     let mc = Mc {
         aliases: Aliases { file, own_server },
         flags,
@@ -115,14 +145,28 @@ pub async fn run(words: &[String], own_server: fn() -> Option<PathBuf>) -> Resul
         ["anonymous" | "policy", "set", permission, target] => {
             mc.set_anonymous(permission, target).await
         }
-        _ => bail!(
-            "`mc {}` does not exist here in this form.\n{HELP}",
-            plain.first().unwrap_or(&"")
-        ),
+        ["admin", ref rest @ ..] => mc.admin(rest).await,
+        ["ls", target] => mc.list(target).await,
+        ["cp", ref sources @ .., target] if !sources.is_empty() => mc.copy(sources, target).await,
+        ["version", verb @ ("enable" | "suspend" | "info"), target] => {
+            mc.version(verb, target).await
+        }
+        ["ilm", "rule", verb, target] | ["ilm", verb, target] => mc.ilm(verb, target).await,
+        ["event", verb, target, ref arns @ ..] => mc.event(verb, target, arns).await,
+        _ => Err(unknown(verb)),
     }
 }
 
+fn unknown(command: &str) -> anyhow::Error {
+    anyhow!("`mc {command}` does not exist here in this form.\n{HELP}")
+}
+
 impl Mc {
+    /// Returns the value of a flag, which is empty if it is missing.
+    fn flag(&self, name: &str) -> &str {
+        self.flags.get(name).map_or("", String::as_str)
+    }
+
     fn has(&self, names: &[&str]) -> bool {
         names.iter().any(|name| self.flags.contains_key(*name))
     }
@@ -203,13 +247,7 @@ impl Mc {
         }
 
         if self.has(&["with-versioning"]) {
-            let text =
-                "<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>";
-            let path = S3Path {
-                query: &[("versioning", "")],
-                ..path
-            };
-            s3.send_request(Method::PUT, path, HeaderMap::new(), text)
+            self.version("enable", target.strip_suffix(folder).unwrap_or(target))
                 .await?;
         }
         if !folder.is_empty() {

@@ -141,6 +141,10 @@ def control_image(is_bitnami: bool = False) -> Image:
     entrypoint = root / "usr/bin/docker-entrypoint.sh"
     entrypoint.write_text(BITNAMI_IMITATION if is_bitnami else MINIO_ENTRYPOINT)
     entrypoint.chmod(0o755)
+    shutil.copy("/usr/bin/bash", root / "usr/bin/sh")
+    (root / "opt/bin").symlink_to("/usr/bin")
+    # Scripts run after the health check, so the port is open.
+    shutil.copy("/usr/bin/true", root / "usr/bin/wait-for-port")
 
     data = root / ("bitnami/minio/data" if is_bitnami else "data")
     data.mkdir(parents=True)
@@ -196,7 +200,7 @@ def run(image: Image, options: Options) -> Iterator[Container]:
 def slim_debian(programs: dict[str, Path]) -> tuple[Path, dict[str, Path]]:
     """Returns a root with these programs and `PROGRAMS`, and what it borrows from the host."""
     root = Path("images", secrets.token_hex(4)).absolute()
-    for directory in ["etc", "root", "tmp", "usr/bin"]:
+    for directory in ["etc", "opt", "root", "tmp", "usr/bin"]:
         (root / directory).mkdir(parents=True)
     (root / "tmp").chmod(0o1777)
     (root / "etc/passwd").write_text("root:x:0:0:root:/root:/bin/bash\n")

@@ -70,15 +70,31 @@ CI = [
     Setup(
         "mc-in-the-server-container",
         command="minio server /export",
-        variables=ROOT_VARIABLES,
+        variables=ROOT_VARIABLES
+        | {"MINIO_NOTIFY_WEBHOOK_ENABLE_A": "on", "MINIO_NOTIFY_WEBHOOK_ENDPOINT_A": "http://app:8080/events", "MINIO_NOTIFY_WEBHOOK_AUTH_TOKEN_A": "token"},
         volumes=("/export",),
         health=CURL_LIVE,
         inside=f"""
             mc alias set store http://localhost:9000 {ROOT[0]} {ROOT[1]}
             mc mb -p store/uploads
-            mc anonymous set download store/uploads""",
-        key=ROOT,
-        checks=(PUBLIC,),
+            mc anonymous set download store/uploads
+            exec 3<>/dev/tcp/127.0.0.1/9000
+            wait-for-port --timeout=120 9000
+            mc admin user add store {APP[0]} {APP[1]}
+            mc admin group add store editors {APP[0]}
+            mc admin group enable store editors
+            mc admin policy create store 'Upload Only' /config/policy.json
+            mc admin policy attach store 'Upload Only' --group editors
+            mc version enable store/uploads
+            echo '{{"Rules": [{{"ID": "a", "Status": "Enabled", "Filter": {{"Prefix": "old/"}}, "Expiration": {{"Days": 9}}}}]}}' | mc ilm import store/uploads
+            mc ilm rule add --expire-days 30 --prefix drafts/ store/uploads
+            for prefix in old/ drafts/; do mc ilm rule ls store/uploads | grep $prefix; done
+            mc event add store/uploads arn:minio:sqs::A:webhook --event put --ignore-existing
+            mc cp --recursive /config store/uploads
+            mc ls store/uploads/config/ | grep policy.json""",
+        files={"/config/policy.json": policy(["s3:*"], "uploads/*").replace('"Effect"', '"Principal": "*", "Effect"')},
+        key=APP,
+        checks=(PUBLIC, has_versions, Gets("/uploads/config/policy.json"), Notifies("Bearer token")),
     ),
     Setup(
         "restricted-pod",
@@ -392,4 +408,64 @@ INIT_CONTAINERS = [
     ),
 ]
 
-SETUPS = CI + COMMAND_LINES + BITNAMI + INIT_CONTAINERS
+# The shapes of the first nine compose files and the first chart in a search of public code.
+SAMPLE = [
+    Setup("no-health-check", command="server /data --console-address :9001", variables=ROOT_VARIABLES, health=Listens(9000), key=ROOT, waits=True, creates_bucket=True),
+    Setup(
+        "bitnami-with-the-default-key",
+        is_bitnami=True,
+        variables={"MINIO_ROOT_USER": "minioadmin", "MINIO_ROOT_PASSWORD": "minioadmin", "MINIO_DEFAULT_BUCKETS": "uploads"},
+        volumes=("/bitnami/minio/data",),
+        health=CURL_LIVE,
+        checks=(PRIVATE,),
+    ),
+    with_init("client-after-curl", "mc mb -p store/uploads", health=CURL_LIVE),
+    Setup("client-that-ignores-errors", command=SERVER, variables=ROOT_VARIABLES, health=CURL_LIVE, key=ROOT, init=f"{ALIAS}\n/usr/bin/mc mb store/uploads || true"),
+    Setup(
+        "program-in-opt-bin",
+        entrypoint="bash -c 'mkdir -p /data/uploads{1..3} && /opt/bin/minio server /data --console-address :9500'",
+        variables=ROOT_VARIABLES,
+        health=Succeeds("curl -f http://localhost:9500/minio/health/live"),
+        key=ROOT,
+        bucket="uploads2",
+    ),
+    Setup(
+        "shared-variables-file",
+        command="server --console-address :9001 /data/",
+        variables=ROOT_VARIABLES | {"MINIO_PORT": "9000"},
+        health=CURL_LIVE,
+        key=ROOT,
+        init=f"{ALIAS}\nmc mb -p store/uploads",
+    ),
+    with_init("folder-and-waiting-client", "mc mb -p store/uploads", health=CURL_LIVE, volumes=(), folders=("/data",)),
+    with_init("client-after-mc-ready", "mc mb -p store/uploads"),
+    Setup(
+        "export-with-older-variables",
+        command="server /export",
+        variables={"MINIO_ACCESS_KEY": ROOT[0], "MINIO_SECRET_KEY": ROOT[1]},
+        volumes=("/export",),
+        health=CURL_LIVE,
+        key=ROOT,
+        init=f"{ALIAS}\nmc mb store/uploads || true",
+    ),
+    Setup(
+        "bitnami-provisioning",
+        is_bitnami=True,
+        variables=ROOT_VARIABLES | {"MINIO_LOG_LEVEL": "DEBUG"},
+        user=1001,
+        volumes=(),
+        folders=("/bitnami/minio/data",),
+        health=LIVE,
+        inside=f"""
+            wait-for-port --host=storage --state=inuse --timeout=120 9000
+            mc alias set store http://storage:9000 {ROOT[0]} {ROOT[1]}
+            mc admin service restart store --wait --json
+            mc admin user add store {APP[0]} {APP[1]}
+            mc admin user info store {APP[0]} | grep '^PolicyName: readwrite' || mc admin policy attach store readwrite --user={APP[0]}
+            mc admin user enable store {APP[0]}
+            mc mb store/uploads --ignore-existing""",
+        key=APP,
+    ),
+]
+
+SETUPS = CI + COMMAND_LINES + BITNAMI + INIT_CONTAINERS + SAMPLE

@@ -87,6 +87,14 @@ impl Aliases {
 
     /// Returns the address of a store, and a connector to it.
     pub fn reach(&self, alias: &Alias) -> Result<(String, Arc<dyn Connector>)> {
+        let endpoint = self.endpoint(alias)?;
+        Ok((
+            endpoint.address(),
+            Arc::new(ExternalConnector::to(&endpoint, None)?),
+        ))
+    }
+
+    pub fn endpoint(&self, alias: &Alias) -> Result<Endpoint> {
         let endpoint = Endpoint::parse(&alias.url);
         let mut endpoint =
             endpoint.with_context(|| format!("{}: expected http://HOST:PORT", alias.url))?;
@@ -99,10 +107,7 @@ impl Aliases {
         {
             endpoint = plain;
         }
-        Ok((
-            endpoint.address(),
-            Arc::new(ExternalConnector::to(&endpoint, None)?),
-        ))
+        Ok(endpoint)
     }
 
     pub fn client(&self, alias: &Alias) -> Result<S3> {

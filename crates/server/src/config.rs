@@ -151,8 +151,8 @@ pub struct ClusterConfig {
     pub first_redundancy: StoreRedundancy,
     /// The access key of the administrator.
     pub root: Option<NewAccessKey>,
-    /// The buckets to create, and whether each allows anonymous reads.
-    pub buckets: Vec<(String, bool)>,
+    /// The buckets to create, and the action that each allows to anonymous clients.
+    pub buckets: Vec<(String, Option<&'static str>)>,
     /// A mistake that the simulated operator must find. No setting leads to one.
     pub flaw: Option<Flaw>,
     /// The memory of the machine or container, if it is known.

@@ -67,7 +67,7 @@ pub const MIN_PART_BYTES: u64 = 5 << 20;
 pub struct Settings {
     /// The region that signatures must name. Without one, they can name any.
     pub region: Option<String>,
-    /// The domain whose subdomains are buckets.
+    /// The domains whose subdomains are buckets, separated by commas.
     pub domain: Option<String>,
     /// Whether clients reach the listener through TLS.
     pub is_tls: bool,

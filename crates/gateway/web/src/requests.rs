@@ -253,8 +253,12 @@ impl Server {
         };
         let host = host(headers).to_ascii_lowercase();
         let name = host.rsplit_once(':').map_or(&*host, |(name, _)| name);
-        let bucket = name.strip_suffix(&domain.to_ascii_lowercase());
-        bucket.is_some_and(|bucket| bucket.ends_with('.'))
+        let domains = domain.to_ascii_lowercase();
+        let fronts: Vec<_> = domains
+            .split(',')
+            .filter_map(|domain| name.strip_suffix(domain))
+            .collect();
+        !fronts.contains(&"") && fronts.iter().any(|front| front.ends_with('.'))
     }
 
     async fn link(&self, request: Request) -> Result<Response, Refusal> {

@@ -155,7 +155,7 @@ const S3: &[Setting] = &[
         reports us-east-1"),
     setting("S3_DOMAIN", "", "",
         "Domain whose subdomains are buckets: with s3.example.org, the host photos.s3.example.org \
-        names the bucket photos. Without it, the path names the bucket"),
+        names the bucket photos. Without it, the path names the bucket. Commas separate several"),
     setting("S3_AUDIT_LOG", "", "",
         "File for the audit log: each S3 or native request as a line of JSON. It can be renamed at any time"),
     setting("S3_AUDIT_REQUIRED", "", "false",
@@ -239,8 +239,8 @@ pub const SERVER: Role = Role {
             "History of each new bucket, such as 7d. The store keeps the value until a server \
             starts with another one, or with off"),
         setting("BUCKETS", "", "",
-            "Buckets to create, separated by commas. NAME:public allows anonymous reads. \
-            MINIO_DEFAULT_BUCKETS works too"),
+            "Buckets to create, separated by commas. NAME:public allows anonymous reads, and \
+            NAME:upload anonymous puts. MINIO_DEFAULT_BUCKETS works too"),
         setting("REDUNDANCY", "", "",
             "For buckets without a policy: copies, or a scheme such as 4+2. Otherwise the store \
             chooses, and a new one records auto (the default) or EC:N. \

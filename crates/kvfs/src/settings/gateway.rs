@@ -36,7 +36,11 @@ pub fn gateway(reader: &mut RoleReader, is_tls: bool) -> GatewayConfig {
     let region = reader.optional("S3_REGION", "a name such as eu-west-1", |text| {
         is_region(text).then(|| text.to_string())
     });
-    let domain = reader.optional("S3_DOMAIN", "one name such as s3.example.org", domain_of);
+    let names = "names such as s3.example.org, separated by commas";
+    let domain = reader.optional("S3_DOMAIN", names, |text| {
+        let all: Option<Vec<_>> = text.split(',').map(str::trim).map(domain_of).collect();
+        Some(all?.join(","))
+    });
     let networks = "addresses or networks such as 10.0.0.7,10.1.0.0/16";
     let proxies = reader.optional("TRUSTED_PROXIES", networks, TrustedProxies::parse);
     let sites = "* or origins such as https://app.example.org, separated by commas";

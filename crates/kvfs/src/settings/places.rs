@@ -29,6 +29,13 @@ pub struct Places {
     pub notices: Vec<String>,
 }
 
+impl Places {
+    /// Returns whether a server has started with this data directory before.
+    pub fn has_store(&self) -> bool {
+        Contents::of(&self.data_dir) != Contents::Nothing
+    }
+}
+
 /// Reads the settings for the directories. `is_file_only` tells that neither a flag nor a variable
 /// names the data directory.
 pub fn read(reader: &mut RoleReader, is_file_only: bool) -> Places {

@@ -42,9 +42,14 @@ pub fn read(sources: Sources) -> Read {
     let mut inputs = Inputs::default();
     read_files(&mut reader, &mut inputs);
     let mut notices = Vec::new();
+    let has_own_redundancy = reader.given("REDUNDANCY").is_some();
     let names = read_aliases(&mut reader, &mut notices);
     notices.extend(move_cluster_port(&mut reader));
     let places = places::read(&mut reader, is_file_only);
+    let mut warnings = Vec::new();
+    if !has_own_redundancy && places.has_store() {
+        warnings.extend(ignore_invalid_storage_class(&mut reader));
+    }
     memory::divide(&mut reader, places.disks.len());
     let mut settings = read_all(&mut reader, names, places);
     if let Some(vault) = super::vault::read(&mut reader) {
@@ -55,6 +60,7 @@ pub fn read(sources: Sources) -> Read {
     settings.inputs = inputs;
 
     settings.config.notices.extend(notices);
+    settings.config.warnings.extend(warnings);
     settings.config.warnings.extend(public_secrets(&mut reader));
     parts::finish(reader, settings)
 }
@@ -146,6 +152,21 @@ fn read_all(reader: &mut RoleReader, root_names: [&str; 2], places: Places) -> S
         responding_disks: places.responding,
         ..Settings::default()
     }
+}
+
+/// Earlier releases ignored this variable, so their stores must start with any value. Returns a
+/// warning if it is ignored.
+fn ignore_invalid_storage_class(reader: &mut RoleReader) -> Option<String> {
+    let value = reader.given("REDUNDANCY")?;
+    text::trimmed(&value)
+        .parse::<StoreRedundancy>()
+        .is_err()
+        .then(|| {
+            reader.reader.ignore("KVFS_REDUNDANCY");
+            format!(
+                "MINIO_STORAGE_CLASS_STANDARD is ignored: it is {value:?}; expected EC:0 to EC:8"
+            )
+        })
 }
 
 /// Returns the redundancy that this server insists on, and the one that a new store records.
@@ -377,7 +398,7 @@ fn root_key(
     Some(key)
 }
 
-fn buckets(reader: &mut RoleReader) -> Vec<(String, bool)> {
+fn buckets(reader: &mut RoleReader) -> Vec<(String, Option<&'static str>)> {
     let mut buckets = Vec::new();
     for entry in reader
         .text("BUCKETS")
@@ -391,10 +412,21 @@ fn buckets(reader: &mut RoleReader) -> Vec<(String, bool)> {
                 entry,
                 &format!("the name of a bucket. {problem}"),
             );
-        } else if !["private", "none", "public", "download"].contains(&access) {
-            reader.problem("BUCKETS", entry, "NAME, or NAME:public for anonymous reads");
         }
-        buckets.push((name.into(), ["public", "download"].contains(&access)));
+        let public_action = match access {
+            "private" | "none" => None,
+            "public" | "download" => Some("s3:GetObject"),
+            "upload" => Some("s3:PutObject"),
+            _ => {
+                reader.problem(
+                    "BUCKETS",
+                    entry,
+                    "NAME, NAME:public for anonymous reads, or NAME:upload for anonymous puts",
+                );
+                None
+            }
+        };
+        buckets.push((name.into(), public_action));
     }
     buckets
 }

@@ -141,7 +141,7 @@ fn server(options: &Options, entropy: Arc<dyn Entropy>, common: Config) -> Confi
             secret: ROOT_PASSWORD.into(),
             user: "admin".into(),
         }),
-        buckets: vec![(SERVER_BUCKET.into(), false)],
+        buckets: vec![(SERVER_BUCKET.into(), None)],
     };
     let keys = KeySettings {
         entropy,

@@ -11,12 +11,16 @@ use super::state::State;
 
 /// Creates the missing buckets. A public bucket gets its policy once, so a restart does not bring
 /// back one that was deleted.
-pub async fn create(state: &State, s3: &S3, buckets: &[(String, bool)]) -> Result<()> {
+pub async fn create(
+    state: &State,
+    s3: &S3,
+    buckets: &[(String, Option<&'static str>)],
+) -> Result<()> {
     // An unknown key would be taken for one that may not see the bucket.
     s3.send_request(Method::GET, S3Path::default(), HeaderMap::new(), "")
         .await
         .context("listing the buckets")?;
-    for (bucket, is_public) in buckets {
+    for (bucket, public_action) in buckets {
         let ask = |method, query, document: String| {
             let target = S3Path {
                 bucket,
@@ -31,9 +35,16 @@ pub async fn create(state: &State, s3: &S3, buckets: &[(String, bool)]) -> Resul
                 ask(Method::PUT, &[], String::new()).await?;
             }
             let mark = format!("public/{bucket}");
-            if *is_public && (is_new || seed::mark(state, &mark).await?.is_none()) {
+            if let Some(action) = *public_action
+                && (is_new || seed::mark(state, &mark).await?.is_none())
+            {
                 if is_missing(ask(Method::GET, &[("policy", "")], String::new()).await)? {
-                    ask(Method::PUT, &[("policy", "")], public_policy(bucket)).await?;
+                    ask(
+                        Method::PUT,
+                        &[("policy", "")],
+                        public_policy(bucket, action),
+                    )
+                    .await?;
                 }
                 // This comes last, so that a start that is interrupted sets the policy again.
                 seed::set_mark(state, &mark, "").await?;
@@ -63,10 +74,10 @@ fn is_missing<T>(response: Result<T, NativeError>) -> Result<bool, NativeError> 
     }
 }
 
-fn public_policy(bucket: &str) -> String {
+fn public_policy(bucket: &str, action: &str) -> String {
     let objects = format!("arn:aws:s3:::{bucket}/*");
     let statement = json!({
-        "Effect": "Allow", "Principal": "*", "Action": "s3:GetObject", "Resource": objects,
+        "Effect": "Allow", "Principal": "*", "Action": action, "Resource": objects,
     });
     json!({ "Version": "2012-10-17", "Statement": [statement] }).to_string()
 }

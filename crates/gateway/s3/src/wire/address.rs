@@ -48,13 +48,17 @@ impl Address {
     }
 }
 
-/// Returns the first part of a host that ends with the domain.
-pub fn bucket_in<'a>(host: &'a str, domain: &str) -> Option<&'a str> {
+/// Returns the first part of a host that ends with one of the domains, which commas separate. The
+/// longest domain that matches counts.
+pub fn bucket_in<'a>(host: &'a str, domains: &str) -> Option<&'a str> {
     let host = host.rsplit_once(':').map_or(host, |(host, _)| host);
-    let at = host.len().checked_sub(domain.len())?;
-    let (front, end) = (host.get(..at)?, host.get(at..)?);
-    let bucket = front.strip_suffix('.')?;
-    (end.eq_ignore_ascii_case(domain) && !bucket.is_empty()).then_some(bucket)
+    let fronts = domains.split(',').filter_map(|domain| {
+        let (front, end) = host.split_at_checked(host.len().checked_sub(domain.len())?)?;
+        let is_whole = front.is_empty() || front.ends_with('.');
+        (is_whole && end.eq_ignore_ascii_case(domain)).then_some(front)
+    });
+    let bucket = fronts.min_by_key(|front| front.len())?.strip_suffix('.')?;
+    (!bucket.is_empty()).then_some(bucket)
 }
 
 /// Parses the header `x-amz-copy-source`: `bucket/key?versionId=…`. The name is decoded once. A key
@@ -131,6 +135,8 @@ mod tests {
             ("/bucket/k", "s3.example.com", domain, "bucket: k"),
             ("/bucket/k", ".s3.example.com", domain, "bucket: k"),
             ("/bucket/k", "photoss3.example.com", domain, "bucket: k"),
+            ("/k", "photos.s3.a.test", Some("a.test,s3.a.test"), "photos: k"),
+            ("/bucket/k", "s3.a.test", Some("a.test,s3.a.test"), "bucket: k"),
             ("/bucket/k", "ü", domain, "bucket: k"),
             ("/bucket/%ff", "x", None, "InvalidURI"),
             ("/a%2Fb/k", "x", None, "InvalidBucketName"),

@@ -281,6 +281,11 @@ fn rule(element: &Element<'_>, number: usize) -> Result<Rule> {
     let target = match arn.split(':').collect::<Vec<_>>()[..] {
         ["arn", "minio", "sqs", _, name, "webhook"]
         | ["arn", "kvfs" | "aws", "sqs", _, _, name] => name,
+        ["arn", "minio", "sqs", _, _, broker] => {
+            return Err(invalid(format!(
+                "This store has no brokers such as {broker:.40}. It sends events only to webhooks."
+            )));
+        }
         _ => {
             return Err(invalid(format!(
                 "The Queue is {arn}; expected arn:kvfs:sqs:::NAME."

@@ -200,6 +200,14 @@ with InPlace("volume", KVFS_LOG="info") as server:
         s3.get_object(Bucket="docs", Key=key)["Body"].read()
         line = rf'operation="s3.GetObject" caller="admin" address=127.0.0.1 method="GET" path=/docs/{key} status=200 bytes={size} ms=\d+\.\d{{1,3}} '
         stores.until(lambda line=line: re.search(line, server.output()))
+with InPlace("volume", MINIO_STORAGE_CLASS_STANDARD="EC:x", MINIO_DOMAIN="a.test,b.test", MINIO_DEFAULT_BUCKETS="inbox:upload") as server:
+    url = server.ready().url
+    stores.until(lambda: "MINIO_STORAGE_CLASS_STANDARD is ignored" in server.output())
+    for domain in "a.test", "b.test":
+        assert send(f"{url}/{domain}", "PUT", b"x", {"Host": f"inbox.{domain}", "Content-Type": "text/plain"})[0] == 200
+        assert send(f"{url}/inbox/{domain}")[0] == 403 and status(server.store.s3.head_object, Bucket="inbox", Key=domain) == 200
+with InPlace("new", MINIO_STORAGE_CLASS_STANDARD="EC:x") as server:
+    assert "EC:1 to EC:8" in server.refusal()
 with InPlace("refused", MINIO_AUDIT_WEBHOOK_ENABLE="on") as server:
     assert "MINIO_AUDIT_WEBHOOK_ENABLE" in server.refusal()
 

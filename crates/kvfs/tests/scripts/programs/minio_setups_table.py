@@ -460,6 +460,8 @@ SAMPLE = [
             wait-for-port --host=storage --state=inuse --timeout=120 9000
             mc alias set store http://storage:9000 {ROOT[0]} {ROOT[1]}
             mc admin service restart store --wait --json
+            sleep 5
+            mc ready store
             mc admin user add store {APP[0]} {APP[1]}
             mc admin user info store {APP[0]} | grep '^PolicyName: readwrite' || mc admin policy attach store readwrite --user={APP[0]}
             mc admin user enable store {APP[0]}

@@ -96,7 +96,9 @@ impl Mc {
                     .await?;
             }
             ("attach" | "detach", &[_, ..]) => {
-                let body = json!({"policies": words, "user": self.flag("user"), "group": self.flag("group")});
+                let body = json!({
+                    "policies": words, "user": self.flag("user"), "group": self.flag("group"),
+                });
                 admin
                     .send_encrypted(
                         Method::POST,

@@ -47,7 +47,7 @@ pub fn read(sources: Sources) -> Read {
     notices.extend(move_cluster_port(&mut reader));
     let places = places::read(&mut reader, is_file_only);
     let mut warnings = Vec::new();
-    if !has_own_redundancy && places.has_store() {
+    if !has_own_redundancy && reader.given("REDUNDANCY").is_some() && places.has_store() {
         warnings.extend(ignore_invalid_storage_class(&mut reader));
     }
     memory::divide(&mut reader, places.disks.len());

@@ -114,7 +114,7 @@ FAULTS = {
     "settings of its bucket are missing": lambda root: shutil.rmtree(root / ".minio.sys/buckets"),
     "one of 2 drives": lambda root: (root / ".minio.sys/format.json").write_text(json.dumps(FORMAT | {"format": "xl", "xl": {"sets": [["a", "b"]]}})),
     "job/identity.json has an unknown format": lambda root: write(root / IAM / "service-accounts/job/identity.json", json.dumps(service_account("job", {})).encode()),
-    "KVFS_IMPORT_SKIP=users": lambda root: write(root / IAM / "users/ann/identity.json", b"\1encrypted"),
+    "user:ann": lambda root: write(root / IAM / "users/ann/identity.json", b"\1encrypted"),
 }
 for nth, (message, fault) in enumerate(FAULTS.items()):
     root = volume(f"fault-{nth}")
@@ -123,6 +123,29 @@ for nth, (message, fault) in enumerate(FAULTS.items()):
         assert message in server.refusal() and "kvfs import --from" in server.output(), message
 with InPlace(root, KVFS_IMPORT_SKIP="users") as server:
     assert status(server.ready().s3.head_object, Bucket="docs", Key="a") == 200
+
+# Odd items are translated. The others are listed together, and a skip gives nobody more.
+root = volume("odd")
+policies = {f"p{nth}": policy(f"Allow s3:PutObject docs/p{nth}") for nth in range(21)}
+policies["Read First"] = policy("Allow s3:GetObject docs/a", "Allow s3:GetObject docs/${jwt:groups}/*")
+policies["long"] = policy(*(f"Allow s3:PutObject docs/long{nth}" for nth in range(400)))
+for name, document in (policies | {"own": policy("Deny s3:* docs/${jwt:groups}/*")}).items():
+    write(root / IAM / f"policies/{name}/policy.json", json.dumps({"Policy": document}).encode())
+for key, document in {
+    "users/bob/identity.json": {"credentials": dict(secretKey="secret-of-bob", status="on")},
+    "groups/Our Staff/members.json": dict(status="enabled", members=["ann", "bob"]),
+    "policydb/groups/Our Staff.json": {"policy": ",".join(policies)},
+}.items():
+    write(root / IAM / key, json.dumps(document).encode())
+for key in "format.json", "users/eve/identity.json":
+    write(root / IAM / key, b"\1encrypted")
+with InPlace(root) as server:
+    assert "policy:own" in server.refusal() and "user:eve" in server.output()
+with InPlace(root, KVFS_IMPORT_SKIP="policy:own,user:eve,quota:kept") as server:
+    server.ready().s3.put_object(Bucket="kept", Key="over", Body=b"the quota")
+    assert [status(with_key(server.store, it).s3.get_object, Bucket="docs", Key="a") for it in ("bob", "ann", "job")] == [200, 403, 403]
+    bob = with_key(server.store, "bob").s3
+    assert [status(bob.put_object, Bucket="docs", Key=it) for it in ("p20", "long0", "long399", "other")] == [200, 200, 200, 403]
 
 # Plain files are named, and their directories are not among those to remove.
 root = volume("plain")

@@ -23,7 +23,7 @@ use crate::first_start::{FirstStart, KEEP, SKIP};
 use crate::folders::Folders;
 use crate::obstacle::Skips;
 use crate::variables::{ALIASES, is_on};
-use crate::volume::{OTHER_WAY, Volume};
+use crate::volume::Volume;
 use crate::webhooks::{self, Webhook};
 
 /// The names under which the binary is `minio`. The image has links with these names.
@@ -248,7 +248,7 @@ impl Variables {
             !disks.is_new,
             "{MODE}: kvfs uses neither the servers nor the drives of MINIO_DISTRIBUTED_NODES. \
              Remove both variables, name new volumes in KVFS_DISKS, and set KVFS_JOIN: see \
-             docs/operations/deploy/production-cluster.md\n{OTHER_WAY}"
+             docs/operations/start/import-from-another-store.md#move-a-minio-cluster"
         );
         Ok(Some(format!(
             "{MODE} has no effect: this server keeps its objects in {}, and only KVFS_JOIN forms \

@@ -48,6 +48,8 @@ pub struct Options {
     /// Whether the source is the files of a store. Nothing has checked them, so each version must
     /// match its ETag. The copies replace that store, so they keep their times.
     pub is_from_files: bool,
+    /// Whether copies from a running store keep their times too.
+    pub keeps_times: bool,
     /// The things that are neither copied nor compared.
     pub skipped: Vec<Skipped>,
 }

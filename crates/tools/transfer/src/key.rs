@@ -212,10 +212,7 @@ impl KeyWork<'_> {
             mark: Some(job.mark(&version.identity())),
             properties,
             newest: self.here.last(),
-            original_ms: job
-                .transfer
-                .options
-                .is_from_files
+            original_ms: (job.transfer.options.is_from_files || job.transfer.options.keeps_times)
                 .then_some(version.modified_ms),
             stamp: None,
             encryption: None,

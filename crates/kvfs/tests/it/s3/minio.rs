@@ -40,6 +40,12 @@ fn all_setups_work_on_both_stores_soak() {
 }
 
 #[test]
+#[ignore = "soak test"]
+fn minio_cluster_moves_with_a_short_pause_soak() {
+    scenario::run_isolated(&[BOTO3, MINIO], scripts::python("minio_cluster.py"));
+}
+
+#[test]
 fn admin_calls_require_their_permissions() {
     let needs = [BOTO3, Need::Python("cryptography"), Need::Python("argon2")];
     scenario::run(&needs, scripts::python("minio_guards.py"));

@@ -195,7 +195,7 @@ here, mock = stores.here(), stores.Store(f"http://localhost:{near.server_port}",
 temporary = {**mock.variables(), "AWS_SESSION_TOKEN": KEY.token}
 
 # One bucket is refused, one key is archived, and all else arrives.
-reports = mock.imported("--timeout", "1s", "s3://", code=4, variables=temporary)
+reports = mock.imported("--timeout", "1s", "--keep-times", "s3://", code=4, variables=temporary)
 assert "AccessDenied" in reports["denied"]["problems"][0], reports
 assert (reports["cold"]["copied"], reports["cold"]["missing"]) == (1, 1) and "archived" in reports["cold"]["problems"][0], reports
 left = " ".join(reports["odd"]["not_carried"])
@@ -203,6 +203,7 @@ assert all(word in left for word in ["odd/encrypted", "odd/short parts", "event 
 for name in "dated", "far", "hard", "odd":
     check(name)
 assert here.s3.head_object(Bucket="dated", Key="a")["ETag"] == f'"{BUCKETS["dated"][0].etag}"'
+assert here.s3.head_object(Bucket="dated", Key="a")["LastModified"].year == 2020
 assert all(happened[f"{kind}: {fault}"] for kind in ("list", "object") for fault in FAULTS), happened
 print(f"{len(failed)} requests have failed in {len(FAULTS)} ways")
 

@@ -77,6 +77,9 @@ pub struct Import {
     /// Replace objects, tags, locks and settings that clients have changed here.
     #[arg(long, conflicts_with = "compare")]
     overwrite: bool,
+    /// Give each copy the time of its original. Lifecycle rules then count from that time.
+    #[arg(long)]
+    keep_times: bool,
     /// Neither copy nor compare these things. Separate them with commas.
     #[arg(long, value_delimiter = ',', value_name = "WHAT", value_parser = skipped())]
     skip: Vec<Skipped>,
@@ -108,6 +111,7 @@ impl Import {
                 compares_content: self.content,
                 deletes: self.delete,
                 overwrites: self.overwrite,
+                keeps_times: self.keep_times,
                 skipped: skips.words.clone(),
                 is_from_files: volume.is_some(),
             },

@@ -47,7 +47,8 @@ impl Disks {
             ensure!(
                 !pattern.contains("://"),
                 "{pattern}: kvfs forms a cluster in another way. Give each server its own \
-                 directories, and set KVFS_JOIN: see docs/operations/deploy/production-cluster.md"
+                 directories, and set KVFS_JOIN: see \
+                 docs/operations/start/import-from-another-store.md#move-a-minio-cluster"
             );
             ensure!(
                 !pattern.contains(','),

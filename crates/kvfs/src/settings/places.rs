@@ -12,7 +12,7 @@ use bootstrap::mounts::{Lifetime, Mounts};
 use bootstrap::settings::Problem;
 use bootstrap::{RealDisk, text};
 use consensus::Identity;
-use minio::launch::{BITNAMI, MINIO_DISKS, ON_DISK};
+use minio::launch::{BITNAMI, MINIO_DISKS, ON_DISK, ON_DRIVE};
 use server::data_dir::DataDir;
 
 use crate::settings::role_reader::RoleReader;
@@ -191,6 +191,11 @@ impl Given {
                 && !minio::volume::Volume::is_in(disk)
             {
                 disk.clone_from(&data_dir);
+            } else if !hanging.contains(disk)
+                && has_label(&disk.join(ON_DRIVE))
+                && !minio::volume::Volume::is_in(disk)
+            {
+                disk.push(ON_DRIVE);
             }
         }
         Ok(Places {

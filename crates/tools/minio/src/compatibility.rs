@@ -1,6 +1,7 @@
 //! Adds this crate to a server.
 
 use std::sync::Once;
+use std::sync::atomic::Ordering;
 
 use anyhow::{Context, Result};
 use api::endpoints::{CHANGE_NAMED_KEYS, NAMED_KEYS};
@@ -114,8 +115,13 @@ impl InPlace {
         next: &dyn Respond,
     ) -> Response {
         let path = request.uri().path();
-        // Set-ups take this check for readiness.
+        // Set-ups take this check for readiness. But a probe must not kill a long copy.
         if path == LIVE && !store.is_some_and(Store::was_ready) {
+            if let Some(first) = &self.first_start
+                && first.has_begun.load(Ordering::Relaxed)
+            {
+                return "the server is copying MinIO's volume\n".into_response();
+            }
             return (StatusCode::SERVICE_UNAVAILABLE, "the server is starting\n").into_response();
         }
         let Some(store) = store else {

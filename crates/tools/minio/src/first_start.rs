@@ -4,26 +4,29 @@
 //! start continues it. Afterwards no start reads the volume, so deleted objects stay deleted. A
 //! store that had buckets before the first mark is never changed.
 
+mod check;
+mod estimate;
+
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::time::{Duration, UNIX_EPOCH};
+use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
-use api::Disk;
-use bootstrap::RealDisk;
 use client::s3::S3Path;
 use client::{Endpoint, S3};
 use http::{HeaderMap, Method};
 use s3::wire::xml::Element;
 use server::extension::Store;
+use tokio::task::JoinHandle;
 use transfer::remote::{Credentials, Remote, Settings};
 use transfer::{Amount, Options, Report, Skipped, Transfer};
 
+pub(crate) use self::estimate::Target;
 use crate::extras::{Extras, Source, quota};
 use crate::folders;
 use crate::identities::Identities;
 use crate::obstacle::Skips;
-use crate::volume::{OTHER_WAY, SYSTEM, Volume};
+use crate::volume::{Contents, OTHER_WAY, SYSTEM, Volume};
 
 /// The variable with the things that are left out, as for `kvfs import --skip`.
 pub(crate) const SKIP: &str = "KVFS_IMPORT_SKIP";
@@ -40,26 +43,27 @@ const GUARDED: &str = "import/guarded";
 /// it does not accept later runs too.
 pub(crate) const KEEP: &str = "KVFS_IMPORT_KEEP";
 
-/// Interval between looks for writes of MinIO. Each reads the times of two directories.
+/// Interval between looks for writes of MinIO. Each reads the times of two directories on a drive.
 const WATCH_EVERY: Duration = Duration::from_secs(2);
 
-const START_AGAIN: &str = "remove the directory .kvfs, which no client has used yet";
+const START_AGAIN: &str = "remove the directory .kvfs of each drive, which no client has used yet";
 
 /// Keys that are copied at the same time. Their commits share their syncs.
-const JOBS: usize = 32;
+const JOBS: usize = 128;
 
 /// Interval between lines about the progress.
 const REPORT_EVERY: Duration = Duration::from_secs(5);
-
-/// The space of a version besides its bytes: its rows, the log, and their backups. It is a guess.
-const VERSION_BYTES: u64 = 4096;
 
 /// Maximum number of differences that an error names.
 const MAX_NAMED: usize = 20;
 
 /// The import of a volume.
+#[derive(Clone)]
 pub(crate) struct FirstStart {
     pub volume: Arc<Volume>,
+    pub target: Target,
+    /// Whether this process has begun or continued the copy.
+    pub has_begun: Arc<AtomicBool>,
     /// Whether the user has named the reverse proxies, or has said that there are none.
     pub knows_proxies: bool,
     pub skips: Skips,
@@ -76,16 +80,17 @@ impl FirstStart {
         store: &Store,
         prepare: impl Future<Output = Result<()>>,
     ) -> Result<()> {
-        let root = self.volume.root().display();
+        let root = self.volume.shown(" ");
         if let Some(then) = store.mark(COMPLETE).await? {
-            if let Some(problem) = self.problem_with_proxies().await? {
+            if let Some(problem) = self.blocking(Self::problem_with_proxies).await? {
                 store.warn(problem);
             }
-            let now = last_write(&self.volume);
-            if then != now {
-                self.check_outdated(store, &now).await?;
+            let then = then.parse().unwrap_or_default();
+            let now = self.volume.drives.write_since(then);
+            if let Some(now) = now {
+                self.check_outdated(store, &now.to_string()).await?;
             }
-            self.watch(now);
+            self.watch(now.unwrap_or(then));
             return Ok(());
         }
         store.until_writable().await;
@@ -93,16 +98,15 @@ impl FirstStart {
         if !present.is_empty() && store.mark(BEGUN).await?.is_none() {
             store.warn(format!(
                 "the data of MinIO in {root} is not served, because this store already had \
-                 buckets; copy it with `kvfs import --from-dir {root} s3://`"
+                 buckets; copy it with `kvfs import --from-dir {} s3://`",
+                self.volume.shown(" --from-dir ")
             ));
             return Ok(());
         }
 
-        let written = last_write(&self.volume);
-        let amount = self.scan(store).await?;
-        if let Some(problem) = self.problem_with_proxies().await? {
-            bail!(problem);
-        }
+        self.has_begun.store(true, Ordering::Relaxed);
+        let written = self.volume.drives.last_write().unwrap_or_default();
+        let contents = self.scan(store, written).await?;
         let in_volume = self.volume.buckets()?;
         if let Some(gone) = present
             .iter()
@@ -117,40 +121,42 @@ impl FirstStart {
         for bucket in &present {
             abort_uploads(&s3, &bucket.bucket).await?;
         }
-        let stored = |usage: &api::usage::BucketUsage| {
-            usage.bytes - usage.upload_bytes + usage.objects * VERSION_BYTES
+        let stored = Amount {
+            versions: present.iter().map(|usage| usage.objects).sum(),
+            bytes: present
+                .iter()
+                .map(|usage| usage.bytes - usage.upload_bytes)
+                .sum(),
         };
-        self.check_room(amount, present.iter().map(stored).sum())?;
+        let room = self.target.room(contents, stored)?;
+        room.check()?;
+        room.warnings.into_iter().for_each(|text| store.warn(text));
         store.set_mark(BEGUN, "").await?;
         prepare.await?;
 
         let transfer = self.transfer(store).await?;
+        let begun = Instant::now();
         let progress = || {
             let (moved, passed) = (*transfer.tally.moved.lock(), *transfer.tally.passed.lock());
-            let versions = amount.versions.min(moved.versions + passed.versions);
-            let bytes = amount.bytes.min(moved.bytes + passed.bytes);
-            format!(
-                "copying MinIO's volume: {versions} of {} versions, {} of {} MiB",
-                amount.versions,
-                bytes >> 20,
-                amount.bytes >> 20
-            )
+            estimate::progress(contents, moved, passed, begun.elapsed())
         };
-        let buckets = reporting(store, progress, self.copy(store, &transfer, s3)).await?;
-        let buckets = self.without_plain_files(store, buckets).await?;
+        let mut buckets = reporting(store, progress, self.copy(store, &transfer, s3)).await?;
+        buckets.retain(|bucket| self.volume.notes(bucket, "").is_empty());
 
         ensure!(
-            written == last_write(&self.volume),
+            self.volume.drives.write_since(written).is_none(),
             "MinIO wrote to {root} during the copy; stop it, and start kvfs again"
         );
-        for folder in folders::find(self.volume.root()) {
-            store.set_mark(&folders::mark_of(&folder.name), "").await?;
+        for drive in &self.volume.named {
+            for folder in folders::find(drive) {
+                store.set_mark(&folders::mark_of(&folder.name), "").await?;
+            }
         }
         store.set_mark(GUARDED, "").await?;
-        store.set_mark(COMPLETE, &written).await?;
+        store.set_mark(COMPLETE, &written.to_string()).await?;
         self.watch(written);
         tracing::info!(
-            versions = amount.versions,
+            versions = contents.versions,
             directories = [&[SYSTEM.into()], &buckets[..]].concat().join(" "),
             "MinIO's volume is copied, with new version ids; when you no longer need to roll back, \
              remove only these directories in {root}"
@@ -168,14 +174,14 @@ impl FirstStart {
 
     /// Fails until the user has chosen between this store and MinIO's files of the time `written`.
     async fn check_outdated(&self, store: &Store, written: &str) -> Result<()> {
-        let root = self.volume.root().display();
+        let root = self.volume.shown(" ");
         let accepted = format!("import/kept/{written}");
         if store.mark(GUARDED).await?.is_some() && store.mark(&accepted).await?.is_none() {
             ensure!(
                 self.kept.as_deref() == Some(written),
                 "MinIO may have run on {root} since the import. kvfs would lack its new objects, \
                  and allow access that it has revoked. Stop MinIO, and choose:\n  \
-                 to copy its volume again, without what was written to kvfs, move {root}/.kvfs \
+                 to copy its volume again, without what was written to kvfs, move each .kvfs \
                  and any other KVFS_DATA_DIR away\n  \
                  to serve what kvfs has, start once with {KEEP}={written}"
             );
@@ -186,27 +192,27 @@ impl FirstStart {
     }
 
     fn outdated_warning(&self) -> String {
-        let root = self.volume.root().display();
+        let root = self.volume.shown(" ");
+        let drives = self.volume.shown(" --from-dir ");
         // Without `--skip`, a removed user or a public policy would come back.
         format!(
-            "MinIO may have run on {root} since the import. `kvfs import --from-dir {root} \
+            "MinIO may have run on {root} since the import. `kvfs import --from-dir {drives} \
              --skip users,settings s3://` copies its objects that are missing here, also \
-             deleted ones. Then remove {root}/{SYSTEM}, or the next start may ask for {KEEP}"
+             deleted ones. Then remove {SYSTEM} there, or the next start may ask for {KEEP}"
         )
     }
 
     /// Starts a task that waits for a write after `known`. It ends if MinIO's files are removed.
-    fn watch(&self, known: String) {
+    fn watch(&self, known: u128) {
         let volume = self.volume.clone();
         let has_new_write = self.has_new_write.clone();
         let look = move || {
-            let now = last_write(&volume);
-            let format = volume.root().join(SYSTEM).join("format.json");
-            format.exists().then_some(now)
+            let has_written = volume.drives.write_since(known).is_some();
+            volume.drives.last_write().map(|_| has_written)
         };
         tokio::spawn(async move {
-            while let Ok(Some(now)) = tokio::task::spawn_blocking(look.clone()).await {
-                if now != known {
+            while let Ok(Some(has_written)) = tokio::task::spawn_blocking(look.clone()).await {
+                if has_written {
                     tracing::warn!("MinIO's volume has changed while kvfs runs; stop MinIO");
                     has_new_write.store(true, Ordering::Relaxed);
                     return;
@@ -216,73 +222,56 @@ impl FirstStart {
         });
     }
 
-    async fn scan(&self, store: &Store) -> Result<Amount> {
+    /// Fails with all obstacles. It reads the objects only once for each run of MinIO: after an
+    /// interruption, the copy itself finds new damage.
+    async fn scan(&self, store: &Store, written: u128) -> Result<Contents> {
+        if let Some(warning) = self.blocking(|own| own.volume.check_drives()).await?? {
+            store.warn(warning);
+        }
+        let scan = self.blocking(Self::check_settings).await?;
+        let mark = format!("import/checked/{written}");
+        if let Some(known) = store.mark(&mark).await? {
+            scan.check(SKIP)?;
+            return Ok(serde_json::from_str(&known)?);
+        }
+
         let seen = Arc::new(AtomicU64::new(0));
-        let (volume, counter) = (self.volume.clone(), seen.clone());
-        let scanning = tokio::task::spawn_blocking(move || volume.scan(None, &counter));
+        let counter = seen.clone();
+        let scanning = self.blocking(move |own| own.volume.scan(scan, None, &counter));
         let progress = || {
             format!(
                 "checking MinIO's volume: {} versions",
                 seen.load(Ordering::Relaxed)
             )
         };
-        reporting(store, progress, scanning).await?
+        let scan = reporting(store, progress, scanning).await??;
+        scan.check(SKIP)?;
+        let text = serde_json::to_string(&scan.contents)?;
+        store.set_mark(&mark, &text).await?;
+        Ok(scan.contents)
     }
 
-    /// Returns the buckets whose directories have only objects, and warns about the others.
-    async fn without_plain_files(
+    fn blocking<T: Send + 'static>(
         &self,
-        store: &Store,
-        buckets: Vec<String>,
-    ) -> Result<Vec<String>> {
-        let mut copied = Vec::new();
-        for bucket in buckets {
-            match self.volume.plain_files_warning(&bucket, "").await? {
-                Some(warning) => store.warn(warning),
-                None => copied.push(bucket),
-            }
-        }
-        Ok(copied)
-    }
-
-    /// `stored` is the space of the versions that earlier starts have copied.
-    fn check_room(&self, amount: Amount, stored: u64) -> Result<()> {
-        let root = self.volume.root();
-        let space = RealDisk
-            .space(&root.join(".kvfs"))
-            .context("reading the free space")?;
-        // A data node keeps this much free.
-        let reserve = (1 << 30).clamp(space.total / 50, space.total / 10);
-        let whole = amount.bytes.saturating_add(amount.versions * VERSION_BYTES);
-        let missing = whole.saturating_sub(stored);
-        let needed = missing.saturating_add(reserve);
-        ensure!(
-            missing == 0 || needed <= space.free,
-            "the copy of MinIO's volume needs {} MiB of free space in {1}, which has {2} MiB. \
-             Enlarge the volume, or mount another one at {1}/.kvfs.\n{OTHER_WAY}",
-            needed.div_ceil(1 << 20),
-            root.display(),
-            space.free >> 20
-        );
-        Ok(())
+        work: impl FnOnce(&Self) -> T + Send + 'static,
+    ) -> JoinHandle<T> {
+        let own = self.clone();
+        tokio::task::spawn_blocking(move || work(&own))
     }
 
     /// MinIO takes a client's address from `X-Forwarded-For`. Here, a policy for an inner network
     /// would let in everybody who comes through an unknown proxy in that network.
-    async fn problem_with_proxies(&self) -> Result<Option<String>> {
+    fn problem_with_proxies(&self) -> Option<String> {
         if self.knows_proxies {
-            return Ok(None);
+            return None;
         }
-        let volume = self.volume.clone();
-        let skipped = self.skips.words.clone();
-        let search = move || policy_with_address(&volume, &skipped);
-        Ok(tokio::task::spawn_blocking(search).await?.map(|name| {
+        policy_with_address(&self.volume, &self.skips.words).map(|name| {
             format!(
                 "MinIO's policy of {name:?} depends on aws:SourceIp. Behind a reverse proxy, all \
                  clients have the proxy's address. Set KVFS_TRUSTED_PROXIES to the addresses of \
                  your proxies, or to `none`"
             )
-        }))
+        })
     }
 
     async fn transfer(&self, store: &Store) -> Result<Transfer> {
@@ -306,6 +295,7 @@ impl FirstStart {
                 deletes: true,
                 overwrites: true,
                 is_from_files: true,
+                is_alone: true,
                 skipped: self.skips.words.clone(),
                 ..Options::default()
             },
@@ -331,7 +321,7 @@ impl FirstStart {
         for bucket in &buckets {
             let mut transfer = transfer.clone();
             transfer.options.skipped = self.skips.of_bucket(bucket);
-            let mut report = transfer::transfer(&transfer, bucket, "").await;
+            let mut report = self.volume.transfer(&transfer, bucket, "").await;
             if report.is_equal() {
                 extras.of_bucket(&mut report).await;
             }
@@ -351,14 +341,10 @@ pub(crate) async fn check_none_is_open(store: &Store) -> Result<()> {
     Ok(())
 }
 
-/// Returns a text that changes when MinIO starts or writes. It prepares each file in `tmp`.
-fn last_write(volume: &Volume) -> String {
-    let changed = |name: &str| {
-        let found = volume.root().join(SYSTEM).join(name).metadata().ok()?;
-        found.modified().ok()?.duration_since(UNIX_EPOCH).ok()
-    };
-    let last = changed(".").max(changed("tmp"));
-    last.unwrap_or_default().as_millis().to_string()
+/// Replaces the flags of `kvfs import` in a message.
+fn with_variable(line: &str) -> String {
+    line.replace("--skip-item ", "--skip ")
+        .replace("--skip ", &format!("{SKIP}="))
 }
 
 /// Runs `work`, and says meanwhile how far it is.
@@ -423,9 +409,7 @@ fn check(store: &Store, report: &Report) -> Result<()> {
         .iter()
         .chain(&report.differences)
         .take(MAX_NAMED);
-    let lines = lines
-        .map(printable)
-        .map(|line| line.replace("--skip ", &format!("{SKIP}=")));
+    let lines = lines.map(printable).map(|line| with_variable(&line));
     let lines: Vec<_> = lines.collect();
     ensure!(
         report.is_equal(),

@@ -17,9 +17,9 @@ use bootstrap::text;
 
 use self::arguments::Arguments;
 use self::disks::Disks;
-pub use self::disks::{BITNAMI, MINIO_DISKS, ON_DISK};
+pub use self::disks::{BITNAMI, MINIO_DISKS, ON_DISK, ON_DRIVE, expand};
 use crate::compatibility::{Compatibility, DEFAULT_KEY, InPlace};
-use crate::first_start::{FirstStart, KEEP, SKIP};
+use crate::first_start::{FirstStart, KEEP, SKIP, Target};
 use crate::folders::Folders;
 use crate::obstacle::Skips;
 use crate::variables::{ALIASES, is_on};
@@ -88,11 +88,8 @@ pub fn translate(words: &[String], variables: BTreeMap<String, String>) -> Resul
     let variables_file = variables.read_file()?;
 
     let disks = variables.disks(&arguments)?;
-    let volume = disks.named.iter().find(|disk| Volume::is_in(disk));
-    let volume = volume.map(|path| Volume::open(path)).transpose()?;
-    let skips = Skips::parse(&variables.take(SKIP).unwrap_or_default()).context(SKIP)?;
-    let kept = variables.take(KEEP);
-    variables.root_key(&disks, volume.is_some())?;
+    let first_start = variables.first_start(&disks)?;
+    variables.root_key(&disks, first_start.is_some())?;
     variables.listeners(&arguments);
     let mut warnings = variables.certificates(&arguments);
     warnings.extend(variables.check_distributed_mode(&disks)?);
@@ -106,13 +103,7 @@ pub fn translate(words: &[String], variables: BTreeMap<String, String>) -> Resul
         );
     }
     let in_place = InPlace {
-        first_start: volume.map(|volume| FirstStart {
-            volume,
-            knows_proxies: variables.has("KVFS_TRUSTED_PROXIES"),
-            skips,
-            kept,
-            has_new_write: Arc::default(),
-        }),
+        first_start,
         folders: Folders::new(disks.named.clone()),
         named_key,
         webhooks: variables.webhooks()?,
@@ -121,6 +112,13 @@ pub fn translate(words: &[String], variables: BTreeMap<String, String>) -> Resul
         old_defaults,
     };
 
+    if arguments.only_checks {
+        let first_start = in_place
+            .first_start
+            .context("--check: these directories have no files of MinIO")?;
+        return first_start.check().map(Command::Print);
+    }
+    warnings.extend(disks.warnings());
     disks.create()?;
     Ok(Command::Server(Launch {
         variables: variables.0,
@@ -236,6 +234,30 @@ impl Variables {
             self.fill("KVFS_ALLOW_SHARED_DISK", "true");
         }
         Ok(disks)
+    }
+
+    /// Returns the import, if MinIO's files are there. Call [`Self::disks`] first.
+    fn first_start(&mut self, disks: &Disks) -> Result<Option<FirstStart>> {
+        let skips = Skips::parse(&self.take(SKIP).unwrap_or_default()).context(SKIP)?;
+        let kept = self.take(KEEP);
+        if !disks.named.iter().any(|disk| Volume::is_in(disk)) {
+            return Ok(None);
+        }
+        let value = |name: &str| self.0.get(name).filter(|value| !value.is_empty()).cloned();
+        let redundancy = value("KVFS_REDUNDANCY").or(value("MINIO_STORAGE_CLASS_STANDARD"));
+        Ok(Some(FirstStart {
+            volume: Volume::open(&disks.named, skips.clone())?,
+            target: Target {
+                disks: disks.disks.clone(),
+                data_dir: value("KVFS_DATA_DIR").unwrap_or_default().into(),
+                redundancy: redundancy.unwrap_or_default(),
+            },
+            knows_proxies: self.has("KVFS_TRUSTED_PROXIES"),
+            skips,
+            kept,
+            has_begun: Arc::default(),
+            has_new_write: Arc::default(),
+        }))
     }
 
     /// Refuses Bitnami's cluster for a new store. Returns a warning for an existing one.

@@ -5,7 +5,7 @@
 //! | [`launch`] | the arguments and variables of `minio server` | the settings of `kvfs server` |
 //! | [`mc`] | the commands of its client that scripts use | our commands and requests |
 //! | `admin` | the calls of `mc admin` | actions of IAM, and the admin API |
-//! | [`volume`] | the files of one drive | a source for `transfer` |
+//! | [`volume`] | the files of its drives | a source for `transfer` |
 //! | [`extras`] | users, quotas and webhooks of a source | the same as `admin` |
 //!
 //! The crate stores nothing itself. [`Compatibility`] adds it to a server, which does not know it.

@@ -14,6 +14,8 @@ use transfer::Skipped;
 pub enum Kind {
     /// The damaged versions of a key. Its name is `BUCKET/KEY`.
     Damaged,
+    /// The versions that only MinIO can read, such as encrypted ones, of `BUCKET/KEY` or `BUCKET`.
+    Object,
     /// A user, with its service accounts.
     User,
     /// A group.
@@ -30,8 +32,9 @@ pub enum Kind {
     Quota,
 }
 
-const KINDS: [Kind; 8] = [
+const KINDS: [Kind; 9] = [
     Kind::Damaged,
+    Kind::Object,
     Kind::User,
     Kind::Group,
     Kind::Policy,
@@ -66,6 +69,7 @@ impl Kind {
     pub fn word(self) -> &'static str {
         match self {
             Self::Damaged => "damaged",
+            Self::Object => "object",
             Self::User => "user",
             Self::Group => "group",
             Self::Policy => "policy",
@@ -82,7 +86,9 @@ impl Kind {
             Self::BucketPolicy => Some(Skipped::Policy),
             Self::Lifecycle => Some(Skipped::Lifecycle),
             Self::Quota => Some(Skipped::Quotas),
-            Self::Damaged | Self::User | Self::Group | Self::Policy | Self::Key => None,
+            Self::Damaged | Self::Object | Self::User | Self::Group | Self::Policy | Self::Key => {
+                None
+            }
         }
     }
 }
@@ -145,6 +151,7 @@ impl Skips {
         let has_kind = match kind.setting() {
             Some(word) => self.words.contains(&word) || self.words.contains(&Skipped::Settings),
             None if kind == Kind::Damaged => self.has_all_damaged,
+            None if kind == Kind::Object => false,
             None => self.words.contains(&Skipped::Users),
         };
         has_kind || self.items.contains(&(kind, name.to_string()))

@@ -1,35 +1,46 @@
-//! Reads the volume of a MinIO with one drive. It opens no file for writing.
+//! Reads the volume of a MinIO: all its drives. It opens no file for writing.
 //!
-//! | Path | Content |
+//! | Path on each drive | Content |
 //! |---|---|
-//! | `.minio.sys/format.json` | the format, and the id of the volume |
-//! | `BUCKET/KEY/xl.meta` | the versions of a key, and the bytes of short ones |
-//! | `BUCKET/KEY/UUID/part.N` | the bytes of longer ones |
+//! | `.minio.sys/format.json` | the format, the id of the volume, and the erasure sets |
+//! | `BUCKET/KEY/xl.meta` | the versions of a key, and a shard of short ones |
+//! | `BUCKET/KEY/UUID/part.N` | a shard of longer ones |
 //! | `.minio.sys/buckets/BUCKET/.metadata.bin` | an object with the settings of a bucket |
 //! | `.minio.sys/config/` | objects with JSON: the settings of the server, and `iam/` |
 //!
 //! [`Volume::remote`] serves it like a store with S3, so `transfer` copies it like any other.
 
-mod content;
+pub(crate) mod content;
+mod drives;
 mod listing;
 mod scan;
+mod skipping;
 mod source;
+mod vote;
 mod walk;
 pub(crate) mod xl_meta;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use anyhow::{Context, Result, bail, ensure};
-use bytes::Bytes;
-use md5::{Digest, Md5};
+use parking_lot::Mutex;
 use serde_json::Value;
 
-pub use self::scan::OTHER_WAY;
-use self::walk::{Keys, META};
-use self::xl_meta::Version;
+use self::drives::Drives;
+pub(crate) use self::scan::Contents;
+pub use self::scan::Scan;
+use self::skipping::Findings;
+use self::walk::Keys;
+use crate::obstacle::Skips;
+
+/// The steps for a volume that only MinIO can read.
+pub const OTHER_WAY: &str = "MinIO's files are unchanged. Copy from the running MinIO instead:
+  1. start MinIO on its volume, and kvfs on a new one
+  2. beside kvfs, set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY to MinIO's root key, and run
+     kvfs import --from http://MINIO:9000 s3://";
 
 /// The directory with MinIO's own files.
 pub(crate) const SYSTEM: &str = ".minio.sys";
@@ -39,9 +50,11 @@ const MAX_FILE: u64 = 256 << 20;
 
 /// A volume.
 pub struct Volume {
-    root: PathBuf,
-    /// Names it in source marks, wherever it is mounted.
-    id: String,
+    /// The directories that the user has named. Some may be no drives.
+    pub(crate) named: Vec<PathBuf>,
+    pub(crate) drives: Drives,
+    skips: Skips,
+    findings: Mutex<Findings>,
 }
 
 /// The documents of a bucket by their names, such as `PolicyConfigJSON`. None of them is empty.
@@ -54,59 +67,81 @@ impl Volume {
         system.exists() && !fs::read_dir(system).is_ok_and(|mut entries| entries.next().is_none())
     }
 
-    /// Fails unless a directory has the one format that can be read.
-    pub fn open(root: &Path) -> Result<Arc<Self>> {
-        let path = root.join(SYSTEM).join("format.json");
-        let text = bootstrap::text::read(&path);
-        let text = text.with_context(|| {
-            format!(
-                "expected a volume of MinIO, with the file {}",
-                path.display()
-            )
-        })?;
-        let format: Value = serde_json::from_str(&text).unwrap_or_default();
-        let drives = format["xl"]["sets"].as_array().into_iter().flatten();
-        let drives: usize = drives.map(|set| set.as_array().map_or(0, Vec::len)).sum();
-        let id = format["id"].as_str().unwrap_or_default();
-        let is_id = !id.is_empty()
-            && id
-                .bytes()
-                .all(|byte| byte.is_ascii_hexdigit() || byte == b'-');
-        let problem = match format["format"].as_str() {
-            Some("xl-single" | "xl") if drives == 1 && is_id => {
-                return Ok(Arc::new(Self {
-                    root: root.into(),
-                    id: id.into(),
-                }));
-            }
-            Some("xl") if drives > 1 => format!("it is one of {drives} drives"),
-            Some("fs") => "it has the format `fs` from before November 2022".into(),
-            _ => "its format is unknown".into(),
-        };
-        bail!(
-            "MinIO's volume {} cannot be read, because {problem}.\n{OTHER_WAY}",
-            root.display()
-        )
+    /// Fails unless one of these directories is a drive. Call [`Self::check_drives`] before a copy.
+    pub fn open(roots: &[PathBuf], skips: Skips) -> Result<Arc<Self>> {
+        Ok(Arc::new(Self {
+            drives: Drives::find(roots)?,
+            named: roots.into(),
+            skips,
+            findings: Mutex::default(),
+        }))
     }
 
-    pub(crate) fn root(&self) -> &Path {
-        &self.root
+    /// Fails if objects could be missing without a trace. Returns a warning if any drive is.
+    pub fn check_drives(&self) -> Result<Option<String>> {
+        let Drives { sets, pools, .. } = &self.drives;
+        let mut missing = 0;
+        for set in sets {
+            let found = set.drives.iter().filter(|drive| !drive.is_healing).count();
+            ensure!(
+                found >= set.quorum(),
+                "an erasure set of MinIO has {found} of its {} drives, and needs at least {}. \
+                 Mount and name the drives of all its servers.\n{OTHER_WAY}",
+                set.size,
+                set.quorum()
+            );
+            missing += set.size - found;
+        }
+        // Only this object tells a pool about the others.
+        let size = self.drives.size();
+        if size > 1
+            && let Some(stored) = self.own_object("pool.bin")?
+        {
+            let map = xl_meta::next(&mut stored.get(4..).unwrap_or_default())?;
+            let listed = xl_meta::field(&map, "pls").context("reading pool.bin")?;
+            let listed = listed.as_array().map_or(0, Vec::len);
+            ensure!(
+                listed == *pools,
+                "MinIO last ran with {listed} pools, and these drives belong to {pools}. Name the \
+                 drives of exactly those pools.\n{OTHER_WAY}"
+            );
+        }
+        Ok((missing > 0).then(|| {
+            format!("{missing} of MinIO's {size} drives are missing, unreadable or not healed")
+        }))
+    }
+
+    /// Returns its directories for a message, with a separator.
+    pub(crate) fn shown(&self, separator: &str) -> String {
+        Vec::from_iter(self.named.iter().map(|root| root.to_string_lossy())).join(separator)
     }
 
     /// Returns the names of the directories that MinIO takes for buckets, in order.
     pub(crate) fn directories(&self) -> Result<Vec<String>> {
-        let mut names = Vec::new();
-        let about = || format!("reading {}", self.root.display());
-        for entry in fs::read_dir(&self.root).with_context(about)? {
-            let entry = entry.with_context(about)?;
+        let mut names = BTreeSet::new();
+        walk::read_directories(&self.drives.sets, Path::new(""), |entry| {
             let name = entry.file_name().to_string_lossy().into_owned();
-            // A link that leads nowhere is reported when it is read.
             if !name.starts_with('.') && name != "lost+found" && !entry.path().is_file() {
-                names.push(name);
+                // A link that leads nowhere may be a disk that is not mounted.
+                if entry.path().is_symlink() {
+                    entry.path().metadata().context(name.clone())?;
+                }
+                names.insert(name);
             }
-        }
-        names.sort();
-        Ok(names)
+            Ok(())
+        })?;
+        names.retain(|name| self.has_bucket(name));
+        Ok(names.into_iter().collect())
+    }
+
+    /// Returns whether a bucket exists. A stale drive keeps the directory of a deleted one.
+    fn has_bucket(&self, name: &str) -> bool {
+        self.drives.sets.iter().any(|set| {
+            let voters = set.drives.iter().filter(|drive| !drive.is_healing);
+            let votes = voters.filter_map(|drive| drive.root.join(name).try_exists().ok());
+            let (having, lacking): (Vec<bool>, Vec<bool>) = votes.partition(|has_it| *has_it);
+            !set.is_gone(having.len(), lacking.len())
+        })
     }
 
     /// Returns those of [`Self::directories`] that can be buckets here.
@@ -114,20 +149,6 @@ impl Volume {
         let mut names = self.directories()?;
         names.retain(|name| s3::wire::address::problem_with_name(name).is_none());
         Ok(names)
-    }
-
-    /// Returns a warning if files with this prefix belong to no object, so that no import has them.
-    pub async fn plain_files_warning(&self, bucket: &str, prefix: &str) -> Result<Option<String>> {
-        let directory = self.root.join(bucket);
-        let prefix = prefix.to_string();
-        let search = move || walk::plain_files(directory, &prefix);
-        let files = tokio::task::spawn_blocking(search).await??;
-        Ok((!files.is_empty()).then(|| {
-            format!(
-                "keep the directory {bucket}: it has files that are not MinIO objects and were \
-                 not copied, such as {files:?}. `kvfs cp` uploads them"
-            )
-        }))
     }
 
     /// Returns the settings of a bucket. One that was made with `mkdir` has none.
@@ -161,48 +182,27 @@ impl Volume {
             .with_context(|| format!("{SYSTEM}/{key} is not JSON"))
     }
 
-    /// Returns the keys of MinIO's own objects below `prefix`.
+    /// Returns the keys of MinIO's own objects below `prefix`. Some may be deleted.
     pub(crate) fn own_keys(&self, prefix: &str) -> Result<Vec<String>> {
-        let mut keys = Keys::new(self.root.join(SYSTEM), prefix, "");
+        let mut keys = Keys::new(&self.drives.sets, SYSTEM, prefix, "");
         std::iter::from_fn(|| keys.next().transpose()).collect()
     }
 
     fn own_object(&self, key: &str) -> Result<Option<Vec<u8>>> {
-        let place = self.root.join(SYSTEM).join(key);
         let read = || {
-            if !place.join(META).try_exists()? {
-                return Ok(None);
-            }
-            let newest = versions(&place)?.into_iter().next();
-            let Some(object) = newest.and_then(|version| version.object) else {
+            let Some(newest) = self.versions(SYSTEM, key)?.into_iter().next() else {
                 return Ok(None);
             };
-            object.check(&place)?;
-            let (size, etag) = (object.size, object.text("etag").to_string());
-            ensure!(size <= MAX_FILE, "it has more than {MAX_FILE} bytes");
-            let content = object
-                .read(place.clone(), 0..size)
-                .collect::<Result<Vec<_>>>()?
-                .concat();
-            let is_whole = etag.len() != 32 || domain::id::hex(&Md5::digest(&content)) == etag;
-            ensure!(is_whole, "it is damaged: its bytes do not match its ETag");
-            Ok(Some(content))
+            if let Some(obstacle) = newest.obstacle(key) {
+                bail!(obstacle.reason);
+            }
+            let Some(object) = newest.object else {
+                return Ok(None);
+            };
+            ensure!(object.size <= MAX_FILE, "it has more than {MAX_FILE} bytes");
+            let blocks: Result<Vec<_>> = object.read(0..object.size).collect();
+            Ok(Some(blocks.context("it is damaged")?.concat()))
         };
         read().with_context(|| format!("{SYSTEM}/{key}"))
     }
-}
-
-/// Returns the versions of the key with this directory, the newest first.
-fn versions(place: &Path) -> Result<Vec<Version>> {
-    let path = place.join(META);
-    let about = || format!("reading {}", path.display());
-    let length = path.metadata().with_context(about)?.len();
-    ensure!(
-        length <= MAX_FILE,
-        "{} has more than {MAX_FILE} bytes",
-        path.display()
-    );
-    let file = Bytes::from(fs::read(&path).with_context(about)?);
-    xl_meta::parse(&file)
-        .with_context(|| format!("{} is damaged, or has an unknown format", path.display()))
 }

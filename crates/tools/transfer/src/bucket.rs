@@ -130,15 +130,15 @@ async fn rounds(
 ) -> Result<()> {
     let (job, versioning) = settings::begin(transfer, bucket, prefix, report).await?;
     let job = Arc::new(job);
+    if job.keeps_null() {
+        let mut round = Round::new(&job, 0);
+        round.only_null = true;
+        round.run(prefix).await?;
+        // The next round has the same findings.
+        report.add_work(&round.report);
+    }
     for nth in 0.. {
-        let mut round = Round {
-            job: &job,
-            repairs: !transfer.options.only_compares && !job.would_expose && nth < MAX_ROUNDS,
-            is_first: nth == 0,
-            working: JoinSet::new(),
-            failures: 0,
-            report: Report::default(),
-        };
+        let mut round = Round::new(&job, nth);
         let ended = round.run(prefix).await;
         let Round {
             repairs,
@@ -146,7 +146,8 @@ async fn rounds(
             ..
         } = round;
         let is_unordered = matches!(ended, Err(TransferError::Unordered));
-        if is_unordered || ended.is_ok() && repairs && (found.has_changed() || found.has_raced) {
+        let may_differ = found.has_raced || found.has_changed() && !transfer.options.is_alone;
+        if is_unordered || ended.is_ok() && repairs && may_differ {
             report.add_work(&found);
         } else {
             report.add(found);
@@ -162,13 +163,27 @@ struct Round<'a> {
     job: &'a Arc<Job>,
     repairs: bool,
     is_first: bool,
+    /// Whether it copies only the versions that keep the id `null`.
+    only_null: bool,
     working: JoinSet<Report>,
     /// The keys in a row for which a store has not responded.
     failures: usize,
     report: Report,
 }
 
-impl Round<'_> {
+impl<'a> Round<'a> {
+    fn new(job: &'a Arc<Job>, nth: usize) -> Self {
+        Self {
+            job,
+            repairs: !job.transfer.options.only_compares && !job.would_expose && nth < MAX_ROUNDS,
+            is_first: nth == 0,
+            only_null: false,
+            working: JoinSet::new(),
+            failures: 0,
+            report: Report::default(),
+        }
+    }
+
     async fn run(&mut self, prefix: &str) -> Result<()> {
         let listed = self.list(prefix).await;
         // The keys that are in progress end first, even if a list has failed.
@@ -228,15 +243,23 @@ impl Round<'_> {
 
     /// Begins the work on a key that at least one side has.
     fn begin(&mut self, there: Option<Entry>, here: Option<Entry>) {
-        let ((their_key, source), (our_key, here)) =
+        let ((their_key, mut source), (our_key, here)) =
             (there.unwrap_or_default(), here.unwrap_or_default());
         let key = their_key.max(our_key);
         let (job, repairs, is_first) = (self.job.clone(), self.repairs, self.is_first);
+        let has_null = source.first().is_some_and(|oldest| job.stays_null(oldest));
+        if self.only_null {
+            if !has_null {
+                return;
+            }
+            source.truncate(1);
+        }
+        // A second version would enable versioning.
+        let repairs = repairs && (!self.only_null || here.is_empty());
+        let uncounted = &source[usize::from(has_null && !self.only_null)..];
+        let versions = uncounted.len() as u64;
+        let bytes: u64 = uncounted.iter().map(|version| version.bytes).sum();
         self.working.spawn(async move {
-            let (versions, bytes) = (
-                source.len() as u64,
-                source.iter().map(|version| version.bytes).sum::<u64>(),
-            );
             let work = KeyWork {
                 job: &job,
                 key: &key,

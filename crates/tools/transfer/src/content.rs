@@ -2,11 +2,11 @@
 //!
 //! An object in parts is copied in the same parts, so that it keeps its ETag. Where that tag
 //! is a hash of the content, it is checked before the copy becomes visible. If it does not fit, the
-//! source is read again: a tag can be something else, but two reads must agree. In the files of a
-//! store, such a version is damaged.
+//! source is read again: a tag can be something else, but two reads must agree.
 
 use std::ops::Range;
 
+use bytes::Bytes;
 use client::{Download, ErrorCode, Payload};
 use domain::id::{hex, unhex};
 use futures_util::{StreamExt, TryStreamExt, stream};
@@ -16,14 +16,14 @@ use s3::wire::checksum::Algorithm;
 
 use crate::encryption::Encryption;
 use crate::error::{Result, TransferError};
-use crate::job::{Job, MARK};
+use crate::job::{Job, MARK, Transfer};
 use crate::parts::{
     MAX_PARTS, MAX_WHOLE, MIN_PART, PARTS_AT_ONCE, Upload, Written, even_parts, is_hashed,
     tag_of_parts, written,
 };
 use crate::plan::Version;
 use crate::properties::Properties;
-use crate::remote::{Remote, Request, text};
+use crate::remote::{Remote, Request, SHORT_BYTES, text};
 use crate::stamp;
 
 /// Headers of an object that are copied, besides `x-amz-meta-…`.
@@ -32,6 +32,9 @@ const COPIED: [&str; 7] = [
     "cache-control", "content-disposition", "content-encoding", "content-language", "content-type",
     "expires", s3::wire::website::REDIRECT_LOCATION,
 ];
+
+/// The memory that the streams of one copy take at most. It is an estimate.
+const STREAM_BYTES: u64 = 8 << 20;
 
 /// A copy to make.
 pub(crate) struct NewCopy<'a> {
@@ -70,16 +73,29 @@ impl NewCopy<'_> {
 impl Job {
     /// Copies a version. It becomes the newest one here.
     pub async fn copy(&self, new: &NewCopy<'_>) -> Result<Written> {
-        self.before_a_write().await?;
         let (source, version) = (&self.transfer.source, new.version);
+        if new.newest.is_some() || !self.stays_null(version) {
+            self.before_a_write().await?;
+        }
+        let options = &self.transfer.options;
+        // The semaphore is never closed.
+        let _room = if options.is_alone {
+            let bytes = version.bytes.min(STREAM_BYTES) as u32;
+            self.buffer.acquire_many(bytes).await.ok()
+        } else {
+            None
+        };
         if version.is_marker {
             let request = new.commit(self.request(Method::DELETE, new.key))?;
             return Ok(written(&self.transfer.target.call(&request, b"").await?));
         }
-        let count = version
+        let count: Option<u64> = version
             .etag
             .rsplit_once('-')
             .and_then(|parts| parts.1.parse().ok());
+        if count == Some(1) && version.bytes == 0 && options.is_from_files {
+            return self.copy_parts(new, 1, &[0]).await;
+        }
         if count.is_some() && version.bytes > 0 || version.bytes > MAX_WHOLE {
             let count = count.unwrap_or(0);
             let sizes = self.part_sizes(new, count).await?;
@@ -97,43 +113,64 @@ impl Job {
         match source.retrying(|| self.copy_whole(new, None)).await {
             Err(error) if error.is_one_of(&[ErrorCode::BadDigest]) => {
                 let md5 = self.hash::<Md5>(source, new.key, version, None).await?;
-                if hex(&md5) != version.etag {
-                    self.accept_other_tag()?;
-                }
                 source.retrying(|| self.copy_whole(new, Some(&md5))).await
             }
             copied => copied,
         }
     }
 
-    /// Fails if a version whose bytes do not match its ETag is damaged.
-    fn accept_other_tag(&self) -> Result<()> {
-        if self.transfer.options.is_from_files {
-            let message = "it is damaged: its bytes do not match its ETag";
-            return Err(TransferError::Invalid(message.into()));
-        }
-        Ok(())
-    }
-
     /// `md5` is that of an earlier read. Without it, the digests of the source are checked.
     async fn copy_whole(&self, new: &NewCopy<'_>, md5: Option<&[u8]>) -> Result<Written> {
-        let found = self
-            .read(&self.transfer.source, new.key, new.version, None)
-            .await?;
-        let mut request = new.commit(self.describe(Method::PUT, new, &found.headers)?)?;
+        let Transfer {
+            source,
+            target,
+            tally,
+            ..
+        } = &self.transfer;
+        if let Some((headers, bytes)) = self.read_short(new).await {
+            let request = self.whole_put(new, &headers, md5)?;
+            let response = target.send(&request, Payload::Bytes(bytes)).await?;
+            tally.moved.lock().add(0, new.version.bytes);
+            return Ok(written(&response.headers));
+        }
+        let found = self.read(source, new.key, new.version, None).await?;
+        let request = self.whole_put(new, &found.headers, md5)?;
+        self.write(request, new, found, 0..new.version.bytes).await
+    }
+
+    async fn read_short(
+        &self,
+        NewCopy { key, version, .. }: &NewCopy<'_>,
+    ) -> Option<(HeaderMap, Bytes)> {
+        let shortcut = self
+            .transfer
+            .source
+            .shortcut()
+            .filter(|_| version.bytes <= SHORT_BYTES)?;
+        let found = shortcut.read(&self.bucket, key, &version.id).await?;
+        (text(&found.0, "etag") == Some(version.etag.as_str())).then_some(found)
+    }
+
+    fn whole_put<'r>(
+        &'r self,
+        new: &NewCopy<'r>,
+        found: &HeaderMap,
+        md5: Option<&[u8]>,
+    ) -> Result<Request<'r>> {
+        let mut request = new.commit(self.describe(Method::PUT, new, found)?)?;
         let mut tag = [0; 16];
-        let has_md5 = is_hashed(&found.headers) && unhex(&new.version.etag, &mut tag);
+        let has_md5 = is_hashed(found) && unhex(&new.version.etag, &mut tag);
         if let Some(md5) = md5.or(has_md5.then_some(&tag)) {
             request = request.with_md5(md5)?;
         }
-        if let Some((algorithm, value)) = checksum(&found.headers)
+        if let Some((algorithm, value)) = checksum(found)
             && md5.is_none()
             && new.mark.is_some()
             && !value.contains('-')
         {
             request = request.header(algorithm.header(), value)?;
         }
-        self.write(request, new, found, 0..new.version.bytes).await
+        Ok(request)
     }
 
     /// Returns a request with the headers of the new object. `found` are those in the source.
@@ -199,16 +236,18 @@ impl Job {
             }
         };
         let bytes = new.version.bytes;
+        // Only files are known to mean it if their last part is empty.
+        let least = u64::from(!self.transfer.options.is_from_files);
         // A store without `partNumber` describes the whole object.
         if (2..=MAX_PARTS).contains(&count)
             && size(1)
                 .await?
-                .is_some_and(|first| (MIN_PART..bytes).contains(&first))
+                .is_some_and(|first| (MIN_PART..=bytes - least).contains(&first))
         {
             let sizes = stream::iter(1..=count).map(size).buffered(PARTS_AT_ONCE);
             let sizes: Vec<u64> = sizes.map_ok(|size| size.unwrap_or(0)).try_collect().await?;
-            let is_allowed =
-                sizes.iter().rev().skip(1).all(|size| *size >= MIN_PART) && !sizes.contains(&0);
+            let is_allowed = sizes.iter().rev().skip(1).all(|size| *size >= MIN_PART)
+                && sizes.last() >= Some(&least);
             if is_allowed
                 && sizes
                     .iter()
@@ -236,6 +275,13 @@ impl Job {
         };
         let part = |at: usize| {
             source.retrying(move || async move {
+                // No range is empty.
+                if sizes[at] == 0 {
+                    let request = upload.part(at);
+                    return Ok(written(
+                        &self.transfer.target.exchange(&request, b"").await?.0,
+                    ));
+                }
                 let found = self
                     .read(source, new.key, new.version, Some(range(at)))
                     .await?;
@@ -250,8 +296,10 @@ impl Job {
         let tags: Vec<String> = parts.into_iter().map(|part| part.etag).collect();
 
         if is_checkable && tag_of_parts(&tags) != new.version.etag {
-            self.accept_other_tag()?;
             for (at, tag) in tags.iter().enumerate() {
+                if sizes[at] == 0 {
+                    continue;
+                }
                 let again = self.hash::<Md5>(source, new.key, new.version, Some(range(at)));
                 if hex(&again.await?) != *tag {
                     return Err(source.broken(format!("two reads of part {} differ", at + 1)));

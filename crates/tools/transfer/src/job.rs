@@ -8,7 +8,7 @@ use tokio::sync::{OnceCell, Semaphore};
 
 use crate::encryption::Encryption;
 use crate::error::Result;
-use crate::plan::Version;
+use crate::plan::{NULL, Version};
 use crate::properties::Access;
 use crate::remote::{Remote, Request};
 use crate::report::Tally;
@@ -16,7 +16,8 @@ use crate::report::Tally;
 /// The header with the source mark of a copy.
 pub(crate) const MARK: &str = "x-amz-kvfs-source";
 
-/// Maximum number of bytes of objects that wait in memory for their digest.
+/// Maximum number of bytes of objects that wait in memory for their digest, or with
+/// [`Options::is_alone`] that are in progress.
 const BUFFER_BYTES: usize = 64 << 20;
 
 /// Two stores, and what to do with them.
@@ -45,11 +46,14 @@ pub struct Options {
     pub deletes: bool,
     /// Whether the source replaces what clients have written or set here.
     pub overwrites: bool,
-    /// Whether the source is the files of a store. Nothing has checked them, so each version must
-    /// match its ETag. The copies replace that store, so they keep their times.
+    /// Whether the source is the files of a store. The copies replace that store, so they keep
+    /// their times, and the id `null`.
     pub is_from_files: bool,
     /// Whether copies from a running store keep their times too.
     pub keeps_times: bool,
+    /// Whether no client writes to either store. Then one round is enough. Memory limits the number
+    /// of long objects in progress, so `jobs` can be high.
+    pub is_alone: bool,
     /// The things that are neither copied nor compared.
     pub skipped: Vec<Skipped>,
 }
@@ -226,6 +230,22 @@ impl Job {
             .call(&request, text.as_bytes())
             .await
             .map(drop)
+    }
+
+    /// Returns whether versions from before versioning are copied before it is enabled here. An
+    /// object lock has enabled it already.
+    pub fn keeps_null(&self) -> bool {
+        let options = &self.transfer.options;
+        options.is_from_files
+            && !options.only_compares
+            && self.has_versions
+            && !self.has_lock
+            && self.earlier_versioning.is_empty()
+    }
+
+    /// Returns whether the oldest version of a key is one of those.
+    pub fn stays_null(&self, oldest: &Version) -> bool {
+        self.keeps_null() && oldest.id == NULL && !oldest.is_marker
     }
 
     /// Enables versioning here if versions are copied. Otherwise, each would replace the last.

@@ -7,8 +7,8 @@ mod credentials;
 mod request;
 
 use std::collections::HashMap;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use api::{Clock, Entropy};
@@ -17,6 +17,7 @@ use bytes::Bytes;
 use client::error::{ErrorDocument, MAX_ERROR_BYTES};
 use client::s3::S3Path;
 use client::{Connector, Download, Endpoint, ErrorCode, HttpError, Payload, S3, Transport};
+use futures_util::future::BoxFuture;
 use futures_util::{Stream, TryStreamExt};
 use http::{HeaderMap, Method, StatusCode};
 use parking_lot::Mutex;
@@ -38,6 +39,15 @@ const FIRST_ATTEMPTS: u32 = 3;
 
 /// Maximum size of a document, in bytes. A page of a list with metadata has up to 12 MiB.
 const MAX_DOCUMENT: usize = 64 << 20;
+
+/// The longest version for a [`Shortcut`]. Beyond it, the bytes cost more than the request.
+pub const SHORT_BYTES: u64 = 128 << 10;
+
+/// Reads short versions of a store in this process, without a request.
+pub trait Shortcut: Send + Sync {
+    /// Returns the headers and the bytes of a version. After `None`, a request finds the reason.
+    fn read(&self, bucket: &str, key: &str, id: &str) -> BoxFuture<'_, Option<(HeaderMap, Bytes)>>;
+}
 
 /// The address of a store, and how to use it.
 pub struct Settings {
@@ -70,6 +80,7 @@ struct Shared {
     places: Mutex<HashMap<String, Place>>,
     clock: Arc<SystemClock>,
     is_unordered: AtomicBool,
+    shortcut: OnceLock<Arc<dyn Shortcut>>,
 }
 
 impl Remote {
@@ -80,8 +91,19 @@ impl Remote {
             settings,
             places: Mutex::default(),
             is_unordered: AtomicBool::new(false),
+            shortcut: OnceLock::new(),
             clock: Arc::new(SystemClock::new()),
         }))
+    }
+
+    /// Adds a shortcut for this client and its clones.
+    pub fn with_shortcut(self, shortcut: Arc<dyn Shortcut>) -> Self {
+        self.0.shortcut.get_or_init(|| shortcut);
+        self
+    }
+
+    pub(crate) fn shortcut(&self) -> Option<&Arc<dyn Shortcut>> {
+        self.0.shortcut.get()
     }
 
     /// Returns whether the store is Amazon S3.

@@ -86,7 +86,7 @@ impl Report {
     }
 
     /// Adds the work of another report, without its findings.
-    pub(crate) fn add_work(&mut self, other: &Self) {
+    pub fn add_work(&mut self, other: &Self) {
         self.copied += other.copied;
         self.copied_bytes += other.copied_bytes;
         self.updated += other.updated;

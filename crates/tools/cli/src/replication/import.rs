@@ -15,7 +15,7 @@ use clap::builder::{PossibleValuesParser, TypedValueParser};
 use client::Endpoint;
 use minio::extras::{Extras, Source, USERS};
 use minio::obstacle::Skips;
-use minio::volume::Volume;
+use minio::volume::{Scan, Volume};
 use tokio::task::JoinSet;
 use transfer::remote::Remote;
 use transfer::{Options, Report, Skipped, Transfer};
@@ -56,9 +56,10 @@ pub struct Import {
     #[allow(rustdoc::bare_urls, reason = "the comment is a help text")]
     #[arg(long, value_name = "URL", required_unless_present = "from_dir")]
     from: Option<String>,
-    /// Read the volume of a stopped MinIO with one drive. Versions keep their times.
+    /// Read the drives of a stopped MinIO: repeat it, or write `/data{1...4}`. Versions keep their
+    /// times.
     #[arg(long, value_name = "DIR", conflicts_with = "from")]
-    from_dir: Option<PathBuf>,
+    from_dir: Vec<PathBuf>,
     #[command(flatten)]
     other: OtherStore,
     /// Number of keys to copy at the same time.
@@ -98,7 +99,7 @@ impl Import {
     pub async fn run(self, session: &mut Session<'_>) -> Result<()> {
         let mut skips = Skips::parse(&self.skip_item.join(",")).context("--skip-item")?;
         skips.words.extend(&self.skip);
-        let volume = self.from_dir.as_deref().map(Volume::open).transpose()?;
+        let volume = self.volume(&skips)?;
         let transfer = Transfer {
             source: match &volume {
                 Some(volume) => volume.remote(),
@@ -114,6 +115,7 @@ impl Import {
                 keeps_times: self.keep_times,
                 skipped: skips.words.clone(),
                 is_from_files: volume.is_some(),
+                is_alone: false,
             },
             tally: Arc::default(),
         };
@@ -146,14 +148,12 @@ impl Import {
         for (bucket, prefix) in &buckets {
             let mut transfer = transfer.clone();
             transfer.options.skipped = skips.of_bucket(bucket);
-            let mut report = transfer::transfer(&transfer, bucket, prefix).await;
+            let mut report = match &volume {
+                Some(volume) => volume.transfer(&transfer, bucket, prefix).await,
+                None => transfer::transfer(&transfer, bucket, prefix).await,
+            };
             if let Some(extras) = extras.as_ref().filter(|_| prefix.is_empty()) {
                 extras.of_bucket(&mut report).await;
-            }
-            if let Some(volume) = &volume
-                && let Some(warning) = volume.plain_files_warning(bucket, prefix).await?
-            {
-                report.leave_behind(warning);
             }
             if is_text {
                 progress.suspend(|| show(session.out, &report))?;
@@ -184,6 +184,28 @@ impl Import {
             return Ok(());
         }
         Err(DifferentCopies(reports.iter().map(Report::differences).sum()).into())
+    }
+
+    fn volume(&self, skips: &Skips) -> Result<Option<Arc<Volume>>> {
+        let mut drives = Vec::<PathBuf>::new();
+        for path in &self.from_dir {
+            match path.to_str().filter(|_| !path.exists()) {
+                Some(pattern) => drives.extend(
+                    minio::launch::expand(pattern)?
+                        .into_iter()
+                        .map(PathBuf::from),
+                ),
+                None => drives.push(path.clone()),
+            }
+        }
+        if drives.is_empty() {
+            return Ok(None);
+        }
+        let volume = Volume::open(&drives, skips.clone())?;
+        if let Some(warning) = volume.check_drives()? {
+            eprintln!("note: {warning}");
+        }
+        Ok(Some(volume))
     }
 
     async fn running_source(&self) -> Result<Remote> {
@@ -220,10 +242,12 @@ async fn scan(
 ) -> Result<()> {
     let seen = Arc::new(AtomicU64::new(0));
     let counter = seen.clone();
-    let mut scanning = tokio::task::spawn_blocking(move || volume.scan(only.as_deref(), &counter));
+    let mut scanning = tokio::task::spawn_blocking(move || {
+        volume.scan(Scan::default(), only.as_deref(), &counter)
+    });
     loop {
         if let Ok(scanned) = tokio::time::timeout(Duration::from_millis(250), &mut scanning).await {
-            return scanned?.map(drop);
+            return scanned??.check("--skip-item");
         }
         if let Some(progress) = progress {
             progress.show(format!(

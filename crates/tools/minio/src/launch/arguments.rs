@@ -10,6 +10,7 @@ Usage: minio server [FLAGS] [DIRECTORY...]
   --address ADDRESS          where to listen (default :9000)
   --console-address ADDRESS  a second address, for the console
   --certs-dir, -S DIRECTORY  use TLS if it has public.crt and private.key (default ~/.minio/certs)
+  --check                    only read MinIO's drives, and print what their copy needs
   --json                     write the log as JSON
   --quiet, --anonymous       accepted, without effect
 
@@ -26,6 +27,7 @@ pub(super) struct Arguments {
     pub console_address: Option<String>,
     pub certs_dir: Option<String>,
     pub is_json: bool,
+    pub only_checks: bool,
     /// A text to print, in place of a start.
     pub text: Option<String>,
 }
@@ -59,6 +61,7 @@ pub(super) fn parse(words: &[String]) -> Result<Arguments> {
             "console-address" => arguments.console_address = value()?,
             "certs-dir" | "S" => arguments.certs_dir = value()?,
             "config-dir" | "C" => config_dir = value()?,
+            "check" => arguments.only_checks = true,
             "json" => arguments.is_json = given != Some("false"),
             "help" | "h" => arguments.text = Some(HELP.into()),
             "version" | "v" => {

@@ -1,18 +1,24 @@
 //! Turns the directories of `minio server` into the disks and the data directory of a store.
 //!
 //! With one directory, the whole store is in its `.kvfs`. So no name of a bucket is taken, and
-//! MinIO's files can stay beside it.
+//! MinIO's files can stay beside it. With several drives of MinIO, each has a disk in [`ON_DRIVE`].
 
 use std::fs;
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-use anyhow::{Context, Result, bail, ensure};
+use anyhow::{Context, Result, ensure};
+use rustix::fs::{Access, access};
 
 use crate::folders::has_plain_store;
-use crate::volume::{OTHER_WAY, Volume};
+use crate::volume::Volume;
 
 /// The name of a data directory that is on a disk.
 pub const ON_DISK: &str = ".kvfs";
+
+/// The disk on one of several drives of MinIO. It is apart from the data directory, so that any
+/// drive can get that after a failure.
+pub const ON_DRIVE: &str = ".kvfs/disk";
 
 /// The volume of Bitnami's image of MinIO.
 pub const BITNAMI: &str = "/bitnami/minio/data";
@@ -62,20 +68,20 @@ impl Disks {
             }
         }
         let first = named.first().context("expected a directory")?.join(ON_DISK);
-        if let Some(used) = named.iter().find(|disk| Volume::is_in(disk))
-            && named.len() > 1
-        {
-            bail!(
-                "{} is one of several drives of MinIO, which kvfs cannot read.\n{OTHER_WAY}",
-                used.display()
-            );
-        }
-
         let is_plain = named.iter().any(|disk| has_plain_store(disk));
         let is_begun = |disk: &PathBuf| {
             has_plain_store(&disk.join(ON_DISK)) || disk.join(ON_DISK).join("meta").exists()
         };
         let begun = named.iter().find(|disk| is_begun(disk));
+        let has_drives = named.iter().any(|disk| disk.join(ON_DRIVE).exists());
+        let has_minio = named.len() > 1 && named.iter().any(|disk| Volume::is_in(disk));
+        if !is_plain && (has_drives || has_minio) {
+            ensure!(
+                has_drives || begun.is_none(),
+                "this store has one directory; remove MinIO's files before you add more"
+            );
+            return Ok(Self::on_drives(&named, begun));
+        }
         Ok(Self {
             disks: if is_plain || named.len() > 1 {
                 named.clone()
@@ -86,6 +92,50 @@ impl Disks {
             is_new: !is_plain && begun.is_none(),
             named,
         })
+    }
+
+    /// Uses the drives that are mounted and writable. `begun` has the data directory.
+    fn on_drives(named: &[PathBuf], begun: Option<&PathBuf>) -> Self {
+        let device = |path: &Path| path.metadata().ok().map(|found| found.dev());
+        let mut ancestors = named[0].ancestors();
+        let common = ancestors.find(|above| named.iter().all(|drive| drive.starts_with(above)));
+        let is_mounted = |drive: &&PathBuf| {
+            drive.join(ON_DRIVE).exists()
+                || Volume::is_in(drive)
+                || drive.is_dir() && device(drive) != common.and_then(device)
+        };
+        // The server watches the health of the disks that it has.
+        let is_healthy = |drive: &&PathBuf| {
+            drive.join(ON_DISK).exists() || access(drive.as_path(), Access::WRITE_OK).is_ok()
+        };
+        let mut drives: Vec<_> = named.iter().filter(is_mounted).collect();
+        // Otherwise the user is wrong, which the error of the first write explains.
+        if drives.iter().any(is_healthy) {
+            drives.retain(is_healthy);
+        }
+        let disks: Vec<_> = drives.iter().map(|drive| drive.join(ON_DRIVE)).collect();
+        Self {
+            named: named.into(),
+            data_dir: begun
+                .or(drives.first().copied())
+                .map(|drive| drive.join(ON_DISK)),
+            is_new: begun.is_none() && !disks.iter().any(|disk| has_plain_store(disk)),
+            disks,
+        }
+    }
+
+    /// Names the directories that get no disk.
+    pub fn warnings(&self) -> Vec<String> {
+        let is_unused = |drive: &&PathBuf| !self.disks.iter().any(|disk| disk.starts_with(drive));
+        let unused = self.named.iter().filter(is_unused);
+        unused
+            .map(|drive| {
+                format!(
+                    "{} is not used: it is not mounted, or not writable",
+                    drive.display()
+                )
+            })
+            .collect()
     }
 
     /// Returns whether the store was created with the current defaults.
@@ -99,7 +149,11 @@ impl Disks {
 
     /// Creates the directories of a new store. Later, a missing one is a disk that is not mounted.
     pub fn create(&self) -> Result<()> {
-        for disk in self.disks.iter().filter(|_| self.is_new) {
+        // `on_drives` has left such drives out.
+        let is_added = |disk: &&PathBuf| {
+            self.is_new || disk.ends_with(ON_DRIVE) && matches!(disk.try_exists(), Ok(false))
+        };
+        for disk in self.disks.iter().filter(is_added) {
             fs::create_dir_all(disk).with_context(|| {
                 let owner = disk.ancestors().find_map(owner).unwrap_or_default();
                 format!(
@@ -109,12 +163,16 @@ impl Disks {
                 )
             })?;
         }
-        if self.is_new {
-            let directory = self.named[0].join(ON_DISK);
+        // With several drives of MinIO, this outlasts the one with the metadata.
+        let of_drives = self.disks.iter().filter(|disk| disk.ends_with(ON_DRIVE));
+        let directories = of_drives
+            .filter_map(|disk| disk.parent())
+            .chain(self.data_dir.as_deref());
+        for directory in directories.filter(|_| self.is_new) {
             let record = || {
-                fs::create_dir_all(&directory)?;
+                fs::create_dir_all(directory)?;
                 fs::File::create(directory.join(DEFAULTS))?.sync_all()?;
-                fs::File::open(&directory)?.sync_all()
+                fs::File::open(directory)?.sync_all()
             };
             record().with_context(|| format!("writing to {}", directory.display()))?;
         }
@@ -123,14 +181,13 @@ impl Disks {
 }
 
 fn owner(path: &Path) -> Option<String> {
-    use std::os::unix::fs::MetadataExt;
     path.metadata()
         .ok()
         .map(|metadata| format!("{}:{}", metadata.uid(), metadata.gid()))
 }
 
 /// Returns the names that a pattern such as `/data{1...4}` stands for.
-fn expand(pattern: &str) -> Result<Vec<String>> {
+pub fn expand(pattern: &str) -> Result<Vec<String>> {
     let Some((before, rest)) = pattern.split_once('{') else {
         return Ok(vec![pattern.into()]);
     };

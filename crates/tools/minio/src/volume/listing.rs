@@ -1,15 +1,18 @@
 //! Writes the pages of a list, as MinIO would with `metadata=true`.
+//!
+//! A thread reads one page ahead, so that the copy does not wait for the drives between pages.
 
-use std::path::Path;
+use std::sync::Arc;
+use std::sync::mpsc::{Receiver, sync_channel};
 
-use anyhow::Result;
+use anyhow::{Context, Result};
 use domain::timestamp::rfc3339;
 use parking_lot::Mutex;
 use s3::wire::query::encode;
 use s3::wire::xml::{NAMESPACE, XmlWriter};
 
-use super::versions;
-use super::walk::{self, Keys};
+use super::Volume;
+use super::walk::Keys;
 use super::xl_meta::{HOLD, MODE, TAGS, UNTIL, Version};
 
 /// Maximum number of versions in a page.
@@ -19,20 +22,22 @@ const PAGE: usize = 1000;
 const MAX_OPEN: usize = 4;
 
 /// A request for a page.
-pub(super) struct Wanted<'a> {
-    /// The directory of the bucket.
-    pub bucket: &'a Path,
-    pub prefix: &'a str,
+#[derive(Clone, PartialEq, Eq)]
+pub(super) struct Wanted {
+    pub bucket: String,
+    pub prefix: String,
     pub has_versions: bool,
     /// The key after which the page begins, or in which if `after_version` is not empty.
-    pub after: &'a str,
-    pub after_version: &'a str,
-    pub most: Option<usize>,
+    pub after: String,
+    pub after_version: String,
 }
 
 /// The lists whose next page is expected. A new one would read their directories again.
 #[derive(Default)]
-pub(super) struct Listings(Mutex<Vec<Keys>>);
+pub(super) struct Listings(Mutex<Vec<(Wanted, Entries)>>);
+
+/// `None` marks the end, so that a thread that has died does not pass for a complete list.
+type Entries = Receiver<Result<Option<Entry>>>;
 
 struct Entry {
     key: String,
@@ -41,46 +46,91 @@ struct Entry {
 }
 
 impl Listings {
-    pub fn page(&self, wanted: &Wanted<'_>) -> Result<String> {
-        let Wanted {
-            bucket,
-            prefix,
-            after,
-            ..
-        } = *wanted;
-        let open = self
-            .0
-            .lock()
-            .extract_if(.., |walk| walk.is_at(bucket, prefix, after))
-            .next();
-        let mut keys = open.unwrap_or_else(|| Keys::new(bucket.into(), prefix, after));
-
+    pub fn page(
+        &self,
+        volume: &Arc<Volume>,
+        mut wanted: Wanted,
+        most: Option<usize>,
+    ) -> Result<String> {
+        let most = most.unwrap_or(PAGE).clamp(1, PAGE);
+        let open = self.0.lock().extract_if(.., |open| open.0 == wanted).next();
+        let coming = match open {
+            Some(open) => open.1,
+            None => begin(volume.clone(), wanted.clone(), most)?,
+        };
         let mut entries = Vec::new();
-        if !wanted.after_version.is_empty() {
-            let all = entries_of(wanted, after)?.into_iter();
-            entries.extend(
-                all.skip_while(|entry| entry.version.id != wanted.after_version)
-                    .skip(1),
-            );
-        }
-        let most = wanted.most.unwrap_or(PAGE).clamp(1, PAGE);
         while entries.len() < most {
-            let Some(key) = keys.next()? else {
-                return Ok(write(wanted, &entries, None));
-            };
-            entries.extend(entries_of(wanted, &key)?);
+            match coming.recv().context("the list has ended early")?? {
+                Some(entry) => entries.push(entry),
+                None => return Ok(write(&wanted, &entries, None)),
+            }
         }
 
-        let mut open = self.0.lock();
-        open.insert(0, keys);
-        open.truncate(MAX_OPEN);
-        entries.truncate(most);
-        Ok(write(wanted, &entries, entries.last()))
+        let last = &entries[most - 1];
+        let page = write(&wanted, &entries, Some(last));
+        wanted.after.clone_from(&last.key);
+        if wanted.has_versions {
+            wanted.after_version.clone_from(&last.version.id);
+        }
+        // A shorter page only tests the access.
+        if most == PAGE {
+            let mut open = self.0.lock();
+            open.insert(0, (wanted, coming));
+            open.truncate(MAX_OPEN);
+        }
+        Ok(page)
     }
 }
 
-fn entries_of(wanted: &Wanted<'_>, key: &str) -> Result<Vec<Entry>> {
-    let all = versions(&walk::place(wanted.bucket, key))?
+/// Starts a thread that lists until its receiver is dropped.
+fn begin(volume: Arc<Volume>, wanted: Wanted, ahead: usize) -> Result<Entries> {
+    let (sender, receiver) = sync_channel(ahead);
+    std::thread::Builder::new().spawn(move || {
+        let ended = list(&volume, &wanted, |entry| {
+            sender.send(Ok(Some(entry))).is_ok()
+        });
+        // Without a receiver, nobody needs the end.
+        sender.send(ended.map(|()| None)).ok();
+    })?;
+    Ok(receiver)
+}
+
+/// Passes the entries to `send`, until that returns `false`.
+fn list(volume: &Volume, wanted: &Wanted, send: impl Fn(Entry) -> bool) -> Result<()> {
+    let Wanted {
+        bucket,
+        prefix,
+        after,
+        ..
+    } = wanted;
+    let mut entries = Vec::new();
+    if !wanted.after_version.is_empty() {
+        let all = entries_of(volume, wanted, after)?.into_iter();
+        entries.extend(
+            all.skip_while(|entry| entry.version.id != wanted.after_version)
+                .skip(1),
+        );
+    }
+    let mut keys = Keys::new(&volume.drives.sets, bucket, prefix, after);
+    while entries.into_iter().all(&send) {
+        let known = keys.plain.len();
+        let key = keys.next()?;
+        for file in &keys.plain[known..] {
+            let text = format!(
+                "keep the directory {bucket}: it has files that are not MinIO objects and were \
+                 not copied, such as {file:?}. `kvfs cp` uploads them"
+            );
+            volume.note(bucket, prefix, text);
+        }
+        let Some(key) = key else { break };
+        entries = entries_of(volume, wanted, &key)?;
+    }
+    Ok(())
+}
+
+fn entries_of(volume: &Volume, wanted: &Wanted, key: &str) -> Result<Vec<Entry>> {
+    let all = volume
+        .listed(&wanted.bucket, &wanted.prefix, key)?
         .into_iter()
         .enumerate();
     let mut all: Vec<_> = all
@@ -96,7 +146,7 @@ fn entries_of(wanted: &Wanted<'_>, key: &str) -> Result<Vec<Entry>> {
         .iter_mut()
         .filter_map(|entry| entry.version.object.as_mut())
     {
-        object.inline = None;
+        object.shards = Vec::new();
         object
             .metadata
             .values_mut()
@@ -106,7 +156,7 @@ fn entries_of(wanted: &Wanted<'_>, key: &str) -> Result<Vec<Entry>> {
 }
 
 /// `last` is the last entry, if there can be further pages.
-fn write(wanted: &Wanted<'_>, entries: &[Entry], last: Option<&Entry>) -> String {
+fn write(wanted: &Wanted, entries: &[Entry], last: Option<&Entry>) -> String {
     let root = if wanted.has_versions {
         "ListVersionsResult"
     } else {
@@ -145,7 +195,7 @@ fn write_entry(
     xml.text("Key", encode(key.as_bytes()));
     xml.text("VersionId", &version.id);
     xml.text("IsLatest", is_latest);
-    xml.text("LastModified", rfc3339(version.modified_ms));
+    xml.text("LastModified", rfc3339(version.modified_ns / 1_000_000));
     let Some(object) = &version.object else {
         return;
     };

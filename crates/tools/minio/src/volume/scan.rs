@@ -1,104 +1,161 @@
 //! Finds all that keeps a volume from being copied whole, before anything is copied.
 
+use std::fmt::Display;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
 
-use anyhow::{Result, bail, ensure};
+use anyhow::{Result, ensure};
+use domain::redundancy::COPIED_BYTES;
 use s3::wire::address::problem_with_name;
-use transfer::Amount;
+use serde::{Deserialize, Serialize};
 
-use super::walk::{self, Keys};
-use super::xl_meta::NULL;
-use super::{Volume, versions};
-
-/// The steps for a volume that only MinIO can read.
-pub const OTHER_WAY: &str = "MinIO's files are unchanged. Copy from the running MinIO instead:
-  1. start MinIO on its volume, and kvfs on a new one
-  2. beside kvfs, set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY to MinIO's root key, and run
-     kvfs import --from http://MINIO:9000 s3://";
+use super::walk::Keys;
+use super::xl_meta::{NULL, Version};
+use super::{OTHER_WAY, Volume};
+use crate::obstacle::{Kind, Obstacle};
 
 /// Maximum number of problems that are named. Further ones are only counted.
-const MAX_NAMED: usize = 20;
+const MAX_NAMED: usize = 1000;
 
-#[derive(Default)]
-struct Problems {
-    named: String,
-    count: usize,
+/// Time in which a running MinIO gets a change to all its drives. It is a guess.
+const SETTLES_IN: Duration = Duration::from_millis(100);
+
+/// The amount to copy. A mark has it as JSON.
+#[derive(Clone, Copy, Default, Deserialize, Serialize)]
+pub(crate) struct Contents {
+    pub versions: u64,
+    pub bytes: u64,
+    /// The part of `bytes` in objects that are too short for stripes.
+    pub small_bytes: u64,
+    /// The fewest parity shards of any object.
+    pub parity: Option<u8>,
 }
 
-impl Problems {
-    fn add(&mut self, name: &str, error: &anyhow::Error) {
-        self.count += 1;
-        if self.count <= MAX_NAMED {
-            let line = format!("{name}: {error:#}");
-            self.named += &format!("\n  {}", line.replace(char::is_control, "?"));
+/// The result of a scan.
+#[derive(Default)]
+pub struct Scan {
+    pub(crate) contents: Contents,
+    /// The number of obstacles that the user skips.
+    pub(crate) skipped: u64,
+    named: String,
+    problems: usize,
+}
+
+impl Scan {
+    /// Fails with all problems, if there are any. `setting` is where the user can skip items.
+    pub fn check(&self, setting: &str) -> Result<()> {
+        let more = match self.problems.saturating_sub(MAX_NAMED) {
+            0 => String::new(),
+            count => format!("\n  and {count} more"),
+        };
+        ensure!(
+            self.problems == 0,
+            "MinIO's volume cannot be copied whole:{}{more}\nTo leave items behind, list their \
+             KIND:NAME in {setting}, with commas. `damaged` stands for all damaged \
+             versions.\n{OTHER_WAY}",
+            self.named
+        );
+        Ok(())
+    }
+
+    pub(crate) fn add_problem(&mut self, problem: impl Display) {
+        self.problems += 1;
+        if self.problems <= MAX_NAMED {
+            let line = format!("{problem:#}").replace(char::is_control, "?");
+            self.named += &format!("\n  {line}");
+        }
+    }
+}
+
+impl Contents {
+    fn add(&mut self, version: &Version) {
+        self.versions += 1;
+        if let Some(object) = &version.object {
+            self.bytes = self.bytes.saturating_add(object.size);
+            if object.size <= COPIED_BYTES {
+                self.small_bytes += object.size;
+            }
+            self.parity = Some(object.parity_shards.min(self.parity.unwrap_or(u8::MAX)));
         }
     }
 }
 
 impl Volume {
-    /// Returns the amount below these buckets and prefixes, or with `None` in the whole volume.
-    /// Fails if any of it cannot be read. Counts the versions in `seen` meanwhile. It blocks.
-    pub fn scan(&self, only: Option<&[(String, String)]>, seen: &AtomicU64) -> Result<Amount> {
+    /// Adds the keys below these buckets and prefixes to `scan`, or with `None` all keys. Counts
+    /// the versions in `seen` meanwhile. It blocks.
+    pub fn scan(
+        &self,
+        mut scan: Scan,
+        only: Option<&[(String, String)]>,
+        seen: &AtomicU64,
+    ) -> Result<Scan> {
         let all = self
             .directories()?
             .into_iter()
             .map(|bucket| (bucket, String::new()));
-        let mut amount = Amount::default();
-        let mut problems = Problems::default();
+        let mut written = self.drives.last_write();
         for (bucket, prefix) in only.map_or_else(|| all.collect(), <[_]>::to_vec) {
-            let settings = self
-                .settings(&bucket)
-                .inspect_err(|error| problems.add(&bucket, error));
-            let has_versions = settings.map_or(true, |settings| {
-                settings.contains_key("VersioningConfigXML")
-            });
-            let mut keys = Keys::new(self.root.join(&bucket), &prefix, "");
-            while let Some(key) = keys.next().transpose() {
-                let checked = key
-                    .as_ref()
-                    .map(|key| self.check_key(&bucket, key, has_versions));
-                match checked {
-                    Ok(Ok(found)) => {
-                        amount.versions += found.versions;
-                        amount.bytes = amount.bytes.saturating_add(found.bytes);
-                        seen.store(amount.versions, Ordering::Relaxed);
-                    }
-                    Ok(Err(error)) => problems.add(&format!("{bucket}/{}", key?), &error),
-                    Err(error) => problems.add(&bucket, error),
+            let has_versions = match self.settings(&bucket) {
+                Ok(settings) => settings.contains_key("VersioningConfigXML"),
+                Err(error) => {
+                    scan.add_problem(error.context(bucket.clone()));
+                    true
                 }
+            };
+            let mut has_ids = false;
+            let mut keys = Keys::new(&self.drives.sets, &bucket, &prefix, "");
+            while let Some(key) = keys.next().transpose() {
+                let Ok(key) = key.inspect_err(|error| scan.add_problem(error)) else {
+                    continue;
+                };
+                let mut versions = self.check_key(&bucket, &key);
+                // A write that is in progress looks like damage.
+                let mut obstacles = versions.iter().filter_map(|found| found.as_ref().err());
+                if obstacles.any(|obstacle| obstacle.kind == Kind::Damaged) {
+                    let now = self.drives.last_write();
+                    if std::mem::replace(&mut written, now) != now {
+                        std::thread::sleep(SETTLES_IN);
+                        versions = self.check_key(&bucket, &key);
+                    }
+                }
+                for version in versions {
+                    match version {
+                        Ok(version) => {
+                            has_ids |= version.id != NULL;
+                            scan.contents.add(&version);
+                        }
+                        Err(obstacle) if self.is_skipped(&obstacle) => {
+                            tracing::warn!("skipping {obstacle}");
+                            scan.skipped += 1;
+                        }
+                        Err(obstacle) => scan.add_problem(obstacle),
+                    }
+                }
+                seen.store(scan.contents.versions, Ordering::Relaxed);
+            }
+            // Without its settings, a bucket would also lose its policy and its lock.
+            if has_ids && !has_versions {
+                scan.add_problem(format!(
+                    "{bucket}: a key has versions, but the settings of its bucket are missing"
+                ));
             }
         }
-
-        let Problems { mut named, count } = problems;
-        if count > MAX_NAMED {
-            named += &format!("\n  and {} more", count - MAX_NAMED);
-        }
-        let root = self.root.display();
-        ensure!(
-            count == 0,
-            "MinIO's volume {root} cannot be copied whole:{named}\n{OTHER_WAY}"
-        );
-        Ok(amount)
+        Ok(scan)
     }
 
-    fn check_key(&self, bucket: &str, key: &str, has_versions: bool) -> Result<Amount> {
+    fn check_key(&self, bucket: &str, key: &str) -> Vec<Result<Version, Obstacle>> {
+        let name = format!("{bucket}/{key}");
         if let Some(problem) = problem_with_name(bucket) {
-            bail!("its bucket cannot have this name here. {problem}");
+            let reason = format!("its bucket cannot have this name here. {problem}");
+            return vec![Err(Obstacle::new(Kind::Object, &name, reason))];
         }
-        let place = walk::place(&self.root.join(bucket), key);
-        let mut amount = Amount::default();
-        for version in versions(&place)? {
-            // Without its settings, a bucket would also lose its policy and its lock.
-            ensure!(
-                has_versions || version.id == NULL,
-                "it has versions, but the settings of its bucket are missing"
-            );
-            if let Some(object) = version.object {
-                object.check(&place)?;
-                amount.bytes = amount.bytes.saturating_add(object.size);
-            }
-            amount.versions += 1;
+        let checked = |mut version: Version| {
+            version.check();
+            version.obstacle(&name).map_or(Ok(version), Err)
+        };
+        match self.versions(bucket, key) {
+            Ok(all) => all.into_iter().map(checked).collect(),
+            Err(error) => vec![Err(Obstacle::new(Kind::Damaged, &name, error))],
         }
-        Ok(amount)
     }
 }

@@ -1,28 +1,31 @@
 //! Handles the requests of an import with the files of a volume. Only this process can send them.
 
 use std::collections::HashMap;
-use std::path::PathBuf;
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, bail};
 use axum::Router;
 use axum::body::Body;
 use axum::extract::{Request, State};
 use axum::response::{IntoResponse, Response};
+use bytes::Bytes;
 use client::Endpoint;
+use futures_util::future::BoxFuture;
+use futures_util::{Stream, TryStreamExt};
 use http::request::Parts;
-use http::{HeaderName, HeaderValue, StatusCode};
+use http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
 use s3::wire::address::Address;
 use s3::wire::query;
 use s3::wire::xml::{NAMESPACE, XmlWriter};
 use server::extension::InMemory;
-use transfer::remote::{Credentials, Remote, Settings};
+use tokio::sync::Semaphore;
+use transfer::remote::{Credentials, Remote, Settings, Shortcut};
 
-use super::content::Blocks;
+use super::Volume;
 use super::listing::{Listings, Wanted};
-use super::xl_meta::{HOLD, MODE, Object, TAGS, UNTIL};
-use super::{Volume, versions, walk};
+use super::xl_meta::{HOLD, MODE, Object, TAGS, UNTIL, Version};
 use crate::policy;
 
 /// Maximum time without a byte. A page of a list reads a thousand files, perhaps over NFS.
@@ -39,24 +42,29 @@ const SUBRESOURCES: [(&str, &str); 7] = [
     ("versioning", "VersioningConfigXML"),
 ];
 
+/// Maximum number of short objects that are read at once. Each has all its `xl.meta` in memory.
+const MAX_READS: usize = 16;
+
 type Query = HashMap<String, String>;
 
 struct Source {
     volume: Arc<Volume>,
     listings: Listings,
+    reads: Semaphore,
 }
 
 impl Volume {
     /// Returns a client for a store with the contents of this volume.
     pub fn remote(self: &Arc<Self>) -> Remote {
-        let source = Source {
+        let source = Arc::new(Source {
             volume: self.clone(),
             listings: Listings::default(),
-        };
-        let router = Router::new().fallback(respond).with_state(Arc::new(source));
-        let endpoint = Endpoint::at(&format!("{}.invalid", self.id), false);
+            reads: Semaphore::new(MAX_READS),
+        });
+        let router = Router::new().fallback(respond).with_state(source.clone());
+        let endpoint = Endpoint::at(&format!("{}.invalid", self.drives.id), false);
         Remote::new(Settings {
-            name: format!("the volume {}", self.root.display()),
+            name: format!("the volume {}", self.shown(" ")),
             endpoint: endpoint.expect("the id has only digits and dashes"),
             connector: Arc::new(InMemory(router)),
             credentials: Credentials::fixed("volume".into(), "unchecked".into()),
@@ -64,6 +72,26 @@ impl Volume {
             is_virtual: Some(false),
             bucket: None,
             timeout: TIMEOUT,
+        })
+        .with_shortcut(source)
+    }
+}
+
+impl Shortcut for Source {
+    fn read(&self, bucket: &str, key: &str, id: &str) -> BoxFuture<'_, Option<(HeaderMap, Bytes)>> {
+        let volume = self.volume.clone();
+        let [bucket, key, id] = [bucket, key, id].map(String::from);
+        let read = move || {
+            let version = find(&volume, &bucket, &key, Some(&id)).ok()??;
+            let object = version
+                .object
+                .filter(|object| object.size <= transfer::remote::SHORT_BYTES)?;
+            let blocks: Result<Vec<_>> = object.read(0..object.size).collect();
+            Some((headers(&object).ok()?, Bytes::from(blocks.ok()?.concat())))
+        };
+        Box::pin(async move {
+            let _permit = self.reads.acquire().await.ok()?;
+            tokio::task::spawn_blocking(read).await.ok()?
         })
     }
 }
@@ -89,12 +117,11 @@ impl Source {
             Address::Bucket(bucket) => (bucket, None),
             Address::Object(bucket, key) => (bucket, Some(text(key.as_bytes().into()))),
         };
-        let directory = self.volume.root.join(bucket.as_str());
-        if !directory.is_dir() {
+        if !self.volume.has_bucket(bucket.as_str()) {
             return Ok(missing("NoSuchBucket"));
         }
         if let Some(key) = key {
-            return version(walk::place(&directory, &key), request, &query);
+            return version(&self.volume, bucket.as_str(), &key, request, &query);
         }
 
         let has_versions = query.contains_key("versions");
@@ -103,18 +130,20 @@ impl Source {
         }
         let given = |name: &str| query.get(name).map_or("", String::as_str);
         let token = text(query::decode(given("continuation-token")));
-        let page = self.listings.page(&Wanted {
-            bucket: &directory,
-            prefix: given("prefix"),
+        let wanted = Wanted {
+            bucket: bucket.as_str().into(),
+            prefix: given("prefix").into(),
             has_versions,
             after: if has_versions {
-                given("key-marker")
+                given("key-marker").into()
             } else {
-                &token
+                token
             },
-            after_version: given("version-id-marker"),
-            most: given("max-keys").parse().ok(),
-        });
+            after_version: given("version-id-marker").into(),
+        };
+        let page = self
+            .listings
+            .page(&self.volume, wanted, given("max-keys").parse().ok());
         Ok(page?.into_response())
     }
 
@@ -151,28 +180,19 @@ impl Source {
     }
 }
 
-/// Handles a request about a version of the key with this directory.
-fn version(place: PathBuf, request: &Parts, query: &Query) -> Result<Response> {
-    if query.contains_key("uploadId") || !place.join(walk::META).try_exists()? {
-        return Ok(missing("NoSuchKey"));
+/// Returns the version with this id, or the newest one. Fails if it is known not to be readable.
+fn find(volume: &Volume, bucket: &str, key: &str, id: Option<&str>) -> Result<Option<Version>> {
+    let mut all = volume.versions(bucket, key)?.into_iter();
+    let found = all.find(|version| id.is_none_or(|id| id == version.id));
+    let name = format!("{bucket}/{key}");
+    if let Some(obstacle) = found.as_ref().and_then(|version| version.obstacle(&name)) {
+        bail!("{obstacle}; --skip-item {} accepts that", obstacle.item());
     }
-    let id = query.get("versionId");
-    let found = versions(&place)?
-        .into_iter()
-        .find(|version| id.is_none_or(|id| *id == version.id));
-    let object = match found.map(|version| version.object) {
-        Some(Some(object)) => object,
-        // A delete marker exists.
-        Some(None) if id.is_some() => return Ok(().into_response()),
-        _ => return Ok(missing("NoSuchKey")),
-    };
-    if let Some(response) = property(&object, query) {
-        return Ok(response);
-    }
-    object.check(&place)?;
+    Ok(found)
+}
 
-    let mut response = Response::new(Body::empty());
-    let headers = response.headers_mut();
+fn headers(object: &Object) -> Result<HeaderMap> {
+    let mut headers = HeaderMap::new();
     for (name, value) in object
         .metadata
         .iter()
@@ -188,6 +208,34 @@ fn version(place: PathBuf, request: &Parts, query: &Query) -> Result<Response> {
     if let Some((name, value)) = &object.checksum {
         headers.insert(*name, value.parse()?);
     }
+    Ok(headers)
+}
+
+/// Handles a request about a version of a key.
+fn version(
+    volume: &Arc<Volume>,
+    bucket: &str,
+    key: &str,
+    request: &Parts,
+    query: &Query,
+) -> Result<Response> {
+    let asked = query.get("versionId").map(String::as_str);
+    let found = find(volume, bucket, key, asked)?;
+    let (id, object) = match found.filter(|_| !query.contains_key("uploadId")) {
+        Some(Version {
+            id,
+            object: Some(object),
+            ..
+        }) => (id, object),
+        // A delete marker exists.
+        Some(_) if asked.is_some() => return Ok(().into_response()),
+        _ => return Ok(missing("NoSuchKey")),
+    };
+    if let Some(response) = property(&object, query) {
+        return Ok(response);
+    }
+
+    let mut headers = headers(&object)?;
     let range = match (query.get("partNumber"), request.headers.get("range")) {
         // Only its length is needed.
         (Some(number), _) => {
@@ -205,8 +253,12 @@ fn version(place: PathBuf, request: &Parts, query: &Query) -> Result<Response> {
         "content-length",
         range.end.saturating_sub(range.start).into(),
     );
-    *response.body_mut() = body(object.read(place, range));
-    Ok(response)
+    let volume = volume.clone();
+    let name = format!("{bucket}/{key}");
+    // The client only sees that the connection breaks. Its next attempt gets the reason.
+    let blocks =
+        blocks(object, range).inspect_err(move |error| volume.note_damage(&name, &id, error));
+    Ok((headers, Body::from_stream(blocks)).into_response())
 }
 
 /// Returns the response if the request is for the tags or a lock.
@@ -233,22 +285,20 @@ fn property(object: &Object, query: &Query) -> Option<Response> {
     )
 }
 
-fn body(blocks: Blocks) -> Body {
-    Body::from_stream(futures_util::stream::try_unfold(
-        blocks,
-        async |mut blocks| {
-            let (block, blocks) = if blocks.is_in_memory() {
-                (blocks.next(), blocks)
-            } else {
-                tokio::task::spawn_blocking(move || (blocks.next(), blocks)).await?
-            };
-            // The client only sees that the connection breaks.
-            let block = block
-                .transpose()
-                .inspect_err(|error| tracing::warn!("{error:#}"))?;
-            anyhow::Ok(block.map(|block| (block, blocks)))
-        },
-    ))
+fn blocks(object: Object, range: Range<u64>) -> impl Stream<Item = Result<Bytes>> + Send {
+    let object = Arc::new(object);
+    let Range { start, end } = range;
+    futures_util::stream::try_unfold(start, move |at| {
+        let object = object.clone();
+        async move {
+            let read = move || object.read(at..end).next().transpose();
+            let block = tokio::task::spawn_blocking(read).await??;
+            anyhow::Ok(block.map(|block| {
+                let next = at + block.len() as u64;
+                (block, next)
+            }))
+        }
+    })
 }
 
 fn document(root: &str, content: impl FnOnce(&mut XmlWriter)) -> Response {

@@ -3,13 +3,17 @@
 //! A key is a directory with the file `xl.meta`. That directory can have further keys below it. So
 //! each name stands for a key and for a prefix, which are sorted apart: `a`, `a.txt`, `a/b`.
 //!
-//! A directory with more than [`WINDOW`] names is read again for each window.
+//! A directory with more than [`WINDOW`] names is read again for each window. The list has
+//! the keys of all drives, also those that only a stale one has.
 
-use std::collections::BinaryHeap;
+use std::collections::BTreeSet;
 use std::fs;
+use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, anyhow};
+
+use super::drives::Set;
 
 /// The file that makes a directory a key.
 pub(crate) const META: &str = "xl.meta";
@@ -18,14 +22,15 @@ pub(crate) const META: &str = "xl.meta";
 const SLASH: &str = "__XLDIR__";
 
 /// Maximum number of names of a directory in memory. Each takes about 100 bytes.
-const WINDOW: usize = 20_000;
+const WINDOW: usize = 100_000;
 
 /// Maximum number of plain files that are named for a bucket.
 const MAX_PLAIN: usize = 5;
 
 /// The keys of a bucket.
-pub(crate) struct Keys {
-    root: PathBuf,
+pub(crate) struct Keys<'a> {
+    sets: &'a [Set],
+    bucket: &'a Path,
     prefix: String,
     /// Keys up to this one are left out.
     after: String,
@@ -33,7 +38,7 @@ pub(crate) struct Keys {
     /// The open directories, the outermost first.
     levels: Vec<Level>,
     /// The first files on the way that MinIO has not written.
-    plain: Vec<PathBuf>,
+    pub plain: Vec<PathBuf>,
 }
 
 /// A key, or with `true` the prefix of further keys.
@@ -55,29 +60,51 @@ pub(crate) fn place(bucket: &Path, key: &str) -> PathBuf {
     }
 }
 
-/// Returns the first files with a prefix that belong to no object of a bucket. It blocks.
-pub(super) fn plain_files(directory: PathBuf, prefix: &str) -> Result<Vec<PathBuf>> {
-    let mut keys = Keys::new(directory, prefix, "");
-    while keys.plain.len() < MAX_PLAIN && keys.next()?.is_some() {}
-    Ok(keys.plain)
+/// Returns whether an error says that there is no such file.
+pub(super) fn is_absent(error: &std::io::Error) -> bool {
+    matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory)
 }
 
-impl Keys {
+/// Visits the entries of a directory on all drives. Fails unless a quorum of each set is readable.
+pub(super) fn read_directories(
+    sets: &[Set],
+    path: &Path,
+    mut visit: impl FnMut(fs::DirEntry) -> Result<()>,
+) -> Result<()> {
+    for set in sets {
+        let mut readable = 0;
+        let mut failure = None;
+        for drive in &set.drives {
+            let directory = drive.root.join(path);
+            let read = match fs::read_dir(&directory) {
+                Ok(mut entries) => entries.try_for_each(|entry| visit(entry?)),
+                Err(error) if is_absent(&error) => Ok(()),
+                Err(error) => Err(error.into()),
+            };
+            match read.with_context(|| format!("reading {}", directory.display())) {
+                Ok(()) => readable += usize::from(!drive.is_healing),
+                Err(error) => failure = Some(error),
+            }
+        }
+        if readable < set.quorum() {
+            return Err(failure.context("too many drives are missing")?);
+        }
+    }
+    Ok(())
+}
+
+impl<'a> Keys<'a> {
     /// Begins a list of the keys that have `prefix` and follow `after`.
-    pub fn new(bucket: PathBuf, prefix: &str, after: &str) -> Self {
+    pub fn new(sets: &'a [Set], bucket: &'a str, prefix: &str, after: &str) -> Self {
         Self {
-            root: bucket,
+            sets,
+            bucket: Path::new(bucket),
             prefix: prefix.into(),
             after: after.into(),
             window: WINDOW,
             levels: vec![Level::new(String::new())],
             plain: Vec::new(),
         }
-    }
-
-    /// Returns whether this list continues like a new one with these arguments.
-    pub fn is_at(&self, bucket: &Path, prefix: &str, after: &str) -> bool {
-        self.root == bucket && self.prefix == prefix && self.after == after
     }
 
     /// Returns the next key. After an error, the list continues behind the directory that has it.
@@ -91,10 +118,9 @@ impl Keys {
             };
             self.levels.push(level);
 
-            let meta = || place(&self.root, &name).join(META);
             if is_prefix {
                 self.levels.push(Level::new(name));
-            } else if is_file(&meta()).with_context(|| format!("reading {}", meta().display()))? {
+            } else if self.may_be_key(&name) {
                 self.after.clone_from(&name);
                 return Ok(Some(name));
             }
@@ -102,25 +128,31 @@ impl Keys {
         Ok(None)
     }
 
+    /// An error counts, so that the reader of the file reports it.
+    fn may_be_key(&self, name: &str) -> bool {
+        let meta = place(self.bucket, name).join(META);
+        let mut drives = self.sets.iter().flat_map(|set| &set.drives);
+        drives.any(|drive| match drive.root.join(&meta).metadata() {
+            Ok(found) => found.is_file(),
+            Err(error) => !is_absent(&error),
+        })
+    }
+
     fn read_window(&mut self, level: &mut Level) -> Result<()> {
         let Some(last) = level.resume.take() else {
             return Ok(());
         };
-        let directory = self.root.join(&level.prefix);
-        let about = || format!("reading {}", directory.display());
-        let mut lowest = BinaryHeap::new();
-        for entry in fs::read_dir(&directory).with_context(about)? {
-            let entry = entry.with_context(about)?;
-            let kind = entry.file_type().with_context(about)?;
+        let directory = self.bucket.join(&level.prefix);
+        let mut lowest = BTreeSet::new();
+        read_directories(self.sets, &directory, |entry| {
+            let kind = entry.file_type()?;
             // MinIO follows links. One that leads nowhere may be a disk that is not mounted.
-            if !(kind.is_dir()
-                || kind.is_symlink() && entry.path().metadata().with_context(about)?.is_dir())
-            {
+            if !(kind.is_dir() || kind.is_symlink() && entry.path().metadata()?.is_dir()) {
                 let path = format!("{}{}", level.prefix, entry.file_name().to_string_lossy());
                 if path.starts_with(&self.prefix) {
                     self.note_file(&entry);
                 }
-                continue;
+                return Ok(());
             }
             let name = entry.file_name().into_string();
             let name =
@@ -131,19 +163,19 @@ impl Keys {
                 .map_or_else(|| path.clone(), |stem| format!("{stem}/"));
             for name in [(key, false), (path + "/", true)] {
                 if name > last && self.may_have_keys(&name) {
-                    lowest.push(name);
+                    lowest.insert(name);
                 }
                 if lowest.len() > self.window {
-                    lowest.pop();
+                    lowest.pop_last();
                 }
             }
-        }
+            Ok(())
+        })?;
         level.resume = lowest
-            .peek()
+            .last()
             .filter(|_| lowest.len() == self.window)
             .cloned();
-        level.names = lowest.into_sorted_vec();
-        level.names.reverse();
+        level.names = lowest.into_iter().rev().collect();
         Ok(())
     }
 
@@ -175,25 +207,28 @@ impl Level {
     }
 }
 
-fn is_file(path: &Path) -> std::io::Result<bool> {
-    match path.metadata() {
-        Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(false),
-        found => Ok(found?.is_file()),
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::volume::drives::Drive;
 
     #[test]
     fn keys_come_in_byte_order_from_any_place_and_with_any_window() {
         let all = [
             "a", "a.txt", "a/", "a/b", "a/b/c", "a0", "b/x/y", "b/x0", "ä",
         ];
-        let bucket = tempfile::tempdir().unwrap();
-        for key in all {
-            let place = place(bucket.path(), key);
+        let home = tempfile::tempdir().unwrap();
+        let drives = ["1", "2"].map(|name| Drive {
+            root: home.path().join(name),
+            is_healing: false,
+        });
+        let sets = [Set {
+            size: 2,
+            drives: drives.to_vec(),
+        }];
+        // The first keys are on both drives.
+        for (key, drive) in all.iter().chain(&all[..3]).zip(drives.iter().cycle()) {
+            let place = place(&drive.root.join("bucket"), key);
             fs::create_dir_all(place.join("0a-parts")).unwrap();
             fs::write(place.join(META), "").unwrap();
         }
@@ -206,7 +241,7 @@ mod tests {
             {
                 let mut keys = Keys {
                     window,
-                    ..Keys::new(bucket.path().into(), prefix, after)
+                    ..Keys::new(&sets, "bucket", prefix, after)
                 };
                 let found: Vec<_> = std::iter::from_fn(|| keys.next().unwrap()).collect();
                 let expected: Vec<_> = all

@@ -8,6 +8,7 @@
 //! All but the first eight bytes and the byte 1 is MessagePack. The newest version comes first.
 
 use std::collections::{BTreeMap, HashMap};
+use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, bail, ensure};
 use base64::Engine;
@@ -31,12 +32,17 @@ const MAX_DEPTH: usize = 16;
 /// The longest block, in bytes. MinIO writes 1 MiB.
 const MAX_BLOCK: u64 = 64 << 20;
 
+/// Maximum number of shards. MinIO's sets have up to 16 drives.
+const MAX_SHARDS: u64 = 32;
+
 /// A version or a delete marker.
 pub(crate) struct Version {
     pub id: String,
-    pub modified_ms: u64,
+    pub modified_ns: u64,
     /// `None` for a delete marker.
     pub object: Option<Object>,
+    /// Why it cannot be read, or may be deleted. One file does not show that.
+    pub damage: Option<String>,
 }
 
 /// The content and the metadata of a version.
@@ -49,12 +55,22 @@ pub(crate) struct Object {
     /// The number and the length of each part.
     pub parts: Vec<(u64, u64)>,
     pub block_bytes: u64,
-    /// The name of the directory with the parts.
-    pub directory: String,
-    /// The only part, if it is in this file.
-    pub inline: Option<Bytes>,
+    pub data_shards: u8,
+    pub parity_shards: u8,
+    /// One for each drive that has the version, in the order of their indexes.
+    pub shards: Vec<Shard>,
     /// Why the stored bytes are not those of the object.
     pub obstacle: Option<&'static str>,
+}
+
+/// The share of one drive in a version.
+pub(crate) struct Shard {
+    /// It counts from 0, and the data comes before the parity.
+    pub index: u8,
+    /// The directory with the parts.
+    pub directory: PathBuf,
+    /// The only part, if it is in `xl.meta`.
+    pub inline: Option<Bytes>,
 }
 
 impl Object {
@@ -68,8 +84,8 @@ impl Object {
     }
 }
 
-/// Returns the versions in a file, the newest first.
-pub(crate) fn parse(file: &Bytes) -> Result<Vec<Version>> {
+/// Returns the versions in the file of the directory `place`, the newest first.
+pub(crate) fn parse(file: &Bytes, place: &Path) -> Result<Vec<Version>> {
     let mut rest = file
         .strip_prefix(b"XL2 \x01\x00\x03\x00")
         .context("it does not begin like version 1.3 of the format")?;
@@ -98,7 +114,7 @@ pub(crate) fn parse(file: &Bytes) -> Result<Vec<Version>> {
         next(&mut listed)?;
         let map = next(&mut listed)?;
         let mut map = bytes(&map).context("a version is not binary")?;
-        versions.extend(version(file, &next(&mut map)?, &inline)?);
+        versions.extend(version(file, place, &next(&mut map)?, &inline)?);
     }
     Ok(versions)
 }
@@ -118,6 +134,7 @@ pub(crate) fn entries<'a>(map: &'a ValueRef<'a>) -> impl Iterator<Item = (&'a [u
 /// Returns `None` for the record of an object that is already deleted from a remote tier.
 fn version(
     file: &Bytes,
+    place: &Path,
     map: &ValueRef<'_>,
     inline: &HashMap<&[u8], &[u8]>,
 ) -> Result<Option<Version>> {
@@ -143,27 +160,32 @@ fn version(
             .map(|_| "in a remote tier")
     };
     let inline = inline.get(id.as_bytes()).map(|bytes| file.slice_ref(bytes));
-    let object = (!is_marker).then(|| object(file, map)).transpose()?;
+    let object = (!is_marker)
+        .then(|| object(file, place, map, inline))
+        .transpose()?;
     let object = object.map(|object| Object {
         checksum: system
             .get("x-minio-internal-crc")
             .and_then(|bytes| checksum(bytes, &object)),
-        inline,
         obstacle,
         ..object
     });
-    let modified_ms = number(map, "MTime")? / 1_000_000;
     Ok(Some(Version {
         id,
-        modified_ms,
+        modified_ns: number(map, "MTime")?,
         object,
+        damage: None,
     }))
 }
 
-fn object(file: &Bytes, map: &ValueRef<'_>) -> Result<Object> {
+fn object(file: &Bytes, place: &Path, map: &ValueRef<'_>, inline: Option<Bytes>) -> Result<Object> {
+    let data = number(map, "EcM")?;
+    let parity = number(map, "EcN")?;
+    let index = number(map, "EcIndex")?;
+    let shards = data.saturating_add(parity);
     ensure!(
-        number(map, "EcM")? == 1,
-        "it belongs to a set of several drives"
+        data > 0 && shards <= MAX_SHARDS && (1..=shards).contains(&index),
+        "it has shard {index} of {data}+{parity}"
     );
     let numbers = |name: &str| -> Result<Vec<u64>> {
         let items = field(map, name)?.as_array().map_or(&[][..], |items| items);
@@ -183,36 +205,47 @@ fn object(file: &Bytes, map: &ValueRef<'_>) -> Result<Object> {
         (1..=MAX_BLOCK).contains(&block_bytes),
         "it has blocks of {block_bytes} bytes"
     );
+    let shard = Shard {
+        index: index as u8 - 1,
+        directory: place.join(uuid(map, "DDir")?),
+        inline: inline.filter(|bytes| !bytes.is_empty() && lengths.len() == 1),
+    };
     Ok(Object {
         size,
         metadata: lower_case(file, field(map, "MetaUsr")?),
         checksum: None,
         parts: part_numbers.into_iter().zip(lengths).collect(),
         block_bytes,
-        directory: uuid(map, "DDir")?,
-        inline: None,
+        data_shards: data as u8,
+        parity_shards: parity as u8,
+        shards: vec![shard],
         obstacle: None,
     })
 }
 
-/// Returns a checksum. It is stored as flags for its kind, and the digest. The flags `0xc0` mean
-/// that it was computed from those of the parts. A copy in one part can still have such a one.
+/// Returns a checksum. It is stored as a varint with flags, and the digest. The flag `0x40` means a
+/// multipart upload, and `0x200` that the digest is still one of all bytes, as any CRC-64 is.
 fn checksum(stored: &[u8], object: &Object) -> Option<(&'static str, String)> {
-    let has_parts = object.text("etag").contains('-');
-    let (kind, digest) = match stored {
-        [flags, 1, rest @ ..] if flags & 0xc0 == 0xc0 && has_parts => (flags & 0x3f, rest),
-        [flags, rest @ ..] if !has_parts => (*flags, rest),
+    let (flags, digest) = match stored {
+        [low @ 0..0x80, rest @ ..] => (u16::from(*low), rest),
+        [low, high @ 0..0x80, rest @ ..] => (u16::from(low & 0x7f) | (u16::from(*high) << 7), rest),
         _ => return None,
     };
-    let (header, length) = match kind {
+    let is_composite = flags & 0x340 == 0x40;
+    // A copy in one part keeps the checksum of the original's parts, which no longer fits.
+    if is_composite && !object.text("etag").contains('-') {
+        return None;
+    }
+    let (header, length) = match flags & 0x11e {
         0x02 => ("x-amz-checksum-sha256", 32),
         0x04 => ("x-amz-checksum-sha1", 20),
         0x08 => ("x-amz-checksum-crc32", 4),
         0x10 => ("x-amz-checksum-crc32c", 4),
+        0x100 => ("x-amz-checksum-crc64nvme", 8),
         _ => return None,
     };
     let mut value = STANDARD.encode(digest.get(..length)?);
-    if has_parts {
+    if is_composite {
         value += &format!("-{}", object.parts.len());
     }
     Some((header, value))
@@ -237,11 +270,11 @@ fn pairs<'m, 'a>(map: &'m ValueRef<'a>) -> &'m [(ValueRef<'a>, ValueRef<'a>)] {
     }
 }
 
-fn field<'m, 'a>(map: &'m ValueRef<'a>, name: &str) -> Result<&'m ValueRef<'a>> {
+pub(super) fn field<'m, 'a>(map: &'m ValueRef<'a>, name: &str) -> Result<&'m ValueRef<'a>> {
     let found = pairs(map)
         .iter()
         .find(|(key, _)| bytes(key) == Some(name.as_bytes()));
-    Ok(&found.with_context(|| format!("a version has no {name}"))?.1)
+    Ok(&found.with_context(|| format!("it has no {name}"))?.1)
 }
 
 fn number(map: &ValueRef<'_>, name: &str) -> Result<u64> {

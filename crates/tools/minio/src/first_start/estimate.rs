@@ -1,0 +1,180 @@
+//! Predicts the space and the time of a copy, and the losses that the new store survives.
+
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use anyhow::{Context, Result, ensure};
+use api::Disk;
+use api::disk::Space;
+use bootstrap::RealDisk;
+use domain::capacity::{self, Layout};
+use domain::redundancy::StoreRedundancy;
+use transfer::Amount;
+
+use crate::volume::Contents;
+
+/// The space of a version besides its bytes: its rows, the log, and their backups. It is a guess.
+const VERSION_BYTES: u64 = 4096;
+
+/// The assumed rates of a copy. Once it runs, only their ratio matters.
+pub(super) const VERSIONS_PER_S: u64 = 1000;
+pub(super) const MIB_PER_S: u64 = 100;
+
+/// The default of a server.
+const COPIES: u8 = 3;
+
+/// The places of the new store. They need not exist yet.
+#[derive(Clone)]
+pub(crate) struct Target {
+    pub disks: Vec<PathBuf>,
+    pub data_dir: PathBuf,
+    /// The value of `KVFS_REDUNDANCY`, which may be empty.
+    pub redundancy: String,
+}
+
+/// The space on all disks together, in bytes.
+pub(super) struct Room {
+    pub needed: u64,
+    pub free: u64,
+    /// How the store is less safe than MinIO was.
+    pub warnings: Vec<String>,
+}
+
+impl Target {
+    /// Returns the space for `contents`, of which earlier starts have copied `stored`.
+    pub(super) fn room(&self, contents: Contents, stored: Amount) -> Result<Room> {
+        let metadata = contents.versions.saturating_sub(stored.versions) * VERSION_BYTES;
+        let of_metadata = space(&self.data_dir)?;
+        let mut disks = Vec::new();
+        for path in &self.disks {
+            let space = space(path)?;
+            // A data node keeps this much free.
+            let mut reserve = (1_u64 << 30).clamp(space.total / 50, space.total / 10);
+            if space.device == of_metadata.device {
+                reserve += metadata;
+            }
+            disks.push(capacity::Disk {
+                domain: String::new(),
+                device: Some(space.device),
+                weight: capacity::weight(space.total),
+                room_bytes: Some(space.free.saturating_sub(reserve)),
+            });
+        }
+        // The server refuses a value that is neither.
+        let of_store = self.redundancy.parse().unwrap_or(StoreRedundancy::Auto);
+        let named = self.redundancy.parse::<domain::Scheme>().ok();
+        let layout = Layout {
+            disks: &disks,
+            scheme: named.or(of_store.scheme(&[disks.len()])),
+            copies: COPIES,
+            quorum: 1,
+        };
+
+        let protection = layout.protection();
+        let overhead = protection.files as f64 / protection.needed() as f64;
+        let copies = disks.len().min(layout.chunk_copies().into()) as f64;
+        let whole = contents.small_bytes as f64 * copies
+            + (contents.bytes - contents.small_bytes) as f64 * overhead;
+        let share =
+            contents.bytes.saturating_sub(stored.bytes) as f64 / contents.bytes.max(1) as f64;
+        let free = (layout.fill().protected_bytes as f64 * overhead) as u64;
+        Ok(Room {
+            needed: ((whole * share) as u64).saturating_add(metadata),
+            // Room on other disks is of no use if the metadata does not fit.
+            free: if metadata > of_metadata.free {
+                of_metadata.free
+            } else {
+                free + metadata
+            },
+            warnings: self.warnings(protection.disks, contents.parity.unwrap_or(0).into()),
+        })
+    }
+
+    fn warnings(&self, ours: usize, theirs: usize) -> Vec<String> {
+        let mut warnings = Vec::new();
+        if ours < theirs {
+            warnings.push(format!(
+                "MinIO survived the loss of {theirs} drives in each set, and this store survives \
+                 {ours} in all. That depends on KVFS_REDUNDANCY, and on the number of devices"
+            ));
+        }
+        if self.disks.len() > 1 {
+            warnings.push(format!(
+                "the metadata is only in {}. If that drive fails, a recovery from the other disks \
+                 loses the changes since the last backup",
+                self.data_dir.display()
+            ));
+        }
+        warnings
+    }
+}
+
+impl Room {
+    /// Fails unless the copy fits.
+    pub fn check(&self) -> Result<()> {
+        ensure!(
+            self.needed <= self.free,
+            "the copy needs {} MiB of free space, and {} MiB are usable. Enlarge the drives, mount \
+             a new one at .kvfs in each, or start kvfs on new disks and run `kvfs import \
+             --from-dir DRIVES s3://`",
+            self.needed.div_ceil(1 << 20),
+            self.free >> 20
+        );
+        Ok(())
+    }
+}
+
+/// Returns the seconds for an amount at the assumed rates.
+pub(super) fn seconds(versions: u64, bytes: u64) -> f64 {
+    versions as f64 / VERSIONS_PER_S as f64 + bytes as f64 / (MIB_PER_S << 20) as f64
+}
+
+/// Returns a time for a message.
+pub(super) fn rounded(seconds: f64) -> String {
+    let unit = if seconds < 120.0 { 1.0 } else { 60.0 };
+    let whole = (seconds / unit).ceil().max(1.0) * unit;
+    bootstrap::durations::show(Duration::from_secs(whole as u64))
+}
+
+/// Describes a copy that has `moved` this much in `elapsed`, and `passed` what was there already.
+pub(super) fn progress(all: Contents, moved: Amount, passed: Amount, elapsed: Duration) -> String {
+    let versions = all.versions.min(moved.versions + passed.versions);
+    let bytes = all.bytes.min(moved.bytes + passed.bytes);
+    let mut left = seconds(all.versions - versions, all.bytes - bytes);
+    let done = seconds(moved.versions, moved.bytes);
+    if done > 0.0 {
+        left *= elapsed.as_secs_f64() / done;
+    }
+    format!(
+        "copying MinIO's volume: {versions} of {} versions, {} of {} MiB, about {} left",
+        all.versions,
+        bytes >> 20,
+        all.bytes >> 20,
+        rounded(left)
+    )
+}
+
+fn space(path: &Path) -> Result<Space> {
+    let existing = path.ancestors().find(|ancestor| ancestor.exists());
+    let space = RealDisk.space(existing.unwrap_or(Path::new(".")));
+    space.with_context(|| format!("reading the free space of {}", path.display()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn earlier_starts_do_not_count_for_the_rate() {
+        let all = Contents {
+            versions: 10_000,
+            ..Contents::default()
+        };
+        let amount = |versions| Amount { versions, bytes: 0 };
+        let line = progress(all, amount(1000), amount(6000), Duration::from_secs(10));
+        assert!(
+            line.contains("7000 of") && line.ends_with("about 30s left"),
+            "{line}"
+        );
+    }
+}

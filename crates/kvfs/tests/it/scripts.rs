@@ -24,10 +24,12 @@ pub const BENCHMARK: Need = Need::Variable(needs::BINDING_GOALS, "1, as `cargo x
 const WITHIN: Duration = Duration::from_secs(1800);
 
 /// Variables that scripts inherit: the places of programs.
-const INHERITED: [&str; 6] = [
+const INHERITED: [&str; 8] = [
     "PATH",
     "GARAGE",
     "MINIO",
+    "MINIO_OLDEST",
+    "KVFS_LAST_RELEASE_BIN",
     "MINIO_ROOTFS",
     "WEED",
     "TOFU_PLUGINS",
@@ -48,6 +50,8 @@ const WITHOUT_SERVER: &[&str] = &[
     "minio_actions.py",
     "minio_console.py",
     "minio_habits.py",
+    "minio_many.py",
+    "minio_real_drives.py",
     "minio_setups.py",
     "minio_volume.py",
     "mirror_live.py",
@@ -69,6 +73,7 @@ const WITH_ONE_SERVER: &[&str] = &[
     "import_protections.py",
     "import_speed.py",
     "minio_admin.py",
+    "minio_drives.py",
     "minio_first_start.py",
     "minio_guards.py",
     "mirror_round_trip.py",

@@ -6,6 +6,9 @@ use needs::Need;
 
 use crate::scripts::{self, BOTO3, MINIO};
 
+/// The needs of a script that writes MinIO's files itself.
+const WRITER: [Need; 3] = [BOTO3, Need::Python("msgpack"), Need::Python("xxhash")];
+
 #[test]
 #[ignore = "soak test"]
 fn responses_differ_only_as_documented_soak() {
@@ -81,8 +84,54 @@ fn policy_actions_decide_the_same_requests_soak() {
 
 #[test]
 fn volume_is_copied_completely_or_the_start_fails() {
-    let needs = [BOTO3, Need::Python("msgpack"), Need::Python("xxhash")];
-    scenario::run(&needs, scripts::python("minio_first_start.py"));
+    scenario::run(&WRITER, scripts::python("minio_first_start.py"));
+}
+
+#[test]
+fn drives_are_read_by_quorum() {
+    scenario::run(&WRITER, scripts::python("minio_drives.py"));
+}
+
+#[test]
+#[ignore = "soak test"]
+fn drives_of_the_newest_minio_are_equal_soak() {
+    scenario::run(
+        &[BOTO3, MINIO],
+        scripts::python("minio_real_drives.py layouts MINIO"),
+    );
+}
+
+#[test]
+#[ignore = "soak test"]
+fn drives_of_the_oldest_minio_are_equal_soak() {
+    let oldest = Need::Variable("MINIO_OLDEST", "the server of MinIO from August 2023");
+    scenario::run(
+        &[BOTO3, MINIO, oldest],
+        scripts::python("minio_real_drives.py layouts MINIO_OLDEST"),
+    );
+}
+
+#[test]
+#[ignore = "soak test"]
+fn drives_of_a_killed_minio_are_copied_soak() {
+    scenario::run(
+        &[BOTO3, MINIO],
+        scripts::python("minio_real_drives.py kills MINIO"),
+    );
+}
+
+#[test]
+#[ignore = "soak test"]
+fn first_start_has_bounded_memory_soak() {
+    scenario::run(&WRITER, scripts::python("minio_many.py memory 500000"));
+}
+
+#[test]
+#[ignore = "soak test"]
+fn first_start_is_twice_as_fast_timed_soak() {
+    let last = Need::Variable("KVFS_LAST_RELEASE_BIN", "the binary of 1db3519");
+    let needs = Vec::from_iter(WRITER.into_iter().chain([last, scripts::BENCHMARK]));
+    scenario::run(&needs, scripts::benchmark("minio_many.py speed 50000"));
 }
 
 #[test]

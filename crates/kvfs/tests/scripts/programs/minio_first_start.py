@@ -1,6 +1,5 @@
 """A new store copies MinIO's volume whole, or does not start. This script writes the volumes itself."""
 import base64
-import hashlib
 import json
 import shutil
 import subprocess
@@ -9,35 +8,12 @@ from pathlib import Path
 
 import msgpack
 import stores
-import xxhash
+from minio_shards import TIME_S, change_byte, write
 from minio_tools import InPlace, hashes, policy, send, status, with_key
 from stores import KVFS, until
 
-BLOCK, TIME_S = 1 << 16, 1_600_000_000
 LONG = bytes(range(256)) * 1000
 FORMAT = {"format": "xl-single", "id": "0a", "xl": {"sets": [["0b"]]}}
-
-
-def write(place, *contents, has_ids=False, system=None):
-    """Writes the versions of a key, the oldest first. `None` is a delete marker."""
-    place.mkdir(parents=True, exist_ok=True)
-    listed, inline = [], {}
-    for nth, content in enumerate(contents):
-        name, directory = uuid.UUID(int=(nth + 1) * has_ids), uuid.UUID(int=100 + nth)
-        fields = dict(ID=name.bytes, MTime=(TIME_S + nth) * 10**9, MetaSys=system or {})
-        if content is not None:
-            fields |= dict(DDir=directory.bytes, EcM=1, EcBSize=BLOCK, PartNums=[1], PartSizes=[len(content)], Size=len(content))
-            fields["MetaUsr"] = {"etag": hashlib.md5(content).hexdigest(), "X-Amz-Tagging": "a=b", "X-Amz-Meta-N": str(nth)}
-            blocks = b"".join(bytes(32) + content[at : at + BLOCK] for at in range(0, len(content), BLOCK))
-            if len(content) < BLOCK:
-                inline[str(name) if has_ids else "null"] = blocks
-            else:
-                (place / str(directory)).mkdir(exist_ok=True)
-                (place / str(directory) / "part.1").write_bytes(blocks)
-        listed[:0] = b"header", msgpack.packb({"DelObj" if content is None else "V2Obj": fields})
-    versions = b"".join(map(msgpack.packb, [3, 3, len(contents), *listed]))
-    head = b"XL2 \1\0\3\0" + msgpack.packb(versions) + msgpack.packb(xxhash.xxh64_intdigest(versions) % 2**32)
-    (place / "xl.meta").write_bytes(head + b"\1" + msgpack.packb(inline))
 
 
 def service_account(name, claims):
@@ -83,12 +59,6 @@ def check(store, many=0):
     assert status(job.get_object, Bucket="docs", Key="a") == 200
 
 
-def change_byte(path, at):
-    content = bytearray(path.read_bytes())
-    content[at] ^= 1
-    path.write_bytes(content)
-
-
 # The versions of one key fill more than a page.
 root = volume("whole", many=1000)
 before = hashes(root)
@@ -112,7 +82,7 @@ FAULTS = {
     "docs/x: it is compressed": lambda root: write(root / "docs/x", b"x", system={"X-Minio-Internal-compression": b"s2"}),
     "docs/x: it is in a remote tier": lambda root: write(root / "docs/x", b"x", system={"x-minio-internal-transition-status": b"complete"}),
     "settings of its bucket are missing": lambda root: shutil.rmtree(root / ".minio.sys/buckets"),
-    "one of 2 drives": lambda root: (root / ".minio.sys/format.json").write_text(json.dumps(FORMAT | {"format": "xl", "xl": {"sets": [["a", "b"]]}})),
+    "1 of its 4 drives": lambda root: (root / ".minio.sys/format.json").write_text(json.dumps(FORMAT | {"format": "xl", "xl": {"this": "a", "sets": [list("abcd")]}})),
     "job/identity.json has an unknown format": lambda root: write(root / IAM / "service-accounts/job/identity.json", json.dumps(service_account("job", {})).encode()),
     "user:ann": lambda root: write(root / IAM / "users/ann/identity.json", b"\1encrypted"),
 }

@@ -21,9 +21,9 @@ ROOT = ("ops@example.org", "root+secret/1")
 
 
 class InPlace:
-    """`minio server DIRECTORY`, with kvfs or with another program."""
+    """`minio server DIRECTORY`, with kvfs or with another program. `drives` are patterns below the directory."""
 
-    def __init__(self, directory, program=None, address=None, **variables):
+    def __init__(self, directory, program=None, address=None, drives=("",), flags=(), **variables):
         if not program:
             program = Path("bin/minio").absolute()
             program.parent.mkdir(exist_ok=True)
@@ -36,7 +36,7 @@ class InPlace:
         self.log = Path(f"{self.directory.name}.log")
         settings = dict(MINIO_ROOT_USER=ROOT[0], MINIO_ROOT_PASSWORD=ROOT[1], MINIO_UPDATE="off", MINIO_CALLHOME_ENABLE="off", MINIO_BROWSER="off")
         self.log.write_text("")
-        command = [program, "server", directory, "--address", address]
+        command = [program, "server", *flags, "--address", address, *(self.directory / it for it in drives)]
         self.process = start_server(command, log=self.log, env=settings | variables | {"HOME": os.getcwd(), "PATH": os.environ["PATH"]})
 
     def __enter__(self):
@@ -52,8 +52,9 @@ class InPlace:
         return self.log.read_text()
 
     def is_live(self):
+        """Returns whether both health checks pass. During a copy, only `live` does."""
         with contextlib.suppress(OSError):
-            return send(f"{self.store.url}/minio/health/live")[0] == 200
+            return send(f"{self.store.url}/minio/health/live")[0] == send(f"{self.store.url}/minio/health/ready")[0] == 200
         return False
 
     def ready(self):

@@ -171,11 +171,12 @@ progress = []
 for nth in range(KILLS):
     with InPlace("volume", address=ADDRESS) as server:
         # The first kills hit the creation of the store, the scan and the users.
-        line = ["", "an access key was registered", "checking MinIO's volume", "copying MinIO's volume"][min(nth, 3)]
+        line = ["", "an access key was registered", "ing MinIO's volume", "copying MinIO's volume"][min(nth, 3)]
         until(lambda server=server, line=line: server.output() and line in server.output())
         if nth > 3:
             until(lambda server=server, goal=OBJECTS * (nth - 3) // KILLS: copied(server) >= goal or server.is_live())
             assert not server.is_live() and send(f"{server.store.url}/plain/folder/inner")[0] == 503
+            assert send(f"{server.store.url}/minio/health/live")[0] == 200 and "checking MinIO's volume" not in server.output()
             progress.append(copied(server))
 with InPlace("volume", address=ADDRESS) as server:
     assert_same(expected, view(server.ready()))

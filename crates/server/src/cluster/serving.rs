@@ -178,20 +178,21 @@ impl Serving {
         Ok(())
     }
 
-    /// Waits for a moment until the leader has seen the open disks. Its last probe may have come
-    /// while they were opened, and the status would call objects unreadable that are served.
+    /// Waits for a moment until the disks are open, and the leader has seen that. Otherwise a ready
+    /// server would fail gets, or the status would call objects unreadable that it serves.
     async fn until_disks_are_probed(&self, objects: &Objects) {
         let disks = &self.state.disks;
         let is_awaited = |node: &NodeView| {
-            node.health != Health::Up
-                && disks.fault(&node.addr).is_none()
-                && (disks.stamp(&node.addr))
-                    .is_some_and(|own| node.incarnation == Some(own.incarnation))
+            let is_coming = match disks.stamp(&node.addr) {
+                Some(own) => node.health != Health::Up && node.incarnation == Some(own.incarnation),
+                None => node.health == Health::Suspect && disks.router(&node.addr).is_some(),
+            };
+            is_coming && disks.fault(&node.addr).is_none()
         };
         let mut views = objects.views();
         let probed =
             views.wait_for(|view| !view.nodes.is_empty() && !view.nodes.iter().any(is_awaited));
-        tokio::time::timeout(STEP_TIMEOUT, probed).await.ok();
+        tokio::time::timeout(3 * STEP_TIMEOUT, probed).await.ok();
     }
 
     /// Waits for the key service, if there is one. The disks and the vote of this server already

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use anyhow::{Context, Result};
 use api::Metadata;
 use axum::Router;
+use bootstrap::respond::{Respond, Service};
 use bootstrap::admin_router::AdminAuth;
 use bootstrap::seal::Sealer;
 use bootstrap::{Secret, secrets};
@@ -186,7 +187,7 @@ impl<'a> Start<'a> {
     }
 
     /// Returns the paths of the highest part that this process has.
-    fn router(&self, gateway: Option<&Gateway<'_>>) -> Router {
+    fn router(&self, gateway: Option<&Gateway<'_>>) -> Service {
         let config = &self.process.config;
         match (gateway, self.process.mode.get()) {
             (Some(gateway), _) => {
@@ -209,9 +210,9 @@ impl<'a> Start<'a> {
                 let front = PathRouter::new(self.coordinator_router.clone())
                     .with("/healthz", health.clone())
                     .with("/readyz", health);
-                with_group_routes(front, self.platform, mode, self.secret).router()
+                with_group_routes(front, self.platform, mode, self.secret).into_service()
             }
-            (None, None) => self.node_routers.first().cloned().unwrap_or_default(),
+            (None, None) => self.node_routers.first().cloned().unwrap_or_default().into_service(),
         }
     }
 

@@ -9,7 +9,7 @@ use admin::traffic::{Api, ByteCounters, Traffic};
 use admin::{Audited, Gate, KeyService, Local, OtherServers};
 use api::Metadata;
 use axum::Router;
-use bootstrap::respond::Respond;
+use bootstrap::respond::{Respond, Service};
 use bootstrap::{Secret, audit};
 use client::{ExternalClient, Http, HttpAdmin};
 use edge::{Auth, Counts, Edge, UrlKeys};
@@ -60,7 +60,7 @@ pub struct Gateway<'a> {
     pub local: Arc<Local>,
     /// The native API, which also has the health checks.
     pub native: Router,
-    pub s3: Router,
+    pub s3: Service,
     deferred_native: DeferredRouter,
     deferred_s3: DeferredRouter,
 }
@@ -115,7 +115,7 @@ impl<'a> Gateway<'a> {
             providers: Some(providers.clone()),
             requests: Arc::default(),
         };
-        let mut s3 = s3::front::router(front.clone());
+        let mut s3 = s3::front::service(front.clone());
         let local = Arc::new(Local {
             requests: front.requests.clone(),
             traffic: Traffic::new(clock.clone()),
@@ -133,7 +133,7 @@ impl<'a> Gateway<'a> {
         let loops = &process.loops;
         loops.spawn("KMS keys", objects.follow_named_keys());
         if let Some(primary) = &settings.writes_go_to {
-            s3 = read_only(s3, primary.clone());
+            s3 = read_only(s3.into_router(), primary.clone()).into_service();
         } else {
             let notifier = Notifier {
                 store: Arc::downgrade(&buckets),
@@ -172,7 +172,7 @@ impl<'a> Gateway<'a> {
         &self,
         administration: Option<Administration>,
         add: impl FnOnce(PathRouter) -> PathRouter,
-    ) -> Router {
+    ) -> Service {
         let bytes = ByteCounters::register(&self.process.metrics);
         let s3 = bytes.counting(Api::S3, self.deferred_s3.clone());
         let native = bytes.counting(Api::Native, self.deferred_native.clone());
@@ -187,7 +187,7 @@ impl<'a> Gateway<'a> {
         let console = self.console(administration.as_ref().map(|admin| &admin.token));
         let front = match administration {
             Some(administration) => self.administered(front, administration, bytes),
-            None => front.router(),
+            None => front.into_service(),
         };
 
         let next = if self.settings.has_console {
@@ -199,20 +199,20 @@ impl<'a> Gateway<'a> {
             return next;
         };
         let clock = self.platform.clock.clone();
-        Audited { next, audit, clock }.into_router()
+        Audited { next, audit, clock }.into_service()
     }
 
     /// Adds the admin endpoints of a gateway, and starts the loops behind them.
-    fn administered(&self, front: PathRouter, with: Administration, bytes: ByteCounters) -> Router {
+    fn administered(&self, front: PathRouter, with: Administration, bytes: ByteCounters) -> Service {
         let token = with.token;
         let named_keys = KeyService {
             objects: self.objects.clone(),
             is_secret_with_data: with.is_secret_with_data,
         };
         let gated = |next: PathRouter| {
-            Gate::new(next, self.front.clone(), named_keys.clone(), token.clone()).into_router()
+            Gate::new(next, self.front.clone(), named_keys.clone(), token.clone()).into_service()
         };
-        let inner = gated(front.clone());
+        let inner = gated(front.clone()).into_router();
         let http = Http::new(
             Arc::new(InMemory(inner.clone())),
             self.platform.clock.clone(),

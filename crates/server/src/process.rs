@@ -8,6 +8,7 @@ use anyhow::{Context, Result};
 use api::poison::{EXIT_POISONED, EXIT_TRY_AGAIN};
 use api::{Metadata, routes};
 use axum::Router;
+use bootstrap::respond::Respond;
 use bootstrap::access_log::{self, Verbosity};
 use bootstrap::admin_router::AdminAuth;
 use bootstrap::client_file::FIRST_KID;
@@ -132,7 +133,7 @@ impl Process {
         platform: &Platform,
         port: Port,
         server: Server,
-        router: Router,
+        router: impl Respond,
     ) {
         let verbosity = match (&port, &self.config.peers) {
             (Port::Cluster, _) => Verbosity::ForClients,
@@ -450,7 +451,7 @@ struct Listeners {
 }
 
 impl Listeners {
-    fn run(&self, server: Server, router: Router, limits: ServerOptions) {
+    fn run(&self, server: Server, router: impl Respond, limits: ServerOptions) {
         self.tasks.spawn(
             "listener",
             server.run(router, limits, self.shutdown.clone()),

@@ -9,12 +9,11 @@ use api::Clock;
 use api::caller::{AdminRight, UsedKey};
 use api::endpoints::{self, Route};
 use api::routes::{ADMIN_PREFIX, COORD_ADMIN_PREFIX, CallerName};
-use axum::Router;
 use axum::extract::Request;
 use axum::http::{Method, StatusCode};
 use axum::response::Response;
 use bootstrap::audit::{Action, Audit, reserve, to_its_end};
-use bootstrap::respond::Respond;
+use bootstrap::respond::{Respond, Service};
 use futures_util::future::BoxFuture;
 
 use crate::gate::Subject;
@@ -26,7 +25,7 @@ const MAX_PATH: usize = 200;
 #[derive(Clone)]
 #[expect(missing_docs)]
 pub struct Audited {
-    pub next: Router,
+    pub next: Service,
     pub audit: Audit,
     pub clock: Arc<dyn Clock>,
 }

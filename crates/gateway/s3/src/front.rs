@@ -32,12 +32,13 @@ use ::objects::KeyCheck;
 use api::routes::OperationName;
 use api::shares::Shares;
 use api::{Clock, request_id};
-use axum::Router;
 use axum::body::Body;
-use axum::extract::{Request, State};
+use axum::extract::Request;
 use axum::http::{HeaderValue, Method, StatusCode, header};
 use axum::response::Response;
 use bootstrap::audit::{Audit, Unwritable, reserve, to_its_end};
+use bootstrap::respond::{Respond, Service};
+use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 
 use crate::cluster::Cluster;
@@ -131,26 +132,30 @@ struct Listener {
     turn: tokio::sync::Mutex<()>,
 }
 
-/// Returns the router of an S3 listener. It responds to every path.
-pub fn router(front: S3Service) -> Router {
-    Router::new()
-        .fallback(accept)
-        .with_state(Arc::new(Listener {
-            front,
-            documents: DocumentBudget::default(),
-            watchers: Shares::new(MAX_WATCHERS),
-            turn: tokio::sync::Mutex::default(),
-        }))
+/// Returns an S3 listener. It responds to every path.
+pub fn service(front: S3Service) -> Service {
+    Arc::new(SharedListener(Arc::new(Listener {
+        front,
+        documents: DocumentBudget::default(),
+        watchers: Shares::new(MAX_WATCHERS),
+        turn: tokio::sync::Mutex::default(),
+    })))
 }
 
-async fn accept(State(listener): State<Arc<Listener>>, request: Request) -> Response {
-    if listener.front.audit.is_none() {
-        return handle(listener, request).await;
+/// An audited request outlives its connection, so it needs a share of the listener.
+struct SharedListener(Arc<Listener>);
+
+impl Respond for SharedListener {
+    fn respond(&self, request: Request) -> BoxFuture<'_, Response> {
+        if self.0.front.audit.is_none() {
+            return Box::pin(handle(&self.0, request));
+        }
+        let listener = self.0.clone();
+        Box::pin(to_its_end(async move { handle(&listener, request).await }))
     }
-    Box::pin(to_its_end(handle(listener, request))).await
 }
 
-async fn handle(listener: Arc<Listener>, request: Request) -> Response {
+async fn handle(listener: &Listener, request: Request) -> Response {
     let front = &listener.front;
     let begun = front.clock.monotonic();
     let (parts, body) = request.into_parts();
@@ -174,7 +179,7 @@ async fn handle(listener: Arc<Listener>, request: Request) -> Response {
         }
         Ok(line) => (
             line,
-            respond_to(&listener, &parts, &body, &audit, sites.is_some()).await,
+            respond_to(listener, &parts, &body, &audit, sites.is_some()).await,
         ),
         Err(error) => (None, Err(error.into())),
     };

@@ -8,6 +8,7 @@ mod redirects;
 
 use std::sync::Arc;
 
+use bootstrap::respond::Respond;
 use api::routes::OperationName;
 use api::summary::Reach;
 use axum::Router;
@@ -53,7 +54,7 @@ const OF_OBJECT: [&str; 6] = [
 /// Returns the router of the listener for websites. The bucket is the subdomain of `domain`, or
 /// else the whole host name.
 pub fn router(front: S3Service, domain: Option<String>) -> Router {
-    let s3 = crate::front::router(front.clone());
+    let s3 = crate::front::service(front.clone()).into_router();
     let respond = async |State(sites): State<Arc<Sites>>, parts: Parts| {
         let mut response = sites.respond(&parts).await;
         if response.extensions().get::<OperationName>().is_none() {

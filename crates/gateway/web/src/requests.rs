@@ -17,12 +17,13 @@ use api::shares::Shares;
 use api::sign_on::{REVOCATION_MARK, SignOn};
 use api::{Clock, ErrorCode};
 use axum::body::Body;
-use axum::extract::{Request, State};
+use axum::extract::Request;
 use axum::http::uri::PathAndQuery;
 use axum::http::{HeaderMap, HeaderValue, Method, StatusCode, Uri, header};
-use axum::middleware::{Next, from_fn_with_state};
+use bootstrap::respond::{Respond, Service};
+use futures_util::future::BoxFuture;
 use axum::response::{IntoResponse, Response};
-use axum::{Json, Router};
+use axum::Json;
 use domain::sigv4::{AccessKey, Unsigned};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
@@ -91,14 +92,35 @@ pub struct Console {
 }
 
 /// Adds the console to the routes of a gateway.
-pub fn in_front_of(router: Router, console: Console) -> Router {
+pub fn in_front_of(next: impl Respond, console: Console) -> Service {
     let server = Server {
         guesses: guesses::Guesses::default(),
         console,
         archives: Shares::new(archive::MAX_AT_ONCE),
         used_links: Mutex::default(),
     };
-    router.layer(from_fn_with_state(Arc::new(server), handle))
+    Arc::new(Layer {
+        server: Arc::new(server),
+        next: next.into_service(),
+    })
+}
+
+struct Layer {
+    server: Arc<Server>,
+    next: Service,
+}
+
+impl Respond for Layer {
+    fn respond(&self, request: Request) -> BoxFuture<'_, Response> {
+        if self.server.is_bucket(request.headers()) {
+            return self.next.respond(request);
+        }
+        let path = request.uri().path();
+        if path == "/ui" || path.starts_with(PAGE) || path == "/" && is_opened_in_browser(&request) {
+            return Box::pin(handle(self, request));
+        }
+        Box::pin(pass_on(self, request))
+    }
 }
 
 struct Server {
@@ -111,41 +133,37 @@ struct Server {
     used_links: Mutex<VecDeque<String>>,
 }
 
-async fn handle(State(server): State<Arc<Server>>, mut request: Request, next: Next) -> Response {
-    if server.is_bucket(request.headers()) {
-        return next.run(request).await;
+/// Lets the APIs respond, with the credentials that a session stands for.
+async fn pass_on(Layer { server, next }: &Layer, mut request: Request) -> Response {
+    let is_api = request.uri().path().starts_with("/v1/");
+    let has_session = match server.translate(&mut request, is_api).await {
+        Ok(has_session) => has_session,
+        Err(refusal) => return refusal.into_response(),
+    };
+    let mut response = next.respond(request).await;
+    if has_session {
+        // After signing out, the next person at this browser must not find it.
+        let no_store = HeaderValue::from_static("no-store");
+        response.headers_mut().insert(header::CACHE_CONTROL, no_store);
     }
-    let path = request.uri().path();
-    let mut own = match path {
-        "/ui" => redirect(),
-        "/" if is_opened_in_browser(&request) => redirect(),
+    if is_api { response } else { isolated(response) }
+}
+
+/// Responds to a path of the console.
+async fn handle(Layer { server, next }: &Layer, request: Request) -> Response {
+    let mut own = match request.uri().path() {
+        "/ui" | "/" => redirect(),
         SESSION if request.method() == Method::DELETE => {
             let headers = request.headers();
             server.sign_out(headers).await.into_response()
         }
         SESSION => server.sign_in(request).await.into_response(),
         LINK => server.link(request).await.into_response(),
-        ZIP => Box::pin(archive::respond(server, request, next))
+        ZIP => archive::respond(server.clone(), request, next.clone())
             .await
             .into_response(),
         PROVIDER => server.single_sign_on(request).await.into_response(),
-        _ if path.starts_with(PAGE) => page(&request).into_response(),
-        _ => {
-            let is_api = path.starts_with("/v1/");
-            let has_session = match server.translate(&mut request, is_api).await {
-                Ok(has_session) => has_session,
-                Err(refusal) => return refusal.into_response(),
-            };
-            let mut response = next.run(request).await;
-            if has_session {
-                // After signing out, the next person at this browser must not find it.
-                let no_store = HeaderValue::from_static("no-store");
-                response
-                    .headers_mut()
-                    .insert(header::CACHE_CONTROL, no_store);
-            }
-            return if is_api { response } else { isolated(response) };
-        }
+        _ => page(&request).into_response(),
     };
     own.extensions_mut().insert(OperationName("console"));
     own
@@ -180,7 +198,7 @@ fn is_opened_in_browser(request: &Request) -> bool {
 
 /// Adds the header that keeps the scripts of an object away from the console.
 fn isolated(mut response: Response) -> Response {
-    let sandbox = HeaderValue::from_static(SANDBOX);
+    let sandbox = const { HeaderValue::from_static(SANDBOX) };
     let headers = response.headers_mut();
     headers.insert(header::CONTENT_SECURITY_POLICY, sandbox);
     response

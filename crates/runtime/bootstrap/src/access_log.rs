@@ -10,14 +10,14 @@ use api::routes::{
     ADMIN_PREFIX, COORD_RAFT, CallerName, HEADER_LEADER, HEADER_REQUEST_ID, OperationName,
 };
 use api::{Clock, Entropy, request_id};
-use axum::Router;
-use axum::extract::{ConnectInfo, Request, State};
-use axum::middleware::{Next, from_fn_with_state};
+use axum::extract::{ConnectInfo, Request};
+use futures_util::future::BoxFuture;
 use axum::response::Response;
 use http::{HeaderMap, HeaderValue, Method, header};
 use http_body::Body as _;
 use tracing::{Instrument, Span};
 
+use crate::respond::{Respond, Service};
 use crate::metrics::{Metrics, operation};
 
 /// The operation of a server that sends another one to the leader. Its status is 503, but it counts
@@ -52,7 +52,7 @@ impl Ids {
         if let Some(parent) = crate::traces::traceparent(headers) {
             return format!("{parent}-{:08x}", number as u32).into();
         }
-        format!("{number:016x}").into()
+        domain::id::hex(&number.to_be_bytes()).into()
     }
 }
 
@@ -73,19 +73,34 @@ pub enum Verbosity {
 /// Bytes are the announced length of the response, or 0 if it is unknown. The time ends when the
 /// body of the response starts.
 pub fn log(
-    inner: Router,
+    inner: impl Respond,
     metrics: Metrics,
     clock: Arc<dyn Clock>,
     entropy: Arc<dyn Entropy>,
     verbosity: Verbosity,
-) -> Router {
+) -> Service {
     let log = AccessLog {
         metrics,
         clock,
         verbosity,
     };
-    let ids = Arc::new(Ids(entropy.u64().into()));
-    inner.layer(from_fn_with_state((log, ids), line))
+    Arc::new(Layer {
+        log,
+        ids: Ids(entropy.u64().into()),
+        next: inner.into_service(),
+    })
+}
+
+struct Layer {
+    log: AccessLog,
+    ids: Ids,
+    next: Service,
+}
+
+impl Respond for Layer {
+    fn respond(&self, request: Request) -> BoxFuture<'_, Response> {
+        Box::pin(line(self, request))
+    }
 }
 
 /// Logs and measures requests. Handlers find it in the extensions of a request with the header
@@ -192,11 +207,7 @@ impl AccessLog {
     }
 }
 
-async fn line(
-    State((log, ids)): State<(AccessLog, Arc<Ids>)>,
-    mut request: Request,
-    next: Next,
-) -> Response {
+async fn line(Layer { log, ids, next }: &Layer, mut request: Request) -> Response {
     let id = ids.take_or_create(request.headers());
     let (method, uri) = (request.method().clone(), request.uri().clone());
     let is_background = log.verbosity == Verbosity::ForClients
@@ -242,7 +253,8 @@ async fn line(
                 || (is_console_poll && response.status().is_success()),
         }
     };
-    let mut response = log.measure(logged, next.run(request), outcome).await;
+    let work = async { next.respond(request).await };
+    let mut response = log.measure(logged, work, outcome).await;
     if let Ok(value) = HeaderValue::from_str(&id) {
         response.headers_mut().insert(HEADER_REQUEST_ID, value);
     }
@@ -289,7 +301,7 @@ mod tests {
     use super::*;
     use crate::{SystemClock, SystemEntropy};
     use axum::body::Body;
-    use tower::ServiceExt;
+    use axum::Router;
 
     #[tokio::test]
     async fn valid_request_ids_are_kept() {
@@ -311,7 +323,7 @@ mod tests {
             if let Ok(value) = HeaderValue::from_bytes(given.as_bytes()) {
                 request.headers_mut().insert(HEADER_REQUEST_ID, value);
             }
-            let reply = router.oneshot(request).await.unwrap();
+            let reply = router.respond(request).await;
             let id = reply.headers()[HEADER_REQUEST_ID].to_str().unwrap();
             assert_eq!(id == given, kept, "{given:?} gave {id:?}");
             assert!(!id.is_empty());

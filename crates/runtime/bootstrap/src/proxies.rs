@@ -14,9 +14,7 @@ mod fuzz;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
-use axum::Router;
-use axum::extract::{ConnectInfo, Request, State};
-use axum::middleware::map_request_with_state;
+use axum::extract::{ConnectInfo, Request};
 use domain::network::Network;
 use http::{HeaderMap, HeaderValue, StatusCode, header};
 
@@ -55,14 +53,6 @@ impl TrustedProxies {
             .map(str::trim)
             .filter(|entry| !entry.is_empty());
         entries.map(Network::parse).collect::<Option<_>>().map(Self)
-    }
-
-    /// Gives `router` the client's address, scheme and host in place of the proxy's.
-    pub(crate) fn in_front_of(&self, router: Router) -> Router {
-        if self.0.is_empty() {
-            return router;
-        }
-        router.layer(map_request_with_state(self.clone(), rewrite))
     }
 
     fn contains(&self, address: IpAddr) -> bool {
@@ -143,13 +133,14 @@ impl Client {
     }
 }
 
-async fn rewrite(
-    State(proxies): State<TrustedProxies>,
-    mut request: Request,
-) -> Result<Request, (StatusCode, String)> {
+/// Gives a request the client's address, scheme and host in place of the proxy's.
+pub(crate) fn rewrite(
+    proxies: &TrustedProxies,
+    request: &mut Request,
+) -> Result<(), (StatusCode, String)> {
     let peer = request.extensions().get::<ConnectInfo<SocketAddr>>();
     if !peer.is_some_and(|peer| proxies.contains(peer.0.ip())) {
-        return Ok(request);
+        return Ok(());
     }
     let claims = proxies.claims(request.headers()).map_err(|what| {
         let text = format!(
@@ -174,7 +165,7 @@ async fn rewrite(
     {
         request.headers_mut().insert(header::HOST, host);
     }
-    Ok(request)
+    Ok(())
 }
 
 /// Returns the entries of all headers with this name, in order.
@@ -238,7 +229,7 @@ mod tests {
         let peer = ConnectInfo(SocketAddr::new(peer.parse().unwrap(), 1));
         let request = request.extension(peer).body(().into()).unwrap();
         let proxies = TrustedProxies::parse("10.0.0.0/8, ::1").unwrap();
-        let Ok(request) = rewrite(State(proxies), request).await else {
+        let Ok(()) = rewrite(&proxies, &mut request) else {
             return "refused".into();
         };
         let client = request.extensions().get::<ConnectInfo<SocketAddr>>();

@@ -14,6 +14,14 @@ pub trait Respond: Send + Sync + 'static {
     /// Returns the response.
     fn respond(&self, request: Request) -> BoxFuture<'_, Response>;
 
+    /// Hides the type, and allows clones.
+    fn into_service(self) -> Service
+    where
+        Self: Sized,
+    {
+        Arc::new(self)
+    }
+
     /// Returns a router that sends all requests here.
     fn into_router(self) -> Router
     where
@@ -22,6 +30,19 @@ pub trait Respond: Send + Sync + 'static {
         let respond =
             async |State(own): State<Arc<Self>>, request: Request| own.respond(request).await;
         Router::new().fallback(respond).with_state(Arc::new(self))
+    }
+}
+
+/// Anything that responds.
+pub type Service = Arc<dyn Respond>;
+
+impl Respond for Service {
+    fn respond(&self, request: Request) -> BoxFuture<'_, Response> {
+        (**self).respond(request)
+    }
+
+    fn into_service(self) -> Service {
+        self
     }
 }
 

@@ -16,14 +16,13 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use api::routes::HEADER_REQUEST_ID;
-use axum::Router;
 use axum::body::Body;
 use axum::extract::ConnectInfo;
 use axum::response::IntoResponse;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use futures_util::stream::{self, BoxStream, StreamExt};
-use http::{Extensions, HeaderValue, Request, Response, StatusCode, Version, header};
+use http::{Extensions, HeaderValue, Method, Request, Response, StatusCode, Version, header};
 use hyper::service::service_fn;
 use hyper::upgrade::Upgraded;
 use hyper_util::rt::{TokioIo, TokioTimer};
@@ -34,12 +33,12 @@ use tokio::sync::Semaphore;
 use tokio_rustls::TlsAcceptor;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
-use tower::ServiceExt;
 
 use crate::half_close::HalfClose;
 use crate::heads::{HeadWatch, Turns};
 use crate::paced::{PacedBody, PacedStream, Slowest, reason_of_cut};
-use crate::proxies::TrustedProxies;
+use crate::proxies::{self, TrustedProxies};
+use crate::respond::{Respond, Service};
 use crate::tls::ServerTls;
 
 /// First byte of a TLS connection.
@@ -191,8 +190,18 @@ impl Server {
     ///
     /// Dropping the future closes all connections.
     pub fn run(
+        self,
+        router: impl Respond,
+        options: ServerOptions,
+        shutdown: CancellationToken,
+    ) -> BoxFuture<'static, ()> {
+        self.accept_all(router.into_service(), options, shutdown)
+    }
+
+    /// Is not generic, so that it is compiled only in this crate.
+    fn accept_all(
         mut self,
-        router: Router,
+        router: Service,
         options: ServerOptions,
         shutdown: CancellationToken,
     ) -> BoxFuture<'static, ()> {
@@ -258,11 +267,10 @@ async fn serve_socket(
     stream: Box<dyn Socket>,
     client: SocketAddr,
     tls: Option<Arc<ServerTls>>,
-    router: Router,
+    router: Service,
     options: ServerOptions,
     shutdown: CancellationToken,
 ) {
-    let router = options.proxies.in_front_of(router);
     // The policies of S3 can depend on the client's address.
     let mut facts = Extensions::new();
     facts.insert(ConnectInfo(client));
@@ -339,17 +347,17 @@ impl Takeover {
 /// the current request first.
 pub async fn serve_stream(
     stream: impl Socket + 'static,
-    router: Router,
+    router: impl Respond,
     options: ServerOptions,
     shutdown: CancellationToken,
 ) {
-    serve_boxed(Box::new(stream), router, options, shutdown).await;
+    serve_boxed(Box::new(stream), router.into_service(), options, shutdown).await;
 }
 
 /// Is not `async`, so that hyper's server is compiled only in this crate.
 fn serve_boxed(
     stream: Box<dyn Socket>,
-    router: Router,
+    router: Service,
     options: ServerOptions,
     shutdown: CancellationToken,
 ) -> BoxFuture<'static, ()> {
@@ -365,7 +373,7 @@ fn serve_boxed(
 /// Does the same as [`serve_stream`], and adds `facts` about the connection to each request.
 async fn serve_with(
     stream: Box<dyn Socket>,
-    router: Router,
+    router: Service,
     facts: Extensions,
     options: ServerOptions,
     shutdown: CancellationToken,
@@ -391,21 +399,27 @@ async fn serve_with(
     let last_id = Arc::new(Mutex::new(None));
     let request_id = last_id.clone();
     let service = service_fn(move |mut request: Request<hyper::body::Incoming>| {
-        request.extensions_mut().extend(facts.clone());
+        let of_hyper = std::mem::replace(request.extensions_mut(), facts.clone());
+        request.extensions_mut().extend(of_hyper);
         if request.headers().contains_key(header::UPGRADE) {
             request.extensions_mut().insert(takeover.clone());
         }
         let (turns, unread) = (turns.clone(), unread.clone());
         turns.step();
         let lacks_interim = expects_continue_without_body(&request) && !interim.queue();
-        let request = request.map(|body| PacedBody::body(body, window, unread.clone()));
+        let mut request = request.map(|body| PacedBody::body(body, window, unread.clone()));
         let may_half_close = options.is_public && request.method().is_safe();
-        let responding = respond_to(router.clone(), request, options.is_public);
+        let admitted = check_host(&request, options.is_public)
+            .and_then(|()| proxies::rewrite(&options.proxies, &mut request));
+        let router = router.clone();
         let handling = handling.clone();
         let request_id = request_id.clone();
         handling.store(may_half_close, Ordering::Relaxed);
         async move {
-            let mut response = responding.await?;
+            let mut response = match admitted {
+                Ok(()) => respond_to(&*router, request).await,
+                Err(refusal) => refusal.into_response(),
+            };
             *request_id.lock() = response.headers().get(HEADER_REQUEST_ID).cloned();
             handling.store(false, Ordering::Relaxed);
             if lacks_interim || unread.get() && response.status().as_u16() >= 400 {
@@ -483,38 +497,40 @@ fn expects_continue_without_body(request: &Request<hyper::body::Incoming>) -> bo
         && http_body::Body::is_end_stream(request.body())
 }
 
-/// Returns the router's response, or 500 if a handler panicked.
-async fn respond_to(
-    router: Router,
-    request: Request<Body>,
-    needs_host: bool,
-) -> Result<Response<Body>, std::convert::Infallible> {
-    if needs_host {
-        let hosts = request.headers().get_all(header::HOST).iter().count();
-        if hosts > 1 || hosts == 0 && request.version() == Version::HTTP_11 {
-            let text = "the request must have exactly one header Host\n";
-            return Ok((StatusCode::BAD_REQUEST, text).into_response());
-        }
+fn check_host(request: &Request<Body>, is_needed: bool) -> Result<(), (StatusCode, String)> {
+    let hosts = request.headers().get_all(header::HOST).iter().count();
+    if is_needed && (hosts > 1 || hosts == 0 && request.version() == Version::HTTP_11) {
+        let text = "the request must have exactly one header Host\n";
+        return Err((StatusCode::BAD_REQUEST, text.into()));
     }
+    Ok(())
+}
 
-    let path = request.uri().path().to_owned();
-    // Continuing after a panic is safe: the router is a clone that is not used again, and shared
-    // state is behind locks that cannot be poisoned.
-    match AssertUnwindSafe(router.oneshot(request))
-        .catch_unwind()
-        .await
-    {
+/// Returns the router's response, or 500 if a handler panicked.
+async fn respond_to(router: &dyn Respond, request: Request<Body>) -> Response<Body> {
+    let (uri, is_head) = (request.uri().clone(), request.method() == Method::HEAD);
+    // Continuing after a panic is safe: shared state is behind locks that cannot be poisoned.
+    let responding = AssertUnwindSafe(async { router.respond(request).await });
+    match responding.catch_unwind().await {
+        Ok(mut response) if is_head => {
+            let body = std::mem::take(response.body_mut());
+            if let Some(length) = http_body::Body::size_hint(&body).exact() {
+                let entry = response.headers_mut().entry(header::CONTENT_LENGTH);
+                entry.or_insert_with(|| length.into());
+            }
+            response
+        }
         Ok(response) => response,
         Err(_) => {
             tracing::error!(
-                path,
+                path = uri.path(),
                 "a handler panicked; this is a bug, see the panic message above"
             );
             let mut response = Response::new(Body::from(
                 "internal error: the handler panicked, see the log of the server\n",
             ));
             *response.status_mut() = StatusCode::INTERNAL_SERVER_ERROR;
-            Ok(response)
+            response
         }
     }
 }
@@ -602,6 +618,7 @@ fn explain_bind(error: io::Error, port: u16) -> io::Error {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use axum::Router;
     use axum::routing::get;
     use tokio::io::AsyncReadExt;
 

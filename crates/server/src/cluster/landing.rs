@@ -4,11 +4,10 @@
 
 use std::sync::Arc;
 
-use axum::Router;
 use axum::extract::Request;
 use axum::http::{Method, StatusCode, header};
 use axum::response::{Html, IntoResponse, Response};
-use bootstrap::respond::Respond;
+use bootstrap::respond::{Respond, Service};
 use futures_util::future::BoxFuture;
 
 use crate::process::Process;
@@ -19,7 +18,7 @@ const PAGE: &str = "<!doctype html><html lang=en><title>kvfs</title>\
 /// Sends visitors to the console, and all other requests to `rest`.
 pub struct Landing {
     pub process: Arc<Process>,
-    pub rest: Router,
+    pub rest: Service,
 }
 
 impl Respond for Landing {

@@ -10,6 +10,7 @@ use axum::http::Uri;
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use axum::{Json, Router};
+use bootstrap::respond::Respond;
 use bootstrap::admin_router::failure;
 
 use domain::view::{Health, NodeView};
@@ -244,8 +245,8 @@ impl Serving {
             state: state.clone(),
             objects: objects.clone(),
             buckets: gateway.buckets.clone(),
-            s3: gateway.s3.clone(),
-            front: router,
+            s3: gateway.s3.clone().into_router(),
+            front: router.into_router(),
         };
         (gateway, store)
     }

@@ -400,8 +400,8 @@ impl Sockets {
             state.gateway.front.domain.as_deref(),
         );
         let router = match added {
-            Some(added) => Extended { added, next }.into_router(),
-            None => next.router(),
+            Some(added) => Extended { added, next }.into_service(),
+            None => next.into_service(),
         };
         let access = state.metrics_access();
         if let Some(server) = self.second {
@@ -413,7 +413,7 @@ impl Sockets {
                 platform,
                 Port::Main(access.clone()),
                 server,
-                landing.into_router(),
+                landing,
             );
         }
         if let Some(server) = self.websites {

@@ -94,7 +94,7 @@ impl Store {
     pub fn metrics(&self, is_public: bool) -> Router {
         let mut access = self.state.metrics_access();
         access.token.take_if(|_| is_public);
-        metrics_route::serve(&self.state.process.metrics, Router::new(), &access, None)
+        metrics_route::serve(&self.state.process.metrics, Router::new(), &access, None).router()
     }
 
     /// Waits until the store accepts writes.

@@ -7,7 +7,7 @@ use axum::Router;
 use axum::extract::Request;
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
-use bootstrap::respond::Respond;
+use bootstrap::respond::{Respond, Service};
 use futures_util::future::BoxFuture;
 use s3::front::is_for_bucket;
 use s3::wire::xml::XmlWriter;
@@ -15,7 +15,7 @@ use s3::wire::xml::XmlWriter;
 /// A router that is set later.
 #[derive(Clone)]
 pub struct DeferredRouter {
-    router: Arc<OnceLock<Router>>,
+    router: Arc<OnceLock<Service>>,
     why: Arc<dyn Fn() -> String + Send + Sync>,
     progress: Arc<dyn Fn() -> Option<Progress> + Send + Sync>,
 }
@@ -50,9 +50,9 @@ impl DeferredRouter {
     }
 
     /// Sets the router.
-    pub fn set(&self, router: Router) {
+    pub fn set(&self, router: impl Respond) {
         // Only the first call has an effect.
-        self.router.set(router).ok();
+        self.router.set(router.into_service()).ok();
     }
 
     /// Returns the router for the listener.

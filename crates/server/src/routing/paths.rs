@@ -1,12 +1,10 @@
 //! Routes the paths of one listener to its services.
 
-use std::sync::Arc;
-
 use api::routes;
 use axum::Router;
 use axum::extract::Request;
 use axum::response::Response;
-use bootstrap::respond::Respond;
+use bootstrap::respond::{Respond, Service};
 use futures_util::future::BoxFuture;
 use s3::front::is_for_bucket;
 
@@ -19,7 +17,7 @@ pub struct PathRouter {
     /// everything below it.
     by_prefix: Vec<(&'static str, Router)>,
     /// Service for all other paths.
-    rest: Arc<dyn Respond>,
+    rest: Service,
     /// The domain whose subdomains are buckets. All their paths go to `rest`.
     domain: Option<String>,
 }
@@ -29,7 +27,7 @@ impl PathRouter {
     pub fn new(rest: impl Respond) -> Self {
         Self {
             by_prefix: Vec::new(),
-            rest: Arc::new(rest),
+            rest: rest.into_service(),
             domain: None,
         }
     }

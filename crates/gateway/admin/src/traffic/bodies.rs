@@ -96,6 +96,7 @@ struct Counting<R> {
 
 impl<R: Respond> Respond for Counting<R> {
     fn respond(&self, request: Request) -> BoxFuture<'_, Response> {
+        let is_head = request.method() == axum::http::Method::HEAD;
         let responding = self
             .inner
             .respond(request.map(|body| count(body, &self.received)));
@@ -106,6 +107,9 @@ impl<R: Respond> Respond for Counting<R> {
                 response
                     .extensions_mut()
                     .insert(OperationName("s3.Unknown"));
+            }
+            if is_head {
+                return response;
             }
             response.map(|body| count(body, &self.sent))
         })

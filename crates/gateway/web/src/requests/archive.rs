@@ -13,7 +13,7 @@ use axum::body::{Body, Bytes, to_bytes};
 use axum::extract::Request;
 use axum::http::request::Parts;
 use axum::http::{HeaderValue, Method, StatusCode, header};
-use axum::middleware::Next;
+use bootstrap::respond::Service;
 use axum::response::{IntoResponse, Response};
 use futures_util::{StreamExt, stream};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, percent_encode};
@@ -48,7 +48,7 @@ const ENCODED_PATH: &AsciiSet = &ENCODED.remove(b'/');
 pub(super) async fn respond(
     server: Arc<Server>,
     request: Request,
-    next: Next,
+    next: Service,
 ) -> Result<Response, Refusal> {
     if request.method() != Method::POST {
         return Err(Refusal::new(
@@ -147,7 +147,7 @@ fn share_of(server: &Server, subject: &Subject) -> String {
 /// A folder of a bucket, with the session that reads it.
 struct Source {
     server: Arc<Server>,
-    next: Next,
+    next: Service,
     /// The connection and the session of the user.
     parts: Parts,
     /// Percent-encoded.
@@ -162,7 +162,7 @@ impl Source {
         *request.uri_mut() =
             uri.map_err(|_| Refusal::new(ErrorCode::BadRequest, "a name is too long"))?;
         self.server.translate(&mut request, false).await?;
-        Ok(self.next.clone().run(request).await)
+        Ok(self.next.respond(request).await)
     }
 
     /// Returns the keys of these objects, and of all in these folders.

@@ -242,9 +242,10 @@ impl Server {
     /// Another gateway may just have changed the keys. So they are read first, also for a request
     /// to S3: that compares the key again, but cannot know that the session was revoked.
     pub(super) async fn subject(&self, headers: &HeaderMap) -> Result<Option<Subject>, Refusal> {
-        if session_in(headers).is_some() {
-            self.refresh_keys().await;
-        }
+        if session_in(headers).is_none() {
+return Ok(None);
+}
+self.refresh_keys().await;
         self.known_subject(headers)
     }
 
@@ -360,7 +361,7 @@ impl Server {
 }
 
 fn session_in(headers: &HeaderMap) -> Option<&str> {
-    let sent = headers.get(header::AUTHORIZATION)?.to_str().ok()?;
-    let token = sent.strip_prefix("Bearer ")?;
+    let sent = headers.get(header::AUTHORIZATION)?;
+    let token = str::from_utf8(sent.as_bytes().strip_prefix(b"Bearer ")?).ok()?;
     session::is_session(token).then_some(token)
 }

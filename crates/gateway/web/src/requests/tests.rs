@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use axum::Router;
 use tower::ServiceExt;
 
 use super::*;
@@ -47,7 +48,7 @@ fn console() -> Router {
         let found: Vec<_> = found.collect();
         format!("{} {}", request.uri(), found.join(" "))
     };
-    in_front_of(Router::new().fallback(seen), console)
+    in_front_of(Router::new().fallback(seen), console).into_router()
 }
 
 /// Sends `METHOD PATH` with headers and a body. Returns the response and its body.

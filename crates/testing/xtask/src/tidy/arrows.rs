@@ -27,7 +27,7 @@ const TABLE: &[(&str, &[&str])] = &[
     ("fsck", &["consensus", "erasure"]),
     ("s3", &["objects", "bootstrap"]),
     ("edge", &["objects", "client", "bootstrap"]),
-    ("web", &["api"]),
+    ("web", &["bootstrap"]),
     ("admin", &["s3", "web", "client"]),
     ("server", &["dn", "coord", "edge", "admin", "membership"]),
     ("cli", &["minio", "fsck", "simio"]),

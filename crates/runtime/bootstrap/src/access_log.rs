@@ -287,6 +287,9 @@ fn is_poll(request: &Request) -> bool {
 
 /// Creates the span of a request. It adds the id to log lines and is part of a trace.
 fn span(id: &str, operation: &'static str) -> Span {
+    if !crate::logging::HAS_SPANS.load(Ordering::Relaxed) {
+        return Span::none();
+    }
     let span = tracing::info_span!(
         target: "request", "request", id, otel.name = operation, otel.kind = "server",
         status = tracing::field::Empty

@@ -20,6 +20,9 @@ const FLUSH_WITHIN: Duration = Duration::from_secs(2);
 /// Linux does not mix a write of this size to a pipe with those of other processes (`PIPE_BUF`).
 const BATCH_BYTES: usize = 4096;
 
+/// Pause of the writer. Without it, each line would cost a wake-up and a write.
+const GATHER_FOR: Duration = Duration::from_millis(2);
+
 static QUEUE: Mutex<Queue> = Mutex::new(Queue {
     batches: VecDeque::new(),
     bytes: 0,
@@ -132,6 +135,8 @@ fn write_batches() {
         queue.bytes -= batch.len();
         if queue.bytes == 0 {
             EMPTIED.notify_all();
+            drop(queue);
+            std::thread::sleep(GATHER_FOR);
         }
     }
 }

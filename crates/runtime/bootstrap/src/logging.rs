@@ -4,7 +4,10 @@
 //! `info` or `info,dn=debug`. For programs, the log can be written as JSON: one object per line,
 //! with time, level, target, message and fields.
 
+mod plain;
+
 use std::io::IsTerminal;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use api::http_client::NewClient;
 use tracing_subscriber::layer::SubscriberExt;
@@ -35,6 +38,9 @@ const MOVED: [(&str, &str); 6] = [
 /// The modules that all roles share, in place of one module for each role.
 const OF_ALL_ROLES: [&str; 3] = ["server::", "kvfs::commands", "kvfs::settings"];
 
+/// Whether requests need spans: for traces, for a filter, or for the ids in the library's formats.
+pub(crate) static HAS_SPANS: AtomicBool = AtomicBool::new(true);
+
 /// Starts logging for this process, as text or as JSON. `role` is the name of the service in
 /// traces. Further calls have no effect, so tests may call it too.
 ///
@@ -64,10 +70,18 @@ pub fn start(
         .with_writer(|| log_queue::Stderr)
         .with_ansi(colours)
         .with_target(true);
+    #[cfg(feature = "otlp")]
+    let (layer, traces) = crate::traces::layer(role, new_client)?.unzip();
+    #[cfg(not(feature = "otlp"))]
+    let traces = None::<()>;
+    let has_spans = json || colours || text.contains('[') || traces.is_some();
+    HAS_SPANS.store(has_spans, Ordering::Relaxed);
     let lines = if json {
         lines.json().flatten_event(true).boxed()
-    } else {
+    } else if has_spans {
         lines.boxed()
+    } else {
+        lines.event_format(plain::Plain).boxed()
     };
 
     let registry = tracing_subscriber::registry().with(lines.with_filter(parsed));
@@ -75,7 +89,6 @@ pub fn start(
     // process.
     #[cfg(feature = "otlp")]
     {
-        let (layer, traces) = crate::traces::layer(role, new_client)?.unzip();
         let requests =
             tracing_subscriber::filter::Targets::new().with_target(REQUESTS, tracing::Level::INFO);
         registry.with(layer.with_filter(requests)).try_init().ok();

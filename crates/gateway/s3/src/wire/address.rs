@@ -5,6 +5,8 @@
 //! the bucket is the key, after exactly one percent-decoding. Nothing is normalized: `//`, `..` and
 //! a slash at the end are part of the key.
 
+use std::borrow::Cow;
+
 use domain::record::ObjectName;
 use domain::{BucketName, ObjectKey};
 use percent_encoding::percent_decode_str;
@@ -81,9 +83,8 @@ pub fn parse_source(text: &str) -> Result<(ObjectName, Option<&str>)> {
     Ok((name, version))
 }
 
-fn decode(text: &str) -> Result<String> {
-    let bytes: Vec<u8> = percent_decode_str(text).collect();
-    String::from_utf8(bytes).map_err(|_| Code::InvalidURI.into())
+fn decode(text: &str) -> Result<Cow<'_, str>> {
+    percent_decode_str(text).decode_utf8().map_err(|_| Code::InvalidURI.into())
 }
 
 /// Returns whether a region can have this name. It appears in signatures, headers and host names.

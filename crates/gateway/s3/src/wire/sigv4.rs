@@ -19,15 +19,13 @@
 mod day_keys;
 
 use std::borrow::Cow;
-use std::collections::HashSet;
 
 use domain::id::{hex, unhex};
 use domain::sha256::Sha256;
-use domain::sigv4::hmac;
+use aws_lc_rs::hmac;
 use domain::timestamp as time;
 use http::HeaderMap;
 use percent_encoding::{percent_decode_str, percent_encode};
-use subtle::ConstantTimeEq;
 
 use super::error::{Code, REGION, Result, S3Error};
 use super::query::{self, ENCODED, ENCODED_PATH};
@@ -185,16 +183,21 @@ impl<'a> Signature<'a> {
             let message = format!("The signature is not supported; expected {ALGORITHM} or AWS.");
             S3Error::new(Code::AccessDenied, message)
         })?;
-        let field = |name: &str| {
-            let mut fields = fields.split(',').map(str::trim);
-            let value = fields.find_map(|field| field.strip_prefix(name)?.strip_prefix('='));
+        let mut found = ["Credential", "SignedHeaders", "Signature"].map(|name| (name, None));
+        for field in fields.split(',').map(str::trim_ascii) {
+            for (name, value) in &mut found {
+                *value = value.or_else(|| field.strip_prefix(*name)?.strip_prefix('='));
+            }
+        }
+        let [credential, signed_headers, signature] = found;
+        let field = |(name, value): (&str, Option<&'a str>)| {
             value.ok_or_else(|| {
                 let message = format!("The authorization header has no {name}.");
                 S3Error::new(Code::AuthorizationHeaderMalformed, message)
             })
         };
 
-        let (access_key, scope) = split_credential(field("Credential")?.into())?;
+        let (access_key, scope) = split_credential(field(credential)?.into())?;
         let content = content.ok_or_else(|| {
             let message = "The header x-amz-content-sha256 is missing.";
             S3Error::new(Code::InvalidRequest, message)
@@ -203,8 +206,8 @@ impl<'a> Signature<'a> {
         Ok(Self {
             access_key,
             scope,
-            signed_headers: field("SignedHeaders")?.into(),
-            signature: parse_signature(field("Signature")?)?,
+            signed_headers: field(signed_headers)?.into(),
+            signature: parse_signature(field(signature)?)?,
             stamp,
             time,
             expires: None,
@@ -292,12 +295,12 @@ impl<'a> Signature<'a> {
         check_scope(&self.scope, &self.stamp, region, self.services)?;
         self.check_headers(request)?;
 
-        let is_right = |key: &[u8; 32]| {
+        let is_right = |key: &hmac::Key| {
             [Spelling::Uniform, Spelling::AsSent]
                 .into_iter()
                 .any(|spelling| {
                     let lines = self.string_to_sign(request, spelling);
-                    bool::from(hmac(key, lines.as_bytes()).ct_eq(&self.signature))
+                    hmac::verify(key, lines.as_bytes(), &self.signature).is_ok()
                 })
         };
         let Some(key) = day_keys::accepted(secret, &self.scope, is_right) else {
@@ -358,9 +361,15 @@ impl<'a> Signature<'a> {
         let headers = request.headers;
         // Each repetition of a name would copy the value of the header into the canonical form.
         // Headers are looked up without regard to case.
-        let mut seen = HashSet::new();
-        let lower = self.signed_headers.to_ascii_lowercase();
-        if let Some(name) = lower.split(';').find(|name| !seen.insert(*name)) {
+        let mut signed = Vec::with_capacity(16);
+        signed.extend(self.signed_headers.split(';'));
+        let order = |one: &&str, other: &&str| {
+            let lower = |byte: u8| byte.to_ascii_lowercase();
+            one.bytes().map(lower).cmp(other.bytes().map(lower))
+        };
+        signed.sort_unstable_by(order);
+        if let Some([name, _]) = signed.windows(2).find(|two| two[0].eq_ignore_ascii_case(two[1])) {
+            let name = name.to_ascii_lowercase();
             let code = if self.is_presigned() {
                 Code::AuthorizationQueryParametersError
             } else {
@@ -370,13 +379,13 @@ impl<'a> Signature<'a> {
             return Err(S3Error::new(code, message));
         }
 
-        let signed: HashSet<&str> = self.signed_headers.split(';').collect();
-        let is_signed = |name: &str| signed.contains(name);
+        // A request has at most 100 headers.
+        let is_signed = |name: &str| signed.contains(&name);
         // The hash of the body is the last line of the canonical form. A header that repeats a
         // parameter adds nothing to what was signed.
         let is_covered = |name: &str| {
             name == "x-amz-content-sha256"
-                || in_query(request.query, name) == Some(canonical_values(headers, name))
+                || in_query(request.query, name).as_deref() == canonical_values(headers, name).as_deref()
         };
         let must_be_signed = |name: &str| *name == *"host" || name.starts_with("x-amz-");
         let mut names = headers.keys().map(|name| name.as_str());
@@ -402,12 +411,9 @@ impl<'a> Signature<'a> {
         line(&[canonical_path(request.path, spelling).as_bytes()]);
         line(&[canonical_query(request.query, spelling).as_bytes()]);
         for name in self.signed_headers.split(';') {
-            let value = if request.headers.contains_key(name) {
-                canonical_values(request.headers, name)
-            } else {
-                // The user of a URL need not repeat a header that is in it.
-                in_query(request.query, name).unwrap_or_default()
-            };
+            // The user of a URL need not repeat a header that is in it.
+            let value = canonical_values(request.headers, name)
+                .unwrap_or_else(|| in_query(request.query, name).unwrap_or_default().into());
             line(&[name.as_bytes(), b":", &value]);
         }
         line(&[]);
@@ -519,7 +525,7 @@ pub(super) fn canonical_path(path: &str, spelling: Spelling) -> String {
     match spelling {
         Spelling::AsSent => path.to_string(),
         Spelling::Uniform => {
-            let decoded: Vec<u8> = percent_decode_str(path).collect();
+            let decoded = Cow::from(percent_decode_str(path));
             percent_encode(&decoded, ENCODED_PATH).to_string()
         }
     }
@@ -547,7 +553,12 @@ fn canonical_query(query: &str, spelling: Spelling) -> String {
 }
 
 /// Returns the values of a header, joined by commas, with single spaces.
-fn canonical_values(headers: &HeaderMap, name: &str) -> Vec<u8> {
+fn canonical_values<'a>(headers: &'a HeaderMap, name: &str) -> Option<Cow<'a, [u8]>> {
+    let mut values = headers.get_all(name).iter();
+    let first = values.next()?.as_bytes();
+    if values.next().is_none() && !first.contains(&b' ') {
+        return Some(first.into());
+    }
     let mut out = Vec::new();
     for (at, value) in headers.get_all(name).iter().enumerate() {
         if at > 0 {
@@ -557,7 +568,7 @@ fn canonical_values(headers: &HeaderMap, name: &str) -> Vec<u8> {
         let words: Vec<&[u8]> = words.filter(|word| !word.is_empty()).collect();
         out.extend(words.join(&b' '));
     }
-    out
+    Some(out.into())
 }
 
 /// Splits `KEY/DAY/REGION/s3/aws4_request`. The id of a key can contain slashes.

@@ -4,35 +4,44 @@
 //! by the secret that it comes from, so the key of a changed or removed secret is never used again.
 
 use std::collections::HashMap;
-use std::sync::LazyLock;
+use std::sync::{Arc, LazyLock};
 
+use aws_lc_rs::hmac::{HMAC_SHA256, Key};
 use domain::sigv4::signing_key;
 use parking_lot::RwLock;
 
 /// With this many keys, all are forgotten.
 const MAX_KEYS: usize = 4096;
 
+/// A key, and an HMAC that has already hashed it.
+type DayKey = Arc<([u8; 32], Key)>;
+
 /// By scope and secret.
-static KEYS: LazyLock<RwLock<HashMap<Vec<u8>, [u8; 32]>>> = LazyLock::new(RwLock::default);
+static KEYS: LazyLock<RwLock<HashMap<Vec<u8>, DayKey>>> = LazyLock::new(RwLock::default);
 
 /// Returns the key for `secret` and `scope`, if `is_right` accepts it. Other keys are not kept, so
 /// that strangers cannot displace those of clients.
 pub fn accepted(
     secret: &[u8],
     scope: &str,
-    is_right: impl Fn(&[u8; 32]) -> bool,
+    is_right: impl Fn(&Key) -> bool,
 ) -> Option<[u8; 32]> {
     let name = [&scope.len().to_le_bytes(), scope.as_bytes(), secret].concat();
-    let known = KEYS.read().get(&name).copied();
-    let key = Some(known.unwrap_or_else(|| signing_key(secret, scope))).filter(is_right)?;
-    if known.is_none() {
+    let known = KEYS.read().get(&name).cloned();
+    let is_new = known.is_none();
+    let key = known.unwrap_or_else(|| {
+        let bytes = signing_key(secret, scope);
+        Arc::new((bytes, Key::new(HMAC_SHA256, &bytes)))
+    });
+    let bytes = is_right(&key.1).then_some(key.0)?;
+    if is_new {
         let mut keys = KEYS.write();
         if keys.len() >= MAX_KEYS {
             keys.clear();
         }
         keys.insert(name, key);
     }
-    Some(key)
+    Some(bytes)
 }
 
 #[cfg(test)]

@@ -104,10 +104,9 @@ pub fn check_dates(headers: &HeaderMap) -> Result<(), String> {
         SOURCE.if_modified_since,
     ];
     let is_invalid = |name: &&str| {
-        let is_sent = headers.get(*name).is_some_and(|value| !value.is_empty());
-        is_sent && seconds(headers, name).is_none()
+        guards.contains(name) && !headers[*name].is_empty() && seconds(headers, name).is_none()
     };
-    match guards.into_iter().find(is_invalid) {
+    match headers.keys().map(|name| name.as_str()).find(is_invalid) {
         Some(name) => Err(format!(
             "{name}: expected a date such as Fri, 01 Sep 2023 01:01:01 GMT"
         )),

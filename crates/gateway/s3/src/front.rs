@@ -34,7 +34,7 @@ use api::shares::Shares;
 use api::{Clock, request_id};
 use axum::body::Body;
 use axum::extract::Request;
-use axum::http::{HeaderValue, Method, StatusCode, header};
+use axum::http::{HeaderName, HeaderValue, Method, StatusCode, header};
 use axum::response::Response;
 use bootstrap::audit::{Audit, Unwritable, reserve, to_its_end};
 use bootstrap::respond::{Respond, Service};
@@ -205,10 +205,10 @@ async fn handle(listener: &Listener, request: Request) -> Response {
     }
 
     // Every response gets the request id and the CORS headers, even an error.
-    for name in ["x-amz-request-id", "x-amz-id-2"] {
-        if let Ok(value) = HeaderValue::try_from(&*id) {
-            response.headers_mut().insert(name, value);
-        }
+    if let Ok(value) = HeaderValue::try_from(&*id) {
+        let headers = response.headers_mut();
+        headers.insert(const { HeaderName::from_static("x-amz-request-id") }, value.clone());
+        headers.insert(const { HeaderName::from_static("x-amz-id-2") }, value);
     }
     for (name, value) in sites.unwrap_or_default() {
         set(&mut response, name, &value);
@@ -458,7 +458,7 @@ fn empty(status: StatusCode) -> Response {
 /// Adds a header. Values that are not valid in a header are left out: they come from our own rows,
 /// and a damaged one must not cause a panic.
 fn set(response: &mut Response, name: &str, value: &str) {
-    let name = header::HeaderName::from_bytes(name.as_bytes());
+    let name = HeaderName::from_bytes(name.as_bytes());
     let value = HeaderValue::from_bytes(&headers::bytes(value));
     if let (Ok(name), Ok(value)) = (name, value) {
         response.headers_mut().insert(name, value);

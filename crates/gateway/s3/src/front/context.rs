@@ -318,6 +318,13 @@ impl<'a> RequestContext<'a> {
             .map(|(_, value)| value.as_str())
     }
 
+    /// Returns the value of the parameter whose name consists of these two parts.
+    pub fn prefixed_parameter(&self, prefix: &str, name: &str) -> Option<&str> {
+        let mut pairs = self.query.iter();
+        let found = pairs.find(|(found, _)| found.strip_prefix(prefix) == Some(name));
+        found.map(|(_, value)| value.as_str())
+    }
+
     /// Returns all values of a parameter.
     pub fn parameters(&self, name: &str) -> Vec<String> {
         let named = self.query.iter().filter(|(found, _)| found == name);

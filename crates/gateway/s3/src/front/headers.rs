@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 use std::time::{Duration, UNIX_EPOCH};
 
-use axum::http::header::COOKIE;
+use axum::http::header::{ACCEPT_RANGES, CONTENT_TYPE, COOKIE};
 use axum::http::{HeaderMap, HeaderName, HeaderValue};
 use axum::response::Response;
 
@@ -154,9 +154,12 @@ pub(super) fn text(bytes: &[u8]) -> String {
 
 /// The reverse of [`text`]. Text with other characters, such as a file name in
 /// `response-content-disposition`, becomes UTF-8.
-pub(super) fn bytes(text: &str) -> Vec<u8> {
+pub(super) fn bytes(text: &str) -> Cow<'_, [u8]> {
+    if text.is_ascii() {
+        return text.as_bytes().into();
+    }
     let bytes: Option<Vec<u8>> = text.chars().map(|ch| u8::try_from(ch).ok()).collect();
-    bytes.unwrap_or_else(|| text.as_bytes().to_vec())
+    bytes.map_or(text.as_bytes().into(), Cow::Owned)
 }
 
 /// Tags have no order of their own. Clients compare lists.
@@ -300,10 +303,13 @@ pub(super) fn describe_version(response: &mut Response, bucket: &Bucket, version
 
 /// Adds the headers of an object to a response.
 pub(super) fn describe(response: &mut Response, bucket: &Bucket, object: &Object) {
-    set(response, "etag", &format!("\"{}\"", object.etag));
+    let headers = response.headers_mut();
+    // With those that the layers in front add.
+    headers.reserve(12);
+    headers.insert(ACCEPT_RANGES, const { HeaderValue::from_static("bytes") });
+    headers.insert(CONTENT_TYPE, const { HeaderValue::from_static("binary/octet-stream") });
+    set(response, "etag", &["\"", &object.etag, "\""].concat());
     set(response, "last-modified", &date(object.modified_ms));
-    set(response, "accept-ranges", "bytes");
-    set(response, "content-type", "binary/octet-stream");
     for (name, value) in &object.attributes.headers {
         set(response, name, value);
     }

@@ -54,6 +54,9 @@ pub fn wanted(headers: &HeaderMap) -> Result<Option<Encryption>> {
 
 /// Returns the key of SSE-C in the headers that begin with `prefix`, if they have one.
 pub fn client_key(headers: &HeaderMap, prefix: &str) -> Result<Option<ClientKey>> {
+    if !headers.keys().any(|name| name.as_str().starts_with(prefix)) {
+        return Ok(None);
+    }
     let name = |last| format!("{prefix}-customer-{last}");
     let [algorithm, key, md5] = ["algorithm", "key", "key-md5"].map(name);
     let sent = (

@@ -217,8 +217,8 @@ pub(in crate::front) async fn get(call: &RequestContext<'_>) -> Result<Response>
 
     describe(&mut response, &bucket, &object);
     encryption::describe(&mut response, encryption.as_ref());
-    if call.version()?.is_none() {
-        let seen = Seen {
+    if call.version()?.is_none() && !bucket.lifecycle.is_empty() {
+ let seen = Seen {
             modified_ms: object.modified_ms,
             size: Some(object.size),
             tags: &tags,
@@ -263,7 +263,7 @@ pub(in crate::front) async fn get(call: &RequestContext<'_>) -> Result<Response>
         }
     }
     for name in STORED {
-        if let Some(value) = call.parameter(&format!("response-{name}")) {
+        if let Some(value) = call.prefixed_parameter("response-", name) {
             if call.caller == crate::access::Caller::Anonymous {
                 let message = "Only signed requests can choose headers of the response.";
                 return Err(S3Error::new(Code::InvalidRequest, message));

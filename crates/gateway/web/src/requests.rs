@@ -116,7 +116,7 @@ impl Respond for Layer {
             return self.next.respond(request);
         }
         let path = request.uri().path();
-        if path == "/ui" || path.starts_with(PAGE) || path == "/" && is_opened_in_browser(&request) {
+        if matches!(path, "/ui" | SESSION | LINK | ZIP | PROVIDER) || path.starts_with(PAGE) || path == "/" && is_opened_in_browser(&request) {
             return Box::pin(handle(self, request));
         }
         Box::pin(pass_on(self, request))

@@ -221,13 +221,13 @@ fn agreed<T: PartialEq>(one: Option<T>, other: Option<T>) -> Option<Option<T>> {
 mod tests {
     use super::*;
 
-    async fn seen(peer: &str, headers: &str) -> String {
+    fn seen(peer: &str, headers: &str) -> String {
         let mut request = Request::builder().header("host", "inner");
         for (name, value) in headers.lines().filter_map(|line| line.split_once(": ")) {
             request = request.header(name, value);
         }
         let peer = ConnectInfo(SocketAddr::new(peer.parse().unwrap(), 1));
-        let request = request.extension(peer).body(().into()).unwrap();
+        let mut request = request.extension(peer).body(().into()).unwrap();
         let proxies = TrustedProxies::parse("10.0.0.0/8, ::1").unwrap();
         let Ok(()) = rewrite(&proxies, &mut request) else {
             return "refused".into();
@@ -240,8 +240,8 @@ mod tests {
         format!("{client} {scheme} {host}")
     }
 
-    #[tokio::test]
-    async fn only_the_words_of_trusted_proxies_count() {
+    #[test]
+ fn only_the_words_of_trusted_proxies_count() {
         let all = "x-forwarded-for: 192.0.2.7\nx-forwarded-proto: https\nx-forwarded-host: a";
         #[rustfmt::skip]
         let table = [
@@ -264,7 +264,7 @@ mod tests {
             ("::1", "forwarded: proto=https\nx-forwarded-proto: http", "refused"),
         ];
         for (peer, headers, expected) in table {
-            assert_eq!(seen(peer, headers).await, expected, "{peer} {headers}");
+            assert_eq!(seen(peer, headers), expected, "{peer} {headers}");
         }
         assert!(TrustedProxies::parse("10.0.0.1, proxy").is_none());
     }

@@ -69,7 +69,7 @@ fn sign_as(
     let unsigned = Signature::find(&request).unwrap().unwrap();
     let hash = hex(&Sha256::digest(unsigned.canonical(&request, spelling)));
     let lines = [ALGORITHM, &unsigned.stamp, &unsigned.scope, &hash].join("\n");
-    let found = hex(&hmac(
+    let found = hex(&domain::sigv4::hmac(
         &signing_key(secret, &unsigned.scope),
         lines.as_bytes(),
     ));

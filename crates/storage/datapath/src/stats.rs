@@ -56,6 +56,8 @@ impl Past {
 struct Window {
     recent: Vec<Duration>,
     next: usize,
+    /// The same times in order, because each get asks for a quantile.
+    sorted: Vec<Duration>,
 }
 
 impl Window {
@@ -63,15 +65,17 @@ impl Window {
         if self.recent.len() < WINDOW {
             self.recent.push(took)
         } else {
-            self.recent[self.next] = took
+            let old = std::mem::replace(&mut self.recent[self.next], took);
+            self.sorted.remove(self.sorted.partition_point(|time| *time < old));
         }
+        self.sorted.insert(self.sorted.partition_point(|time| *time < took), took);
         self.next = (self.next + 1) % WINDOW;
     }
 
     fn quantile(&self, of_100: usize) -> Option<Duration> {
-        let mut times = self.recent.clone();
+        let times = &self.sorted;
         let at = (times.len() * of_100 / 100).min(times.len().checked_sub(1)?);
-        Some(*times.select_nth_unstable(at).1)
+        Some(times[at])
     }
 }
 

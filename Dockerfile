@@ -6,8 +6,8 @@ ARG SLIM=debian:bookworm-slim
 FROM ${BASE} AS build
 WORKDIR /source
 COPY . .
-RUN cargo build --release --locked --package kvfs \
- && install -D --strip target/release/kvfs /image/usr/bin/kvfs \
+RUN cargo build --profile dist --locked --package kvfs \
+ && install -D --strip target/dist/kvfs /image/usr/bin/kvfs \
  && ldd /image/usr/bin/kvfs | grep -o '/[^ ]*' | xargs cp --parents --dereference --target-directory /image \
  && cp --parents /etc/ssl/certs/ca-certificates.crt /image \
  && install -D -m 644 LICENSE /image/usr/share/doc/kvfs/LICENSE \

@@ -3,7 +3,7 @@
 //! One load generator sends S3 requests to all of them. Each run starts a new store. The stores
 //! take turns, every second round in reverse order, and the median of a store's runs counts.
 //! `BENCH_RUNS` and `BENCH_SECONDS` change the number of rounds and the time for a row.
-//! `BENCH_ONLY_LARGE` leaves out the objects of up to 1 MiB, and `BENCH_ONLY_SMALL` the others.
+//! `BENCH_ROWS` selects variants of [`Row`], and `BENCH_PEERS` those of [`Program`].
 
 mod aged;
 mod connection;
@@ -59,7 +59,14 @@ pub fn with_own_network(name: &str, inside: impl FnOnce() -> Result<()>) -> Resu
 
 /// Measures all stores in a set-up, and prints a table and the goals.
 pub async fn compare(setup: Setup) -> Result<()> {
-    let mut programs = [&[Program::Kvfs], &Program::PEERS[..], &[Program::Bare]].concat();
+    let others = [&Program::PEERS[..], &[Program::Bare]].concat();
+    compare_rows(setup, &Row::requests(setup), &others).await
+}
+
+async fn compare_rows(setup: Setup, rows: &[Row], others: &[Program]) -> Result<()> {
+    let rows = options::chosen("BENCH_ROWS", rows)?;
+    let mut programs = vec![Program::Kvfs];
+    programs.extend(options::chosen("BENCH_PEERS", others)?);
     programs.retain(|program| {
         let missing = program.missing(setup);
         missing.inspect(|why| number(program.name(), why)).is_none()
@@ -70,7 +77,7 @@ pub async fn compare(setup: Setup) -> Result<()> {
     let mut order = programs.clone();
     for _ in 0..runs.and_then(|text| text.parse().ok()).unwrap_or(RUNS) {
         for &program in &order {
-            for (row, value) in rows::measure(program, setup).await? {
+            for (row, value) in rows::measure(program, setup, &rows).await? {
                 values
                     .entry(row)
                     .or_default()

@@ -1,5 +1,6 @@
 //! The variables that choose the sizes and the phases of a benchmark.
 
+use std::fmt::Debug;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
@@ -16,11 +17,16 @@ pub fn length(default_seconds: u64) -> Result<Duration> {
 }
 
 /// Returns those of `all` that a variable lists with commas. Without it, returns all.
-pub fn chosen(name: &str, all: &[&'static str]) -> Result<Vec<&'static str>> {
-    let list = std::env::var(name).unwrap_or_else(|_| all.join(","));
-    let words: Vec<_> = list.split(',').collect();
+pub fn chosen<T: Clone + Debug>(name: &str, all: &[T]) -> Result<Vec<T>> {
     let mut chosen = all.to_vec();
-    chosen.retain(|word| words.contains(word));
+    let Ok(list) = std::env::var(name) else {
+        return Ok(chosen);
+    };
+    let words: Vec<_> = list.split(',').collect();
+    chosen.retain(|item| {
+        let text = format!("{item:?}");
+        words.contains(&text.trim_matches('"'))
+    });
     ensure!(
         chosen.len() == words.len(),
         "{name}: expected some of {all:?}"

@@ -40,11 +40,29 @@ pub enum Row {
     Upload,
     LargeGet,
     FirstGet,
+    ColdGet,
     Percentile,
     Memory,
 }
 
 impl Row {
+    /// Returns the rows of single requests that a set-up has.
+    pub fn requests(setup: Setup) -> Vec<Self> {
+        use Row::*;
+        let small: &[Self] = match setup {
+            // Small objects are copies with 4+2 too.
+            Setup::Coded => &[],
+            Setup::Tls => &[Put, Get, Percentile, Memory],
+            Setup::One | Setup::Three => &[
+                Put, SignedPut, Get, SinglePut, SingleGet, Head, Delete, LongerPut, MediumPut,
+                Percentile, Memory,
+            ],
+        };
+        let mut rows = small.to_vec();
+        rows.extend([LargePut, Stream, Upload, LargeGet, FirstGet, ColdGet]);
+        rows
+    }
+
     /// Returns its name, its unit, and the goals for one server, for three, and for three with 4+2.
     /// These are ratios to the best peer, and MiB for the memory.
     #[rustfmt::skip]
@@ -52,18 +70,19 @@ impl Row {
         match self {
             Self::Put =>        ("PUT 4 KiB × 16",                     "/s",    [3.0, 3.0, 3.0]),
             Self::SignedPut =>  ("PUT 4 KiB × 16, signed payload",     "/s",    [1.0, 1.0, 1.0]),
-            Self::Get =>        ("GET 4 KiB × 16",                     "/s",    [3.0, 2.0, 2.0]),
+            Self::Get =>        ("GET 4 KiB × 16",                     "/s",    [2.5, 2.5, 2.5]),
             Self::SinglePut =>  ("PUT 4 KiB × 1",                      "/s",    [1.2, 1.2, 1.2]),
             Self::SingleGet =>  ("GET 4 KiB × 1",                      "/s",    [2.5, 1.2, 1.2]),
-            Self::Head =>       ("HEAD × 16",                          "/s",    [1.2, 1.1, 1.1]),
-            Self::Delete =>     ("DELETE × 16",                        "/s",    [3.0, 2.0, 2.0]),
+            Self::Head =>       ("HEAD × 16",                          "/s",    [1.1, 1.1, 1.1]),
+            Self::Delete =>     ("DELETE × 16",                        "/s",    [2.0, 2.0, 2.0]),
             Self::LongerPut =>  ("PUT 65 KiB × 16",                    "/s",    [1.0, 1.0, 1.0]),
             Self::MediumPut =>  ("PUT 1 MiB × 16",                     "/s",    [1.0, 1.0, 1.0]),
-            Self::LargePut =>   ("PUT 64 MiB × 8",                     "MiB/s", [1.0, 1.2, 1.0]),
+            Self::LargePut =>   ("PUT 64 MiB × 8",                     "MiB/s", [1.0, 1.2, 1.2]),
             Self::Stream =>     ("PUT 64 MiB × 1",                     "MiB/s", [1.0, 1.0, 1.0]),
             Self::Upload =>     ("64 MiB in signed parts × 8",         "MiB/s", [1.0, 1.0, 1.0]),
             Self::LargeGet =>   ("GET 64 MiB × 8",                     "MiB/s", [1.3, 1.0, 1.2]),
-            Self::FirstGet =>   ("first GET of 64 MiB × 8",            "MiB/s", [0.9, 0.9, 0.9]),
+            Self::FirstGet =>   ("first GET of 64 MiB × 8",            "MiB/s", [1.0, 1.0, 1.0]),
+            Self::ColdGet =>    ("cold GET of 64 MiB × 8",             "MiB/s", [1.0, 1.0, 1.0]),
             Self::Percentile => ("99th percentile of PUT 4 KiB × 16",  "ms",    [1.0, 1.0, 1.0]),
             Self::Memory =>     ("idle memory of a server",            "MiB",   [40.0, 48.0, 48.0]),
         }
@@ -79,24 +98,27 @@ impl Row {
 struct Run<'a> {
     store: &'a Store,
     program: Program,
+    rows: &'a [Row],
     /// The number of the next new object.
     next: u64,
     values: BTreeMap<Row, f64>,
 }
 
 /// Starts a store, and returns the value of each row.
-pub async fn measure(program: Program, setup: Setup) -> Result<BTreeMap<Row, f64>> {
+pub async fn measure(program: Program, setup: Setup, rows: &[Row]) -> Result<BTreeMap<Row, f64>> {
     let store = Store::start(program, setup).await?;
     let mut run = Run {
         store: &store,
         program,
+        rows,
         next: FIRST_PUTS,
         values: BTreeMap::new(),
     };
-    let measured = run.all(setup).await;
+    let measured = run.all().await;
     measured
         .with_context(|| format!("{}, whose log ends with\n{}", program.name(), store.log()))?;
-    let values = run.values;
+    let mut values = run.values;
+    values.retain(|row, _| rows.contains(row));
     store.stop().await?;
     Ok(values)
 }
@@ -135,61 +157,92 @@ pub async fn until_ready(store: &Store, is_bare: bool) -> Result<()> {
 }
 
 impl Run<'_> {
-    async fn all(&mut self, setup: Setup) -> Result<()> {
+    async fn all(&mut self) -> Result<()> {
         until_ready(self.store, self.program == Program::Bare).await?;
         // waits: until the work of the start is over, which no store tells
         tokio::time::sleep(LENGTH).await;
-        // Small objects are copies with 4+2 too.
-        if setup != Setup::Coded && std::env::var_os("BENCH_ONLY_LARGE").is_none() {
-            self.values.insert(Row::Memory, self.store.memory_mib()?);
-            self.small(setup).await?;
-        }
-        if std::env::var_os("BENCH_ONLY_SMALL").is_none() {
-            self.large().await?;
-        }
-        Ok(())
+        self.values.insert(Row::Memory, self.store.memory_mib()?);
+        self.small().await?;
+        self.large().await
     }
 
-    async fn small(&mut self, setup: Setup) -> Result<()> {
+    fn wants_any(&self, rows: &[Row]) -> bool {
+        rows.iter().any(|row| self.rows.contains(row))
+    }
+
+    async fn small(&mut self) -> Result<()> {
         use Operation::{Delete, Get, Head, Put, SignedPut};
-        let (small, measured) = self.write(Row::Put, self.load(Put, SMALL, 16)).await?;
-        self.values.insert(Row::Percentile, measured.p99_ms);
-        self.row(Row::Get, self.load(Get, SMALL, 16), &small)
-            .await?;
-        if setup != Setup::Tls {
-            self.row(Row::Head, self.load(Head, SMALL, 16), &small)
-                .await?;
-            self.row(Row::SingleGet, self.load(Get, SMALL, 1), &small)
-                .await?;
-            self.write(Row::SinglePut, self.load(Put, SMALL, 1)).await?;
-            self.write(Row::SignedPut, self.load(SignedPut, SMALL, 16))
-                .await?;
-            // These three rows have written objects with consecutive numbers.
-            let mut deletes = self.load(Delete, SMALL, 16);
-            deletes.count = (1, self.next - small.start);
-            self.row(Row::Delete, deletes, &small).await?;
-            self.write(Row::LongerPut, self.load(Put, 65 << 10, 16))
-                .await?;
-            self.write(Row::MediumPut, self.load(Put, 1 << 20, 16))
-                .await?;
+        let first = self.next;
+        if self.wants_any(&[
+            Row::Put,
+            Row::Percentile,
+            Row::Get,
+            Row::Head,
+            Row::SingleGet,
+            Row::Delete,
+        ]) {
+            let (small, measured) = self.write(Row::Put, self.load(Put, SMALL, 16)).await?;
+            self.values.insert(Row::Percentile, measured.p99_ms);
+            for (row, operation, connections) in [
+                (Row::Get, Get, 16),
+                (Row::Head, Head, 16),
+                (Row::SingleGet, Get, 1),
+            ] {
+                if self.wants_any(&[row]) {
+                    self.row(row, self.load(operation, SMALL, connections), &small)
+                        .await?;
+                }
+            }
         }
-        Ok(())
+        self.write_if_wanted(Row::SinglePut, self.load(Put, SMALL, 1))
+            .await?;
+        self.write_if_wanted(Row::SignedPut, self.load(SignedPut, SMALL, 16))
+            .await?;
+        if self.wants_any(&[Row::Delete]) {
+            // The rows above have written objects with consecutive numbers.
+            let written = first..self.next;
+            let mut deletes = self.load(Delete, SMALL, 16);
+            deletes.count = (1, written.end - first);
+            self.row(Row::Delete, deletes, &written).await?;
+        }
+        self.write_if_wanted(Row::LongerPut, self.load(Put, 65 << 10, 16))
+            .await?;
+        self.write_if_wanted(Row::MediumPut, self.load(Put, 1 << 20, 16))
+            .await
     }
 
     async fn large(&mut self) -> Result<()> {
         use Operation::{Get, Put, Upload};
-        let mut puts = self.load(Put, LARGE, 8);
-        puts.count = (8, 16);
-        let (large, measured) = self.write(Row::LargePut, puts).await?;
-        let mut once = self.load(Get, LARGE, 8);
-        once.count = (measured.count, measured.count);
-        self.row(Row::FirstGet, once, &large).await?;
-        self.row(Row::LargeGet, self.load(Get, LARGE, 8), &large)
+        if self.wants_any(&[Row::LargePut, Row::FirstGet, Row::LargeGet, Row::ColdGet]) {
+            let mut puts = self.load(Put, LARGE, 8);
+            puts.count = (8, 16);
+            let (large, measured) = self.write(Row::LargePut, puts).await?;
+            let mut once = self.load(Get, LARGE, 8);
+            once.count = (measured.count, measured.count);
+            if self.wants_any(&[Row::FirstGet, Row::LargeGet]) {
+                self.row(Row::FirstGet, once.clone(), &large).await?;
+            }
+            if self.wants_any(&[Row::LargeGet]) {
+                self.row(Row::LargeGet, self.load(Get, LARGE, 8), &large)
+                    .await?;
+            }
+            if self.wants_any(&[Row::ColdGet]) {
+                self.store.drop_cache().await?;
+                self.row(Row::ColdGet, once, &large).await?;
+            }
+        }
+        self.write_if_wanted(Row::Stream, self.load(Put, LARGE, 1))
             .await?;
-        self.write(Row::Stream, self.load(Put, LARGE, 1)).await?;
         let mut uploads = self.load(Upload, LARGE, 8);
         uploads.count = (8, 8);
-        self.write(Row::Upload, uploads).await.map(drop)
+        self.write_if_wanted(Row::Upload, uploads).await
+    }
+
+    async fn write_if_wanted(&mut self, row: Row, load: Load) -> Result<()> {
+        if self.wants_any(&[row]) {
+            self.write(row, load).await?;
+        }
+        Ok(())
     }
 
     fn load(&self, operation: Operation, size: u64, connections: usize) -> Load {

@@ -204,6 +204,18 @@ impl Store {
         Ok(())
     }
 
+    /// Removes the large files of this store from the page cache.
+    pub async fn drop_cache(&self) -> Result<()> {
+        rustix::fs::sync();
+        for path in self.call("find", ". -type f -size +256k").await?.lines() {
+            // The store may have removed it since.
+            if let Ok(file) = File::open(self.path(path)) {
+                rustix::fs::fadvise(file, 0, None, rustix::fs::Advice::DontNeed)?;
+            }
+        }
+        Ok(())
+    }
+
     /// Returns the memory of a server in MiB. Pages that processes share are divided among them.
     pub fn memory_mib(&self) -> Result<f64> {
         let kib = self.sum("smaps_rollup", |text| kib_of(text, "Pss:"))?;

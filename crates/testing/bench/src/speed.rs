@@ -23,7 +23,7 @@ use harness::{Cluster, Shape};
 use needs::Need;
 
 use self::bare_server::BareServer;
-use self::peers::{Setup, full_disks, limits, millions, six_disks, sizes};
+use self::peers::{Setup, counts, full_disks, limits, millions, six_disks, sizes};
 use crate::benchmark::Benchmark;
 
 pub use bare_server::serve;
@@ -45,6 +45,10 @@ pub fn benchmarks() -> Vec<Benchmark> {
             peers::with_own_network("coded", || block_on(peers::compare(Setup::Coded)))
         })
         .needs(&[Need::Namespaces]),
+        Benchmark::new("speed::counts", "the work of a small request", || {
+            block_on(counts::run())
+        })
+        .needs(&[Need::Program("valgrind")]),
         Benchmark::new("speed::slow_disks", "syncs of 8 ms", || {
             block_on(limits::slow_disks())
         }),

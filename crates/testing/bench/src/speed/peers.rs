@@ -7,6 +7,7 @@
 
 mod aged;
 mod connection;
+pub mod counts;
 pub mod full_disks;
 mod hard_disk;
 mod kept;

@@ -36,6 +36,8 @@ pub struct Shape {
     /// The disks of each. With 0, its data directory has the objects.
     pub disks: usize,
     pub has_slow_disks: bool,
+    /// Runs the servers under callgrind: see [`Store::tell_callgrind`].
+    pub has_callgrind: bool,
     /// Variables beyond the defaults.
     pub settings: &'static [(&'static str, &'static str)],
     /// Puts a proxy with this delay between the servers.
@@ -204,6 +206,16 @@ impl Store {
         Ok(())
     }
 
+    /// Sends a monitor command to each server. Dump 1 of server 0 is the file `callgrind0.1`.
+    pub async fn tell_callgrind(&self, command: &str) -> Result<()> {
+        let calls = self.processes.iter().map(|process| async move {
+            let pid = process.id().context("a process has ended")?;
+            let arguments = format!("--vgdb-prefix=./vgdb --pid={pid} {command}");
+            self.call("vgdb", &arguments).await
+        });
+        futures_util::future::try_join_all(calls).await.map(drop)
+    }
+
     /// Removes the large files of this store from the page cache.
     pub async fn drop_cache(&self) -> Result<()> {
         rustix::fs::sync();
@@ -277,7 +289,8 @@ impl Store {
         self.processes.iter().map(of_process).sum()
     }
 
-    fn path(&self, name: &str) -> PathBuf {
+    /// Returns a path in the working directory of the processes.
+    pub fn path(&self, name: &str) -> PathBuf {
         self.home.path().join(name)
     }
 
@@ -400,7 +413,15 @@ impl Store {
                 std::fs::create_dir_all(self.path(&format!("disk{disk}")))?;
                 arguments += &format!(" disk{disk}");
             }
-            self.spawn(&program, &arguments, &variables)?;
+            if shape.has_callgrind {
+                let arguments = format!(
+                    "-q --tool=callgrind --instr-atstart=no --collect-systime=yes --fair-sched=yes \
+                     --vgdb-prefix=./vgdb --callgrind-out-file=callgrind{nth} {program} {arguments}"
+                );
+                self.spawn("valgrind", &arguments, &variables)?;
+            } else {
+                self.spawn(&program, &arguments, &variables)?;
+            }
         }
         // Before that, puts would fall back to copies, or use only some of the servers.
         for nth in 0..own.len() {

@@ -1,0 +1,155 @@
+//! Counts the instructions, allocations and system calls of small requests, with callgrind.
+//!
+//! The counts are sums over all servers. They include the background work of the same time, and
+//! no instructions of the kernel. The binary needs its symbols.
+
+use std::collections::HashSet;
+use std::path::Path;
+
+use anyhow::{Context, Result, ensure};
+
+use super::limits::load;
+use super::load::Operation::{self, Delete, Get, Head, Put};
+use super::options::count;
+use super::rows::{SMALL, until_ready};
+use super::stores::{Shape, Store};
+
+/// Puts and deletes cause background work, so the reads come first.
+const OPERATIONS: [Operation; 4] = [Head, Get, Put, Delete];
+
+/// Number of objects that are read.
+const READ_OBJECTS: u64 = 200;
+
+/// The functions of mimalloc that Rust calls for memory. They do not call each other.
+const ALLOCATORS: [&str; 3] = [
+    "mi_malloc_aligned",
+    "mi_zalloc_aligned",
+    "mi_realloc_aligned",
+];
+
+#[derive(Debug, Default, PartialEq, Eq)]
+struct Counts {
+    instructions: u64,
+    allocations: u64,
+    system_calls: u64,
+}
+
+pub async fn run() -> Result<()> {
+    let servers = count("BENCH_SERVERS", 1)? as usize;
+    let store = Store::of_shape(Shape {
+        servers,
+        has_callgrind: true,
+        ..Shape::default()
+    })
+    .await?;
+    measure(&store, servers)
+        .await
+        .with_context(|| store.log())?;
+    store.stop().await
+}
+
+async fn measure(store: &Store, servers: usize) -> Result<()> {
+    let requests = count("BENCH_REQUESTS", 2000)?;
+    ensure!(requests > 0, "BENCH_REQUESTS must be at least 1");
+    let send = |operation, objects, requests| {
+        let mut load = load(operation, SMALL, 16);
+        load.objects = objects;
+        load.count = (requests, requests);
+        load.run(&store.endpoint)
+    };
+
+    // Valgrind now translates all code again, which can take long enough for an election.
+    store.tell_callgrind("instrumentation on").await?;
+    until_ready(store, false).await?;
+    for operation in [Put, Head, Get] {
+        send(operation, 0..READ_OBJECTS, READ_OBJECTS).await?;
+    }
+    // Each dump resets the counters.
+    store.tell_callgrind("dump").await?;
+    for operation in OPERATIONS {
+        let objects = match operation {
+            Head | Get => 0..READ_OBJECTS,
+            _ => READ_OBJECTS..READ_OBJECTS + requests,
+        };
+        send(operation, objects, requests).await?;
+        store.tell_callgrind("dump").await?;
+    }
+
+    println!("\n| 4 KiB × 16 | Instructions | Allocations | System calls |\n|---|--:|--:|--:|");
+    for (number, operation) in (2..).zip(OPERATIONS) {
+        let name = format!("{operation:?}").to_uppercase();
+        let mut counts = Counts::default();
+        for nth in 0..servers {
+            let dump = std::fs::read_to_string(store.path(&format!("callgrind{nth}.{number}")))?;
+            if let Some(directory) = std::env::var_os("BENCH_PROFILES") {
+                std::fs::create_dir_all(&directory)?;
+                let file = format!("callgrind.{name}.{}of{servers}", nth + 1);
+                std::fs::write(Path::new(&directory).join(file), &dump)?;
+            }
+            counts
+                .add_dump(&dump)
+                .context("invalid dump of callgrind")?;
+        }
+        ensure!(
+            counts.allocations > 0,
+            "found no calls of mimalloc: use a binary with symbols"
+        );
+        println!(
+            "| {name} | {} | {:.1} | {:.1} |",
+            counts.instructions / requests,
+            counts.allocations as f64 / requests as f64,
+            counts.system_calls as f64 / requests as f64
+        );
+    }
+    Ok(())
+}
+
+impl Counts {
+    /// Adds a dump with the events `Ir sysCount sysTime`.
+    fn add_dump(&mut self, dump: &str) -> Option<()> {
+        let mut allocators = HashSet::new();
+        let mut is_allocator = false;
+        for line in dump.lines() {
+            match line.split_once('=') {
+                Some(("fn" | "cfn", function)) => {
+                    // Only the first mention has the name. A depth of recursion may follow it.
+                    let (id, name) = function.split_once(' ').unwrap_or((function, ""));
+                    if ALLOCATORS.contains(&name.split('\'').next()?) {
+                        allocators.insert(id);
+                    }
+                    is_allocator = allocators.contains(id);
+                }
+                Some(("calls", calls)) if is_allocator => {
+                    self.allocations += calls.split(' ').next()?.parse::<u64>().ok()?;
+                }
+                _ => {}
+            }
+        }
+
+        let mut totals = dump.rsplit_once("\ntotals:")?.1.split_whitespace();
+        self.instructions += totals.next()?.parse::<u64>().ok()?;
+        self.system_calls += totals.next()?.parse::<u64>().ok()?;
+        Some(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_calls_into_the_allocator_are_allocations() {
+        let dump = "fn=(1) mi_malloc_aligned\ncfn=(2) mi_theap_malloc_aligned\ncalls=5 0\n0 50\n\
+            fn=(3) main\ncfn=(1)\ncalls=5 0\n0 60\ncfn=(4) mi_free\ncalls=9 0\n0 9\n\
+            cfn=(5) mi_realloc_aligned'2\ncalls=2 0\n0 20\n\ntotals: 900 3 41\n";
+        let mut counts = Counts::default();
+        counts.add_dump(dump).unwrap();
+        let expected = Counts {
+            instructions: 900,
+            allocations: 7,
+            system_calls: 3,
+        };
+        assert_eq!(counts, expected);
+        assert_eq!(counts.add_dump("fn=(1) main\n"), None);
+    }
+}

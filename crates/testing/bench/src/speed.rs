@@ -45,6 +45,8 @@ pub fn benchmarks() -> Vec<Benchmark> {
             peers::with_own_network("coded", || block_on(peers::compare(Setup::Coded)))
         })
         .needs(&[Need::Namespaces]),
+        Benchmark::new("speed::jobs", "restic and pyarrow", peers::compare_jobs)
+            .needs(&[Need::Program("restic")]),
         Benchmark::new("speed::counts", "the work of a small request", || {
             block_on(counts::run())
         })

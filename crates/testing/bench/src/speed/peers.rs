@@ -10,6 +10,7 @@ mod connection;
 pub mod counts;
 pub mod full_disks;
 mod hard_disk;
+mod jobs;
 mod kept;
 pub mod limits;
 mod load;
@@ -26,6 +27,7 @@ use std::process::Command;
 
 use anyhow::Result;
 use harness::report::{goal, number};
+use harness::scenario::block_on;
 
 use self::rows::Row;
 use self::stores::Program;
@@ -62,6 +64,27 @@ pub fn with_own_network(name: &str, inside: impl FnOnce() -> Result<()>) -> Resu
 pub async fn compare(setup: Setup) -> Result<()> {
     let others = [&Program::PEERS[..], &[Program::Bare]].concat();
     compare_rows(setup, &Row::requests(setup), &others).await
+}
+
+/// Does the same for the jobs of real programs.
+pub fn compare_jobs() -> Result<()> {
+    let mut rows = vec![Row::Backup, Row::Restore];
+    // Debian has no pyarrow, so this is the Python in `PATH`, which can be a virtual environment.
+    let probe = Command::new("python3")
+        .args(["-Ic", "import pyarrow"])
+        .output();
+    if probe.is_ok_and(|output| output.status.success()) {
+        rows.push(Row::Scan);
+    } else {
+        number("the scan is skipped", "needs pyarrow for `python3`");
+    }
+
+    if options::count("BENCH_SERVERS", 1)? == 1 {
+        return block_on(compare_rows(Setup::One, &rows, &Program::PEERS));
+    }
+    with_own_network("jobs", || {
+        block_on(compare_rows(Setup::Three, &rows, &Program::PEERS))
+    })
 }
 
 async fn compare_rows(setup: Setup, rows: &[Row], others: &[Program]) -> Result<()> {

@@ -96,8 +96,8 @@ impl Payload {
     }
 
     /// Returns a signed document.
-    pub fn text(text: String) -> Self {
-        let pieces = vec![text.into()];
+    pub fn document(bytes: impl Into<Bytes>) -> Self {
+        let pieces = vec![bytes.into()];
         Self { pieces, hash: None }.signed()
     }
 

@@ -165,7 +165,7 @@ impl Load {
         }
         let list = format!("<CompleteMultipartUpload>{parts}</CompleteMultipartUpload>");
         let query = [upload];
-        let completed = connection.send(Method::POST, (path, &query), Payload::text(list));
+        let completed = connection.send(Method::POST, (path, &query), Payload::document(list));
         let document = String::from_utf8_lossy(&completed.await?.start).into_owned();
         // This error can come with the status 200.
         ensure!(!document.contains("<Error>"), "{path}: {document}");

@@ -8,6 +8,7 @@ use anyhow::{Context, Result};
 use http::Method;
 
 use super::connection::Payload;
+use super::jobs;
 use super::load::{BUCKET, Load, Measured, Operation};
 use super::stores::{Program, Setup, Store};
 
@@ -43,6 +44,9 @@ pub enum Row {
     ColdGet,
     Percentile,
     Memory,
+    Backup,
+    Restore,
+    Scan,
 }
 
 impl Row {
@@ -85,6 +89,9 @@ impl Row {
             Self::ColdGet =>    ("cold GET of 64 MiB × 8",             "MiB/s", [1.0, 1.0, 1.0]),
             Self::Percentile => ("99th percentile of PUT 4 KiB × 16",  "ms",    [1.0, 1.0, 1.0]),
             Self::Memory =>     ("idle memory of a server",            "MiB",   [40.0, 48.0, 48.0]),
+            Self::Backup =>     ("restic backup",                      "MiB/s", [1.0, 1.0, 1.0]),
+            Self::Restore =>    ("restic restore",                     "MiB/s", [1.0, 1.0, 1.0]),
+            Self::Scan =>       ("Parquet files in a scan",            "/s",    [1.0, 1.0, 1.0]),
         }
     }
 
@@ -163,7 +170,16 @@ impl Run<'_> {
         tokio::time::sleep(LENGTH).await;
         self.values.insert(Row::Memory, self.store.memory_mib()?);
         self.small().await?;
-        self.large().await
+        self.large().await?;
+        if self.wants_any(&[Row::Backup, Row::Restore]) {
+            let [backup, restore] = jobs::restic(self.store).await?;
+            self.values
+                .extend([(Row::Backup, backup), (Row::Restore, restore)]);
+        }
+        if self.wants_any(&[Row::Scan]) {
+            self.values.insert(Row::Scan, jobs::scan(self.store).await?);
+        }
+        Ok(())
     }
 
     fn wants_any(&self, rows: &[Row]) -> bool {

@@ -295,7 +295,7 @@ impl Store {
     }
 
     /// Returns a command whose `arguments` are separated by spaces.
-    fn command(&self, program: impl Into<PathBuf>, arguments: &str) -> Result<Command> {
+    pub fn command(&self, program: impl Into<PathBuf>, arguments: &str) -> Result<Command> {
         let log = File::options()
             .create(true)
             .append(true)

@@ -504,13 +504,16 @@ impl Drop for Parts {
 
 /// Runs `story` on one thread with paused time. All of its tasks have ended when this returns.
 pub fn on_one_thread<T>(story: impl Future<Output = T>) -> T {
+    paused_runtime().block_on(story)
+}
+
+/// Returns the runtime of [`on_one_thread`].
+pub fn paused_runtime() -> tokio::runtime::Runtime {
     let mut builder = tokio::runtime::Builder::new_current_thread();
     // Without a seed, `select!` and `watch` choose at random. `.cargo/config.toml` sets this flag.
     #[cfg(tokio_unstable)]
     builder.rng_seed(tokio::runtime::RngSeed::from_bytes(b"kvfs"));
     let runtime = builder.enable_time().start_paused(true).build();
     // Building a runtime without I/O cannot fail.
-    runtime
-        .expect("a runtime with only a timer")
-        .block_on(story)
+    runtime.expect("a runtime with only a timer")
 }

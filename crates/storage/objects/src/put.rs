@@ -53,6 +53,10 @@ const EXTENT_EVERY: Duration = Duration::from_secs(30);
 /// Number of chunks of a body that are written at the same time.
 const IN_FLIGHT: usize = 2;
 
+/// The same for the stripes of an S3 object. A stripe is received, encoded, written, and named with
+/// a second sync. With only two, the disks and the processor wait for each other.
+const STRIPES_IN_FLIGHT: usize = 4;
+
 /// A request to store an object.
 #[derive(Clone, Debug)]
 pub struct PutRequest {
@@ -478,8 +482,13 @@ impl<'a> Upload<'a> {
     /// uses free memory or waits for the end of that write.
     pub async fn room(&mut self, bytes: usize) -> Result<UploadRoom, ObjectError> {
         let memory = self.objects.inner.memory.clone();
+        let limit = if self.scheme.is_some() && self.has_long_shards {
+            STRIPES_IN_FLIGHT
+        } else {
+            IN_FLIGHT
+        };
         while !self.in_flight.is_empty() {
-            if self.in_flight.len() < IN_FLIGHT
+            if self.in_flight.len() < limit
                 && let Some(room) = memory.upload_now(bytes)
             {
                 return Ok(room);

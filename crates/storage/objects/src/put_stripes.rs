@@ -1,4 +1,5 @@
-//! Stores an object with erasure coding. At most two stripes are in memory.
+//! Stores an object with erasure coding. Two stripes are in memory, or up to four of an S3 object
+//! while fast uploads have free memory.
 //!
 //! Memory for a whole stripe with its parity is reserved while its bytes arrive. The bytes are not
 //! copied, and stay in memory until the last shard is durable. While one stripe is encoded and

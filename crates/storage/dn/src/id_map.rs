@@ -8,6 +8,8 @@
 //! position of its number, up to a few dozen: a *block*. When the blocks become too long, each is
 //! divided into two.
 
+use std::cmp::Ordering;
+
 use domain::ChunkId;
 
 /// The average number of entries in a block at which the blocks are divided.
@@ -15,6 +17,9 @@ const FULL: usize = 32;
 
 /// The number of entries in a page.
 const PAGE: usize = 64;
+
+/// Comparisons after which a search becomes binary. Clients can choose ids that are close.
+const NEIGHBOURS: usize = 6;
 
 type Entry<V> = (ChunkId, V);
 
@@ -143,8 +148,21 @@ impl<V> Bucket<V> {
     /// Returns the block of `id`, with its position there, or else the one at which it belongs.
     fn find(&self, id: &ChunkId) -> (usize, Result<usize, usize>) {
         let block = block_of(id, self.blocks.len());
-        let at = self.blocks[block].binary_search_by(|number| self.entry(*number).0.cmp(id));
-        (block, at)
+        let numbers = &self.blocks[block];
+        // Each comparison misses the processor's cache. So begin where an even distribution would
+        // have the id, and try its neighbours.
+        let (mut low, mut high, mut tries) = (0, numbers.len(), 0);
+        let guess = block_of(id, self.blocks.len() * high) - block * high;
+        while low < high {
+            let at = if tries < NEIGHBOURS { guess.clamp(low, high - 1) } else { low.midpoint(high) };
+            match self.entry(numbers[at]).0.cmp(id) {
+                Ordering::Equal => return (block, Ok(at)),
+                Ordering::Less => low = at + 1,
+                Ordering::Greater => high = at,
+            }
+            tries += 1;
+        }
+        (block, Err(low))
     }
 
     /// Divides each block into two.

@@ -7,6 +7,7 @@ mod backup;
 mod buckets;
 mod diagnostics;
 mod footprint;
+mod forks;
 mod former_keys;
 pub(crate) mod forwarding;
 mod history;
@@ -47,6 +48,7 @@ pub(crate) fn router(coordinator: Coordinator) -> AdminRouter {
         backup::add_to,
         buckets::add_to,
         diagnostics::add_to,
+        forks::add_to,
         key_usage::add_to,
         keys::add_to,
         members::add_to,

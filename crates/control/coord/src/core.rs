@@ -197,6 +197,8 @@ pub(crate) struct Core {
     pub audits: Mutex<Audits>,
     /// Notified when a node should be audited at once.
     pub audit_now: Notify,
+    /// Notified when a fork has begun or was cancelled.
+    pub fork_now: Notify,
     /// The nodes as plans see them, as of the last time that somebody needed them.
     pub known_layout: Mutex<Arc<Layout>>,
     pub backups: Backups,

@@ -21,7 +21,7 @@ use crate::deletion::{gc, lost_changes, trim};
 use crate::health::margin;
 use crate::nodes::heartbeat;
 use crate::repair::{audit, convert, damaged_objects, reconcile, scan, scrub};
-use crate::{events, leases, usage};
+use crate::{events, forks, leases, usage};
 
 /// Delay before a leader that could not begin tries again. A guess: much shorter than an election.
 const RETRY: Duration = Duration::from_millis(100);
@@ -113,6 +113,7 @@ async fn lead(core: &Arc<Core>, term: u64) {
     loops.spawn(essential("level", raise_level(core.clone())));
     loops.spawn(essential("events", events::run(core.clone())));
     loops.spawn(essential("usage", usage::run(core.clone())));
+    loops.spawn(essential("forks", forks::run(core.clone())));
     // They never end by themselves. Dropping the set stops them.
     std::future::pending().await
 }

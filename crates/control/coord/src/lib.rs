@@ -25,6 +25,7 @@ mod config;
 mod core;
 mod deletion;
 mod events;
+mod forks;
 mod health;
 pub mod http;
 mod keys;

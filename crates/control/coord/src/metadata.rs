@@ -109,7 +109,12 @@ impl Metadata for Coordinator {
             after.as_deref(),
             (*limit).min(MAX_LIST),
         );
-        let (objects, more) = page?;
+        let is_hidden = !bucket_exists && meta::forks::is_reserved(&tables, bucket)?;
+        let (objects, more) = if is_hidden {
+            (Vec::new(), false)
+        } else {
+            page?
+        };
         Ok(ListPage {
             bucket_exists,
             objects,
@@ -217,8 +222,10 @@ impl Coordinator {
                 ReadResponse::Buckets(buckets.collect::<Result<_, _>>()?)
             }
             Read::Version { name, id, known } => {
-                let found = query::version(tables, name, *id)?;
-                self.located(tables, find_bucket(tables, &name.bucket, *known)?, found)?
+                let bucket = find_bucket(tables, &name.bucket, *known)?;
+                let is_hidden = bucket.is_none() && meta::forks::is_reserved(tables, &name.bucket)?;
+                let found = query::version(tables, name, *id)?.filter(|_| !is_hidden);
+                self.located(tables, bucket, found)?
             }
             Read::KeptVersion(bucket, place) => self.located(
                 tables,

@@ -78,6 +78,7 @@ impl Coordinator {
                 queue_margin: Mutex::default(),
                 audits: Mutex::default(),
                 audit_now: Notify::new(),
+                fork_now: Notify::new(),
                 known_layout: Mutex::default(),
                 backups: Backups::default(),
                 full: AtomicBool::new(false),

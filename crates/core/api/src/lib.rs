@@ -19,6 +19,7 @@ pub mod doctor;
 pub mod endpoints;
 pub mod entropy;
 pub mod error;
+pub mod forks;
 pub mod frames;
 pub mod history;
 pub mod http_client;

@@ -58,6 +58,17 @@ pub struct Rule {
     pub is_strict: bool,
 }
 
+impl Rule {
+    /// The history that lasts only while a fork reads it. Operators set whole seconds, so no rule
+    /// of theirs equals it. Readers of the feed keep the day that they have by default.
+    pub const TEMPORARY: Self = Self {
+        keep_ms: 86_400_001,
+        keeps_data: true,
+        max_changes: 10_000_000,
+        is_strict: false,
+    };
+}
+
 impl Default for Rule {
     /// Returns the rule of a feed that a reader has switched on.
     fn default() -> Self {

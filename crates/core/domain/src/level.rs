@@ -120,6 +120,9 @@ pub const PASSES_LEVEL: u32 = 15;
 /// soon as it has that setting.
 pub const REDUNDANCY_LEVEL: u32 = 15;
 
+/// From this level on, a bucket can be forked. Gateways need it as soon as one is.
+pub const FORK_LEVEL: u32 = 15;
+
 /// The longest name of a lease's holder, in characters, including its level.
 pub const MAX_HOLDER_CHARS: usize = 128;
 

@@ -28,12 +28,14 @@ impl Machine<'_> {
         Ok(Reply::Done)
     }
 
-    /// Refuses a new bucket with these settings if its owner has reached the limit.
-    pub(crate) fn check_bucket_limit(
+    /// Refuses a new bucket with these settings if its owner has reached the limit, or if a fork
+    /// has reserved its name.
+    pub(crate) fn check_new_bucket(
         &self,
         bucket: &BucketName,
         attributes: &[u8],
     ) -> Result<(), CommandError> {
+        self.check_not_reserved(bucket)?;
         // `kvfs up` does not start without its test bucket.
         if bucket.as_str() == SELF_CHECK_BUCKET || !self.has_level(USAGE_LEVEL)? {
             return Ok(());

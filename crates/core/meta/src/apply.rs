@@ -258,6 +258,7 @@ impl Machine<'_> {
             Command::SetFeed { bucket, action } => self.set_feed(bucket, action),
             Command::TrimFeed { bucket, feed } => self.trim_feed(bucket, *feed),
             Command::DropCopies { until } => self.drop_copies(*until),
+            Command::Fork { target, step } => self.fork(target, step),
         }
     }
 

@@ -9,8 +9,9 @@ use domain::event::{Event, EventKind};
 use domain::keys_version::KeysVersion;
 use domain::level::{
     AUTHOR_LEVEL, BOUND_LEVEL, ENCRYPTION_LEVEL, EVENTS_LEVEL, FALLBACK_LEVEL, FEED_LEVEL,
-    HISTORY_LEVEL, IDENTITY_LEVEL, KEY_ID_LEVEL, KEYED_LEVEL, LOWEST_LEVEL, NAMED_LEVEL,
-    PASSES_LEVEL, REDUNDANCY_LEVEL, RETENTION_LEVEL, SCALE_LEVEL, SIGN_OUT_LEVEL, USAGE_LEVEL,
+    FORK_LEVEL, HISTORY_LEVEL, IDENTITY_LEVEL, KEY_ID_LEVEL, KEYED_LEVEL, LOWEST_LEVEL,
+    NAMED_LEVEL, PASSES_LEVEL, REDUNDANCY_LEVEL, RETENTION_LEVEL, SCALE_LEVEL, SIGN_OUT_LEVEL,
+    USAGE_LEVEL,
 };
 use domain::passes::{RehearsalRow, RowCursor};
 use domain::policy::StoragePolicy;
@@ -402,6 +403,35 @@ pub enum Command {
         /// `None` after a failure.
         row: Option<RehearsalRow>,
     },
+    /// Takes a step of a [fork](crate::forks). It requires gateways of its level.
+    Fork {
+        /// The new bucket.
+        target: BucketName,
+        /// The step.
+        step: ForkStep,
+    },
+}
+
+/// The content of [`Command::Fork`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum ForkStep {
+    /// Reserves the name. Does nothing if the same fork is running, so that clients can retry.
+    Begin {
+        /// The bucket that is forked.
+        source: BucketName,
+        /// The place in its history. `None` is the present, which needs no history.
+        start: Option<domain::feed::Start>,
+    },
+    /// Continues it. Replies [`Reply::More`] until it has ended.
+    Advance {
+        /// Maximum number of objects or changes.
+        rows: u16,
+    },
+    /// Lets a running fork fail.
+    Cancel {
+        /// The error in its result.
+        reason: String,
+    },
 }
 
 impl Command {
@@ -461,6 +491,7 @@ impl Command {
             | Self::SetFeed { .. }
             | Self::TrimFeed { .. }
             | Self::DropCopies { .. }
+            | Self::Fork { .. }
             | Self::KeyedChange { .. } => false,
         }
     }
@@ -491,6 +522,10 @@ impl Command {
                     | Self::SetQuota { .. }
                     | Self::SetBucketLimit { .. }
                     | Self::SetFeed { .. }
+                    | Self::Fork {
+                        step: ForkStep::Begin { .. },
+                        ..
+                    }
             ),
         }
     }
@@ -547,6 +582,7 @@ impl Command {
             } => HISTORY_LEVEL,
             Self::SetFeed { .. } | Self::TrimFeed { .. } => FEED_LEVEL,
             Self::DropCopies { .. } => FALLBACK_LEVEL,
+            Self::Fork { .. } => FORK_LEVEL,
             Self::SaveHashCursor { .. } | Self::SaveRehearsal { .. } => PASSES_LEVEL,
             Self::PutCredential { access_key, .. } if has_further_characters(access_key) => {
                 KEY_ID_LEVEL

@@ -12,6 +12,7 @@ pub(crate) mod audit;
 mod bodies;
 mod cursors;
 mod default_history;
+mod for_forks;
 mod read;
 mod revert;
 mod rules;
@@ -28,7 +29,7 @@ pub use self::read::{
     NamedCursor, all, began_ms, change, changes, cursors, of_bucket, page, rows_before, waiting,
 };
 pub(crate) use self::revert::{Wanted, wanted};
-pub(crate) use self::rules::describe;
+pub(crate) use self::rules::{describe, reply_to_operator};
 pub use self::trim::{is_due, last_given_up};
 use crate::keys;
 use crate::machine::{self, CommandError, Machine};

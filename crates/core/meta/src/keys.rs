@@ -63,6 +63,9 @@ pub const CHANGED_NODES: &[u8] = b"changed-nodes";
 /// The prefix of the rewrites of buckets, in the same table.
 pub const REWRITES: &[u8] = b"rewrite/";
 
+/// The prefix of the forks, by target, in the same table.
+pub const FORKS: &[u8] = b"fork/";
+
 /// The prefix of the extents that wait for their conversion, by body and index, in the same table.
 pub const UNCONVERTED: &[u8] = b"unconverted/";
 
@@ -209,6 +212,11 @@ pub fn log_piece(last: u64) -> Vec<u8> {
 /// The rewrite of a bucket.
 pub fn rewrite(name: &BucketName) -> Vec<u8> {
     [REWRITES, name.as_str().as_bytes()].concat()
+}
+
+/// The fork that creates a bucket.
+pub fn fork(target: &BucketName) -> Vec<u8> {
+    [FORKS, target.as_str().as_bytes()].concat()
 }
 
 /// The numbers of delete markers and uploads in a bucket with a quota.

@@ -38,6 +38,7 @@ mod encryption;
 pub mod events;
 pub mod feed;
 pub mod forecast;
+pub mod forks;
 pub mod gc;
 pub mod holders;
 pub mod keys;
@@ -72,7 +73,7 @@ mod versions;
 mod written;
 
 pub use apply::{MAX_COMMANDS, apply};
-pub use command::{Batch, Command, Garbage, Reply};
+pub use command::{Batch, Command, ForkStep, Garbage, Reply};
 pub use domain::level::{LEVEL, LOWEST_LEVEL};
 pub use domain::stripe::ClassUnit;
 pub use levels::check_level;

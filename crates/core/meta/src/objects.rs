@@ -116,7 +116,7 @@ impl Machine<'_> {
             }
             .into());
         }
-        self.check_bucket_limit(bucket, &[])?;
+        self.check_new_bucket(bucket, &[])?;
         self.put_bucket(bucket, &[])
     }
 
@@ -140,6 +140,7 @@ impl Machine<'_> {
         self.set_encryption(bucket, &[])?;
         self.remove_usage(bucket)?;
         self.delete(Table::Cluster, &keys::rewrite(bucket))?;
+        self.delete(Table::Cluster, &keys::fork(bucket))?;
         self.delete(Table::Buckets, &keys::bucket(bucket))?;
         self.record_bucket(EventKind::BucketRemoved, bucket)
     }
@@ -225,7 +226,7 @@ impl Machine<'_> {
         let name = &put.name;
         let is_new_bucket = put.make_bucket && !self.bucket_exists(&name.bucket)?;
         if is_new_bucket {
-            self.check_bucket_limit(&name.bucket, &[])?;
+            self.check_new_bucket(&name.bucket, &[])?;
         } else if !put.make_bucket {
             self.must_exist(&name.bucket)?;
         }
@@ -295,6 +296,7 @@ impl Machine<'_> {
         name: &ObjectName,
         when: &Precondition,
     ) -> Result<(), CommandError> {
+        self.check_not_reserved(&name.bucket)?;
         let current = self.check_precondition(name, when)?;
         current.ok_or(Refusal::NoSuchObject)?;
         self.delete_current(name, &[], None).map(drop)

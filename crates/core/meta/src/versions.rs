@@ -144,7 +144,7 @@ impl Machine<'_> {
                 let bucket = bucket.clone();
                 return Err(Refusal::BucketExists { bucket }.into());
             }
-            None => self.check_bucket_limit(bucket, attributes)?,
+            None => self.check_new_bucket(bucket, attributes)?,
             Some(seen) => {
                 self.must_exist(bucket)?;
                 // A bucket that had versions keeps those that exist.
@@ -238,15 +238,24 @@ impl Machine<'_> {
         self.retire_current(name)?;
         let versioning = bucket_info(&*self.tables, &name.bucket)?.versioning;
         row.info.has_id = versioning == Versioning::Enabled;
+        self.insert_current(name, &row)?;
+        Ok(row.id(self.at))
+    }
+
+    /// Writes and counts the current version of a key that has none.
+    pub(crate) fn insert_current(
+        &mut self,
+        name: &ObjectName,
+        row: &VersionRow,
+    ) -> Result<(), CommandError> {
         self.count_logical(signed(row.object.size))?;
         self.count_version(name, self.at, Usage::plus, row.object.size)?;
-        self.put_version(Table::Objects, &keys::object(name, self.at), &row)?;
-        Ok(row.id(self.at))
+        self.put_version(Table::Objects, &keys::object(name, self.at), row)
     }
 
     /// Removes the current version from `objects`. Unless versioning is enabled, the version
     /// without an id is deleted. Any other current version moves to the history.
-    fn retire_current(&mut self, name: &ObjectName) -> Result<(), CommandError> {
+    pub(crate) fn retire_current(&mut self, name: &ObjectName) -> Result<(), CommandError> {
         let versioning = bucket_info(&*self.tables, &name.bucket)?.versioning;
         if versioning != Versioning::Enabled
             && let Some(null) = find(&*self.tables, name, Some(VersionId::Null))?

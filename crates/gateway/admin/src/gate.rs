@@ -28,7 +28,9 @@ use crate::named_keys::KeyService;
 const MAX_BODY: usize = 128 << 10;
 
 /// The fields that name the subject of a change. None of them is secret.
-const SUBJECTS: [&str; 7] = ["bucket", "addr", "id", "kid", "user", "name", "action"];
+const SUBJECTS: [&str; 8] = [
+    "bucket", "source", "addr", "id", "kid", "user", "name", "action",
+];
 
 /// Maximum number of characters of each such field in the audit log. A user's name fits.
 const MAX_FIELD: usize = 128;

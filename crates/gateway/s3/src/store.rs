@@ -45,6 +45,9 @@ pub struct Bucket {
     pub ownership: Option<Ownership>,
     /// Whether new objects belong to its owner while `ownership` is `None`.
     pub owns_objects: bool,
+    /// Whether it is a fork, to which the policies of users and roles alone give no access.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_fork: bool,
     /// Its tags.
     pub tags: Tags,
     /// The region that its creator has named.
@@ -119,6 +122,7 @@ impl Bucket {
             ownership: self.ownership,
             versioning: self.versioning,
             encryption: self.encryption.as_ref(),
+            is_fork: self.is_fork,
         }
     }
 

@@ -4,6 +4,7 @@ mod access;
 mod cors;
 mod create;
 mod encrypt;
+mod fork;
 mod history;
 mod info;
 pub(crate) mod lifecycle;
@@ -33,6 +34,10 @@ pub enum Bucket {
     Create(Mb),
     /// Remove a bucket.
     Remove(Rb),
+    /// Create a writable copy of a bucket, as it is or as it was, without copying data.
+    Fork(fork::Fork),
+    /// List the running and recent forks, or cancel one.
+    Forks(fork::Forks),
     /// Show how a bucket's objects are stored. With options, change it.
     #[command(alias = "policy")]
     Redundancy(Policy),
@@ -72,6 +77,8 @@ impl Bucket {
         match self {
             Bucket::Create(create) => create.run_over_s3(session).await,
             Bucket::Remove(remove) => remove.run(session).await,
+            Bucket::Fork(fork) => fork.run(session).await,
+            Bucket::Forks(forks) => forks.run(session).await,
             Bucket::Lock(lock) => lock.run(session).await,
             Bucket::Cors(cors) => cors.run(session).await,
             Bucket::Notify(notify) => notify.run(session).await,

@@ -18,6 +18,7 @@ use crate::caller::AdminRight::{self, Monitor, Operate};
 use crate::caller::CallerInfo;
 use crate::diagnostics::{Authorship, Events, Heartbeat, ObjectRecord, RoleInfo};
 use crate::doctor::Findings;
+use crate::forks::{ForkList, ForkReport, NewFork};
 use crate::history::{HistoryChange, HistoryReport, NewTarget, Target, WhichTarget};
 use crate::keys::{AccessKeyInfo, AccountInfo, AllKeys, NewAccessKey, Rotation, UrlKeyInfo};
 use crate::kms::{KeyChange, KeyUsage, NamedKeys, WhichKeyVersion};
@@ -223,6 +224,13 @@ endpoints! {
     /// Changes a bucket's history, a snapshot, or the place of a target or mirror.
     CHANGE_HISTORY: POST "/v1/admin/bucket/history" (WhichHistory, HistoryChange) -> HistoryReport,
         example: r#"{"action": "keep", "seconds": 604800}"#, timeout: LONG, needs: Operate;
+    /// Lists the forks that are running, and the results of recent ones.
+    FORKS: GET "/v1/admin/forks" (Nothing, Nothing) -> ForkList, needs: Monitor;
+    /// Begins to create a bucket as a fork of another one.
+    START_FORK: POST "/v1/admin/forks" (WhichBucket, NewFork) -> ForkReport,
+        example: r#"{"source": "photos", "at": "2026-12-24T13:00:00Z"}"#;
+    /// Cancels the running fork that would create a bucket.
+    CANCEL_FORK: DELETE "/v1/admin/forks" (WhichBucket, Nothing) -> ForkReport, needs: Operate;
     /// Returns the usage and the quotas of buckets.
     USAGE: GET "/v1/admin/usage" (UsageQuery, Nothing) -> UsageReport, needs: Monitor;
     /// Estimates what small and large objects take on the disks.

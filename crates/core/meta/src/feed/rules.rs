@@ -39,6 +39,22 @@ pub(crate) fn describe(action: &Action) -> String {
     }
 }
 
+/// Converts a refusal to the reply that the admin API expects.
+pub(crate) fn reply_to_operator(outcome: Result<(), CommandError>) -> Result<Reply, CommandError> {
+    match outcome {
+        Ok(()) => Ok(Reply::Done),
+        Err(CommandError::Refused(
+            refusal @ (Refusal::NoSuchBucket { .. }
+            | Refusal::Feed {
+                problem: Problem::Missing,
+                ..
+            }),
+        )) => Ok(Reply::NoSuch(refusal.to_string())),
+        Err(CommandError::Refused(refusal)) => Ok(Reply::Refused(refusal.to_string())),
+        Err(error) => Err(error),
+    }
+}
+
 impl Machine<'_> {
     /// Executes [`Command::SetFeed`](crate::Command::SetFeed).
     pub(crate) fn set_feed(
@@ -46,21 +62,10 @@ impl Machine<'_> {
         bucket: &BucketName,
         action: &Action,
     ) -> Result<Reply, CommandError> {
-        match self
-            .must_exist(bucket)
-            .and_then(|()| self.act(bucket, action))
-        {
-            Ok(()) => Ok(Reply::Done),
-            Err(CommandError::Refused(
-                refusal @ (Refusal::NoSuchBucket { .. }
-                | Refusal::Feed {
-                    problem: Problem::Missing,
-                    ..
-                }),
-            )) => Ok(Reply::NoSuch(refusal.to_string())),
-            Err(CommandError::Refused(refusal)) => Ok(Reply::Refused(refusal.to_string())),
-            Err(error) => Err(error),
-        }
+        reply_to_operator(
+            self.must_exist(bucket)
+                .and_then(|()| self.act(bucket, action)),
+        )
     }
 
     pub(super) fn act(&mut self, bucket: &BucketName, action: &Action) -> Result<(), CommandError> {
@@ -93,7 +98,7 @@ impl Machine<'_> {
                 self.put_feed(bucket, &feed)
             }
             Action::Snapshot(name) => {
-                let feed = feed.filter(|feed| feed.rule.keeps_data);
+                let feed = feed.filter(|feed| feed.rule.keeps_data && feed.rule != Rule::TEMPORARY);
                 self.snapshot(bucket, &feed.ok_or_else(|| no_history(bucket))?, name)
             }
             Action::Remove(reader, name) => {

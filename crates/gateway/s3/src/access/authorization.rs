@@ -6,6 +6,7 @@
 //!    A role must allow it by its trust policy.
 //! 4. A user or role also needs a policy of its own that allows it. Within the owner's account, it
 //!    is enough that the bucket allows it to this member by name, or to all callers.
+//! 5. In a fork, the member's own policy is not enough, because the source may have had a `Deny`.
 //!
 //! A `Deny` is compared with the effect of a request, and not only with its text. It sees the key
 //! that encrypts an object although no header names it, and the version that a delete destroys.
@@ -49,6 +50,7 @@ pub struct BucketRules<'a> {
     pub ownership: Option<Ownership>,
     pub versioning: Versioning,
     pub encryption: Option<&'a BucketEncryption>,
+    pub is_fork: bool,
 }
 
 /// Why a request is allowed or refused.
@@ -62,6 +64,8 @@ pub enum Verdict<'a> {
     OutsideSession,
     /// Nothing allows it to the user or role.
     NotForMember,
+    /// The bucket is a fork, and its policy does not allow it to the user or role.
+    NotInFork,
     /// The bucket does not allow it to the account.
     NotForAccount,
     /// The role does not trust the caller.
@@ -101,6 +105,9 @@ impl fmt::Display for Verdict<'_> {
             ),
             Self::OutsideSession => f.write_str("the session policy does not allow it"),
             Self::NotForMember => f.write_str("no statement allows it"),
+            Self::NotInFork => {
+                f.write_str("the bucket is a fork, and its policy does not allow it")
+            }
             Self::NotForAccount => f.write_str("the bucket does not allow it to this account"),
             Self::NotTrusted => f.write_str("the trust policy does not allow it"),
             Self::AllowedByAcl => f.write_str("the owner or an ACL allows it"),
@@ -261,10 +268,13 @@ fn for_bucket<'a>(bucket: BucketRules<'a>, access: &AccessRequest<'a, '_>) -> Ve
     let grants = |caller| {
         grant.is_some_and(|(acl, permission)| acl.grants(caller, permission, !block.ignore_acls))
     };
-    if !own.is_given() {
+    let needs_grant = bucket.is_fork && owns(bucket.acl) && caller.member().is_some();
+    if needs_grant || !own.is_given() {
         let is_public = owns(bucket.acl) && grants(&Caller::Anonymous);
         return if is_public {
             Verdict::AllowedByAcl
+        } else if needs_grant {
+            Verdict::NotInFork
         } else {
             Verdict::NotForMember
         };
@@ -325,6 +335,7 @@ mod tests {
                 ownership: None,
                 versioning: Versioning::Never,
                 encryption: None,
+                is_fork: false,
             };
             let is_authorized = |caller: &Caller| {
                 let access = AccessRequest {

@@ -73,6 +73,7 @@ fn user(own: &str) -> Caller {
 
 fn rules<'a>(acl: &'a Acl, policy: Option<&'a Policy>) -> BucketRules<'a> {
     BucketRules {
+        is_fork: false,
         acl,
         policy,
         public_access: PublicAccess::default(),

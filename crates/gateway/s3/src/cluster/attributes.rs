@@ -430,6 +430,50 @@ mod tests {
     }
 
     #[test]
+    fn a_fork_inherits_no_permission_and_no_lock() {
+        let source = Bucket {
+            acl: Acl::canned("public-read", "alice", "alice").unwrap(),
+            ..with_all_settings(Mode::Compliance)
+        };
+        let settings = meta::forks::private_settings(&encode_bucket(&source).unwrap());
+        let expected = Bucket {
+            acl: Acl::private("alice"),
+            encryption: source.encryption,
+            is_fork: true,
+            owns_objects: true,
+            ..Bucket::default()
+        };
+        assert_eq!(
+            serde_json::from_slice::<Bucket>(&settings).unwrap(),
+            expected
+        );
+
+        let private = || StoredAttributes {
+            acl: Acl::private("alice"),
+            tags: vec![("a".into(), "b".into())],
+            upload: Some(LogPosition(7)),
+            ..StoredAttributes::default()
+        };
+        for canned in [
+            "public-read-write",
+            "authenticated-read",
+            "bucket-owner-read",
+        ] {
+            let mut stored = private();
+            stored.acl = Acl::canned(canned, "bob", "alice").unwrap();
+            stored.lock = ObjectLock {
+                retention: Some(Retention {
+                    mode: Mode::Compliance,
+                    until_ms: 1 << 42,
+                }),
+                legal_hold: Some(true),
+            };
+            let forked = meta::forks::private_attributes(&stored.encode(), "alice");
+            assert_eq!(forked, Ok(private().encode()), "{canned}");
+        }
+    }
+
+    #[test]
     fn an_invalid_setting_hides_no_other_from_the_state_machine() {
         let fields = ["acl", "lock", "encryption", "notifications"];
         for invalid in fields {

@@ -140,7 +140,13 @@ fn fix(request: &TracedRequest, denial: &Denial, own_account: &str) -> Option<St
             "to allow it in the whole bucket, its owner runs",
             format!("kvfs bucket access {bucket} {flag} {}", request.account),
         ),
-        ("account", ..) => Step::by_hand(format!("allow {action} in the policy of the bucket")),
+        ("fork", Some(flag), Some(user)) => Step::run(
+            "to allow it in the whole bucket, its owner runs",
+            format!("kvfs bucket access {bucket} {flag} user/{user}"),
+        ),
+        ("account" | "fork", ..) => {
+            Step::by_hand(format!("allow {action} in the policy of the bucket"))
+        }
         _ => return None,
     })
 }

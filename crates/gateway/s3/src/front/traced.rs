@@ -37,6 +37,7 @@ impl AuditContext {
             Verdict::TooCostly => "too-costly",
             Verdict::OutsideSession => "session",
             Verdict::NotForMember => "member",
+            Verdict::NotInFork => "fork",
             Verdict::NotForAccount => "account",
             Verdict::NotTrusted => "trust",
         };

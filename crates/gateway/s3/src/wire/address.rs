@@ -7,6 +7,7 @@
 
 use std::borrow::Cow;
 
+pub use domain::names::problem_with_name;
 use domain::record::ObjectName;
 use domain::{BucketName, ObjectKey};
 use percent_encoding::percent_decode_str;
@@ -91,26 +92,6 @@ fn decode(text: &str) -> Result<Cow<'_, str>> {
 pub fn is_region(name: &str) -> bool {
     let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.:".contains(&byte);
     (1..=64).contains(&name.len()) && name.bytes().all(is_allowed)
-}
-
-/// Returns why S3 does not allow a new bucket to have this name, if it does not. These rules are
-/// stricter than those of [`BucketName`], because the name can be part of a host.
-pub fn problem_with_name(name: &str) -> Option<&'static str> {
-    let is_allowed = |byte: u8| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'-' | b'.');
-    let is_number = |part: &str| !part.is_empty() && part.bytes().all(|byte| byte.is_ascii_digit());
-    if !(3..=63).contains(&name.len()) {
-        Some("it must have 3 to 63 characters")
-    } else if !name.bytes().all(is_allowed) {
-        Some("only a-z, 0-9, - and . are allowed")
-    } else if name.starts_with(['-', '.']) || name.ends_with(['-', '.']) {
-        Some("it must begin and end with a letter or a digit")
-    } else if name.contains("..") || name.contains(".-") || name.contains("-.") {
-        Some("a dot must be between letters or digits")
-    } else if name.split('.').count() == 4 && name.split('.').all(is_number) {
-        Some("it must not look like an IP address")
-    } else {
-        None
-    }
 }
 
 #[cfg(test)]

@@ -23,7 +23,7 @@ use crate::session::Session;
 const LOOK_EVERY: Duration = Duration::from_millis(250);
 
 /// Time for which `--wait` outlasts a store that does not respond. Enough for a reboot.
-const BACK_WITHIN: Duration = Duration::from_secs(600);
+pub(super) const BACK_WITHIN: Duration = Duration::from_secs(600);
 
 const NEW_BACKUP: &str = "earlier backup files cannot restore rewritten objects: run `kvfs meta \
                           backup` after the rewrite";

@@ -1,0 +1,73 @@
+//! Proposes the steps of unfinished [forks](meta::forks), which take turns.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use api::MetaError;
+use meta::{Command, ForkStep, Reply, forks};
+use tokio::time::{Instant, sleep, timeout};
+
+use crate::core::Core;
+
+/// Interval between looks for a fork whose request has not woken the loop, and between retries.
+const LOOK_EVERY: Duration = Duration::from_secs(5);
+
+/// Objects in one command, as in a restore. The commits of clients wait behind it.
+const ROWS: u16 = 1000;
+
+/// A pause lasts this many times as long as its step, so clients keep two thirds of the log's time.
+const PAUSE_FACTOR: u32 = 2;
+
+/// Advances all forks until it is dropped.
+pub(crate) async fn run(core: Arc<Core>) {
+    loop {
+        let has_more = advance_all(&core).await.unwrap_or_else(|error| {
+            tracing::warn!(%error, "a step of a fork failed, will retry");
+            false
+        });
+        if !has_more {
+            // A timeout is a reason to look, too.
+            timeout(LOOK_EVERY, core.fork_now.notified()).await.ok();
+        }
+    }
+}
+
+/// Takes one step in each fork. Returns whether any needs another.
+async fn advance_all(core: &Core) -> Result<bool, MetaError> {
+    // The commands decide, so old rows do no harm, and an idle store sends no message.
+    let tables = core.group.stale_read().map_err(|error| MetaError::Failed {
+        reason: error.to_string(),
+    })?;
+    let mut unfinished = forks::all(&tables)?;
+    unfinished.retain(|fork| !fork.has_ended());
+    drop(tables);
+
+    let mut has_more = false;
+    for fork in unfinished {
+        let command = |step| Command::Fork {
+            target: fork.target.clone(),
+            step,
+        };
+        let step = if fork.is_running() && core.full.load(Ordering::Relaxed) {
+            let reason = "the disk of the metadata is almost full".into();
+            ForkStep::Cancel { reason }
+        } else {
+            ForkStep::Advance { rows: ROWS }
+        };
+
+        let begun = Instant::now();
+        let (_, reply) = core.propose(command(step)).await?;
+        match reply {
+            Reply::More => has_more = true,
+            // The rows contradict each other, and would do so again.
+            Reply::Refused(reason) => {
+                core.propose(command(ForkStep::Cancel { reason })).await?;
+            }
+            // Gateways get the redundancy and the encryption of the bucket with the next view.
+            _ => core.refresh_view().await?,
+        }
+        sleep((begun.elapsed() * PAUSE_FACTOR).min(LOOK_EVERY)).await;
+    }
+    Ok(has_more)
+}

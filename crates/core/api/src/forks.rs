@@ -1,0 +1,68 @@
+//! Forks of buckets, for operators.
+
+use serde::{Deserialize, Serialize};
+
+/// Why a store refuses forks during an upgrade.
+pub const NEEDS_UPGRADE: &str = "a fork needs level 15 (kvfs 0.5): upgrade all servers first";
+
+/// A request for a fork. Without `at`, `snapshot` or `cursor`, it is one of the present.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
+pub struct NewFork {
+    /// The bucket that is forked.
+    pub source: String,
+    /// A time in its history, in the format of RFC 3339.
+    pub at: Option<String>,
+    /// The name of one of its snapshots.
+    pub snapshot: Option<String>,
+    /// A cursor in its history.
+    pub cursor: Option<String>,
+}
+
+/// The forks that are running, and the results of recent ones.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
+pub struct ForkList {
+    /// The time of the store.
+    pub now: String,
+    /// The forks, by target.
+    pub forks: Vec<ForkReport>,
+}
+
+/// The progress or the result of a fork.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
+pub struct ForkReport {
+    /// The bucket that is forked.
+    pub source: String,
+    /// The new bucket.
+    pub target: String,
+    /// The place in the feed of the source whose state the fork gets.
+    pub cursor: String,
+    /// Its state.
+    pub state: ForkState,
+    /// The number of its objects so far.
+    pub objects: u64,
+    /// Their bytes, which it shares with the source.
+    pub bytes: u64,
+    /// An estimate of the objects and changes that it still has to process.
+    pub remaining: u64,
+    /// Why it has failed.
+    pub error: Option<String>,
+}
+
+/// The state of a fork.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
+#[serde(rename_all = "lowercase")]
+pub enum ForkState {
+    /// The bucket does not exist yet.
+    Running,
+    /// The bucket exists.
+    Done,
+    /// It has failed, and its objects are being removed.
+    Removing,
+    /// It has failed, and its name is free.
+    Failed,
+}

@@ -1,0 +1,70 @@
+//! The history that a [fork](crate::forks) reads. A source without one gets a temporary one.
+
+use domain::BucketName;
+use domain::feed::{Action, Cursor, FeedRow, PageQuery, Problem, Rule, Start};
+
+use super::{of_bucket, page};
+use crate::machine::{CommandError, Machine};
+
+impl Machine<'_> {
+    /// Returns the place that `start` names, if the history can restore it.
+    pub(crate) fn place_in_history(
+        &self,
+        bucket: &BucketName,
+        start: &Start,
+    ) -> Result<Cursor, CommandError> {
+        let wanted = PageQuery {
+            start: start.clone(),
+            prefix: Vec::new(),
+            limit: 1,
+            is_for_restore: true,
+        };
+        Ok(page(&*self.tables, bucket, &wanted, self.now_ms)??.start)
+    }
+
+    /// Begins a history, unless the bucket has one. Returns the place of the present.
+    pub(crate) fn begin_temporary_history(
+        &mut self,
+        bucket: &BucketName,
+    ) -> Result<Cursor, CommandError> {
+        if !self.open_feed(bucket)?.rule.keeps_data {
+            self.act(bucket, &Action::Keep(Rule::TEMPORARY))?;
+        }
+        self.place_in_history(bucket, &Start::Last(0))
+    }
+
+    /// Ends the history, unless an operator has set it.
+    pub(crate) fn end_temporary_history(
+        &mut self,
+        bucket: &BucketName,
+        with_feed: bool,
+    ) -> Result<(), CommandError> {
+        if of_bucket(&*self.tables, bucket)?.is_none_or(|feed| feed.rule != Rule::TEMPORARY) {
+            return Ok(());
+        }
+        let action = if with_feed {
+            Action::Off
+        } else {
+            Action::Keep(Rule::default())
+        };
+        self.act(bucket, &action)
+    }
+
+    /// Holds the changes after a place, and returns their history. Refuses if some are gone.
+    ///
+    /// The generation does not matter, because a recovery restores a fork together with the feed.
+    pub(crate) fn hold_for_fork(
+        &mut self,
+        bucket: &BucketName,
+        place: Cursor,
+    ) -> Result<FeedRow, CommandError> {
+        let is_whole = |feed: &FeedRow| feed.id == place.feed && feed.can_restore(place.after);
+        let Some(mut feed) = of_bucket(&*self.tables, bucket)?.filter(is_whole) else {
+            let why = format!("the history of {bucket} was ended or shortened during the fork");
+            return Err(Problem::Gone.because(why).into());
+        };
+        feed.hold(place.after, self.ticks_ms);
+        self.put_feed(bucket, &feed)?;
+        Ok(feed)
+    }
+}

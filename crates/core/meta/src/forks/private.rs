@@ -1,0 +1,69 @@
+//! Removes the permissions and the locks from what gateways have stored with a source.
+//!
+//! The formats are those of `s3::cluster::attributes`, whose tests check that they match.
+
+use std::collections::BTreeMap;
+
+use domain::codec::{self, CodecError};
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+
+use crate::bucket_settings::{Mode, owner_in};
+
+/// The settings that a fork inherits. None of them allows, deletes or sends anything.
+const INHERITED: [&str; 4] = ["encryption", "location", "ownership", "public_access"];
+
+/// The number of the permission `FULL_CONTROL`.
+const FULL_CONTROL: u32 = 0;
+
+/// The first fields of the attributes of a version.
+#[derive(Serialize, Deserialize)]
+struct Head {
+    owner: String,
+    grants: Vec<(Grantee, u32)>,
+    tags: Vec<(String, String)>,
+    retention: Option<(Mode, u64)>,
+    legal_hold: Option<bool>,
+}
+
+#[derive(Serialize, Deserialize)]
+enum Grantee {
+    User(String),
+    Everybody,
+    SignedIn,
+}
+
+/// Returns the settings of the fork of a bucket with these settings.
+pub fn private_settings(source: &[u8]) -> Vec<u8> {
+    // The native API stores no settings.
+    let mut settings: BTreeMap<String, Value> = serde_json::from_slice(source).unwrap_or_default();
+    settings.retain(|name, _| INHERITED.contains(&name.as_str()));
+
+    let owner = owner_in(source);
+    let acl = json!({ "grants": [[{ "User": owner }, "FullControl"]], "owner": owner });
+    settings.insert("acl".into(), acl);
+    settings.insert("is_fork".into(), true.into());
+    settings.insert("owns_objects".into(), true.into());
+
+    // The bytes are replicated, so their order must not depend on the features of serde_json.
+    let mut document = json!(settings);
+    document.sort_all_objects();
+    document.to_string().into_bytes()
+}
+
+/// Returns the attributes of a version with the private ACL of `owner`, and without a lock.
+pub fn private_attributes(source: &[u8], owner: &str) -> Result<Vec<u8>, CodecError> {
+    if source.is_empty() {
+        return Ok(Vec::new());
+    }
+    let (head, rest) = codec::decode_first::<Head>(source)?;
+    let mut attributes = codec::encode(&Head {
+        owner: owner.into(),
+        grants: vec![(Grantee::User(owner.into()), FULL_CONTROL)],
+        tags: head.tags,
+        retention: None,
+        legal_hold: None,
+    });
+    attributes.extend(rest);
+    Ok(attributes)
+}

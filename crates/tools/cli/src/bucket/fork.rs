@@ -1,0 +1,168 @@
+//! `kvfs bucket fork` and `kvfs bucket forks`: new buckets that share the data of others.
+
+use std::io::{self, Write};
+use std::time::Duration;
+
+use anyhow::{Context, Result, bail};
+use api::AdminError;
+use api::endpoints::requests::WhichBucket;
+use api::endpoints::{CANCEL_FORK, FORKS, ROLE, START_FORK};
+use api::forks::{ForkList, ForkReport, ForkState, NEEDS_UPGRADE, NewFork};
+use clap::Args;
+use client::HttpAdmin;
+use domain::BucketName;
+use tokio::time::Instant;
+
+use super::rewrite::BACK_WITHIN;
+use crate::history::moment::Moment;
+use crate::output::progress::Progress;
+use crate::output::{Output, human};
+use crate::session::Session;
+
+/// Interval between looks at the progress. A small fork is done at the first one.
+const LOOK_EVERY: Duration = Duration::from_millis(100);
+
+/// Create a writable copy of a bucket, as it is or as it was, without copying data.
+#[derive(Args)]
+#[command(after_help = "\
+It needs the root key or the admin token. A fork of the past also needs a history. The fork is \
+private until `kvfs bucket access` opens it. It is no backup, because both buckets use the same \
+bytes on the disks. If the command is interrupted, the fork continues: see `kvfs bucket forks`.
+
+Examples:
+  kvfs bucket fork photos trial
+  kvfs bucket fork photos earlier --at '2h ago'
+  kvfs bucket fork photos test-17 --snapshot fixtures")]
+pub struct Fork {
+    /// The bucket to fork.
+    source: String,
+    /// Name of the new bucket.
+    target: String,
+    /// The state at this time, such as "2026-12-24 14:00", "yesterday 14:00" or "2h ago".
+    #[arg(long, value_name = "TIME", conflicts_with_all = ["snapshot", "cursor"])]
+    at: Option<String>,
+    /// The state of this snapshot.
+    #[arg(long, value_name = "NAME", conflicts_with = "cursor")]
+    snapshot: Option<String>,
+    /// The state at this cursor of `kvfs watch`.
+    #[arg(long)]
+    cursor: Option<String>,
+}
+
+/// List the running and recent forks, or cancel one.
+#[derive(Args)]
+pub struct Forks {
+    /// Cancel the running fork with this target, and wait until its name is free.
+    #[arg(long, value_name = "TARGET")]
+    cancel: Option<String>,
+}
+
+impl Fork {
+    /// Runs the command.
+    pub async fn run(self, session: &mut Session<'_>) -> Result<()> {
+        let target = WhichBucket::new(&BucketName::parse(&self.target)?);
+        let admin = session.admin()?;
+        let now = list(&admin).await?.now;
+        let moment = self.at.map(|text| Moment::parse(&text, &now)).transpose()?;
+        if let Some(moment) = &moment
+            && session.output == Output::Text
+        {
+            writeln!(session.out, "time: {}", moment.shown)?;
+            session.out.flush()?;
+        }
+
+        let new = NewFork {
+            source: self.source,
+            at: moment.map(|moment| moment.utc),
+            snapshot: self.snapshot,
+            cursor: self.cursor,
+        };
+        let begun = admin.call(&START_FORK, &target, &new).await?;
+        let report = until_ended(&admin, begun, session.output).await?;
+        session.show(&report, show)?;
+        if report.state != ForkState::Done {
+            bail!("bucket {} was not created", report.target);
+        }
+        Ok(())
+    }
+}
+
+impl Forks {
+    /// Runs the command.
+    pub async fn run(self, session: &mut Session<'_>) -> Result<()> {
+        let admin = session.admin()?;
+        let mut found = list(&admin).await?;
+        if let Some(bucket) = self.cancel {
+            let cancelled = admin.query(&CANCEL_FORK, &WhichBucket { bucket }).await?;
+            found.forks = vec![until_ended(&admin, cancelled, session.output).await?];
+        }
+        session.show(&found, |out, found| {
+            if found.forks.is_empty() {
+                return writeln!(out, "no recent forks");
+            }
+            found.forks.iter().try_for_each(|fork| show(out, fork))
+        })
+    }
+}
+
+async fn list(admin: &HttpAdmin) -> Result<ForkList, AdminError> {
+    match admin.fetch(&FORKS).await {
+        // The server or its leader does not know the path. `ROLE` needs the same permission.
+        Err(AdminError::NotFound(_) | AdminError::Refused(_))
+            if admin.fetch(&ROLE).await.is_ok() =>
+        {
+            Err(AdminError::Conflict(NEEDS_UPGRADE.into()))
+        }
+        other => other,
+    }
+}
+
+async fn until_ended(
+    admin: &HttpAdmin,
+    mut fork: ForkReport,
+    output: Output,
+) -> Result<ForkReport> {
+    let progress = Progress::of_text().delayed().unless_json(output);
+    let mut responded_at = Instant::now();
+    while matches!(fork.state, ForkState::Running | ForkState::Removing) {
+        progress.show(describe(&fork));
+        tokio::time::sleep(LOOK_EVERY).await;
+        let all = match list(admin).await {
+            Err(AdminError::Unavailable(_)) if responded_at.elapsed() < BACK_WITHIN => continue,
+            outcome => outcome?.forks,
+        };
+        responded_at = Instant::now();
+        let found = all.into_iter().find(|other| other.target == fork.target);
+        fork = found.context("the store no longer lists this fork: see `kvfs bucket list`")?;
+    }
+    progress.end();
+    Ok(fork)
+}
+
+fn show(out: &mut dyn Write, fork: &ForkReport) -> io::Result<()> {
+    writeln!(out, "{}: {}", fork.target, describe(fork))
+}
+
+fn describe(fork: &ForkReport) -> String {
+    let ForkReport {
+        source,
+        objects,
+        remaining,
+        ..
+    } = fork;
+    let error = fork.error.as_deref().unwrap_or_default();
+    match fork.state {
+        ForkState::Running => {
+            format!("forking {source}: {objects} objects, about {remaining} left")
+        }
+        ForkState::Done => {
+            let plural = if *objects == 1 { "" } else { "s" };
+            format!(
+                "forked from {source}, {objects} object{plural} ({})",
+                human(fork.bytes)
+            )
+        }
+        ForkState::Removing => format!("removing {objects} objects, because {error}"),
+        ForkState::Failed => format!("the fork of {source} failed: {error}"),
+    }
+}

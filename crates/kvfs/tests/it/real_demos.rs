@@ -43,6 +43,7 @@ macro_rules! tests {
 tests! {
     a_bucket_goes_back_in_time
     a_feed_never_skips
+    a_fork_copies_nothing
     a_mirror_continues_at_its_cursor
     backups_are_taken_by_themselves
     each_body_has_its_own_key

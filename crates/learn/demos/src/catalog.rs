@@ -32,6 +32,7 @@ const SCRIPTS: &[(&str, &str)] = scripts![
     "each-body-has-its-own-key",
     "a-feed-never-skips",
     "a-bucket-goes-back-in-time",
+    "a-fork-copies-nothing",
     "events-wait-for-their-receiver",
     "a-mirror-continues-at-its-cursor",
     "heartbeats-notice-a-silent-node",

@@ -62,6 +62,28 @@ impl Stage {
         Ok(counts.join(", "))
     }
 
+    /// `fork SOURCE TARGET`: forks a bucket.
+    pub(crate) async fn fork(&mut self, words: &Words) -> Result<String, DemoError> {
+        let source = words.word(1)?;
+        let target = words.word(2)?;
+        let ran = self
+            .operate(&format!("bucket fork {source} {target}"))
+            .await?;
+        if source == BUCKET {
+            self.backed_up.insert(target.into(), self.objects.clone());
+        } else if target == BUCKET {
+            self.restored_from(source)?;
+        }
+        self.command_response(ran, "is created")
+    }
+
+    /// `remove-bucket NAME`: removes an empty bucket.
+    pub(crate) async fn remove_bucket(&mut self, words: &Words) -> Result<String, DemoError> {
+        let line = format!("rb {}", words.word(1)?);
+        let ran = self.operate(&line).await?;
+        self.command_response(ran, "is removed")
+    }
+
     /// `watch`: shows the changes since the last `watch`.
     pub(crate) async fn watch(&mut self) -> Result<String, DemoError> {
         let after = self

@@ -77,6 +77,8 @@ fn line(cluster: &Processes, words: &Words) -> Option<String> {
         "history" => Some(format!("kvfs bucket history demo --keep {first}")),
         "snapshot" => Some(format!("kvfs snapshot create demo {first}")),
         "rewind" => Some(format!("kvfs restore demo --snapshot {first} --delete-new")),
+        "fork" => Some(format!("kvfs bucket fork {first} {}", words.word(2).ok()?)),
+        "remove-bucket" => Some(format!("kvfs rb {first}")),
         "watch" => Some("kvfs watch demo --after … --no-follow".into()),
         "mirror" => Some("kvfs mirror --from demo --to http://…/copy --delete --once".into()),
         "webhook" if first == "add" => Some("kvfs target add hook http://…; mc event add …".into()),

@@ -73,6 +73,8 @@ impl Stage {
             "history" => self.history(words).await?,
             "snapshot" => self.snapshot(words).await?,
             "rewind" => self.rewind(words).await?,
+            "fork" => self.fork(words).await?,
+            "remove-bucket" => self.remove_bucket(words).await?,
             "watch" => self.watch().await?,
             "mirror" => self.mirror().await?,
             "webhook" => self.webhook(words).await?,

@@ -84,6 +84,8 @@ pub const VERBS: &[Verb] = verbs! {
     "history" "TIME" &["max"], true;
     "snapshot" "NAME" &[], true;
     "rewind" "NAME" &[], true;
+    "fork" "SOURCE TARGET" &[], true;
+    "remove-bucket" "NAME" &[], true;
     "watch" "" &[], true;
     "mirror" "" &[], true;
     "webhook" "ACTION" &[], true;

@@ -53,6 +53,7 @@ const PARTS = {
   S3: {
     'a-feed-never-skips': 'Change feeds',
     'a-bucket-goes-back-in-time': 'Point-in-time restore',
+    'a-fork-copies-nothing': 'Forks of buckets',
     'events-wait-for-their-receiver': 'Event notifications',
     'a-mirror-continues-at-its-cursor': 'Mirroring',
     'each-body-has-its-own-key': 'Envelope encryption',

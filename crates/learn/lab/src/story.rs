@@ -381,8 +381,9 @@ impl fmt::Display for Story {
 
 /// Demos that need real processes: they measure memory, run commands, or use files and
 /// settings that the simulated processes do not have.
-pub const NOT_HERE: [&str; 12] = [
+pub const NOT_HERE: [&str; 13] = [
     "a-bucket-goes-back-in-time",
+    "a-fork-copies-nothing",
     "a-feed-never-skips",
     "a-mirror-continues-at-its-cursor",
     "events-wait-for-their-receiver",

@@ -8,6 +8,7 @@ macro_rules! with_all_demos {
             a_bucket_goes_back_in_time
             a_partition_causes_no_split_brain
             a_feed_never_skips
+            a_fork_copies_nothing
             a_group_elects_and_forgets_nothing
             a_lost_coordinator_is_taken_in_anew
             a_mirror_continues_at_its_cursor

@@ -76,6 +76,9 @@ pub fn benchmarks() -> Vec<Benchmark> {
             "a server with 10 million objects",
             || block_on(millions::run()),
         ),
+        Benchmark::new("speed::fork", "a fork of a million objects", || {
+            block_on(millions::fork())
+        }),
         Benchmark::new(
             "speed::slow_backup",
             "puts beside a slowly read backup",

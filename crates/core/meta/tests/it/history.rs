@@ -7,14 +7,14 @@ use meta::{Command, Reply, audit, feed, query};
 
 use crate::state_machine::{Cluster, name, put};
 
-const WEEK: Rule = Rule {
+pub(crate) const WEEK: Rule = Rule {
     keep_ms: 7 * 86_400_000,
     keeps_data: true,
     max_changes: 4,
     is_strict: false,
 };
 
-const KEYS: [&str; 4] = ["a", "b", "c", "d"];
+pub(crate) const KEYS: [&str; 4] = ["a", "b", "c", "d"];
 
 #[test]
 fn restore_removes_no_change_from_a_full_history() {
@@ -236,7 +236,7 @@ fn is_full<T>(result: Result<T, Refusal>) -> bool {
 
 impl Cluster {
     /// Returns a bucket with four objects of two bytes, and an empty history.
-    fn with_history(rule: Rule) -> Self {
+    pub(crate) fn with_history(rule: Rule) -> Self {
         let mut cluster = Self::new();
         cluster.renew_as_new_gateway();
         for key in KEYS {
@@ -264,7 +264,7 @@ impl Cluster {
         self.lease = lease;
     }
 
-    fn feed(&self) -> FeedRow {
+    pub(crate) fn feed(&self) -> FeedRow {
         feed::of_bucket(&self.tables, &name("a").bucket)
             .unwrap()
             .unwrap()
@@ -278,7 +278,7 @@ impl Cluster {
         }
     }
 
-    fn act(&mut self, action: Action) {
+    pub(crate) fn act(&mut self, action: Action) {
         let bucket = name("a").bucket;
         assert_eq!(self.run(Command::SetFeed { bucket, action }), Reply::Done);
     }

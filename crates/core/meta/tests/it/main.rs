@@ -8,6 +8,7 @@ mod cursors;
 mod deletes;
 mod enforced;
 mod events;
+mod forks;
 mod fuzz;
 mod history;
 mod levels;

@@ -35,6 +35,7 @@ pub fn store(to: &Path) {
         requests.extend(write_rewritten(&store));
         requests.extend(write_feeds(&store));
         requests.extend(write_safeguards(&store));
+        requests.extend(write_forks(&store));
         requests.extend(write_fallback(&store));
         requests.extend(write_quota(&store));
         requests.push(command(&format!("meta replay {AUDIT_LOG}")));
@@ -567,6 +568,37 @@ fn write_safeguards(store: &Cluster) -> Vec<Request> {
     vec![
         admin.later("DELETE guarded/old"),
         admin.later("GET guarded/old"),
+    ]
+}
+
+/// Writes a fork whose source is gone, and a fork of a snapshot.
+fn write_forks(store: &Cluster) -> Vec<Request> {
+    let owner = User::create(store, "forker");
+    for form in [
+        "CreateUser",
+        "AttachUserPolicy&PolicyArn=arn:aws:iam::aws:policy/AmazonS3FullAccess",
+        "CreateAccessKey&KvfsAccessKeyId=forker-ann&KvfsSecretAccessKey=of-a-user",
+    ] {
+        owner.send("POST ", &[], &format!("Action={form}&UserName=ann"));
+    }
+    owner.send("PUT origin", &[], "");
+    let attributes = [("x-amz-acl", "public-read"), ("x-amz-tagging", "a=b")];
+    owner.send("PUT origin/k", &attributes, "shared");
+    for line in [
+        "bucket fork origin fork",
+        "bucket fork past earlier --snapshot before",
+    ] {
+        run(&store.dir, &line.split(' ').collect::<Vec<_>>());
+    }
+    owner.send("DELETE origin/k", &[], "");
+    owner.send("DELETE origin", &[], "");
+
+    let key = ("forker-ann".into(), "of-a-user".into());
+    vec![
+        owner.later("GET fork/k"),
+        User { store, key }.later("GET fork/k"),
+        Request::Url("/fork/k".into()),
+        command("ls earlier"),
     ]
 }
 

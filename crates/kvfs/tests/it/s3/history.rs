@@ -20,6 +20,13 @@ fn destroyed_restic_repository_is_restored_soak() {
     scenario::run(&needs, scripts::python("history.py"));
 }
 
+#[test]
+#[ignore = "soak test"]
+fn restic_repository_is_forked_during_a_backup_soak() {
+    let needs = [BOTO3, Need::Program("restic")];
+    scenario::run(&needs, scripts::python("forks.py"));
+}
+
 /// Restores buckets whose histories are at their limits.
 async fn restores() -> Result<()> {
     let home = tempfile::tempdir()?;

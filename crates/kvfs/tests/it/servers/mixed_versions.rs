@@ -74,8 +74,10 @@ impl Roll<'_> {
         let old = [(new + 1) % 3, (new + 2) % 3];
         self.servers[new].binary = harness::binary()?;
         self.force_snapshot(new).await.context("from old to new")?;
+        self.check_fork_is_refused().await?;
 
         self.make_leader(new).await?;
+        self.check_fork_is_refused().await?;
         self.force_snapshot(old[0])
             .await
             .context("from new to old")?;
@@ -85,6 +87,22 @@ impl Roll<'_> {
             self.stop(nth).await?;
             self.servers[nth].binary = harness::binary()?;
             self.servers[nth].start().await?;
+        }
+        Ok(())
+    }
+
+    /// Runs the new command against each server.
+    async fn check_fork_is_refused(&mut self) -> Result<()> {
+        for machine in self.servers.iter_mut() {
+            let of_server = std::mem::replace(&mut machine.binary, harness::binary()?);
+            harness::eventually("a fork is refused with its reason", || async {
+                let output = machine.run(&["bucket", "fork", "data", "trial"]).await?;
+                let error = String::from_utf8_lossy(&output.stderr);
+                ensure!(error.contains(api::forks::NEEDS_UPGRADE), "{output:?}");
+                Ok(())
+            })
+            .await?;
+            machine.binary = of_server;
         }
         Ok(())
     }

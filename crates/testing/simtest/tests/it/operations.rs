@@ -4,6 +4,7 @@ mod advice;
 mod aged_disks;
 mod bad_disks;
 mod capacity;
+mod forks;
 mod full_disks;
 mod generations;
 mod links;

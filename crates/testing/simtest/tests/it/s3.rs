@@ -16,6 +16,7 @@
 mod ended_access;
 mod events;
 mod failover;
+mod forks;
 mod identities;
 mod levels;
 mod limits;

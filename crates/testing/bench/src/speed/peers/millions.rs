@@ -4,8 +4,11 @@ use std::os::unix::fs::MetadataExt;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
+use api::endpoints::requests::WhichBucket;
+use api::endpoints::{FORKS, META_INFO, START_FORK};
+use api::forks::{ForkState, NewFork};
 use bootstrap::client_file::ClientFile;
-use harness::report::{goal, number, within};
+use harness::report::{at_most, goal, number, within};
 use harness::{Machine, eventually_within};
 use tempfile::TempDir;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -94,6 +97,43 @@ pub async fn slow_backup() -> Result<()> {
     Ok(())
 }
 
+/// Forks a bucket twice: at rest for the space that it takes, and beside puts for their rate.
+pub async fn fork() -> Result<()> {
+    let mut store = Filled::open(count("KVFS_OBJECTS", 1_000_000)?)
+        .await?
+        .copy()?;
+    // Backups of the metadata are chunks, too.
+    store.machine.set("KVFS_NODE_BACKUPS", "0s");
+    store.start().await?;
+    let admin = store.machine.admin()?;
+    let stored = admin.fetch(&META_INFO).await?.info.stored_bytes;
+    let tables = store.table_bytes()?;
+    store.fork("at-rest", false).await?;
+    let added = admin
+        .fetch(&META_INFO)
+        .await?
+        .info
+        .stored_bytes
+        .saturating_sub(stored);
+    at_most("added to the disks", added, 0, "bytes")?;
+    number(
+        "growth of the tables' file, MiB",
+        store.table_bytes()?.saturating_sub(tables) >> 20,
+    );
+
+    let usual = new_puts(64, length(20)?)?
+        .run(&endpoint(&store.machine))
+        .await?;
+    let beside = store.fork("beside-puts", true).await?;
+    compare(
+        "puts beside a fork",
+        [beside, usual.per_second],
+        "a second",
+        0.5,
+    );
+    Ok(())
+}
+
 struct Filled {
     machine: Machine,
     objects: u64,
@@ -150,6 +190,45 @@ impl Filled {
     fn table_bytes(&self) -> Result<u64> {
         let file = self.machine.data_dir().join("meta/tables.redb");
         Ok(file.metadata()?.blocks() * 512)
+    }
+
+    /// Prints the time of a fork. Returns the puts a second to its source meanwhile.
+    async fn fork(&self, target: &str, has_puts: bool) -> Result<f64> {
+        const TURN: Duration = Duration::from_millis(500);
+        let admin = self.machine.admin()?;
+        let bucket = target.into();
+        let new = NewFork {
+            source: super::load::BUCKET[1..].into(),
+            ..NewFork::default()
+        };
+        let begun = Instant::now();
+        let mut fork = admin
+            .call(&START_FORK, &WhichBucket { bucket }, &new)
+            .await?;
+        let mut puts = 0;
+        while fork.state == ForkState::Running && begun.elapsed() < limit()? {
+            if has_puts {
+                puts += new_puts(64, TURN)?
+                    .run(&endpoint(&self.machine))
+                    .await?
+                    .count;
+            } else {
+                // waits: between looks at the progress
+                tokio::time::sleep(TURN).await;
+            }
+            let mut all = admin.fetch(&FORKS).await?.forks.into_iter();
+            fork = all
+                .find(|other| other.target == target)
+                .context("the fork is gone")?;
+        }
+
+        let took = begun.elapsed();
+        ensure!(
+            fork.state == ForkState::Done && fork.objects >= self.objects,
+            "{fork:?}"
+        );
+        number(target, format!("{} objects in {took:.1?}", fork.objects));
+        Ok(puts as f64 / took.as_secs_f64())
     }
 
     /// Returns gets and puts a second. They take turns from the start on, when passes are due.

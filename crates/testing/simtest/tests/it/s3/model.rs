@@ -38,17 +38,24 @@ use std::ops::Range;
 /// The seeds of each of the tests below. The nightly run has more.
 const SEEDS: u64 = 3;
 
-/// Runs each second seed, so that two tests can share the cores.
-fn run_half(half: u64) {
+/// Returns the seeds in `S3_MODEL_SEEDS`, or else `usual`.
+fn seeds(usual: Range<u64>) -> Range<u64> {
     let parse = |text: String| {
         let (from, to) = text.split_once("..").expect("S3_MODEL_SEEDS=FROM..TO");
         from.parse().unwrap()..to.parse().unwrap()
     };
-    let seeds: Range<u64> = std::env::var("S3_MODEL_SEEDS").map_or(0..2 * SEEDS, parse);
+    std::env::var("S3_MODEL_SEEDS").map_or(usual, parse)
+}
 
+/// Runs each second seed, so that two tests can share the cores.
+fn run_half(half: u64) {
+    run_all(seeds(0..2 * SEEDS).filter(|seed| seed % 2 == half), false);
+}
+
+fn run_all(seeds: impl Iterator<Item = u64>, with_forks: bool) {
     let mut failures = Vec::new();
-    for seed in seeds.filter(|seed| seed % 2 == half) {
-        if let Err(violation) = sim::cluster::on_one_thread(run::program(seed)) {
+    for seed in seeds {
+        if let Err(violation) = sim::cluster::on_one_thread(run::program(seed, with_forks)) {
             println!("seed {seed}:\n{}\n", violation.steps.join("\n"));
             failures.push(format!(
                 "S3_MODEL_SEEDS={seed}..{}: {}",
@@ -68,4 +75,10 @@ fn even_seeds_agree_with_the_model() {
 #[test]
 fn odd_seeds_agree_with_the_model() {
     run_half(1);
+}
+
+/// Both seeds rewrite. The first has three coordinators, and the second has histories.
+#[test]
+fn forks_agree_with_the_model() {
+    run_all(seeds(3..5), true);
 }

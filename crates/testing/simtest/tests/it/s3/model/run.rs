@@ -1,5 +1,6 @@
 //! Runs a program: sends its requests, causes the faults, and compares the store with the model.
 
+mod forks;
 mod history;
 mod operator;
 mod restore;
@@ -98,6 +99,7 @@ struct World {
     rewrites: bool,
     /// The past states of each bucket that has a history. `None` if this program has none.
     pasts: Option<BTreeMap<Name, Vec<history::Past>>>,
+    forks: Vec<forks::Fork>,
     /// Key and value of the envelope that has had each salt.
     salts: BTreeMap<Salt, meta::Row>,
     steps: Vec<String>,
@@ -106,7 +108,7 @@ struct World {
 type Checked<T = ()> = Result<T, String>;
 
 /// Runs the program of a seed.
-pub async fn program(seed: u64) -> Result<(), Violation> {
+pub async fn program(seed: u64, with_forks: bool) -> Result<(), Violation> {
     let mut options = Options {
         gateways: GATEWAYS,
         coordinators: if seed % 4 < 2 { 1 } else { 3 },
@@ -141,10 +143,11 @@ pub async fn program(seed: u64) -> Result<(), Violation> {
         is_skewed: false,
         rewrites: seed.is_multiple_of(3) || seed % 8 == 4,
         pasts: (seed % 8 >= 4).then(BTreeMap::new),
+        forks: Vec::new(),
         salts: BTreeMap::new(),
         steps: Vec::new(),
     };
-    let outcome = world.run().await;
+    let outcome = world.run(with_forks).await;
     let steps = world.steps;
     outcome.map_err(|what| Violation { what, steps })
 }
@@ -178,8 +181,11 @@ impl Gateway {
 }
 
 impl World {
-    async fn run(&mut self) -> Checked {
-        for _ in 0..DRAWS {
+    async fn run(&mut self, with_forks: bool) -> Checked {
+        for nth in 0..DRAWS {
+            if with_forks && nth % 20 == 19 {
+                self.fork().await?;
+            }
             if self.random.chance(40) {
                 self.is_skewed = !self.is_skewed;
                 self.cluster
@@ -445,16 +451,14 @@ impl World {
             }
         }
 
-        let mut space = Ok(());
-        for _ in 0..20 {
-            // waits: in simulated time, for garbage collection.
-            sleep(SETTLE).await;
-            space = self.check_space().await;
-            if space.is_ok() {
-                break;
+        self.until_collected().await?;
+        if !self.forks.is_empty() {
+            for fork in std::mem::take(&mut self.forks) {
+                self.check_fork(&fork).await?;
+                self.remove_fork(&fork).await;
             }
+            self.until_collected().await?;
         }
-        space?;
         if self.pasts.is_some() {
             simtest::repair_run::fsck_agrees(&self.cluster).await?;
         }
@@ -470,6 +474,19 @@ impl World {
         Ok(())
     }
 
+    async fn until_collected(&self) -> Checked {
+        let mut space = Ok(());
+        for _ in 0..20 {
+            // waits: in simulated time, for garbage collection.
+            sleep(SETTLE).await;
+            space = self.check_space().await;
+            if space.is_ok() {
+                break;
+            }
+        }
+        space
+    }
+
     async fn check_space(&self) -> Checked {
         use meta::{Table, Tables};
 
@@ -481,7 +498,7 @@ impl World {
                 return Err(format!("the table {} does not become empty", table.name()));
             }
         }
-        if self.state.is_empty() {
+        if self.state.is_empty() && self.forks.is_empty() {
             checks::empty(&self.cluster).await?;
         }
         Ok(())

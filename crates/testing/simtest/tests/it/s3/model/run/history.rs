@@ -121,7 +121,7 @@ impl World {
         }
     }
 
-    fn overwrite(&mut self, bucket: Name) -> Step {
+    pub(super) fn overwrite(&mut self, bucket: Name) -> Step {
         Step {
             user: draw::owner(&self.state[bucket]),
             member: None,

@@ -6,8 +6,8 @@ use std::sync::Arc;
 use anyhow::{Context, Result};
 use api::Metadata;
 use axum::Router;
-use bootstrap::respond::{Respond, Service};
 use bootstrap::admin_router::AdminAuth;
+use bootstrap::respond::{Respond, Service};
 use bootstrap::seal::Sealer;
 use bootstrap::{Secret, secrets};
 use client::HttpAdmin;
@@ -212,7 +212,7 @@ impl<'a> Start<'a> {
                     .with("/readyz", health);
                 with_group_routes(front, self.platform, mode, self.secret).into_service()
             }
-            (None, None) => self.node_routers.first().cloned().unwrap_or_default().into_service(),
+            (None, None) => Arc::new(self.node_routers.first().cloned().unwrap_or_default()),
         }
     }
 

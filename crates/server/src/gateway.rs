@@ -133,7 +133,7 @@ impl<'a> Gateway<'a> {
         let loops = &process.loops;
         loops.spawn("KMS keys", objects.follow_named_keys());
         if let Some(primary) = &settings.writes_go_to {
-            s3 = read_only(s3.into_router(), primary.clone()).into_service();
+            s3 = Arc::new(read_only(s3.into_router(), primary.clone()));
         } else {
             let notifier = Notifier {
                 store: Arc::downgrade(&buckets),
@@ -203,7 +203,12 @@ impl<'a> Gateway<'a> {
     }
 
     /// Adds the admin endpoints of a gateway, and starts the loops behind them.
-    fn administered(&self, front: PathRouter, with: Administration, bytes: ByteCounters) -> Service {
+    fn administered(
+        &self,
+        front: PathRouter,
+        with: Administration,
+        bytes: ByteCounters,
+    ) -> Service {
         let token = with.token;
         let named_keys = KeyService {
             objects: self.objects.clone(),

@@ -207,7 +207,10 @@ async fn handle(listener: &Listener, request: Request) -> Response {
     // Every response gets the request id and the CORS headers, even an error.
     if let Ok(value) = HeaderValue::try_from(&*id) {
         let headers = response.headers_mut();
-        headers.insert(const { HeaderName::from_static("x-amz-request-id") }, value.clone());
+        headers.insert(
+            const { HeaderName::from_static("x-amz-request-id") },
+            value.clone(),
+        );
         headers.insert(const { HeaderName::from_static("x-amz-id-2") }, value);
     }
     for (name, value) in sites.unwrap_or_default() {

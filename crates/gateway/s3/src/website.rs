@@ -8,7 +8,6 @@ mod redirects;
 
 use std::sync::Arc;
 
-use bootstrap::respond::Respond;
 use api::routes::OperationName;
 use api::summary::Reach;
 use axum::Router;
@@ -18,6 +17,7 @@ use axum::http::request::Parts;
 use axum::http::{HeaderValue, Method, StatusCode, header};
 use axum::response::{Html, IntoResponse, Response};
 use bootstrap::proxies::ForwardedTls;
+use bootstrap::respond::Respond;
 use domain::{BucketName, ObjectKey};
 use percent_encoding::{percent_decode_str, percent_encode};
 use tower::ServiceExt;

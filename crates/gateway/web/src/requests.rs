@@ -16,15 +16,15 @@ use api::routes::OperationName;
 use api::shares::Shares;
 use api::sign_on::{REVOCATION_MARK, SignOn};
 use api::{Clock, ErrorCode};
+use axum::Json;
 use axum::body::Body;
 use axum::extract::Request;
 use axum::http::uri::PathAndQuery;
 use axum::http::{HeaderMap, HeaderValue, Method, StatusCode, Uri, header};
-use bootstrap::respond::{Respond, Service};
-use futures_util::future::BoxFuture;
 use axum::response::{IntoResponse, Response};
-use axum::Json;
+use bootstrap::respond::{Respond, Service};
 use domain::sigv4::{AccessKey, Unsigned};
+use futures_util::future::BoxFuture;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::json;
@@ -116,7 +116,10 @@ impl Respond for Layer {
             return self.next.respond(request);
         }
         let path = request.uri().path();
-        if matches!(path, "/ui" | SESSION | LINK | ZIP | PROVIDER) || path.starts_with(PAGE) || path == "/" && is_opened_in_browser(&request) {
+        if matches!(path, "/ui" | SESSION | LINK | ZIP | PROVIDER)
+            || path.starts_with(PAGE)
+            || path == "/" && is_opened_in_browser(&request)
+        {
             return Box::pin(handle(self, request));
         }
         Box::pin(pass_on(self, request))
@@ -144,7 +147,9 @@ async fn pass_on(Layer { server, next }: &Layer, mut request: Request) -> Respon
     if has_session {
         // After signing out, the next person at this browser must not find it.
         let no_store = HeaderValue::from_static("no-store");
-        response.headers_mut().insert(header::CACHE_CONTROL, no_store);
+        response
+            .headers_mut()
+            .insert(header::CACHE_CONTROL, no_store);
     }
     if is_api { response } else { isolated(response) }
 }

@@ -11,14 +11,14 @@ use api::routes::{
 };
 use api::{Clock, Entropy, request_id};
 use axum::extract::{ConnectInfo, Request};
-use futures_util::future::BoxFuture;
 use axum::response::Response;
+use futures_util::future::BoxFuture;
 use http::{HeaderMap, HeaderValue, Method, header};
 use http_body::Body as _;
 use tracing::{Instrument, Span};
 
-use crate::respond::{Respond, Service};
 use crate::metrics::{Metrics, operation};
+use crate::respond::{Respond, Service};
 
 /// The operation of a server that sends another one to the leader. Its status is 503, but it counts
 /// as a redirect, so that a healthy cluster shows no errors.
@@ -303,8 +303,8 @@ fn span(id: &str, operation: &'static str) -> Span {
 mod tests {
     use super::*;
     use crate::{SystemClock, SystemEntropy};
-    use axum::body::Body;
     use axum::Router;
+    use axum::body::Body;
 
     #[tokio::test]
     async fn valid_request_ids_are_kept() {

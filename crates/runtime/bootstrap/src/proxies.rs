@@ -241,7 +241,7 @@ mod tests {
     }
 
     #[test]
- fn only_the_words_of_trusted_proxies_count() {
+    fn only_the_words_of_trusted_proxies_count() {
         let all = "x-forwarded-for: 192.0.2.7\nx-forwarded-proto: https\nx-forwarded-host: a";
         #[rustfmt::skip]
         let table = [

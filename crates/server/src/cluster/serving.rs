@@ -10,8 +10,8 @@ use axum::http::Uri;
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use axum::{Json, Router};
-use bootstrap::respond::Respond;
 use bootstrap::admin_router::failure;
+use bootstrap::respond::Respond;
 
 use domain::view::{Health, NodeView};
 use futures_util::future::join_all;

@@ -409,12 +409,7 @@ impl Sockets {
                 process: process.clone(),
                 rest: router.clone(),
             };
-            process.listen(
-                platform,
-                Port::Main(access.clone()),
-                server,
-                landing,
-            );
+            process.listen(platform, Port::Main(access.clone()), server, landing);
         }
         if let Some(server) = self.websites {
             process.listen(platform, Port::Websites, server, routers.websites.router());

@@ -66,9 +66,11 @@ impl Window {
             self.recent.push(took)
         } else {
             let old = std::mem::replace(&mut self.recent[self.next], took);
-            self.sorted.remove(self.sorted.partition_point(|time| *time < old));
+            self.sorted
+                .remove(self.sorted.partition_point(|time| *time < old));
         }
-        self.sorted.insert(self.sorted.partition_point(|time| *time < took), took);
+        self.sorted
+            .insert(self.sorted.partition_point(|time| *time < took), took);
         self.next = (self.next + 1) % WINDOW;
     }
 

@@ -154,7 +154,11 @@ impl<V> Bucket<V> {
         let (mut low, mut high, mut tries) = (0, numbers.len(), 0);
         let guess = block_of(id, self.blocks.len() * high) - block * high;
         while low < high {
-            let at = if tries < NEIGHBOURS { guess.clamp(low, high - 1) } else { low.midpoint(high) };
+            let at = if tries < NEIGHBOURS {
+                guess.clamp(low, high - 1)
+            } else {
+                low.midpoint(high)
+            };
             match self.entry(numbers[at]).0.cmp(id) {
                 Ordering::Equal => return (block, Ok(at)),
                 Ordering::Less => low = at + 1,

@@ -307,7 +307,10 @@ pub(super) fn describe(response: &mut Response, bucket: &Bucket, object: &Object
     // With those that the layers in front add.
     headers.reserve(12);
     headers.insert(ACCEPT_RANGES, const { HeaderValue::from_static("bytes") });
-    headers.insert(CONTENT_TYPE, const { HeaderValue::from_static("binary/octet-stream") });
+    headers.insert(
+        CONTENT_TYPE,
+        const { HeaderValue::from_static("binary/octet-stream") },
+    );
     set(response, "etag", &["\"", &object.etag, "\""].concat());
     set(response, "last-modified", &date(object.modified_ms));
     for (name, value) in &object.attributes.headers {

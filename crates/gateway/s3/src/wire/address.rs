@@ -85,7 +85,9 @@ pub fn parse_source(text: &str) -> Result<(ObjectName, Option<&str>)> {
 }
 
 fn decode(text: &str) -> Result<Cow<'_, str>> {
-    percent_decode_str(text).decode_utf8().map_err(|_| Code::InvalidURI.into())
+    percent_decode_str(text)
+        .decode_utf8()
+        .map_err(|_| Code::InvalidURI.into())
 }
 
 /// Returns whether a region can have this name. It appears in signatures, headers and host names.

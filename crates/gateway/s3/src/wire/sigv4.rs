@@ -20,9 +20,9 @@ mod day_keys;
 
 use std::borrow::Cow;
 
+use aws_lc_rs::hmac;
 use domain::id::{hex, unhex};
 use domain::sha256::Sha256;
-use aws_lc_rs::hmac;
 use domain::timestamp as time;
 use http::HeaderMap;
 use percent_encoding::{percent_decode_str, percent_encode};
@@ -368,7 +368,10 @@ impl<'a> Signature<'a> {
             one.bytes().map(lower).cmp(other.bytes().map(lower))
         };
         signed.sort_unstable_by(order);
-        if let Some([name, _]) = signed.windows(2).find(|two| two[0].eq_ignore_ascii_case(two[1])) {
+        if let Some([name, _]) = signed
+            .windows(2)
+            .find(|two| two[0].eq_ignore_ascii_case(two[1]))
+        {
             let name = name.to_ascii_lowercase();
             let code = if self.is_presigned() {
                 Code::AuthorizationQueryParametersError
@@ -385,7 +388,8 @@ impl<'a> Signature<'a> {
         // parameter adds nothing to what was signed.
         let is_covered = |name: &str| {
             name == "x-amz-content-sha256"
-                || in_query(request.query, name).as_deref() == canonical_values(headers, name).as_deref()
+                || in_query(request.query, name).as_deref()
+                    == canonical_values(headers, name).as_deref()
         };
         let must_be_signed = |name: &str| *name == *"host" || name.starts_with("x-amz-");
         let mut names = headers.keys().map(|name| name.as_str());

@@ -243,9 +243,9 @@ impl Server {
     /// to S3: that compares the key again, but cannot know that the session was revoked.
     pub(super) async fn subject(&self, headers: &HeaderMap) -> Result<Option<Subject>, Refusal> {
         if session_in(headers).is_none() {
-return Ok(None);
-}
-self.refresh_keys().await;
+            return Ok(None);
+        }
+        self.refresh_keys().await;
         self.known_subject(headers)
     }
 

@@ -49,10 +49,14 @@ fn write_time(out: &mut Writer<'_>) -> fmt::Result {
         /// The last second, and its text.
         static LAST: RefCell<(Option<u64>, [u8; 20])> = RefCell::default();
     }
-    let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+    let now = SystemTime::now()
+        .duration_since(UNIX_EPOCH)
+        .unwrap_or_default();
     LAST.with_borrow_mut(|(second, text)| {
         if second.replace(now.as_secs()) != Some(now.as_secs()) {
-            text.copy_from_slice(&domain::timestamp::rfc3339(now.as_secs() * 1000).as_bytes()[..20]);
+            text.copy_from_slice(
+                &domain::timestamp::rfc3339(now.as_secs() * 1000).as_bytes()[..20],
+            );
         }
         out.write_str(str::from_utf8(text).unwrap_or_default())
     })?;
@@ -87,7 +91,9 @@ mod tests {
         let file = tempfile::NamedTempFile::new().unwrap();
         let lines = || {
             let writer = file.as_file().try_clone().unwrap();
-            tracing_subscriber::fmt().with_ansi(false).with_writer(writer)
+            tracing_subscriber::fmt()
+                .with_ansi(false)
+                .with_writer(writer)
         };
         with_default(lines().finish(), log);
         with_default(lines().event_format(Plain).finish(), log);

@@ -218,7 +218,7 @@ pub(in crate::front) async fn get(call: &RequestContext<'_>) -> Result<Response>
     describe(&mut response, &bucket, &object);
     encryption::describe(&mut response, encryption.as_ref());
     if call.version()?.is_none() && !bucket.lifecycle.is_empty() {
- let seen = Seen {
+        let seen = Seen {
             modified_ms: object.modified_ms,
             size: Some(object.size),
             tags: &tags,

@@ -21,11 +21,7 @@ static KEYS: LazyLock<RwLock<HashMap<Vec<u8>, DayKey>>> = LazyLock::new(RwLock::
 
 /// Returns the key for `secret` and `scope`, if `is_right` accepts it. Other keys are not kept, so
 /// that strangers cannot displace those of clients.
-pub fn accepted(
-    secret: &[u8],
-    scope: &str,
-    is_right: impl Fn(&Key) -> bool,
-) -> Option<[u8; 32]> {
+pub fn accepted(secret: &[u8], scope: &str, is_right: impl Fn(&Key) -> bool) -> Option<[u8; 32]> {
     let name = [&scope.len().to_le_bytes(), scope.as_bytes(), secret].concat();
     let known = KEYS.read().get(&name).cloned();
     let is_new = known.is_none();

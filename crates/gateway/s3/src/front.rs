@@ -43,6 +43,7 @@ use parking_lot::Mutex;
 
 use crate::cluster::Cluster;
 use crate::iam::oidc::Providers;
+use crate::store::Bucket;
 use crate::wire::address::Address;
 use crate::wire::cors;
 use crate::wire::error::{Code, Result, S3Error};
@@ -213,9 +214,7 @@ async fn handle(listener: &Listener, request: Request) -> Response {
         );
         headers.insert(const { HeaderName::from_static("x-amz-id-2") }, value);
     }
-    for (name, value) in sites.unwrap_or_default() {
-        set(&mut response, name, &value);
-    }
+    add_cors(&mut response, sites);
 
     // Drain the unread body of a refused request, so that the connection can be reused.
     if let (Some(_), Some(body)) = (refused, body.into_inner()) {
@@ -399,19 +398,25 @@ async fn cors_headers(
     front: &S3Service,
     parts: &axum::http::request::Parts,
 ) -> Option<Vec<(&'static str, String)>> {
-    let header = |name: &str| {
-        parts
-            .headers
-            .get(name)
-            .and_then(|value| value.to_str().ok())
-    };
-    let origin = header("origin")?;
-    let host = header("host").unwrap_or_default();
+    parts.headers.get(header::ORIGIN)?;
+    let host = parts.headers.get(header::HOST);
+    let host = host.and_then(|host| host.to_str().ok()).unwrap_or_default();
     let address = Address::parse(parts.uri.path(), host, front.settings.domain.as_deref());
     let (Address::Bucket(bucket) | Address::Object(bucket, _)) = address.ok()? else {
         return None;
     };
     let bucket = front.store.bucket(&bucket).await.ok()?;
+    cors_of_bucket(front, &bucket, parts)
+}
+
+/// Like [`cors_headers`], for a bucket that was already read.
+pub(crate) fn cors_of_bucket(
+    front: &S3Service,
+    bucket: &Bucket,
+    parts: &axum::http::request::Parts,
+) -> Option<Vec<(&'static str, String)>> {
+    let header = |name: &str| parts.headers.get(name)?.to_str().ok();
+    let origin = header("origin")?;
     let method = header("access-control-request-method").unwrap_or(parts.method.as_str());
     let headers = header("access-control-request-headers").unwrap_or_default();
     let rules = if bucket.cors.is_empty() {
@@ -420,6 +425,16 @@ async fn cors_headers(
         &bucket.cors[..]
     };
     cors::allow(rules, origin, method, headers)
+}
+
+/// Adds the CORS headers. A response without them varies too: otherwise, a cache would give it to
+/// a site that is allowed, now or by a later rule.
+pub(crate) fn add_cors(response: &mut Response, allowed: Option<Vec<(&'static str, String)>>) {
+    let origin = const { HeaderValue::from_static("Origin") };
+    response.headers_mut().insert(header::VARY, origin);
+    for (name, value) in allowed.unwrap_or_default() {
+        set(response, name, &value);
+    }
 }
 
 /// Handles a CORS preflight request.

@@ -25,12 +25,15 @@ use tower::ServiceExt;
 use self::redirects::Url;
 use crate::access::survey::Survey;
 use crate::access::{Budget, Caller};
-use crate::front::S3Service;
+use crate::front::{S3Service, add_cors, cors_of_bucket};
 use crate::store::Bucket;
 use crate::wire::address::bucket_in;
 use crate::wire::error::Code;
 use crate::wire::query::ENCODED_PATH;
 use crate::wire::website::{REDIRECT_LOCATION, Website};
+
+/// The header with the code of an error, which an error document does not show.
+const ERROR_CODE: &str = "x-amz-error-code";
 
 /// The headers that policies and CORS rules can ask for.
 const OF_VISITOR: [&str; 5] = [
@@ -84,7 +87,7 @@ impl Sites {
         if !is_preflight && !matches!(parts.method, Method::GET | Method::HEAD) {
             return (
                 [(header::ALLOW, "GET, HEAD")],
-                page(StatusCode::METHOD_NOT_ALLOWED, ""),
+                page(Code::MethodNotAllowed, ""),
             )
                 .into_response();
         }
@@ -92,7 +95,7 @@ impl Sites {
         // A bucket without a website looks like one that does not exist.
         let none = || {
             page(
-                StatusCode::NOT_FOUND,
+                Code::NoSuchWebsiteConfiguration,
                 "There is no website with this host name.",
             )
         };
@@ -107,14 +110,13 @@ impl Sites {
         let bucket = match self.front.store.bucket(&name).await {
             Ok(bucket) => bucket,
             Err(error) if error.code == Code::NoSuchBucket => return none(),
-            Err(error) => return page(error.code.status(), ""),
+            Err(error) => return page(error.code, ""),
         };
         let Some(site) = &bucket.website else {
             return none();
         };
 
-        let path = parts.uri.path();
-        let key: Vec<u8> = percent_decode_str(path.strip_prefix('/').unwrap_or(path)).collect();
+        let key = key_in(parts.uri.path());
         let forwarded = parts.extensions.get::<ForwardedTls>();
         let is_tls = forwarded.map_or(self.front.settings.is_tls, |forwarded| forwarded.0);
         let url = Url {
@@ -133,7 +135,10 @@ impl Sites {
             // CORS rules are the same for all keys.
             return visit.ask(Method::OPTIONS, b"*", &[]).await;
         }
-        visit.respond(site, url).await
+        let mut response = visit.respond(site, url).await;
+        // A script can only follow a redirect that has these headers.
+        add_cors(&mut response, cors_of_bucket(&self.front, &bucket, parts));
+        response
     }
 
     fn bucket_of(&self, host: &str) -> Option<BucketName> {
@@ -171,58 +176,73 @@ impl Visit<'_> {
             return redirect(status, &location);
         }
 
-        let method = &self.parts.method;
-        let is_folder = url.key.is_empty() || url.key.ends_with(b"/");
-        let key = [
-            url.key,
-            if is_folder {
-                site.index.as_bytes()
-            } else {
-                b""
-            },
-        ]
-        .concat();
-        let response = self.ask(method.clone(), &key, &OF_OBJECT).await;
-        let status = match response.status() {
-            // S3 hides a missing key from those who may not list. Who may read it can tell anyway.
-            StatusCode::FORBIDDEN if self.is_public(&key) => StatusCode::NOT_FOUND,
-            status if status.as_u16() >= 400 => status,
-            _ => {
-                let target = response.headers().get(REDIRECT_LOCATION);
-                let target = target
-                    .and_then(|value| value.to_str().ok())
-                    .map(redirects::of_object);
-                return target.map_or(response, |location| redirect(301, &location));
-            }
-        };
-
-        let is_absent = matches!(status, StatusCode::FORBIDDEN | StatusCode::NOT_FOUND);
-        if is_absent && !is_folder {
-            let index = [url.key, b"/", site.index.as_bytes()].concat();
-            if self
-                .ask(Method::HEAD, &index, &[])
-                .await
-                .status()
-                .is_success()
-            {
-                return redirect(302, &redirects::to_folder(url));
+        let mut response = self.find(site, url).await;
+        let path = self.parts.uri.path();
+        if is_absent(response.status()) && path.contains('+') {
+            // AWS writes a space as `+` in its links.
+            let key = key_in(&path.replace('+', " "));
+            let other = self.find(site, Url { key: &key, ..url }).await;
+            if !is_absent(other.status()) {
+                response = other;
             }
         }
+        let status = response.status();
+        if status.as_u16() < 400 {
+            return response;
+        }
+
         if let Some((status, location)) = redirects::by_rule(site, url, Some(status.as_u16())) {
             return redirect(status, &location);
         }
-        if let Some(key) = site.error.as_ref().filter(|_| is_absent) {
-            let document = self.ask(method.clone(), key.as_bytes(), &[]).await;
+        let code = response.extensions().get::<Code>().copied();
+        let code = code.unwrap_or(Code::InternalError);
+        if let Some(key) = site.error.as_ref().filter(|_| is_absent(status)) {
+            let document = self
+                .ask(self.parts.method.clone(), key.as_bytes(), &[])
+                .await;
             if document.status().is_success() {
-                return (status, document).into_response();
+                return redirect_of(&document).unwrap_or_else(|| {
+                    (status, [(ERROR_CODE, code.name())], document).into_response()
+                });
             }
         }
 
-        // The headers for CORS and ranges stay.
+        // The header for ranges stays.
         let (mut head, _) = response.into_parts();
         head.headers.remove(header::CONTENT_TYPE);
         head.headers.remove(header::CONTENT_LENGTH);
-        (head.headers, page(status, "")).into_response()
+        (head.headers, page(code, "")).into_response()
+    }
+
+    /// Returns the object or the index of a URL, a redirect, or a refusal with its [`Code`].
+    async fn find(&self, site: &Website, url: Url<'_>) -> Response {
+        let is_folder = url.key.is_empty() || url.key.ends_with(b"/");
+        let mut key = url.key.to_vec();
+        if is_folder {
+            key.extend(site.index.as_bytes());
+        }
+        let mut response = self.ask(self.parts.method.clone(), &key, &OF_OBJECT).await;
+        let status = response.status();
+
+        // A redirect comes before conditions and ranges (RFC 9110, 13.2.1 and 14.2).
+        if matches!(status.as_u16(), 304 | 412 | 416) {
+            let plain = self.ask(Method::HEAD, &key, &[]).await;
+            return redirect_of(&plain).unwrap_or(response);
+        }
+        if is_absent(status) && !is_folder {
+            let index = [url.key, b"/", site.index.as_bytes()].concat();
+            let found = self.ask(Method::HEAD, &index, &[]).await;
+            if found.status().is_success() {
+                return redirect(302, &redirects::to_folder(url));
+            }
+        }
+
+        // S3 hides a missing key from those who may not list. Who may read it can tell anyway.
+        if status == StatusCode::FORBIDDEN && self.is_public(&key) {
+            *response.status_mut() = StatusCode::NOT_FOUND;
+            response.extensions_mut().insert(Code::NoSuchKey);
+        }
+        redirect_of(&response).unwrap_or(response)
     }
 
     /// Sends an anonymous request for an object.
@@ -230,7 +250,7 @@ impl Visit<'_> {
         // An empty key would list the bucket.
         let uri = format!("/{}/{}", self.name, percent_encode(key, ENCODED_PATH)).parse();
         let (Ok(uri), Ok(_)) = (uri, ObjectKey::parse(key)) else {
-            return StatusCode::NOT_FOUND.into_response();
+            return page(Code::NoSuchKey, "");
         };
         let mut request = Request::new(Body::empty());
         *request.uri_mut() = uri;
@@ -256,22 +276,39 @@ impl Visit<'_> {
     }
 }
 
+fn key_in(path: &str) -> Vec<u8> {
+    percent_decode_str(path.strip_prefix('/').unwrap_or(path)).collect()
+}
+
+fn is_absent(status: StatusCode) -> bool {
+    matches!(status, StatusCode::FORBIDDEN | StatusCode::NOT_FOUND)
+}
+
+/// Returns the redirect that an object stands for.
+fn redirect_of(object: &Response) -> Option<Response> {
+    let target = object.headers().get(REDIRECT_LOCATION)?.to_str().ok()?;
+    Some(redirect(301, &redirects::of_object(target)))
+}
+
 fn redirect(status: u16, location: &str) -> Response {
     match (
         StatusCode::from_u16(status),
         HeaderValue::from_str(location),
     ) {
         (Ok(status), Ok(location)) => (status, [(header::LOCATION, location)]).into_response(),
-        _ => page(
-            StatusCode::INTERNAL_SERVER_ERROR,
-            "The redirect is invalid.",
-        ),
+        _ => page(Code::InternalError, "The redirect is invalid."),
     }
 }
 
 /// Returns a short page. It repeats nothing from the request.
-fn page(status: StatusCode, text: &'static str) -> Response {
-    let html =
-        format!("<!doctype html><html lang=en><title>{status}</title><h1>{status}</h1><p>{text}\n");
-    (status, Html(html)).into_response()
+fn page(code: Code, text: &'static str) -> Response {
+    let status = code.status();
+    let name = code.name();
+    let html = format!(
+        "<!doctype html><html lang=en><title>{status}</title><h1>{status}</h1>\
+         <ul><li>Code: {name}</li></ul><p>{text}\n"
+    );
+    let mut response = (status, [(ERROR_CODE, name)], Html(html)).into_response();
+    response.extensions_mut().insert(code);
+    response
 }

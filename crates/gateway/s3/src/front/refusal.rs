@@ -40,6 +40,8 @@ pub(super) fn refusal(front: &S3Service, parts: &Parts, id: &str, mut error: S3E
         Body::empty()
     });
     *response.status_mut() = error.code.status();
+    // A website names the code in its own page.
+    response.extensions_mut().insert(error.code);
     let headers = response.headers_mut();
     if has_body {
         headers.insert(

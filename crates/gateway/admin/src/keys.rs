@@ -35,10 +35,16 @@ pub async fn list(call: Call, _: Nothing, _: Nothing) -> Outcome<AllKeys> {
     let store = &call.front.store;
     let directory = store.fresh_directory().await.map_err(failed)?;
     store.refresh_root().await.map_err(failed)?;
+    let built_in = store.command_key_id().await.map_err(failed)?;
     let mut keys = Vec::new();
     for key in call.admin.fetch(&ACCESS_KEYS).await? {
         keys.push(KeyDetails {
             is_root: store.is_root(&key.id),
+            description: if built_in.as_ref() == Some(&key.id) {
+                "built in, for commands on the servers".into()
+            } else {
+                String::new()
+            },
             id: key.id,
             account: key.user,
             is_enabled: key.is_enabled,

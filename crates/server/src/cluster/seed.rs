@@ -15,7 +15,7 @@ use api::{AdminError, Query};
 use bootstrap::client_file::{ClientFile, secret_text};
 use bootstrap::{BackupKey, Secret};
 use domain::config::{
-    DEFAULT_HISTORY, REDUNDANCY, ROOT_KEYS, UNCONFIRMED_SECRET, Value, root_key_hash,
+    COMMAND_KEY, DEFAULT_HISTORY, REDUNDANCY, ROOT_KEYS, UNCONFIRMED_SECRET, Value, root_key_hash,
 };
 use domain::policy::Redundancy;
 use domain::sigv4::AccessKey;
@@ -31,9 +31,6 @@ use crate::data_dir::{ACCESS_KEY, add_first_key};
 
 /// The prefix of the paths of all these rows.
 pub const ROWS: &str = "servers/";
-
-/// Its secret is the access key of `kvfs keys env`. Its document can name a key that this replaces.
-const COMMAND_KEY: &str = "servers/access-key";
 
 /// Maximum number of hashes in [`ROOT_KEYS`].
 const KEPT_ROOT_KEYS: usize = 32;

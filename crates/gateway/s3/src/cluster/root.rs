@@ -54,6 +54,14 @@ impl Cluster {
         Ok(())
     }
 
+    /// Returns the id of the key that the servers have created for their commands.
+    pub async fn command_key_id(&self) -> Result<Option<String>> {
+        let mut rows = self.query(Query::config()).await?.rows.into_iter();
+        let row = rows.find(|row| row.0 == domain::config::COMMAND_KEY);
+        let secret = row.and_then(|row| row.2.secret);
+        Ok(secret.map(|secret| api::keys::access_key_id(&String::from_utf8_lossy(&secret))))
+    }
+
     /// Returns whether this is the id of the root key, and that is enabled.
     pub fn is_root(&self, id: &str) -> bool {
         let key = self.access_key(id).filter(|key| key.user == ADMIN);

@@ -284,28 +284,19 @@ fn repairs(out: &mut dyn Write, report: &DataReport) -> io::Result<()> {
 }
 
 fn metadata(out: &mut dyn Write, status: &ClusterStatus) -> io::Result<()> {
-    let log = &status.consensus;
-    writeln!(
-        out,
-        "metadata  term {}, log index {}; {} entries to apply, {} to save",
-        log.term,
-        log.last_log,
-        log.last_log.saturating_sub(log.applied),
-        log.last_log.saturating_sub(log.checkpointed)
-    )?;
     let backup = match status.backup_age_seconds {
         Some(seconds) => format!("the last backup is {} old", span(seconds)),
         None => "no backup is known".into(),
     };
     match status.data.coordinators_may_fail {
-        None => {}
+        None => writeln!(out, "metadata  {backup}")?,
         Some(0) => writeln!(
             out,
-            "          no coordinator or its disk may fail; {backup}"
+            "metadata  no coordinator or its disk may fail; {backup}"
         )?,
         Some(count) => {
             let coordinators = count_of(count.into(), "coordinator", "coordinators");
-            writeln!(out, "          {coordinators} may fail; {backup}")?;
+            writeln!(out, "metadata  {coordinators} may fail; {backup}")?;
         }
     }
     if let Some(seconds) = status.rehearsal_age_seconds {

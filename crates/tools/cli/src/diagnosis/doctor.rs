@@ -1,12 +1,18 @@
 //! `kvfs doctor`.
 
+use std::io::{self, Write};
+
 use anyhow::{Result, ensure};
+use api::doctor::Finding;
 use api::endpoints::DOCTOR;
 use clap::Args;
 
 use crate::output::manual;
 use crate::output::terminal::OneLine;
 use crate::session::Session;
+
+/// More notes of one kind than this share an entry.
+const SHOWN_NOTES: usize = 3;
 
 /// The arguments of `kvfs doctor`.
 #[derive(Args)]
@@ -28,13 +34,14 @@ impl Doctor {
             if found.findings.is_empty() {
                 writeln!(out, "nothing was found")?;
             }
-            for it in &found.findings {
-                let kind = if it.is_warning { "warning" } else { "note" };
-                writeln!(out, "{kind:<10}{}", OneLine(&it.text))?;
-                if let Some(fix) = &it.fix {
-                    writeln!(out, "          {}", OneLine(&fix.text))?;
+            for group in found.findings.chunk_by(are_alike) {
+                if group.len() > SHOWN_NOTES {
+                    show(out, &group[0], &group[1..])?;
+                } else {
+                    group
+                        .iter()
+                        .try_for_each(|finding| show(out, finding, &[]))?;
                 }
-                manual::link(out, &it.code)?;
             }
             Ok(())
         })?;
@@ -44,4 +51,32 @@ impl Doctor {
         );
         Ok(())
     }
+}
+
+fn are_alike(one: &Finding, other: &Finding) -> bool {
+    let is_named_note = |finding: &Finding| !finding.is_warning && !finding.subject.is_empty();
+    one.code == other.code && is_named_note(one) && is_named_note(other)
+}
+
+fn show(out: &mut dyn Write, finding: &Finding, alike: &[Finding]) -> io::Result<()> {
+    let kind = if finding.is_warning {
+        "warning"
+    } else {
+        "note"
+    };
+    writeln!(out, "{kind:<10}{}", OneLine(&finding.text))?;
+    if let Some(fix) = &finding.fix {
+        writeln!(out, "          {}", OneLine(&fix.text))?;
+    }
+    if !alike.is_empty() {
+        let first = alike.iter().take(SHOWN_NOTES);
+        let names: Vec<_> = first.map(|other| other.subject.as_str()).collect();
+        writeln!(
+            out,
+            "          likewise {} others, such as {}; see --output json",
+            alike.len(),
+            OneLine(names.join(", "))
+        )?;
+    }
+    manual::link(out, &finding.code)
 }

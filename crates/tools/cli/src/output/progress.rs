@@ -12,7 +12,7 @@ use indicatif::{ProgressBar, ProgressStyle};
 use parking_lot::Mutex;
 
 use crate::output::terminal::OneLine;
-use crate::output::{Output, human};
+use crate::output::{Output, human, span};
 
 /// Interval between lines if stderr is not a terminal.
 const LINE_EVERY: Duration = Duration::from_secs(5);
@@ -35,6 +35,8 @@ struct ProgressState {
     all_files: u64,
     bytes: u64,
     all_bytes: u64,
+    /// Bytes that were compared, and need no transfer. They are not part of `all_bytes`.
+    spared_bytes: u64,
 }
 
 /// The last line that was printed without a terminal.
@@ -59,11 +61,8 @@ impl Progress {
     /// Returns the progress of `files` files with `bytes` bytes in total.
     pub fn of_many(files: u64, bytes: u64) -> Self {
         let template = match bytes {
-            0 => "{binary_bytes} {binary_bytes_per_sec} {msg}",
-            _ => {
-                "{wide_bar} {binary_bytes} of {binary_total_bytes}  {binary_bytes_per_sec}  \
-                 {eta} left  {msg}"
-            }
+            0 => "{binary_bytes} {binary_bytes_per_sec}{msg}",
+            _ => "{wide_bar} {binary_bytes} of {binary_total_bytes}  {binary_bytes_per_sec}{msg}",
         };
         let state = ProgressState {
             all_files: files,
@@ -149,20 +148,14 @@ impl Progress {
         let Some(shared) = &self.0 else { return };
         let mut state = shared.state.lock();
         state.all_bytes = state.all_bytes.saturating_sub(bytes);
+        state.spared_bytes += bytes;
         shared.bar.set_length(state.all_bytes);
     }
 
     /// Counts a finished file.
     pub fn file_done(&self) {
         let Some(shared) = &self.0 else { return };
-        let mut state = shared.state.lock();
-        state.files += 1;
-        if state.all_files > 1 {
-            shared
-                .bar
-                .set_message(format!("{} of {} files", state.files, state.all_files));
-        }
-        drop(state);
+        shared.state.lock().files += 1;
         shared.print_counts();
     }
 
@@ -183,6 +176,14 @@ impl Progress {
 
 impl Shared {
     fn print_counts(&self) {
+        if !self.bar.is_hidden() {
+            let state = self.state.lock();
+            let mut text = time_left(&state, self.begun.elapsed());
+            if state.all_files > 1 {
+                text += &format!(", {} of {} files", state.files, state.all_files);
+            }
+            self.bar.set_message(text);
+        }
         self.print_line(LINE_EVERY, || {
             line(&self.state.lock(), self.begun.elapsed())
         });
@@ -210,21 +211,43 @@ fn print(line: impl Display) {
 
 fn line(state: &ProgressState, elapsed: Duration) -> String {
     let rate = state.bytes as f64 / elapsed.as_secs_f64().max(0.001);
-    let left = state.all_bytes.saturating_sub(state.bytes) as f64 / rate.max(1.0);
     format!(
-        "{} of {} files, {} of {}, {}/s, {:.0} s left",
+        "{} of {} files, {} of {}, {}/s{}",
         state.files,
         state.all_files,
         human(state.bytes),
         human(state.all_bytes),
         human(rate as u64),
-        left
+        time_left(state, elapsed)
     )
+}
+
+/// Returns an estimate such as `, 4 s left`, or nothing if there is no basis for one.
+fn time_left(state: &ProgressState, elapsed: Duration) -> String {
+    let done = state.bytes + state.spared_bytes;
+    let rest = state.all_bytes.saturating_sub(state.bytes);
+    if done == 0 || rest == 0 {
+        return String::new();
+    }
+    let seconds = elapsed.as_secs_f64() * rest as f64 / done as f64;
+    format!(", {} left", span(seconds.ceil() as u64))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn equal_files_count_for_the_remaining_time() {
+        for (spared_bytes, expected) in [(0, ""), (50_000, ", 10 s left")] {
+            let state = ProgressState {
+                all_bytes: 100_000,
+                spared_bytes,
+                ..ProgressState::default()
+            };
+            assert_eq!(time_left(&state, Duration::from_secs(5)), expected);
+        }
+    }
 
     #[test]
     fn line_shows_rate_and_remaining_time() {
@@ -233,6 +256,7 @@ mod tests {
             all_files: 10,
             bytes: 10 << 20,
             all_bytes: 30 << 20,
+            spared_bytes: 0,
         };
         let text = line(&state, Duration::from_secs(2));
         assert_eq!(

@@ -4,6 +4,7 @@ mod broken_lists;
 mod buckets;
 mod careful_copies;
 mod copies;
+mod folders;
 mod generated_copies;
 mod interrupts;
 mod objects;

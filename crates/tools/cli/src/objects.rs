@@ -1,6 +1,7 @@
 //! The commands for objects.
 
 pub(crate) mod api;
+mod attributes;
 mod copying;
 pub(crate) mod cp;
 pub(crate) mod du;

@@ -57,6 +57,8 @@ pub(crate) struct Listing {
     pub wants_metadata: bool,
     /// Whether the objects that a mirror keeps for itself are listed.
     pub shows_own_keys: bool,
+    /// Whether each folder in a kvfs is one entry, with an empty version.
+    pub groups_folders: bool,
     /// Versions that were read, the newest of each key first.
     read: VecDeque<(String, Version)>,
     /// `None` after the last page.
@@ -76,6 +78,7 @@ impl Listing {
             has_versions,
             wants_metadata: true,
             shows_own_keys: false,
+            groups_folders: false,
             read: VecDeque::new(),
             next: Some(Vec::new()),
         }
@@ -188,9 +191,17 @@ impl Listing {
         if self.wants_metadata {
             request = request.with("metadata", "true");
         }
+        let groups_folders = self.groups_folders;
+        if groups_folders {
+            request = request.with("delimiter", "/");
+        }
         request.query.extend(position.clone());
         let read = |root: &Element<'_>, headers: &HeaderMap| {
-            Ok((page(root)?, text(headers, "date").and_then(parse_http_date)))
+            let mut page = page(root)?;
+            if groups_folders {
+                add_folders(root, &mut page)?;
+            }
+            Ok((page, text(headers, "date").and_then(parse_http_date)))
         };
         let asking = self.remote.ask_with_headers(&request, b"", root, read);
         let (mut page, date) = asking.await?;
@@ -254,6 +265,17 @@ fn page(root: &Element<'_>) -> Parsed<Page> {
     };
     page.next = Some(next);
     Ok(page)
+}
+
+fn add_folders(root: &Element<'_>, page: &mut Page) -> Parsed<()> {
+    for folder in root.all("CommonPrefixes") {
+        match String::from_utf8(decode(folder.required("Prefix")?)) {
+            Ok(name) => page.entries.push((name, Version::default())),
+            Err(error) => page.unnamed.push(encode(error.as_bytes())),
+        }
+    }
+    order(&mut page.entries);
+    Ok(())
 }
 
 /// Sorts a page by key. The versions of a key keep the order of the store, with the latest first.

@@ -51,6 +51,9 @@ pub struct Access {
     /// Let this user read, or `public` for everybody.
     #[arg(long, value_name = "USER")]
     read: Vec<String>,
+    /// With `--read public`: publish only this folder, in addition to what is public already.
+    #[arg(long, requires = "read", conflicts_with = "write")]
+    folder: Option<String>,
     /// Let this user read and write.
     #[arg(long, value_name = "USER")]
     write: Vec<String>,
@@ -177,6 +180,10 @@ impl Access {
     }
 
     fn edit(&self, statements: &mut Vec<Value>, owner: &str) -> Result<()> {
+        let folder = self.folder.as_ref();
+        let resources = folder
+            .map(|folder| self.public_resources(statements, folder))
+            .transpose()?;
         for name in self.read.iter().chain(&self.write).chain(&self.remove) {
             let plain = name
                 .strip_prefix(USER)
@@ -201,7 +208,38 @@ impl Access {
                     .map(|name| statement(&self.bucket, owner, name, can_write)),
             );
         }
+        if let Some((resources, public)) = resources.zip(statements.last_mut()) {
+            public["Resource"] = resources.into();
+        }
         Ok(())
+    }
+
+    /// Returns the resources that stay public, and that of the folder.
+    fn public_resources(&self, statements: &[Value], folder: &str) -> Result<Vec<Value>> {
+        let folder = folder.trim_end_matches('/');
+        if self.read != [PUBLIC] || folder.is_empty() || folder.contains(['*', '?', '$']) {
+            bail!(WrongUsage(
+                "--folder needs --read public, and a name without *, ? and $. For a user, run \
+                 `kvfs user add NAME --read BUCKET/FOLDER/`"
+                    .into()
+            ));
+        }
+
+        let mut resources = Vec::new();
+        let keeps_others = self.remove.iter().all(|name| name != PUBLIC);
+        for statement in statements {
+            if keeps_others && is_managed_public(statement, &self.bucket) {
+                match &statement["Resource"] {
+                    Value::Array(all) => resources.extend_from_slice(all),
+                    one => resources.push(one.clone()),
+                }
+            }
+        }
+        let new = Value::from(format!("arn:aws:s3:::{}/{folder}/*", self.bucket));
+        if !resources.contains(&new) {
+            resources.push(new);
+        }
+        Ok(resources)
     }
 
     /// Fails if the store decides otherwise than the options ask.

@@ -1,5 +1,7 @@
 //! `kvfs undo`: writes the previous state of one object again, from the history or its versions.
 
+mod folder;
+
 use anyhow::{Result, bail};
 use api::AdminError;
 use api::changes::{ChangeJson, RevertRequest, RevertResponse, Undone};
@@ -24,12 +26,21 @@ const SEARCHES: [u32; 3] = [1000, 100_000, i32::MAX as u32];
 #[derive(Args)]
 #[command(after_help = "\
 The bucket needs a history (`kvfs bucket history BUCKET --keep 7d`) or versions. The old state \
-becomes the newest one, so a second undo returns to the replacement. For a folder or an earlier \
-time, see `kvfs restore`.
-Example: kvfs undo photos/cat.jpg")]
+becomes the newest one, so a second undo returns to the replacement. -r needs versions. With a \
+history, `kvfs restore` brings back a folder.
+
+Examples:
+  kvfs undo photos/cat.jpg
+  kvfs undo -r photos/2026 --since '2h ago' --dry-run")]
 pub struct Undo {
-    /// BUCKET/KEY.
+    /// BUCKET/KEY, or with -r, BUCKET/FOLDER.
     object: String,
+    /// Bring back the objects of a folder from their versions. New objects stay.
+    #[arg(short, long, requires = "since")]
+    recursive: bool,
+    /// With -r: undo the deletes and replacements from this time on, such as "2h ago".
+    #[arg(long, value_name = "TIME", requires = "recursive")]
+    since: Option<String>,
     /// Show what would come back, and change nothing.
     #[arg(long)]
     dry_run: bool,
@@ -49,6 +60,11 @@ struct Previous {
 impl Undo {
     /// Runs the command.
     pub async fn run(self, session: &mut Session<'_>) -> Result<()> {
+        if self.recursive
+            && let Some(since) = &self.since
+        {
+            return folder::undo(session, &self.object, since, self.dry_run).await;
+        }
         let target = RemotePath::object(&self.object)?;
         let name = OneLine(&target);
         let previous = match self.use_history(session, &target).await? {

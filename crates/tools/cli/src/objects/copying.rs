@@ -165,6 +165,7 @@ pub(super) fn options(jobs: u16, is_dry_run: bool) -> CopyOptions {
         copies_equal: false,
         is_dry_run,
         media_type,
+        headers: http::HeaderMap::new(),
         observer: Arc::new(drop),
     }
 }

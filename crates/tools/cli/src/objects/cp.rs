@@ -5,6 +5,7 @@ use clap::{Args, value_parser};
 use transfer::files::{CopyOptions, Rules, Store};
 
 use super::api;
+use super::attributes::Attributes;
 use super::copying::{Caution, Copying, options};
 use super::filters::Filters;
 use super::get::Get;
@@ -48,6 +49,8 @@ pub struct Cp {
     #[command(flatten)]
     filters: Filters,
     #[command(flatten)]
+    attributes: Attributes,
+    #[command(flatten)]
     caution: Caution,
 }
 
@@ -80,6 +83,8 @@ pub struct SyncFolder {
     /// Replace nothing at the destination.
     #[arg(long)]
     no_clobber: bool,
+    #[command(flatten)]
+    attributes: Attributes,
     #[command(flatten)]
     consent: Consent,
 }
@@ -121,16 +126,19 @@ impl Cp {
             && !self.caution.is_set()
             && self.filters.0.is_empty()
         {
-            if destination == STREAM {
+            if destination == STREAM && !self.attributes.is_set() {
                 return Get::to_stdout(source.clone()).run(session).await;
             } else if source == STREAM {
-                return Put::of_stdin(destination).run(session).await;
+                return Put::of_stdin(destination, self.attributes)
+                    .run(session)
+                    .await;
             }
         }
 
         let mut sides = Sides::parse(&sources, &destination, false)?;
         sides.follows_links = self.follow_links;
-        let store = if sides.are_both_remote() {
+        self.attributes.check(&sides)?;
+        let store = if sides.are_both_remote() || self.attributes.is_set() {
             Store::S3(api::s3(session)?)
         } else {
             api::store(session)?
@@ -143,6 +151,7 @@ impl Cp {
         let copying = Copying::plan(session, store, &sides, scope(self.recursive), rules).await?;
         let options = CopyOptions {
             copies_equal: self.force,
+            headers: self.attributes.headers()?,
             ..options(self.jobs, self.caution.dry_run)
         };
         copying.run(session, options).await
@@ -154,6 +163,7 @@ impl SyncFolder {
     pub async fn run(self, session: &mut Session<'_>) -> Result<()> {
         let mut sides = Sides::parse(&[self.source], &self.destination, self.delete)?;
         sides.follows_links = self.follow_links;
+        self.attributes.check(&sides)?;
         let store = Store::S3(api::s3(session)?);
         let rules = Rules {
             filter: self.filters.0,
@@ -166,9 +176,11 @@ impl SyncFolder {
         let place = format!("that only {} has", self.destination);
         self.consent
             .ask(count, "file", copying.plan.surplus_sizes().sum(), &place)?;
-        copying
-            .run(session, options(self.jobs, self.consent.dry_run))
-            .await
+        let options = CopyOptions {
+            headers: self.attributes.headers()?,
+            ..options(self.jobs, self.consent.dry_run)
+        };
+        copying.run(session, options).await
     }
 }
 

@@ -30,6 +30,9 @@ pub struct Ls {
     /// Show all versions and delete markers with their ids, the newest first.
     #[arg(long, requires = "target")]
     versions: bool,
+    /// Show one level: the objects and the folders directly in BUCKET/FOLDER.
+    #[arg(long, requires = "target", conflicts_with = "versions")]
+    folders: bool,
 }
 
 /// Writes objects as they arrive, so that long lists need little memory. In JSON, they form one
@@ -44,7 +47,7 @@ struct Rows<'a> {
 impl Ls {
     /// Runs the command.
     pub async fn run(self, session: &mut Session<'_>) -> Result<()> {
-        let store = if self.versions {
+        let store = if self.versions || self.folders {
             Store::S3(crate::objects::api::s3(session)?)
         } else {
             api::store(session)?
@@ -52,7 +55,10 @@ impl Ls {
         let Some(target) = self.target.as_ref().filter(|target| *target != "s3://") else {
             return self.buckets(session, &store).await;
         };
-        let target = RemotePath::prefix(target)?;
+        let mut target = RemotePath::prefix(target)?;
+        if self.folders {
+            target.key = target.folder().into();
+        }
         let mut rows = Rows {
             output: session.output,
             out: &mut *session.out,
@@ -105,6 +111,8 @@ impl Ls {
         let list = |prefix: &str| {
             let list = if self.versions {
                 Objects::versions
+            } else if self.folders {
+                Objects::one_level
             } else {
                 Objects::current
             };
@@ -128,7 +136,13 @@ impl Ls {
             first => first?,
         };
         while let Some(object) = next {
-            rows.add_listed(&object)?;
+            if self.folders && object.key.ends_with('/') && object.key.len() > target.key.len() {
+                let json = json!({ "key": object.key, "is_folder": true });
+                let details = format!("{:>10}  {}", "folder", " ".repeat(rfc3339(0).len()));
+                rows.add(&json, &details, &object.key)?;
+            } else {
+                rows.add_listed(&object)?;
+            }
             next = objects.read().await?;
         }
         note_left_out(&objects);
@@ -137,7 +151,7 @@ impl Ls {
 }
 
 /// Names the keys that a list over S3 lacks.
-pub(super) fn note_left_out(objects: &Objects) {
+pub(crate) fn note_left_out(objects: &Objects) {
     objects
         .left_out()
         .for_each(|key| eprintln!("warning: left out {key}"));

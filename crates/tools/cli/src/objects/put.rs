@@ -16,7 +16,8 @@ use transfer::files::{SourceFile, Store, Uploader};
 use transfer::remote::Remote;
 
 use crate::errors::WrongUsage;
-use crate::objects::api::{check_native_flag, note_new_bucket, store};
+use crate::objects::api::{check_native_flag, note_new_bucket, s3, store};
+use crate::objects::attributes::Attributes;
 use crate::objects::copying::{Caution, show_kept};
 use crate::objects::files::{media_type, pieces};
 use crate::objects::sides::{Place, STREAM, Sides};
@@ -37,33 +38,40 @@ pub struct Put {
     #[arg(long)]
     content_type: Option<String>,
     /// Number of durable copies before the write succeeds (X-KVFS-W).
-    #[arg(short = 'W', long, value_name = "COPIES")]
+    #[arg(short = 'W', long, value_name = "COPIES", conflicts_with_all = ["tag", "cache_control"])]
     write_quorum: Option<String>,
     /// Chunking: `fixed`, or `cdc` for content-defined chunks (X-KVFS-Chunk-Mode).
-    #[arg(long, value_name = "MODE")]
+    #[arg(long, value_name = "MODE", conflicts_with_all = ["tag", "cache_control"])]
     chunk_mode: Option<String>,
     /// Erasure coding with K data and M parity shards, as in `4+2` (X-KVFS-EC).
-    #[arg(long, value_name = "K+M")]
+    #[arg(long, value_name = "K+M", conflicts_with_all = ["tag", "cache_control"])]
     ec: Option<String>,
     /// Fail if the object exists.
     #[arg(long)]
     create: bool,
     #[command(flatten)]
+    attributes: Attributes,
+    #[command(flatten)]
     caution: Caution,
 }
 
 impl Put {
-    pub(super) fn of_stdin(object: String) -> Self {
+    pub(super) fn of_stdin(object: String, attributes: Attributes) -> Self {
         Self {
             file: STREAM.into(),
             object,
+            attributes,
             ..Self::default()
         }
     }
 
     /// Returns when the gateway has acknowledged the object.
     pub async fn run(self, session: &mut Session<'_>) -> Result<()> {
-        let store = store(session)?;
+        let store = if self.attributes.is_set() {
+            Store::S3(s3(session)?)
+        } else {
+            store(session)?
+        };
         let is_stream = self.file == Path::new(STREAM);
         let is_folder = self.object.ends_with('/');
         let mut target = if is_folder && !is_stream {
@@ -213,7 +221,7 @@ impl Put {
             ("if-none-match", &create),
         ];
 
-        let mut map = HeaderMap::new();
+        let mut map = self.attributes.headers()?;
         for (name, value) in headers {
             let Some(value) = value else { continue };
             let value = HeaderValue::from_str(value)

@@ -48,6 +48,13 @@ impl Objects {
         Self::new(store, bucket, prefix, false)
     }
 
+    /// Lists the current objects and the folders directly below `prefix`. A folder has only a key.
+    pub fn one_level(store: &Remote, bucket: &str, prefix: &str) -> Self {
+        let mut objects = Self::current(store, bucket, prefix);
+        objects.listing.groups_folders = true;
+        objects
+    }
+
     /// Lists all versions and delete markers, the newest of each key first.
     pub fn versions(store: &Remote, bucket: &str, prefix: &str) -> Self {
         Self::new(store, bucket, prefix, true)

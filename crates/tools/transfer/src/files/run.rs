@@ -27,6 +27,8 @@ pub struct CopyOptions {
     pub is_dry_run: bool,
     /// Returns the media type for a name, if its extension has one.
     pub media_type: fn(&[u8]) -> Option<&'static str>,
+    /// Further headers of each upload.
+    pub headers: HeaderMap,
     /// Shows the progress.
     pub observer: Arc<dyn Fn(Step) + Send + Sync>,
 }
@@ -280,6 +282,7 @@ impl Worker {
         let key = item.to.key();
         let media = (self.options.media_type)(name).or_else(|| (self.options.media_type)(&key));
         let mut headers = self.condition();
+        headers.extend(self.options.headers.clone());
         headers.extend(
             media.map(|media_type| (header::CONTENT_TYPE, HeaderValue::from_static(media_type))),
         );

@@ -1,0 +1,77 @@
+//! `kvfs undo -r`: gives each object of a folder the version that it had before a time.
+
+use anyhow::{Context, Result, ensure};
+use jiff::Timestamp;
+use serde_json::json;
+use transfer::files::Objects;
+
+use crate::errors::NotFound;
+use crate::history::moment::Moment;
+use crate::objects::target::RemotePath;
+use crate::output::terminal::OneLine;
+use crate::output::{Output, human};
+use crate::session::Session;
+
+/// Skips objects that have their old content, so a second run continues an interrupted one.
+pub(super) async fn undo(
+    session: &mut Session<'_>,
+    folder: &str,
+    since: &str,
+    is_dry_run: bool,
+) -> Result<()> {
+    let target = RemotePath::prefix(folder)?;
+    let bucket = &target.bucket;
+    let moment = Moment::parse(since, &Timestamp::now().to_string())?;
+    // A list of versions has whole seconds.
+    let since_ms = moment.utc.parse::<Timestamp>()?.as_second().max(0) as u64 * 1000;
+    let verb = if is_dry_run {
+        "would restore"
+    } else {
+        "restored"
+    };
+
+    let store = crate::objects::api::s3(session)?;
+    let mut versions = Objects::versions(&store, bucket, &target.folder());
+    let mut objects = 0_u64;
+    let mut bytes = 0;
+    // The current ETag of a key, until its version of that time is found.
+    let mut current = None;
+    while let Some(version) = versions.read().await? {
+        if version.is_latest {
+            current = Some(version.etag.clone());
+        }
+        let etag = current.take_if(|_| version.modified_ms < since_ms);
+        if version.is_marker || etag.is_none_or(|etag| etag == version.etag) {
+            continue;
+        }
+
+        let key = &version.key;
+        if !is_dry_run {
+            let copied = store.copy(bucket, &version, bucket, key).await;
+            copied.with_context(|| format!("restoring {}", OneLine(key)))?;
+        }
+        if session.output == Output::Text {
+            writeln!(session.out, "{verb} {bucket}/{}", OneLine(key))?;
+        }
+        objects += 1;
+        bytes += version.bytes;
+    }
+    crate::objects::ls::note_left_out(&versions);
+
+    let time = &moment.shown;
+    ensure!(
+        objects > 0,
+        NotFound(format!(
+            "the versions below {} show no delete or replacement since {time}; with a history, \
+             use `kvfs restore`",
+            OneLine(&target)
+        ))
+    );
+    let json = json!({
+        "object": target.to_string(), "from": "versions", "objects": objects, "size": bytes,
+        "is_dry_run": is_dry_run,
+    });
+    session.show(&json, |out, _| {
+        writeln!(out, "{verb} {objects} ({}), as before {time}", human(bytes))
+    })
+}

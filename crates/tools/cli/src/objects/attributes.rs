@@ -1,0 +1,54 @@
+//! The flags with which `put`, `cp` and `sync` describe the objects that they upload.
+
+use anyhow::{Result, ensure};
+use http::{HeaderMap, HeaderValue, header};
+use s3::wire::query::encode;
+
+use super::sides::Sides;
+use crate::errors::WrongUsage;
+
+#[derive(clap::Args, Default)]
+pub(super) struct Attributes {
+    /// Give each uploaded object this tag. Can be repeated.
+    #[arg(long, value_name = "NAME=VALUE", value_parser = encoded_tag)]
+    tag: Vec<String>,
+    /// Give each uploaded object this Cache-Control header, such as max-age=3600.
+    #[arg(long, value_name = "VALUE")]
+    cache_control: Option<String>,
+}
+
+impl Attributes {
+    /// Returns whether there are any. They need S3, because the native API would ignore them.
+    pub fn is_set(&self) -> bool {
+        !self.tag.is_empty() || self.cache_control.is_some()
+    }
+
+    pub fn headers(&self) -> Result<HeaderMap> {
+        let mut headers = HeaderMap::new();
+        if !self.tag.is_empty() {
+            headers.insert("x-amz-tagging", HeaderValue::from_str(&self.tag.join("&"))?);
+        }
+        if let Some(value) = &self.cache_control {
+            headers.insert(header::CACHE_CONTROL, HeaderValue::from_str(value)?);
+        }
+        Ok(headers)
+    }
+
+    /// Fails if a copy would ignore them.
+    pub fn check(&self, sides: &Sides) -> Result<()> {
+        ensure!(
+            !self.is_set() || sides.sources.iter().all(|source| source.remote().is_none()),
+            WrongUsage("--tag and --cache-control work only in uploads".into())
+        );
+        Ok(())
+    }
+}
+
+fn encoded_tag(text: &str) -> Result<String, &'static str> {
+    let (name, value) = text.split_once('=').ok_or("expected NAME=VALUE")?;
+    Ok(format!(
+        "{}={}",
+        encode(name.as_bytes()),
+        encode(value.as_bytes())
+    ))
+}

@@ -99,12 +99,13 @@ fn fix(request: &TracedRequest, denial: &Denial, own_account: &str) -> Option<St
         .iter()
         .find(|flag| flag.1.contains(&action))
         .map(|flag| flag.0);
-    // People paste the command into a shell, so it has no key, and no name that needs quotes.
+    // People paste the command into a shell, so it has no name that needs quotes.
     let flag = flag.filter(|_| {
         [bucket, &request.user, &request.account]
             .into_iter()
             .all(is_word)
     });
+    let folder = folder(denial);
     Some(match (&*denial.kind, flag, user(request, denial)) {
         ("explicit", ..) => Step::by_hand("change or remove that statement: no Allow overrides it"),
         ("session", ..) => {
@@ -115,6 +116,10 @@ fn fix(request: &TracedRequest, denial: &Denial, own_account: &str) -> Option<St
             "with a key of the account {}, give its {} a policy that allows {action} on {}",
             request.account, request.user, denial.resource
         )),
+        ("member", Some(flag), Some(user)) if !folder.is_empty() => Step::run(
+            "to allow it in this folder, run",
+            format!("kvfs user add {user} {flag} {bucket}/{folder}/"),
+        ),
         ("member", Some(flag), Some(user)) => Step::run(
             "to allow it in the whole bucket, run",
             format!("kvfs user add {user} {flag} {bucket}"),
@@ -124,9 +129,15 @@ fn fix(request: &TracedRequest, denial: &Denial, own_account: &str) -> Option<St
             request.user, denial.resource
         )),
         ("account", Some(_), _) if request.user.is_empty() && action == "s3:GetObject" => {
+            let (what, only) = match folder {
+                "" => ("all objects", String::new()),
+                _ => ("this folder", format!(" --folder {folder}/")),
+            };
             Step::run(
-                "give the client a key, or a URL from `kvfs share`. To publish all objects, run",
-                format!("kvfs bucket access {bucket} --read public"),
+                format!(
+                    "give the client a key, or a URL from `kvfs share`. To publish {what}, run"
+                ),
+                format!("kvfs bucket access {bucket} --read public{only}"),
             )
         }
         ("account", ..) if request.user.is_empty() => {
@@ -218,9 +229,42 @@ fn bucket(denial: &Denial) -> &str {
     place(denial).split('/').next().unwrap_or_default()
 }
 
+/// Returns the deepest folder of the object that needs no quotes, without its slash. Can be empty.
+fn folder(denial: &Denial) -> &str {
+    let (_, key) = place(denial).split_once('/').unwrap_or_default();
+    let mut folders = key.rmatch_indices('/').map(|(end, _)| &key[..end]);
+    let found = folders.find(|folder| is_word(folder) && !folder.split('/').any(str::is_empty));
+    found.unwrap_or_default()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_fix_opens_only_the_folder() {
+        for (kind, user, key, end) in [
+            ("member", "app", "a/b/c", "--read docs/a/b/"),
+            ("member", "app", "a/$(b)/c", "--read docs/a/"),
+            ("member", "app", "c", "--read docs"),
+            ("account", "", "a/c", "--read public --folder a/"),
+            ("account", "", "/c", "--read public"),
+        ] {
+            let request = TracedRequest {
+                user: user.into(),
+                ..TracedRequest::default()
+            };
+            let denial = Denial {
+                kind: kind.into(),
+                principal: Some("user/app".into()),
+                action: "s3:GetObject".into(),
+                resource: format!("arn:aws:s3:::docs/{key}"),
+                ..Denial::default()
+            };
+            let command = fix(&request, &denial, "").unwrap().command.unwrap();
+            assert!(command.ends_with(end), "{command}");
+        }
+    }
 
     #[test]
     fn a_fix_never_names_a_namesake_in_another_account() {

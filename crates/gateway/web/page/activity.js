@@ -1,9 +1,10 @@
 // What has happened to the cluster, newest first.
 import { html, nothing } from './view.js';
+import { rowsOf } from './event-rows.js';
 import { admin } from './requests.js';
 import { state } from './state.js';
 import { clockTime, day } from './text.js';
-import { prose } from './widgets.js';
+import { named, prose } from './widgets.js';
 
 /** Events that one request fetches. */
 const PAGE = 200;
@@ -14,9 +15,9 @@ const KEPT = 10_000;
 /** The events of a group have kinds that begin with one of these words. */
 const groups = {
   all: ['Everything', ['']],
-  nodes: ['Nodes', ['node-']],
+  nodes: ['Disks', ['node-']],
   data: ['Data and repairs', ['data-', 'deletes-', 'repairs-', 'metadata-']],
-  coordinators: ['Coordinators', ['leader-', 'coordinator-', 'cluster-']],
+  coordinators: ['Servers', ['leader-', 'coordinator-', 'cluster-']],
   buckets: ['Buckets', ['bucket-']],
   keys: ['Keys', ['key-']],
   settings: ['Users and settings', ['identity-', 'setting-', 'changed']],
@@ -50,9 +51,10 @@ async function loadOlder(page) {
   state.draw();
 }
 
-function isChosen(chosen, { kind, text }) {
+function isChosen(chosen, { kind, text, who, key, where }) {
   const [, kinds] = groups[chosen.group];
-  return kinds.some(begin => kind.startsWith(begin)) && text.toLowerCase().includes(chosen.text.toLowerCase());
+  return kinds.some(begin => kind.startsWith(begin))
+    && [text, who, key, where].join(' ').toLowerCase().includes(chosen.text.toLowerCase());
 }
 
 const choose = (chosen, name, event) => {
@@ -60,9 +62,10 @@ const choose = (chosen, name, event) => {
   state.draw();
 };
 
-const line = ({ time, kind, text }) => html`<tr>
+const line = ({ time, kind, text, who, key, where }) => html`<tr>
   <td class="soft when">${clockTime(time)}</td>
-  <td class=${RISKS.includes(kind) ? 'risk' : ''}>${prose(text)}</td>
+  <td class=${RISKS.includes(kind) ? 'risk' : ''}>${where ? html`<strong>${named(where)}</strong> ` : nothing}${prose(text)}</td>
+  <td class="soft author">${who ? named(who) : nothing}${key ? html` <code class="wide">${key}</code>` : nothing}</td>
 </tr>`;
 
 /** Returns the rows, with a heading for each day. */
@@ -70,7 +73,7 @@ function rows(shown) {
   let last;
   return shown.map(event => {
     const today = day(event.time);
-    const heading = today === last ? nothing : html`<tr class="group"><th colspan="2">${today}</th></tr>`;
+    const heading = today === last ? nothing : html`<tr class="group"><th colspan="3">${today}</th></tr>`;
     last = today;
     return [heading, line(event)];
   }).flat();
@@ -79,12 +82,12 @@ function rows(shown) {
 /** Returns the newest events for the overview. */
 export const recent = events => (events.length === 0 ? nothing : html`<section aria-labelledby="recent">
   <header><h2 id="recent">What has happened</h2><a href="#/activity">Show everything</a></header>
-  <table class="list events"><tbody>${rows(events.slice(-5).reverse())}</tbody></table>
+  <table class="list events"><tbody>${rows(rowsOf(events).slice(-5).reverse())}</tbody></table>
 </section>`);
 
 function view(page) {
   const { events, chosen } = page;
-  const shown = events.filter(event => isChosen(chosen, event)).reverse();
+  const shown = rowsOf(events).filter(event => isChosen(chosen, event)).reverse();
   const hasOlder = events.length > 0 && events.length < KEPT && events[0].id > 1;
   return html`<header class="head">
       <h1>What has happened</h1>

@@ -8,7 +8,7 @@ import { ask, field } from './dialog.js';
 import { ifAllowed } from './iam.js';
 import { command } from './names.js';
 import { text } from './requests.js';
-import { virtualTable } from './table.js';
+import { ordering, virtualTable } from './table.js';
 import { count, moment, number, size } from './text.js';
 import { alert, inputOf, select, when } from './widgets.js';
 
@@ -31,19 +31,11 @@ const ORDERS = {
 export async function open({ draw }) {
   const buckets = await load();
   let filter = '';
-  let order = { by: 'Name', sign: 1 };
-
-  /** @param {string} by */
-  function sort(by) {
-    const usual = by === 'Name' ? 1 : -1;
-    order = { by, sign: order.by === by ? -order.sign : usual };
-    buckets.sort((a, b) => order.sign * ORDERS[by](a, b));
+  const order = ordering(() => {
+    buckets.sort((a, b) => order.sign * ORDERS[order.by](a, b));
     draw();
-  }
-  /** @type {(by: string, look: string) => unknown} */
-  const heading = (by, look) => html`<th class=${look}
-    aria-sort=${order.by === by ? (order.sign > 0 ? 'ascending' : 'descending') : nothing}>
-    <button class="link" aria-label=${`Sort by ${by}`} @click=${() => sort(by)}>${by}</button></th>`;
+  });
+  const { heading } = order;
   const table = virtualTable({
     label: 'Buckets',
     look: 'buckets',

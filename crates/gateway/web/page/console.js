@@ -221,6 +221,14 @@ async function navigate() {
   await moving;
 }
 
+// Objects have the origin of this page, and must not be loaded as its scripts. A policy cannot name an IPv6 address.
+// There, only the other rules protect: no text becomes part of the page without the template module.
+if (/^[a-z\d.:-]+$/.test(location.host)) {
+  const policy = { httpEquiv: 'Content-Security-Policy', content: `script-src ${location.origin}/ui/` };
+  document.head.append(Object.assign(document.createElement('meta'), policy));
+}
+document.body.replaceChildren();
+
 Object.assign(state, { draw, begin: load });
 addEventListener('hashchange', navigate);
 addEventListener('resize', drawPage);

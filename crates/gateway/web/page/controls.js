@@ -2,6 +2,7 @@
 import { html, nothing } from './view.js';
 import { ask } from './dialog.js';
 import { attempt, state } from './state.js';
+import { lookOf } from './widgets.js';
 
 /** @typedef {import('./iam.js').Holder} Holder */
 /** @typedef {Record<string, string>} Fields The values of a form. */
@@ -45,7 +46,7 @@ export const change = work => attempt(progress, () => work().then(state.begin));
  * @param {string} about
  * @param {() => unknown} run
  */
-export const button = (text, about, run) => html`<button class="quiet" aria-label=${`${text} ${about}`.trim()}
+export const button = (text, about, run) => html`<button class=${lookOf(text)} aria-label=${`${text} ${about}`.trim()}
   ?disabled=${progress.isBusy} @click=${run}>${text}</button>`;
 
 /**

@@ -4,7 +4,7 @@ import * as activity from './activity.js';
 import { clusterStatus, get } from './api.js';
 import { addressOf } from './bucket/place.js';
 import { createBucket } from './bucket-list.js';
-import { caller } from './caller.js';
+import { caller, endpoint } from './caller.js';
 import { ask, field } from './dialog.js';
 import { add } from './identities.js';
 import { command } from './names.js';
@@ -13,7 +13,7 @@ import * as overview from './overview.js';
 import * as repair from './repair.js';
 import { state } from './state.js';
 import { count, number, size } from './text.js';
-import { prose, step, when } from './widgets.js';
+import { copyable, prose, step, when } from './widgets.js';
 
 /** Time between two requests for everything but the status, in ms. */
 const RARELY = 15_000;
@@ -22,6 +22,9 @@ const RARELY = 15_000;
 const MOST_PAGES = 100;
 const LARGEST = 5;
 const MOST_FINDINGS = 8;
+
+/** Notes of one kind must leave room for the others. */
+const MOST_ALIKE = 2;
 
 /** @param {import('./console.js').Visit} visit */
 export async function open({ draw }) {
@@ -42,7 +45,7 @@ export async function open({ draw }) {
     askedAt = Date.now();
     askedFor = troubles();
     const parts = {
-      usage: readUsage(), traffic: get('traffic/cluster'), doctor: get('doctor'), events: get('events', { limit: 5 }),
+      usage: readUsage(), traffic: get('traffic/cluster'), doctor: get('doctor'), events: get('events', { limit: 20 }),
       coordinators: get('members'), backups: get('snapshot/history'),
     };
     return Promise.all(Object.entries(parts).map(async ([name, request]) => {
@@ -73,9 +76,10 @@ export async function open({ draw }) {
     const status = clusterStatus();
     if (local) return html`<section class="verdict"><div>${overview.headline({ verdict: local })}${step(local.next)}</div></section>`;
     if (!status || state.problem) return html`<h1>The state of the store is not known${state.problem ? '' : ' yet'}.</h1>`;
-    const isEmpty = known.usage?.buckets.length === 0;
-    return html`${repair.notice(status)}${overview.verdict(status, isEmpty)}
-      ${isEmpty && caller().may_create_buckets ? firstSteps() : figures(status, known.usage, known.traffic)}
+    const { usage } = known;
+    const isEmpty = usage && !usage.next && usage.buckets.every(it => it.is_counted && !it.objects && !it.bytes);
+    return html`${repair.notice(status)}${(isEmpty && overview.welcome(status)) || overview.verdict(status, isEmpty)}
+      ${isEmpty && caller().may_create_buckets ? firstSteps(status, usage) : figures(status, usage, known.traffic)}
       <div class="two">
         <div>${repair.view(status)}${findings(known.doctor)}${overview.evidence(status, known)}</div>
         <div>${largest(known.usage?.buckets ?? [])}${overview.nodeList(status)}${activity.recent(known.events?.events ?? [])}</div>
@@ -118,7 +122,7 @@ function figures({ nodes, space }, usage, traffic) {
   const tiles = [
     ['Stored', usage && `${isPartial ? 'over ' : ''}${size(sum(buckets, it => it.bytes))}`,
       `${count(sum(buckets, it => it.objects), 'object')} in ${count(buckets.length, 'bucket')}`],
-    space ? ['Usable', size(space.usable_bytes), aboutSpace(space)] : ['Free', size(sum(disks, it => it.free_bytes)),
+    space ? ['Usable', size(space.usable_bytes), aboutSpace(space)] : ['Free, for all copies', size(sum(disks, it => it.free_bytes)),
       `of ${size(sum(disks, it => it.total_bytes))} on ${count(disks.length, 'disk')}`],
     ['Requests', samples.length && number(Math.round(requests)), 'measured in the last hour'],
     ['Failed requests', samples.length && share('server_errors_per_s'), `${share('client_errors_per_s')} refused or not found`],
@@ -139,12 +143,15 @@ const largest = buckets => when(buckets[0]?.bytes, () => html`<section aria-labe
 function findings(doctor) {
   // The verdict above says the same as the finding about the data.
   const all = doctor?.findings.filter(it => it.code !== 'data') ?? [];
+  /** @param {Admin.Finding} note */
+  const alike = note => (note.is_warning ? [note] : all.filter(it => !it.is_warning && it.code === note.code));
+  const shown = all.filter(it => alike(it).indexOf(it) < MOST_ALIKE).slice(0, MOST_FINDINGS);
   return html`<section aria-labelledby="findings">
     <header><h2 id="findings">Findings</h2><code class="soft">kvfs doctor</code></header>
-    <ul class="findings">${all.slice(0, MOST_FINDINGS).map(it => html`<li>
+    <ul class="findings">${shown.map(it => html`<li>
       <p>${when(it.is_warning, () => html`<span class="badge risk">warning</span>`)} ${prose(it.text)}</p>
       ${when(it.fix, () => html`<details><summary class="small">How to fix it</summary>${step(it.fix)}</details>`)}</li>`)}</ul>
-    ${when(all.length > MOST_FINDINGS, () => html`<p class="soft small">The command lists all ${number(all.length)}.</p>`)}
+    ${when(all.length > shown.length, () => html`<p class="soft small">The command lists more.</p>`)}
     ${when(all.length === 0, () => html`<p class="soft">${doctor ? 'There are none.' : 'They are not known yet.'}</p>`)}
   </section>`;
 }
@@ -157,9 +164,13 @@ const showImport = () => ask({
   command: (/** @type {{ from?: string }} */ { from }) => command('kvfs import --from', from || 'http://minio:9000', 's3://'),
 });
 
-const firstSteps = () => html`<ul class="tiles first" aria-label="First steps">
-  <li><p>Upload files here, or with any S3 client.</p><button class="main" @click=${createBucket}>Create a bucket</button></li>
-  ${when(caller().lists.includes('User'), () => html`<li><p>Give a program a key for its own bucket.</p>
-    <button @click=${() => add('User')}>Connect an application</button></li>`)}
-  <li><p>Copy the buckets of MinIO or another store.</p><button @click=${showImport}>Import</button></li>
-</ul>`;
+/** @type {(status: Admin.ClusterStatus, usage: Admin.UsageReport) => unknown} */
+const firstSteps = ({ space }, { buckets }) => html`<ol class="tiles first" aria-label="First steps">
+  <li><h2>1. Create a bucket</h2><p>A bucket holds files. ${space && `The store has room for ${size(space.usable_bytes)}.`}</p>
+    <p class="buttons"><button class=${buckets.length ? '' : 'main'} @click=${createBucket}>Create a bucket</button></p></li>
+  <li><h2>2. Add files</h2><p>Drop them into a bucket, or copy the buckets of MinIO or another store.</p>
+    <p class="buttons">${when(buckets.length, () => html`<a class="button main" href="#/buckets">Open a bucket</a>`)}
+      <button @click=${showImport}>Import</button></p></li>
+  <li><h2>3. Connect an application</h2><p>It needs a key, and this S3 address:</p>${copyable(endpoint(), 'the S3 address')}
+    ${when(caller().lists.includes('User'), () => html`<p class="buttons"><button @click=${() => add('User')}>Create a key</button></p>`)}</li>
+</ol>`;

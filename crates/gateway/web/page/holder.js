@@ -35,10 +35,10 @@ export async function load(holder) {
   const own = described?.querySelector(`:scope > ${kind}`);
   const check = kind !== 'Group' && (policies || names) ? checkForm(holder) : undefined;
   return () => html`<header class="head holder">
-      <div><h1>${name}</h1>${own ? html`<code class="soft">${text(own, 'Arn')}</code>` : nothing}</div>
+      <div><h2>${name}</h2>${own ? html`<code class="soft">${text(own, 'Arn')}</code>` : nothing}</div>
       <p class="several">
         ${kind === 'Group' ? nothing : html`<button @click=${() => revoke(holder)}>Revoke sessions</button>`}
-        ${kind === 'Role' ? nothing : html`<button @click=${() => askToRemove(holder)}>Remove ${name}</button>`}</p>
+        ${kind === 'Role' ? nothing : html`<button class="risk" @click=${() => askToRemove(holder)}>Remove ${name}</button>`}</p>
     </header>
     <div class="browser">
       <div>${bucketsView(holder, rights)}${membershipsView(holder, memberships)}${policiesView(holder, policies, names)}

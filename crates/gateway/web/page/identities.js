@@ -1,16 +1,17 @@
 // The page "Access": the lists of users, groups and roles. The page of one of them is in holder.js, and the keys of
 // accounts are in keys.js.
 import { html, nothing } from './view.js';
+import { get } from './api.js';
 import { caller, may } from './caller.js';
 import { address, area, linesOf, linkTo, progress, showMore, submitted } from './controls.js';
 import { ask, field } from './dialog.js';
 import * as holders from './holder.js';
-import { call, firstPage, named } from './iam.js';
+import { all, attached, call, firstPage, inlineNames, named } from './iam.js';
 import * as keys from './keys.js';
-import { command, flag, iamCommand } from './names.js';
+import { command, flag, iamCommand, visible } from './names.js';
 import { inlineCommand } from './policies.js';
 import { text } from './requests.js';
-import { BUCKETS, changeRights, placeOf } from './rights.js';
+import { BUCKETS, changeRights, placeOf, rightsOf } from './rights.js';
 import { count, moment } from './text.js';
 import { createKey, whyNoKeys } from './user-keys.js';
 
@@ -33,8 +34,8 @@ const PURPOSE = {
  * Loads a list, or the page of a user, group or role. The first part is `users`, `groups`, `roles` or `keys`.
  * @param {import('./console.js').Visit} visit
  */
-export async function open({ parts }) {
-  const shown = await fetchPart(...parts);
+export async function open(visit) {
+  const shown = await fetchPart(visit, ...visit.parts);
   progress.problem = undefined;
   return { view: () => view(shown) };
 }
@@ -45,17 +46,19 @@ function view(shown) {
   const tabs = lists.map(kind => [address(kind), `${kind}s`]);
   if (self && !lists.includes('User')) tabs.unshift([address('User'), 'Your user']);
   if (may('operate')) tabs.push([ACCOUNT_KEYS, 'All keys']);
-  return html`<nav class="tabs" aria-label="Access">${tabs.map(([to, title]) => html`<a href=${to}
+  return html`<header class="path"><h1>Access</h1></header>
+    <nav class="tabs" aria-label="Access">${tabs.map(([to, title]) => html`<a href=${to}
       aria-current=${to === shown.tab ? 'true' : nothing}>${title}</a>`)}</nav>
     ${progress.problem ? html`<p class="risk notice" role="alert">${progress.problem}</p>` : nothing}
     ${shown.view()}`;
 }
 
 /**
+ * @param {import('./console.js').Visit} visit
  * @param {string} [part]
  * @param {string} [name]
  */
-async function fetchPart(part = '', name = '') {
+async function fetchPart(visit, part = '', name = '') {
   const { lists, self } = caller();
   const first = self ? 'User' : lists[0];
   if ((part === 'keys' || !first) && may('operate')) return { tab: ACCOUNT_KEYS, view: await keys.load() };
@@ -65,14 +68,50 @@ async function fetchPart(part = '', name = '') {
   if (one) return { tab: address(kind), view: await holders.load({ kind, name: one }) };
 
   const listing = await firstPage(`List${kind}s`, {}, `${kind}s`);
-  return { tab: address(kind), view: () => list(kind, listing) };
+  const uses = kind === 'User' && may('operate') ? (await get('keys/all')).keys.filter(it => it.account === caller().account) : undefined;
+
+  // Each row needs several requests, so they are filled in one after the other.
+  /** @type {Map<string, string>} */
+  const known = new Map();
+  let loading = Promise.resolve();
+  /** @param {string} name */
+  function permissions(name) {
+    if (known.has(name)) return known.get(name);
+    known.set(name, '…');
+    loading = loading.then(async () => {
+      if (visit.signal.aborted) return;
+      known.set(name, await describe({ kind, name }).catch(() => 'not known'));
+      visit.draw();
+    });
+    return '…';
+  }
+  return { tab: address(kind), view: () => list(kind, listing, permissions, uses) };
+}
+
+/** @param {import('./iam.js').Holder} holder Returns its buckets, policies and groups in one line. */
+async function describe(holder) {
+  const [rights, names, policies, groups] = await Promise.all([rightsOf(holder), inlineNames(holder), attached(holder),
+    holder.kind === 'User' ? all('ListGroupsForUser', named(holder), 'Groups') : []]);
+  return visible([
+    ...[...rights].map(([place, right]) => `${right}s ${place}`),
+    ...[...names.filter(it => it !== BUCKETS || !rights.size), ...policies.map(it => text(it, 'PolicyName'))].map(it => `policy ${it}`),
+    ...groups.map(it => `group ${text(it, 'GroupName')}`),
+  ].join(', ')) || 'only what buckets grant';
+}
+
+/** @param {Admin.KeyDetails[]} own */
+function lastUse(own) {
+  const last = own.flatMap(it => it.last_used_at ?? []).sort().at(-1);
+  return last ? `used ${moment(last)}` : 'no known use';
 }
 
 /**
  * @param {Kind} kind
  * @param {import('./iam.js').Listing} listing
+ * @param {(name: string) => unknown} permissions
+ * @param {Admin.KeyDetails[]} [uses]
  */
-function list(kind, listing) {
+function list(kind, listing, permissions, uses) {
   const noun = kind.toLowerCase();
   const { items, more } = listing;
   const title = items.length ? `${more ? 'More than ' : ''}${count(items.length, noun)}` : `There are no ${noun}s yet.`;
@@ -80,19 +119,19 @@ function list(kind, listing) {
   /** @param {Element} item */
   const row = item => html`<tr>
     <td>${linkTo({ kind, name: text(item, `${kind}Name`) })}</td>
-    <td class="soft wide"><code>${text(item, 'Arn')}</code></td>
-    <td class="soft">${moment(text(item, 'CreateDate'))}</td>
+    <td>${permissions(text(item, `${kind}Name`))}</td>
+    <td class="soft">${uses ? lastUse(uses.filter(it => it.user === text(item, 'UserName'))) : moment(text(item, 'CreateDate'))}</td>
   </tr>`;
   /** @param {SubmitEvent} event */
   const find = event => location.assign(address(kind, submitted(event).name.trim()));
-  return html`<header class="head"><h1>${title}</h1>
+  return html`<header class="head"><h2>${title}</h2>
       ${kind === 'Role' ? nothing : html`<button class="main" @click=${() => add(kind)}>Add a ${noun}</button>`}</header>
     <p class="soft notice">${PURPOSE[kind]}</p>
     ${more ? html`<form class="tools narrow" @submit=${find}>
       <input name="name" aria-label="Exact name" placeholder="Exact name" required autocomplete="off" spellcheck="false">
       <button>Open</button></form>` : nothing}
-    ${items.length ? html`<table class="list names-first">
-      <thead><tr><th>Name</th><th class="wide">ARN</th><th>Created</th></tr></thead>
+    ${items.length ? html`<table class="list holders stacked">
+      <thead><tr><th>Name</th><th>Permissions</th><th>${uses ? 'Last use' : 'Created'}</th></tr></thead>
       <tbody>${items.map(row)}</tbody></table>` : nothing}
     ${showMore(listing)}`;
 }

@@ -1,7 +1,7 @@
 // Access keys for S3, and the keys that sign URLs of the native API.
 import { html, nothing } from './view.js';
 import { caller, carriesSecrets, endpoint, may } from './caller.js';
-import { askToChange } from './controls.js';
+import { askToChange, button } from './controls.js';
 import { ask, field } from './dialog.js';
 import { command } from './names.js';
 import { admin } from './requests.js';
@@ -41,8 +41,8 @@ export function show(user, id, secret) {
     title: `The key of ${user}`,
     body: html`<p>Copy the secret now. It is not shown again.</p>
       <dl class="facts secret">
-        <div><dt>Access key ID</dt><dd><code>${id}</code></dd></div>
-        <div><dt>Secret access key</dt><dd><code>${secret}</code></dd></div>
+        <div><dt>Access key ID</dt><dd>${copyable(id, 'the access key ID')}</dd></div>
+        <div><dt>Secret access key</dt><dd>${copyable(secret, 'the secret')}</dd></div>
       </dl>
       <p>For <code>aws</code>, boto3 and others:</p>
       ${copyable(lines, 'these lines')}`,
@@ -93,9 +93,6 @@ const table = (headings, rows) => html`<table class="list stacked">
   <tbody>${rows}</tbody>
 </table>`;
 
-const button = (text, name, run) =>
-  html`<button class="quiet" aria-label=${`${text} ${name}`} @click=${run}>${text}</button>`;
-
 export function expiry(time) {
   if (!time) return nothing;
   const isOver = hasExpired(time);
@@ -122,7 +119,7 @@ const urlKeyRow = key => html`<tr>
 </tr>`;
 
 const view = ({ keys, used_since }, urlKeys) => html`<header class="head">
-    <h1>${keys.length ? count(keys.length, 'access key') : 'There are no access keys yet.'}</h1>
+    <h2>${keys.length ? count(keys.length, 'access key') : 'There are no access keys yet.'}</h2>
     <button class="main" ?hidden=${!may('root')} @click=${begin}>Create an access key</button>
   </header>
   ${keys.length ? table(['Holder', 'Access key ID', 'Last use'], keys.map(row)) : nothing}

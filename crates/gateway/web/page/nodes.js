@@ -9,7 +9,7 @@ import { admin } from './requests.js';
 import * as servers from './servers.js';
 import { state } from './state.js';
 import { count, number, sentence, size } from './text.js';
-import { prose } from './widgets.js';
+import { lookOf, prose } from './widgets.js';
 
 export async function open({ parts }) {
   const [addr] = parts;
@@ -39,9 +39,9 @@ function describe(effect, plan) {
     ${rows.length ? html`<table class="plan">
       <caption>${size(plan.copy_bytes)} will be copied:</caption><tbody>${rows}</tbody></table>` : nothing}
     ${isIdle ? html`<p>Nothing has to be copied.</p>` : nothing}
-    ${plan.waiting ? html`<p class="risk">${count(plan.waiting, 'chunk')} will have fewer copies than wanted, because
+    ${plan.waiting ? html`<p class="risk">${count(plan.waiting, 'piece')} will have fewer copies than wanted, because
       there are too few disks. Add a disk first.</p>` : nothing}
-    ${plan.unreadable ? html`<p class="risk">${count(plan.unreadable, 'chunk')} could not be read any
+    ${plan.unreadable ? html`<p class="risk">${count(plan.unreadable, 'piece')} could not be read any
       longer.</p>` : nothing}`;
 }
 
@@ -93,7 +93,7 @@ const reuse = ({ addr, disk }) => ask({
 /** Returns what a new disk means for the data. It promises only what the health report says. */
 function lossOf({ data }) {
   if (data.unreadable) {
-    return html`<p class="risk">${count(data.unreadable, 'chunk has', 'chunks have')} no copy on the other disks. If the
+    return html`<p class="risk">${count(data.unreadable, 'piece has', 'pieces have')} no copy on the other disks. If the
       old disk can still be read, cancel, and start the server with it.</p>`;
   }
   // All other reasons mean that the store does not know yet whether something is missing.
@@ -145,7 +145,7 @@ const remove = ({ addr, disk }) => ask({
 
 const relabel = node => ask({
   title: `Labels of ${node.disk ?? node.addr}`,
-  body: html`<p>Copies of a chunk go to different domains. Existing chunks move when the disks have not changed for a
+  body: html`<p>The copies of a file go to different domains. Existing ones move when the disks have not changed for a
       while.</p>
     ${field('domain', 'Domain: what fails together, such as a rack', { value: node.domain, isOptional: true })}
     ${field('class', 'Storage class', { value: node.class, isOptional: true })}
@@ -198,7 +198,7 @@ const actions = node => [
   ['Labels', relabel],
 ].filter(Boolean);
 
-const button = (node, [name, run, kind = 'quiet']) => html`<button class=${kind} aria-label=${`${name} ${node.disk ?? node.addr}`}
+const button = (node, [name, run, kind = lookOf(name)]) => html`<button class=${kind} aria-label=${`${name} ${node.disk ?? node.addr}`}
   @click=${() => run(node)}>${name}</button>`;
 
 const room = node => html`${bar(node)}<span class="soft small">${size(node.free_bytes)} free</span>`;

@@ -6,8 +6,8 @@ import { areOnOneDisk, bar, byDomain, hasNewDisk, hasOtherDisk, isAway, stateOf,
 import { admin } from './requests.js';
 import { level } from './squares.js';
 import { attempt, state } from './state.js';
-import { count, moment, number, part, sentence, size, span } from './text.js';
-import { prose, step } from './widgets.js';
+import { count, moment, number, part, plainWords, sentence, size, span } from './text.js';
+import { prose, quiet, step, when } from './widgets.js';
 
 /** Above this number, a node is a narrow column without a name. */
 const MOST_NAMED = 24;
@@ -16,17 +16,44 @@ const MOST_NAMED = 24;
 const SAID = ['reduced', 'unreadable', 'unreachable'];
 
 const TITLES = {
-  safe: 'Every chunk is complete.',
+  safe: 'All copies are complete.',
   unprotected: 'Your data is unprotected.',
   reduced: 'Copies are missing.',
   unreadable: 'Your data needs attention.',
   unavailable: 'The store is unavailable.',
 };
 
+/** The browser remembers under this name that its owner needs no warning about a single disk. */
+const ONE_DISK = 'accepts one disk';
+const acceptsOneDisk = () => localStorage.getItem(ONE_DISK) === 'true';
+
+const failsPuts = verdict => verdict.headline.includes('Puts fail');
+
+function toggleOneDisk() {
+  localStorage.setItem(ONE_DISK, !acceptsOneDisk());
+  state.draw();
+}
+
+/** Returns the next step, unless it is to save the cluster secret. The findings have that, with its reason. */
+function urgentStep({ verdict, warnings }) {
+  const ofSecret = warnings?.find(it => it.code === 'secret-unconfirmed')?.next;
+  return verdict?.next?.text === ofSecret?.text ? undefined : verdict?.next;
+}
+
+/** Returns the greeting of an empty store, or `undefined` if something needs attention. */
+export function welcome(status) {
+  const code = status.verdict?.code;
+  if (!['safe', 'unprotected', 'checking'].includes(code) || urgentStep(status) || failsPuts(status.verdict)) return undefined;
+  const text = code === 'unprotected' ? 'It has one disk. A second disk or server would protect its data.' : answer(status)[1];
+  return html`<section class="verdict alone"><div><h1 data-verdict=${code}>Your store is ready.</h1>
+    <p class="headline">${prose(text)}</p></div></section>`;
+}
+
 /** Returns a title for the verdict of the server, and its headline. An older leader sends no verdict. */
 export function answer({ data, verdict }) {
   const code = verdict?.code ?? data.state;
-  const text = verdict ? sentence(verdict.headline) : '';
+  const text = verdict ? sentence(plainWords(verdict.headline)) : '';
+  if (code === 'unprotected' && acceptsOneDisk() && !failsPuts(verdict)) return ['The store runs on one disk.', 'Keep a copy of its data elsewhere.'];
   if (code === 'safe' && data?.chunks + data?.stripes === 0) return ['The store is ready.', text];
   const title = code === 'safe' && data?.disks_may_fail > 0 ? 'Your data is safe.' : TITLES[code];
   return [title ?? 'Nothing is known to be missing.', text];
@@ -50,7 +77,7 @@ function causes({ data, nodes, verdict }) {
     ...away.map(node => html`${node.disk ?? node.addr} ${hasOtherDisk(node) ? 'has a different disk than before' : 'does not respond'}.
       ${link(node, 'Show what to do')}`),
     ...data.reasons.filter((_, nth) => verdict?.code !== 'unprotected' && !SAID.includes(data.reason_codes[nth]))
-      .map(sentence).map(prose),
+      .map(plainWords).map(sentence).map(prose),
   ].filter(Boolean).map(cause => html`<p class="cause">${cause}</p>`);
 }
 
@@ -61,14 +88,16 @@ export function headline(status) {
 
 export function verdict(status, isEmpty) {
   const names = status.data.unreadable_names.slice(0, 10);
+  const hasOneDisk = status.verdict?.code === 'unprotected';
   return html`<section class="verdict" aria-labelledby="answer">
     <div>
       ${headline(status)}
       ${causes(status)}
-      <div class="cause">${step(status.verdict?.next)}</div>
+      <div class="cause">${step(urgentStep(status))}
+        ${when(hasOneDisk, () => quiet(acceptsOneDisk() ? 'Warn me again' : 'One disk is enough', toggleOneDisk))}</div>
       ${names.length ? html`<ul class="names">${names.map(name => html`<li><code>${visible(name)}</code></li>`)}</ul>` : nothing}
     </div>
-    ${isEmpty ? nothing : ladder(status)}
+    ${isEmpty || hasOneDisk ? nothing : ladder(status)}
   </section>`;
 }
 
@@ -91,8 +120,8 @@ function ladder({ data, nodes, unreachable, verdict }) {
   // If all nodes share a disk, its failure affects all rows in the same way.
   const hasForecast = !areOnOneDisk(nodes) && rows.some(([, , chunks, next]) => chunks && next);
   const kind = (filled, chunks) => (chunks === 0 ? 'empty' : filled < 3 ? 'risk' : '');
-  return html`<table class="ladder"><caption class="hidden">Chunks by their copies</caption>
-    <thead><tr><th>Copies</th><th class="number">Chunks</th>${
+  return html`<table class="ladder"><caption class="hidden">Pieces of files by their copies</caption>
+    <thead><tr><th>Copies</th><th class="number">Pieces of files</th>${
       hasForecast ? html`<th>If a disk fails</th>` : nothing}</tr></thead>
     <tbody>${rows.slice(copies === 1 ? 2 : 0).map(([filled, name, chunks, next]) => html`<tr class=${kind(filled, chunks)}>
       <td>${level(Math.min(filled, copies), 15)}<span class="name">${name}</span></td>
@@ -157,7 +186,7 @@ export function evidence({ data }, known) {
   const leader = voters.find(one => one.leader)?.addr ?? 'none';
   const backup = known.backups?.on_nodes?.history.at(0)?.time ?? known.backups?.last_run;
   const rows = [
-    known.coordinators && ['Coordinators', voters.length > 1 ? `${voters.length}, ${leader} leads` : 'one',
+    known.coordinators && ['Metadata servers', voters.length > 1 ? `${voters.length}, ${leader} leads` : 'one',
       spare > 0 ? `any ${spare} may fail` : 'none may fail'],
     ['File lists', compared === null ? 'not compared yet' : `compared ${span(compared)} ago`],
     ['Contents', verified ? `${verified} % read again` : 'not read again yet'],

@@ -2,7 +2,7 @@
 import { html, render } from './view.js';
 import { failure } from './api.js';
 import { visible } from './names.js';
-import { count, number } from './text.js';
+import { count, number, span } from './text.js';
 import { named, prose, quiet, when } from './widgets.js';
 
 /** Jobs that run at the same time, so that a long upload does not delay a restore. */
@@ -17,6 +17,9 @@ const MOST_FAILURES = 100;
 
 /** The time for which a success without an undo is shown, in ms. */
 const SHOWN_MS = 6000;
+
+/** The rate is the average of about this time, in ms. */
+const RATE_MS = 10_000;
 
 export const element = document.createElement('div');
 
@@ -45,6 +48,10 @@ export class Job {
   problem = '';
   /** @type {Record<string, () => unknown>} Buttons such as "Undo", which appear at the end. */
   offers = {};
+  /** `BUCKET/FOLDER/`, for an upload. */
+  destination = '';
+  /** @type {{ at: number, done: number }[]} The recent progress, once a second. */
+  samples = [];
 
   /**
    * @param {string} title
@@ -58,6 +65,9 @@ export class Job {
   /** @param {number} amount */
   advance(amount) {
     this.done += amount;
+    const at = performance.now();
+    if (at - (this.samples.at(-1)?.at ?? -Infinity) >= 1000) this.samples.push({ at, done: this.done });
+    while (this.samples.length > 2 && at - this.samples[0].at > RATE_MS) this.samples.shift();
     if (!isDrawDue) requestAnimationFrame(draw);
     isDrawDue = true;
   }
@@ -91,14 +101,17 @@ export class Job {
  * @param {string} title
  * @param {(job: Job) => Promise<unknown>} work
  */
-export function enqueue(title, work) {
+export function enqueue(title, work, destination = '') {
   // Of the successes, only the last one with an undo stays.
   const undoable = jobs.findLast(job => isSuccess(job) && job.offers.Undo);
   jobs = jobs.filter(job => !isSuccess(job) || job === undoable);
   if (jobs.length >= MOST_JOBS) throw new Error(`There are ${MOST_JOBS} tasks already. Wait for one, or dismiss one.`);
-  jobs.push(new Job(title, work));
+  jobs.push(Object.assign(new Job(title, work), { destination }));
   startNext();
 }
+
+/** @param {string} folder */
+export const isUploadingTo = folder => jobs.some(job => job.state !== 'ended' && job.destination.startsWith(folder));
 
 /** Cancels and forgets all jobs, because their session has ended. */
 export function clear() {
@@ -142,7 +155,16 @@ function progress(job) {
   return html`<p class="several">${quiet('Cancel', () => (waits ? dismiss(job) : job.stop.abort()))}</p>
     ${total ? html`<progress aria-label=${title} max=${total} value=${done}></progress>`
       : html`<progress aria-label=${title}></progress>`}
-    <p class="soft small">${waits ? 'Waiting for other tasks' : format(done)}${total ? ` of ${format(total)}` : ''}</p>`;
+    <p class="soft small">${waits ? 'Waiting for other tasks' : format(done)}${total ? ` of ${format(total)}` : ''}${pace(job)}</p>`;
+}
+
+/** @param {Job} job Returns the rate and the time left, once they are known. */
+function pace({ samples, done, total, format }) {
+  const [first] = samples;
+  const last = samples.at(-1);
+  if (!last || last.done <= first.done || done >= total) return '';
+  const rate = 1000 * (last.done - first.done) / (last.at - first.at);
+  return `, ${format(Math.ceil(rate))}/s, ${span(Math.ceil((total - done) / rate))} left`;
 }
 
 /** @param {Job} job */

@@ -54,8 +54,8 @@ export function notice({ data }) {
   const lacking = lackingIn(data);
   const all = copies ? `${count(copies, 'copy', 'copies')}, ${size(bytes)}` : '';
   const present = lacking
-    ? `The store creates the missing copies again${all && ` (${all})`}. ${count(lacking, 'chunk still lacks',
-      'chunks still lack')} a copy, ${size(data.copy_bytes)} to copy.`
+    ? `The store creates the missing copies again${all && ` (${all})`}. ${count(lacking, 'piece still lacks',
+      'pieces still lack')} a copy, ${size(data.copy_bytes)} to copy.`
     : 'The store is checking whether all copies are there.';
   const result = copies
     ? `all its copies were there again: ${all}`
@@ -111,7 +111,7 @@ function curve(secondsLeft) {
   const line = history.map(([at, chunks]) => `${x(at).toFixed(1)} ${y(chunks).toFixed(1)}`).join('L');
   const isLate = x(now) > WIDTH / 2;
   return html`<svg class="curve" viewBox=${`0 0 ${WIDTH} ${HEIGHT}`} role="img"
-      aria-label=${`${count(present, 'chunk lacks', 'chunks lack')} a copy`}>
+      aria-label=${`${count(present, 'piece lacks', 'pieces lack')} a copy`}>
     <line class="zero" x1="0" x2=${WIDTH} y1=${y(0)} y2=${y(0)}/>
     <path class="area" d=${`M0 ${y(0)}L${line}L${x(now)} ${y(0)}z`}/>
     <path class="line" d=${`M${line}`}/>

@@ -74,14 +74,16 @@ export async function ask(method, url, body, signal = usualSignal(method)) {
     throw signal?.aborted ? cancelled() : new Failure(0, 'The server does not respond.');
   }
   if (answer.ok) return JSON.parse(text);
-  throw new Failure(answer.status, problem(text), answer.headers.get('x-coord-leader'));
+  throw new Failure(answer.status, problem(answer.status, text), answer.headers.get('x-coord-leader'));
 }
 
-/** Returns the message of an error of the gateway. */
-function problem(text) {
+/** Returns the message of an error of the gateway, or of a proxy in front of it. */
+function problem(status, text) {
   try {
     return sentence(JSON.parse(text).error);
   } catch {
+    if (status === 413) return 'A proxy refuses requests of this size. For nginx, add the line `client_max_body_size 0;`';
+    if (/<html/i.test(text)) return `A proxy has responded with ${status}. It must reach the store, and pass on all paths.`;
     return text.slice(0, 200) || 'The server refused the request.';
   }
 }
@@ -120,7 +122,7 @@ export function s3(method, target, options = {}) {
       if (request.status < 300 && (method === 'GET' || !isError)) return done(request);
       const error = isError && parseXml(request.responseText).parentNode.querySelector('Error');
       const status = error && text(error, 'Code') === 'PreconditionFailed' ? 412 : request.status;
-      failed(new Failure(status, error ? text(error, 'Message') : problem(request.responseText)));
+      failed(new Failure(status, error ? text(error, 'Message') : problem(status, request.responseText)));
     };
     request.onerror = () => failed(new Failure(0, 'The server does not respond.'));
     request.onabort = () => failed(cancelled());

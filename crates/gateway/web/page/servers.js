@@ -98,7 +98,7 @@ export async function add() {
         <p>To get the command with the secret, run <code>kvfs cluster token</code> on a server of this cluster.</p>
         ${isLoopback ? html`<p class="risk">Other machines cannot reach ${join}. For them, restart this server with
           another <code>--cluster-addr</code>.</p>` : nothing}
-        <p class="soft">The server appears on this page when it has joined. Chunks move to its disks by themselves.</p>`,
+        <p class="soft">The server appears on this page when it has joined. Data moves to its disks by itself.</p>`,
     });
   } catch (error) {
     ask({ title, body: html`<p class="risk" role="alert">${/** @type {Error} */ (error).message}</p>` });

@@ -2,7 +2,7 @@
 //
 // All rows have the same height, and two empty rows stand for those above and below. A row keeps its element as long
 // as its key is in view, so the focus stays on it. Tab visits one row; the arrow keys, Home and End choose another.
-import { html, render } from './view.js';
+import { html, nothing, render } from './view.js';
 
 /** The height of a row in px, as in console.css. */
 const ROW = 40;
@@ -92,8 +92,29 @@ export function virtualTable(layout) {
   return all => {
     rows = all;
     draw();
+    // The style sheet gives the box the rest of the window. Its place is known once the page is drawn.
+    queueMicrotask(() => box.style.setProperty('--top', `${Math.ceil(box.getBoundingClientRect().top + scrollY)}px`));
     return box;
   };
+}
+
+/**
+ * Returns the order of a table, with the headings that change it. Names ascend at first, and all else descends.
+ * @param {() => void} changed
+ */
+export function ordering(changed) {
+  /** @param {string} by */
+  function sort(by) {
+    const usual = by === 'Name' ? 1 : -1;
+    Object.assign(order, { by, sign: order.by === by ? -order.sign : usual });
+    changed();
+  }
+  /** @type {(by: string, look: string) => unknown} */
+  const heading = (by, look) => html`<th class=${look}
+    aria-sort=${order.by === by ? (order.sign > 0 ? 'ascending' : 'descending') : nothing}>
+    <button class="link" aria-label=${`Sort by ${by}`} @click=${() => sort(by)}>${by}</button></th>`;
+  const order = { by: 'Name', sign: 1, heading };
+  return order;
 }
 
 /**

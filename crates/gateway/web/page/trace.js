@@ -106,7 +106,7 @@ async function explain(id) {
 const objectOf = ({ bucket, key }) => (key ? `${bucket}/${key}` : bucket);
 
 /** @param {Admin.TracedRequest} request */
-const callerOf = ({ account, user }) => (['', 'admin', user].includes(account) ? user : `${account}/${user}`);
+export const callerOf = ({ account, user }) => (['', 'admin', user].includes(account) ? user : `${account}/${user}`);
 
 /** @param {Admin.TracedRequest} it */
 const cells = it => html`<td class="soft wide">${clockTime(it.time_ms)}</td>

@@ -37,9 +37,12 @@ export const select = (name, label, options, chosen) => html`<label class="field
   <select name=${name}>${Object.entries(options).map(([value, text]) =>
     html`<option value=${value} ?selected=${value === chosen}>${text}</option>`)}</select></label>`;
 
+/** @param {string} text Returns the classes of a small button. One that takes something away has a warning colour. */
+export const lookOf = text => (/^(Remove|Delete|Detach|End)\b/.test(text) ? 'quiet risk' : 'quiet');
+
 /** @type {(text: string, run: () => unknown, label?: string) => unknown} */
 export const quiet = (text, run, label) =>
-  html`<button type="button" class="quiet" aria-label=${label ?? nothing} @click=${() => run()}>${text}</button>`;
+  html`<button type="button" class=${lookOf(text)} aria-label=${label ?? nothing} @click=${() => run()}>${text}</button>`;
 
 /** @type {(isShown: unknown, part: () => unknown) => unknown} */
 export const when = (isShown, part) => (isShown ? part() : nothing);

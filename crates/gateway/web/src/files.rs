@@ -4,6 +4,14 @@ use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use domain::ChunkId;
 
+/// What the page may load. Blobs are the previews of PDF files.
+///
+/// `'self'` includes every object in the store, so `console.js` narrows scripts to `/ui/`. A path
+/// needs the host name that the browser uses, which a proxy may not pass on.
+const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; \
+    connect-src 'self'; media-src 'self'; frame-src blob:; base-uri 'none'; form-action 'self'; \
+    frame-ancestors 'none'; require-trusted-types-for 'script'; trusted-types lit-html";
+
 /// A file of a page.
 pub struct PageFile {
     /// Its name in the address.
@@ -47,6 +55,7 @@ const CONSOLE: &[PageFile] = files![
     "controls.js": "text/javascript; charset=utf-8",
     "dashboard.js": "text/javascript; charset=utf-8",
     "dialog.js": "text/javascript; charset=utf-8",
+    "event-rows.js": "text/javascript; charset=utf-8",
     "holder.js": "text/javascript; charset=utf-8",
     "iam.js": "text/javascript; charset=utf-8",
     "identities.js": "text/javascript; charset=utf-8",
@@ -79,6 +88,7 @@ const CONSOLE: &[PageFile] = files![
     "bucket/download.js": "text/javascript; charset=utf-8",
     "bucket/feed.js": "text/javascript; charset=utf-8",
     "bucket/files.js": "text/javascript; charset=utf-8",
+    "bucket/fork.js": "text/javascript; charset=utf-8",
     "bucket/history.js": "text/javascript; charset=utf-8",
     "bucket/lifecycle.js": "text/javascript; charset=utf-8",
     "bucket/listing.js": "text/javascript; charset=utf-8",
@@ -110,13 +120,11 @@ pub(crate) fn response(name: &str, headers: &HeaderMap) -> Response {
         return StatusCode::NOT_FOUND.into_response();
     };
 
-    let host = headers.get(header::HOST);
-    let host = host.and_then(|host| host.to_str().ok()).unwrap_or_default();
     let etag = format!("\"{}\"", &ChunkId::of(file.bytes).to_hex()[..16]);
     let is_known = headers.get(header::IF_NONE_MATCH) == HeaderValue::from_str(&etag).ok().as_ref();
     let described = [
         (header::CONTENT_TYPE, file.kind.to_string()),
-        (header::CONTENT_SECURITY_POLICY, policy(host)),
+        (header::CONTENT_SECURITY_POLICY, POLICY.into()),
         (header::X_CONTENT_TYPE_OPTIONS, "nosniff".into()),
         (header::REFERRER_POLICY, "no-referrer".into()),
         (header::CACHE_CONTROL, "no-cache".into()),
@@ -129,41 +137,9 @@ pub(crate) fn response(name: &str, headers: &HeaderMap) -> Response {
     }
 }
 
-/// Returns what the page may load.
-///
-/// Scripts are allowed by path: `'self'` would include every object in the store. Browsers do not
-/// accept paths for IPv6 addresses. There, only the other rules protect: no text becomes part of
-/// the page without the template module.
-fn policy(host: &str) -> String {
-    let is_name = |byte: u8| byte.is_ascii_alphanumeric() || b".-:".contains(&byte);
-    let scripts = if !host.is_empty() && host.bytes().all(is_name) {
-        format!("{host}/ui/")
-    } else {
-        "'self'".to_string()
-    };
-    format!(
-        "default-src 'none'; script-src {scripts}; style-src 'self'; img-src 'self'; connect-src \
-         'self'; media-src 'self'; base-uri 'none'; form-action 'self'; frame-ancestors 'none'; \
-         require-trusted-types-for 'script'; trusted-types lit-html"
-    )
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn scripts_are_allowed_below_the_page_only() {
-        for (host, scripts) in [
-            ("127.0.0.1:8000", "script-src 127.0.0.1:8000/ui/;"),
-            ("s3.example.org", "script-src s3.example.org/ui/;"),
-            ("[::1]:8000", "script-src 'self';"),
-            ("a; script-src *", "script-src 'self';"),
-            ("", "script-src 'self';"),
-        ] {
-            assert!(policy(host).contains(scripts), "{host}");
-        }
-    }
 
     #[test]
     fn imported_files_are_served() {

@@ -1,7 +1,7 @@
 // Reads the history of a folder from the change feed. The types are those of crates/core/api/src/changes.rs.
 import { send } from '../api.js';
 
-/** @typedef {{ state: string, size: number }} State The current object of a key. */
+/** @typedef {{ state: string, size: number, etag: string }} State The current object of a key. */
 
 /**
  * @typedef {object} Change

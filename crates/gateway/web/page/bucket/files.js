@@ -1,15 +1,15 @@
 // The tab "Files": a folder, the selection in it, and the details of one object.
 import { html, nothing } from '../view.js';
 import { visible } from '../names.js';
-import { events } from '../queue.js';
+import { events, isUploadingTo } from '../queue.js';
 import { attempt } from '../state.js';
-import { virtualTable } from '../table.js';
+import { ordering, virtualTable } from '../table.js';
 import { count, moment, number, size } from '../text.js';
 import { alert, focus, inputOf, named, quiet, when } from '../widgets.js';
 import * as deleted from './deleted.js';
 import { downloadZip } from './download.js';
 import { objectsOf } from './listing.js';
-import { askToMove } from './move.js';
+import { askToCopy, askToMove } from './move.js';
 import * as object from './object.js';
 import { addressOf, can, canHere, folderOf } from './place.js';
 import { askToDelete } from './remove.js';
@@ -19,6 +19,9 @@ import { askForFolder, chosenFiles, droppedFiles, upload } from './upload.js';
 /** @typedef {import('./listing.js').Entry} Entry */
 /** @typedef {import('./place.js').Place} Place */
 /** @typedef {import('../console.js').Visit} Visit */
+
+/** @type {Record<string, (entry: Entry) => string | number>} The values by which the columns sort. */
+const COLUMNS = { Name: it => it.key, Size: it => it.size, Changed: it => it.changed ?? '' };
 
 /** @type {(visit: Visit, place: Place) => Promise<import('../console.js').Page>} */
 export async function open(visit, place) {
@@ -51,6 +54,9 @@ class Files {
   /** @type {string | undefined} */
   problem;
   isOver = false;
+  order = ordering(() => this.sort());
+  /** @type {WeakMap<Rows, Entry[]>} */
+  sorted = new WeakMap();
 
   /**
    * @param {Visit} visit
@@ -94,7 +100,7 @@ class Files {
     const old = this.rows;
     const rows = new Rows(this.visit, this.place, old.filter);
     this.reloaded = rows;
-    await Promise.all([rows.load(old.entries.length || 1), this.choose(this.key), this.deleted.load()]);
+    await Promise.all([rows.load(this.isSorted() ? Infinity : old.entries.length || 1), this.choose(this.key), this.deleted.load()]);
     if (this.reloaded !== rows || this.rows.filter !== old.filter) return;
     old.cancel();
     this.rows = rows;
@@ -108,8 +114,33 @@ class Files {
     this.rows.cancel();
     this.rows = new Rows(this.visit, this.place, { ...this.rows.filter, ...change });
     this.selected.clear();
-    this.rows.load(this.rows.filter.contains ? Infinity : 1);
+    this.rows.load(this.rows.filter.contains || this.isSorted() ? Infinity : 1);
     this.visit.draw();
+  }
+
+  /** Returns whether the order is another than that of S3, so that it needs the whole folder. */
+  isSorted() {
+    return this.order.by !== 'Name' || this.order.sign < 0;
+  }
+
+  sort() {
+    this.sorted.delete(this.rows);
+    if (this.isSorted()) this.rows.load(Infinity);
+    document.querySelector('.objects')?.scrollTo(0, 0);
+    this.visit.draw();
+  }
+
+  /** Returns the entries in their order, with the folders first. */
+  shown() {
+    const { rows, order } = this;
+    if (!this.isSorted()) return rows.entries;
+    const known = this.sorted.get(rows) ?? [];
+    if (known.length === rows.entries.length) return known;
+    const value = COLUMNS[order.by];
+    const all = known.concat(rows.entries.slice(known.length)).sort((a, b) =>
+      Number(b.isFolder) - Number(a.isFolder) || order.sign * (Number(value(a) > value(b)) - Number(value(a) < value(b))));
+    this.sorted.set(rows, all);
+    return all;
   }
 
   selection() {
@@ -118,7 +149,7 @@ class Files {
 
   /** @type {(entry: Entry, event: MouseEvent) => void} */
   select(entry, event) {
-    const { entries } = this.rows;
+    const entries = this.shown();
     const isRange = event.shiftKey && this.anchor && entries.includes(this.anchor);
     const ends = [entry, (isRange && this.anchor) || entry].map(it => entries.indexOf(it));
     for (const { key } of entries.slice(Math.min(...ends), Math.max(...ends) + 1).filter(isSelectable)) {
@@ -151,10 +182,11 @@ class Files {
   head() {
     const { length } = this.rows.entries;
     const chosen = this.selected.size;
+    const { heading } = this.order;
     return html`${when(!this.rows.isRefused, () => html`<th class="pick"><label><span class="hidden">Select all</span>
         <input type="checkbox" aria-label="Select all" .checked=${chosen > 0} .indeterminate=${chosen > 0 && chosen < length}
           @change=${(/** @type {Event} */ event) => this.selectAll(inputOf(event))}></label></th>`)}
-      <th>Name</th><th class="number short">Size</th><th class="date wide">Changed</th>`;
+      ${heading('Name', '')}${heading('Size', 'number short')}${heading('Changed', 'date wide')}`;
   }
 
   /** @param {Entry} entry */
@@ -200,6 +232,7 @@ class Files {
     if (this.selected.size) {
       return html`<strong role="status">${number(this.selected.size)} selected</strong>
         ${when(canHere(place, 'read'), () => action('Download', (_, all) => downloadZip(place, this.isWhole() ? [] : all)))}
+        ${when(canHere(place, 'read'), () => action('Copy', askToCopy))}
         ${when(canHere(place, 'read') && canHere(place, 'delete'), () => action('Move', askToMove))}
         ${when(canHere(place, 'delete'), () => action('Delete', askToDelete))}`;
     }
@@ -209,6 +242,7 @@ class Files {
       ${when(canContinue && (rows.seen || rows.filter.contains), () => (rows.loading
         ? quiet('Stop', () => rows.cancel())
         : quiet(rows.filter.contains ? 'Continue' : 'Load all', () => attempt(this, () => rows.load(Infinity)))))}
+      ${quiet('Refresh', () => attempt(this, () => this.reload()))}
       ${when(hasVersions, () => html`<label class="end"><input type="checkbox" name="deleted" .checked=${Boolean(rows.filter.hasDeleted)}
         @change=${(/** @type {Event} */ event) => this.filter({ hasDeleted: inputOf(event).checked })}>Show deleted files</label>`)}`;
   }
@@ -237,12 +271,17 @@ class Files {
     return html`${alert(this.problem ?? rows.problem)}<div class=${details ? 'files has-details' : 'files'}>
       <section class=${this.isOver ? 'over' : ''} aria-label="Folder" @dragover=${drag} @dragleave=${drag} @drop=${drag}>
         ${this.tools()}<div class="strip small">${this.strip()}</div>
-        ${rows.entries.length ? this.table(rows.entries) : when(isEmpty, () => html`<div class="blank"><h2>This folder is empty</h2>
-          ${when(canHere(this.place, 'write'), () => html`<p>Drop files or folders here to upload them.</p>`)}</div>`)}
+        ${rows.entries.length ? this.table(this.shown()) : when(isEmpty, () => blank(this.place))}
         ${this.deleted.view()}
       </section>${details?.()}</div>`;
   }
 }
+
+/** @param {Place} place */
+const blank = place => (isUploadingTo(`${place.bucket}/${place.prefix}`)
+  ? html`<div class="blank"><h2>Uploading…</h2><p>The files appear here when the upload has ended.</p></div>`
+  : html`<div class="blank"><h2>This folder is empty</h2>
+    ${when(canHere(place, 'write'), () => html`<p>Drop files or folders here to upload them.</p>`)}</div>`);
 
 /** @param {Entry} entry */
 const isSelectable = entry => !entry.isDeleted && !entry.isBinary;

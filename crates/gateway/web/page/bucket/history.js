@@ -10,7 +10,7 @@ import { attempt } from '../state.js';
 import { clockTime, day, number } from '../text.js';
 import { alert, exactly, inputOf, named, quiet, when } from '../widgets.js';
 import { numberOf, readFeed } from './feed.js';
-import { barsOf, eventsOf, isSame, isSameEvent, momentAt, pointsOf } from './moments.js';
+import { authorOf, barsOf, eventsOf, isSame, isSameEvent, markMoves, momentAt, pointsOf } from './moments.js';
 import { addressOf, folderOf } from './place.js';
 import { Preview } from './preview.js';
 import { askForHistory } from './settings.js';
@@ -64,6 +64,8 @@ class History {
   zoomed;
   /** @type {string | undefined} */
   problem;
+  /** @type {Admin.TracedRequest[]} The recent requests for the bucket, which name the authors of changes. */
+  requests = [];
   span = { from: 0, to: 1 };
   /** The times that can be restored, by the clock of the store. */
   restorable = { from: 0, to: 1 };
@@ -91,6 +93,7 @@ class History {
       ({ time: Date.parse(it.created_at), start: { snapshot: it.name }, kind: 'snapshot', title: it.name, where: '' }));
     const { points, first, last } = await this.read({ last: depth });
     Object.assign(this, { points, depth, isComplete: numberOf(first.end) - numberOf(first.start) < depth });
+    markMoves(points);
     this.advance(last);
   }
 
@@ -107,6 +110,7 @@ class History {
     if (points.length) this.preview.isOutdated = true;
     if (this.points.length + points.length > MOST_CHANGES) this.isComplete = false;
     this.points = this.points.concat(points).slice(-MOST_CHANGES);
+    markMoves(this.points.slice(-points.length - BULK));
     this.advance(last);
   }
 
@@ -119,6 +123,13 @@ class History {
       points.push(...pointsOf(page.changes.splice(0)));
       pages.push(page);
       if (points.length > MOST_CHANGES) break;
+    }
+    if (points.length && may('operate')) {
+      // The timeline neither needs the authors, nor waits for a dead server.
+      get('trace', { bucket: this.place.bucket, limit: 1000 }).then(trace => {
+        this.requests = trace.requests;
+        this.visit.draw();
+      }, () => {});
     }
     return { points, first: pages[0], last: pages[pages.length - 1] };
   }
@@ -170,10 +181,12 @@ class History {
     const isSnapshot = stop.kind === 'snapshot';
     const isChosen = isSame(moment, stop);
     const where = isSnapshot ? 'snapshot' : stop.where.slice(this.place.prefix.length);
+    const author = stop.last && authorOf(stop.last, this.requests);
     return html`<li class=${moment && (isChosen || stop.time > moment.time) ? 'undone' : ''}>
       <button aria-current=${isChosen ? 'true' : nothing} @click=${() => this.preview.pick(stop)}>
         <i class=${`sign ${stop.kind}`}></i> <strong>${named(stop.title)}</strong>
-        <time class="soft">${clockTime(stop.time)}</time> <span class="soft">${named(where)}</span>
+        <time class="soft">${clockTime(stop.time)}</time>
+        <span class="soft">${named([author && `last by ${author}`, where].filter(Boolean).join(' · '))}</span>
         <span class="soft">${day(stop.time)}</span></button></li>`;
   }
 

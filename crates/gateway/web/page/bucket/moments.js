@@ -2,15 +2,16 @@
 //
 // If 400 files are deleted within seconds, that is one event, and its moment is the place before the first delete.
 import { count, number } from '../text.js';
+import { callerOf } from '../trace.js';
 import { cursorBefore } from './feed.js';
 import { folderOf } from './place.js';
 
 /** @typedef {'added' | 'changed' | 'deleted' | 'restored'} Kind */
 /** @typedef {Record<Kind, number>} Counts */
-/** @typedef {{ time: number, kind: Kind, key: string, cursor: string }} Point A change of a current object. */
+/** @typedef {{ time: number, kind: Kind, key: string, cursor: string, etag?: string, isMove?: boolean }} Point A change of a current object. */
 /** @typedef {{ from: number, to: number }} Span In ms since 1970. */
 /** @typedef {{ time: number, start: import('./feed.js').Start }} Moment */
-/** @typedef {Moment & { kind: Kind | 'snapshot', title: string, where: string }} Stop An event or a snapshot. */
+/** @typedef {Moment & { kind: Kind | 'moved' | 'snapshot', title: string, where: string, last?: Point }} Stop An event or a snapshot. */
 
 /** @type {Kind[]} */
 export const KINDS = ['added', 'changed', 'deleted', 'restored'];
@@ -19,6 +20,17 @@ export const BARS = 96;
 
 /** A longer pause ends an event, in ms. In a long span, the width of a bar counts instead. */
 const PAUSE = 2000;
+
+/** The clocks of two servers may differ by so many ms for a request to count as the cause of a change. */
+const SKEW = 50;
+
+/** @type {Record<Kind, RegExp>} The operations that cause each kind of change. */
+const CAUSES = {
+  added: /^((Put|Post|Copy)Object|CompleteMultipartUpload)$/,
+  changed: /^((Put|Post|Copy|Delete)Object|CompleteMultipartUpload)/,
+  deleted: /^DeleteObjects?$/,
+  restored: /^RevertChanges$/,
+};
 
 /** With more events than this, those of each bar become one. */
 const MOST_EVENTS = 150;
@@ -29,7 +41,37 @@ export const pointsOf = changes => changes.filter(it => it.before?.state !== it.
   kind: (it.restored !== null && 'restored') || (!it.after && 'deleted') || (it.before ? 'changed' : 'added'),
   key: it.key,
   cursor: it.cursor,
+  etag: (it.after ?? it.before)?.etag,
 }));
+
+/** @param {Point[]} points Marks each delete that follows a copy of its file in another folder, and that copy. */
+export function markMoves(points) {
+  /** @type {Map<string, Point[]>} */
+  const added = new Map();
+  for (const point of points.filter(it => !it.isMove)) {
+    const file = `${point.etag} ${point.key.slice(folderOf(point.key).length)}`;
+    const copies = added.get(file) ?? [];
+    if (point.kind === 'added') {
+      copies.push(point);
+      added.set(file, copies);
+    }
+    const copy = point.kind === 'deleted' && copies.pop();
+    if (!copy || copy.key === point.key || point.time - copy.time > PAUSE) continue;
+    copy.isMove = true;
+    point.isMove = true;
+  }
+}
+
+/**
+ * Returns who made a change, if the requests of exactly one caller fit. The history itself stores no author.
+ * @type {(point: Point, requests: Admin.TracedRequest[]) => string | undefined}
+ */
+export function authorOf({ time, kind, key }, requests) {
+  const causes = requests.filter(it => time <= it.time_ms + SKEW && time >= it.time_ms - it.duration_ms - SKEW
+    && it.status < 300 && !it.error && (!it.key || it.key === key) && CAUSES[kind].test(it.operation));
+  const callers = new Set(causes.map(it => callerOf(it) || 'the public'));
+  return callers.size === 1 ? [...callers][0] : undefined;
+}
 
 /** @type {(points: Point[], span: Span) => Counts[]} */
 export function barsOf(points, span) {
@@ -53,13 +95,16 @@ export function eventsOf(points, span, isCut) {
 }
 
 /** @type {(a: Point, b: Point, span: Span) => boolean} Returns whether a change continues the one before it. */
-export const isSameEvent = (a, b, span) => a.kind === b.kind && b.time - a.time <= Math.max(PAUSE, (span.to - span.from) / BARS);
+export const isSameEvent = (a, b, span) => kindOf(a) === kindOf(b) && b.time - a.time <= Math.max(PAUSE, (span.to - span.from) / BARS);
 
 /** @type {(a: Moment | undefined, b: Moment) => boolean} */
 export const isSame = (a, b) => JSON.stringify(a?.start) === JSON.stringify(b.start);
 
 /** @type {(time: number) => Moment} */
 export const momentAt = time => ({ time, start: { since: new Date(time).toISOString() } });
+
+/** @param {Point} point */
+const kindOf = point => (point.isMove ? 'moved' : point.kind);
 
 /** @returns {Counts} */
 const noCounts = () => ({ added: 0, changed: 0, deleted: 0, restored: 0 });
@@ -81,16 +126,20 @@ function split(points, isBorder) {
 /** @type {(points: Point[]) => Stop} */
 function describe(points) {
   const [first] = points;
-  const counts = noCounts();
+  const counts = { ...noCounts(), moved: 0 };
   const seen = new Set();
-  let where = first.key;
-  for (const { kind, key } of points) {
+  // A move counts once, at its old place.
+  const counted = points.filter(it => !it.isMove || it.kind === 'deleted');
+  let where = (counted[0] ?? first).key;
+  for (const point of counted.length ? counted : points) {
+    const { key } = point;
+    const kind = kindOf(point);
     if (!seen.has(kind + key)) counts[kind] += 1;
     seen.add(kind + key);
     if (key !== where) where = folderOf(where);
     while (!key.startsWith(where)) where = folderOf(where.slice(0, -1));
   }
-  const kinds = KINDS.filter(it => counts[it]).sort((a, b) => counts[b] - counts[a]);
+  const kinds = [...KINDS, /** @type {const} */ ('moved')].filter(it => counts[it]).sort((a, b) => counts[b] - counts[a]);
   const title = kinds.map((it, nth) => `${nth ? number(counts[it]) : count(counts[it], 'file')} ${it}`).join(', ');
-  return { time: first.time, start: { after: cursorBefore(first.cursor) }, kind: kinds[0], title, where };
+  return { time: first.time, start: { after: cursorBefore(first.cursor) }, kind: kinds[0], title, where, last: points.at(-1) };
 }

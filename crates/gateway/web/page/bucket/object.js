@@ -1,20 +1,20 @@
 // The details of an object: a preview, its metadata, its versions, and the disks that have it.
 import { html, nothing } from '../view.js';
 import { clusterStatus, failure, get, ifFound, readSetting, send } from '../api.js';
-import { may } from '../caller.js';
+import { endpoint, may } from '../caller.js';
 import { ask } from '../dialog.js';
 import { ifAllowed } from '../iam.js';
 import { command, uri, visible } from '../names.js';
 import { isAway } from '../node.js';
 import { encode, link, path } from '../requests.js';
 import { squares } from '../squares.js';
-import { attempt } from '../state.js';
+import { attempt, state } from '../state.js';
 import { size } from '../text.js';
-import { alert, exactly, facts, named, quiet, when } from '../widgets.js';
+import { alert, copyable, exactly, facts, named, quiet, when } from '../widgets.js';
 import { lockView, tagsView } from './attributes.js';
 import { askToShare, download } from './download.js';
 import { listPage } from './listing.js';
-import { askToMove, carriedHeaders } from './move.js';
+import { askToCopy, askToMove, carriedHeaders } from './move.js';
 import { addressOf, can, placeOf } from './place.js';
 import { askToDelete } from './remove.js';
 
@@ -38,6 +38,9 @@ const VERSIONS = 20;
 
 /** The validity of the link of a preview, in seconds. A player uses it each time that it seeks. */
 const PREVIEW_SECONDS = 4 * 3600;
+
+/** A PDF is loaded into memory for its preview. */
+const MOST_PDF_BYTES = 32 * 2 ** 20;
 
 /**
  * Fetches an object, and returns a function that draws it. If that fails, the function shows why.
@@ -86,9 +89,12 @@ async function describe(place, key, reload, signal) {
   return () => html`${preview}${alert(chosen.problem)}
     <p class="buttons"><button class="main" @click=${() => attempt(chosen, () => download(bucket, key))}>Download</button>
       <button @click=${() => askToShare(bucket, key)}>Share</button>
+      <button @click=${() => askToCopy(place, [entry])}>Copy</button>
       ${when(can(rights, 'DeleteObject'), () => html`<button @click=${() => askToMove(place, [entry])}>Move</button>
-        <button @click=${() => attempt(chosen, () => askToDelete(place, [entry]))}>Delete</button>`)}</p>
-    ${metadata(head)}${tags && tagsView(chosen, tags)}${when(summary.is_locked, () => lockView(chosen, head))}
+        <button class="risk" @click=${() => attempt(chosen, () => askToDelete(place, [entry]))}>Delete</button>`)}</p>
+    ${metadata(head)}<h3>Address</h3>${copyable(visible(uri(bucket, key)), 'the S3 address')}
+    ${copyable(endpoint() + path(bucket, key), 'the URL')}
+    ${tags && tagsView(chosen, tags)}${when(summary.is_locked, () => lockView(chosen, head))}
     ${versionsView(chosen, versions)}${record && places(record)}`;
 }
 
@@ -99,9 +105,27 @@ async function previewOf(bucket, entry, type) {
   if (type.startsWith('image/')) return html`<img src=${await source()} alt=${`Preview of ${visible(entry.key)}`}>`;
   if (type.startsWith('audio/')) return html`<audio controls preload="metadata" src=${await source()}></audio>`;
   if (type.startsWith('video/')) return html`<video controls preload="metadata" src=${await source()}></video>`;
+  if (/^application\/pdf\b/.test(type) && navigator.pdfViewerEnabled && entry.size <= MOST_PDF_BYTES) return pdfView(await source(), entry.key);
   if (!/^text\/|(json|\/xml)(;|$)/.test(type)) return nothing;
   const { responseText } = await send('GET', bucket, entry.key, { headers: { range: `bytes=0-${EXCERPT - 1}` } });
   return html`<pre tabindex="0" role="group" aria-label="Beginning of the text">${responseText}</pre>`;
+}
+
+/**
+ * Returns a frame that shows a PDF once it is loaded. Browsers show none in the sandbox that objects have, so it gets a
+ * blob. The fixed type hands that to the viewer of the browser, which has its own origin, even if the file is HTML.
+ * @type {(url: string, key: string) => Element}
+ */
+function pdfView(url, key) {
+  const box = Object.assign(document.createElement('div'), { className: 'pdf' });
+  fetch(url, { cache: 'no-store', signal: state.signal }).then(async response => {
+    if (!response.ok) throw new Error(response.statusText);
+    const blob = URL.createObjectURL(new Blob([await response.blob()], { type: 'application/pdf' }));
+    // The viewer has read it long before.
+    setTimeout(() => URL.revokeObjectURL(blob), 60_000);
+    box.append(Object.assign(document.createElement('iframe'), { src: `${blob}#toolbar=0&view=FitH`, title: `Preview of ${visible(key)}` }));
+  }).catch(() => box.append('The preview could not be loaded.'));
+  return box;
 }
 
 /** @param {XMLHttpRequest} head */

@@ -3,7 +3,7 @@
 // A change writes the same statements as `kvfs bucket access`. Then it reads the summary again, and fails unless that
 // shows the wanted result.
 import { html } from '../view.js';
-import { ifFound, send, writeSetting } from '../api.js';
+import { ifFound, readSetting, send, writeSetting } from '../api.js';
 import { area, askToChange } from '../controls.js';
 import { field } from '../dialog.js';
 import { call, ifAllowed } from '../iam.js';
@@ -12,6 +12,7 @@ import { indented } from '../policies.js';
 import { READ, WRITE } from '../rights.js';
 import { sentence } from '../text.js';
 import { checkbox, named, prose, quiet, select, setting, when } from '../widgets.js';
+import { tag } from '../xml.js';
 import * as cors from './cors.js';
 import { can, placeOf } from './place.js';
 
@@ -20,15 +21,18 @@ import { can, placeOf } from './place.js';
 /** @typedef {{ kind: string, name: string }} Who */
 
 const PUBLIC = { kind: 'public', name: 'public' };
+const BLOCKS = ['BlockPublicAcls', 'IgnorePublicAcls', 'BlockPublicPolicy', 'RestrictPublicBuckets'];
 
 /** @type {(visit: import('../console.js').Visit, place: Place) => Promise<import('../console.js').Page>} */
 export async function open(_, place) {
   const { bucket, summary } = place;
-  const [policy, sites] = await Promise.all([
+  const [policy, block, sites] = await Promise.all([
     can(place, 'GetBucketPolicy') ? ifAllowed(readPolicy(bucket)) : undefined,
+    can(place, 'GetBucketPublicAccessBlock') ? ifAllowed(readSetting(bucket, '', 'publicAccessBlock')) : undefined,
     cors.load(place),
   ]);
   const mayChange = policy !== undefined && can(place, 'PutBucketPolicy');
+  const isBlocked = BLOCKS.every(name => block?.querySelector(name)?.textContent === 'true');
   const sids = new Set(statementsIn(policy).map(it => it.Sid));
   const holders = (summary.access ?? [summary.own]).filter(it => it.kind !== 'public' || summary.is_public);
 
@@ -37,12 +41,17 @@ export async function open(_, place) {
       <span class="badge">${holder.kind === 'public' ? 'no key' : holder.kind}</span></span>
       ${when(mayChange && ['user', 'account'].includes(holder.kind) && sids.has(sidOf(holder)), () =>
         quiet('Remove', () => revoke(place, holder), `Remove ${visible(holder.name)}`))}</p>
-    <p>${named(sentence(holder.text || 'nothing'))}</p><p class="soft small">${named(holder.because.join('; '))}</p></li>`;
+    <p>${named(sentence(holder.text || 'nothing'))}</p>
+    <details class="soft small"><summary>Why</summary>${named(holder.because.join('; '))}</details></li>`;
   const view = () => [
     setting('Public access',
       summary.is_public ? html`<p class="risk">Public. Callers without a key have permissions here.</p>${aclWarning(summary)}`
         : html`<p>Private. The policy and the ACL of the bucket allow nothing without a key.</p>${aclWarning(summary)}`,
-      when(mayChange, () => (summary.is_public ? quiet('Make private', () => revoke(place, PUBLIC)) : quiet('Make public', () => publish(place))))),
+      when(mayChange, () => [
+        summary.is_public ? quiet('Make private', () => revoke(place, PUBLIC)) : when(!isBlocked, () => quiet('Make public', () => publish(place))),
+        when(can(place, 'PutBucketPublicAccessBlock'), () =>
+          (isBlocked ? quiet('Unblock', () => unblock(place)) : quiet('Block public access', () => blockPublic(place)))),
+      ])),
     setting(summary.access ? 'Who has access' : 'Your permissions', html`<ul class="rules">${holders.map(item)}</ul>
       ${summary.access_notes.filter(note => !isAboutPublicAcls(note)).map(note => html`<p class="soft small">${prose(sentence(note))}</p>`)}`,
     when(mayChange, () => quiet('Give access', () => grant(place)))),
@@ -55,7 +64,7 @@ export async function open(_, place) {
 }
 
 /** @param {string} note */
-const isAboutPublicAcls = note => note.includes(' --block-public');
+const isAboutPublicAcls = note => / --(un)?block-public/.test(note);
 
 /** @param {Place['summary']} summary */
 const aclWarning = summary => summary.access_notes.filter(isAboutPublicAcls).map(note => html`<p>${prose(note)}</p>`);
@@ -107,6 +116,31 @@ const publish = ({ bucket }) => askToChange({
     const now = await setStatement(bucket, PUBLIC, { Principal: '*', Action: ['s3:GetObject'], Resource: [`arn:aws:s3:::${bucket}/*`] });
     if (now?.rights.read !== 'all') throw missed('The statement was added, but the public cannot read everything', now);
   },
+});
+
+/** @param {Place} place */
+const blockPublic = ({ bucket }) => askToChange({
+  title: `Block public access to ${bucket}?`,
+  body: html`<p>Public policies and ACLs no longer apply, and new ones are refused. Shared links keep working. While the
+    policy has a public statement of yours, other accounts are refused too.</p>`,
+  action: 'Block',
+  command: command('kvfs bucket access', bucket, '--block-public'),
+  run: async () => {
+    await setStatement(bucket, PUBLIC);
+    await writeSetting(bucket, '', 'publicAccessBlock', tag('PublicAccessBlockConfiguration', BLOCKS.map(name => tag(name, 'true'))));
+    const { is_public, access } = (await placeOf(bucket, '')).summary;
+    if (is_public) throw missed('The bucket is still public', access?.find(it => it.kind === 'public'));
+  },
+});
+
+/** @param {Place} place */
+const unblock = ({ bucket }) => askToChange({
+  title: `Unblock public access to ${bucket}?`,
+  body: html`<p class="risk">Public policies and ACLs apply again, also those that exist already.</p>`,
+  action: 'Unblock',
+  isDanger: true,
+  command: command('kvfs bucket access', bucket, '--unblock-public'),
+  run: () => writeSetting(bucket, '', 'publicAccessBlock'),
 });
 
 /** @type {(place: Place, who: Who) => void} */

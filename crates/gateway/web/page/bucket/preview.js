@@ -1,6 +1,7 @@
 // Shows what a restore to the chosen moment would change, and starts it.
 import { html } from '../view.js';
 import { failure } from '../api.js';
+import { may } from '../caller.js';
 import { ask } from '../dialog.js';
 import { command, flag, visible } from '../names.js';
 import { enqueue } from '../queue.js';
@@ -8,6 +9,7 @@ import { attempt } from '../state.js';
 import { virtualTable } from '../table.js';
 import { count, number, size } from '../text.js';
 import { alert, copyable, inputOf, named, prose, quiet, when } from '../widgets.js';
+import { askToFork } from './fork.js';
 import { isSame } from './moments.js';
 import { canHere } from './place.js';
 import { allowed } from './plan.js';
@@ -161,6 +163,7 @@ export class Preview {
           <p class="soft small" role="status">${working || when(plan, () => this.state())}</p></div>
         ${when(this.mayRestore, () => html`<div class="several"><label class="small"><input type="checkbox" name="deletesNew"
           .checked=${this.deletesNew} @change=${toggle}> Delete new files</label>
+          ${when(may('root'), () => html`<button @click=${() => askToFork(this.place, moment)}>Open as a new bucket</button>`)}
           <button class="main" ?disabled=${amount === 0} @click=${() => this.confirm(moment)}>
             Restore${amount ? ` ${count(amount, 'file')}` : ''}</button></div>`)}</header>
       ${alert(this.problem)}

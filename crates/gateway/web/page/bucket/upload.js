@@ -91,7 +91,7 @@ export function upload(place, files, mayReplace = false) {
 
     if (rest.size === 0) job.offers = {};
     if (existing.length && !document.querySelector('dialog[open]')) askToReplace(place, existing, job);
-  });
+  }, `${place.bucket}/${place.prefix}`);
 }
 
 /** @param {Place} place */

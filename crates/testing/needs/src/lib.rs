@@ -67,6 +67,7 @@ pub const PACKAGES: &[(Need, &str)] = &[
     (Need::Program("chromedriver"), "chromium-driver"),
     (Need::Program("chromium"), "chromium"),
     (Need::Program("node"), "nodejs"),
+    (Need::Program("nginx"), "nginx-light"),
     // The linters.
     (Need::Program("shellcheck"), "shellcheck"),
     (Need::Program("npm"), "npm"),

@@ -80,6 +80,25 @@ fn large_buckets_and_multipart_uploads_work_soak() {
     scenario::run(NEEDS, async { run("large", Scale::Soak) });
 }
 
+#[test]
+#[ignore = "soak test"]
+fn crowded_pages_are_accessible_soak() {
+    scenario::run(NEEDS, async { run("crowded", Scale::Soak) });
+}
+
+#[test]
+fn console_works_behind_nginx() {
+    let needs = [NEEDS, &[Need::Program("nginx")]].concat();
+    scenario::run(&needs, async { run("nginx", Scale::Test) });
+}
+
+#[test]
+#[ignore = "soak test"]
+fn console_works_behind_nginx_soak() {
+    let needs = [NEEDS, &[Need::Program("nginx")]].concat();
+    scenario::run(&needs, async { run("nginx", Scale::Soak) });
+}
+
 /// Runs a scenario of `console/main.mjs`.
 fn run(scenario: &str, scale: Scale) -> Result<()> {
     let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/scripts/console/main.mjs");

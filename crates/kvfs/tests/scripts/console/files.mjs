@@ -2,6 +2,7 @@
 import assert from 'node:assert/strict';
 import { mkdirSync, readdirSync, readFileSync, rmSync } from 'node:fs';
 import { resolve } from 'node:path';
+import { details } from './details.mjs';
 import { restores } from './restores.mjs';
 import { eventually, pathOf, ROOT, writeFiles } from './store.mjs';
 
@@ -21,7 +22,7 @@ const LOOK = `let found; try { found = 'read ' + localStorage.getItem('session')
 export async function files(context) {
   await context.store.start(0, { KVFS_BUCKETS: 'seeded:public' });
   await context.tab.signIn(ROOT);
-  for (const part of [names, uploads, restores, rights, sessions]) await part(context);
+  for (const part of [names, uploads, details, restores, rights, sessions]) await part(context);
 }
 
 /** Downloads a selection, and returns the names in the central directory of the ZIP. */
@@ -46,7 +47,7 @@ async function names({ tab, store, step }) {
     await tab.open('/buckets/names/in/');
     assert.deepEqual((await tab.text('.objects a')).split('\n').sort(), Object.values(NAMES).sort());
     await tab.press('../', 'up');
-    await tab.shows('.details pre', /^\.\.\/up$/);
+    await tab.shows('.details > pre', /^\.\.\/up$/);
     await tab.dialog('Set a tag', { name: '../<img src=x>', value: 'a\u202e<img src=x>' });
     await tab.shows('.details', /\.\.\/<img src=x> a⟨U\+202E⟩<img src=x>/);
     await staysText();
@@ -233,5 +234,8 @@ async function sessions({ browser, tab, store, step, isLong }) {
     await tab.load(`/ui/${new URL(url).hash}`);
     await tab.shows('h1', /unprotected/);
     assert.doesNotMatch(await tab.text('main'), /safe|does not (answer|respond)/i);
+    await tab.press('One disk is enough');
+    await tab.load('/ui/?again');
+    await tab.shows('h1', /runs on one disk/);
   });
 }

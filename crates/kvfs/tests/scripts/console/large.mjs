@@ -21,6 +21,7 @@ export async function large({ browser, tab, store, step, isLong }) {
     await tab.shows('.strip', /The first 2,000 items/);
     await tab.press('Select all');
     await tab.shows('.strip', new RegExp(`^${total.toLocaleString('en')} selected`));
+    await tab.reach('Sort by Changed');
     for (const key of ['Tab', 'Tab', 'End']) await tab.key(key);
     assert.equal(await tab.text(':focus'), nameOf(total - 1));
     await tab.run(top => document.querySelector('.objects').scrollTo(0, top), 40 * total / 2);
@@ -90,7 +91,7 @@ export async function large({ browser, tab, store, step, isLong }) {
 }
 
 /** Runs in the page. Requests with this text in their address are never sent, but can be aborted. */
-function hold(text) {
+export function hold(text) {
   window.held = text;
   const { open } = XMLHttpRequest.prototype;
   XMLHttpRequest.prototype.open = function (method, url) {

@@ -1,11 +1,18 @@
 // Opens the pages wide and narrow, as root and as a reader. axe-core must find nothing, and each must fit its window.
 //
-// The soak test has all pages, also dark, in an empty store and with a dead server.
+// The soak test has all pages, also dark, in an empty store and with a dead server. `crowded` has 50,000 objects.
 import assert from 'node:assert/strict';
 import { eventually, ROOT } from './store.mjs';
 
 const PICTURE = `<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 320 160"><path fill="#1c3a56" d="M0 0h320v160H0z"/>
   <path fill="#4a7080" d="M0 130l90-60 60 40 80-70 90 80v50H0z"/><circle cx="280" cy="36" r="18" fill="#ffe9b0"/></svg>`;
+
+const PDF = `%PDF-1.4
+1 0 obj<</Type/Catalog/Pages 2 0 R>>endobj 2 0 obj<</Type/Pages/Kids[3 0 R]/Count 1>>endobj
+3 0 obj<</Type/Page/Parent 2 0 R/MediaBox[0 0 300 400]/Contents 4 0 R>>endobj
+4 0 obj<</Length 17>>stream
+30 330 240 9 re f
+endstream endobj trailer<</Root 1 0 R>>`;
 
 const FOLDER = '/buckets/photos/iceland/';
 
@@ -17,6 +24,9 @@ const VIEWS = {
   files: [FOLDER, ['Select notes.md']],
   object: [`${FOLDER}puffin.svg`],
   history: [`${FOLDER}?history`, ['3 files deleted'], '[aria-busy=false] .planned'],
+  pdf: [`${FOLDER}route.pdf`, [], '.details:has(iframe)'],
+  copy: [`${FOLDER}notes.md`, ['Copy'], 'dialog form'],
+  fork: [`${FOLDER}?history`, ['before-cleanup', 'Open as a new bucket'], 'dialog form'],
   rights: ['/buckets/photos/?access'],
   settings: ['/buckets/photos/?settings'],
   delete: [FOLDER, ['Select all', 'Delete the selection'], 'dialog form'],
@@ -33,7 +43,8 @@ const VIEWS = {
   activity: ['/activity'],
 };
 
-export async function looks({ tab, store, step, isLong }) {
+/** Returns functions that check the open view and others, and the list of what they find. */
+function inspector({ tab, step, isLong }, views) {
   const found = [];
   async function check(name) {
     for (const width of [390, 1280]) {
@@ -46,7 +57,7 @@ export async function looks({ tab, store, step, isLong }) {
   }
   const visit = (who, names) => step(`${who}: ${names.length} views`, async () => {
     for (const name of names) {
-      const [hash, controls = [], part = 'h1'] = VIEWS[name];
+      const [hash, controls = [], part = 'h1'] = views[name];
       await tab.open(hash);
       await tab.press(...controls);
       await tab.shows(part, /./);
@@ -55,13 +66,45 @@ export async function looks({ tab, store, step, isLong }) {
       if (part.includes('dialog')) await tab.key('Escape');
     }
   });
+  return { found, check, visit };
+}
 
+export async function crowded(context) {
+  const { tab, store, isLong } = context;
+  const total = isLong ? 50_000 : 2000;
+  const views = {
+    ...VIEWS,
+    many: ['/buckets/many/'],
+    // The largest file is on the last page of the list.
+    sorted: ['/buckets/many/', ['Sort by Size'], '.objects [aria-rowindex="3"] [title=zebra]'],
+    details: ['/buckets/many/zebra'],
+    moved: ['/buckets/many/?history', ['before-move'], '[aria-busy=false] .planned'],
+  };
+  const { found, visit } = inspector(context, views);
+  const objects = (length, start) => Object.fromEntries(Array.from({ length }, (_, nth) => [`${start}${nth}.txt`, String(nth % 100)]));
+  await store.start(0);
+  await store.bucket('many', { ...objects(total - 61, 'scan-'), ...objects(60, 'inbox/'), zebra: 'the largest' }, { hasHistory: true });
+  await store.shell('kvfs snapshot create many before-move; kvfs mv -r s3://many/inbox s3://many/done');
+  for (let nth = 0; nth < (isLong ? 300 : 30); nth += 1) await store.bucket(`team-${nth}`);
+  await fill(store);
+  await tab.signIn(ROOT);
+  await visit('crowded', ['overview', 'many', 'sorted', 'details', 'moved', 'activity', 'buckets']);
+  const gap = await tab.run('innerHeight - document.querySelector(".buckets").getBoundingClientRect().bottom');
+  assert(gap >= 0 && gap < 40, `the list of buckets ends ${gap} px above the edge of the window`);
+  assert.deepEqual(found, []);
+}
+
+export async function looks(context) {
+  const { tab, store, step, isLong } = context;
+  const { found, check, visit } = inspector(context, VIEWS);
   await store.start(0);
   await tab.load();
   await check('sign-in');
   await tab.signIn(ROOT);
+  await tab.shows('main', /^Your store is ready.*1\. Create a bucket.*http:\/\/192\.0\.2\.1:9000/);
+  await visit('empty', ['overview']);
   if (isLong) {
-    await visit('empty', ['overview', 'buckets', 'users', 'charts', 'servers', 'activity']);
+    await visit('empty', ['buckets', 'users', 'keys', 'charts', 'servers', 'activity']);
     await store.start(1);
     await store.start(2);
     await store.reaches('safe');
@@ -111,6 +154,7 @@ async function fill(store) {
   await store.ok('POST', '/photos?delete', `<Delete>${photos.slice(0, 3).map(([key]) => `<Object><Key>${key}</Key></Object>`).join('')}</Delete>`);
   await store.write('photos', { 'iceland/notes.md': 'The road to Vik is open.', 'iceland/puffin.svg': 'draft' });
   await store.ok('PUT', '/photos/iceland/puffin.svg', PICTURE, { 'content-type': 'image/svg+xml', 'x-amz-tagging': 'trip=2026', 'x-amz-meta-author': 'Ann' });
+  await store.ok('PUT', '/photos/iceland/route.pdf', PDF, { 'content-type': 'application/pdf' });
   await store.bucket('uploads');
   await store.bucket('website', { 'index.html': 'home' });
   await store.shell('kvfs bucket access website --read public; kvfs bucket lifecycle photos --old-versions 90; kvfs bucket quota photos --size 500GiB');

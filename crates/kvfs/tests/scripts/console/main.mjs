@@ -1,6 +1,6 @@
 // Runs one scenario of the console: `node main.mjs SCENARIO short|long`, in a network namespace of its own.
 //
-// KVFS names the binary, and AXE the script of axe-core. With PICTURES, `console` saves each view in that directory.
+// KVFS names the binary, and AXE the script of axe-core. With PICTURES, `console` and `crowded` save each view in that directory.
 // DEADLINE shortens the wait before a check fails, in seconds.
 import assert from 'node:assert/strict';
 import { execFileSync } from 'node:child_process';
@@ -9,12 +9,13 @@ import { networkInterfaces, tmpdir } from 'node:os';
 import { Browser } from './browser.mjs';
 import { files } from './files.mjs';
 import { large } from './large.mjs';
-import { looks } from './looks.mjs';
+import { crowded, looks } from './looks.mjs';
+import { nginx } from './nginx.mjs';
 import { servers, verdicts } from './servers.mjs';
 import { HOST, Store } from './store.mjs';
 import { tasks } from './tasks.mjs';
 
-const SCENARIOS = { tasks: it => tasks(it, 1), 'tasks-three': it => tasks(it, 3), files, servers, console: looks, verdicts, large };
+const SCENARIOS = { tasks: it => tasks(it, 1), 'tasks-three': it => tasks(it, 3), files, servers, console: looks, crowded, verdicts, large, nginx };
 const [name, form] = process.argv.slice(2);
 assert(SCENARIOS[name], `expected one of ${Object.keys(SCENARIOS)}`);
 

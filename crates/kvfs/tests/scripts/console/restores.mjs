@@ -75,6 +75,17 @@ export async function restores({ tab, store, step }) {
     await tab.press('Dismiss');
   });
 
+  await step('a moment opens as a new bucket, also with the command of its dialog', async () => {
+    await store.bucket('source', { kept: '1', gone: '2' }, { hasHistory: true });
+    await store.write('source', { gone: null });
+    await tab.open('/buckets/source/?history');
+    await tab.dialog(['1 file deleted', 'Open as a new bucket'], { name: 'past' }, { refusal: /exists/ });
+    await tab.dialog('Open as a new bucket', { name: 'trial' });
+    await tab.shows('h1, .objects a', /^trial\ngone\nkept$/);
+    await store.shell(tab.command.replace('trial', 'second'));
+    await store.has('second', { kept: '1', gone: '2' });
+  });
+
   await step('a quota takes the sizes of the command', async () => {
     for (const [bucket, size, bytes] of [['decimal', '10 GB', 1e10], ['binary', '1.5g', 1.5 * 2 ** 30]]) {
       await store.bucket(bucket);

@@ -101,7 +101,7 @@ export async function servers({ tab, store, step, isLong }) {
 
 /** Leads a store through its states. The open page must follow, with the code and the words of `kvfs status`. */
 export async function verdicts({ tab, store, step }) {
-  const plain = text => text.toLowerCase().replace(/[`.]/g, '');
+  const plain = text => text.toLowerCase().replace(/[`.]/g, '').replaceAll('chunk', 'piece').replaceAll('coordinator', 'metadata server');
   const agree = code => step(code, () => eventually(async () => {
     const { verdict } = JSON.parse(await store.shell('kvfs status --output json || true'));
     assert.equal(verdict.code, code);

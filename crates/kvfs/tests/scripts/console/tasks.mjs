@@ -46,8 +46,8 @@ function table(tab, store, b, servers) {
 
   return [
     { task: 'see whether the data is safe', command: 'kvfs status',
-      at: '/', browser: () => tab.shows('.verdict', /unprotected|may fail|complete/),
-      check: says(servers === 1 ? /unprotected/ : /complete/) },
+      at: '/', browser: () => tab.shows('.verdict', /one disk|may fail|complete/),
+      check: says(servers === 1 ? /one disk/ : /complete/) },
     { task: 'list the disks', command: 'kvfs disk list',
       at: '/', browser: () => tab.press('Servers').then(() => tab.shows('.list', /Drain/)),
       check: output => assert.equal(new Set(output.match(/(alpha|beta|gamma):\S*d1/g)).size, servers) },
@@ -90,6 +90,9 @@ function table(tab, store, b, servers) {
     { task: 'restore the bucket', command: `kvfs restore ${b} --snapshot good --delete-new`,
       at: history, browser: () => tab.dialog(['good', 'deletesNew', 'Restore 4 files']),
       check: has({ 'a.txt': 'one', ...site('site') }) },
+    { task: 'copy a file', command: `kvfs cp --no-clobber s3://${b}/a.txt s3://${b}/site/b.txt`,
+      at: `${files}a.txt`, browser: () => tab.dialog('Copy', { to: `${b}/site/b.txt` }),
+      check: has({ 'a.txt': 'one', 'site/b.txt': 'one', ...site('site') }) },
     { task: 'delete a folder', command: `kvfs rm -r s3://${b}/site/ --yes`,
       at: files, browser: () => tab.dialog(['Select site/', 'Delete the selection']),
       check: has({ 'a.txt': 'one' }) },
@@ -102,6 +105,12 @@ function table(tab, store, b, servers) {
     { task: 'make it private', command: `kvfs bucket access ${b} --remove public`,
       at: access, browser: () => tab.dialog('Make private'),
       check: () => gets(403, null, 'GET', 'a.txt') },
+    { task: 'block public access', command: `kvfs bucket access ${b} --block-public`,
+      browser: () => tab.dialog('Block public access'),
+      check: stored(`/${b}?publicAccessBlock`, /(>true<.*){4}/) },
+    { task: 'unblock it', command: `kvfs bucket access ${b} --unblock-public`,
+      browser: () => tab.dialog('Unblock'),
+      check: () => gets(404, store.session, 'GET', '?publicAccessBlock') },
     { task: 'connect an application', command: `kvfs user add ${user} --write ${b}/in/`,
       at: '/access', browser: () => tab.dialog('Add a user', { name: user, write: `${b}/in/` }, { result: /SECRET/ }),
       check: async output => {

@@ -41,9 +41,6 @@ pub const REDUNDANCY: &str = "servers/redundancy";
 /// first. The first one is the root key of the store.
 pub const ROOT_KEYS: &str = "servers/root-keys";
 
-/// Its secret is the access key of `kvfs keys env`. Its document can name a key that this replaces.
-pub const COMMAND_KEY: &str = "servers/access-key";
-
 /// Returns the entry for a key in [`ROOT_KEYS`].
 pub fn root_key_hash(id: &str, secret: &[u8]) -> [u8; 32] {
     let setting = [b"root key ", id.as_bytes(), b"\n", secret].concat();

@@ -143,6 +143,11 @@ pub fn service(front: S3Service) -> Service {
     })))
 }
 
+/// Returns the same as a router of axum.
+pub fn router(front: S3Service) -> axum::Router {
+    service(front).into_router()
+}
+
 /// An audited request outlives its connection, so it needs a share of the listener.
 struct SharedListener(Arc<Listener>);
 

@@ -17,7 +17,6 @@ use axum::http::request::Parts;
 use axum::http::{HeaderValue, Method, StatusCode, header};
 use axum::response::{Html, IntoResponse, Response};
 use bootstrap::proxies::ForwardedTls;
-use bootstrap::respond::Respond;
 use domain::{BucketName, ObjectKey};
 use percent_encoding::{percent_decode_str, percent_encode};
 use tower::ServiceExt;
@@ -57,7 +56,7 @@ const OF_OBJECT: [&str; 6] = [
 /// Returns the router of the listener for websites. The bucket is the subdomain of `domain`, or
 /// else the whole host name.
 pub fn router(front: S3Service, domain: Option<String>) -> Router {
-    let s3 = crate::front::service(front.clone()).into_router();
+    let s3 = crate::front::router(front.clone());
     let respond = async |State(sites): State<Arc<Sites>>, parts: Parts| {
         let mut response = sites.respond(&parts).await;
         if response.extensions().get::<OperationName>().is_none() {

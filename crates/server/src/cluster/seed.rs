@@ -15,7 +15,7 @@ use api::{AdminError, Query};
 use bootstrap::client_file::{ClientFile, secret_text};
 use bootstrap::{BackupKey, Secret};
 use domain::config::{
-    COMMAND_KEY, DEFAULT_HISTORY, REDUNDANCY, ROOT_KEYS, UNCONFIRMED_SECRET, Value, root_key_hash,
+    DEFAULT_HISTORY, REDUNDANCY, ROOT_KEYS, UNCONFIRMED_SECRET, Value, root_key_hash,
 };
 use domain::policy::Redundancy;
 use domain::sigv4::AccessKey;
@@ -23,6 +23,7 @@ use domain::view::ClusterView;
 use membership::secret::fingerprint;
 use membership::trust::derive;
 use s3::cluster::ADMIN;
+use s3::cluster::COMMAND_KEY;
 use tokio::sync::watch;
 
 use super::keys::{self, Origin};

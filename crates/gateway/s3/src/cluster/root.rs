@@ -12,6 +12,10 @@ use super::{ADMIN, Cluster};
 use crate::iam::Identities;
 use crate::wire::error::Result;
 
+/// A row of the configuration.
+/// Its secret is the access key of `kvfs keys env`. Its document can name a key that this replaces.
+pub const COMMAND_KEY: &str = "servers/access-key";
+
 /// The time between two looks at the version of the keys.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 
@@ -57,7 +61,7 @@ impl Cluster {
     /// Returns the id of the key that the servers have created for their commands.
     pub async fn command_key_id(&self) -> Result<Option<String>> {
         let mut rows = self.query(Query::config()).await?.rows.into_iter();
-        let row = rows.find(|row| row.0 == domain::config::COMMAND_KEY);
+        let row = rows.find(|row| row.0 == COMMAND_KEY);
         let secret = row.and_then(|row| row.2.secret);
         Ok(secret.map(|secret| api::keys::access_key_id(&String::from_utf8_lossy(&secret))))
     }

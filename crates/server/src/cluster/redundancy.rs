@@ -4,11 +4,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
-use api::AdminError;
 use api::endpoints::requests::Nothing;
 use api::servers::{NewRedundancy, RedundancyReport};
+use api::{AdminError, Query};
 use domain::Scheme;
 use domain::config::REDUNDANCY;
+use domain::level::REDUNDANCY_LEVEL;
 use domain::redundancy::StoreRedundancy;
 
 use super::seed::Row;
@@ -30,6 +31,13 @@ pub async fn set(state: Arc<State>, _: Nothing, new: NewRedundancy) -> Outcome {
     let setting = setting.map_err(|why| AdminError::Invalid(format!("setting: {why}")))?;
     let mut row = Row::read(&state, REDUNDANCY).await.map_err(unavailable)?;
     if setting_of(&row) != setting.to_string() {
+        // An older leader would propose the row. Older members would store it, and newer ones
+        // refuse it, so their tables would differ.
+        if Query::cluster().send(&*state.meta()).await?.level < REDUNDANCY_LEVEL {
+            return Err(AdminError::Unavailable(
+                "this setting requires a newer version: upgrade all servers".into(),
+            ));
+        }
         row.name = Some(setting.to_string());
         row.write(&state).await.map_err(unavailable)?;
         tracing::info!(%setting, "changed the redundancy of the store");

@@ -75,9 +75,11 @@ impl Roll<'_> {
         self.servers[new].binary = harness::binary()?;
         self.force_snapshot(new).await.context("from old to new")?;
         self.check_fork_is_refused().await?;
+        self.check_redundancy_is_refused(new).await?;
 
         self.make_leader(new).await?;
         self.check_fork_is_refused().await?;
+        self.check_redundancy_is_refused(new).await?;
         self.force_snapshot(old[0])
             .await
             .context("from new to old")?;
@@ -105,6 +107,18 @@ impl Roll<'_> {
             machine.binary = of_server;
         }
         Ok(())
+    }
+
+    /// Only a new server has this endpoint.
+    async fn check_redundancy_is_refused(&self, new: usize) -> Result<()> {
+        let machine = &self.servers[new];
+        harness::eventually("the setting is refused with its reason", || async {
+            let output = machine.run(&["cluster", "redundancy", "auto"]).await?;
+            let error = String::from_utf8_lossy(&output.stderr);
+            ensure!(error.contains("upgrade all servers"), "{output:?}");
+            Ok(())
+        })
+        .await
     }
 
     /// Stops a follower until the leader has purged the entries that it needs.

@@ -8,7 +8,7 @@ use bootstrap::sizes;
 use clap::Args;
 use dn::free_space::FreeSpace;
 use domain::capacity::{self, Disk, Layout};
-use domain::redundancy::StoreRedundancy;
+use domain::redundancy::{COPIED_BYTES, StoreRedundancy};
 use domain::sizing::Contents;
 use domain::{Scheme, quorum};
 use membership::votes;
@@ -91,8 +91,8 @@ impl Plan {
                 .sum::<usize>();
         ensure!(count <= MAX_DISKS, "a plan has at most {MAX_DISKS} disks");
         ensure!(
-            self.object_size >= 1 << 20,
-            "large objects have at least 1 MiB; count the others with --small-objects"
+            self.object_size > COPIED_BYTES,
+            "large objects have more than 1 MiB; count the others with --small-objects"
         );
         let servers: Vec<_> = (0..repeats).flat_map(|_| &self.disks).collect();
         let counts: Vec<_> = servers.iter().map(|server| server.0.len()).collect();
@@ -277,7 +277,8 @@ mod tests {
             ("2000x1PiB",                "usable with 8+4"),
             ("5x1TB --redundancy 4+2",   "needs 6 disks"),
             ("5x1TB --redundancy raid",  "is not auto"),
-            ("5x1TB --object-size 0",    "at least 1 MiB"),
+            ("5x1TB --object-size 0",    "more than 1 MiB"),
+            ("6x1TB --object-size 1MiB", "more than 1 MiB"),
             ("0x1TB",                    "expected 1 to 2000 disks"),
             ("3x8",                      "expected disks of 1MiB"),
             ("99x1TB --servers 99",      "at most 2000 disks"),

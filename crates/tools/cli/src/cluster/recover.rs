@@ -190,7 +190,8 @@ async fn complete(session: &Session<'_>, plan: &RecoveryPlan, force: bool) -> Re
                 attempts += 1;
                 ensure!(
                     attempts < 5,
-                    "the audit disagrees with the plan; `kvfs meta release-hold` shows how"
+                    "the audit disagrees with the plan; `kvfs meta release-hold` shows how, and \
+                     `kvfs cluster recover --force` accepts that loss"
                 );
                 retry(async || Ok(session.admin()?.fetch(&AUDIT_HOLD).await?)).await?;
             }

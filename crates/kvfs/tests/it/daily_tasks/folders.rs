@@ -86,6 +86,9 @@ fn a_folder_is_undone_from_versions() {
     }
 
     let undo = format!("undo -r docs/a --since {}", since.as_str().unwrap());
+    shell.run("bucket versions docs off");
+    shell.says(&undo, 4, "keeps no new versions");
+    shell.run("bucket versions docs on");
     shell.says(&format!("{undo} --dry-run"), 0, "would restore 2 (6 B)");
     assert_eq!(shell.json(&undo)["objects"], 2);
     let keys = ["a/deleted", "a/replaced", "a/later", "ab"];

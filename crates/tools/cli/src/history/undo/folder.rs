@@ -1,6 +1,9 @@
 //! `kvfs undo -r`: gives each object of a folder the version that it had before a time.
 
 use anyhow::{Context, Result, ensure};
+use api::AdminError;
+use api::endpoints::SUMMARY;
+use api::summary::WhichSummary;
 use jiff::Timestamp;
 use serde_json::json;
 use transfer::files::Objects;
@@ -29,6 +32,14 @@ pub(super) async fn undo(
     } else {
         "restored"
     };
+
+    ensure!(
+        !is_suspended(session, bucket).await,
+        AdminError::Conflict(format!(
+            "{bucket} keeps no new versions, so this could destroy its current objects; run \
+             `kvfs bucket versions {bucket} on` first"
+        ))
+    );
 
     let store = crate::objects::api::s3(session)?;
     let mut versions = Objects::versions(&store, bucket, &target.folder());
@@ -74,4 +85,17 @@ pub(super) async fn undo(
     session.show(&json, |out, _| {
         writeln!(out, "{verb} {objects} ({}), as before {time}", human(bytes))
     })
+}
+
+/// Reads the summary, because most users lack `s3:GetBucketVersioning`. Other stores have none.
+async fn is_suspended(session: &Session<'_>, bucket: &str) -> bool {
+    let Ok(admin) = session.as_caller() else {
+        return false;
+    };
+    let which = WhichSummary {
+        bucket: bucket.into(),
+        prefix: String::new(),
+    };
+    let summary = admin.query(&SUMMARY, &which).await;
+    summary.is_ok_and(|summary| summary.brief.versioning == "suspended")
 }

@@ -219,6 +219,8 @@ impl<'a> Subject<'a> {
                 permissions."),
             (holders.len() == MAX_HOLDERS, "The list is truncated."),
             (self.budget.is_spent(), "The list is incomplete: the policies take too long."),
+            (self.bucket.is_fork, "This bucket is a fork: users and roles need a grant in its \
+                policy, whatever their own policies allow."),
             (has_acls, "The ACL of an object can share it with an account."),
             (has_acls && !ignores_public, &of_acls),
             (self.bucket.public_access == Some(PublicAccess::BLOCKED), &of_block),

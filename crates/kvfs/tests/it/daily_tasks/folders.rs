@@ -97,3 +97,16 @@ fn a_folder_is_undone_from_versions() {
     shell.says("get docs/a/earlier", 3, "NoSuchKey");
     shell.says(&undo, 3, "no delete or replacement");
 }
+
+#[test]
+fn a_folder_of_a_fork_names_the_missing_grant() {
+    let site = Site::start(1);
+    let shell = &site.remote;
+    shell.run("bucket create docs");
+    shell.run("bucket fork docs trial");
+
+    let fix = "bucket access trial --read user/ann";
+    shell.says("user add ann --read trial/a/", 0, fix);
+    shell.says(fix, 0, "is a fork");
+    shell.run("user check ann s3:GetObject trial/a/1");
+}

@@ -9,6 +9,7 @@ use api::endpoints::SUMMARY;
 use api::keys::NewAccessKey;
 use api::summary::{HolderKind, WhichSummary};
 use clap::{Args, Subcommand};
+use s3::access::Verdict;
 use s3::iam::credentials::TEMPORARY;
 use s3::iam::operators::ONLY_ROOT;
 use serde::Serialize;
@@ -264,6 +265,7 @@ impl Add {
         }
 
         warn_about_buckets(&iam, &new_rights).await;
+        warn_about_forks(&iam, &self.name, &new_rights).await;
         if wants_key || given.is_none() && key_ids(&iam, &self.name).await?.is_empty() {
             return match self.key.create(session, &iam, &self.name).await {
                 Err(error) => Err(undo(&mut iam, &created, error).await),
@@ -375,6 +377,34 @@ async fn warn_about_buckets(iam: &Iam, rights: &BucketRights) {
         if found.is_err_and(|error| error.code() == Some(&client::ErrorCode::NoSuchBucket)) {
             eprintln!(
                 "note: there is no bucket {name} yet; `kvfs bucket create {name}` creates it"
+            );
+        }
+    }
+}
+
+/// Warns of permissions that have no effect, because a fork needs a grant in its own policy.
+async fn warn_about_forks(iam: &Iam, user: &str, granted: &BucketRights) {
+    let source = format!("arn:aws:iam:::user/{user}");
+    let reason = Verdict::NotInFork.to_string();
+    for (place, right) in granted {
+        let (bucket, folder) = place.split_once('/').unwrap_or((place.as_str(), ""));
+        let (action, flag) = match right {
+            rights::Right::Read => ("s3:GetObject", "--read"),
+            rights::Right::Write => ("s3:PutObject", "--write"),
+        };
+        let resource = format!("arn:aws:s3:::{bucket}/{folder}key");
+        let pairs = [
+            ("PolicySourceArn", source.as_str()),
+            ("ActionNames.member.1", action),
+            ("ResourceArns.member.1", resource.as_str()),
+        ];
+        if let Ok(response) = iam.call("SimulatePrincipalPolicy", &pairs).await
+            && let Some(result) = response.members("EvaluationResults").first()
+            && result.get("KvfsReason") == reason
+        {
+            eprintln!(
+                "note: {bucket} is a fork, so its policy must allow this too; for the whole \
+                 bucket, run `kvfs bucket access {bucket} {flag} user/{user}`"
             );
         }
     }

@@ -226,6 +226,9 @@ impl Variables {
         if let Some(named) = self.0.get("KVFS_DATA_DIR") {
             disks.is_new &= !Path::new(named).join("server.toml").exists();
         }
+        if !self.has("KVFS_DATA_DIR") {
+            disks.check_one_data_dir()?;
+        }
         if let Some(data_dir) = &disks.data_dir {
             self.fill("KVFS_DATA_DIR", shown(data_dir));
         }

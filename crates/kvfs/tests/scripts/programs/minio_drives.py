@@ -104,3 +104,11 @@ for names in B + C, A[1:]:
         shutil.rmtree(ROOT / name / ".minio.sys")
     with InPlace(ROOT, drives=DRIVES[::-1]) as server:
         verify(server.ready().s3)
+
+# A drive that returns after a recovery has old metadata, with revoked keys and deleted objects.
+shutil.copytree(ROOT / "a2/.kvfs", ROOT / "a1/.kvfs", ignore=shutil.ignore_patterns("disk"))
+(ROOT / "a1/.kvfs/disk").mkdir()
+with InPlace(ROOT, drives=DRIVES) as server:
+    assert "several have metadata" in server.refusal()
+with InPlace(ROOT, drives=DRIVES, KVFS_DATA_DIR=str(ROOT.absolute() / "a2/.kvfs")) as server:
+    verify(server.ready().s3)

@@ -124,6 +124,23 @@ impl Disks {
         }
     }
 
+    /// Fails if several drives have metadata, as when a lost one returns after a recovery.
+    pub fn check_one_data_dir(&self) -> Result<()> {
+        let of_drives = self.disks.iter().filter(|disk| disk.ends_with(ON_DRIVE));
+        let found: Vec<_> = of_drives
+            .filter_map(|disk| disk.parent())
+            .filter(|directory| directory.join("meta").exists())
+            .map(Path::to_string_lossy)
+            .collect();
+        ensure!(
+            found.len() < 2,
+            "set KVFS_DATA_DIR to the data directory that was used last, because several have \
+             metadata: {}",
+            found.join(", ")
+        );
+        Ok(())
+    }
+
     /// Names the directories that get no disk.
     pub fn warnings(&self) -> Vec<String> {
         let is_unused = |drive: &&PathBuf| !self.disks.iter().any(|disk| disk.starts_with(drive));

@@ -10,7 +10,7 @@ use std::path::PathBuf;
 
 use bootstrap::mounts::Mounts;
 use bootstrap::text::variable;
-use minio::launch::{BITNAMI, MINIO_DISKS, ON_DISK};
+use minio::launch::{BITNAMI, MINIO_DISKS, ON_DISK, expand};
 
 /// Returns `None` outside of the image, and until a server has written the file.
 pub fn client_file() -> Option<PathBuf> {
@@ -56,6 +56,7 @@ fn paths(list: &str) -> Vec<PathBuf> {
     let entries = list.split(',').map(|entry| entry.trim().trim_matches('"'));
     entries
         .filter(|entry| !entry.is_empty())
+        .flat_map(|entry| expand(entry).unwrap_or_else(|_| vec![entry.into()]))
         .map(Into::into)
         .collect()
 }
@@ -73,4 +74,17 @@ fn server_arguments() -> impl Iterator<Item = String> {
             .skip(1);
         words.map(String::from).collect::<Vec<_>>()
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn patterns_of_minio_are_expanded() {
+        assert_eq!(
+            paths("/data/d{1...2},/odd{name"),
+            ["/data/d1", "/data/d2", "/odd{name"].map(PathBuf::from)
+        );
+    }
 }

@@ -43,7 +43,8 @@ def by_mc(store):
     mc(store, "admin user remove s removed")
 
     mc(store, "admin group enable s staff")
-    mc(store, "admin user svcacct edit s limited --name renamed")
+    # MinIO drops a policy that an edit does not repeat.
+    mc(store, f"admin user svcacct edit s limited --name renamed --policy {FOLDER}")
     mc(with_key(store, "reader"), "admin accesskey create s --access-key own --secret-key secret-of-own")
     mc(with_key(store, "reader"), "admin accesskey remove s own")
     mc(with_key(store, "manager"), "admin info s")

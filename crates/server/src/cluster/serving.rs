@@ -115,7 +115,7 @@ impl Serving {
                 .ok();
         }
 
-        self.until_disks_are_probed(objects).await;
+        self.until_disks_are_probed(objects, false).await;
 
         if let Some(added) = &self.added {
             added.extension.fill(&store).await?;
@@ -125,6 +125,7 @@ impl Serving {
         // With too few disks for writes, reads still work.
         gateway.serve();
         self.routers.websites.set(gateway.websites());
+        self.until_disks_are_probed(objects, true).await;
         let readiness = Arc::new(Readiness::new(state.clone()));
         loops.spawn("readiness", readiness.clone().follow());
         loops.spawn("growth", super::growth::follow(state.clone()));
@@ -179,9 +180,9 @@ impl Serving {
         Ok(())
     }
 
-    /// Waits for a moment until the disks are open, and the leader has seen that. Otherwise a ready
+    /// Waits for a moment until the leader has seen one disk open, or `all`. Otherwise a ready
     /// server would fail gets, or the status would call objects unreadable that it serves.
-    async fn until_disks_are_probed(&self, objects: &Objects) {
+    async fn until_disks_are_probed(&self, objects: &Objects, all: bool) {
         let disks = &self.state.disks;
         let is_awaited = |node: &NodeView| {
             let is_coming = match disks.stamp(&node.addr) {
@@ -191,8 +192,12 @@ impl Serving {
             is_coming && disks.fault(&node.addr).is_none()
         };
         let mut views = objects.views();
-        let probed =
-            views.wait_for(|view| !view.nodes.is_empty() && !view.nodes.iter().any(is_awaited));
+        let works =
+            |node: &NodeView| node.health == Health::Up && disks.stamp(&node.addr).is_some();
+        let probed = views.wait_for(|view| {
+            let is_complete = !view.nodes.is_empty() && !view.nodes.iter().any(is_awaited);
+            is_complete || (!all && view.nodes.iter().any(works))
+        });
         tokio::time::timeout(3 * STEP_TIMEOUT, probed).await.ok();
     }
 

@@ -17,6 +17,7 @@ use bootstrap::{BackupKey, Secret};
 use domain::config::{
     DEFAULT_HISTORY, REDUNDANCY, ROOT_KEYS, UNCONFIRMED_SECRET, Value, root_key_hash,
 };
+use domain::level::{REDUNDANCY_LEVEL, split_holder};
 use domain::policy::Redundancy;
 use domain::sigv4::AccessKey;
 use domain::view::ClusterView;
@@ -166,7 +167,15 @@ async fn first_redundancy(state: &State) -> Result<()> {
         && !Row::read(state, COMMAND_KEY).await?.exists
         && credentials(state).await?.is_empty()
         && state.meta().buckets(None, 1).await?.is_empty();
-    if is_new {
+    // Older members would store the row while newer ones refuse it.
+    let has_older = state.responses.borrow().values().flatten().any(|gossip| {
+        let version = gossip
+            .report
+            .as_ref()
+            .map(|report| report.version.as_deref());
+        version.is_none_or(|text| text.is_some_and(|text| split_holder(text).1 < REDUNDANCY_LEVEL))
+    });
+    if is_new && !has_older {
         row.name = Some(state.settings.first_redundancy.to_string());
         row.write(state).await?;
     }

@@ -47,7 +47,10 @@ pub fn text(root: &Path) -> Result<String> {
         }
         text += &format!("{name}: {}\n", field("license"));
         let directory = Path::new(field("manifest_path")).with_file_name("");
-        for (file, licence) in licences(root, &directory, field("license")).context(name.clone())? {
+        for (file, licence) in licences(root, &directory, field("license"))
+            .or_else(|error| mit_of(package).ok_or(error))
+            .context(name.clone())?
+        {
             users
                 .entry(licence)
                 .or_default()
@@ -117,6 +120,20 @@ fn licences(root: &Path, directory: &Path, declared: &str) -> Result<BTreeMap<St
         found.insert(APACHE.into(), fs::read_to_string(root.join("LICENSE"))?);
     }
     Ok(found)
+}
+
+/// Returns the standard text for a crate that declares MIT and its authors, but has no file.
+fn mit_of(package: &Value) -> Option<BTreeMap<String, String>> {
+    let authors = package["authors"]
+        .as_array()?
+        .iter()
+        .filter_map(Value::as_str);
+    let authors = authors.collect::<Vec<_>>().join(", ");
+    let text = format!(
+        "Copyright (c) {authors}\n\n{}",
+        include_str!("notices/mit.txt")
+    );
+    (package["license"] == "MIT" && !authors.is_empty()).then(|| [("MIT".into(), text)].into())
 }
 
 #[cfg(test)]

@@ -85,7 +85,7 @@ mod tests {
     #[test]
     fn lines_equal_those_of_the_library() {
         let log = || {
-            tracing::info!(target: "access", name = "a\"\n", none = None::<u8>, path = %"/", ms = 1.0);
+            tracing::info!(target: "a", name = "a\"\n", none = None::<u8>, path = %"/", ms = 1.0);
             tracing::error!(status = 5, "red \x1b[31m");
         };
         let file = tempfile::NamedTempFile::new().unwrap();

@@ -26,6 +26,7 @@ fn rebooted_disk_serves_and_is_neither_down_nor_safe_while_it_is_listed() {
         let site = start_aged(THREE).await;
         reboot(&site, 2).await;
         until(&site, 0, is_listing).await;
+        let begun = tokio::time::Instant::now();
         read(&site, 2, 0..10).await;
         put(&site, 2, 10..12).await;
         pass(2 * SECOND).await;
@@ -38,7 +39,6 @@ fn rebooted_disk_serves_and_is_neither_down_nor_safe_while_it_is_listed() {
         )
         .await;
 
-        let mut listed_for = SECOND;
         while let Some(status) = site.status(0).await.ok().filter(is_listing) {
             assert!(
                 status
@@ -47,11 +47,10 @@ fn rebooted_disk_serves_and_is_neither_down_nor_safe_while_it_is_listed() {
                     .all(|node| node.health == Health::Up && !node.lost)
             );
             assert_ne!(status.data.state, DataState::Safe);
-            assert!(listed_for < 4 * REPAIR_AFTER, "the listing does not end");
+            assert!(begun.elapsed() < 4 * REPAIR_AFTER, "the listing does not end");
             pass(SECOND).await;
-            listed_for += SECOND;
         }
-        assert!(listed_for > REPAIR_AFTER, "{listed_for:?}");
+        assert!(begun.elapsed() > REPAIR_AFTER, "{:?}", begun.elapsed());
         let status = until_verdict(&site, 0, VerdictCode::Safe).await;
         assert!(
             status.repair.replicas < 5,

@@ -41,6 +41,7 @@ fn fork_of_a_fork_outlives_its_sources_and_a_recovery() {
                 send(&site, Method::DELETE, bucket, nth).await;
             }
         }
+        expect(&site, 0, "kvfs gc --apply", 0, "").await;
         until(&site, 0, |status| {
             status.hold_deletes.is_none() && status.trash + status.garbage == 0
         })

@@ -110,9 +110,8 @@ impl Serving {
         })
         .await;
         if !initial_members.is_empty() || is_new {
-            tokio::time::timeout(2 * STEP_TIMEOUT, objects.until_ready(true))
-                .await
-                .ok();
+            let stamped = objects.until_ready(true);
+            tokio::time::timeout(2 * STEP_TIMEOUT, stamped).await.ok();
         }
 
         self.until_disks_are_probed(objects, false).await;

@@ -7,6 +7,7 @@ use std::collections::HashSet;
 use std::path::Path;
 
 use anyhow::{Context, Result, ensure};
+use harness::report::goal;
 
 use super::limits::load;
 use super::load::Operation::{self, Delete, Get, Head, Put};
@@ -16,6 +17,9 @@ use super::stores::{Shape, Store};
 
 /// Puts and deletes cause background work, so the reads come first.
 const OPERATIONS: [Operation; 4] = [Head, Get, Put, Delete];
+
+/// The goals for HEAD and GET.
+const MAX_INSTRUCTIONS: [u64; 2] = [111_000, 125_000];
 
 /// Number of objects that are read.
 const READ_OBJECTS: u64 = 200;
@@ -76,6 +80,7 @@ async fn measure(store: &Store, servers: usize) -> Result<()> {
     }
 
     println!("\n| 4 KiB × 16 | Instructions | Allocations | System calls |\n|---|--:|--:|--:|");
+    let mut instructions = Vec::new();
     for (number, operation) in (2..).zip(OPERATIONS) {
         let name = format!("{operation:?}").to_uppercase();
         let mut counts = Counts::default();
@@ -100,6 +105,10 @@ async fn measure(store: &Store, servers: usize) -> Result<()> {
             counts.allocations as f64 / requests as f64,
             counts.system_calls as f64 / requests as f64
         );
+        instructions.push((name, counts.instructions / requests));
+    }
+    for ((name, count), most) in instructions.into_iter().zip(MAX_INSTRUCTIONS) {
+        goal(&name, count, format!("at most {most}"), count <= most);
     }
     Ok(())
 }

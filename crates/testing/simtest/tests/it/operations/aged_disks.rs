@@ -47,7 +47,10 @@ fn rebooted_disk_serves_and_is_neither_down_nor_safe_while_it_is_listed() {
                     .all(|node| node.health == Health::Up && !node.lost)
             );
             assert_ne!(status.data.state, DataState::Safe);
-            assert!(begun.elapsed() < 4 * REPAIR_AFTER, "the listing does not end");
+            assert!(
+                begun.elapsed() < 4 * REPAIR_AFTER,
+                "the listing does not end"
+            );
             pass(SECOND).await;
         }
         assert!(begun.elapsed() > REPAIR_AFTER, "{:?}", begun.elapsed());

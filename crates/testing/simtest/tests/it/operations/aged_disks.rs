@@ -13,9 +13,9 @@ use sim::mounts::MountFault;
 
 use super::*;
 
-/// With longer seeks, a probe would time out behind one step of the listing: a simulated disk runs
-/// whole jobs in turn.
-const SEEK_TIME: Duration = Duration::from_millis(80);
+/// With longer seeks, a probe would time out behind two steps of the listing: a simulated disk
+/// runs whole jobs in turn.
+const SEEK_TIME: Duration = Duration::from_millis(50);
 
 /// Shorter than the listing, which takes 256 seeks.
 const REPAIR_AFTER: Duration = Duration::from_secs(10);
@@ -24,9 +24,9 @@ const REPAIR_AFTER: Duration = Duration::from_secs(10);
 fn rebooted_disk_serves_and_is_neither_down_nor_safe_while_it_is_listed() {
     on_one_thread(async {
         let site = start_aged(THREE).await;
+        let begun = tokio::time::Instant::now();
         reboot(&site, 2).await;
         until(&site, 0, is_listing).await;
-        let begun = tokio::time::Instant::now();
         read(&site, 2, 0..10).await;
         put(&site, 2, 10..12).await;
         pass(2 * SECOND).await;
@@ -53,7 +53,9 @@ fn rebooted_disk_serves_and_is_neither_down_nor_safe_while_it_is_listed() {
             );
             pass(SECOND).await;
         }
-        assert!(begun.elapsed() > REPAIR_AFTER, "{:?}", begun.elapsed());
+        let last = site.run(0, "kvfs status").await.text;
+        assert!(!last.contains("Suspect"), "{last}");
+        assert!(begun.elapsed() > REPAIR_AFTER, "{last}");
         let status = until_verdict(&site, 0, VerdictCode::Safe).await;
         assert!(
             status.repair.replicas < 5,

@@ -4,7 +4,7 @@ use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use domain::ChunkId;
 
-/// What the page may load. Blobs are the previews of PDF files.
+/// The sources that the page may load. Blobs are the previews of PDF files.
 ///
 /// `'self'` includes every object in the store, so `console.js` narrows scripts to `/ui/`. A path
 /// needs the host name that the browser uses, which a proxy may not pass on.

@@ -36,7 +36,7 @@ pub(crate) struct Target {
 pub(super) struct Room {
     pub needed: u64,
     pub free: u64,
-    /// How the store is less safe than MinIO was.
+    /// The ways in which the store is less safe than MinIO was.
     pub warnings: Vec<String>,
 }
 

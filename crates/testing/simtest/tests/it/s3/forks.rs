@@ -1,4 +1,4 @@
-//! What a fork inherits, and who can see it.
+//! The settings that a fork inherits, and the access to it.
 
 use api::kms::KeyChange;
 use domain::BucketName;

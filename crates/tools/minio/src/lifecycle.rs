@@ -23,7 +23,7 @@ pub(crate) struct Rules {
 
 pub(crate) fn translate(stored: &[u8]) -> Result<Rules> {
     let mut rules = Element::parse(stored, ROOT)?.children;
-    // MinIO keeps a time beside the rules.
+    // MinIO keeps a time with the rules.
     rules.retain(|element| element.name == "Rule");
     let mut left_behind = Vec::new();
     for rule in &mut rules {

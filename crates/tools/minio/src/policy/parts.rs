@@ -1,4 +1,4 @@
-//! Turns an identity policy into documents that IAM accepts, and that together allow no more.
+//! Turns an identity policy into documents that IAM accepts, without adding permissions.
 
 use s3::access::policy::{Kind, Policy};
 use serde_json::{Value, json};

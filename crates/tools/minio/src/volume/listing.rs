@@ -89,7 +89,7 @@ fn begin(volume: Arc<Volume>, wanted: Wanted, ahead: usize) -> Result<Entries> {
         let ended = list(&volume, &wanted, |entry| {
             sender.send(Ok(Some(entry))).is_ok()
         });
-        // Without a receiver, nobody needs the end.
+        // Without a receiver, the end is not needed.
         sender.send(ended.map(|()| None)).ok();
     })?;
     Ok(receiver)

@@ -97,7 +97,7 @@ pub async fn slow_backup() -> Result<()> {
     Ok(())
 }
 
-/// Forks a bucket twice: at rest for the space that it takes, and beside puts for their rate.
+/// Forks a bucket twice: at rest for the space that it takes, and during puts for their rate.
 pub async fn fork() -> Result<()> {
     let mut store = Filled::open(count("KVFS_OBJECTS", 1_000_000)?)
         .await?

@@ -304,6 +304,18 @@ impl<'a> Signature<'a> {
                 })
         };
         let Some(key) = day_keys::accepted(secret, &self.scope, is_right) else {
+            // botocore signs a tab as a space. Other clients sign it as it is.
+            if let Some(headers) = &tabs_as_spaces(request.headers) {
+                return self.verify(
+                    &Request {
+                        headers,
+                        ..*request
+                    },
+                    secret,
+                    region,
+                    now,
+                );
+            }
             let canonical = self.canonical(request, Spelling::Uniform);
             let lines = self.string_to_sign(request, Spelling::Uniform);
             let mut error = mismatch(request, lines);
@@ -425,6 +437,20 @@ impl<'a> Signature<'a> {
         out.extend_from_slice(self.content.as_bytes());
         out
     }
+}
+
+/// Returns the headers with a space for each tab, or `None` if they have no tab.
+fn tabs_as_spaces(headers: &HeaderMap) -> Option<HeaderMap> {
+    let has_tab = headers
+        .values()
+        .any(|value| value.as_bytes().contains(&b'\t'));
+    let mut headers = has_tab.then(|| headers.clone())?;
+    for value in headers.values_mut() {
+        let words: Vec<&[u8]> = value.as_bytes().split(|byte| *byte == b'\t').collect();
+        // A space is valid wherever a tab is.
+        *value = http::HeaderValue::from_bytes(&words.join(&b' ')).ok()?;
+    }
+    Some(headers)
 }
 
 /// Returns the error for a wrong signature. Its usual causes are the secret and a proxy.

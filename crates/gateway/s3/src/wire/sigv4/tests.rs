@@ -203,6 +203,29 @@ fn accepts_the_presigned_example_until_it_expires() {
     }
 }
 
+#[test]
+fn a_tab_is_signed_as_itself_or_as_a_space() {
+    for (signed, sent, expected) in [
+        ("a\tb", "a\tb", Ok(())),
+        ("a b", "a\tb", Ok(())),
+        ("a b", "a \t\t b", Ok(())),
+        ("ab", "a\tb", Err(Code::SignatureDoesNotMatch)),
+        ("a\tb", "a b", Err(Code::SignatureDoesNotMatch)),
+    ] {
+        let mut headers = headers(&[("host", HOST), ("x-amz-meta-note", signed)]);
+        let now_ms = NOW as u64 * 1000;
+        sign("PUT", ("/b/k", ""), &mut headers, (KEY, SECRET), now_ms);
+        headers.insert("x-amz-meta-note", sent.parse().unwrap());
+        let request = Request {
+            method: "PUT",
+            path: "/b/k",
+            query: "",
+            headers: &headers,
+        };
+        assert_eq!(check(&request, NOW), expected, "{signed:?} {sent:?}");
+    }
+}
+
 /// Signs a request for an object as a client with this spelling would.
 fn signed(path: &str, query: &str, spelling: Spelling) -> HeaderMap {
     let mut headers = headers(&[("host", HOST)]);

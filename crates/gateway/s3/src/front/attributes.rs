@@ -76,6 +76,13 @@ fn new_lock(call: &RequestContext<'_>, bucket: &Bucket, is_imported: bool) -> Re
             "The bucket has no object lock.",
         ));
     }
+    if lock.retention == Some(Retention::NONE) {
+        // No header shows this retention, so a policy with a minimum has not seen it yet.
+        call.set_new_lock(lock);
+        if call.is_denied(bucket, "s3:PutObject", call.target()?) {
+            return Err(Code::AccessDenied.into());
+        }
+    }
     for (is_needed, action) in [
         (lock.retention.is_some(), "s3:PutObjectRetention"),
         (lock.legal_hold.is_some(), "s3:PutObjectLegalHold"),

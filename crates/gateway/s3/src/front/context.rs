@@ -399,7 +399,7 @@ impl<'a> RequestContext<'a> {
         self.new_tags.set(tags).ok();
     }
 
-    /// Lets conditions see the lock in a document. Call it before permissions are checked.
+    /// Lets conditions see a lock that no header has. Call it before permissions are checked.
     pub fn set_new_lock(&self, lock: ObjectLock) {
         // A second attempt finds the same one.
         self.new_lock.set(lock).ok();

@@ -37,6 +37,12 @@ fn backup_from_before_new_servers_is_restored_soak() {
 }
 
 #[test]
+#[ignore = "soak test"]
+fn disk_that_was_lost_with_the_metadata_is_removed_soak() {
+    scenario::run(&[], replaced_first_disk());
+}
+
+#[test]
 fn store_survives_a_data_directory_with_the_old_secret() {
     scenario::run(&[], old_directory());
 }
@@ -98,6 +104,32 @@ async fn moved_disks() -> Result<()> {
         "{refused:?}"
     );
     check(&new, 0..12).await
+}
+
+/// The new disk gets another slot, and the printed command removes the old one.
+async fn replaced_first_disk() -> Result<()> {
+    let mut servers = Servers::started(1, 4).await?;
+    put(&servers[0], 0..5).await?;
+    servers.stop().await?;
+    std::fs::remove_dir_all(&servers[0].disks[0])?;
+    std::fs::create_dir(&servers[0].disks[0])?;
+    lose_data_dirs(&mut servers).await?;
+
+    let machine = &servers[0];
+    recover(machine, &[]).await?;
+    let status = machine
+        .until("the removal is advised", |status| {
+            warning(status, WarningCode::DiskFailed).is_some_and(|text| text.contains("--disk 1`"))
+        })
+        .await?;
+    let advice = warning(&status, WarningCode::DiskFailed).context("no warning")?;
+    machine.kvfs(&printed_command(advice)?).await?;
+    machine
+        .until("four disks work", |status| {
+            status.nodes.len() == 4 && warning(status, WarningCode::DiskFailed).is_none()
+        })
+        .await?;
+    check(machine, 0..5).await
 }
 
 /// The survivor has all changes, so this takes one command and no `--force`.

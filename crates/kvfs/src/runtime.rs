@@ -1,20 +1,20 @@
 //! The runtime of a command, or of one start of a server.
 
+use std::time::Duration;
+
 use anyhow::{Context, Result};
 
-/// Each disk limits its own jobs, and a thread starts only when one needs it. This is enough for
-/// 250 slow disks, so that they never make the log or the tables wait for a thread.
-const BLOCKING_THREADS: usize = 4096;
+/// A hanging disk must not keep the process from ending.
+const END_WITHIN: Duration = Duration::from_secs(2);
 
 /// Runs `work` in a new runtime, and then ends all tasks that it has left.
 pub fn block_on<T>(work: impl Future<Output = Result<T>>) -> Result<T> {
     let runtime = tokio::runtime::Builder::new_multi_thread()
-        .max_blocking_threads(BLOCKING_THREADS)
         .enable_all()
         .build()
         .context("starting the runtime")?;
     let outcome = runtime.block_on(work);
-    // A hanging disk must not keep the process from ending.
-    runtime.shutdown_timeout(std::time::Duration::from_secs(2));
+    runtime.shutdown_timeout(END_WITHIN);
+    bootstrap::disk_threads::drain(END_WITHIN);
     outcome
 }

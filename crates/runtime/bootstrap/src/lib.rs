@@ -16,6 +16,7 @@ pub mod checked_body;
 pub mod client_file;
 mod closing;
 mod devices;
+pub mod disk_threads;
 pub mod durations;
 pub mod frames;
 #[cfg(test)]

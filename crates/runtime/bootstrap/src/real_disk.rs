@@ -162,12 +162,8 @@ impl Disk for RealDisk {
         Ok(Box::new(lock_all(path, is_shared)?))
     }
 
-    /// Runs the job on tokio's threads for blocking work, or directly if there is no runtime.
     fn spawn(&self, job: Box<dyn FnOnce() + Send>) {
-        match tokio::runtime::Handle::try_current() {
-            Ok(runtime) => drop(runtime.spawn_blocking(job)),
-            Err(_) => job(),
-        }
+        crate::disk_threads::spawn(job);
     }
 }
 

@@ -6,10 +6,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
+use api::disk;
 use axum::Router;
 use axum::body::Body;
 use axum::extract::{Request, State};
 use axum::response::{IntoResponse, Response};
+use bootstrap::real_disk::RealDisk;
 use bytes::Bytes;
 use client::Endpoint;
 use futures_util::future::BoxFuture;
@@ -91,14 +93,14 @@ impl Shortcut for Source {
         };
         Box::pin(async move {
             let _permit = self.reads.acquire().await.ok()?;
-            tokio::task::spawn_blocking(read).await.ok()?
+            disk::run(&RealDisk, move || Ok(read())).await.ok()?
         })
     }
 }
 
 async fn respond(State(source): State<Arc<Source>>, request: Request) -> Response {
     let (parts, _) = request.into_parts();
-    let read = tokio::task::spawn_blocking(move || source.respond(&parts)).await;
+    let read = disk::run(&RealDisk, move || Ok(source.respond(&parts))).await;
     // Unlike a server error, this status is not repeated.
     let failed = |error| refusal(StatusCode::CONFLICT, "Unreadable", &format!("{error:#}"));
     read.unwrap_or_else(|error| Err(error.into()))
@@ -292,7 +294,7 @@ fn blocks(object: Object, range: Range<u64>) -> impl Stream<Item = Result<Bytes>
         let object = object.clone();
         async move {
             let read = move || object.read(at..end).next().transpose();
-            let block = tokio::task::spawn_blocking(read).await??;
+            let block = disk::run(&RealDisk, move || Ok(read())).await??;
             anyhow::Ok(block.map(|block| {
                 let next = at + block.len() as u64;
                 (block, next)

@@ -143,7 +143,8 @@ pub(crate) fn check_level(database: &Database) -> io::Result<()> {
 fn build(backend: Backend, cache_bytes: usize, verifies: bool) -> io::Result<Database> {
     let checksums = backend.checksums.clone();
     let mut builder = Builder::new();
-    builder.set_cache_size(cache_bytes);
+    // With its reference count, a page of 4 KiB takes 5 KiB in the allocator.
+    builder.set_cache_size(cache_bytes / 5 * 4);
     builder.set_check_integrity_on_open(verifies);
     // Parts of the header have no checksum, and redb asserts that they are plausible.
     let opened = catch_unwind(AssertUnwindSafe(|| builder.create_with_backend(backend)));

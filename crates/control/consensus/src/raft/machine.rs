@@ -120,7 +120,8 @@ impl Machine {
         let files = self.disk.clone();
         let evidence = self.evidence.clone();
         let applying = self.applying.begin();
-        super::read_ahead::read_ahead(store.snapshot()?, &*files, &entries).await;
+        let cache_bytes = self.settings.table_cache_bytes;
+        super::read_ahead::read_ahead(store.snapshot()?, &*files, &entries, cache_bytes).await;
         let replies = disk::run(&*self.disk, move || {
             let replies = store.apply(&entries)?;
             evidence.note_applied(&store, &*files);

@@ -13,8 +13,22 @@ use crate::tables::Snapshot;
 /// Maximum number of parallel jobs, and the minimum number of rows that is worth them. A guess.
 const JOBS: usize = 8;
 
+/// The pages of a small object in all tables, in bytes.
+const OBJECT_BYTES: u64 = 500;
+
 /// Brings the pages for the puts in `entries` into the cache. The apply reports any error.
-pub(super) async fn read_ahead(rows: Snapshot, disk: &dyn Disk, entries: &[LogEntry]) {
+pub(super) async fn read_ahead(
+    rows: Snapshot,
+    disk: &dyn Disk,
+    entries: &[LogEntry],
+    cache_bytes: usize,
+) {
+    // To wake the threads costs more than to read from the cache.
+    let count = |table| rows.count(table).unwrap_or(0);
+    if count(Table::Objects).max(count(Table::Chunks)) * OBJECT_BYTES < cache_bytes as u64 {
+        return;
+    }
+
     let wanted = rows_of_puts(entries);
     if wanted.len() < JOBS {
         return;

@@ -414,11 +414,17 @@ impl<'a> RequestContext<'a> {
                 .is_none_or(|peer| peer.to_canonical().is_loopback())
     }
 
+    /// Returns the bucket as the store has last seen it, if it had the expected owner.
+    pub fn recent_bucket(&self) -> Option<Arc<Bucket>> {
+        let bucket = self.store().recent_bucket(self.bucket_name().ok()?)?;
+        self.check_owner(&bucket, EXPECTED_OWNER).ok()?;
+        Some(bucket)
+    }
+
     /// Returns the bucket as the store has last seen it, if the caller could put into it then. This
     /// saves a round trip. The store refuses the put if the settings have changed.
     pub fn recent_bucket_to_write(&self) -> Option<Arc<Bucket>> {
-        let bucket = self.store().recent_bucket(self.bucket_name().ok()?)?;
-        self.check_owner(&bucket, EXPECTED_OWNER).ok()?;
+        let bucket = self.recent_bucket()?;
         let grant = Some((&bucket.acl, Permission::Write));
         let is_allowed = self.is_authorized(&bucket, "s3:PutObject", grant, self.target().ok()?);
         is_allowed.then_some(bucket)

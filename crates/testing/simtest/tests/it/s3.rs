@@ -458,6 +458,33 @@ fn a_put_with_old_settings_is_refused() {
 }
 
 #[test]
+fn old_settings_neither_allow_nor_refuse_a_delete() {
+    on_one_thread(async {
+        let cluster = sim::cluster::Cluster::start(sim::options::Options::new(7))
+            .await
+            .unwrap();
+        let mut gateways = [Run::over(cluster.clone()).await, Run::over(cluster).await];
+        for (gateway, line) in [
+            (0, "alice PUT /docs x-amz-acl:public-read-write -> 200"),
+            (1, "alice PUT /docs/a | x -> 200"),
+            (0, "alice PUT /docs?acl x-amz-acl:private -> 200"),
+            (1, "bob DELETE /docs/a -> 403 AccessDenied"),
+            (1, "alice HEAD /docs/a -> 200"),
+            (0, "alice PUT /docs?acl x-amz-acl:public-read-write -> 200"),
+            (1, "bob DELETE /docs/a -> 204"),
+            (0, "alice DELETE /docs -> 204"),
+            (1, "alice DELETE /docs/a -> 404 NoSuchBucket"),
+            (0, "bob PUT /docs -> 200"),
+            (0, "bob PUT /docs/a | x -> 200"),
+            (1, "alice DELETE /docs/a -> 403 AccessDenied"),
+            (1, "bob HEAD /docs/a -> 200"),
+        ] {
+            gateways[gateway].line(line).await;
+        }
+    });
+}
+
+#[test]
 fn a_replaced_version_stays_readable_and_cannot_be_changed() {
     on_one_thread(async {
         let mut run = Run::simulated().await;

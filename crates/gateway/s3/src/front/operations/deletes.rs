@@ -27,17 +27,34 @@ const IF_SIZE: &str = "x-amz-if-match-size";
 const IF_TIME: &str = "x-amz-if-match-last-modified-time";
 
 pub(in crate::front) async fn delete(call: &RequestContext<'_>) -> Result<Response> {
+    // An invalid version is reported before a missing bucket.
+    call.version()?;
+
+    // This saves a round trip. Old settings may allow a delete, because its commit checks them.
+    // But they must not refuse one, and a delete with a condition can end without a commit.
+    let is_plain = [IF_SIZE, IF_TIME, "if-match", "if-none-match"]
+        .iter()
+        .all(|name| call.header(name).is_none());
+    if is_plain && let Some(recent) = call.recent_bucket() {
+        match delete_in(call, &recent).await {
+            Err(error) if error.code.status().is_client_error() => *call.audit.lack.lock() = None,
+            done => return done,
+        }
+    }
+    delete_in(call, &*call.any_bucket().await?).await
+}
+
+async fn delete_in(call: &RequestContext<'_>, bucket: &Bucket) -> Result<Response> {
     let name = call.object_name()?;
     let version = call.version()?;
-    let bucket = call.any_bucket().await?;
     let target = call.target()?;
-    check_deletion(call, &bucket, target)?;
+    check_deletion(call, bucket, target)?;
     let deletion = Deletion {
         key: name.key,
         version,
         when: call.precondition().await?,
         seen: None,
-        bypass: call.bypasses_retention(&bucket, target),
+        bypass: call.bypasses_retention(bucket, target),
     };
     let (size, time) = (call.header(IF_SIZE), call.header(IF_TIME));
     let size = size
@@ -53,7 +70,7 @@ pub(in crate::front) async fn delete(call: &RequestContext<'_>) -> Result<Respon
         .store()
         .delete(
             &name.bucket,
-            marker(call, &bucket)?,
+            marker(call, bucket)?,
             vec![deletion],
             bucket.changed_at,
         )

@@ -241,7 +241,11 @@ impl Core {
 
     /// Returns the nodes as plans see them.
     pub fn layout(&self, tables: &dyn Tables) -> Result<Arc<Layout>, StorageError> {
-        let epoch = query::cluster(tables)?.map_or(0, |row| row.epoch);
+        self.layout_at(tables, query::cluster(tables)?.map_or(0, |row| row.epoch))
+    }
+
+    /// Does the same for a caller that knows the epoch of the tables.
+    pub fn layout_at(&self, tables: &dyn Tables, epoch: u64) -> Result<Arc<Layout>, StorageError> {
         let mut known = self.known_layout.lock();
         if known.epoch != epoch {
             *known = Arc::new(query::layout(tables)?);

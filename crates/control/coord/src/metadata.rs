@@ -180,7 +180,7 @@ impl Metadata for Coordinator {
 
     async fn keyed_read(&self, read: &Read) -> Result<(KeysVersion, ReadResponse), MetaError> {
         let tables = self.core.read().await?;
-        let keys = query::cluster(&tables)?.as_ref().map(KeysVersion::from);
+        let keys = tables.cluster()?.map(KeysVersion::from);
         Ok((keys.unwrap_or_default(), self.respond(&tables, read)?))
     }
 }
@@ -221,16 +221,17 @@ impl Coordinator {
                 let buckets = buckets.map(|(name, row)| with_settings(tables, name, row, None));
                 ReadResponse::Buckets(buckets.collect::<Result<_, _>>()?)
             }
-            Read::Version { name, id, known } => {
+            Read::Version { name, id, known } | Read::Head(name, id, known) => {
                 let bucket = find_bucket(tables, &name.bucket, *known)?;
                 let is_hidden = bucket.is_none() && meta::forks::is_reserved(tables, &name.bucket)?;
                 let found = query::version(tables, name, *id)?.filter(|_| !is_hidden);
-                self.located(tables, bucket, found)?
+                self.located(tables, bucket, found, !matches!(read, Read::Head(..)))?
             }
             Read::KeptVersion(bucket, place) => self.located(
                 tables,
                 None,
                 meta::holders::kept_version(tables, bucket, *place)?,
+                true,
             )?,
             Read::Forecast(bucket, keys) => {
                 ReadResponse::Forecast(meta::forecast::of_restore(tables, bucket, keys)?)
@@ -293,9 +294,10 @@ impl Coordinator {
         tables: &Snapshot,
         bucket: Option<FoundBucket>,
         found: Option<query::FoundRow>,
+        with_body: bool,
     ) -> Result<ReadResponse, MetaError> {
         let mut version = found
-            .map(|found| self.core.locate(tables, found))
+            .map(|found| self.core.locate(tables, found, with_body))
             .transpose()?;
         let envelope = version.as_mut().and_then(|version| version.envelope.take());
         let found = Box::new(FoundObject { bucket, version });
@@ -379,9 +381,14 @@ fn with_settings(
 }
 
 impl Core {
-    /// Adds the first extent to a version.
-    fn locate(&self, tables: &Snapshot, found: query::FoundRow) -> Result<FoundVersion, MetaError> {
-        let body = if found.row.info.is_marker {
+    /// Adds the envelope to a version, and `with_body` its first extent.
+    fn locate(
+        &self,
+        tables: &Snapshot,
+        found: query::FoundRow,
+        with_body: bool,
+    ) -> Result<FoundVersion, MetaError> {
+        let body = if found.row.info.is_marker || !with_body {
             None
         } else {
             let body = query::body(tables, found.row.object.body)?;
@@ -392,7 +399,8 @@ impl Core {
         let first = match &body {
             None => None,
             Some(_) => {
-                let layout = self.layout(tables)?;
+                let layout =
+                    self.layout_at(tables, tables.cluster()?.map_or(0, |row| row.epoch))?;
                 query::extent(tables, &layout, found.row.object.body, 0)?
             }
         };

@@ -85,6 +85,8 @@ pub enum Read {
     /// if that is free. With `false`, it gives it up. Coordinators before level 15 do not know this
     /// read.
     LifecycleTurn(LogPosition, bool),
+    /// Like `Version`, but the response has no extent and no class. From level 15 on.
+    Head(ObjectName, Option<VersionId>, Option<LogPosition>),
 }
 
 /// Stands for the known settings of a reader who needs none.

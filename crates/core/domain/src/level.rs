@@ -123,6 +123,9 @@ pub const REDUNDANCY_LEVEL: u32 = 15;
 /// From this level on, a bucket can be forked. Gateways need it as soon as one is.
 pub const FORK_LEVEL: u32 = 15;
 
+/// From this level on, a version can be looked up without its body.
+pub const HEAD_LEVEL: u32 = 15;
+
 /// The longest name of a lease's holder, in characters, including its level.
 pub const MAX_HOLDER_CHARS: usize = 128;
 

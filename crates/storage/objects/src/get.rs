@@ -25,6 +25,7 @@ use api::{Query, request_id};
 use bytes::Bytes;
 use domain::encryption::{ClientKey, Encryption, Envelope, Parent};
 use domain::feed::Cursor;
+use domain::level::HEAD_LEVEL;
 use domain::located::LocatedExtent;
 use domain::policy::Redundancy;
 use domain::record::{ObjectName, ObjectRow};
@@ -130,6 +131,20 @@ impl Objects {
         known: Option<LogPosition>,
     ) -> BoxFuture<'a, Result<Opened, ObjectError>> {
         self.open_with(name, Query::version(name.clone(), id, known))
+    }
+
+    /// Like [`Self::open_version`], for a caller that needs only the row and the envelope. It must
+    /// not ask the reader for bytes or parts.
+    pub fn open_head<'a>(
+        &'a self,
+        name: &'a ObjectName,
+        id: Option<VersionId>,
+        known: Option<LogPosition>,
+    ) -> BoxFuture<'a, Result<Opened, ObjectError>> {
+        if self.inner.level.load(Ordering::Relaxed) < HEAD_LEVEL {
+            return self.open_version(name, id, known);
+        }
+        self.open_with(name, Query::head(name.clone(), id, known))
     }
 
     /// Looks up the version of `name` that the change before this place in its history keeps.

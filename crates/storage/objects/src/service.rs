@@ -132,7 +132,7 @@ pub(crate) struct Inner {
     /// Number of packets whose tags were wrong.
     pub forged: AtomicU64,
     /// The level that the metadata is known to have.
-    level: AtomicU32,
+    pub level: AtomicU32,
     pub keys: parking_lot::Mutex<Option<KnownKeys>>,
     pub peer_keys: parking_lot::Mutex<PeerKeys>,
     /// The newest version of the keys in a reply. The view can be older.

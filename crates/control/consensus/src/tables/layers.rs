@@ -9,8 +9,9 @@
 
 use std::io;
 use std::ops::Bound;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
+use domain::record::ClusterRow;
 use meta::{Row, StorageError, Table, Tables, TablesMut};
 
 use super::buffer::{Buffer, Change, merge};
@@ -32,6 +33,8 @@ pub(super) struct Layers {
     pub saved: Arc<SavedRows>,
     /// The log position of all layers together.
     pub applied: Applied,
+    /// Every request needs this row, so it is decoded once.
+    pub cluster: OnceLock<Option<Arc<ClusterRow>>>,
 }
 
 impl Snapshot {
@@ -42,12 +45,22 @@ impl Snapshot {
             frozen: Buffer::empty(),
             applied: saved.applied.clone(),
             saved: Arc::new(saved),
+            cluster: OnceLock::new(),
         }))
     }
 
     /// Returns the log index of the tables. They contain all entries up to it, and no later ones.
     pub fn index(&self) -> u64 {
         self.0.applied.index()
+    }
+
+    /// Returns the row of the cluster.
+    pub fn cluster(&self) -> Result<Option<&ClusterRow>, StorageError> {
+        if let Some(known) = self.0.cluster.get() {
+            return Ok(known.as_deref());
+        }
+        let row = meta::query::cluster(self)?.map(Arc::new);
+        Ok(self.0.cluster.get_or_init(|| row).as_deref())
     }
 
     /// Returns the log position and the membership of the tables.
@@ -97,6 +110,9 @@ impl Layers {
     }
 
     fn set(&mut self, table: Table, change: Change<'_>) -> Result<Option<Vec<u8>>, StorageError> {
+        if table == Table::Cluster {
+            self.cluster.take();
+        }
         let older = || read(&[&self.frozen], &self.saved, table, change.0);
         Arc::make_mut(&mut self.active).set(table, change, older)
     }

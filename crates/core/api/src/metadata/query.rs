@@ -85,6 +85,12 @@ queries! {
         Version(found) => *found,
         EncryptedVersion(found, envelope) => with_envelope(*found, envelope);
 
+    /// Reads the same without the places of the bytes.
+    head(name: ObjectName, id: Option<VersionId>, known: Option<LogPosition>) -> FoundObject:
+        Read::Head(name, id, known),
+        Version(found) => *found,
+        EncryptedVersion(found, envelope) => with_envelope(*found, envelope);
+
     /// Reads a page of a list.
     browse(bucket: BucketName, browse: ListRequest) -> Listing:
         Read::List(bucket, browse), List(found) => found;

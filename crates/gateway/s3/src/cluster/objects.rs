@@ -143,10 +143,24 @@ impl Cluster {
         name: &ObjectName,
         version: Option<VersionId>,
     ) -> Result<(Arc<Bucket>, ObjectLookup)> {
+        self.find_with(name, version, true).await
+    }
+
+    /// Like [`Self::find`]. Unless `with_content`, the bytes and the parts must not be read.
+    pub(crate) async fn find_with(
+        &self,
+        name: &ObjectName,
+        version: Option<VersionId>,
+        with_content: bool,
+    ) -> Result<(Arc<Bucket>, ObjectLookup)> {
         let recent = self.buckets.get(&name.bucket);
         let known = recent.as_ref().and_then(|bucket| bucket.changed_at);
-        let opened = self.objects.open_version(name, version, known).await;
-        let opened = opened.map_err(refused)?;
+        let opened = if with_content {
+            self.objects.open_version(name, version, known)
+        } else {
+            self.objects.open_head(name, version, known)
+        };
+        let opened = opened.await.map_err(refused)?;
         let found = opened.bucket.ok_or(Code::NoSuchBucket)?;
         let bucket = match recent.filter(|_| found.attributes.is_none()) {
             Some(recent) => recent,

@@ -130,7 +130,10 @@ pub(in crate::front) async fn find(
     permission: Option<Permission>,
 ) -> Result<(Arc<Bucket>, Opened)> {
     let version = call.version()?;
-    let (bucket, found) = call.store().find(&call.object_name()?, version).await?;
+    let name = call.object_name()?;
+    let with_content =
+        call.operation != Operation::HeadObject || call.parameter("partNumber").is_some();
+    let (bucket, found) = call.store().find_with(&name, version, with_content).await?;
     call.check_owner(&bucket, EXPECTED_OWNER)?;
     if let ObjectLookup::Object(opened) = found {
         let attributes = &opened.object.attributes;

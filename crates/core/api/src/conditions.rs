@@ -8,6 +8,8 @@ use domain::change::Precondition;
 use domain::timestamp::parse_http_date;
 use http::HeaderMap;
 
+use crate::headers::Named;
+
 /// The names of the headers with conditions.
 #[derive(Clone, Copy)]
 pub struct Names {
@@ -84,7 +86,7 @@ pub fn evaluate(
 /// request. For S3, the tags just do not match.
 pub fn check_tags(headers: &HeaderMap) -> Result<(), String> {
     for name in [OBJECT.if_match, OBJECT.if_none_match] {
-        let texts = headers.get_all(name).iter().map(|value| value.to_str());
+        let texts = headers.all_named(name).map(|value| value.to_str());
         let texts: Result<Vec<&str>, _> = texts.collect();
         let texts = texts.map_err(|_| format!("{name}: not a list of ETags"))?;
         let mut tags = texts.iter().flat_map(|text| text.split(',')).map(str::trim);
@@ -117,7 +119,8 @@ pub fn check_dates(headers: &HeaderMap) -> Result<(), String> {
 /// Fails if a write depends on a date. A second is too coarse to tell two writes apart.
 pub fn check_write(headers: &HeaderMap) -> Result<(), String> {
     // If-Match takes its place.
-    if headers.contains_key(OBJECT.if_unmodified_since) && !headers.contains_key(OBJECT.if_match) {
+    if headers.named(OBJECT.if_unmodified_since).is_some() && !headers.contains_key(OBJECT.if_match)
+    {
         return Err("if-unmodified-since is not supported for writes; use if-match".into());
     }
     Ok(())
@@ -138,7 +141,7 @@ impl ReadPart {
     /// Returns the part that a read wants. If the client knows another object (`If-Range`), it
     /// wants all of this one.
     pub fn wanted(headers: &HeaderMap, etag: &str, modified_ms: u64) -> Self {
-        let text = |name| Some(headers.get(name)?.to_str().unwrap_or_default());
+        let text = |name| Some(headers.named(name)?.to_str().unwrap_or_default());
         let is_known = text("if-range").is_none_or(|known| match known.strip_prefix('"') {
             Some(tag) => tag.strip_suffix('"') == Some(etag),
             None => seconds(headers, "if-range") == Some((modified_ms / 1000) as i64),
@@ -192,7 +195,7 @@ impl ReadPart {
 /// Returns the ETags of a header, without quotes. An empty list stands for `*`, and `None`
 /// for a missing header.
 fn tags(headers: &HeaderMap, name: &str) -> Option<Vec<String>> {
-    let values = headers.get_all(name).iter();
+    let values = headers.all_named(name);
     let texts: Vec<&str> = values
         .map(|value| value.to_str().unwrap_or_default())
         .collect();
@@ -218,7 +221,7 @@ fn weak_tags(headers: &HeaderMap, name: &str) -> Option<Vec<String>> {
 }
 
 fn seconds(headers: &HeaderMap, name: &str) -> Option<i64> {
-    parse_http_date(headers.get(name)?.to_str().ok()?)
+    parse_http_date(headers.named(name)?.to_str().ok()?)
 }
 
 #[cfg(test)]

@@ -21,6 +21,7 @@ pub mod entropy;
 pub mod error;
 pub mod forks;
 pub mod frames;
+pub mod headers;
 pub mod history;
 pub mod http_client;
 pub mod inventory;

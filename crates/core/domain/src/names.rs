@@ -73,6 +73,12 @@ pub fn problem_with_name(name: &str) -> Option<&'static str> {
 pub struct ObjectKey(Vec<u8>);
 
 impl ObjectKey {
+    /// Returns it as text, with U+FFFD for bytes that are not UTF-8.
+    pub fn text(&self) -> std::borrow::Cow<'_, str> {
+        // The strict check is several times as fast.
+        str::from_utf8(&self.0).map_or_else(|_| String::from_utf8_lossy(&self.0), Into::into)
+    }
+
     /// The length of the longest key, in bytes.
     pub const MAX_BYTES: usize = 1024;
 
@@ -96,7 +102,7 @@ impl ObjectKey {
 
 impl fmt::Display for ObjectKey {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&String::from_utf8_lossy(&self.0))
+        f.write_str(&self.text())
     }
 }
 

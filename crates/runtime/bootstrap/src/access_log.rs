@@ -6,6 +6,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use api::headers::Named;
 use api::routes::{
     ADMIN_PREFIX, COORD_RAFT, CallerName, HEADER_LEADER, HEADER_REQUEST_ID, OperationName,
 };
@@ -41,7 +42,7 @@ impl Ids {
                     .all(|b| b.is_ascii_alphanumeric() || b"-_.".contains(&b))
         };
         let given = headers
-            .get(HEADER_REQUEST_ID)
+            .named(HEADER_REQUEST_ID)
             .and_then(|value| value.to_str().ok())
             .filter(sane);
         if let Some(given) = given {

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use api::headers::Named;
 use http::HeaderMap;
 use serde::{Deserialize, Serialize};
 
@@ -131,7 +132,7 @@ impl Acl {
         is_user: &dyn Fn(&str) -> bool,
     ) -> Result<Option<Self>> {
         let text = |name: &str| {
-            let value = headers.get(name).map(|value| value.to_str());
+            let value = headers.named(name).map(|value| value.to_str());
             value
                 .transpose()
                 .map_err(|_| S3Error::from(Code::InvalidArgument))

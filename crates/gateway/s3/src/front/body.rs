@@ -1,5 +1,6 @@
 //! Bodies of requests, compared with their checksums.
 
+use api::headers::Named;
 use api::pace::TooSlow;
 use axum::body::{Body, BodyDataStream};
 use axum::http::HeaderMap;
@@ -69,7 +70,7 @@ impl CheckedBody {
         signer: Option<Signer>,
     ) -> Result<Self> {
         let number = |name: &str| {
-            let value = headers.get(name)?.to_str().ok()?;
+            let value = headers.named(name)?.to_str().ok()?;
             value.parse::<u64>().ok()
         };
         let (framing, length) = match payload {

@@ -5,6 +5,7 @@ mod permissions;
 
 use std::sync::{Arc, OnceLock};
 
+use api::headers::Named;
 use api::shares::Permit;
 use api::sign_on::REVOCATION_MARK;
 use axum::body::{Body, BodyDataStream};
@@ -101,7 +102,9 @@ impl<'a> RequestContext<'a> {
         audit: &'a AuditContext,
     ) -> Result<Self> {
         let front = &listener.front;
-        let host = headers.get("host").and_then(|host| host.to_str().ok());
+        let host = headers
+            .get(http::header::HOST)
+            .and_then(|host| host.to_str().ok());
         let domain = front.settings.domain.as_deref();
         let address = Address::parse(parts.uri.path(), host.unwrap_or_default(), domain)?;
         let raw_query = parts.uri.query().unwrap_or_default();
@@ -366,7 +369,7 @@ impl<'a> RequestContext<'a> {
 
     /// Returns the value of a header, if it is printable ASCII.
     pub fn header(&self, name: &str) -> Option<&str> {
-        self.headers.get(name)?.to_str().ok()
+        self.headers.named(name)?.to_str().ok()
     }
 
     /// Returns the boolean value of a header, or `false` if there is none.

@@ -3,6 +3,7 @@
 use std::borrow::Cow;
 use std::time::{Duration, UNIX_EPOCH};
 
+use api::headers::Named;
 use axum::http::header::{ACCEPT_RANGES, CONTENT_TYPE, COOKIE};
 use axum::http::{HeaderMap, HeaderName, HeaderValue};
 use axum::response::Response;
@@ -133,7 +134,7 @@ pub(super) fn admit(headers: &HeaderMap, query: &str) -> Result<()> {
 /// Returns the token of temporary credentials, from a header or the query.
 pub(super) fn session_token(headers: &HeaderMap, query: &str) -> Option<String> {
     let in_header = headers
-        .get(SESSION_TOKEN)
+        .named(SESSION_TOKEN)
         .map(|value| value.as_bytes().to_vec());
     let in_query =
         query::raw_pairs(query).filter(|(name, _)| name.eq_ignore_ascii_case(SESSION_TOKEN));
@@ -185,18 +186,18 @@ pub(super) fn check(headers: &HeaderMap) -> Result<()> {
         return Err(S3Error::new(Code::NotImplemented, message).detail("Header", name));
     }
     if headers
-        .get(EXTRACT)
+        .named(EXTRACT)
         .is_some_and(|value| value.as_bytes().eq_ignore_ascii_case(b"true"))
     {
         let message = "This store does not extract archives. Upload each file.";
         return Err(S3Error::new(Code::NotImplemented, message).detail("Header", EXTRACT));
     }
-    let namespace = headers.get("x-amz-bucket-namespace");
+    let namespace = headers.named("x-amz-bucket-namespace");
     if namespace.is_some_and(|value| value != "global") {
         let message = "This store only supports x-amz-bucket-namespace: global.";
         return Err(S3Error::new(Code::NotImplemented, message));
     }
-    let class = headers.get(STORAGE_CLASS);
+    let class = headers.named(STORAGE_CLASS);
     if class.is_some_and(|class| !STORAGE_CLASSES.iter().any(|known| class == known)) {
         let message = format!(
             "{STORAGE_CLASS} must be one of {}.",

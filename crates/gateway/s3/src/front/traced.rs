@@ -146,7 +146,7 @@ fn describe(front: &S3Service, parts: &Parts, audit: &AuditContext) -> TracedReq
     };
     let host = parts
         .headers
-        .get("host")
+        .get(http::header::HOST)
         .and_then(|value| value.to_str().ok());
     let domain = front.settings.domain.as_deref();
     match Address::parse(parts.uri.path(), host.unwrap_or_default(), domain) {

@@ -85,6 +85,9 @@ pub fn parse_source(text: &str) -> Result<(ObjectName, Option<&str>)> {
 }
 
 fn decode(text: &str) -> Result<Cow<'_, str>> {
+    if !text.contains('%') {
+        return Ok(text.into());
+    }
     percent_decode_str(text)
         .decode_utf8()
         .map_err(|_| Code::InvalidURI.into())

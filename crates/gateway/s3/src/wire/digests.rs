@@ -5,6 +5,7 @@
 //! damaged body is never committed. The MD5 is computed in any case, because it becomes the
 //! ETag.
 
+use api::headers::Named;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
@@ -201,7 +202,7 @@ impl Expected {
 }
 
 fn expected_md5(headers: &HeaderMap) -> Result<Option<[u8; 16]>> {
-    let Some(value) = headers.get("content-md5") else {
+    let Some(value) = headers.named("content-md5") else {
         return Ok(None);
     };
     let bytes = STANDARD.decode(value.as_bytes()).ok();
@@ -213,7 +214,7 @@ fn expected_checksum(headers: &HeaderMap) -> Result<Option<Expected>> {
     let invalid = |message: String| Err(S3Error::new(Code::InvalidRequest, message));
     let text = |name: &str| {
         headers
-            .get(name)
+            .named(name)
             .map(|value| String::from_utf8_lossy(value.as_bytes()))
     };
     let mut found = Vec::new();

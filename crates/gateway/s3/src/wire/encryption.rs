@@ -2,6 +2,7 @@
 //!
 //! No error quotes a client's key.
 
+use api::headers::Named;
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use domain::encryption::{BucketEncryption, ClientKey, DEFAULT_KEY, Encryption, key_name};
@@ -38,7 +39,10 @@ fn lacking(what: &str) -> S3Error {
 
 /// Returns the encryption that the headers ask for.
 pub fn wanted(headers: &HeaderMap) -> Result<Option<Encryption>> {
-    if headers.contains_key("x-amz-server-side-encryption-context") {
+    if headers
+        .named("x-amz-server-side-encryption-context")
+        .is_some()
+    {
         return Err(lacking("an encryption context"));
     }
     let (algorithm, key_id) = (single(headers, TARGET)?, single(headers, KEY_ID)?);
@@ -177,7 +181,7 @@ fn named(algorithm: &str, key_id: Option<&str>) -> Result<BucketEncryption> {
 
 /// Returns a header. A policy judges its first value, so it cannot have a second.
 fn single<'h>(headers: &'h HeaderMap, name: &str) -> Result<Option<&'h str>> {
-    let mut values = headers.get_all(name).iter();
+    let mut values = headers.all_named(name);
     let first = values.next();
     if values.any(|other| Some(other) != first) {
         return Err(invalid(format!("{name} has two values.")));

@@ -9,6 +9,7 @@
 //! - in a request that changes something, a parameter without a value, because the subresources
 //!   that S3 gets in future will have that form.
 
+use api::headers::Named;
 use http::{HeaderMap, Method};
 
 use super::address::Address;
@@ -304,7 +305,7 @@ pub fn identify(
         }
     }
 
-    let copies = headers.contains_key("x-amz-copy-source");
+    let copies = headers.named("x-amz-copy-source").is_some();
     Ok(match operation {
         Operation::PutObject if copies => Operation::CopyObject,
         Operation::UploadPart if copies => Operation::UploadPartCopy,

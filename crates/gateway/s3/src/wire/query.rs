@@ -27,8 +27,11 @@ pub fn pairs(query: &str) -> impl Iterator<Item = (Vec<u8>, Vec<u8>)> + '_ {
 
 /// Splits a query, without decoding it.
 pub fn raw_pairs(query: &str) -> impl Iterator<Item = (&str, &str)> {
-    query
-        .split('&')
+    // Most requests have none, and many steps ask for it.
+    (!query.is_empty())
+        .then(|| query.split('&'))
+        .into_iter()
+        .flatten()
         .filter(|pair| !pair.is_empty())
         .map(|pair| pair.split_once('=').unwrap_or((pair, "")))
 }

@@ -31,7 +31,7 @@ pub struct SigV2 {
 impl SigV2 {
     /// Finds the signature of a request. Returns `None` if it has none of this version.
     pub fn find(request: &Request<'_>) -> Result<Option<Self>> {
-        if let Some(header) = request.headers.get("authorization") {
+        if let Some(header) = request.headers.get(http::header::AUTHORIZATION) {
             let header = header.to_str().unwrap_or_default();
             let Some(credentials) = header.strip_prefix("AWS ") else {
                 return Ok(None);

@@ -20,6 +20,7 @@ mod day_keys;
 
 use std::borrow::Cow;
 
+use api::headers::Named;
 use aws_lc_rs::hmac;
 use domain::id::{hex, unhex};
 use domain::sha256::Sha256;
@@ -555,8 +556,12 @@ pub(super) fn canonical_path(path: &str, spelling: Spelling) -> String {
     match spelling {
         Spelling::AsSent => path.to_string(),
         Spelling::Uniform => {
-            let decoded = Cow::from(percent_decode_str(path));
-            percent_encode(&decoded, ENCODED_PATH).to_string()
+            let decoded: Cow<'_, [u8]> = if path.contains('%') {
+                percent_decode_str(path).into()
+            } else {
+                path.as_bytes().into()
+            };
+            percent_encode(&decoded, ENCODED_PATH).collect()
         }
     }
 }
@@ -664,7 +669,7 @@ fn time_of(headers: &HeaderMap) -> Result<(String, i64)> {
 }
 
 pub(super) fn text<'a>(headers: &'a HeaderMap, name: &str) -> Option<&'a str> {
-    headers.get(name)?.to_str().ok()
+    headers.named(name)?.to_str().ok()
 }
 
 #[cfg(test)]

@@ -173,7 +173,9 @@ impl RequestContext<'_> {
     ) -> bool {
         let action = target.version.map_or(action, |_| with_version(action));
         let resource = match target.key {
-            Some(key) if !is_list(action) => format!("arn:aws:s3:::{}/{key}", target.bucket),
+            Some(key) if !is_list(action) => {
+                ["arn:aws:s3:::", target.bucket.as_str(), "/", &key.text()].concat()
+            }
             _ => format!("arn:aws:s3:::{}", target.bucket),
         };
         let access = AccessRequest {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use api::conditions::{self, ConditionResult, ReadPart};
 use axum::body::Body;
-use axum::http::StatusCode;
+use axum::http::{StatusCode, header};
 use axum::response::Response;
 use domain::record::ObjectName;
 use futures_util::StreamExt;
@@ -229,11 +229,9 @@ pub(in crate::front) async fn get(call: &RequestContext<'_>) -> Result<Response>
         let name = call.object_name()?;
         describe_expiration(&mut response, &bucket, name.key.as_bytes(), &seen);
     }
-    set(
-        &mut response,
-        "content-length",
-        &(range.end - range.start).to_string(),
-    );
+    response
+        .headers_mut()
+        .insert(header::CONTENT_LENGTH, (range.end - range.start).into());
     if is_partial {
         *response.status_mut() = StatusCode::PARTIAL_CONTENT;
         let value = format!(

@@ -1,0 +1,34 @@
+//! Finds headers by their name as text.
+//!
+//! A request has about ten headers, and is asked for up to fifty, most of them absent.
+//! [`HeaderMap::get`] validates and hashes the text each time. To compare lengths costs far less.
+
+use http::{HeaderMap, HeaderValue};
+
+/// Lookups for the headers that each request is asked for. They ignore the case of the name.
+pub trait Named {
+    /// Returns the first value of a header.
+    fn named(&self, name: &str) -> Option<&HeaderValue>;
+
+    /// Returns all values of a header.
+    fn all_named<'a>(&'a self, name: &str) -> impl Iterator<Item = &'a HeaderValue>;
+}
+
+impl Named for HeaderMap {
+    fn named(&self, name: &str) -> Option<&HeaderValue> {
+        self.get(key_of(self, name)?)
+    }
+
+    fn all_named<'a>(&'a self, name: &str) -> impl Iterator<Item = &'a HeaderValue> {
+        key_of(self, name)
+            .into_iter()
+            .flat_map(|key| self.get_all(key))
+    }
+}
+
+fn key_of<'a>(headers: &'a HeaderMap, name: &str) -> Option<&'a http::HeaderName> {
+    headers.keys().find(|key| {
+        let key = key.as_str();
+        key == name || key.eq_ignore_ascii_case(name)
+    })
+}

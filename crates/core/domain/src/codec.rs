@@ -37,7 +37,7 @@ pub const FIRST_FORMAT: u8 = 1;
 
 /// Encodes a record: the format, then its fields.
 pub fn encode<T: Serialize>(record: &T) -> Vec<u8> {
-    let mut bytes = Vec::new();
+    let mut bytes = Vec::with_capacity(128);
     append(record, &mut bytes);
     bytes
 }

@@ -410,6 +410,9 @@ pub fn after_prefix(prefix: &[u8]) -> Vec<u8> {
 }
 
 fn escape(bytes: &[u8], out: &mut Vec<u8>) {
+    if !bytes.contains(&0) {
+        return out.extend_from_slice(bytes);
+    }
     for &byte in bytes {
         out.push(byte);
         if byte == 0 {

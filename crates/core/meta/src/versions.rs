@@ -57,7 +57,17 @@ pub fn find(
     name: &ObjectName,
     id: Option<VersionId>,
 ) -> Result<Option<FoundRow>, StorageError> {
-    let current = machine::current(tables, name)?.map(|(at, row)| FoundRow {
+    find_beside(tables, name, id, machine::current(tables, name)?)
+}
+
+/// Like [`find`], for a caller that has read the current version.
+fn find_beside(
+    tables: &dyn Tables,
+    name: &ObjectName,
+    id: Option<VersionId>,
+    current: Option<(LogPosition, VersionRow)>,
+) -> Result<Option<FoundRow>, StorageError> {
+    let current = current.map(|(at, row)| FoundRow {
         table: Table::Objects,
         at,
         row,
@@ -257,12 +267,14 @@ impl Machine<'_> {
     /// without an id is deleted. Any other current version moves to the history.
     pub(crate) fn retire_current(&mut self, name: &ObjectName) -> Result<(), CommandError> {
         let versioning = bucket_info(&*self.tables, &name.bucket)?.versioning;
-        if versioning != Versioning::Enabled
-            && let Some(null) = find(&*self.tables, name, Some(VersionId::Null))?
-        {
-            self.drop_version(name, &null)?;
+        let mut current = machine::current(&*self.tables, name)?;
+        if versioning != Versioning::Enabled {
+            let null = current.take_if(|(at, row)| row.id(*at) == VersionId::Null);
+            if let Some(null) = find_beside(&*self.tables, name, Some(VersionId::Null), null)? {
+                self.drop_version(name, &null)?;
+            }
         }
-        if let Some((at, row)) = machine::current(&*self.tables, name)? {
+        if let Some((at, row)) = current {
             self.delete(Table::Objects, &keys::object(name, at))?;
             self.put_in_history(name, at, &row)?;
         }

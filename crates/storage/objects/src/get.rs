@@ -458,7 +458,18 @@ impl ObjectReader {
 
         // Once the status is sent, an unreadable object can only break the download.
         if let Some(part) = state.next_part().await? {
-            state.first = Some(state.fetch(part).await?);
+            let mut first = state.fetch(part).await?;
+            if is_small
+                && state.parts.is_empty()
+                && state.next_extent.is_none()
+                && state.spans.is_empty()
+            {
+                let frames = std::iter::from_fn(move || first.next_frame(&mut 0).map(Ok));
+                return Ok(ObjectBody {
+                    inner: Box::pin(stream::iter(frames)),
+                });
+            }
+            state.first = Some(first);
         }
 
         let mut parked = Parked::new(state);

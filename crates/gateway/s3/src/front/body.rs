@@ -127,7 +127,7 @@ impl CheckedBody {
         let (length, ended) = (self.length, outcome.clone());
         let algorithm = self.algorithm;
         let hash = self.hash.clone();
-        let bytes = try_unfold(self, move |mut body| {
+        let bytes = try_unfold(Box::new(self), move |mut body| {
             let ended = ended.clone();
             async move {
                 match body.next(&ended).await {

@@ -192,7 +192,11 @@ impl AccessLog {
         let ms = took.as_micros() as f64 / 1e3;
         let id = &*id;
         let caller = caller.as_deref();
-        let address = address.map(tracing::field::display);
+        let address = address.map(|address| {
+            let mut text = String::new();
+            crate::text::push_address(&mut text, address);
+            tracing::field::display(text)
+        });
         if is_routine {
             tracing::debug!(
                 target: "access",
@@ -257,7 +261,10 @@ async fn line(Layer { log, ids, next }: &Layer, mut request: Request) -> Respons
     let work = async { next.respond(request).await };
     let mut response = log.measure(logged, work, outcome).await;
     if let Ok(value) = HeaderValue::from_str(&id) {
-        response.headers_mut().insert(HEADER_REQUEST_ID, value);
+        response.headers_mut().insert(
+            const { http::HeaderName::from_static(HEADER_REQUEST_ID) },
+            value,
+        );
     }
     response
 }

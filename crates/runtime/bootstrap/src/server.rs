@@ -420,7 +420,10 @@ async fn serve_with(
                 Ok(()) => respond_to(&*router, request).await,
                 Err(refusal) => refusal.into_response(),
             };
-            *request_id.lock() = response.headers().get(HEADER_REQUEST_ID).cloned();
+            *request_id.lock() = response
+                .headers()
+                .get(const { http::HeaderName::from_static(HEADER_REQUEST_ID) })
+                .cloned();
             handling.store(false, Ordering::Relaxed);
             if lacks_interim || unread.get() && response.status().as_u16() >= 400 {
                 let close = HeaderValue::from_static("close");

@@ -63,6 +63,19 @@ pub fn decode(bytes: Vec<u8>) -> io::Result<String> {
     text.ok_or_else(|| invalid("it is not valid UTF-16".into()))
 }
 
+/// Appends an IP address. The log and the trace show one for each request, and `Display` is slow.
+pub fn push_address(text: &mut String, address: std::net::IpAddr) {
+    let std::net::IpAddr::V4(address) = address else {
+        return text.push_str(&address.to_string());
+    };
+    text.reserve(16);
+    for octet in address.octets() {
+        text.push_str(itoa::Buffer::new().format(octet));
+        text.push('.');
+    }
+    text.pop();
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

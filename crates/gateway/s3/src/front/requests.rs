@@ -24,6 +24,8 @@ const MAX_WAITING: usize = 10_000;
 #[derive(Default)]
 pub struct Requests {
     rings: Mutex<[Ring; 3]>,
+    /// Entries that have left a ring. New ones reuse the memory of their texts.
+    spare: Mutex<Vec<TracedRequest>>,
     /// Wall clock at the last request of each permanent key, in milliseconds.
     uses: Mutex<HashMap<String, u64>>,
     changes: Mutex<VecDeque<Authorship>>,
@@ -38,6 +40,26 @@ struct Ring {
 }
 
 impl Requests {
+    /// Returns an empty entry for [`Self::add`].
+    pub(super) fn blank(&self) -> TracedRequest {
+        let old = self.spare.lock().pop().unwrap_or_default();
+        let cleared = |mut text: String| {
+            text.clear();
+            text
+        };
+        TracedRequest {
+            id: cleared(old.id),
+            operation: cleared(old.operation),
+            bucket: cleared(old.bucket),
+            key: cleared(old.key),
+            user: cleared(old.user),
+            account: cleared(old.account),
+            access_key: cleared(old.access_key),
+            client: cleared(old.client),
+            ..TracedRequest::default()
+        }
+    }
+
     /// Adds a request.
     pub fn add(&self, request: TracedRequest) {
         let nth = match request.status {
@@ -48,7 +70,8 @@ impl Requests {
         let request = Arc::new(request);
         let ring = &mut self.rings.lock()[nth];
         if ring.entries.len() == SIZES[nth] {
-            ring.entries.pop_front();
+            let old = ring.entries.pop_front().and_then(Arc::into_inner);
+            self.spare.lock().extend(old);
         }
         ring.entries.push_back(request);
         ring.count += 1;

@@ -82,7 +82,7 @@ pub(super) fn record(
     result: &mut Result<Response>,
 ) {
     let mut request = describe(front, parts, audit);
-    request.id = id.into();
+    request.id += id;
     request.duration_ms = front.clock.monotonic().saturating_sub(begun).as_secs_f64() * 1e3;
     if !request.access_key.is_empty() {
         front
@@ -135,15 +135,12 @@ fn describe(front: &S3Service, parts: &Parts, audit: &AuditContext) -> TracedReq
     } else {
         ""
     });
-    let mut request = TracedRequest {
-        time_ms: front.clock.wall_ms(),
-        operation: name.strip_prefix("s3.").unwrap_or(name).into(),
-        client: Origin::of(front, parts)
-            .peer
-            .map(|peer| peer.to_canonical().to_string())
-            .unwrap_or_default(),
-        ..TracedRequest::default()
-    };
+    let mut request = front.requests.blank();
+    request.time_ms = front.clock.wall_ms();
+    request.operation += name.strip_prefix("s3.").unwrap_or(name);
+    if let Some(peer) = Origin::of(front, parts).peer {
+        bootstrap::text::push_address(&mut request.client, peer.to_canonical());
+    }
     let host = parts
         .headers
         .get(http::header::HOST)
@@ -151,18 +148,18 @@ fn describe(front: &S3Service, parts: &Parts, audit: &AuditContext) -> TracedReq
     let domain = front.settings.domain.as_deref();
     match Address::parse(parts.uri.path(), host.unwrap_or_default(), domain) {
         Ok(Address::Object(bucket, key)) => {
-            request.bucket = bucket.as_str().into();
-            request.key = String::from_utf8_lossy(key.as_bytes()).into_owned();
+            request.bucket += bucket.as_str();
+            request.key += &key.text();
         }
         Ok(Address::Bucket(bucket)) => {
-            request.bucket = bucket.as_str().into();
+            request.bucket += bucket.as_str();
             request.key = audit.form_key.get().cloned().unwrap_or_default();
         }
         Ok(Address::Service) | Err(_) => {}
     }
     if let Some((caller, key, _)) = audit.caller.get() {
-        request.user = caller.name();
-        request.account = caller.account().unwrap_or_default().into();
+        request.user += &caller.name();
+        request.account += caller.account().unwrap_or_default();
         request.access_key.clone_from(key);
     }
     request

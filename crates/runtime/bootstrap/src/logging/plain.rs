@@ -4,7 +4,7 @@
 //! span, which together would cost a seventh of a small request.
 
 use std::cell::RefCell;
-use std::fmt::{self, Debug};
+use std::fmt::{self, Debug, Write as _};
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use tracing::field::{Field, Visit};
@@ -22,29 +22,29 @@ impl<S: Subscriber + for<'a> LookupSpan<'a>> FormatEvent<S, DefaultFields> for P
         mut out: Writer<'_>,
         event: &Event<'_>,
     ) -> fmt::Result {
-        write_time(&mut out)?;
+        let mut line = Line(String::with_capacity(512));
+        write_time(&mut line);
         let about = event.metadata();
         let level = about.level().as_str();
-        write_all(&mut out, &[&"      "[level.len()..], level, " "])?;
+        line.push([&"      "[level.len()..], level, " "]);
         if let Some(id) = api::request_id::current() {
-            write!(out, "request{{id={id:?}}}: ")?;
+            write!(line.0, "request{{id={id:?}}}: ")?;
         }
-        write_all(&mut out, &[about.target(), ":"])?;
+        line.push([about.target(), ":"]);
 
         if about.fields().field("message").is_some() {
             // The library escapes the control characters of messages.
-            out.write_str(" ")?;
+            write!(out, "{} ", line.0)?;
             context.format_fields(out.by_ref(), event)?;
         } else {
-            let mut fields = Fields(out.by_ref(), Ok(()));
-            event.record(&mut fields);
-            fields.1?;
+            event.record(&mut line);
+            out.write_str(&line.0)?;
         }
         out.write_str("\n")
     }
 }
 
-fn write_time(out: &mut Writer<'_>) -> fmt::Result {
+fn write_time(line: &mut Line) {
     thread_local! {
         /// The last second, and its text.
         static LAST: RefCell<(Option<u64>, [u8; 20])> = RefCell::default();
@@ -58,21 +58,46 @@ fn write_time(out: &mut Writer<'_>) -> fmt::Result {
                 &domain::timestamp::rfc3339(now.as_secs() * 1000).as_bytes()[..20],
             );
         }
-        out.write_str(str::from_utf8(text).unwrap_or_default())
-    })?;
-    write!(out, "{:06}Z", now.subsec_micros())
+        line.push([str::from_utf8(text).unwrap_or_default()]);
+    });
+    // The leading 1 keeps the zeros.
+    line.push([
+        &itoa::Buffer::new().format(1_000_000 + now.subsec_micros())[1..],
+        "Z",
+    ]);
 }
 
-fn write_all(out: &mut Writer<'_>, parts: &[&str]) -> fmt::Result {
-    parts.iter().try_for_each(|part| out.write_str(part))
+struct Line(String);
+
+impl Line {
+    fn push<const N: usize>(&mut self, parts: [&str; N]) {
+        for part in parts {
+            self.0.push_str(part);
+        }
+    }
 }
 
-struct Fields<'a>(Writer<'a>, fmt::Result);
-
-impl Visit for Fields<'_> {
+/// The special cases write the same text as `Debug`, with less work.
+impl Visit for Line {
     fn record_debug(&mut self, field: &Field, value: &dyn Debug) {
-        let named = write_all(&mut self.0, &[" ", field.name(), "="]);
-        self.1 = self.1.and(named).and(write!(self.0, "{value:?}"));
+        self.push([" ", field.name(), "="]);
+        // If a value fails to format itself, the other fields are still of use.
+        write!(self.0, "{value:?}").ok();
+    }
+
+    fn record_u64(&mut self, field: &Field, value: u64) {
+        self.push([" ", field.name(), "=", itoa::Buffer::new().format(value)]);
+    }
+
+    fn record_str(&mut self, field: &Field, value: &str) {
+        if value
+            .bytes()
+            .all(|byte| matches!(byte, b'#'..=b'[' | b']'..=b'~'))
+        {
+            self.push([" ", field.name(), "=\"", value, "\""]);
+        } else {
+            self.record_debug(field, &value);
+        }
     }
 }
 
@@ -86,6 +111,9 @@ mod tests {
     fn lines_equal_those_of_the_library() {
         let log = || {
             tracing::info!(target: "a", name = "a\"\n", none = None::<u8>, path = %"/", ms = 1.0);
+            for ch in '\0'..'\u{100}' {
+                tracing::info!(text = ch.to_string(), number = u64::from(ch));
+            }
             tracing::error!(status = 5, "red \x1b[31m");
         };
         let file = tempfile::NamedTempFile::new().unwrap();
@@ -101,6 +129,6 @@ mod tests {
         let text = std::fs::read_to_string(&file).unwrap();
         let text = text.replace(|ch: char| ch.is_ascii_digit(), "0");
         let lines: Vec<_> = text.lines().collect();
-        assert_eq!(lines[..2], lines[2..]);
+        assert_eq!(lines[..258], lines[258..]);
     }
 }

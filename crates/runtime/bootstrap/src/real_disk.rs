@@ -211,6 +211,9 @@ impl RealFile {
     fn read_directly(&self, out: &mut [u8], offset: u64) -> io::Result<()> {
         let file = open_directly(&self.file, OpenOptions::new().read(true))?;
         let start = (offset % BLOCK as u64) as usize;
+        if (start | out.len() | out.as_ptr().addr()).is_multiple_of(BLOCK) {
+            return file.read_exact_at(out, offset);
+        }
         let end = start + out.len();
 
         let blocks = api::pages::aligned(end.next_multiple_of(BLOCK), |blocks| {

@@ -12,6 +12,7 @@
 use std::collections::{HashMap, VecDeque};
 use std::ops::Range;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use api::chunk_store::ChunkPart;
 use bytes::Bytes;
@@ -43,6 +44,8 @@ pub struct Verified {
     /// Its length in bytes.
     length: u32,
     blocks: Arc<[Crc32c]>,
+    /// A bit for each block that was read. Clones share it.
+    read: Arc<AtomicU64>,
 }
 
 /// A part of a verified chunk.
@@ -102,6 +105,7 @@ impl Verified {
             crc: Crc32c(0),
             length: bytes.len() as u32,
             blocks,
+            read: Arc::default(),
         };
         known.crc = known.join(0..known.length);
         known
@@ -127,6 +131,7 @@ impl Verified {
             crc,
             length,
             blocks: blocks.collect(),
+            read: Arc::default(),
         };
         let is_complete = known.blocks.len() == (length as usize).div_ceil(BLOCK_BYTES);
         (is_complete && known.join(0..length) == crc).then_some(known)
@@ -139,6 +144,15 @@ impl Verified {
             let block = self.blocks[start as usize / BLOCK_BYTES];
             crc.join(block, (self.length - start).min(BLOCK_BYTES as u32))
         })
+    }
+
+    /// Notes that the blocks in `covering` are read. Returns whether that is new for one of them.
+    pub fn note_read(&self, covering: Range<u32>) -> bool {
+        let blocks = covering
+            .step_by(BLOCK_BYTES)
+            .map(|start| start / BLOCK_BYTES as u32);
+        let bits = blocks.fold(0, |bits, block| bits | 1_u64.unbounded_shl(block));
+        self.read.fetch_or(bits, Ordering::Relaxed) & bits != bits
     }
 
     /// Returns the range of all blocks that overlap `part`; `None` if the chunk is shorter.

@@ -59,6 +59,15 @@ pub enum ChunkRead {
     Bytes(Bytes),
 }
 
+/// What a read does with the page cache.
+#[derive(Clone, Copy)]
+pub enum Cache {
+    /// Reads from it, and adds what it lacks.
+    Fill,
+    /// Reads from the disk, if the chunk has a file of its own.
+    Bypass,
+}
+
 /// The ids of chunk files. Taking the next one may wait for the disk.
 pub type FileIds = Box<dyn Iterator<Item = io::Result<ChunkId>> + Send>;
 
@@ -408,13 +417,16 @@ impl Layout {
     }
 
     /// Returns bytes `range` of the chunk's file, unverified.
-    pub fn read_range(&self, id: ChunkId, range: Range<u32>) -> io::Result<Bytes> {
+    pub fn read_range(&self, id: ChunkId, range: Range<u32>, cache: Cache) -> io::Result<Bytes> {
         if let Some(bytes) = self.segments.read_range(id, range.clone())? {
             return Ok(bytes);
         }
         let file = self.disk.open(&self.path(id))?;
         limit_read_ahead(&*file, &range);
-        pages::filled(range.len(), |bytes| file.read_at(bytes, range.start.into()))
+        pages::filled(range.len(), |bytes| match cache {
+            Cache::Fill => file.read_at(bytes, range.start.into()),
+            Cache::Bypass => file.read_uncached_at(bytes, range.start.into()),
+        })
     }
 
     /// Opens the chunk's own file, if there is one.

@@ -40,6 +40,7 @@ use crate::blocks::{BLOCK_BYTES, Blocks, Verified, VerifiedPart};
 use crate::budget::{Budget, Share};
 use crate::error::OpenError;
 use crate::free_space::Purpose;
+use crate::layout::Cache;
 use crate::options::Options;
 use crate::store::{Callback, FilesStore};
 
@@ -56,6 +57,10 @@ const CLOSE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Number of locks for chunks. It is much larger than the number of operations that a disk can run
 /// at once.
 const LOCKS: usize = 1024;
+
+/// The first read of this many bytes bypasses the page cache, and only a second one fills it. Most
+/// large objects are read once. The cache would double their work, and lose the metadata to them.
+const DIRECT_FROM: usize = 1 << 20;
 
 /// Maximum number of ids that one `stat` over HTTP may ask for.
 pub const MAX_STAT_IDS: usize = 4096;
@@ -328,6 +333,7 @@ impl Node {
 
         let bytes = self.get(id, Some(crc)).await?;
         let known = Verified::new(&bytes);
+        known.note_read(0..bytes.len() as u32);
         let found = known.covering(&range).and_then(|covering| {
             let read = bytes.slice(covering.start as usize..covering.end as usize);
             known.cut(&read, covering, &range)
@@ -402,10 +408,15 @@ impl Node {
         };
         let share = self.shared.reads.take(covering.len() as u64)?;
         let place = covering.clone();
-        // Another thread would cost more than the read.
-        let found = match self.shared.store.read_cached_range(id, &place) {
-            Some(bytes) => Some(bytes),
-            None => self.job(move |store| store.read_range(id, place)).await?,
+        let found = if known.note_read(place.clone()) && place.len() >= DIRECT_FROM {
+            self.job(move |store| store.read_range(id, place, Cache::Bypass))
+                .await?
+        } else if let Some(bytes) = self.shared.store.read_cached_range(id, &place) {
+            // Another thread would cost more than the read.
+            Some(bytes)
+        } else {
+            self.job(move |store| store.read_range(id, place, Cache::Fill))
+                .await?
         };
         Ok(found.and_then(|bytes| {
             let bytes = Bytes::from_owner(Lent {

@@ -44,7 +44,7 @@ use crate::device::Device;
 use crate::error::{DiskError, OpenError};
 use crate::free_space::{FreeSpace, Purpose};
 use crate::id_map::IdMap;
-use crate::layout::{ChunkRead, Layout};
+use crate::layout::{Cache, ChunkRead, Layout};
 use crate::options::Options;
 use crate::poison::Poison;
 use crate::stamp::StampFile;
@@ -357,10 +357,15 @@ impl FilesStore {
     }
 
     /// Returns bytes `range` of the chunk, unverified; `None` if they cannot be read.
-    pub fn read_range(&self, id: ChunkId, range: Range<u32>) -> Result<Option<Bytes>, ChunkError> {
+    pub fn read_range(
+        &self,
+        id: ChunkId,
+        range: Range<u32>,
+        cache: Cache,
+    ) -> Result<Option<Bytes>, ChunkError> {
         self.identity()?;
         // The caller reads the whole chunk to find the reason.
-        Ok(self.layout.read_range(id, range).ok())
+        Ok(self.layout.read_range(id, range, cache).ok())
     }
 
     /// Stores the checksums of a chunk's blocks with its file, unless the store is poisoned.

@@ -375,6 +375,24 @@ async fn parts_of_a_verified_chunk_are_compared_block_by_block() {
 }
 
 #[tokio::test]
+async fn only_the_second_read_of_a_long_range_fills_the_page_cache() {
+    for (range, expected) in [(1 << 20..2 << 20, [1, 1, 0]), (0..1000, [1, 0, 0])] {
+        let disk = SimDisk::new(1);
+        let node = node_on(&disk, no_reserve()).await;
+        let (id, crc, bytes) = chunk(testkit::entropy::random_bytes(&mut 1, 2 << 20));
+        node.put(id, crc, bytes.clone()).await.unwrap();
+        disk.drop_cache(&crate::support::path_of(Path::new(HOME), id))
+            .unwrap();
+        for seeks in expected {
+            let before = disk.seeks();
+            let part = node.get_range(id, crc, range.clone()).await.unwrap();
+            assert!(part.bytes == bytes[range.start as usize..range.end as usize]);
+            assert_eq!(disk.seeks() - before, seeks, "{range:?}");
+        }
+    }
+}
+
+#[tokio::test]
 async fn put_replaces_corrupt_copy() {
     let disk = SimDisk::new(1);
     let node = node_on(&disk, no_reserve()).await;

@@ -239,6 +239,12 @@ impl Run<'_> {
                 self.row(Row::FirstGet, once.clone(), &large).await?;
             }
             if self.wants_any(&[Row::LargeGet]) {
+                // kvfs caches a long range at its second read.
+                let again = Load {
+                    objects: large.clone(),
+                    ..once.clone()
+                };
+                again.run(&self.store.endpoint).await?;
                 self.row(Row::LargeGet, self.load(Get, LARGE, 8), &large)
                     .await?;
             }

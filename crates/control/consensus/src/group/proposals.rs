@@ -16,7 +16,7 @@
 //! disk, all writers return much earlier. On a fast disk, most of the time is spent on serving the
 //! writers. Then three quarters of them are enough. The entry waits for the rest only while
 //! proposals keep arriving, and at most as long as an entry takes. It is sent when none arrives for
-//! a quarter of that time.
+//! a quarter of that time. If that is below [`MIN_WAIT`], it does not wait at all.
 //!
 //! Some writers pause between two commits. After a wait in which no proposal arrived, the next
 //! entry does not wait. After a second such wait, the next three do not, then seven, up to
@@ -62,6 +62,9 @@ const MAX_UNAWAITED: u32 = 63;
 /// Upper limit for the measured time of an entry. After an outage, the next entry must not wait for
 /// writers that have gone.
 const MAX_ENTRY_TIME: Duration = Duration::from_secs(1);
+
+/// Timers round up to this. A shorter wait could then cost more than the entry that it saves.
+const MIN_WAIT: Duration = Duration::from_millis(1);
 
 /// Commands of one proposal, and the channel for their replies.
 pub(crate) struct Proposal {
@@ -253,7 +256,7 @@ impl Gathered {
             return;
         }
         let max_wait = took.min(MAX_ENTRY_TIME) / 4;
-        self.expected = (count > 1).then(|| Expected {
+        self.expected = (count > 1 && max_wait >= MIN_WAIT).then(|| Expected {
             count,
             since: Instant::now(),
             max_wait,
@@ -384,10 +387,10 @@ mod tests {
     async fn entry_waits_for_most_writers_only_if_they_are_slow() {
         for (came, passed_us, entry, waits) in [
             (16, 0, 16, false),
-            (12, 400, 12, false),
-            (14, 400, 14, false),
+            (12, 4000, 12, false),
+            (14, 4000, 14, false),
             (12, 0, 12, true),
-            (11, 400, 11, true),
+            (11, 4000, 11, true),
         ] {
             let (sender, mut queue) = mpsc::channel(QUEUE);
             for _ in 0..came {
@@ -400,7 +403,7 @@ mod tests {
                 assert!(sender.try_send(proposal).is_ok());
             }
             let mut gathered = Gathered::default();
-            gathered.expect(16, Duration::from_micros(4 * 300));
+            gathered.expect(16, Duration::from_micros(4 * 3000));
             tokio::time::advance(Duration::from_micros(passed_us)).await;
             let begun = Instant::now();
             assert!(gathered.fill(&mut queue).await);
@@ -488,6 +491,15 @@ mod tests {
             "{:?}",
             begun.elapsed()
         );
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn fast_entries_do_not_wait() {
+        for (entry_ms, waits) in [(3, false), (4, true)] {
+            let mut gathered = Gathered::default();
+            gathered.expect(16, Duration::from_millis(entry_ms));
+            assert_eq!(gathered.expected.is_some(), waits);
+        }
     }
 
     /// A single writer never waits: each proposal takes as long as its entry.

@@ -9,8 +9,9 @@ use std::time::Duration;
 /// Maximum number of parts in flight. Each has a connection of its own.
 const MAX_PARTS: usize = 16;
 
-/// No further part is requested while this many bytes are in flight. It matters for stripes.
-const MAX_BYTES: usize = 16 << 20;
+/// No further part is requested while this many bytes are in flight. It matters for stripes, which
+/// count with their parity. With two of them, a hard disk seeks while another one reads.
+const MAX_BYTES: usize = 48 << 20;
 
 /// A shorter wait of the client is not worth more memory.
 const NOTICED: Duration = Duration::from_millis(1);

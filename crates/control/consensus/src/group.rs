@@ -257,7 +257,8 @@ impl Group {
     fn voter_below(&self, level: u32) -> Option<u64> {
         let metrics = self.inner.raft.metrics();
         let now = metrics.borrow_watched();
-        let mut others = now.membership_config.voter_ids().filter(|id| *id != now.id);
+        let sets = now.membership_config.membership().get_joint_config();
+        let mut others = sets.iter().flatten().copied().filter(|id| *id != now.id);
         others.find(|id| self.inner.followers.level(*id) < level)
     }
 

@@ -388,21 +388,15 @@ impl Core {
         found: query::FoundRow,
         with_body: bool,
     ) -> Result<FoundVersion, MetaError> {
-        let body = if found.row.info.is_marker || !with_body {
-            None
+        let (body, first) = if found.row.info.is_marker || !with_body {
+            (None, None)
         } else {
-            let body = query::body(tables, found.row.object.body)?;
-            Some(body.ok_or_else(|| MetaError::Failed {
+            let layout = self.layout_at(tables, tables.cluster()?.map_or(0, |row| row.epoch))?;
+            let stored = query::body_with_extent(tables, &layout, found.row.object.body, 0)?;
+            let (body, first) = stored.ok_or_else(|| MetaError::Failed {
                 reason: format!("the version at {} points at no body", found.at),
-            })?)
-        };
-        let first = match &body {
-            None => None,
-            Some(_) => {
-                let layout =
-                    self.layout_at(tables, tables.cluster()?.map_or(0, |row| row.epoch))?;
-                query::extent(tables, &layout, found.row.object.body, 0)?
-            }
+            })?;
+            (Some(body), first)
         };
         Ok(FoundVersion {
             index: tables.index(),

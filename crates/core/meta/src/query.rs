@@ -10,8 +10,9 @@ use domain::level::LOWEST_LEVEL;
 use domain::located::{LocatedChunk, LocatedExtent, LocatedShard, LocatedStripe};
 use domain::policy::StoragePolicy;
 use domain::record::{
-    BodyKind, BucketRow, ChunkRef, ChunkRow, ClusterRow, Extent, HoldingRow, MAX_EXTENT_CHUNKS,
-    ObjectName, ObjectRow, RepairRow, Replica, ScanRow, ShardRow, StripeRow, UnitRow,
+    BodyKind, BodyRow, BucketRow, ChunkRef, ChunkRow, ClusterRow, Extent, HoldingRow,
+    MAX_EXTENT_CHUNKS, ObjectName, ObjectRow, RepairRow, Replica, ScanRow, ShardRow, StripeRow,
+    UnitRow,
 };
 use domain::repair::{self, Rank};
 use domain::secret::{CredentialRow, UrlKeyRow};
@@ -245,16 +246,26 @@ pub fn extent(
     id: LogPosition,
     index: u32,
 ) -> Result<Option<LocatedExtent>, StorageError> {
+    Ok(body_with_extent(tables, layout, id, index)?.and_then(|(_, extent)| extent))
+}
+
+/// Returns a body together with its [`extent`], which is usually in the same row.
+pub fn body_with_extent(
+    tables: &dyn Tables,
+    layout: &Layout,
+    id: LogPosition,
+    index: u32,
+) -> Result<Option<(BodyRow, Option<LocatedExtent>)>, StorageError> {
     let Some((body, value)) = machine::extent(tables, id, index)? else {
-        return Ok(None);
+        return Ok(machine::body(tables, id)?.map(|body| (body, None)));
     };
     let extent = match body.kind {
         BodyKind::Chunks => CodedExtent::Copies(decode::<Extent>(Table::Extents, &value)?.chunks),
         BodyKind::Stripes(_) => machine::decode_coded(&value)?,
         // Readers get the bodies of the parts, and ask for their extents.
-        BodyKind::Parts => return Ok(None),
+        BodyKind::Parts => return Ok(Some((body, None))),
     };
-    Ok(Some(match extent {
+    let located = match extent {
         CodedExtent::Copies(chunks) => {
             let chunks = chunks.into_iter();
             let located = chunks.map(|chunk| locate_chunk(tables, layout, body.class, chunk));
@@ -265,7 +276,8 @@ pub fn extent(
             let located = stripes.map(|stripe| locate_stripe(tables, layout, body.class, stripe));
             LocatedExtent::Stripes(located.collect::<Result<_, _>>()?)
         }
-    }))
+    };
+    Ok(Some((body, Some(located))))
 }
 
 fn locate_chunk(

@@ -32,7 +32,9 @@ impl SoleVoter {
         let metrics = raft.metrics();
         let now = metrics.borrow_watched();
         let members = now.membership_config.membership();
-        let is_alone = members.voter_ids().eq([now.id]) && members.nodes().count() == 1;
+        let sets = members.get_joint_config();
+        let is_alone = matches!(&sets[..], [voters] if voters.iter().eq([&now.id]))
+            && members.nodes().count() == 1;
         (is_alone && now.state.is_leader()).then_some(now.current_term)
     }
 

@@ -109,7 +109,10 @@ fn three(text: &str, separator: char) -> Option<[i64; 3]> {
 /// Parses digits, without a sign.
 fn number(text: &str) -> Option<i64> {
     let digits = (1..=9).contains(&text.len()) && text.bytes().all(|byte| byte.is_ascii_digit());
-    digits.then(|| text.parse().ok())?
+    digits.then(|| {
+        text.bytes()
+            .fold(0, |sum, byte| sum * 10 + i64::from(byte - b'0'))
+    })
 }
 
 fn seconds([year, month, day]: [i64; 3], [hour, minute, second]: [i64; 3]) -> Option<i64> {

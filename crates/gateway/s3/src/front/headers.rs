@@ -108,7 +108,7 @@ pub(super) fn with_query<'h>(headers: &'h HeaderMap, query: &str) -> Result<Cow<
     }
 
     // Some SDKs send a header for each option that is not set.
-    for name in sent.keys() {
+    for (name, _) in sent.iter().filter(|(_, value)| value.is_empty()) {
         let begins = |start: &&str| name.as_str().starts_with(start);
         let is_empty = || sent.get_all(name).iter().all(HeaderValue::is_empty);
         if is_empty() && begins(&"x-amz-") && !NEVER_DROPPED.iter().any(begins) {

@@ -281,9 +281,12 @@ pub fn identify(
     let routes = || {
         ROUTES
             .iter()
-            .filter(|route| route.0 == *method && route.1 == on)
+            .filter(|route| route.1 == on && route.0 == *method)
     };
-    let selected = routes().find(|route| pairs.iter().any(|(name, _)| name == route.2));
+    let is_selected = |selecting: &str| pairs.iter().any(|(name, _)| name == selecting);
+    let selected = pairs
+        .first()
+        .and_then(|_| routes().find(|route| is_selected(route.2)));
     let Some(route) = selected.or_else(|| routes().find(|route| route.2.is_empty())) else {
         return Err(match pairs.first() {
             Some((name, _)) => unknown(method, name),

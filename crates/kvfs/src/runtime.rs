@@ -9,7 +9,12 @@ const END_WITHIN: Duration = Duration::from_secs(2);
 
 /// Runs `work` in a new runtime, and then ends all tasks that it has left.
 pub fn block_on<T>(work: impl Future<Output = Result<T>>) -> Result<T> {
-    let runtime = tokio::runtime::Builder::new_multi_thread()
+    let mut builder = tokio::runtime::Builder::new_multi_thread();
+    // A woken task would run next, so the tasks that send frames and proposals would find only one.
+    // Without that, three servers serve an eighth more puts.
+    #[cfg(tokio_unstable)]
+    builder.disable_lifo_slot();
+    let runtime = builder
         .enable_all()
         .build()
         .context("starting the runtime")?;

@@ -344,6 +344,7 @@ impl Segments {
             let segments = self.clone();
             self.disk.spawn(Box::new(move || {
                 while !segments.queue.end_job() {
+                    segments.queue.yield_to_writers();
                     segments.write_waiting();
                 }
             }));

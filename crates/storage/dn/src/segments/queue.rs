@@ -23,6 +23,8 @@ struct QueueState {
     waiting: VecDeque<(Change, Done)>,
     /// Whether a job is going to write them.
     has_job: bool,
+    /// Whether the last batch had several changes.
+    was_shared: bool,
 }
 
 impl Queue {
@@ -48,6 +50,15 @@ impl Queue {
         !state.has_job
     }
 
+    /// Lets the threads that have further changes run first, if there are several writers. That
+    /// costs nothing on an idle core, and saves syncs on a busy one.
+    pub fn yield_to_writers(&self) {
+        let was_shared = self.0.lock().was_shared;
+        if was_shared {
+            std::thread::yield_now();
+        }
+    }
+
     /// Takes waiting changes until a batch is full.
     pub fn next_batch(&self, max_bytes: usize) -> (Vec<Change>, Vec<Done>) {
         let (mut changes, mut callers, mut bytes) = (Vec::new(), Vec::new(), 0);
@@ -60,6 +71,7 @@ impl Queue {
             changes.push(change);
             callers.push(done);
         }
+        state.was_shared = changes.len() > 1;
         (changes, callers)
     }
 }

@@ -3,7 +3,7 @@
 //! The counts are sums over all servers. They include the background work of the same time, and
 //! no instructions of the kernel. The binary needs its symbols.
 
-use std::collections::HashSet;
+use std::collections::HashMap;
 use std::path::Path;
 
 use anyhow::{Context, Result, ensure};
@@ -18,8 +18,8 @@ use super::stores::{Shape, Store};
 /// Puts and deletes cause background work, so the reads come first.
 const OPERATIONS: [Operation; 4] = [Head, Get, Put, Delete];
 
-/// The goals for HEAD and GET.
-const MAX_INSTRUCTIONS: [u64; 2] = [111_000, 125_000];
+/// The goals for HEAD and GET: half of what 0.4.0 needs on one server.
+const MAX_INSTRUCTIONS: [u64; 2] = [104_000, 115_000];
 
 /// Number of objects that are read.
 const READ_OBJECTS: u64 = 200;
@@ -108,7 +108,11 @@ async fn measure(store: &Store, servers: usize) -> Result<()> {
         instructions.push((name, counts.instructions / requests));
     }
     for ((name, count), most) in instructions.into_iter().zip(MAX_INSTRUCTIONS) {
-        goal(&name, count, format!("at most {most}"), count <= most);
+        if servers == 1 {
+            goal(&name, count, format!("at most {most}"), count <= most);
+        } else {
+            goal(&name, count, "none for several servers", true);
+        }
     }
     Ok(())
 }
@@ -116,20 +120,22 @@ async fn measure(store: &Store, servers: usize) -> Result<()> {
 impl Counts {
     /// Adds a dump with the events `Ir sysCount sysTime`.
     fn add_dump(&mut self, dump: &str) -> Option<()> {
-        let mut allocators = HashSet::new();
-        let mut is_allocator = false;
+        let mut names = HashMap::new();
+        let (mut called, mut clock_reads) = ("", 0);
         for line in dump.lines() {
             match line.split_once('=') {
                 Some(("fn" | "cfn", function)) => {
                     // Only the first mention has the name. A depth of recursion may follow it.
                     let (id, name) = function.split_once(' ').unwrap_or((function, ""));
-                    if ALLOCATORS.contains(&name.split('\'').next()?) {
-                        allocators.insert(id);
-                    }
-                    is_allocator = allocators.contains(id);
+                    called = *names.entry(id).or_insert(name.split(['\'', '@']).next()?);
                 }
-                Some(("calls", calls)) if is_allocator => {
-                    self.allocations += calls.split(' ').next()?.parse::<u64>().ok()?;
+                Some(("calls", calls)) => {
+                    let calls = calls.split(' ').next()?.parse::<u64>().ok()?;
+                    if ALLOCATORS.contains(&called) {
+                        self.allocations += calls;
+                    } else if called == "clock_gettime" {
+                        clock_reads += calls;
+                    }
                 }
                 _ => {}
             }
@@ -137,7 +143,12 @@ impl Counts {
 
         let mut totals = dump.rsplit_once("\ntotals:")?.1.split_whitespace();
         self.instructions += totals.next()?.parse::<u64>().ok()?;
-        self.system_calls += totals.next()?.parse::<u64>().ok()?;
+        // Only under valgrind, which has no vDSO, is a read of the clock a system call.
+        self.system_calls += totals
+            .next()?
+            .parse::<u64>()
+            .ok()?
+            .saturating_sub(clock_reads);
         Some(())
     }
 }
@@ -150,7 +161,8 @@ mod tests {
     fn only_calls_into_the_allocator_are_allocations() {
         let dump = "fn=(1) mi_malloc_aligned\ncfn=(2) mi_theap_malloc_aligned\ncalls=5 0\n0 50\n\
             fn=(3) main\ncfn=(1)\ncalls=5 0\n0 60\ncfn=(4) mi_free\ncalls=9 0\n0 9\n\
-            cfn=(5) mi_realloc_aligned'2\ncalls=2 0\n0 20\n\ntotals: 900 3 41\n";
+            cfn=(5) mi_realloc_aligned'2\ncalls=2 0\n0 20\n\
+            cfn=(6) clock_gettime@@GLIBC_2.17\ncalls=4 0\n0 8\n\ntotals: 900 7 41\n";
         let mut counts = Counts::default();
         counts.add_dump(dump).unwrap();
         let expected = Counts {

@@ -18,16 +18,17 @@
 //! A backup of several pieces ends with one more chunk, its index, which lists them. The nodes only
 //! store the id of the index, so their lists do not grow with the store.
 //!
-//! This needs about four times the memory of a piece, which is 32 MiB.
+//! This needs the memory of a piece, which is 8 MiB, and four times as much with encryption.
 
 use std::sync::Arc;
 use std::time::Duration;
 
+use api::pages::Gathered;
 use api::pass::Share;
 use api::{ChunkStore, MetaError, disk};
 use bootstrap::BackupKey;
 use bootstrap::backup_key::{OVERHEAD_BYTES, PieceId};
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 use consensus::snapshot::SpooledStream;
 use datapath::{Connect, LateAck, Nodes, WriteRequest};
 use domain::backup::BackupInfo;
@@ -114,31 +115,36 @@ pub(crate) async fn write(core: &Core, copies: u8) -> Result<LogPosition, MetaEr
 /// The stream of a backup, in pieces.
 struct Pieces {
     stream: SpooledStream,
-    rest: BytesMut,
-    has_ended: bool,
+    /// The part of the last block that no piece has yet.
+    rest: Bytes,
 }
 
 impl Pieces {
     fn new(stream: SpooledStream) -> Self {
         Self {
             stream,
-            rest: BytesMut::new(),
-            has_ended: false,
+            rest: Bytes::new(),
         }
     }
 
     /// Returns the next piece, and whether it is the last one.
     async fn next(&mut self) -> Result<(Bytes, bool), MetaError> {
-        // One more byte shows that this is not the last piece.
-        while !self.has_ended && self.rest.len() <= PIECE_BYTES {
+        let mut piece = Gathered::new(PIECE_BYTES);
+        loop {
+            piece.push(
+                &self
+                    .rest
+                    .split_to(self.rest.len().min(PIECE_BYTES - piece.len())),
+            );
+            // One more byte shows that this is not the last piece.
+            if !self.rest.is_empty() {
+                return Ok((piece.finish(), false));
+            }
             match self.stream.next_block().await.map_err(failed)? {
-                Some(block) => self.rest.extend_from_slice(&block),
-                None => self.has_ended = true,
+                Some(block) => self.rest = block,
+                None => return Ok((piece.finish(), true)),
             }
         }
-
-        let piece = self.rest.split_to(self.rest.len().min(PIECE_BYTES));
-        Ok((piece.freeze(), self.rest.is_empty()))
     }
 }
 

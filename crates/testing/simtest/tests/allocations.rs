@@ -16,10 +16,10 @@ use simtest::server_client::ServerClient;
 
 /// The maximum allocations of a request, with one server and with three.
 const LIMITS: [(Method, [u64; 2]); 4] = [
-    (Method::PUT, [955, 1920]),
-    (Method::HEAD, [393, 427]),
-    (Method::GET, [440, 481]),
-    (Method::DELETE, [638, 1336]),
+    (Method::PUT, [900, 1775]),
+    (Method::HEAD, [377, 406]),
+    (Method::GET, [434, 470]),
+    (Method::DELETE, [580, 1195]),
 ];
 
 /// Number of requests of each kind to each server.

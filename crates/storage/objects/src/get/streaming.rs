@@ -1,0 +1,393 @@
+//! Sends the pieces of an object in order, and reads the next ones at the pace of its client.
+
+use std::collections::VecDeque;
+use std::ops::Range;
+use std::sync::Arc;
+use std::time::Duration;
+
+use api::metadata::FoundExtent;
+use api::{Query, request_id};
+use bytes::Bytes;
+use domain::packets;
+use domain::version::PartRef;
+use futures_util::stream;
+use parking_lot::Mutex;
+use tokio::task::JoinHandle;
+use tokio::time::{Instant, timeout};
+
+use super::{ObjectBody, ObjectReader};
+use crate::error::ObjectError;
+use crate::memory::{FAST_READ_WITHIN, PIECE_BYTES, SHORT_PIECE_BYTES, SMALL_BYTES};
+use crate::parts::{BodySpan, Wanted, WantedPart, parts_of, spans_of};
+use crate::paused::{Parked, Piece};
+use crate::source::{Buffers, Source};
+use crate::window::Window;
+
+impl ObjectReader {
+    /// Returns `range` of the bytes that the nodes have. `parts` have their stored lengths.
+    pub(crate) async fn read_stored(
+        &self,
+        parts: Vec<PartRef>,
+        range: Range<u64>,
+    ) -> Result<ObjectBody, ObjectError> {
+        let is_small = range.end - range.start <= SMALL_BYTES;
+        let found = &self.found;
+        let spans = spans_of(parts, 0, &range).collect();
+        let source = Source {
+            objects: self.objects.clone(),
+            name: self.request.name.clone(),
+            read_quorum: self.request.read_quorum,
+            is_small,
+            _guard: self.guard.clone(),
+            request_id: request_id::current(),
+            moved: Mutex::default(),
+        };
+
+        let mut state = Streaming {
+            source: Arc::new(source),
+            range,
+            parts: VecDeque::new(),
+            next_extent: None,
+            spans,
+            first: None,
+            ahead: VecDeque::new(),
+            window: Window::default(),
+            piece: None,
+            skip: 0,
+            pace: ReaderPace::default(),
+            is_crowded: false,
+        };
+
+        // An object from a single put has one body, and the lookup contains its first extent.
+        if state.spans.is_empty() {
+            let first = FoundExtent {
+                index: found.index,
+                located: found.first.clone(),
+            };
+            let size = found.row.size;
+            let span = BodySpan {
+                body: found.row.body,
+                class: found.class,
+                start: 0,
+                end: self
+                    .envelope()
+                    .map_or(size, |_| packets::stored_length(size)),
+            };
+            state.enter(&first, NextExtent::first_of(span));
+        }
+
+        // Once the status is sent, an unreadable object can only break the download.
+        if let Some(part) = state.next_part().await? {
+            let mut first = state.fetch(part).await?;
+            if is_small
+                && state.parts.is_empty()
+                && state.next_extent.is_none()
+                && state.spans.is_empty()
+            {
+                let frames = std::iter::from_fn(move || first.next_frame(&mut 0).map(Ok));
+                return Ok(ObjectBody {
+                    inner: Box::pin(stream::iter(frames)),
+                });
+            }
+            state.first = Some(first);
+        }
+
+        let mut parked = Parked::new(state);
+        if !is_small {
+            parked.watch(self.objects.inner.memory.clone(), Streaming::release);
+        }
+        Ok(ObjectBody {
+            inner: Box::pin(stream::try_unfold(parked, Streaming::step)),
+        })
+    }
+}
+
+/// A part that is read in advance.
+struct Prefetch {
+    part: WantedPart,
+    /// Ends with the bytes, and the time that they took.
+    read: JoinHandle<(Result<Buffers, ObjectError>, Duration)>,
+}
+
+/// The state of a stream between two pieces.
+struct Streaming {
+    source: Arc<Source>,
+    range: Range<u64>,
+    parts: VecDeque<WantedPart>,
+    next_extent: Option<NextExtent>,
+    /// The bodies after the current one. Empty unless the object was uploaded in parts.
+    spans: VecDeque<BodySpan>,
+    /// The first part, until the client asks for it.
+    first: Option<Piece>,
+    ahead: VecDeque<Prefetch>,
+    window: Window,
+    piece: Option<Piece>,
+    /// Number of the next bytes that were sent before their piece was released.
+    skip: usize,
+    pace: ReaderPace,
+    /// Whether there was too little memory for the last read.
+    is_crowded: bool,
+}
+
+/// An extent that was not looked up yet.
+#[derive(Clone, Copy)]
+struct NextExtent {
+    span: BodySpan,
+    index: u32,
+    /// The position of its first byte in the object.
+    offset: u64,
+}
+
+impl NextExtent {
+    fn first_of(span: BodySpan) -> Self {
+        Self {
+            span,
+            index: 0,
+            offset: span.start,
+        }
+    }
+}
+
+/// Measures the speed of the client. The time in which it waits for the server does not count.
+#[derive(Default)]
+struct ReaderPace {
+    bytes: u64,
+    took: Duration,
+    /// Start time and length of the last frame that was given to the client.
+    given: Option<(Instant, u64)>,
+}
+
+/// A client that reads fewer bytes per second is slow: a chunk of 4 MiB would be in memory for more
+/// than a second.
+const SLOW_BYTES_PER_S: u64 = 4 << 20;
+
+impl ReaderPace {
+    fn give(&mut self, frame: &Bytes) {
+        self.given = Some((Instant::now(), frame.len() as u64));
+    }
+
+    /// Records that the client asks for more bytes.
+    fn taken(&mut self) {
+        if let Some((since, bytes)) = self.given.take() {
+            self.bytes += bytes;
+            self.took += since.elapsed();
+        }
+        // Older measurements count less.
+        if self.took > Duration::from_secs(10) {
+            self.bytes /= 2;
+            self.took /= 2;
+        }
+    }
+
+    fn is_slow(&self) -> bool {
+        let millis = self.took.as_millis() as u64;
+        millis >= 1000 && self.bytes < SLOW_BYTES_PER_S * millis / 1000
+    }
+}
+
+impl Streaming {
+    async fn step(parked: Parked<Self>) -> Result<Option<(Bytes, Parked<Self>)>, ObjectError> {
+        let Some(mut state) = parked.take() else {
+            return Ok(None);
+        };
+        state.pace.taken();
+        loop {
+            if let Some(piece) = &mut state.piece
+                && let Some(frame) = piece.next_frame(&mut state.skip)
+            {
+                state.pace.give(&frame);
+                parked.put(state);
+                return Ok(Some((frame, parked)));
+            }
+            if !state
+                .refill()
+                .await
+                .inspect_err(|error| state.source.log(error))?
+            {
+                return Ok(None);
+            }
+        }
+    }
+
+    /// Drops the bytes that were read and not sent, and puts their parts back.
+    fn release(&mut self) {
+        while let Some(Prefetch { part, .. }) = self.ahead.pop_back() {
+            self.parts.push_front(part);
+        }
+        let piece = self.first.take().or(self.piece.take());
+        if let Some(piece) = piece.filter(|piece| !piece.is_empty()) {
+            self.skip += piece.sent;
+            self.parts.push_front(piece.part);
+        }
+        self.window = Window::default();
+    }
+
+    /// Gets the frames of the next part. Returns `false` at the end.
+    async fn refill(&mut self) -> Result<bool, ObjectError> {
+        let piece = if let Some(first) = self.first.take() {
+            first
+        } else if let Some(Prefetch { part, read }) = self.ahead.pop_front() {
+            let asked = Instant::now();
+            let (buffers, took) = read.await.map_err(|error| {
+                ObjectError::NotReady(format!("a read was interrupted: {error}"))
+            })?;
+            self.window.adjust(asked.elapsed(), took);
+            self.piece_of(part, buffers?)
+        } else if let Some(part) = self.next_part().await? {
+            self.fetch(part).await?
+        } else {
+            return Ok(false);
+        };
+        self.piece = Some(piece);
+        if !self.pace.is_slow() {
+            self.read_ahead().await?;
+        }
+        Ok(true)
+    }
+
+    /// Reads `part`, or only a short piece of it if the client is slow or there is too little
+    /// memory.
+    async fn fetch(&mut self, mut part: WantedPart) -> Result<Piece, ObjectError> {
+        let memory = self.source.objects.inner.memory.clone();
+        let is_long = !self.source.is_small && part.bytes() > SHORT_PIECE_BYTES as usize;
+        let must_be_whole = is_long && self.source.read_quorum > 1;
+        if is_long && !must_be_whole {
+            if !self.pace.is_slow() {
+                // If the last wait brought no memory, do not wait again.
+                let stall_timeout = if self.is_crowded {
+                    Duration::ZERO
+                } else {
+                    FAST_READ_WITHIN
+                };
+                let room = timeout(stall_timeout, memory.fast_read(part.bytes())).await;
+                self.is_crowded = room.is_err();
+                if let Ok(room) = room {
+                    let buffers = self.source.clone().fetch(part.clone(), room).await?;
+                    return Ok(self.piece_of(part, buffers));
+                }
+            }
+            part = self.first_piece(part, SHORT_PIECE_BYTES);
+        }
+
+        let room = async {
+            if self.source.is_small {
+                memory.small_read(part.bytes()).await
+            } else if must_be_whole {
+                memory.fast_read(part.bytes()).await
+            } else {
+                memory.short_read(part.bytes()).await
+            }
+        };
+
+        let stall_timeout = self.source.objects.settings().stall_timeout;
+        let room = timeout(stall_timeout, memory.needed_for_read(room))
+            .await
+            .map_err(|_| ObjectError::Busy {
+                waited_s: stall_timeout.as_secs(),
+            })?;
+        let buffers = self.source.clone().fetch(part.clone(), room).await?;
+        Ok(self.piece_of(part, buffers))
+    }
+
+    fn piece_of(&self, part: WantedPart, buffers: Buffers) -> Piece {
+        let memory = &self.source.objects.inner.memory;
+        Piece::new(part, buffers, (!self.source.is_small).then_some(memory))
+    }
+
+    /// Starts to read the next parts, while the window has room and there is free memory.
+    async fn read_ahead(&mut self) -> Result<(), ObjectError> {
+        while self.window.has_room(
+            self.ahead.iter().map(|read| read.part.bytes()).sum(),
+            self.ahead.len(),
+        ) {
+            let Some(part) = self.next_part().await? else {
+                break;
+            };
+            let (memory, bytes) = (&self.source.objects.inner.memory, part.bytes());
+            let room = if self.ahead.is_empty() {
+                memory.fast_read_now(bytes)
+            } else {
+                memory.spare_for_read(bytes)
+            };
+            let Some(room) = room else {
+                self.parts.push_front(part);
+                break;
+            };
+            let (fetch, begun) = (
+                self.source.clone().fetch(part.clone(), room),
+                Instant::now(),
+            );
+            let read = tokio::spawn(async move { (fetch.await, begun.elapsed()) });
+            self.ahead.push_back(Prefetch { part, read });
+        }
+        Ok(())
+    }
+
+    async fn next_part(&mut self) -> Result<Option<WantedPart>, ObjectError> {
+        loop {
+            if let Some(part) = self.parts.pop_front() {
+                // Several copies of a chunk can only be compared as a whole.
+                let is_cut = matches!(part.wanted, Wanted::Chunk(..))
+                    && part.bytes() > PIECE_BYTES as usize
+                    && self.source.read_quorum <= 1;
+                return Ok(Some(if is_cut {
+                    self.first_piece(part, PIECE_BYTES)
+                } else {
+                    part
+                }));
+            }
+            let following = || self.spans.pop_front().map(NextExtent::first_of);
+            let Some(next) = self.next_extent.take().or_else(following) else {
+                return Ok(None);
+            };
+            match self.source.extent(next.span, next.index).await {
+                Err(ObjectError::NotFound) if next.index == 0 => self.descend(next.span).await?,
+                found => self.enter(&found?, next),
+            }
+        }
+    }
+
+    /// Continues with the parts of a part. Only versions before level 4 have stored such objects.
+    async fn descend(&mut self, span: BodySpan) -> Result<(), ObjectError> {
+        let parts = self
+            .source
+            .objects
+            .query(Query::parts_of_body(span.body))
+            .await?;
+        let mut inner: VecDeque<_> = spans_of(parts, span.start, &self.range).collect();
+        if inner.is_empty() {
+            return Err(ObjectError::NotFound);
+        }
+        inner.append(&mut self.spans);
+        self.spans = inner;
+        Ok(())
+    }
+
+    /// Cuts `part` into pieces of at most `bytes`. Returns the first one and leaves the others for
+    /// later.
+    fn first_piece(&mut self, part: WantedPart, bytes: u32) -> WantedPart {
+        let mut pieces = part.clone().cut(bytes);
+        let first = pieces.pop_front().unwrap_or(part);
+        pieces.append(&mut self.parts);
+        self.parts = pieces;
+        first
+    }
+
+    /// Continues with the parts of an extent.
+    fn enter(&mut self, found: &FoundExtent, extent: NextExtent) {
+        let NextExtent {
+            span,
+            index,
+            offset,
+        } = extent;
+        let lengths = found.located.lengths().into_iter().map(u64::from);
+        let end = offset + lengths.sum::<u64>();
+        let is_last = end >= self.range.end.min(span.end);
+        self.next_extent = (!is_last).then_some(NextExtent {
+            span,
+            index: index + 1,
+            offset: end,
+        });
+        self.parts = parts_of(found, span, index, offset, &self.range);
+    }
+}

@@ -161,6 +161,9 @@ with InPlace("volume", MINIO, ADDRESS) as real:
     add_features(real.store)
 with InPlace("volume", MINIO, ADDRESS) as real:
     mc(real.ready(), "event add s/plain arn:minio:sqs::hook:webhook --event put --suffix .x")
+# Just after its start, MinIO can store a rule without showing it.
+with InPlace("volume", MINIO, ADDRESS) as real:
+    until(lambda: "QueueConfigurations" in real.ready().s3.get_bucket_notification_configuration(Bucket="plain"))
     expected = view(real.store)
 before = hashes("volume")
 

@@ -59,7 +59,7 @@ pub enum ChunkRead {
     Bytes(Bytes),
 }
 
-/// What a read does with the page cache.
+/// The use of the page cache by a read.
 #[derive(Clone, Copy)]
 pub enum Cache {
     /// Reads from it, and adds what it lacks.

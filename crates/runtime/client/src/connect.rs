@@ -2,7 +2,8 @@
 
 use std::io;
 use std::pin::Pin;
-use std::sync::{Arc, Weak};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
@@ -17,6 +18,7 @@ use tokio::net::TcpStream;
 use tokio::time::{Instant, timeout_at};
 
 use crate::names::NAMES;
+use crate::request::causes;
 
 /// A connection.
 pub trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
@@ -69,28 +71,51 @@ impl tower::Service<Uri> for Connecting {
         let connector = self.0.clone();
         Box::pin(async move {
             let address = uri.authority().map_or("", |authority| authority.as_str());
-            let stream = connector.connect(address).await?;
-            Ok(Line(TokioIo::new(stream), Arc::default()))
+            Ok(Line::new(connector.connect(address).await?))
         })
     }
 }
 
 /// Adapts a [`Stream`] to the traits that hyper requires.
-pub(crate) struct Line(TokioIo<Box<dyn Stream>>, Arc<()>);
+pub(crate) struct Line(TokioIo<Box<dyn Stream>>, Arc<Liveness>);
 
-/// Tells whether a [`Line`] still exists.
-#[derive(Clone)]
-pub(crate) struct Liveness(Weak<()>);
+impl Line {
+    pub fn new(stream: Box<dyn Stream>) -> Self {
+        Self(TokioIo::new(stream), Arc::default())
+    }
+
+    pub fn liveness(&self) -> Arc<Liveness> {
+        self.1.clone()
+    }
+}
+
+impl Drop for Line {
+    fn drop(&mut self) {
+        self.1.is_closed.store(true, Ordering::Release);
+    }
+}
+
+/// Tells whether a [`Line`] has ended, and why.
+#[derive(Default)]
+pub(crate) struct Liveness {
+    is_closed: AtomicBool,
+    read_error: OnceLock<String>,
+}
 
 impl Liveness {
     pub fn is_closed(&self) -> bool {
-        self.0.strong_count() == 0
+        self.is_closed.load(Ordering::Acquire)
+    }
+
+    /// Returns the message of the first read that has failed.
+    pub fn read_error(&self) -> Option<&str> {
+        self.read_error.get().map(String::as_str)
     }
 }
 
 impl Connection for Line {
     fn connected(&self) -> Connected {
-        Connected::new().extra(Liveness(Arc::downgrade(&self.1)))
+        Connected::new().extra(self.liveness())
     }
 }
 
@@ -100,7 +125,11 @@ impl Read for Line {
         cx: &mut Context<'_>,
         buf: ReadBufCursor<'_>,
     ) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.0).poll_read(cx, buf)
+        let read = Pin::new(&mut self.0).poll_read(cx, buf);
+        if let Poll::Ready(Err(error)) = &read {
+            self.1.read_error.get_or_init(|| causes(error));
+        }
+        read
     }
 }
 

@@ -1,7 +1,9 @@
 //! The timeouts, retries and limits of the transport, as its clients see them.
 
 use std::io;
+use std::pin::Pin;
 use std::sync::Arc;
+use std::task::{Context, Poll};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -9,11 +11,12 @@ use domain::sigv4::AccessKey;
 use futures_util::{StreamExt, stream};
 use http::{HeaderMap, Method};
 use parking_lot::Mutex;
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWriteExt, ReadBuf};
 use tokio::time::{Instant, sleep};
 
 use crate::native::tests::Epoch;
 use crate::s3::S3Path;
+use crate::transport::Transport;
 use crate::{Connector, Http, HttpError, HttpRequest, Native, NativeError, S3, Stream};
 
 /// A server that sends the same bytes on each connection, and then only reads. Without any, it
@@ -117,6 +120,57 @@ async fn long_responses_are_refused() {
         let request = HttpRequest::new(Method::GET, "/").max_reply_bytes(3);
         let sent = http.send("a:1", &request).await;
         assert!(matches!(sent, Err(HttpError::Invalid { .. })), "{sent:?}");
+    }
+}
+
+/// A connection whose reads fail after this many polls, as if a TLS alert had arrived.
+struct RefusedAfter(u32);
+
+impl AsyncRead for RefusedAfter {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        _: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        if self.0 == 0 {
+            let alert = rustls::Error::AlertReceived(rustls::AlertDescription::UnknownCA);
+            return Poll::Ready(Err(io::Error::other(alert)));
+        }
+        self.0 -= 1;
+        cx.waker().wake_by_ref();
+        Poll::Pending
+    }
+}
+
+#[async_trait::async_trait]
+impl Connector for RefusedAfter {
+    async fn connect(&self, _: &str) -> io::Result<Box<dyn Stream>> {
+        Ok(Box::new(tokio::io::join(Self(self.0), tokio::io::sink())))
+    }
+}
+
+async fn assert_alert_is_reported(transport: Transport) {
+    let request = HttpRequest::new(Method::GET, "/").once();
+    let request = request.timeout(Duration::from_secs(600));
+    let error = transport.exchange("a:1", &request).await.unwrap_err();
+    let expected = "it ended the TLS connection (UnknownCA)";
+    assert!(error.to_string().contains(expected), "{error}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn single_connection_reports_an_early_tls_alert() {
+    for polls in 0..200 {
+        let transport = Transport::new(Arc::new(RefusedAfter(polls)));
+        assert_alert_is_reported(transport.on_one_connection()).await;
+    }
+}
+
+/// Hyper's pool does not yield between its check of a connection and the request. So only another
+/// thread can fail the connection at that moment, and that takes many attempts.
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn pool_reports_an_early_tls_alert() {
+    for polls in (0..100).cycle().take(2000) {
+        assert_alert_is_reported(Transport::new(Arc::new(RefusedAfter(polls)))).await;
     }
 }
 

@@ -16,11 +16,11 @@ use hyper::body::Incoming;
 use hyper::client::conn::http1::{self, SendRequest};
 use hyper_util::client::legacy::Client;
 use hyper_util::client::legacy::connect::{CaptureConnection, capture_connection};
-use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
+use hyper_util::rt::{TokioExecutor, TokioTimer};
 use parking_lot::Mutex;
 
 use super::body::Body;
-use crate::connect::{Connecting, Connector, Liveness};
+use crate::connect::{Connecting, Connector, Line, Liveness};
 
 /// An error of hyper, or a lost request.
 pub(super) type SendError = Box<dyn Error + Send + Sync>;
@@ -83,7 +83,9 @@ impl Pool {
     ) -> Result<Response<Incoming>, SendError> {
         let connection = capture_connection(&mut request);
         let response = self.client(address).request(request);
-        Ok(unless_closed(&connection, response).await??)
+        let sent = unless_closed(&connection, response).await;
+        sent.and_then(|response| Ok(response?))
+            .map_err(|error| with_cause(error, liveness(&connection).as_deref()))
     }
 
     fn client(&self, address: &str) -> Arc<Client<Connecting, Body>> {
@@ -111,7 +113,7 @@ impl Pool {
 
 /// One connection to one address. Requests wait for each other.
 #[derive(Default)]
-pub(super) struct SingleConnection(tokio::sync::Mutex<Option<SendRequest<Body>>>);
+pub(super) struct SingleConnection(tokio::sync::Mutex<Option<(SendRequest<Body>, Arc<Liveness>)>>);
 
 impl SingleConnection {
     /// Like [`Pool::send`]. Connects if the connection is not open.
@@ -130,18 +132,20 @@ impl SingleConnection {
         *request.uri_mut() = target.parse()?;
 
         let mut kept = self.0.lock().await;
-        let mut sender = match kept.take().filter(|sender| !sender.is_closed()) {
-            Some(sender) => sender,
+        let (mut sender, liveness) = match kept.take().filter(|(sender, _)| !sender.is_closed()) {
+            Some(open) => open,
             None => {
-                let stream = TokioIo::new(connector.connect(address).await?);
-                let (sender, connection) = http1::handshake(stream).await?;
+                let line = Line::new(connector.connect(address).await?);
+                let liveness = line.liveness();
+                let (sender, connection) = http1::handshake(line).await?;
                 tokio::spawn(connection);
-                sender
+                (sender, liveness)
             }
         };
-        sender.ready().await?;
-        let response = sender.send_request(request).await?;
-        *kept = Some(sender);
+        let explain = |error: hyper::Error| with_cause(error.into(), Some(&liveness));
+        sender.ready().await.map_err(explain)?;
+        let response = sender.send_request(request).await.map_err(explain)?;
+        *kept = Some((sender, liveness));
         Ok(response)
     }
 }
@@ -157,7 +161,7 @@ async fn unless_closed<T>(
             return Ok(response);
         }
         // After the first check, hyper still has time to report the cause, or to connect again.
-        let is_closed = is_closed(connection);
+        let is_closed = liveness(connection).is_some_and(|line| line.is_closed());
         if was_closed && is_closed {
             return Err("the connection was closed without a response".into());
         }
@@ -165,12 +169,26 @@ async fn unless_closed<T>(
     }
 }
 
-fn is_closed(connection: &CaptureConnection) -> bool {
+/// Returns the error of the connection, unless `error` has a cause of its own.
+///
+/// Hyper discards the error of a connection that has no request yet. With TLS 1.3, that is when a
+/// server refuses the client's certificate.
+fn with_cause(error: SendError, line: Option<&Liveness>) -> SendError {
+    let outermost: &(dyn Error + 'static) = &*error;
+    let has_cause = std::iter::successors(Some(outermost), |&error| error.source())
+        .any(|cause| cause.is::<std::io::Error>());
+    match line.and_then(Liveness::read_error) {
+        Some(cause) if !has_cause => cause.into(),
+        _ => error,
+    }
+}
+
+fn liveness(connection: &CaptureConnection) -> Option<Arc<Liveness>> {
     let mut extras = Extensions::new();
     if let Some(connected) = &*connection.connection_metadata() {
         connected.get_extras(&mut extras);
     }
-    extras.get().is_some_and(Liveness::is_closed)
+    extras.remove()
 }
 
 #[cfg(test)]

@@ -133,11 +133,8 @@ fn every_link_of_a_group_is_mutual_tls() {
         ("dn", &cluster.node_addrs[0]),
         ("edge", &edge.address),
     ] {
-        // The server may close the connection before the client has read the reason.
-        until(&format!("{name} asks for a certificate"), || {
-            let stranger = run(dir, &["status", "--coord", address], &LINKS[..1]);
-            said(&stranger).contains("certificate")
-        });
+        let refusal = said(&run(dir, &["status", "--coord", address], &LINKS[..1]));
+        assert!(refusal.contains("client certificate"), "{name}: {refusal}");
         let plain = exchange(address, "GET", "/healthz", &[], b"");
         assert_eq!(
             (

@@ -22,6 +22,7 @@ pub mod frames;
 #[cfg(test)]
 mod fuzz;
 mod half_close;
+mod handshake;
 mod heads;
 mod interim;
 pub mod key_files;

@@ -27,28 +27,19 @@ use hyper::service::service_fn;
 use hyper::upgrade::Upgraded;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use parking_lot::Mutex;
-use tokio::io::{AsyncBufReadExt, AsyncRead, AsyncWrite, AsyncWriteExt, BufReader};
+use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio::sync::Semaphore;
-use tokio_rustls::TlsAcceptor;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use crate::half_close::HalfClose;
+use crate::handshake::handshake;
 use crate::heads::{HeadWatch, Turns};
 use crate::paced::{PacedBody, PacedStream, Slowest, reason_of_cut};
 use crate::proxies::{self, TrustedProxies};
 use crate::respond::{Respond, Service};
 use crate::tls::ServerTls;
-
-/// First byte of a TLS connection.
-const TLS_HANDSHAKE: u8 = 0x16;
-
-/// Response of a TLS listener to plain HTTP.
-const SPEAKS_TLS: &[u8] = b"HTTP/1.1 400 Bad Request\r\n\
-    content-type: text/plain\r\nconnection: close\r\n\r\n\
-    this listener speaks TLS: use https://, \
-    and set KVFS_TLS_CA to the CA that signed its certificate\n";
 
 /// Limits of a server.
 #[derive(Clone, Debug)]
@@ -291,31 +282,6 @@ async fn serve_socket(
         Ok(Err(error)) => tracing::debug!(%error, "TLS handshake failed"),
         Err(_) => tracing::debug!("TLS handshake timed out"),
     }
-}
-
-async fn handshake(
-    stream: Box<dyn Socket>,
-    tls: &ServerTls,
-    is_public: bool,
-) -> io::Result<(Box<dyn Socket>, TlsVersion)> {
-    // There are far more clients than servers.
-    let bytes = crate::tls::READ_BYTES / if is_public { 4 } else { 1 };
-    let mut stream = BufReader::with_capacity(bytes, stream);
-    if matches!(stream.fill_buf().await?, [first, ..] if *first != TLS_HANDSHAKE) {
-        stream.write_all(SPEAKS_TLS).await?;
-        stream.shutdown().await?;
-        return Err(io::Error::new(
-            io::ErrorKind::InvalidData,
-            "received plain HTTP on a TLS listener",
-        ));
-    }
-    let stream = TlsAcceptor::from(tls.current()).accept(stream).await?;
-    // rustls speaks no older version.
-    let version = match stream.get_ref().1.protocol_version() {
-        Some(rustls::ProtocolVersion::TLSv1_3) => "1.3",
-        _ => "1.2",
-    };
-    Ok((Box::new(stream), TlsVersion(version)))
 }
 
 /// Lets a handler use the connection for something else than HTTP. It is in the extensions of a
@@ -623,7 +589,7 @@ mod tests {
     use super::*;
     use axum::Router;
     use axum::routing::get;
-    use tokio::io::AsyncReadExt;
+    use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
     /// Sends `request` over an in-memory stream and returns the complete response.
     async fn exchange(router: Router, request: &str) -> String {

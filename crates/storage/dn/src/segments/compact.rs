@@ -7,8 +7,9 @@
 use std::collections::HashMap;
 use std::io;
 
+use api::DiskFile;
 use bytes::Bytes;
-use domain::ChunkId;
+use domain::{ChunkId, Crc32c};
 
 use super::format::{Batch, Change, Record};
 use super::index::Index;
@@ -56,10 +57,7 @@ impl Segments {
             }
             let data = record.data.map(|data| {
                 let at = batch.data_at + u64::from(data.at);
-                let mut bytes = vec![0; data.length as usize];
-                file.read_at(&mut bytes, at)?;
-                // With the old checksum, damage stays visible.
-                io::Result::Ok((Bytes::from(bytes), data.crc))
+                read_intact(&*file, at, data.length, data.crc).map(|bytes| (bytes, data.crc))
             });
             // An unreadable chunk stays here with its segment. It must not stop other compactions.
             let Ok(data) = data.transpose() else {
@@ -116,6 +114,20 @@ impl Segments {
         }
         self.write_batch(&mut writer, &changes)
     }
+}
+
+/// Reads and verifies a chunk. The segment may be intact although a read returns wrong bytes, so
+/// they must not replace it.
+fn read_intact(file: &dyn DiskFile, at: u64, length: u32, crc: Crc32c) -> io::Result<Bytes> {
+    let mut bytes = vec![0; length as usize];
+    file.read_at(&mut bytes, at)?;
+    if Crc32c::of(&bytes) != crc {
+        file.read_uncached_at(&mut bytes, at)?;
+        if Crc32c::of(&bytes) != crc {
+            return Err(io::ErrorKind::InvalidData.into());
+        }
+    }
+    Ok(bytes.into())
 }
 
 /// A record, and the change that writes it again.

@@ -403,6 +403,33 @@ fn unreadable_chunk_does_not_stop_compaction() {
     let place = segments.place(&id).unwrap().unwrap();
     assert!(disk.make_unreadable(Path::new("/segments/00000001"), place.at.into()));
 
+    force_compactions(&disk, &segments);
+    assert!(segments.read(id).is_err(), "the damage stays visible");
+}
+
+#[test]
+fn compaction_does_not_make_a_wrong_read_permanent() {
+    for is_only_in_cache in [false, true] {
+        let disk = SimDisk::new(1);
+        let segments = start(&disk, 1).unwrap();
+        let (id, bytes) = chunk(2);
+        segments.put(id, &bytes).unwrap();
+        let path = Path::new("/segments/00000001");
+        let at = segments.place(&id).unwrap().unwrap().at as usize;
+        assert!(disk.corrupt(path, at));
+        // A second flip undoes the first.
+        if is_only_in_cache {
+            assert!(disk.rot(path, at, 0));
+        }
+
+        force_compactions(&disk, &segments);
+        let is_kept = disk.corrupt(path, at);
+        assert_eq!(segments.read(id).unwrap(), Some(bytes));
+        assert_eq!(is_kept, !is_only_in_cache);
+    }
+}
+
+fn force_compactions(disk: &SimDisk, segments: &Arc<Segments>) {
     // Half of these chunks stay, so that the first segment is the emptiest.
     let mut live_bytes = 0;
     for nth in 0..200_u32 {
@@ -416,8 +443,7 @@ fn unreadable_chunk_does_not_stop_compaction() {
         }
     }
 
-    assert!(used_bytes(&disk) < live_bytes * 3 / 2);
-    assert!(segments.read(id).is_err(), "the damage stays visible");
+    assert!(used_bytes(disk) < live_bytes * 3 / 2);
 }
 
 #[test]

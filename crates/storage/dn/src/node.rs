@@ -16,6 +16,7 @@ mod walker;
 use std::collections::VecDeque;
 use std::ops::Range;
 use std::path::PathBuf;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -276,7 +277,7 @@ impl Node {
     ) -> Result<Stored, ChunkError> {
         self.check_incoming(id, crc, &bytes)?;
         self.check_directory()?;
-        let (turn, generation) = (self.lock_chunk(&id).await, self.generation);
+        let (turn, generation) = (self.lock_chunk(&id).await?, self.generation);
 
         // A new small chunk goes to a segment with the next batch. Other puts need a disk job.
         if self.shared.store.can_batch_put(&id, &bytes) {
@@ -310,7 +311,7 @@ impl Node {
             drop((held, timed));
             let _ = sender.send(result); // Its caller may be gone.
         }));
-        result.await.unwrap_or_else(|_| {
+        self.unless_hung(pin!(result)).await?.unwrap_or_else(|_| {
             Err(ChunkError::Disk {
                 reason: "a write ended early: the process is shutting down".into(),
             })
@@ -443,12 +444,10 @@ impl Node {
         Ok(())
     }
 
-    async fn lock_chunk(&self, id: &ChunkId) -> OwnedMutexGuard<()> {
+    async fn lock_chunk(&self, id: &ChunkId) -> Result<OwnedMutexGuard<()>, ChunkError> {
         let bits = u16::from_le_bytes([id.as_bytes()[8], id.as_bytes()[9]]);
-        self.shared.locks[usize::from(bits) % LOCKS]
-            .clone()
-            .lock_owned()
-            .await
+        let lock = self.shared.locks[usize::from(bits) % LOCKS].clone();
+        self.unless_hung(pin!(lock.lock_owned())).await
     }
 }
 
@@ -477,7 +476,7 @@ impl ChunkStore for Node {
 
     async fn touch(&self, id: ChunkId) -> Result<Stored, ChunkError> {
         self.check_directory()?;
-        let (turn, generation) = (self.lock_chunk(&id).await, self.generation);
+        let (turn, generation) = (self.lock_chunk(&id).await?, self.generation);
         self.job(move |store| {
             let _until_done = turn;
             store.obey(generation)?;
@@ -554,7 +553,7 @@ impl ChunkStore for Node {
 
     async fn delete(&self, id: ChunkId, token: Token) -> Result<(), ChunkError> {
         self.check_directory()?;
-        let (turn, generation) = (self.lock_chunk(&id).await, self.generation);
+        let (turn, generation) = (self.lock_chunk(&id).await?, self.generation);
         if self.shared.store.is_in_segment(&id) {
             self.shared.store.obey(generation)?;
             let begin = |done| self.shared.store.begin_delete(id, token, done);
@@ -629,7 +628,7 @@ impl ChunkStore for Node {
         }
         // Otherwise a put could replace the copy after the read, and the new one would be
         // distrusted.
-        let turn = self.lock_chunk(&id).await;
+        let turn = self.lock_chunk(&id).await?;
         self.job(move |store| {
             let _until_done = turn;
             jobs.charge(is_paced, || store.verify(id, from_disk))

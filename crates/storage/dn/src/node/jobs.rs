@@ -5,9 +5,11 @@
 //! disk. So nothing needs a limit that somebody has to tune.
 
 use std::collections::BTreeSet;
+use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::time::Duration;
 
+use api::chunk_store::CHUNK_TIMEOUT;
 use api::pass::Share;
 use api::{ChunkError, Clock, disk};
 use parking_lot::Mutex;
@@ -34,6 +36,9 @@ const MIN_REST: Duration = Duration::from_millis(5);
 
 /// Callers have time limits.
 const MAX_REST: Duration = Duration::from_secs(1);
+
+/// Callers give up once a job is this old. A sleeping disk wakes sooner.
+const GIVE_UP_AFTER: Duration = Duration::from_secs(60);
 
 /// The queue in which a job waits.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -190,6 +195,26 @@ impl Node {
         &self,
         work: impl FnOnce(&FilesStore) -> Result<T, ChunkError> + Send + 'static,
     ) -> Result<T, ChunkError> {
-        self.shared.job(self.queue(), work).await
+        self.unless_hung(pin!(self.shared.job(self.queue(), work)))
+            .await?
+    }
+
+    /// Waits for something that depends on the disk. A job that has begun goes on after an error.
+    ///
+    /// Callers in this process have no connection that could time out. Without this limit, one
+    /// hanging disk would stop their work on all others.
+    pub(super) async fn unless_hung<F: Future>(
+        &self,
+        mut waiting: Pin<&mut F>,
+    ) -> Result<F::Output, ChunkError> {
+        loop {
+            if let Ok(output) = tokio::time::timeout(CHUNK_TIMEOUT, &mut waiting).await {
+                return Ok(output);
+            }
+            if self.disk_wait() >= GIVE_UP_AFTER {
+                let reason = "its disk hangs".into();
+                return Err(ChunkError::Unreachable { reason });
+            }
+        }
     }
 }

@@ -100,10 +100,8 @@ impl Node {
     ) -> Result<W, ChunkError> {
         let mut has_more = true;
         while has_more {
-            (work, has_more) = self
-                .shared
-                .step(self.queue(), false, work, operation)
-                .await?;
+            let step = self.shared.step(self.queue(), false, work, operation);
+            (work, has_more) = self.unless_hung(std::pin::pin!(step)).await??;
         }
         Ok(work)
     }

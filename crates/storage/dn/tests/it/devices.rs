@@ -258,3 +258,30 @@ async fn ballast_does_not_wait_for_a_long_interval() {
         assert!(disk.exists(&ballast));
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn callers_give_up_when_the_disk_has_hung_for_a_minute() {
+    let disk = SimDisk::new(1);
+    let node = node_on(&disk, packing()).await;
+    put(&node, 1).await.unwrap();
+    disk.hang();
+
+    // These wait for a batch, a job, the lock of that job, and a job with steps.
+    let begun = tokio::time::Instant::now();
+    let calls = async {
+        [
+            put(&node, 2).await.map(drop),
+            node.verify(id(1), true).await,
+            node.touch(id(1)).await.map(drop),
+            node.stat(&[id(1)]).await.map(drop),
+        ]
+    };
+    let ended = tokio::time::timeout(Duration::from_secs(600), calls).await;
+    for result in ended.unwrap() {
+        assert!(matches!(result, Err(ChunkError::Unreachable { .. })));
+    }
+    assert_eq!(begun.elapsed().as_secs(), 60 + 3 * 2);
+
+    disk.respond();
+    assert!(put(&node, 2).await.unwrap().present);
+}

@@ -7,6 +7,7 @@ use std::time::Duration;
 use api::chunk_store::CHUNK_TIMEOUT;
 use api::{ChunkError, Stored};
 use bytes::Bytes;
+use domain::view::Health;
 use domain::{ChunkId, Crc32c, Incarnation};
 use tokio::time::{Instant, timeout_at};
 
@@ -47,7 +48,11 @@ pub(crate) async fn put(
         Ok(response) => response,
         Err(_) => {
             nodes.mark_slow_and_probe(peer);
-            put.await
+            tokio::select! {
+                biased;
+                response = put => response,
+                error = abandoned(nodes, peer, is_over), if peer.store.is_local() => Err(error),
+            }
         }
     };
 
@@ -65,6 +70,23 @@ pub(crate) async fn put(
             Err(error)
         }
     }
+}
+
+/// Returns when the write has ended and the node is down.
+///
+/// A put to a disk of this process has no short timeout, so that a slow disk slows the uploads
+/// down and misses no copy. But the puts to a hanging one would keep all memory for uploads.
+async fn abandoned(nodes: &Nodes, peer: &Peer, is_over: &AtomicBool) -> ChunkError {
+    let is_down = || {
+        let view = nodes.view();
+        let node = view.nodes.iter().find(|node| node.addr == peer.addr);
+        node.is_none_or(|node| node.health == Health::Down)
+    };
+    while !(is_over.load(Ordering::Relaxed) && is_down()) {
+        tokio::time::sleep(SILENT_AFTER / 4).await;
+    }
+    let reason = "its disk is down".into();
+    ChunkError::Unreachable { reason }
 }
 
 /// Puts a chunk. Repeats it for a while if the node is busy, so that short bursts cause no errors.

@@ -2,11 +2,12 @@
 //!
 //! The kernel responds from memory long after a device has failed: free space, names, lengths and
 //! cached bytes. So only I/O with the device counts. Once a second by default, while a caller asks
-//! for its status, the node reads its stamp past the page cache.
+//! for its status, the node reads its stamp past the page cache, and verifies it.
 //!
 //! If that fails, or any other operation has failed since, it writes the stamp again, and a file
-//! like the last one that it could not write. If this fails too, the disk has failed: the status is
-//! an error until a later check succeeds, and the coordinator counts the node as down.
+//! like the last one that it could not write. It reads both back. If this fails too, the disk has
+//! failed: the status is an error until a later check succeeds, and the coordinator counts the node
+//! as down.
 //!
 //! A single bad sector passes this check, so it only costs the chunks in it.
 

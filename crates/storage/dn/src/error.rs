@@ -38,3 +38,8 @@ pub enum OpenError {
         source: CodecError,
     },
 }
+
+/// Returns the error of a disk that does not return what it has stored.
+pub(crate) fn wrong_bytes() -> std::io::Error {
+    std::io::Error::other("the disk returns other bytes than were written")
+}

@@ -33,7 +33,7 @@ use domain::chunking::MAX_CHUNK_BYTES;
 use parking_lot::Mutex;
 
 use crate::blocks::BLOCK_BYTES;
-use crate::error::DiskError;
+use crate::error::{DiskError, wrong_bytes};
 use crate::segments::{SegmentSizes, Segments};
 
 /// Name of the file with the list of backups.
@@ -272,17 +272,40 @@ impl Layout {
         written.map_err(|trouble| self.note_failure(dir, bytes.len(), trouble))
     }
 
-    /// Writes a file with the length and in the directory of the last one that has failed. A disk
-    /// can accept its stamp, and still refuse every chunk.
+    /// Compares a chunk on the device with the `bytes` that were written. A difference counts as a
+    /// failed write.
+    pub fn read_back(&self, id: ChunkId, bytes: &Bytes) -> Result<(), DiskError> {
+        let error = match self.read_uncached(id) {
+            Ok(ChunkRead::Bytes(found)) if found == bytes => return Ok(()),
+            Ok(_) => wrong_bytes(),
+            Err(error) => error,
+        };
+        let dir = self.bucket(id.as_bytes()[0]);
+        Err(self.note_failure(&dir, bytes.len(), DiskError::Io(error)))
+    }
+
+    /// Writes and reads a file with the length and in the directory of the last one that has
+    /// failed. A disk can accept its stamp, and still refuse or damage every chunk.
     pub fn repeat_failed_write(&self) -> Result<(), DiskError> {
         let Some((dir, length)) = self.failed_write.lock().take() else {
             return Ok(());
         };
-        match self.replace(&dir, PROBE, &vec![0; length]) {
-            Ok(()) => self.disk.remove(&dir.join(PROBE)).map_err(DiskError::Io),
-            Err(DiskError::Io(error)) if disk::is_full(&error) => Ok(()),
-            failed => failed,
+        // A disk that loses writes may return zeros.
+        let bytes = vec![0xa5; length];
+        match self.replace(&dir, PROBE, &bytes) {
+            Err(DiskError::Io(error)) if disk::is_full(&error) => return Ok(()),
+            written => written?,
         }
+
+        let path = dir.join(PROBE);
+        let compared = self.disk.open(&path).and_then(|file| {
+            let found = pages::filled(length, |out| file.read_uncached_at(out, 0))?;
+            (found == bytes).then_some(()).ok_or_else(wrong_bytes)
+        });
+        let removed = self.disk.remove(&path);
+        compared
+            .and(removed)
+            .map_err(|error| self.note_failure(&dir, length, DiskError::Io(error)))
     }
 
     /// Records a failed put into a segment for [`Self::repeat_failed_write`].

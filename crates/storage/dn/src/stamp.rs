@@ -20,7 +20,7 @@ use api::chunk_store::NodeIdentity;
 use domain::codec::{self, CodecError};
 use parking_lot::Mutex;
 
-use crate::error::{DiskError, OpenError};
+use crate::error::{DiskError, OpenError, wrong_bytes};
 use crate::framed;
 use crate::layout::{Layout, STAMP};
 
@@ -96,10 +96,12 @@ impl StampFile {
         }
     }
 
-    /// Reads the file from the device, past the page cache.
+    /// Reads the file from the device, past the page cache. Fails if no slot is valid.
     pub fn probe(disk: &dyn Disk, root: &Path) -> io::Result<()> {
         let mut bytes = vec![0; 2 * SLOT_BYTES];
-        disk.open(&root.join(NAME))?.read_uncached_at(&mut bytes, 0)
+        disk.open(&root.join(NAME))?
+            .read_uncached_at(&mut bytes, 0)?;
+        newest(&bytes).map(drop).map_err(|_| wrong_bytes())
     }
 }
 

@@ -276,9 +276,18 @@ impl FilesStore {
             self.device.forget(&id);
         }
 
+        let token = self.list_with_new_token(identity, id, bytes.len() as u64);
+        // The disk has damaged this chunk before, so its word is not enough.
+        if is_there
+            && !present
+            && let Err(trouble) = self.layout.read_back(id, bytes)
+        {
+            self.device.distrust(id);
+            return Err(self.poison_if_sync_failed(trouble));
+        }
         Ok(Stored {
             incarnation: identity.incarnation,
-            token: self.list_with_new_token(identity, id, bytes.len() as u64),
+            token,
             present,
         })
     }

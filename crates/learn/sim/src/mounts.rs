@@ -23,6 +23,8 @@ pub enum MountFault {
     Small(u64),
     /// Longer files fail with `EFBIG`.
     LargestFile(u64),
+    /// Reads of at least this many bytes return wrong ones.
+    Misreads(usize),
 }
 
 type Job = Box<dyn FnOnce() + Send>;
@@ -89,6 +91,13 @@ impl Mounts {
             Some(MountFault::Dead) => Err(io::Error::other("Input/output error")),
             Some(MountFault::Hanging) => panic!("the process hangs on {}", path.display()),
             _ => Ok(()),
+        }
+    }
+
+    /// Changes the result of a read, if the file system does that.
+    pub(crate) fn garble(&self, path: &Path, bytes: &mut [u8]) {
+        if matches!(self.fault(path), Some(MountFault::Misreads(from)) if bytes.len() >= from) {
+            bytes.iter_mut().for_each(|byte| *byte ^= 1);
         }
     }
 

@@ -398,12 +398,16 @@ struct FencedFile {
 impl DiskFile for FencedFile {
     fn read_at(&self, out: &mut [u8], offset: u64) -> io::Result<()> {
         self.fence.look(&self.path)?;
-        self.file.read_at(out, offset)
+        self.file.read_at(out, offset)?;
+        self.fence.mounts().garble(&self.path, out);
+        Ok(())
     }
 
     fn read_uncached_at(&self, out: &mut [u8], offset: u64) -> io::Result<()> {
         self.fence.look(&self.path)?;
-        self.file.read_uncached_at(out, offset)
+        self.file.read_uncached_at(out, offset)?;
+        self.fence.mounts().garble(&self.path, out);
+        Ok(())
     }
 
     fn write_at(&self, bytes: &[u8], offset: u64) -> io::Result<()> {

@@ -7,6 +7,7 @@ mod capacity;
 mod forks;
 mod full_disks;
 mod generations;
+mod gray_disks;
 mod links;
 mod master_keys;
 mod redundancy;

@@ -17,7 +17,13 @@ use self::durable::DiskError;
 pub trait Disk: Send + Sync + 'static {
     /// Opens an existing file for reading and writing.
     fn open(&self, path: &Path) -> io::Result<Box<dyn DiskFile>>;
-    /// Opens an existing file for reading, if this needs no access to the disk.
+    /// Returns whether the kernel opens and closes cached files below `path` on its own. FUSE and
+    /// network file systems ask a server, which can hang.
+    fn is_local(&self, _path: &Path) -> bool {
+        true
+    }
+    /// Opens an existing file for reading, if this needs no access to the disk. It can still block
+    /// unless the file system [is local](Self::is_local).
     fn open_cached(&self, _path: &Path) -> Option<Box<dyn DiskFile>> {
         None
     }

@@ -31,6 +31,18 @@ const LOCK_FILE: &str = ".kvfs-lock";
 /// The types of NFS, CIFS, SMB2 and CephFS in `linux/magic.h`.
 const NETWORK_FILE_SYSTEMS: [u32; 4] = [0x6969, 0xff53_4d42, 0xfe53_4d42, 0x00c3_6400];
 
+/// Types of file systems that need no server.
+const LOCAL_FILE_SYSTEMS: [u32; 8] = [
+    0xef53,      // ext4
+    0x5846_5342, // XFS
+    0x9123_683e, // btrfs
+    0x2fc1_2fc1, // ZFS
+    0xf2f5_2010, // F2FS
+    0xca45_1a4e, // bcachefs
+    0x0102_1994, // tmpfs
+    0x794c_7630, // overlayfs
+];
+
 /// The file system of this machine.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct RealDisk;
@@ -50,6 +62,10 @@ impl Disk for RealDisk {
             }
             Err(error) => Err(error),
         }
+    }
+
+    fn is_local(&self, path: &Path) -> bool {
+        has_type(path, &LOCAL_FILE_SYSTEMS)
     }
 
     #[cfg(target_os = "linux")]
@@ -157,14 +173,17 @@ impl Disk for RealDisk {
 
     /// Locks a directory, or a file in it, which is created if it does not exist.
     fn lock(&self, path: &Path) -> io::Result<Box<dyn Send + Sync>> {
-        let is_shared = rustix::fs::statfs(path)
-            .is_ok_and(|stats| NETWORK_FILE_SYSTEMS.contains(&(stats.f_type as u32)));
+        let is_shared = has_type(path, &NETWORK_FILE_SYSTEMS);
         Ok(Box::new(lock_all(path, is_shared)?))
     }
 
     fn spawn(&self, job: Box<dyn FnOnce() + Send>) {
         crate::disk_threads::spawn(job);
     }
+}
+
+fn has_type(path: &Path, types: &[u32]) -> bool {
+    rustix::fs::statfs(path).is_ok_and(|stats| types.contains(&(stats.f_type as u32)))
 }
 
 struct RealDir(File);
@@ -444,6 +463,13 @@ mod tests {
             "there are only two bytes"
         );
         Ok(())
+    }
+
+    #[test]
+    #[cfg(target_os = "linux")]
+    fn only_known_file_systems_are_local() {
+        assert!(RealDisk.is_local("/dev/shm".as_ref()));
+        assert!(!RealDisk.is_local("/proc".as_ref()));
     }
 
     #[test]

@@ -80,6 +80,8 @@ pub struct Layout {
     segments: Arc<Segments>,
     /// Whether new small chunks go to segments.
     is_packing: bool,
+    /// See [`Disk::is_local`].
+    is_local: bool,
     /// Held while removed directories are created again.
     creating: Mutex<()>,
     /// The directory and the length of the last file that could not be written.
@@ -99,6 +101,7 @@ impl Layout {
         let (dir, sizes) = (root.join(SEGMENTS), segments.unwrap_or_default());
         let segments = Segments::new(disk.clone(), dir, start_id, sizes);
         Self {
+            is_local: disk.is_local(&root),
             disk,
             root,
             start_id,
@@ -409,6 +412,9 @@ impl Layout {
     /// Returns the unverified bytes of a small chunk if they are in memory. Does not wait for the
     /// disk.
     pub fn read_cached(&self, id: ChunkId) -> Option<Bytes> {
+        if !self.is_local {
+            return None;
+        }
         if let Some(bytes) = self.segments.read_cached(&id) {
             return Some(bytes);
         }
@@ -425,7 +431,7 @@ impl Layout {
     /// wait for the disk.
     pub fn read_cached_range(&self, id: ChunkId, range: &Range<u32>) -> Option<Bytes> {
         // After a crash, there may be a damaged file as well.
-        if self.is_in_segment(&id).ok()? {
+        if !self.is_local || self.is_in_segment(&id).ok()? {
             return None;
         }
         let file = self.disk.open_cached(&self.path(id))?;

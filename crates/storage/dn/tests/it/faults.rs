@@ -238,6 +238,12 @@ impl Held {
 }
 
 impl Disk for Held {
+    fn is_local(&self, _: &Path) -> bool {
+        false
+    }
+    fn open_cached(&self, path: &Path) -> Option<Box<dyn api::DiskFile>> {
+        self.disk.open_cached(path)
+    }
     fn spawn(&self, job: Job) {
         let _ = self.jobs.send(job);
     }
@@ -282,6 +288,31 @@ async fn begin<T>(future: &mut (impl Future<Output = T> + Unpin)) {
         std::task::Poll::Ready(std::pin::Pin::new(&mut *future).poll(cx).is_pending())
     });
     assert!(pending.await, "it waits for the disk");
+}
+
+/// Runs a future that must need one job of the disk.
+async fn with_one_job<T>(jobs: &Receiver<Job>, future: impl Future<Output = T>) -> T {
+    let mut future = Box::pin(future);
+    begin(&mut future).await;
+    jobs.recv().unwrap()();
+    future.await
+}
+
+#[tokio::test]
+async fn cached_reads_of_a_network_file_system_need_a_job() {
+    let disk = SimDisk::new(1);
+    drop(node_on(&disk, no_reserve()).await);
+    let (held, jobs) = Held::new(disk);
+    let opening = open(held, Path::new(HOME), no_reserve());
+    let node = with_one_job(&jobs, opening).await.unwrap();
+
+    let (id, crc, bytes) = chunk("small");
+    with_one_job(&jobs, node.put(id, crc, bytes)).await.unwrap();
+    with_one_job(&jobs, node.get(id, None)).await.unwrap();
+
+    let (id, crc, bytes) = chunk(vec![1; 2 << 20]);
+    with_one_job(&jobs, node.put(id, crc, bytes)).await.unwrap();
+    with_one_job(&jobs, node.part(id, crc, 0..9)).await.unwrap();
 }
 
 #[tokio::test]

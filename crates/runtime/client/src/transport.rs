@@ -11,6 +11,7 @@
 //! All timers are those of tokio, so they follow the paused clock of a simulation.
 
 mod body;
+mod line;
 mod pool;
 
 use std::sync::Arc;

@@ -20,7 +20,8 @@ use hyper_util::rt::{TokioExecutor, TokioTimer};
 use parking_lot::Mutex;
 
 use super::body::Body;
-use crate::connect::{Connecting, Connector, Line, Liveness};
+use super::line::{Connecting, Line, Liveness};
+use crate::connect::Connector;
 
 /// An error of hyper, or a lost request.
 pub(super) type SendError = Box<dyn Error + Send + Sync>;

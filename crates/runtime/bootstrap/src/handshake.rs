@@ -3,11 +3,11 @@
 use std::future::poll_fn;
 use std::io;
 
-use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
+use tokio::io::{AsyncBufReadExt, AsyncRead, AsyncWrite, AsyncWriteExt, BufReader};
 use tokio_rustls::TlsAcceptor;
+use tokio_rustls::server::TlsStream;
 
 use crate::closing::Linger;
-use crate::server::{Socket, TlsVersion};
 use crate::tls::ServerTls;
 
 /// First byte of a TLS connection.
@@ -19,12 +19,12 @@ const SPEAKS_TLS: &[u8] = b"HTTP/1.1 400 Bad Request\r\n\
     this listener speaks TLS: use https://, \
     and set KVFS_TLS_CA to the CA that signed its certificate\n";
 
-/// Returns the encrypted connection. The caller sets the timeout.
-pub(crate) async fn handshake(
-    stream: Box<dyn Socket>,
+/// Returns the encrypted connection and its version of TLS. The caller sets the timeout.
+pub(crate) async fn handshake<S: AsyncRead + AsyncWrite + Unpin>(
+    stream: S,
     tls: &ServerTls,
     is_public: bool,
-) -> io::Result<(Box<dyn Socket>, TlsVersion)> {
+) -> io::Result<(Box<TlsStream<BufReader<S>>>, &'static str)> {
     // There are far more clients than servers.
     let bytes = crate::tls::READ_BYTES / if is_public { 4 } else { 1 };
     let mut stream = BufReader::with_capacity(bytes, stream);
@@ -49,12 +49,12 @@ pub(crate) async fn handshake(
         Some(rustls::ProtocolVersion::TLSv1_3) => "1.3",
         _ => "1.2",
     };
-    Ok((Box::new(stream), TlsVersion(version)))
+    Ok((Box::new(stream), version))
 }
 
 /// Closes a refused connection in stages. With TLS 1.3, a client sends its request before it knows
 /// whether its certificate is accepted, so a reset would hide the reason.
-async fn close(mut stream: impl Socket) {
+async fn close(mut stream: impl AsyncRead + AsyncWrite + Unpin) {
     if stream.shutdown().await.is_ok() {
         let mut linger = Linger::new(true);
         poll_fn(|context| linger.poll(&mut stream, context)).await;
@@ -96,7 +96,7 @@ mod tests {
                 near.read_to_end(&mut response).await.unwrap();
                 response
             };
-            let (accepted, response) = tokio::join!(handshake(Box::new(far), &tls, true), client);
+            let (accepted, response) = tokio::join!(handshake(far, &tls, true), client);
             assert!(accepted.is_err());
             assert!(response.starts_with(reason), "{response:?}");
         }

@@ -276,7 +276,7 @@ async fn serve_socket(
     {
         Ok(Ok((stream, version))) => {
             facts.insert(OverTls);
-            facts.insert(version);
+            facts.insert(TlsVersion(version));
             serve_with(stream, router, facts, options, shutdown).await
         }
         Ok(Err(error)) => tracing::debug!(%error, "TLS handshake failed"),

@@ -414,6 +414,8 @@ fn compaction_does_not_make_a_wrong_read_permanent() {
         let segments = start(&disk, 1).unwrap();
         let (id, bytes) = chunk(2);
         segments.put(id, &bytes).unwrap();
+        segments.close();
+        disk.write_back();
         let path = Path::new("/segments/00000001");
         let at = segments.place(&id).unwrap().unwrap().at as usize;
         assert!(disk.corrupt(path, at));

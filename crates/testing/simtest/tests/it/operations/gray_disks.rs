@@ -46,6 +46,11 @@ fn hanging_disk_does_not_keep_the_memory_for_uploads() {
 fn deletes_free_the_other_disks_while_one_hangs() {
     on_one_thread(async {
         let site = start(Shape::of(&[3])).await;
+        site.cluster.configure(Server(0), |config| {
+            config.coordinator.as_mut().unwrap().loops.gc_delay = 10 * SECOND;
+        });
+        site.restart(0).await;
+        until_verdict(&site, 0, VerdictCode::Safe).await;
         put_large(&site, 0).await;
         let used = || used_bytes(site.files(0), "/mnt/d1/kvfs/chunks".as_ref());
         assert!(used() >= LARGE as u64);
@@ -53,7 +58,7 @@ fn deletes_free_the_other_disks_while_one_hangs() {
         site.mounts(0).fail(BAD.as_ref(), MountFault::Hanging);
         let delete = site.clients[0].send(Method::DELETE, b"large0", "".into());
         delete.await.unwrap();
-        pass(600 * SECOND).await;
+        pass(300 * SECOND).await;
         assert!(used() < LARGE as u64);
     })
 }

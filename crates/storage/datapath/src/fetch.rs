@@ -15,6 +15,7 @@ use futures_util::{StreamExt, stream};
 use parking_lot::Mutex;
 
 use crate::Connect;
+use crate::bad_copies::cause_of;
 
 /// Executes `order`: reads with `connect`, and stores the file in `target`.
 pub fn fetch<'a>(
@@ -44,15 +45,6 @@ pub fn fetch<'a>(
         };
         Fetched { stored, bad }
     })
-}
-
-/// Returns why a replica is bad, if `error` shows that it is absent or damaged.
-pub fn cause_of(error: &ChunkError) -> Option<RepairCause> {
-    match error {
-        ChunkError::Missing { .. } => Some(RepairCause::Absent),
-        ChunkError::Damaged { .. } | ChunkError::Disk { .. } => Some(RepairCause::Damaged),
-        _ => None,
-    }
 }
 
 struct Sources<'a> {

@@ -6,6 +6,7 @@
 //!
 //! This crate does not use URLs, buckets or leases.
 
+mod bad_copies;
 mod budget;
 pub mod compute;
 mod fetch;
@@ -20,8 +21,9 @@ mod stripe_read;
 mod stripe_write;
 mod write;
 
+pub use bad_copies::cause_of;
 pub use budget::{ByteBudget, Reservation};
-pub use fetch::{cause_of, fetch};
+pub use fetch::fetch;
 pub use nodes::{Connect, Nodes};
 pub use read::{Part, ReadError};
 pub use stripe::Stripe;

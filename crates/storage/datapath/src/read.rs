@@ -25,13 +25,14 @@ use api::ChunkError;
 use bytes::Bytes;
 use domain::change::BadCopy;
 use domain::placement::topology::PlacementRequest;
-use domain::record::{ChunkRef, RepairCause};
+use domain::record::ChunkRef;
 use domain::view::{Health, NodeView};
 use domain::{ClassId, Crc32c, NodeId};
 use futures_util::future::BoxFuture;
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use tokio::time::{Instant, timeout_at};
 
+use crate::bad_copies::BadCopies;
 use crate::nodes::{Nodes, Peer, doubt};
 use crate::stats::LARGE_READ_BYTES;
 
@@ -116,7 +117,7 @@ impl Nodes {
             self.hedges.count(1);
             let mut reading = Reading::new(self, *chunk, holders, part);
             let outcome = reading.first_good().await;
-            bad.append(&mut reading.bad);
+            reading.bad.report_to(bad, outcome.is_ok());
             listen_on(self, reading.asked, reading.waiting, |(node, ..)| {
                 (0, node.id)
             });
@@ -160,7 +161,7 @@ impl Nodes {
         Box::pin(async move {
             let mut reading = Reading::new(self, *chunk, holders, &Part::Whole);
             let outcome = reading.agreeing(copies).await;
-            bad.append(&mut reading.bad);
+            reading.bad.report_to(bad, outcome.is_ok());
             outcome
         })
     }
@@ -236,7 +237,7 @@ struct Reading<'a> {
     /// The moment at which the last request takes longer than usual.
     hedge_at: Option<Instant>,
     errors: Vec<(NodeId, ChunkError)>,
-    bad: Vec<BadCopy>,
+    bad: BadCopies,
 }
 
 impl<'a> Reading<'a> {
@@ -258,7 +259,7 @@ impl<'a> Reading<'a> {
             waiting: vec![],
             hedge_at: None,
             errors: vec![],
-            bad: vec![],
+            bad: BadCopies::default(),
         }
     }
 
@@ -356,15 +357,7 @@ impl<'a> Reading<'a> {
         if matches!(error, ChunkError::Unreachable { .. }) {
             self.nodes.mark_slow_and_probe(&peer);
         }
-        if let (Some(cause), Some(incarnation)) = (cause_of(&error), node.incarnation) {
-            self.bad.push(BadCopy {
-                shard: 0,
-                node: node.id,
-                incarnation,
-                cause,
-            });
-        }
-
+        self.bad.note(0, &node, &error);
         self.errors.push((node.id, error));
         None
     }
@@ -402,15 +395,6 @@ pub(crate) fn hedge_after(peer: &Peer, bytes: usize) -> Duration {
         usual.map_or(LARGE_HEDGE, |usual| (usual * 2).max(LARGE_HEDGE))
     } else {
         usual.unwrap_or(SILENT_AFTER).clamp(MIN_HEDGE, SILENT_AFTER)
-    }
-}
-
-/// Returns what an error says about the copy, if anything.
-pub(crate) fn cause_of(error: &ChunkError) -> Option<RepairCause> {
-    match error {
-        ChunkError::Missing { .. } => Some(RepairCause::Absent),
-        ChunkError::Damaged { .. } => Some(RepairCause::Damaged),
-        _ => None,
     }
 }
 

@@ -29,10 +29,11 @@ use futures_util::StreamExt;
 use futures_util::future::BoxFuture;
 use tokio::time::{Instant, timeout_at};
 
+use crate::bad_copies::BadCopies;
 use crate::nodes::{Nodes, Peer, doubt};
 use crate::read::{
-    DEADLINE, Part, PendingRead, ReadError, Requests, SILENT_AFTER, cause_of, hedge_after,
-    listen_on, read_from_node, suspect_silent,
+    DEADLINE, Part, PendingRead, ReadError, Requests, SILENT_AFTER, hedge_after, listen_on,
+    read_from_node, suspect_silent,
 };
 use crate::stripe;
 
@@ -73,7 +74,7 @@ impl Nodes {
             self.hedges.count(part.shards.len());
             let mut reading = Reading::new(self, stripe, part);
             let outcome = reading.run().await;
-            bad.append(&mut reading.bad);
+            reading.bad.report_to(bad, outcome.is_ok());
             listen_on(self, reading.asked, reading.waiting, |(shard, node, ..)| {
                 (*shard, node.id)
             });
@@ -100,7 +101,7 @@ struct Reading<'a> {
     on_time: Vec<((u8, NodeId), Instant)>,
     have: BTreeMap<u8, Bytes>,
     errors: Vec<(u8, NodeId, ChunkError)>,
-    bad: Vec<BadCopy>,
+    bad: BadCopies,
 }
 
 impl<'a> Reading<'a> {
@@ -137,7 +138,7 @@ impl<'a> Reading<'a> {
             on_time: vec![],
             have: BTreeMap::new(),
             errors: vec![],
-            bad: vec![],
+            bad: BadCopies::default(),
         }
     }
 
@@ -305,15 +306,7 @@ impl<'a> Reading<'a> {
         if matches!(error, ChunkError::Unreachable { .. }) {
             self.nodes.mark_slow_and_probe(&peer);
         }
-        if let (Some(cause), Some(incarnation)) = (cause_of(&error), node.incarnation) {
-            self.bad.push(BadCopy {
-                shard: index,
-                node: node.id,
-                incarnation,
-                cause,
-            });
-        }
-
+        self.bad.note(index, &node, &error);
         self.errors.push((index, node.id, error));
         if !self.send_request(index) {
             self.widen(self.lacking());

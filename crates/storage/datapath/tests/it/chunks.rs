@@ -353,6 +353,16 @@ async fn corrupt_bytes_are_never_returned() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn unreadable_copy_is_reported_only_if_another_one_is_good() {
+    let cluster = Cluster::new(3).await;
+    cluster.write(3).await.unwrap();
+    let reason = "Input/output error".into();
+    cluster.fault(0, Fault::Fail(ChunkError::Disk { reason }));
+    assert_eq!(cluster.read(&[0, 1]).await.1, [(0, RepairCause::Damaged)]);
+    assert_eq!(cluster.read(&[0]).await.1, []);
+}
+
+#[tokio::test(start_paused = true)]
 async fn moved_copies_are_distinguished_from_damaged_ones() {
     let cluster = Cluster::new(3).await;
     let (read, _) = cluster.read(&[0, 1, 2]).await;

@@ -56,8 +56,13 @@ async fn run(core: &Arc<Core>) {
     match checked {
         Ok(()) => report.state = CheckState::Done,
         Err(error) => {
+            // Here, it is usually a disk that is unavailable, and not the metadata.
+            let error = match error {
+                MetaError::Unavailable { reason } => reason,
+                other => other.to_string(),
+            };
             tracing::warn!(%error, "a check is incomplete");
-            (report.state, report.failure) = (CheckState::Failed, Some(error.to_string()));
+            (report.state, report.failure) = (CheckState::Failed, Some(error));
         }
     }
 }

@@ -13,7 +13,7 @@
 //! | no registered node belongs to another cluster | the probes |
 //!
 //! A put is acknowledged before its last copy is durable. For a few seconds, such a chunk counts as
-//! `arriving` and not as `reduced`, if all nodes are up.
+//! `arriving` and not as `reduced`, if all nodes have been up since then.
 //!
 //! A file on the wrong node is not a problem, because all replicas exist. What cannot be known is
 //! damage since the last time that a file was read. So the report shows which share of all bytes
@@ -187,9 +187,10 @@ fn arriving(core: &Core, tables: &dyn Tables, reduced: u64) -> Result<u64, MetaE
         return Ok(0);
     }
     let now_ms = core.clock.wall_ms();
+    let max_age = reconcile::arriving_for(core);
     let is_young = |since_ms| {
         let age = now_ms.checked_sub(since_ms).map(Duration::from_millis);
-        age.is_some_and(|age| age < reconcile::LATE_RESPONSES.1)
+        age.is_some_and(|age| age < max_age)
     };
     let queued = query::repair_page(tables, None, reduced as usize)?.rows;
     let young = queued.iter().filter(|queued| {

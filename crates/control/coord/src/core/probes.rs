@@ -26,6 +26,8 @@ pub(crate) struct Probe {
     pub misses: u32,
     /// Monotonic time of the last good response, or of the first probe.
     pub last_good: Option<Duration>,
+    /// Monotonic time of the first good response after it was last down.
+    pub returned: Option<Duration>,
     /// Wall clock of the last good response, in milliseconds.
     pub seen_ms: Option<u64>,
     /// Duration of the last good response.
@@ -94,6 +96,9 @@ impl Probe {
             probes: self.probes + 1,
             misses: 0,
             last_good: Some(now),
+            returned: (self.health == Some(Health::Down))
+                .then_some(now)
+                .or(self.returned),
             seen_ms: Some(wall_ms),
             latency,
             problem: None,

@@ -65,7 +65,7 @@ pub(crate) async fn of(core: &Core, own: &[NodeId]) -> Result<Option<String>, Me
             .keys()
             .any(|standing| standing.rank == Some(Rank::Misplaced) && standing.margin <= 1);
     // Under load, the last copy of some put is always on its way.
-    let arriving_ms = audited_for.min(reconcile::LATE_RESPONSES.1).as_millis() as u64;
+    let arriving_ms = audited_for.min(reconcile::arriving_for(core)).as_millis() as u64;
     let arriving_since_ms = core.clock.wall_ms().saturating_sub(arriving_ms);
 
     let mut pass = QueuePass::through(if counts_moves {

@@ -464,6 +464,21 @@ fn present_nodes(core: &Core) -> BTreeSet<(NodeId, u64)> {
         .collect()
 }
 
+/// Returns the age up to which a write may still get its last copies. Those from before the return
+/// of a node have missed it, and need a repair.
+pub(crate) fn arriving_for(core: &Core) -> Duration {
+    let returned = core
+        .probes
+        .lock()
+        .values()
+        .filter_map(|probe| probe.returned)
+        .max();
+    let since = returned.map_or(Duration::MAX, |at| {
+        core.clock.monotonic().saturating_sub(at)
+    });
+    since.min(LATE_RESPONSES.1)
+}
+
 /// Returns whether the next failure can destroy a unit of this rank, or it cannot be read already.
 fn is_urgent(rank: Option<Rank>) -> bool {
     rank.is_some_and(|rank| rank <= Rank::Critical)

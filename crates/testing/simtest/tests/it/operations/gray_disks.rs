@@ -64,6 +64,23 @@ fn deletes_free_the_other_disks_while_one_hangs() {
 }
 
 #[test]
+fn copies_that_a_disk_has_missed_do_not_count_as_arriving() {
+    on_one_thread(async {
+        let site = start(Shape::of(&[3])).await;
+        site.mounts(0).fail(BAD.as_ref(), MountFault::Dead);
+        pass(30 * SECOND).await;
+        put(&site, 0, 5..9).await;
+        site.mounts(0).mend();
+        for _ in 0..40 {
+            pass(SECOND / 10).await;
+            let arriving = site.status(0).await.unwrap().data.arriving;
+            assert!(arriving < 4, "{arriving}");
+        }
+        until_verdict(&site, 0, VerdictCode::Safe).await;
+    })
+}
+
+#[test]
 fn idle_disk_that_misreads_everything_has_failed() {
     on_one_thread(async {
         let site = start(Shape::of(&[3])).await;

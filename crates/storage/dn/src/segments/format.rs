@@ -177,7 +177,8 @@ pub(super) fn scan(file: &dyn DiskFile) -> io::Result<Scanned> {
     let tolerant = Tolerant { file, bad_blocks };
     let (length, file) = (file.len()?, &tolerant);
     let (mut batches, mut at, mut salt) = (Vec::<Batch>::new(), 0, None);
-    while at + BLOCK <= length {
+    // A segment that was cut off can end within a block, after intact chunks.
+    while at < length {
         let is_searching = at != batches.last().map_or(0, Batch::end);
         let batch = match read_table(file, at, length)? {
             Ok(batch) => Some(batch),
@@ -219,7 +220,7 @@ pub(super) fn has_table(file: &dyn DiskFile, batch: &Batch) -> io::Result<bool> 
 /// segment that is not full ends with many such blocks, so this reads more and more at once.
 fn skip_zeros(file: &Tolerant<'_>, mut at: u64, length: u64) -> io::Result<u64> {
     let (mut blocks, zeros) = (1, [0; BLOCK as usize]);
-    while at + BLOCK <= length {
+    while at < length {
         let mut bytes = vec![0; (blocks * BLOCK).min(length - at) as usize];
         file.read_at(&mut bytes, at)?;
         let mut read = bytes.chunks(BLOCK as usize);
@@ -234,7 +235,7 @@ fn skip_zeros(file: &Tolerant<'_>, mut at: u64, length: u64) -> io::Result<u64> 
 
 /// Reads the table at `at`. The inner error says why there is none.
 fn read_table(file: &Tolerant<'_>, at: u64, length: u64) -> io::Result<Result<Batch, CodecError>> {
-    let mut bytes = vec![0; BLOCK as usize];
+    let mut bytes = vec![0; BLOCK.min(length - at) as usize];
     file.read_at(&mut bytes, at)?;
     let end = framed::length(&bytes).unwrap_or(0);
     if end > MAX_TABLE_BYTES || at + end as u64 > length {

@@ -134,6 +134,20 @@ async fn chunks_of_a_cut_segment_are_missing() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn start_finds_each_chunk_before_the_cut_of_an_open_segment() {
+    let disk = SimDisk::new(1);
+    put(&node_on(&disk, packing()).await, 1).await.unwrap();
+    let (path, at) = place(&disk, 1);
+    let end = at + bytes(1).len();
+    for length in [4096, 4097, at - 1, at, end - 1, end, end + 1, 8191] {
+        let image = disk.image();
+        image.open(&path).unwrap().set_len(length as u64).unwrap();
+        let found = start(&image).await.get(id(1), None).await;
+        assert_eq!(found.ok(), (length >= end).then(|| bytes(1)), "{length}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn bad_sector_costs_only_its_chunks() {
     let disk = SimDisk::new(1);
     let node = node_on(&disk, packing()).await;

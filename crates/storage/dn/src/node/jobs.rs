@@ -199,7 +199,7 @@ impl Node {
             .await?
     }
 
-    /// Waits for something that depends on the disk. A job that has begun goes on after an error.
+    /// Waits for a job, a batch or a lock. A job that has begun continues after an error.
     ///
     /// Callers in this process have no connection that could time out. Without this limit, one
     /// hanging disk would stop their work on all others.

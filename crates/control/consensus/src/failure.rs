@@ -10,19 +10,37 @@
 //! Damaged tables stop the group as well. They leave a marker of their own, so that a restart does
 //! not serve them until the damage is read again.
 
-use std::io::{self, ErrorKind};
+use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use api::disk::Disk;
 use api::poison::Marker;
-use tokio::sync::watch;
+use api::sync::watch;
 
 use crate::error::ConsensusError;
 
 /// Name of the marker for damaged tables.
 const DAMAGED: &str = "damaged";
+
+/// Why a call was refused before it reached the disk.
+///
+/// No [`io::ErrorKind`] can express this, because a file system may return any of them.
+#[derive(Clone, Debug, thiserror::Error)]
+pub(crate) enum NotAttempted {
+    #[error("storage failed before: {0}")]
+    FailedBefore(String),
+    #[error("the log is closed")]
+    LogClosed,
+}
+
+impl NotAttempted {
+    /// Returns the refusal inside `error`, or `None` for any other error.
+    pub(crate) fn of(error: &io::Error) -> Option<&Self> {
+        error.get_ref()?.downcast_ref()
+    }
+}
 
 /// The first storage failure of a group. Clones share their state.
 #[derive(Clone)]
@@ -134,7 +152,7 @@ impl Failure {
     pub(crate) fn noting_sync<T>(&self, doing: &str, result: io::Result<T>) -> io::Result<T> {
         let own = result
             .as_ref()
-            .is_err_and(|error| error.kind() != ErrorKind::NotConnected);
+            .is_err_and(|error| NotAttempted::of(error).is_none());
         // The marker is written before the failure is reported, because the exit code depends on
         // it.
         let mark = own && !self.0.marked.swap(true, Ordering::AcqRel);
@@ -160,18 +178,14 @@ impl Failure {
 
     /// Returns the first failure.
     pub(crate) fn get(&self) -> Option<String> {
-        self.0.first.borrow().clone()
+        self.0.first.get()
     }
 
-    /// Fails after the first failure. Every write calls this first. The kind of the error differs
-    /// from errors of the disk.
+    /// Fails with [`NotAttempted`] after the first failure. Every write calls this first.
     pub(crate) fn check(&self) -> io::Result<()> {
         match self.get() {
             None => Ok(()),
-            Some(why) => Err(io::Error::new(
-                ErrorKind::NotConnected,
-                format!("storage failed before: {why}"),
-            )),
+            Some(why) => Err(io::Error::other(NotAttempted::FailedBefore(why))),
         }
     }
 
@@ -179,7 +193,7 @@ impl Failure {
     pub(crate) async fn wait(&self) -> String {
         let mut seen = self.0.first.subscribe();
         loop {
-            if let Some(why) = seen.borrow_and_update().clone() {
+            if let Some(why) = seen.get_and_update() {
                 return why;
             }
             // `self` owns the sender, so this only waits for a change.
@@ -192,6 +206,8 @@ impl Failure {
 
 #[cfg(test)]
 mod tests {
+    use std::io::ErrorKind;
+
     use testkit::sim_disk::SimDisk;
 
     use super::*;
@@ -231,6 +247,15 @@ mod tests {
     }
 
     #[test]
+    fn refusals_after_a_full_disk_leave_no_marker() {
+        let failure = Failure::new(Path::new("/"), Arc::new(SimDisk::new(1)));
+        failure.note("the disk is full");
+        assert!(failure.noting_write("writing", failure.check()).is_err());
+        assert!(failure.noting_sync("syncing", failure.check()).is_err());
+        assert!(!failure.is_poisoned());
+    }
+
+    #[test]
     fn what_leaves_the_marker() {
         use ErrorKind::{NotConnected, Other, QuotaExceeded, StorageFull};
         type Failures = &'static [(bool, ErrorKind)];
@@ -244,15 +269,7 @@ mod tests {
                 &[(true, StorageFull)],
                 true,
             ),
-            (
-                "what only follows",
-                &[
-                    (false, StorageFull),
-                    (false, NotConnected),
-                    (true, NotConnected),
-                ],
-                false,
-            ),
+            ("a lost FUSE mount", &[(true, NotConnected)], true),
             (
                 "a failed sync behind a full disk",
                 &[(false, StorageFull), (true, Other)],

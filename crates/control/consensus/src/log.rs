@@ -38,12 +38,13 @@ use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
 use api::disk::Disk;
-use parking_lot::Mutex;
+use api::sync::Mutex;
 use tokio::time::Instant;
 
 use self::contents::Contents;
 use self::files::{Directory, Files, FramePosition, copy_of};
 use self::frame::Operation;
+use crate::failure::NotAttempted;
 use crate::record::{EntryId, LogEntry, StoredVote};
 use crate::settings::Settings;
 
@@ -100,6 +101,10 @@ impl LogState {
     /// Returns the operations of the next frame, and their callers. If nothing waits, returns
     /// `None`, and the job must end.
     fn next_frame(&mut self) -> Option<(Vec<Operation>, Vec<Done>)> {
+        debug_assert!(
+            self.waiting.0.is_empty() || self.since.1.is_some(),
+            "a waiting write needs a start time, or a hanging disk goes unnoticed"
+        );
         self.since = (self.since.1.take(), None);
         self.has_job = !self.waiting.0.is_empty();
         self.has_job.then(|| std::mem::take(&mut self.waiting))
@@ -299,7 +304,7 @@ impl Log {
         };
         let mut entries = Vec::new();
         for (place, indexes) in found.stored {
-            entries.extend(place.read(indexes)?);
+            entries.extend(api::workers::blocking(|| place.read(indexes))?);
         }
         entries.extend(found.recent);
         Ok(entries)
@@ -341,9 +346,9 @@ impl Log {
     }
 }
 
-/// Returns the error of calls after [`Log::close`]. Its kind differs from errors of the disk.
+/// Returns the error of calls after [`Log::close`].
 pub(crate) fn closed() -> io::Error {
-    io::Error::new(io::ErrorKind::NotConnected, "the log is closed")
+    io::Error::other(NotAttempted::LogClosed)
 }
 
 /// Starts a write, and blocks until it is durable.

@@ -26,6 +26,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use api::disk::{self, Disk, DiskFile};
 
 use super::frame::{self, Operation, after, scan};
+use crate::failure::NotAttempted;
 use crate::record::{EntryId, LogEntry, damaged};
 use crate::runtime::random;
 
@@ -422,6 +423,9 @@ fn last_entry(operations: &[Operation]) -> Option<EntryId> {
 
 /// Returns the same error for another caller.
 pub(crate) fn copy_of(error: &io::Error) -> io::Error {
+    if let Some(refusal) = NotAttempted::of(error) {
+        return io::Error::other(refusal.clone());
+    }
     match error.raw_os_error() {
         Some(code) => io::Error::from_raw_os_error(code),
         None => io::Error::new(error.kind(), error.to_string()),

@@ -272,3 +272,17 @@ fn truncated_entries_of_a_removed_file_are_not_missing() {
     let log = open_with(&disk, small_files());
     assert_eq!(log.read(0, 11, usize::MAX).unwrap(), in_term(2, 6..=6));
 }
+
+/// Otherwise a shutdown under load would leave the marker of a failed disk.
+#[test]
+fn write_that_waits_at_the_close_is_no_error_of_the_disk() {
+    let log = open(&SimDisk::new(1));
+    log.pause();
+    let written = durably(|done| {
+        log.append(vec![entry(0, 10)], done);
+        log.close();
+        log.resume();
+    });
+    let error = written.unwrap_err();
+    assert!(NotAttempted::of(&error).is_some(), "{error}");
+}

@@ -5,6 +5,10 @@ use serde::{Deserialize, Serialize};
 
 use crate::verdict::Verdict;
 
+/// Part of the error of a check whose leader is too old for it. Released servers send no code for
+/// that, so these words must not change.
+pub const OLDER_LEADER: &str = "has an older version";
+
 /// A server, as the one that responds sees it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]

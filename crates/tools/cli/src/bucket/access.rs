@@ -109,11 +109,7 @@ impl Access {
         let settings = Settings::of(&s3, &bucket);
         let mut statements = statements(&settings).await?;
         let before = statements.clone();
-        // An older store has no summary, and then each name is that of an account.
-        let owner = info::summary(session, &bucket)
-            .await
-            .ok()
-            .map(|summary| summary.brief.owner);
+        let owner = owner_of(info::summary(session, &bucket).await)?;
         if owner.is_some() {
             self.find_users(session, &s3, &statements).await;
         }
@@ -459,11 +455,31 @@ impl Rights {
     }
 }
 
+/// Returns `None` if the store has no summaries. Then each name is that of an account.
+fn owner_of(summary: Result<BucketSummary>) -> Result<Option<String>> {
+    match summary {
+        Ok(summary) => Ok(Some(summary.brief.owner)),
+        Err(error) if matches!(error.downcast_ref(), Some(AdminError::Unavailable(_))) => {
+            Err(error.context("finding the owner of the bucket"))
+        }
+        // An older store refuses an access key before it looks for the route.
+        Err(_) => Ok(None),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use s3::access::policy::Policy;
 
     use super::*;
+
+    #[test]
+    fn outage_does_not_turn_users_into_accounts() {
+        let after = |error: fn(String) -> AdminError| owner_of(Err(error(String::new()).into()));
+        assert!(after(AdminError::Unavailable).is_err());
+        assert_eq!(after(AdminError::NotFound).unwrap(), None);
+        assert_eq!(after(AdminError::Refused).unwrap(), None);
+    }
 
     #[test]
     fn statements_are_valid_and_name_their_users() {

@@ -7,7 +7,7 @@ use anyhow::Result;
 use api::AdminError;
 use api::endpoints::{CHECK_SERVERS, STATUS};
 use api::repair::DataState;
-use api::servers::{Check, Without};
+use api::servers::{Check, OLDER_LEADER, Without};
 use bootstrap::durations;
 use clap::Args;
 use clap::builder::NonEmptyStringValueParser;
@@ -83,8 +83,20 @@ impl CheckArgs {
 pub(super) async fn has_all_data(admin: &HttpAdmin) -> Result<bool, AdminError> {
     match admin.query(&CHECK_SERVERS, &Without::default()).await {
         Ok(check) => Ok(check.outlook.has_all_data),
-        // An older leader has no check.
-        Err(_) => Ok(admin.fetch(&STATUS).await?.data.state != DataState::Unreadable),
+        // The status is a weaker guard, so it replaces only a check that does not exist.
+        Err(error) if lacks_check(&error) => {
+            Ok(admin.fetch(&STATUS).await?.data.state != DataState::Unreadable)
+        }
+        Err(error) => Err(error),
+    }
+}
+
+/// Returns whether the server or its leader is too old to have the check.
+fn lacks_check(error: &AdminError) -> bool {
+    match error {
+        AdminError::NotFound(_) => true,
+        AdminError::Unavailable(reason) => reason.contains(OLDER_LEADER),
+        _ => false,
     }
 }
 
@@ -150,5 +162,62 @@ fn row(table: &mut Table, name: &str, outlook: &Outlook) {
     table.row(&[&name, &reads, &writes, &votes]);
     for reason in &outlook.reasons {
         table.note(reason);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use axum::Router;
+    use axum::routing::get;
+    use bootstrap::SystemClock;
+    use bootstrap::server::{ServerOptions, serve_stream};
+    use client::{Connector, Http, Stream};
+    use http::StatusCode;
+
+    use super::*;
+
+    struct InMemory(Router);
+
+    #[async_trait::async_trait]
+    impl Connector for InMemory {
+        async fn connect(&self, _: &str) -> io::Result<Box<dyn Stream>> {
+            let (near, far) = tokio::io::duplex(4096);
+            let options = ServerOptions::default();
+            tokio::spawn(serve_stream(
+                far,
+                self.0.clone(),
+                options,
+                Default::default(),
+            ));
+            Ok(Box::new(near))
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn status_replaces_only_a_check_that_does_not_exist() {
+        const FALLBACK: &str = "the status was requested";
+        for (status, text, expected) in [
+            (404, "there is no such admin path", FALLBACK),
+            (503, "the leader a has an older version; use", FALLBACK),
+            (503, "the survey timed out", "timed out"),
+            (500, "the handler panicked", "panicked"),
+            (403, "no permission", "no permission"),
+        ] {
+            let response = (StatusCode::from_u16(status).unwrap(), text);
+            let router = Router::new()
+                .route(
+                    CHECK_SERVERS.route.path,
+                    get(move || async move { response }),
+                )
+                .fallback(|| async { (StatusCode::CONFLICT, FALLBACK) });
+            let clock = Arc::new(SystemClock::new());
+            let http = Http::new(Arc::new(InMemory(router)), clock, None);
+            let admin = HttpAdmin::new(http, vec!["a:9000".into()], "token");
+
+            let error = has_all_data(&admin).await.unwrap_err().to_string();
+            assert!(error.contains(expected), "{text}: {error}");
+        }
     }
 }

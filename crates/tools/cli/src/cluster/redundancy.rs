@@ -1,6 +1,7 @@
 //! `kvfs cluster redundancy`.
 
 use anyhow::Result;
+use api::AdminError;
 use api::endpoints::{SET_STORE_REDUNDANCY, STORE_REDUNDANCY};
 use api::servers::NewRedundancy;
 use clap::Args;
@@ -56,8 +57,16 @@ impl Redundancy {
 /// Returns the steps with which `command` can succeed, although it leaves fewer `disks` than some
 /// stripes have shards.
 pub(super) async fn steps_to_shrink(admin: &HttpAdmin, disks: usize, command: &str) -> String {
-    // An older server has no such setting.
-    let report = admin.fetch(&STORE_REDUNDANCY).await.ok();
+    let report = match admin.fetch(&STORE_REDUNDANCY).await {
+        Ok(report) => Some(report),
+        // An older server has no such setting.
+        Err(AdminError::NotFound(_)) => None,
+        Err(error) => {
+            return format!(
+                "Other ways depend on `kvfs cluster redundancy`, which failed: {error}"
+            );
+        }
+    };
     let too_wide = report.filter(|report| {
         let scheme = report
             .ec

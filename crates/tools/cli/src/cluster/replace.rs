@@ -35,7 +35,11 @@ impl Replace {
     pub async fn run(self, session: &mut Session<'_>) -> Result<()> {
         let admin = session.admin()?;
         // This probes the disks, so the list shows a server that has only just started.
-        let has_all_data = has_all_data(&admin).await?;
+        let has_all_data = match has_all_data(&admin).await {
+            // The result could not stop a forced replacement.
+            Err(_) if self.force => false,
+            checked => checked?,
+        };
         let mut server = named(list(&admin).await?, &self.name)?;
         if let Some(address) = &self.only {
             server.disks.retain(|disk| disk.addr == *address);

@@ -14,6 +14,7 @@ use transfer::files::Listed;
 use super::api::explain;
 use super::target::RemotePath;
 use crate::errors::NotFound;
+use crate::output::terminal::OneLine;
 use crate::session::Session;
 
 /// The longest validity that Signature Version 4 allows.
@@ -109,7 +110,17 @@ async fn key_end_ms(session: &Session<'_>) -> Result<Option<u64>> {
         Ok(caller) => Ok(parse_rfc3339_ms(caller.get("KvfsExpires")).map(i64::cast_unsigned)),
         Err(error) if is_unusable_key(&error) => Err(error.into()),
         // An older store lacks this action.
-        Err(_) => Ok(None),
+        Err(NativeError::Refused { status, .. }) if status.is_client_error() || status == 501 => {
+            Ok(None)
+        }
+        // A link for an upload can be signed while the store is down.
+        Err(error) => {
+            eprintln!(
+                "warning: cannot tell whether your access key expires before the link: {}",
+                OneLine(error)
+            );
+            Ok(None)
+        }
     }
 }
 

@@ -8,30 +8,31 @@
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
 
 use api::disk::{Disk, DiskDir, DiskFile, Space};
 
 use crate::failure::Failure;
+use crate::progress::DiskProgress;
+use crate::tables;
 
 /// A disk whose failures are recorded.
 pub(crate) struct FailureTrackingDisk {
     disk: Arc<dyn Disk>,
     failure: Failure,
-    syncs: Arc<AtomicU64>,
+    progress: DiskProgress,
 }
 
 impl FailureTrackingDisk {
-    /// Wraps `disk`. Each sync that ends is counted in `syncs`.
+    /// Wraps `disk`. Finished I/O is counted in `progress`.
     pub(crate) fn over(
         disk: Arc<dyn Disk>,
         failure: Failure,
-        syncs: Arc<AtomicU64>,
+        progress: DiskProgress,
     ) -> Arc<dyn Disk> {
         Arc::new(Self {
             disk,
             failure,
-            syncs,
+            progress,
         })
     }
 
@@ -44,7 +45,7 @@ impl FailureTrackingDisk {
             file: file?,
             path: path.to_owned(),
             failure: self.failure.clone(),
-            syncs: self.syncs.clone(),
+            progress: self.progress.clone(),
         }))
     }
 }
@@ -88,7 +89,7 @@ impl Disk for FailureTrackingDisk {
             dir,
             path: path.to_owned(),
             failure: self.failure.clone(),
-            syncs: self.syncs.clone(),
+            progress: self.progress.clone(),
         }))
     }
 
@@ -113,13 +114,13 @@ struct TrackedDir {
     dir: Box<dyn DiskDir>,
     path: PathBuf,
     failure: Failure,
-    syncs: Arc<AtomicU64>,
+    progress: DiskProgress,
 }
 
 impl DiskDir for TrackedDir {
     fn sync(&self) -> io::Result<()> {
         let synced = self.dir.sync();
-        self.syncs.fetch_add(1, Ordering::Relaxed);
+        self.progress.syncs.step();
         self.failure
             .noting_sync(&format!("syncing {}", self.path.display()), synced)
     }
@@ -129,7 +130,7 @@ struct TrackedFile {
     file: Box<dyn DiskFile>,
     path: PathBuf,
     failure: Failure,
-    syncs: Arc<AtomicU64>,
+    progress: DiskProgress,
 }
 
 impl TrackedFile {
@@ -152,8 +153,11 @@ impl DiskFile for TrackedFile {
     }
 
     fn write_at(&self, bytes: &[u8], offset: u64) -> io::Result<()> {
-        self.failure
-            .noting_write(&self.doing("writing"), self.file.write_at(bytes, offset))
+        let written = self.file.write_at(bytes, offset);
+        if self.path.ends_with(tables::FILE) {
+            self.progress.table_writes.step();
+        }
+        self.failure.noting_write(&self.doing("writing"), written)
     }
 
     fn set_len(&self, bytes: u64) -> io::Result<()> {
@@ -167,7 +171,7 @@ impl DiskFile for TrackedFile {
 
     fn sync_data(&self) -> io::Result<()> {
         let synced = self.file.sync_data();
-        self.syncs.fetch_add(1, Ordering::Relaxed);
+        self.progress.syncs.step();
         self.failure.noting_sync(&self.doing("syncing"), synced)
     }
 }

@@ -75,6 +75,7 @@ mod identity;
 mod log;
 pub mod migration;
 pub mod passes;
+mod progress;
 mod raft;
 mod record;
 mod recovery;
@@ -87,7 +88,7 @@ mod wire;
 
 pub use error::{ConsensusError, ProposeError, ReadError};
 pub use formation::{Formation, FormationConfig, init};
-pub use group::{Group, MemberStatus, MembersError, Proposed, Status};
+pub use group::{FileSizes, Group, MemberStatus, MembersError, Proposed, Status};
 pub use growth::grow;
 pub use identity::Identity;
 pub use log::Commits;

@@ -28,13 +28,13 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use api::disk::Disk;
+use api::sync::{Mutex, watch};
 use domain::codec;
 use meta::{Table, TablesMut};
-use parking_lot::Mutex;
 use redb::{Database, WriteTransaction};
-use tokio::sync::watch;
 
 use crate::failure::Failure;
+use crate::progress::{CountingTables, Progress};
 use crate::record::{Applied, EntryId, Kind, LogEntry, Members, damaged, decode};
 use audit_log::AuditLog;
 use buffer::Buffer;
@@ -77,6 +77,8 @@ pub(crate) struct Store {
     was_verified: bool,
     /// The moments at which members compare their tables.
     pub(crate) marks: Marks,
+    /// Rows that were read ahead, applied, or saved by a checkpoint. Lookups do not count.
+    pub(crate) progress: Progress,
     /// Receives every applied entry.
     audit_log: Option<AuditLog>,
     failure: Failure,
@@ -178,6 +180,7 @@ impl Store {
             writing: Mutex::new(()),
             was_verified,
             marks: Marks::default(),
+            progress: Progress::default(),
             failure,
         })
     }
@@ -210,7 +213,11 @@ impl Store {
         while !self.is_full(&rows)
             && let Some(entry) = entries.get(replies.len())
         {
-            let (entry_replies, batch) = step(&mut rows, entry, &mut applied)?;
+            let mut counting = CountingTables {
+                tables: &mut rows,
+                progress: &self.progress,
+            };
+            let (entry_replies, batch) = step(&mut counting, entry, &mut applied)?;
             replies.push(entry_replies);
             if batch
                 .as_ref()
@@ -264,6 +271,10 @@ impl Store {
     fn freeze(&self) -> io::Result<Layers> {
         let _writing = self.writing.lock();
         let mut rows = self.layers()?;
+        debug_assert!(
+            rows.frozen.bytes() == 0,
+            "the last checkpoint has not saved its buffer"
+        );
         rows.frozen = std::mem::replace(&mut rows.active, Buffer::empty());
         self.publish(rows.clone(), None);
         Ok(rows)
@@ -283,6 +294,7 @@ impl Store {
                     None => writer.delete(table, key),
                 };
                 written.map_err(io::Error::other)?;
+                self.progress.step();
             }
         }
         drop(writer);

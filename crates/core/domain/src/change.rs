@@ -416,6 +416,28 @@ pub enum Change {
 }
 
 impl Change {
+    /// Returns the bucket and the keys of a [`Change::DeleteVersions`], also of a guarded or dated
+    /// one.
+    pub fn deletions(&self) -> Option<(&BucketName, &[Deletion])> {
+        let inner = match self {
+            Change::DeleteVersions {
+                bucket, deletions, ..
+            } => return Some((bucket, deletions)),
+            Change::Guarded { change, .. } => change,
+            Change::Dated {
+                change: DatedChange::Delete(_, change),
+                ..
+            } => &**change,
+            _ => return None,
+        };
+        match inner {
+            BucketChange::DeleteVersions {
+                bucket, deletions, ..
+            } => Some((bucket, deletions)),
+            _ => None,
+        }
+    }
+
     /// Returns the objects that the change writes or removes.
     pub fn objects(&self) -> Vec<ObjectName> {
         match self {

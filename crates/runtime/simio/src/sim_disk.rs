@@ -25,7 +25,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use api::disk::{Disk, DiskDir, DiskFile, Names, Space};
-use parking_lot::{Mutex, MutexGuard};
+use api::sync::{Mutex, MutexGuard};
 
 use crate::entropy::split_mix;
 use state::{Change, Contents, Dir, DiskState, Entry, Renaming, Synced, broken, dead, names, off};
@@ -119,6 +119,15 @@ impl SimDisk {
     /// Returns how many jobs are held back.
     pub fn held_jobs(&self) -> usize {
         self.0.lock().held.as_ref().map_or(0, Vec::len)
+    }
+
+    /// Runs only the oldest job that is held back, as a slow disk does.
+    pub fn run_held_job(&self) {
+        let job = match &mut self.0.lock().held {
+            Some(held) if !held.is_empty() => held.remove(0),
+            _ => return,
+        };
+        job();
     }
 
     /// Runs all jobs that were held back, and all later ones.

@@ -28,6 +28,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use domain::change::{Change, FeedChange, NewBody, WrittenUnits};
+use domain::feed::Step;
 use meta::{Command, Reply};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, timeout_at};
@@ -49,9 +51,9 @@ pub struct Proposed {
 /// The largest number of waiting proposals. Further ones are refused, and nothing is done.
 pub(crate) const QUEUE: usize = 4_096;
 
-/// The largest number of commands in an entry with several proposals. A single proposal can have up
-/// to `meta::MAX_COMMANDS`.
-const MAX_COMMANDS: usize = 4_096;
+/// The largest number of [rows](Proposal::rows) in an entry with several proposals. Reads and
+/// replies wait until a whole entry is applied. A single proposal can have more.
+const MAX_ROWS: usize = 4_096;
 
 /// The largest number of bytes in an entry in addition to its commands.
 pub(crate) const OVERHEAD: usize = 64;
@@ -74,6 +76,40 @@ pub(crate) struct Proposal {
     /// Their encoded length.
     pub(crate) bytes: usize,
     pub(crate) reply_to: oneshot::Sender<Result<Proposed, ProposeError>>,
+}
+
+impl Proposal {
+    /// Returns the number of keys, chunks and stripes that the commands name, and at least one for
+    /// each command. Each of them can cost a read from the disk.
+    fn rows(&self) -> usize {
+        let rows = self.commands.iter().map(|command| match command {
+            Command::Review { units, .. } | Command::Release { units, .. } => units.len(),
+            _ => command.change().map_or(0, rows_of_change),
+        });
+        rows.map(|rows| rows.max(1)).sum()
+    }
+}
+
+fn rows_of_change(change: &Change) -> usize {
+    match (change, change.body()) {
+        (Change::Append { units, .. }, _)
+        | (_, Some(NewBody::Whole { units, .. } | NewBody::Finish { last: units, .. })) => {
+            match units {
+                WrittenUnits::Chunks(chunks) | WrittenUnits::Copies(_, chunks) => chunks.len(),
+                WrittenUnits::Stripes(_, stripes) => stripes.len(),
+            }
+        }
+        (Change::Confirm { late }, _) => late.len(),
+        (Change::Convert { stripes, .. }, _) => stripes.len(),
+        (
+            Change::Feed(FeedChange::Step {
+                step: Step::Revert { keys, .. },
+                ..
+            }),
+            _,
+        ) => keys.len(),
+        _ => change.deletions().map_or(0, |(_, keys)| keys.len()),
+    }
 }
 
 /// Writes commands as one entry. Implemented by `Entries`, and by the tests below.
@@ -136,6 +172,10 @@ fn respond_to(
         }
     };
 
+    debug_assert!(
+        replies.len() == counts.iter().sum::<usize>(),
+        "each command must have one reply"
+    );
     for (waiting, count) in waiting.into_iter().zip(counts) {
         let replies: Vec<Reply> = replies.by_ref().take(*count).collect();
         // The caller may have gone; the entry is valid.
@@ -212,7 +252,7 @@ impl Gathered {
             }
         }
 
-        while self.proposals.len() < MAX_COMMANDS
+        while self.proposals.len() < MAX_ROWS
             && let Ok(proposal) = queue.try_recv()
         {
             self.proposals.push(proposal);
@@ -225,13 +265,11 @@ impl Gathered {
     /// same expected term, or none has one.
     fn take(&mut self) -> (Option<u64>, Vec<Proposal>) {
         let expected_term = self.proposals[0].expected_term;
-        let (mut bytes, mut commands) = (OVERHEAD, 0);
+        let (mut bytes, mut rows) = (OVERHEAD, 0);
         let fits = |proposal: &Proposal| {
             bytes += proposal.bytes;
-            commands += proposal.commands.len();
-            proposal.expected_term == expected_term
-                && bytes <= MAX_ENTRY_BYTES
-                && commands <= MAX_COMMANDS
+            rows += proposal.rows();
+            proposal.expected_term == expected_term && bytes <= MAX_ENTRY_BYTES && rows <= MAX_ROWS
         };
 
         // A proposal that exceeds these limits gets its own entry. `propose_in` has checked it.
@@ -250,7 +288,12 @@ impl Gathered {
     /// Called after an entry that took `took`. `count` is the number of its writers and of the
     /// proposals that wait now.
     fn expect(&mut self, count: usize, took: Duration) {
-        let count = (count + self.proposals.len()).min(MAX_COMMANDS);
+        // A full entry has no room for the writers that it would wait for.
+        if self.proposals.iter().map(Proposal::rows).sum::<usize>() >= MAX_ROWS {
+            return;
+        }
+
+        let count = (count + self.proposals.len()).min(MAX_ROWS);
         if count > 1 && self.unawaited > 0 {
             self.unawaited -= 1;
             return;
@@ -266,7 +309,7 @@ impl Gathered {
 
 #[cfg(test)]
 mod tests {
-    use parking_lot::Mutex;
+    use api::sync::Mutex;
 
     use super::*;
 

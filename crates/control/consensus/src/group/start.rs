@@ -2,13 +2,13 @@
 
 use std::collections::VecDeque;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64};
+use std::sync::atomic::AtomicBool;
 
 use api::background::essential;
 use api::clock::Clock;
 use api::disk::Disk;
-use parking_lot::Mutex;
-use tokio::sync::{Notify, mpsc, watch};
+use api::sync::{Mutex, watch};
+use tokio::sync::{Notify, mpsc};
 
 use super::checkpoints::Checkpoints;
 use super::compaction::Compaction;
@@ -25,6 +25,7 @@ use crate::failure_tracking_disk::FailureTrackingDisk;
 use crate::identity::Identity;
 use crate::log::Log;
 use crate::log::store::LogStore;
+use crate::progress::DiskProgress;
 use crate::raft::divergence::Evidence;
 use crate::raft::leadership::{Leadership, Ticks, follow};
 use crate::raft::machine::{Applying, Machine, Raft};
@@ -46,8 +47,8 @@ impl Group {
         clock: Arc<dyn Clock>,
     ) -> Result<Group, ConsensusError> {
         let failure = Failure::new(&settings.dir, disk.clone());
-        let syncs = Arc::new(AtomicU64::new(0));
-        let tracked = FailureTrackingDisk::over(disk.clone(), failure.clone(), syncs.clone());
+        let progress = DiskProgress::default();
+        let tracked = FailureTrackingDisk::over(disk.clone(), failure.clone(), progress.clone());
         let (lock, log, store) = open(&settings, &member, &tracked, &failure).await?;
         store.marks.begin(settings.compare_every);
         let evidence = Arc::new(Evidence::new(&settings.dir, member.identity.key));
@@ -109,6 +110,7 @@ impl Group {
             lock: Mutex::new(Some(lock)),
             initialized: AtomicBool::new(true),
             hangs: Arc::new(watch::Sender::new(false)),
+            file_sizes: watch::Sender::default(),
             rolled_back,
             followers,
             proposals,
@@ -128,7 +130,7 @@ impl Group {
             leadership,
         };
 
-        inner.spawn_checks(applying, syncs);
+        inner.spawn_checks(applying, progress);
         inner.spawn_upkeep(sender, applied, tracked);
         inner.spawn_proposals(queue, seen, clock);
         Ok(Group {
@@ -174,7 +176,7 @@ async fn open(
 
 impl Inner {
     /// Spawns the loops that notice different tables, a hanging disk and a failed one.
-    fn spawn_checks(&self, applying: Applying, syncs: Arc<AtomicU64>) {
+    fn spawn_checks(&self, applying: Applying, disk: DiskProgress) {
         let Identity { key, node, .. } = self.member.identity;
         let transport = self.member.transport.clone();
         let followers = self.followers.clone();
@@ -198,7 +200,8 @@ impl Inner {
             raft: self.raft.clone(),
             log: self.log.clone(),
             applying,
-            syncs,
+            rows: self.store.progress.clone(),
+            disk,
             hangs: self.hangs.clone(),
         };
         self.spawn("stall check", stalls.run());

@@ -7,9 +7,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use api::disk::{self, Disk};
+use api::sync::Mutex;
 use futures_util::{Stream, StreamExt};
 use openraft::storage::{ApplyResponder, EntryResponder, RaftSnapshotBuilder, RaftStateMachine};
-use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
@@ -121,7 +121,8 @@ impl Machine {
         let evidence = self.evidence.clone();
         let applying = self.applying.begin();
         let cache_bytes = self.settings.table_cache_bytes;
-        super::read_ahead::read_ahead(store.snapshot()?, &*files, &entries, cache_bytes).await;
+        let rows = store.snapshot()?;
+        super::read_ahead::read_ahead(rows, &*files, &entries, cache_bytes, &store.progress).await;
         let replies = disk::run(&*self.disk, move || {
             let replies = store.apply(&entries)?;
             evidence.note_applied(&store, &*files);

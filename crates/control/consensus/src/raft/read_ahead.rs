@@ -1,12 +1,16 @@
-//! Reads the rows that puts will need, in parallel, before one thread applies them.
+//! Reads the rows that puts and deletes will need, in parallel, before one thread applies them.
 //!
 //! Names and chunk ids are random, so in tables that exceed the cache each put misses two pages.
+//! So does each key of a delete: those of its version and of its body.
 
 use api::disk::{self, Disk};
 use domain::change::{Change, NewBody, WrittenUnits};
+use domain::record::ObjectName;
+use domain::version::VersionId;
 use futures_util::future::join_all;
-use meta::{Batch, Command, Table, Tables, keys};
+use meta::{Batch, Command, StorageError, Table, Tables, keys, query};
 
+use crate::progress::Progress;
 use crate::record::{Kind, LogEntry};
 use crate::tables::Snapshot;
 
@@ -16,20 +20,22 @@ const JOBS: usize = 8;
 /// The pages of a small object in all tables, in bytes.
 const OBJECT_BYTES: u64 = 500;
 
-/// Brings the pages for the puts in `entries` into the cache. The apply reports any error.
+/// Brings the pages for `entries` into the cache. The apply reports any error.
 pub(super) async fn read_ahead(
     rows: Snapshot,
     disk: &dyn Disk,
     entries: &[LogEntry],
     cache_bytes: usize,
+    progress: &Progress,
 ) {
     // To wake the threads costs more than to read from the cache.
     let count = |table| rows.count(table).unwrap_or(0);
-    if count(Table::Objects).max(count(Table::Chunks)) * OBJECT_BYTES < cache_bytes as u64 {
+    let versions = count(Table::Objects) + count(Table::History);
+    if versions.max(count(Table::Chunks)) * OBJECT_BYTES < cache_bytes as u64 {
         return;
     }
 
-    let wanted = rows_of_puts(entries);
+    let wanted = lookups_of(entries);
     if wanted.len() < JOBS {
         return;
     }
@@ -37,9 +43,11 @@ pub(super) async fn read_ahead(
     for some in wanted.chunks(wanted.len().div_ceil(JOBS)) {
         let some = some.to_vec();
         let rows = rows.clone();
+        let progress = progress.clone();
         jobs.push(disk::run(disk, move || {
-            for (table, key) in some {
-                rows.get(table, &key).map_err(std::io::Error::other)?;
+            for lookup in some {
+                lookup.read(&rows).map_err(std::io::Error::other)?;
+                progress.step();
             }
             Ok(())
         }));
@@ -47,27 +55,62 @@ pub(super) async fn read_ahead(
     join_all(jobs).await;
 }
 
-fn rows_of_puts(entries: &[LogEntry]) -> Vec<(Table, Vec<u8>)> {
+#[derive(Clone)]
+enum Lookup {
+    Row(Table, Vec<u8>),
+    /// A version and its body. `None` is the newest version.
+    Version(ObjectName, Option<VersionId>),
+}
+
+impl Lookup {
+    fn read(&self, rows: &Snapshot) -> Result<(), StorageError> {
+        match self {
+            Self::Row(table, key) => rows.get(*table, key).map(drop),
+            Self::Version(name, id) => match query::version(rows, name, *id)? {
+                Some(found) => query::body(rows, found.row.object.body).map(drop),
+                None => Ok(()),
+            },
+        }
+    }
+}
+
+fn lookups_of(entries: &[LogEntry]) -> Vec<Lookup> {
     let mut wanted = Vec::new();
     let entries = entries
         .iter()
         .filter(|entry| matches!(entry.kind, Kind::Commands));
     for batch in entries.filter_map(|entry| Batch::decode(&entry.body).ok()) {
         for change in batch.commands.iter().filter_map(Command::change) {
+            if let Some((bucket, deletions)) = change.deletions() {
+                for deletion in deletions {
+                    let name = ObjectName {
+                        bucket: bucket.clone(),
+                        key: deletion.key.clone(),
+                    };
+                    wanted.push(Lookup::Version(name, deletion.version));
+                }
+            }
             let put = match change {
                 Change::PutObject(put) => put,
                 Change::PutVersion(version) => &version.put,
+                Change::DeleteObject { name, .. } => {
+                    wanted.push(Lookup::Version(name.clone(), None));
+                    continue;
+                }
                 _ => continue,
             };
             let name = keys::versions_of(&put.name.bucket, put.name.key.as_bytes());
-            wanted.push((Table::Objects, name));
+            wanted.push(Lookup::Row(Table::Objects, name));
             if let NewBody::Whole {
                 class,
                 units: WrittenUnits::Chunks(chunks),
             } = &put.body
             {
                 for written in chunks {
-                    wanted.push((Table::Chunks, keys::chunk(*class, &written.chunk.id)));
+                    wanted.push(Lookup::Row(
+                        Table::Chunks,
+                        keys::chunk(*class, &written.chunk.id),
+                    ));
                 }
             }
         }

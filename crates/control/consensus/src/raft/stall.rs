@@ -9,20 +9,26 @@
 //! and does not take part in the group. If it leads, it hands the leadership over. A group of one
 //! can only report the fault. When the disk responds again, everything continues.
 //!
+//! A long apply is no fault while it advances. So its time counts from the last row that it has
+//! used, or from the last row or write of a checkpoint, for which it may wait. The reads of lookups
+//! prove nothing, because a cache or a frozen file system still serves them. And the tables prove
+//! nothing about the log, which can be on another device.
+//!
 //! The process does not end. It could not: a thread that waits for such a disk survives even
 //! SIGKILL, and the port would still accept connections.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use openraft::async_runtime::{Instant as _, WatchReceiver};
-use tokio::sync::watch;
+use api::sync::watch;
+use openraft::async_runtime::Instant as _;
 use tokio::time::Instant;
 
 use crate::log::Log;
+use crate::progress::{DiskProgress, Progress};
 use crate::raft::leadership::quorum_timeout;
 use crate::raft::machine::{Applying, Raft};
+use crate::raft::metrics;
 
 /// Time after which a write of the log or an apply counts as hanging. A slow disk needs tenths of a
 /// second, and clients wait for seconds.
@@ -43,8 +49,9 @@ pub(crate) struct StallCheck {
     pub(crate) raft: Raft,
     pub(crate) log: Arc<Log>,
     pub(crate) applying: Applying,
-    /// Number of syncs that have ended.
-    pub(crate) syncs: Arc<AtomicU64>,
+    /// The rows of applies and checkpoints.
+    pub(crate) rows: Progress,
+    pub(crate) disk: DiskProgress,
     /// `true` while the disk hangs.
     pub(crate) hangs: Arc<watch::Sender<bool>>,
 }
@@ -53,19 +60,15 @@ impl StallCheck {
     /// Checks until the group is shut down.
     pub(crate) async fn run(self) {
         let mut handed_over = false;
-        let (mut syncs, mut progressed) = (0, Instant::now());
+        let mut last_sync = LastStep::now();
+        let mut last_of_tables = LastStep::now();
         loop {
             tokio::time::sleep(CHECK_EVERY).await;
-            let waited = self
-                .log
-                .commits()
-                .oldest_waiting
-                .max(self.applying.elapsed());
-            let ended = self.syncs.load(Ordering::Relaxed);
-            if std::mem::replace(&mut syncs, ended) != ended {
-                progressed = Instant::now();
-            }
-            let hangs = waited.min(progressed.elapsed()) > LIMIT || waited > LIMIT_WITH_PROGRESS;
+            let without_sync = last_sync.age(self.disk.syncs.steps());
+            let table_steps = self.rows.steps() + self.disk.table_writes.steps();
+            let apply_waited = self.applying.elapsed().min(last_of_tables.age(table_steps));
+            let waited = self.log.commits().oldest_waiting.max(apply_waited);
+            let hangs = waited.min(without_sync) > LIMIT || waited > LIMIT_WITH_PROGRESS;
 
             let changed = self
                 .hangs
@@ -91,19 +94,42 @@ impl StallCheck {
     }
 }
 
+/// The moment at which a counter was last seen to change.
+struct LastStep {
+    steps: u64,
+    seen: Instant,
+}
+
+impl LastStep {
+    fn now() -> Self {
+        Self {
+            steps: 0,
+            seen: Instant::now(),
+        }
+    }
+
+    /// Returns for how long the counter has had the value `steps`.
+    fn age(&mut self, steps: u64) -> Duration {
+        if std::mem::replace(&mut self.steps, steps) != steps {
+            self.seen = Instant::now();
+        }
+        self.seen.elapsed()
+    }
+}
+
 /// Returns the voter that responds and has the longest log, if this member leads.
 pub(crate) fn successor(raft: &Raft) -> Option<u64> {
-    let metrics = raft.metrics();
-    let now = metrics.borrow_watched();
-    let (matched, heard) = (now.replication.as_ref()?, now.heartbeat.as_ref()?);
-    let responds = |id: &u64| {
-        let heard = heard.get(id).and_then(Option::as_ref);
-        heard.is_some_and(|at| at.elapsed() < 2 * quorum_timeout(raft))
-    };
-    let others = now
-        .membership_config
-        .membership()
-        .voter_ids()
-        .filter(|id| *id != now.id && responds(id));
-    others.max_by_key(|id| matched.get(id).cloned().flatten())
+    metrics::read(&raft.metrics(), |now| {
+        let (matched, heard) = (now.replication.as_ref()?, now.heartbeat.as_ref()?);
+        let responds = |id: &u64| {
+            let heard = heard.get(id).and_then(Option::as_ref);
+            heard.is_some_and(|at| at.elapsed() < 2 * quorum_timeout(raft))
+        };
+        let others = now
+            .membership_config
+            .membership()
+            .voter_ids()
+            .filter(|id| *id != now.id && responds(id));
+        others.max_by_key(|id| matched.get(id).cloned().flatten())
+    })
 }

@@ -160,3 +160,17 @@ proptest! {
         }
     }
 }
+
+#[test]
+fn rows_of_applies_and_checkpoints_are_progress_and_lookups_are_not() {
+    let store = open(&SimDisk::new(1));
+    store.apply(&[lease(1)]).unwrap();
+    let applied = store.progress.steps();
+    assert!(applied > 1, "each row counts, and not only the entry");
+
+    meta::query::leases(&store.snapshot().unwrap()).unwrap();
+    assert_eq!(store.progress.steps(), applied);
+
+    store.checkpoint().unwrap();
+    assert!(store.progress.steps() > applied);
+}

@@ -2,6 +2,7 @@
 //! faults and restarts.
 
 mod audit_logs;
+mod bulk_deletes;
 mod common;
 mod crashes;
 mod damage;

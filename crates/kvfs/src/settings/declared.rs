@@ -179,6 +179,9 @@ const S3: &[Setting] = &[
     setting("SEND_TIMEOUT", "", "10m",
         "Time for which a client may pause a download, 30s to 24h. It is 30s while other downloads \
         wait for memory"),
+    setting("MAX_CONNECTIONS", "", "",
+        "Maximum number of client connections, up to half the limit of open files. Without it, \
+        that limit decides"),
     setting("CORS_ORIGINS", "", "",
         "Sites whose pages can use buckets without CORS rules, separated by commas; * for all"),
     setting("IGNORE_ACL_HEADERS", "", "false",

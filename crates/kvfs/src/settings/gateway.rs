@@ -33,6 +33,9 @@ pub fn gateway(reader: &mut RoleReader, is_tls: bool) -> GatewayConfig {
     };
     let idle_timeout = timeout("IDLE_TIMEOUT", 1);
     let send_timeout = timeout("SEND_TIMEOUT", 30);
+    let max_connections = reader.optional("MAX_CONNECTIONS", "a number above 0", |text| {
+        text.trim().parse::<usize>().ok().filter(|count| *count > 0)
+    });
     let region = reader.optional("S3_REGION", "a name such as eu-west-1", |text| {
         is_region(text).then(|| text.to_string())
     });
@@ -90,6 +93,7 @@ pub fn gateway(reader: &mut RoleReader, is_tls: bool) -> GatewayConfig {
         proxies: proxies.unwrap_or_default(),
         idle_timeout,
         send_timeout,
+        max_connections,
         ..GatewayConfig::default()
     }
 }

@@ -22,6 +22,7 @@ use http_body::{Frame, SizeHint};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::{Instant, Sleep};
 
+use crate::admission::Slot;
 use crate::closing::{Linger, Unread};
 use crate::heads::HeadWatch;
 use crate::interim::Interim;
@@ -183,6 +184,7 @@ pub(crate) struct PacedStream<S> {
     inner: S,
     watch: Watch,
     heads: HeadWatch,
+    slot: Arc<Slot>,
     pub(crate) interim: Interim,
     pub(crate) unread: Unread,
     lingering: Option<Linger>,
@@ -195,11 +197,13 @@ impl<S> PacedStream<S> {
         slowest: Slowest,
         send_timeout: Duration,
         heads: HeadWatch,
+        slot: Arc<Slot>,
     ) -> Self {
         Self {
             inner,
             watch: Watch::over(window, slowest, send_timeout),
             heads,
+            slot,
             interim: Interim::default(),
             unread: Unread::default(),
             lingering: None,
@@ -288,7 +292,9 @@ impl<S: AsyncRead + AsyncWrite + Unpin> AsyncWrite for PacedStream<S> {
 
     fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         ready!(self.catch_up(true, context))?;
-        Pin::new(&mut self.inner).poll_flush(context)
+        ready!(Pin::new(&mut self.inner).poll_flush(context))?;
+        self.slot.note_flushed();
+        Poll::Ready(Ok(()))
     }
 
     /// Closes the sending direction, and waits for a client that still sends.

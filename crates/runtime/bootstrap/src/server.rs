@@ -1,10 +1,10 @@
 //! Accepts connections and passes their requests to a router.
 //!
 //! `axum::serve` has no limit for the number of connections and no timeout for headers, so this
-//! server uses hyper directly. It closes connections above the limit, those whose headers do not
-//! arrive soon (see `heads`), and those that are too slow (see `paced`). If a handler panics, the
-//! request gets status 500 and the process continues. At shutdown, the server accepts no more
-//! connections, closes idle ones, and gives running requests some time to finish.
+//! server uses hyper directly. It closes idle connections at the limit (see `admission`), those
+//! whose headers do not arrive soon (see `heads`), and those that are too slow (see `paced`). If a
+//! handler panics, the request gets status 500 and the process continues. At shutdown, the server
+//! accepts no more connections, closes idle ones, and gives running requests some time to finish.
 //!
 //! [`serve_stream`] works with any stream: a socket, or a `tokio::io::duplex` in tests.
 
@@ -16,6 +16,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use api::routes::HEADER_REQUEST_ID;
+use api::sync::Mutex;
 use axum::body::Body;
 use axum::extract::ConnectInfo;
 use axum::response::IntoResponse;
@@ -26,13 +27,12 @@ use http::{Extensions, HeaderValue, Method, Request, Response, StatusCode, Versi
 use hyper::service::service_fn;
 use hyper::upgrade::Upgraded;
 use hyper_util::rt::{TokioIo, TokioTimer};
-use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
-use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
+use crate::admission::{Admission, Slot};
 use crate::half_close::HalfClose;
 use crate::handshake::handshake;
 use crate::heads::{HeadWatch, Turns};
@@ -44,7 +44,8 @@ use crate::tls::ServerTls;
 /// Limits of a server.
 #[derive(Clone, Debug)]
 pub struct ServerOptions {
-    /// Maximum number of connections. Further ones are closed at once. See [`max_connections`].
+    /// Maximum number of connections with a request. A few more may be open, for health probes.
+    /// See [`max_connections`].
     pub max_connections: usize,
     /// Timeout for the header of a request, and for the first request of a connection.
     pub header_timeout: Duration,
@@ -70,7 +71,7 @@ pub struct ServerOptions {
     pub proxies: TrustedProxies,
 }
 
-/// Upper limit for the number of connections, even if the process may open more files.
+/// Upper limit for the default number of connections, even if the process may open more files.
 const MOST_CONNECTIONS: usize = 16_384;
 
 /// Returns the number of connections for a server if each of them needs `files` open files.
@@ -81,6 +82,19 @@ const MOST_CONNECTIONS: usize = 16_384;
 pub fn max_connections(files: usize) -> usize {
     let limit = usize::try_from(crate::system::file_limit()).unwrap_or(usize::MAX);
     MOST_CONNECTIONS.min(limit / files)
+}
+
+/// Returns the configured number of connections, but leaves half of the open files to the store.
+pub fn allowed_connections(configured: usize) -> usize {
+    let allowed = usize::try_from(crate::system::file_limit() / 2).unwrap_or(usize::MAX);
+    if configured > allowed {
+        tracing::warn!(
+            configured,
+            allowed,
+            "lowered the limit of connections; raise the limit of open files"
+        );
+    }
+    configured.min(allowed)
 }
 
 impl Default for ServerOptions {
@@ -200,26 +214,22 @@ impl Server {
             let connections = TaskTracker::new();
             let cut = CancellationToken::new();
             let _cut_on_drop = cut.clone().drop_guard();
-            let places = Arc::new(Semaphore::new(options.max_connections));
+            let admission = Admission::new(options.max_connections);
 
             while let Some(Some((stream, client))) =
                 shutdown.run_until_cancelled(self.connections.next()).await
             {
-                let Ok(place) = places.clone().try_acquire_owned() else {
-                    tracing::warn!(
-                        max = options.max_connections,
-                        "too many connections, closed a new one"
-                    );
-                    continue;
-                };
+                let permit = admission.make_room().await;
+                let cut = cut.child_token();
+                let slot = admission.add(cut.clone());
+                let tls = self.tls.clone();
                 let router = router.clone();
                 let options = options.clone();
                 let shutdown = shutdown.clone();
-                let serving =
-                    serve_socket(stream, client, self.tls.clone(), router, options, shutdown);
-                let cut = cut.clone();
+                let serving = serve_socket(stream, slot, client, tls, router, options, shutdown);
+                let serving = api::workers::watched("connection", serving);
                 connections.spawn(async move {
-                    let _place = place;
+                    let _permit = permit;
                     tokio::select! {
                         () = serving => {}
                         () = cut.cancelled() => {}
@@ -256,6 +266,7 @@ pub struct TlsVersion(pub &'static str);
 /// the one for headers.
 async fn serve_socket(
     stream: Box<dyn Socket>,
+    slot: Arc<Slot>,
     client: SocketAddr,
     tls: Option<Arc<ServerTls>>,
     router: Service,
@@ -266,7 +277,7 @@ async fn serve_socket(
     let mut facts = Extensions::new();
     facts.insert(ConnectInfo(client));
     let Some(tls) = tls else {
-        return serve_with(stream, router, facts, options, shutdown).await;
+        return serve_with(stream, slot, router, facts, options, shutdown).await;
     };
     match tokio::time::timeout(
         options.header_timeout,
@@ -277,7 +288,7 @@ async fn serve_socket(
         Ok(Ok((stream, version))) => {
             facts.insert(OverTls);
             facts.insert(TlsVersion(version));
-            serve_with(stream, router, facts, options, shutdown).await
+            serve_with(stream, slot, router, facts, options, shutdown).await
         }
         Ok(Err(error)) => tracing::debug!(%error, "TLS handshake failed"),
         Err(_) => tracing::debug!("TLS handshake timed out"),
@@ -329,6 +340,7 @@ fn serve_boxed(
 ) -> BoxFuture<'static, ()> {
     Box::pin(serve_with(
         stream,
+        Admission::new(1).add(CancellationToken::new()),
         router,
         Extensions::new(),
         options,
@@ -339,6 +351,7 @@ fn serve_boxed(
 /// Does the same as [`serve_stream`], and adds `facts` about the connection to each request.
 async fn serve_with(
     stream: Box<dyn Socket>,
+    slot: Arc<Slot>,
     router: Service,
     facts: Extensions,
     options: ServerOptions,
@@ -353,6 +366,7 @@ async fn serve_with(
         options.slowest.clone(),
         options.send_timeout,
         heads,
+        slot.clone(),
     );
     let takeover = Takeover {
         shutdown: shutdown.clone(),
@@ -375,7 +389,9 @@ async fn serve_with(
         let lacks_interim = expects_continue_without_body(&request) && !interim.queue();
         let mut request = request.map(|body| PacedBody::body(body, window, unread.clone()));
         let may_half_close = options.is_public && request.method().is_safe();
+        let exchange = slot.begin();
         let admitted = check_host(&request, options.is_public)
+            .and_then(|()| exchange.check(&request))
             .and_then(|()| proxies::rewrite(&options.proxies, &mut request));
         let router = router.clone();
         let handling = handling.clone();
@@ -399,7 +415,7 @@ async fn serve_with(
             if response.status() != StatusCode::SWITCHING_PROTOCOLS {
                 turns.step();
             }
-            Ok::<_, std::convert::Infallible>(response)
+            Ok::<_, std::convert::Infallible>(exchange.end_with(response))
         }
     });
 
@@ -678,13 +694,10 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn server_limits_connections_and_shuts_down() {
+    async fn server_shuts_down_despite_an_idle_connection() {
         let server = Server::bind("127.0.0.1:0").await.unwrap();
         let (address, shutdown) = (server.address(), CancellationToken::new());
-        let options = ServerOptions {
-            max_connections: 1,
-            ..Default::default()
-        };
+        let options = ServerOptions::default();
 
         let router = Router::new().route("/", get(|| async { "hello" }));
         let running = tokio::spawn(server.run(router, options, shutdown.clone()));
@@ -697,14 +710,6 @@ mod tests {
         let mut start = [0; 12];
         first.read_exact(&mut start).await.unwrap();
         assert_eq!(&start, b"HTTP/1.1 200");
-        let mut second = TcpStream::connect(address).await.unwrap();
-        // This may fail, because the server may have closed the connection already.
-        let _ = second.write_all(b"GET / HTTP/1.1\r\nhost: x\r\n\r\n").await;
-        assert_eq!(
-            second.read(&mut start).await.unwrap_or(0),
-            0,
-            "the second connection must get no response"
-        );
 
         shutdown.cancel();
         running.await.unwrap();

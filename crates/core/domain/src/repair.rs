@@ -158,6 +158,14 @@ fn surplus(
         Some(shard) => row.scheme.is_none() || shard == index,
         None => false,
     };
+    debug_assert!(
+        files.clone().filter(is_kept).count() >= needed,
+        "a release must leave enough files"
+    );
+    debug_assert!(
+        kept.keys().all(|node| order.contains(node)),
+        "the files that stay must be on nodes that accept files"
+    );
     files
         .filter(|file| !is_kept(file))
         .map(|(index, node)| (index as u8, node))

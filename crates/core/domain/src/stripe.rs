@@ -315,6 +315,10 @@ pub fn assign(shards: &[Vec<NodeId>]) -> BTreeMap<NodeId, usize> {
     for shard in 0..shards.len() {
         stands(shard, shards, &mut counted_for, &mut BTreeSet::new());
     }
+    debug_assert!(
+        counted_for.values().collect::<BTreeSet<_>>().len() == counted_for.len(),
+        "a shard must count for only one node"
+    );
     counted_for
 }
 

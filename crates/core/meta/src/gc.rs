@@ -37,6 +37,7 @@ impl Machine<'_> {
                 "body {id} is in the trash, and nowhere else"
             )));
         };
+        debug_assert!(body.uses == 0, "body {id} is in the trash and in use");
         if body.extents > 0 {
             body.extents -= 1;
             self.release_extent(id, &body)?;
@@ -88,6 +89,7 @@ impl Machine<'_> {
             .count
             .checked_sub(1)
             .ok_or_else(|| contradiction(format!("references of {unit} below zero")))?;
+        debug_assert!(row.zero_at.is_none(), "referenced {unit} is garbage");
         if row.count == 0 {
             row.zero_at = Some(self.at);
         }

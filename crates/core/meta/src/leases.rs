@@ -110,10 +110,12 @@ impl Machine<'_> {
         }
         self.name_reads(id, &renewal.bodies)?;
 
+        let old_floor = lease.floor;
         lease.renewal = renewal.number;
         lease.floor = lease.floor.max(renewal.floor);
         lease.lowest = lease.lowest.max(renewal.lowest);
         lease.renewed_ticks = self.cluster.ticks_ms;
+        debug_assert!(lease.floor >= old_floor, "a floor must never fall");
         self.put(Table::Leases, &keys::position(id), &lease)?;
         self.forget_replies(id, lease.lowest)?;
         Ok(Reply::Done)

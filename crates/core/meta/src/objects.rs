@@ -346,6 +346,7 @@ impl Machine<'_> {
             NewBody::Encrypted { .. } => return Err(Refusal::BodyKind { body: self.at }.into()),
         };
 
+        debug_assert!(row.uses == 0, "unfinished body {id} has a use");
         self.check_extent(id, &row, last)?;
         let found = row.size + last.bytes();
         if found != size {
@@ -483,6 +484,7 @@ impl Machine<'_> {
         let mut body = self
             .body(id)?
             .ok_or_else(|| contradiction(format!("body {id} of {of} is missing")))?;
+        debug_assert!(body.uses > 0, "body {id} of {of} has no use to drop");
         body.uses = body.uses.saturating_sub(1);
         if body.uses == 0 {
             self.put(Table::Trash, &keys::pair(self.at, id.0), &())?;

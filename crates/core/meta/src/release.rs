@@ -58,6 +58,7 @@ impl Machine<'_> {
                 continue;
             };
             if garbage.contains(&at) {
+                debug_assert!(before.count == 0, "garbage must have no references");
                 self.remove_unit(at, &before)?;
             } else if before.count > 0
                 && before.zero_at.is_none()
@@ -110,6 +111,11 @@ impl Machine<'_> {
             let replicas = &mut row.files[usize::from(index)].replicas;
             replicas.retain(|replica| replica.node != node);
         }
+        debug_assert!(
+            self.layout()
+                .is_ok_and(|layout| repair::is_complete(&row, layout)),
+            "a release has left {unit} incomplete"
+        );
         Ok(Some(row))
     }
 }

@@ -11,7 +11,7 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use parking_lot::Mutex;
+use api::sync::Mutex;
 use tokio::sync::oneshot;
 
 /// A budget of bytes. Clones share it.
@@ -145,6 +145,10 @@ impl ByteBudget {
 
     fn give_back(&self, bytes: usize) {
         self.state.lock().free += bytes;
+        debug_assert!(
+            self.free() <= self.capacity,
+            "more bytes were released than reserved"
+        );
         self.serve_waiting();
     }
 
@@ -185,6 +189,10 @@ impl ByteBudget {
 impl Reservation {
     /// Adds another reservation of the same budget.
     pub fn join(&mut self, mut other: Reservation) {
+        debug_assert!(
+            Arc::ptr_eq(&self.budget.state, &other.budget.state),
+            "bytes must return to their own budget"
+        );
         self.bytes += std::mem::take(&mut other.bytes);
     }
 

@@ -56,7 +56,11 @@ pub struct Share {
 
 impl Drop for Share {
     fn drop(&mut self) {
-        self.budget.used.fetch_sub(self.bytes, Ordering::Relaxed);
+        let used = self.budget.used.fetch_sub(self.bytes, Ordering::Relaxed);
+        debug_assert!(
+            (self.bytes..=self.budget.limit).contains(&used),
+            "the reserved bytes must include each share, and stay within the limit"
+        );
     }
 }
 

@@ -36,11 +36,11 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
+use api::sync::{Mutex, watch};
 use api::{MetaError, Metadata};
 use domain::LogPosition;
 use domain::change::{MAX_NAMED_BODIES, Renewal, Session};
-use parking_lot::Mutex;
-use tokio::sync::{Notify, watch};
+use tokio::sync::Notify;
 use tokio::time::Instant;
 
 /// Interval between renewals.
@@ -331,15 +331,18 @@ impl LeaseKeeper {
 
         let mut bodies = BTreeSet::new();
         let mut named = Vec::new();
-        for (.., number, body) in long_reads {
+        for (has_floor, _, number, body) in long_reads {
             if bodies.len() < MAX_NAMED_BODIES || bodies.contains(&body) {
                 bodies.insert(body);
                 named.push(number);
+            } else {
+                debug_assert!(has_floor, "a read without a floor must stay named");
             }
         }
 
         let floors = state.begun.values().filter_map(|reliance| reliance.floor);
         let floor = floors.min().unwrap_or(state.known);
+        debug_assert!(floor <= state.known, "a floor must be a known log index");
         let own = state
             .open
             .iter()
@@ -364,6 +367,10 @@ impl LeaseKeeper {
         for number in named {
             // The read may have ended.
             if let Some(reliance) = state.begun.get_mut(number) {
+                debug_assert!(
+                    reliance.read.is_some(),
+                    "only a named body replaces a floor"
+                );
                 reliance.floor = None;
             }
         }

@@ -64,6 +64,7 @@ pub(crate) async fn release(
     // its floor passes the barrier. One that touches it later changes the token.
     let tokens = ask_tokens(core, &holders).await;
     let barrier = pass_barrier(core).await?;
+    debug_assert!(seen < barrier, "the barrier must follow the plan");
     let passed = Passed {
         seen,
         barrier,
@@ -111,6 +112,7 @@ async fn release_now(core: &Core, passed: &Passed, units: &[ClassUnit]) -> Resul
                 });
             }
         };
+        debug_assert!(done <= left.len(), "only planned units may be released");
         // The records are gone first. So a crash leaves a file without a record, which an audit
         // finds, and never a record without its file.
         let doomed = files.into_iter().filter_map(|file| {

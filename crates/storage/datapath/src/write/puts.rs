@@ -140,6 +140,10 @@ impl<'a> Puts<'a> {
 
     fn start(&mut self, Candidate { node, peer, .. }: Candidate<'a>) {
         let (id, is_over) = (node.id, self.waiting.0.clone());
+        debug_assert!(
+            self.taken.iter().all(|(other, _)| *other != id),
+            "{id} has the chunk already, or a pending put"
+        );
         self.pending.push((id, peer.clone()));
         self.taken.push((id, &node.domain));
         let (request, sender, nodes) = (
@@ -204,6 +208,10 @@ impl<'a> Puts<'a> {
     }
 
     fn note(&mut self, (id, response): ReplicaAck) {
+        debug_assert!(
+            self.good.iter().all(|(other, _)| *other != id),
+            "{id} must count only once for the quorum"
+        );
         self.pending.retain(|(node, _)| *node != id);
         match response {
             Ok(incarnation) => self.good.push((id, incarnation)),
@@ -261,6 +269,7 @@ impl<'a> Puts<'a> {
 
     /// Waits a moment for unfinished puts, and returns all durable copies.
     pub async fn wait_for_the_rest(&mut self) -> Vec<(NodeId, Incarnation)> {
+        debug_assert!(self.has_copies(), "an acknowledged write needs W copies");
         let begun = Instant::now();
         while !self.pending.is_empty() {
             let extra_wait = self

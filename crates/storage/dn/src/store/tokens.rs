@@ -103,6 +103,10 @@ impl FilesStore {
         let mut state = self.state.lock();
         state.draws += 1;
         let draw = state.draws;
+        debug_assert!(
+            state.files.get(&id).is_none_or(|file| file.draw < draw),
+            "a token of {id} must not occur twice"
+        );
         if self.layout.segments().set_draw(&id, draw) {
             state.files.remove(&id);
         } else {

@@ -3,18 +3,37 @@
 use std::time::Duration;
 
 use anyhow::{Context, Result};
+use tokio::runtime::Builder;
 
 /// A hanging disk must not keep the process from ending.
 const END_WITHIN: Duration = Duration::from_secs(2);
 
 /// Runs `work` in a new runtime, and then ends all tasks that it has left.
 pub fn block_on<T>(work: impl Future<Output = Result<T>>) -> Result<T> {
-    let mut builder = tokio::runtime::Builder::new_multi_thread();
+    run(Builder::new_multi_thread(), work)
+}
+
+/// Does the same as [`block_on`] for a server. In test builds, its tasks must not access files.
+pub fn serve<T>(work: impl Future<Output = Result<T>>) -> Result<T> {
+    let mut builder = Builder::new_multi_thread();
+    builder.thread_name("worker");
+    #[cfg(all(debug_assertions, tokio_unstable))]
+    builder
+        .on_before_task_poll(|_| api::workers::mark_worker(true))
+        .on_after_task_poll(|_| api::workers::mark_worker(false));
+    run(builder, work)
+}
+
+fn run<T>(mut builder: Builder, work: impl Future<Output = Result<T>>) -> Result<T> {
     // A woken task would run next, so the tasks that send frames and proposals would find only one.
-    // Without that, three servers serve an eighth more puts.
+    // Without that, three servers serve an eighth more puts. A build without `tokio_unstable` keeps
+    // that slot, so the stress test asks for it too.
     #[cfg(tokio_unstable)]
-    builder.disable_lifo_slot();
+    if !cfg!(debug_assertions) || std::env::var_os("TEST_LIFO_SLOT").is_none() {
+        builder.disable_lifo_slot();
+    }
     let runtime = builder
+        .max_blocking_threads(api::workers::SPARE_THREADS)
         .enable_all()
         .build()
         .context("starting the runtime")?;
@@ -22,4 +41,37 @@ pub fn block_on<T>(work: impl Future<Output = Result<T>>) -> Result<T> {
     runtime.shutdown_timeout(END_WITHIN);
     bootstrap::disk_threads::drain(END_WITHIN);
     outcome
+}
+
+#[cfg(all(test, debug_assertions, tokio_unstable))]
+mod tests {
+    use api::Disk;
+    use bootstrap::RealDisk;
+
+    use super::*;
+
+    #[test]
+    fn wait_for_a_disk_under_a_lock_panics() -> Result<()> {
+        serve(async {
+            let task = tokio::spawn(async {
+                let lock = api::sync::Mutex::new(());
+                let _held = lock.lock();
+                api::workers::blocking(|| ());
+            });
+            assert!(task.await.is_err_and(|error| error.is_panic()));
+            Ok(())
+        })
+    }
+
+    #[test]
+    fn file_access_panics_only_on_a_worker() -> Result<()> {
+        let list = || RealDisk.list("/".as_ref());
+        serve(async {
+            let direct = tokio::spawn(async move { list() }).await;
+            assert!(direct.is_err_and(|error| error.is_panic()));
+            tokio::spawn(async move { api::workers::blocking(list) }).await??;
+            tokio::spawn(api::disk::run(&RealDisk, list)).await??;
+            Ok(())
+        })
+    }
 }

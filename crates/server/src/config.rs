@@ -90,6 +90,8 @@ pub struct GatewayConfig {
     pub idle_timeout: Duration,
     /// Time for which a client may pause a download.
     pub send_timeout: Duration,
+    /// Limit for the connections of clients. `None` derives it from the limit of open files.
+    pub max_connections: Option<usize>,
     /// Whether native requests need no signature.
     pub skips_auth: bool,
     /// The URL of the gateway that accepts writes, if this one refuses them.
@@ -290,6 +292,7 @@ impl Default for GatewayConfig {
             proxies: TrustedProxies::default(),
             idle_timeout: Duration::from_secs(75),
             send_timeout: Duration::from_secs(600),
+            max_connections: None,
             skips_auth: false,
             writes_go_to: None,
         }

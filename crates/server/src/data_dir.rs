@@ -6,6 +6,7 @@ use std::sync::Arc;
 use anyhow::{Context, Result, ensure};
 use api::endpoints::{ACCESS_KEYS, PUT_ACCESS_KEY};
 use api::keys::{NewAccessKey, access_key_id};
+use api::workers::blocking;
 use api::{Disk, Entropy};
 use bootstrap::client_file::secret_text;
 use bootstrap::client_file::{ClientFile, FIRST_KID};
@@ -166,15 +167,19 @@ impl DataDir {
 
     /// Reads a text file of this machine.
     pub(crate) fn read(&self, path: &Path) -> std::io::Result<String> {
-        bootstrap::text::read_from(&*self.disk, path)
+        blocking(|| bootstrap::text::read_from(&*self.disk, path))
+    }
+
+    pub(crate) fn exists(&self, path: &Path) -> bool {
+        blocking(|| self.disk.exists(path))
     }
 
     /// Replaces a file of this machine durably. Other users cannot read it.
     pub(crate) fn write(&self, path: &Path, bytes: &[u8]) -> Result<()> {
-        api::disk::replace(&*self.disk, path, bytes)
+        blocking(|| api::disk::replace(&*self.disk, path, bytes))
             .with_context(|| format!("writing {}", path.display()))?;
         // The umask is not enough in a directory with a default ACL.
-        self.disk.make_private(path);
+        blocking(|| self.disk.make_private(path));
         Ok(())
     }
 

@@ -11,13 +11,13 @@ use api::ChunkStore;
 use api::chunk_store::{HUNG_DISK, NodeIdentity};
 use api::endpoints::responses::DiskCondition;
 use api::pass::Progress;
+use api::sync::Mutex;
 use axum::Router;
 use bootstrap::Secret;
 use client::HttpChunkStore;
 use datapath::Connect;
 use dn::segments::Opening;
 use domain::view::NodeView;
-use parking_lot::Mutex;
 
 use crate::config::Config;
 use crate::platform::Platform;

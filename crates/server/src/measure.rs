@@ -11,7 +11,7 @@ use api::warning::WarningCode;
 use api::{ChunkStore, Clock, NodeStatus};
 use bootstrap::metrics::Value::{Counter, Gauge, Gauges};
 use bootstrap::metrics::{ByLabel, Metrics, Row};
-use consensus::Group;
+use consensus::{FileSizes, Group};
 use coord::Coordinator;
 use domain::view::Health;
 use futures_util::future::join_all;
@@ -126,9 +126,13 @@ const CLUSTER: &[Row<ClusterSample>] = &[
 ];
 
 #[rustfmt::skip]
-const LOG: &[Row<Group>] = &[
+const FILES: &[Row<FileSizes>] = &[
     ("kvfs_coord_log_bytes", "Size of the log's files",
-        Gauge(|group| Some(group.log_bytes()))),
+        Gauge(|sizes| Some(sizes.log_bytes))),
+];
+
+#[rustfmt::skip]
+const LOG: &[Row<Group>] = &[
     ("kvfs_wal_last_seq", "Last entry of the metadata's log",
         Gauge(|group| Some(group.status().last_log))),
     ("kvfs_wal_batch_size", "Writes to the log that its last sync covered",
@@ -220,6 +224,12 @@ pub fn all_of_coordinator(
                 backup_age_seconds: age,
             }
         }
+    });
+
+    let group = coordinator.group().clone();
+    metrics.table(FILES, move || {
+        let group = group.clone();
+        async move { group.file_sizes().await }
     });
 
     let group = coordinator.group().clone();

@@ -15,7 +15,7 @@ use bootstrap::metrics::Metrics;
 use bootstrap::paced::Slowest;
 use bootstrap::respond::Respond;
 use bootstrap::seal::Sealer;
-use bootstrap::server::{Server, ServerOptions, max_connections};
+use bootstrap::server::{Server, ServerOptions, allowed_connections, max_connections};
 use bootstrap::{BackupKey, Secret, peer_layer};
 use consensus::Group;
 use coord::Coordinator;
@@ -280,6 +280,9 @@ impl Process {
         end: Result<Exit>,
         flush: Option<impl Future<Output = Result<()>>>,
     ) -> Result<Exit> {
+        // This starts the deadline of the watchdog, also after a failure.
+        self.stop.cancel();
+
         // A leader hands over before the port closes at which the others reach it.
         if matches!(self.config.peers, Peers::Fixed(_)) {
             self.hand_over().await;
@@ -385,7 +388,9 @@ impl Process {
 
         ServerOptions {
             slowest,
-            max_connections: max_connections(files_per_client),
+            max_connections: gateway
+                .max_connections
+                .map_or_else(|| max_connections(files_per_client), allowed_connections),
             idle_timeout: gateway.idle_timeout,
             send_timeout: gateway.send_timeout,
             proxies: gateway.proxies.clone(),

@@ -18,6 +18,7 @@ use std::sync::{Arc, OnceLock};
 use api::disk::Disk;
 use api::poison::Marker;
 use api::sync::watch;
+use api::workers::blocking;
 
 use crate::error::ConsensusError;
 
@@ -94,7 +95,7 @@ impl Failure {
             return;
         }
         let marker = Marker::named(&self.0.directory, DAMAGED);
-        if let Err(error) = marker.leave(self.0.disk.as_ref(), reason) {
+        if let Err(error) = blocking(|| marker.leave(self.0.disk.as_ref(), reason)) {
             tracing::error!(%error, "failed to mark the tables as damaged");
         }
         self.note(self.damage_error(reason.into()).to_string());
@@ -159,10 +160,11 @@ impl Failure {
         let result = self.noting(doing, result);
         if let Err(error) = &result
             && mark
-            && let Err(marking) = self
-                .0
-                .marker
-                .leave(self.0.disk.as_ref(), &format!("{doing}: {error}"))
+            && let Err(marking) = blocking(|| {
+                self.0
+                    .marker
+                    .leave(self.0.disk.as_ref(), &format!("{doing}: {error}"))
+            })
         {
             tracing::error!(%marking, "could not leave a marker: keep this process from starting \
             again");

@@ -24,11 +24,10 @@ use std::time::Duration;
 use api::clock::Clock;
 use api::disk::Disk;
 use api::entropy::Entropy;
+use api::sync::{Mutex, watch};
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use futures_util::future::join_all;
-use parking_lot::Mutex;
-use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
 use crate::discovery::Discovery;
@@ -179,7 +178,7 @@ impl Formation {
 
     /// Returns the group, if this coordinator is a member.
     pub fn group(&self) -> Option<Group> {
-        match &*self.inner.state.borrow() {
+        match &self.inner.state.get() {
             FormationState::Member(_, _, group) => Some(group.clone()),
             _ => None,
         }
@@ -187,7 +186,7 @@ impl Formation {
 
     /// Returns the reason why this coordinator is not a member yet.
     pub fn waiting(&self) -> Option<String> {
-        match &*self.inner.state.borrow() {
+        match &self.inner.state.get() {
             FormationState::Waiting(why) | FormationState::Failed(why) => Some(why.clone()),
             FormationState::Member(..) => None,
         }
@@ -200,11 +199,11 @@ impl Formation {
             let settled = state
                 .wait_for(|state| !matches!(state, FormationState::Waiting(_)))
                 .await;
-            match settled.as_deref() {
-                Ok(FormationState::Member(_, _, group)) => Ok(group.clone()),
+            match settled {
+                Ok(FormationState::Member(_, _, group)) => Ok(group),
                 Ok(FormationState::Failed(why)) => Err(ConsensusError::Raft {
                     doing: "joining the group",
-                    why: why.clone(),
+                    why,
                 }),
                 _ => Err(ConsensusError::Raft {
                     doing: "joining the group",
@@ -248,7 +247,7 @@ impl Formation {
                 }
             }
             Message::Member { key, from, to, ask } => {
-                let state = self.inner.state.borrow().clone();
+                let state = self.inner.state.get();
                 match state {
                     FormationState::Member(mine, me, group) if mine == key && me == to => {
                         group.respond_to(from, ask).await
@@ -275,7 +274,7 @@ impl Formation {
     }
 
     fn state(&self) -> MemberState {
-        match &*self.inner.state.borrow() {
+        match &self.inner.state.get() {
             FormationState::Member(key, node, _) => MemberState::Member(*key, *node),
             _ => MemberState::Uninitialized(self.inner.config.peers.clone()),
         }
@@ -289,7 +288,7 @@ impl Formation {
         };
 
         let _turn = self.inner.turn.lock().await;
-        if let FormationState::Member(key, node, _) = &*self.inner.state.borrow() {
+        if let FormationState::Member(key, node, _) = &self.inner.state.get() {
             return if *key == identity.key && *node == identity.node {
                 Ok(())
             } else {

@@ -23,13 +23,13 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use api::clock::Clock;
 use api::disk::{self, Disk};
+use api::sync::{Mutex, watch};
 use domain::codec;
 use futures_util::future::BoxFuture;
 use meta::Command;
-use openraft::async_runtime::{Instant as _, WatchReceiver};
-use parking_lot::Mutex;
+use openraft::async_runtime::Instant as _;
 use tokio::sync::mpsc::error::TrySendError;
-use tokio::sync::{mpsc, oneshot, watch};
+use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinHandle;
 
 use crate::MAX_ENTRY_BYTES;
@@ -45,6 +45,7 @@ use crate::identity::Identity;
 use crate::log::{Commits, Log};
 use crate::raft::leadership::{Leadership, quorum_timeout};
 use crate::raft::machine::Raft;
+use crate::raft::metrics;
 use crate::raft::rollback::{Followers, RolledBack};
 use crate::raft::stall::{HANGS, successor};
 use crate::raft::transfer::Receiver;
@@ -56,7 +57,7 @@ use crate::wire::ClusterKey;
 
 pub use members::{MemberStatus, MembersError};
 pub use proposals::Proposed;
-pub use status::Status;
+pub use status::{FileSizes, Status};
 
 /// Id of the member in a group of one.
 const ALONE: u64 = 1;
@@ -72,7 +73,7 @@ pub(crate) struct Inner {
     sole_voter: SoleVoter,
     /// The vote with which this member has last led, and a read index that openraft has confirmed
     /// for it.
-    confirmed: parking_lot::Mutex<Option<(crate::record::StoredVote, u64)>>,
+    confirmed: api::sync::Mutex<Option<(crate::record::StoredVote, u64)>>,
     read_rounds: Arc<ReadRounds>,
     pub(crate) store: Arc<Store>,
     pub(crate) log: Arc<Log>,
@@ -85,6 +86,7 @@ pub(crate) struct Inner {
     initialized: AtomicBool,
     /// `true` while the disk of this member does not respond.
     pub(crate) hangs: Arc<watch::Sender<bool>>,
+    file_sizes: watch::Sender<FileSizes>,
     leadership: watch::Receiver<Leadership>,
     proposals: mpsc::Sender<Proposal>,
     /// Held while a member is added.
@@ -255,11 +257,11 @@ impl Group {
 
     /// Returns another voter that does not know all commands of this level.
     fn voter_below(&self, level: u32) -> Option<u64> {
-        let metrics = self.inner.raft.metrics();
-        let now = metrics.borrow_watched();
-        let sets = now.membership_config.membership().get_joint_config();
-        let mut others = sets.iter().flatten().copied().filter(|id| *id != now.id);
-        others.find(|id| self.inner.followers.level(*id) < level)
+        metrics::read(&self.inner.raft.metrics(), |now| {
+            let sets = now.membership_config.membership().get_joint_config();
+            let mut others = sets.iter().flatten().copied().filter(|id| *id != now.id);
+            others.find(|id| self.inner.followers.level(*id) < level)
+        })
     }
 
     /// Returns whether the log has commands of this level. Then all voters know it, also those that
@@ -298,21 +300,21 @@ impl Group {
 
     /// Returns the current leader, as far as this member knows.
     pub fn leadership(&self) -> Leadership {
-        self.inner.leadership.borrow().clone()
+        self.inner.leadership.get()
     }
 
     /// Returns `true` if this member leads and a majority responded within the last second. A
     /// leader that was cut off still believes that it leads, but it cannot do anything. A single
     /// voter is a majority by itself.
     pub fn leads_a_majority(&self) -> bool {
-        let metrics = self.inner.raft.metrics();
-        let now = metrics.borrow_watched();
-        let sole = now.membership_config.membership().voter_ids().eq([now.id]);
-        let has_quorum = || {
-            now.last_quorum_acked
-                .is_some_and(|acked| acked.elapsed() < quorum_timeout(&self.inner.raft))
-        };
-        self.leadership().mine && (sole || has_quorum())
+        metrics::read(&self.inner.raft.metrics(), |now| {
+            let sole = now.membership_config.membership().voter_ids().eq([now.id]);
+            let has_quorum = || {
+                now.last_quorum_acked
+                    .is_some_and(|acked| acked.elapsed() < quorum_timeout(&self.inner.raft))
+            };
+            self.leadership().mine && (sole || has_quorum())
+        })
     }
 
     /// Returns [`Group::leadership`] as a channel.
@@ -456,7 +458,7 @@ impl Drop for Inner {
 impl Group {
     /// Returns `true` while this member's disk does not respond. All requests are refused then.
     pub fn hangs(&self) -> bool {
-        *self.inner.hangs.borrow()
+        self.inner.hangs.get()
     }
 
     /// Returns the reason if this member does not take part: its disk hangs, or it was rolled back.

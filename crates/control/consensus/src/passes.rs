@@ -3,7 +3,7 @@
 use std::sync::{Arc, Weak};
 
 use api::pass::{PassKind, Progress};
-use parking_lot::Mutex;
+use api::sync::Mutex;
 use tokio::time::Instant;
 
 /// The running passes. Clones share their state.

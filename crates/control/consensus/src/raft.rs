@@ -4,6 +4,7 @@
 pub(crate) mod divergence;
 pub(crate) mod leadership;
 pub(crate) mod machine;
+pub(crate) mod metrics;
 pub(crate) mod network;
 pub(crate) mod peer;
 mod read_ahead;

@@ -109,7 +109,7 @@ impl Coordinator {
         let unreachable = health::unreachable(&self.core, tables, &nodes)?;
 
         let takes = |node: &&NodeView| node.site().is_some() && node.health != Health::Down;
-        let takers = self.core.view.borrow().nodes.iter().filter(takes).count();
+        let takers = self.core.view.get().nodes.iter().filter(takes).count();
         let mut verdict = Verdict::of_data(&data);
         verdict.copies = Some(takers.min(self.core.settings.copies.into()) as u8);
         verdict.next = verdict
@@ -166,7 +166,7 @@ impl Coordinator {
             nodes: count(Table::Nodes)?,
             url_keys: count(Table::UrlKeys)?,
             leases: count(Table::Leases)?,
-            file_bytes: self.core.group.table_bytes(),
+            file_bytes: self.core.group.file_sizes().await.table_bytes,
             logical_bytes: totals.logical_bytes,
             unique_bytes: totals.unique_bytes,
             stored_bytes: totals.stored_bytes,

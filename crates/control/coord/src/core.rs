@@ -17,6 +17,7 @@ use api::admin::RepairReport;
 use api::meta_admin::DamagedObject;
 use api::repair::CheckReport;
 use api::repair::GcReport;
+use api::sync::{Mutex, watch};
 use api::{AdminError, ChunkStore, Clock, Entropy, MetaError};
 use bootstrap::BackupKey;
 use consensus::{Group, MemberStatus, ProposeError, Snapshot};
@@ -29,8 +30,7 @@ use domain::registry::{Loss, LossCause, NodeRow};
 use domain::urlkey::UrlKey;
 use domain::view::{ClusterView, Health, NodeView};
 use meta::{Command, Reply, StorageError, Tables, query};
-use parking_lot::Mutex;
-use tokio::sync::{Notify, watch};
+use tokio::sync::Notify;
 
 pub(crate) use self::backup_state::{BACKUPS_AT_A_TIME, Backups, Rehearsal};
 use crate::core::ages::Ages;
@@ -162,7 +162,7 @@ pub(crate) struct Core {
     pub clock: Arc<dyn Clock>,
     pub entropy: Arc<dyn Entropy>,
     pub settings: Settings,
-    pub view: watch::Sender<ClusterView>,
+    pub view: watch::Sender<Arc<ClusterView>>,
     /// The term in which this coordinator leads. `None` if it does not lead, or has just been
     /// elected.
     pub leader_term: watch::Sender<Option<u64>>,
@@ -246,16 +246,17 @@ impl Core {
 
     /// Does the same for a caller that knows the epoch of the tables.
     pub fn layout_at(&self, tables: &dyn Tables, epoch: u64) -> Result<Arc<Layout>, StorageError> {
-        let mut known = self.known_layout.lock();
+        let mut known = self.known_layout.lock().clone();
         if known.epoch != epoch {
-            *known = Arc::new(query::layout(tables)?);
+            known = Arc::new(query::layout(tables)?);
+            *self.known_layout.lock() = known.clone();
         }
-        Ok(known.clone())
+        Ok(known)
     }
 
     /// Returns the last log entry that is older than the delay of garbage.
     pub fn old_entry(&self) -> Option<u64> {
-        let (now, applied) = (self.clock.monotonic(), *self.group.applied().borrow());
+        let (now, applied) = (self.clock.monotonic(), self.group.applied().get());
         self.ages
             .lock()
             .older_than(now, applied, self.settings.gc_delay)
@@ -310,11 +311,9 @@ impl Core {
 
     /// Returns the term in which this coordinator leads, or an error that names the leader.
     pub fn term(&self) -> Result<u64, MetaError> {
-        self.leader_term
-            .borrow()
-            .ok_or_else(|| MetaError::NotLeader {
-                leader: self.other_leader(),
-            })
+        self.leader_term.get().ok_or_else(|| MetaError::NotLeader {
+            leader: self.other_leader(),
+        })
     }
 
     /// Returns whether half of the nodes are lost or do not respond. Then the network has probably
@@ -335,7 +334,7 @@ impl Core {
 
     /// Returns which coordinator leads, as far as this one knows.
     pub fn leader(&self) -> Leader {
-        if self.leader_term.borrow().is_some() {
+        if self.leader_term.get().is_some() {
             return Leader::Local;
         }
         self.other_leader().map_or(Leader::Unknown, Leader::Remote)
@@ -395,7 +394,7 @@ impl Core {
         let setting = query::store_redundancy(&tables)?;
         let scheme = setting.and_then(|setting| setting.scheme(&count_disks(&nodes)));
         self.view.send_if_modified(|known| {
-            let next = ClusterView {
+            let mut next = ClusterView {
                 revision: known.revision,
                 epoch: cluster.epoch,
                 cluster_id: cluster.cluster_id,
@@ -407,9 +406,9 @@ impl Core {
                 outdated: cluster.outdated,
             }
             .with_store_scheme(scheme);
-            let changed = next != *known;
-            *known = next;
-            known.revision += u64::from(changed);
+            let changed = next != **known;
+            next.revision += u64::from(changed);
+            *known = Arc::new(next);
             changed
         });
 
@@ -418,14 +417,14 @@ impl Core {
 
     /// Returns the store of a registered node that has a directory.
     pub(crate) fn store(&self, id: NodeId) -> Option<std::sync::Arc<dyn ChunkStore>> {
-        let view = self.view.borrow();
+        let view = self.view.get();
         let node = view.node(id).filter(|node| node.incarnation.is_some())?;
         Some(self.connect.connect(node))
     }
 
     /// Does the same as [`Self::store`] for requests that should not delay those of clients.
     pub(crate) fn background_store(&self, id: NodeId) -> Option<std::sync::Arc<dyn ChunkStore>> {
-        let view = self.view.borrow();
+        let view = self.view.get();
         let node = view.node(id).filter(|node| node.incarnation.is_some())?;
         Some(self.connect.connect_in_background(node))
     }
@@ -433,7 +432,7 @@ impl Core {
     /// Returns by how much background work can be multiplied, so that each disk gets as much as in
     /// a cluster of up to four.
     pub fn width(&self) -> usize {
-        self.view.borrow().nodes.len().div_ceil(4).max(1)
+        self.view.get().nodes.len().div_ceil(4).max(1)
     }
 
     /// Returns whether a node that is up has less than twice its reserve left. Then garbage is kept

@@ -128,7 +128,7 @@ fn changed_nodes(core: &Core, down: &[String]) -> Vec<Event> {
         (Health::Up, true) => Some(Event::new(EventKind::NodeUp, &node.addr)),
         _ => None,
     };
-    core.view.borrow().nodes.iter().filter_map(change).collect()
+    core.view.get().nodes.iter().filter_map(change).collect()
 }
 
 /// Returns the number of chunks and stripes that lack copies.

@@ -211,7 +211,6 @@ fn facts(
     let present: BTreeMap<_, _> = audit::present(core).into_iter().collect();
     let now = core.clock.monotonic();
     let probes = core.probes.lock().clone();
-    let audits = core.audits.lock();
     let mut facts = Facts {
         totals: totals::totals(tables)?,
         unreachable: 0,
@@ -249,6 +248,7 @@ fn facts(
         let listing = probes
             .get(id)
             .and_then(|probe| probe.progress(api::pass::PassKind::Listing));
+        let audits = core.audits.lock();
         let attempt = audits.attempts.get(id).filter(|_| listing.is_none());
         if let Some(problem) = attempt.and_then(|attempt| attempt.problem.as_ref()) {
             let addr = &row.addr;
@@ -268,7 +268,6 @@ fn facts(
             }
         }
     }
-    drop(audits);
 
     facts.margin = margin::smallest(core, tables, &facts.totals, facts.domains_away().len())?;
     Ok(facts)

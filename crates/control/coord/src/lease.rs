@@ -17,7 +17,7 @@ pub(crate) const HOLDER: &str = "repair by the leader";
 /// Opens a lease. It protects files that are written from now on. Its floor is the current log
 /// index, so that it does not delay deletes that are already waiting.
 pub(crate) async fn open_lease(core: &Core) -> Result<LogPosition, MetaError> {
-    let known = *core.group.applied().borrow();
+    let known = core.group.applied().get();
     let holder = domain::level::holder(HOLDER);
     let opened = core.propose_in_term(Command::OpenLease { holder, known });
     match opened.await? {

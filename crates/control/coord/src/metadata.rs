@@ -29,7 +29,7 @@ use crate::service::Coordinator;
 #[async_trait]
 impl Metadata for Coordinator {
     async fn open_lease(&self, holder: &str) -> Result<Grant, MetaError> {
-        let known = *self.core.group.applied().borrow();
+        let known = self.core.group.applied().get();
         let holder = holder.chars().take(MAX_HOLDER_CHARS).collect();
         match self
             .core
@@ -146,7 +146,7 @@ impl Metadata for Coordinator {
         // If the long poll times out, return the current view.
         tokio::time::timeout(VIEW_POLL, changed).await.ok();
         self.core.term()?;
-        Ok(self.core.view.borrow().clone())
+        Ok(ClusterView::clone(&self.core.view.get()))
     }
 
     async fn report_nodes(

@@ -6,6 +6,7 @@ use std::sync::{Arc, OnceLock};
 use api::admin::ClusterStatus;
 use api::background::essential;
 use api::repair::GcReport;
+use api::sync::{Mutex, watch};
 use api::{Clock, Entropy, MetaError};
 use consensus::Group;
 use datapath::Connect;
@@ -13,8 +14,7 @@ use domain::registry::NodeRow;
 use domain::view::ClusterView;
 use futures_util::future::BoxFuture;
 use meta::query;
-use parking_lot::Mutex;
-use tokio::sync::{Notify, watch};
+use tokio::sync::Notify;
 use tokio::task::JoinSet;
 
 use crate::backups::{node_backups, scheduled_backups};
@@ -64,7 +64,7 @@ impl Coordinator {
                 is_initialized: AtomicBool::new(false),
                 refusal: Mutex::default(),
                 ages: Mutex::default(),
-                view: watch::Sender::new(first),
+                view: watch::Sender::new(Arc::new(first)),
                 leader_term: watch::Sender::new(None),
                 probes: Mutex::default(),
                 renumbering: tokio::sync::Mutex::default(),

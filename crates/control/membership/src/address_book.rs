@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
-use parking_lot::Mutex;
+use api::sync::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 

@@ -2,7 +2,8 @@
 //!
 //! A panic ends only its own task. If that task renews a lease or repairs chunks, the process would
 //! continue and look healthy. So each such loop runs in [`essential`], and a server ends the
-//! process when one of them panics. Its supervisor then starts it again.
+//! process when one of them panics. Its supervisor then starts it again. The watchdog does the same
+//! for a loop that is stuck.
 
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::sync::OnceLock;
@@ -17,7 +18,7 @@ pub fn on_panic(handler: fn(&str)) {
 
 /// Runs `work`. If it panics, calls the function of [`on_panic`], and then continues the panic.
 pub fn essential<F: Future>(name: &'static str, work: F) -> impl Future<Output = F::Output> {
-    let mut work = Box::pin(work);
+    let mut work = Box::pin(crate::workers::watched(name, work));
     std::future::poll_fn(move |context| {
         catch_unwind(AssertUnwindSafe(|| work.as_mut().poll(context))).unwrap_or_else(|panic| {
             if let Some(handler) = ON_PANIC.get() {
@@ -32,7 +33,7 @@ pub fn essential<F: Future>(name: &'static str, work: F) -> impl Future<Output =
 mod tests {
     use std::task::{Context, Poll, Waker};
 
-    use parking_lot::Mutex;
+    use crate::sync::Mutex;
 
     use super::*;
 

@@ -46,11 +46,13 @@ pub mod shares;
 pub mod sign_on;
 pub mod space;
 pub mod summary;
+pub mod sync;
 pub mod trace;
 pub mod traffic;
 pub mod usage;
 pub mod verdict;
 pub mod warning;
+pub mod workers;
 
 pub use chunk_store::{ChunkError, ChunkStore, NodeStatus, Stored};
 pub use clock::Clock;

@@ -8,9 +8,9 @@ use std::io;
 use std::ops::{Deref, DerefMut};
 use std::sync::atomic::{AtomicUsize, Ordering};
 
+use crate::sync::Mutex;
 use bytes::{Bytes, BytesMut};
 use memmap2::MmapMut;
-use parking_lot::Mutex;
 
 /// Shorter buffers are allocated as usual.
 pub const POOLED_FROM: usize = 256 << 10;

@@ -15,6 +15,7 @@ use std::time::Duration;
 use api::Clock;
 use api::admin::NodeInfo;
 use api::endpoints::{NODES, responses::NodeList};
+use api::sync::Mutex;
 use api::traffic::{Capacity, TrafficReport};
 use axum::Router;
 use axum::body::Body;
@@ -23,7 +24,6 @@ use axum::http::{HeaderValue, header};
 use bootstrap::Secret;
 use bootstrap::metrics::Metrics;
 use bootstrap::respond::forward;
-use parking_lot::Mutex;
 use tokio::time::{Instant, MissedTickBehavior, timeout};
 
 pub use self::bodies::{Api, ByteCounters};

@@ -4,6 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use api::sync::watch;
 use api::{Clock, MetaError, Metadata};
 use axum::http::request::Parts;
 use axum::http::{Method, Uri};
@@ -13,7 +14,6 @@ use domain::view::ClusterView;
 use futures_util::future::BoxFuture;
 use objects::{Credentials, FollowedKeys, KeyCheck, ObjectError, Objects};
 use percent_encoding::percent_decode_str;
-use tokio::sync::watch;
 
 use crate::path;
 

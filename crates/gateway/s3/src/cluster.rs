@@ -30,12 +30,12 @@ use std::sync::atomic::{AtomicBool, AtomicU64};
 use ::objects::encryption::KeyError;
 use ::objects::{FollowedKeys, ObjectError, Objects};
 use api::reads::Credential;
+use api::sync::watch;
 use api::{Clock, Entropy, ErrorCode, Metadata, Query};
 use domain::change::guarded::BucketChange;
 use domain::change::{Outcome, Precondition, Refusal};
 use domain::encryption::{Encryption, Envelope};
 use domain::feed::Problem;
-use tokio::sync::watch;
 
 use self::buckets::RecentBuckets;
 pub use self::content::{Content, ObjectLookup, Opened, Reader};
@@ -54,7 +54,7 @@ pub struct Cluster {
     keys: Arc<FollowedKeys<Credential>>,
     directory: Arc<identities::Followed>,
     buckets: RecentBuckets,
-    root: parking_lot::Mutex<root::RootRecord>,
+    root: api::sync::Mutex<root::RootRecord>,
     /// The revision of the keys when `buckets` was last emptied.
     keys_revision: AtomicU64,
     /// Whether all gateways were seen to have [`domain::level::ENFORCING_LEVEL`].

@@ -31,6 +31,7 @@ use std::sync::Arc;
 use ::objects::KeyCheck;
 use api::routes::OperationName;
 use api::shares::Shares;
+use api::sync::Mutex;
 use api::{Clock, request_id};
 use axum::body::Body;
 use axum::extract::Request;
@@ -39,7 +40,6 @@ use axum::response::Response;
 use bootstrap::audit::{Audit, Unwritable, reserve, to_its_end};
 use bootstrap::respond::{Respond, Service};
 use futures_util::future::BoxFuture;
-use parking_lot::Mutex;
 
 use crate::cluster::Cluster;
 use crate::iam::oidc::Providers;

@@ -8,13 +8,14 @@ mod single_sign_on;
 mod tests;
 
 use std::collections::VecDeque;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use api::caller::WithAdminToken;
 use api::reads::Credential;
 use api::routes::OperationName;
 use api::shares::Shares;
 use api::sign_on::{REVOCATION_MARK, SignOn};
+use api::sync::{Mutex, watch};
 use api::{Clock, ErrorCode};
 use axum::Json;
 use axum::body::Body;
@@ -28,7 +29,6 @@ use futures_util::future::BoxFuture;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::json;
-use tokio::sync::watch;
 
 use crate::files;
 use crate::session::Subject;
@@ -386,7 +386,7 @@ impl Server {
         seconds: u32,
     ) -> Result<PathAndQuery, Refusal> {
         let user = self.console.admin_user;
-        let keys = self.console.access_keys.borrow().clone();
+        let keys = self.console.access_keys.get();
         let key = match subject {
             Subject::Admin => {
                 let key = keys.iter().find(|key| key.user == user);

@@ -58,7 +58,7 @@ pub fn run(prepared: Read) -> Result<ExitCode> {
         let once = serve::run(&settings, &stop, async |handle| {
             say_ready(&settings, handle).await
         });
-        match tokio::task::block_in_place(|| runtime::block_on(once))? {
+        match tokio::task::block_in_place(|| runtime::serve(once))? {
             Exit::Restart => {}
             exit => return Ok(exit.code().into()),
         }

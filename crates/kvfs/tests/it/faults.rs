@@ -6,6 +6,7 @@
 mod adopted_directory;
 mod bad_entry;
 mod bytes_read;
+mod connection_limit;
 mod dead_disk;
 pub mod full_file_system;
 mod hanging_node;

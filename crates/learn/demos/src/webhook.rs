@@ -3,11 +3,11 @@
 use std::collections::HashSet;
 use std::net::SocketAddr;
 
+use api::sync::watch;
 use axum::{Json, Router};
 use http::StatusCode;
 use serde_json::Value;
 use tokio::net::TcpListener;
-use tokio::sync::watch;
 use tokio::task::JoinSet;
 
 /// A webhook. It ends when it is dropped.
@@ -18,7 +18,7 @@ pub struct Webhook {
     _server: JoinSet<std::io::Result<()>>,
 }
 
-#[derive(Default)]
+#[derive(Clone, Default)]
 struct State {
     is_down: bool,
     records: Vec<Value>,
@@ -31,7 +31,7 @@ impl Webhook {
         let (address, state) = (listener.local_addr()?, watch::Sender::new(State::default()));
         let shared = state.clone();
         let receive = async move |Json(document): Json<Value>| {
-            if shared.borrow().is_down {
+            if shared.get().is_down {
                 return StatusCode::SERVICE_UNAVAILABLE;
             }
             shared.send_modify(|state| state.records.push(document["Records"][0].clone()));
@@ -53,7 +53,7 @@ impl Webhook {
 
     /// Returns the events in the order of their arrival. The sequencer tells which are repeats.
     pub fn events(&self) -> Vec<String> {
-        let (state, mut seen) = (self.state.borrow(), HashSet::new());
+        let (state, mut seen) = (self.state.get(), HashSet::new());
         let first = state
             .records
             .iter()

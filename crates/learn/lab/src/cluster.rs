@@ -12,8 +12,8 @@ use demos::words::Words;
 use demos::{CommandOutput, Condition, DemoError, GatewaySettings, Link, Shape, Signal};
 use domain::ChunkId;
 
+use api::sync::Mutex;
 use fsck::{FsckError, Nodes, Records, RecordsReader, Report, Verdict};
-use parking_lot::Mutex;
 use sim::cluster::{BootError, Cluster, home};
 use sim::directory::Directory;
 use sim::injected_bug::InjectedBug;

@@ -4,9 +4,9 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
+use api::sync::Mutex;
 use async_trait::async_trait;
 use client::{Connector, Stream};
-use parking_lot::Mutex;
 use percent_encoding::percent_decode_str;
 use sim::cluster::Cluster;
 use sim::process_id::ProcessId;

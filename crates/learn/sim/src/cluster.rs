@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use api::poison::Marker;
 use api::rpc::Remote;
+use api::sync::Mutex;
 use api::{Clock, Disk, Entropy, Metadata, NodeDirectory};
 use bootstrap::Secret;
 use client::Connector;
@@ -18,7 +19,6 @@ use coord::Coordinator;
 use domain::ChunkId;
 use futures_util::future::{BoxFuture, try_join_all};
 use objects::Objects;
-use parking_lot::Mutex;
 use server::{Config, DirectCalls, Exit, Handle, Platform};
 use simio::clock::SimClock;
 use simio::entropy::SeededEntropy;

@@ -17,7 +17,7 @@ use coord::Coordinator;
 use domain::NodeId;
 use domain::change::Renewal;
 
-use parking_lot::Mutex;
+use api::sync::Mutex;
 use server::Handle;
 
 use crate::injected_bug::InjectedBug;

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use api::Disk;
 use api::disk::Space;
-use parking_lot::Mutex;
+use api::sync::Mutex;
 
 /// A fault of the file system at a mount point.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

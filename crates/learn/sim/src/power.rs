@@ -15,9 +15,8 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use api::disk::{Disk, DiskDir, DiskFile, Names, Space};
-use parking_lot::Mutex;
+use api::sync::{Mutex, watch};
 use simio::sim_disk::SimDisk;
-use tokio::sync::watch;
 
 use crate::mounts::Mounts;
 use crate::process_id::ProcessId;
@@ -44,7 +43,7 @@ impl Process {
 
     /// Returns whether the process has ended.
     pub fn is_over(&self) -> bool {
-        *self.over.borrow()
+        self.over.get()
     }
 
     /// Waits until the process has ended.

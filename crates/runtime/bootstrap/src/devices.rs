@@ -18,16 +18,16 @@ use std::fs;
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, PoisonError};
+
+use api::sync::Mutex;
 
 /// Returns a number for the device of `path` that no other device or machine has. `file_system` is
 /// the id from `statvfs`.
 pub(crate) fn id(path: &Path, file_system: u64) -> u64 {
     /// By directory and file system. A process has a few data directories.
     static KNOWN: Mutex<BTreeMap<(PathBuf, u64), u64>> = Mutex::new(BTreeMap::new());
-    let known = || KNOWN.lock().unwrap_or_else(PoisonError::into_inner);
     let key = (path.to_owned(), file_system);
-    if let Some(id) = known().get(&key) {
+    if let Some(id) = KNOWN.lock().get(&key) {
         return *id;
     }
 
@@ -35,7 +35,7 @@ pub(crate) fn id(path: &Path, file_system: u64) -> u64 {
     let boot = fs::read_to_string("/proc/sys/kernel/random/boot_id").unwrap_or_default();
     let mut hasher = DefaultHasher::new();
     (boot, devices(path).ok_or(file_system)).hash(&mut hasher);
-    *known().entry(key).or_insert(hasher.finish())
+    *KNOWN.lock().entry(key).or_insert(hasher.finish())
 }
 
 /// Returns the names of the devices below `path`.

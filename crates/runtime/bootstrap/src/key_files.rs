@@ -8,7 +8,7 @@ use std::fs::{self, File};
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 
-use parking_lot::Mutex;
+use api::sync::Mutex;
 
 /// Far more than a bundle of all public CAs. A device such as /dev/urandom has no end.
 const MAX_BYTES: u64 = 16 << 20;

@@ -9,6 +9,7 @@
 
 pub mod access_log;
 pub mod admin_router;
+mod admission;
 pub mod audit;
 pub mod backup_key;
 pub mod bearer;

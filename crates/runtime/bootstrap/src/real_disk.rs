@@ -19,6 +19,7 @@ use std::os::unix::fs::{FileExt, MetadataExt, PermissionsExt};
 use std::path::Path;
 
 use api::disk::{Disk, DiskDir, DiskFile, Space};
+use api::workers::assert_may_block;
 use rustix::fs::{Advice, FlockOperation, StatVfsMountFlags};
 use rustix::io::Errno;
 
@@ -52,6 +53,7 @@ impl Disk for RealDisk {
     /// After an error, the kernel may remount a disk read-only, and its data must stay readable.
     fn open(&self, path: &Path) -> io::Result<Box<dyn DiskFile>> {
         use io::ErrorKind::{PermissionDenied, ReadOnlyFilesystem};
+        assert_may_block();
         match OpenOptions::new().read(true).write(true).open(path) {
             Ok(file) => Ok(Box::new(RealFile::new(file))),
             Err(error) if matches!(error.kind(), PermissionDenied | ReadOnlyFilesystem) => {
@@ -65,6 +67,7 @@ impl Disk for RealDisk {
     }
 
     fn is_local(&self, path: &Path) -> bool {
+        assert_may_block();
         has_type(path, &LOCAL_FILE_SYSTEMS)
     }
 
@@ -78,6 +81,7 @@ impl Disk for RealDisk {
     }
 
     fn open_for_blocks(&self, path: &Path) -> io::Result<Box<dyn DiskFile>> {
+        assert_may_block();
         let file = OpenOptions::new().read(true).write(true).open(path)?;
         let blocks = open_directly(&file, OpenOptions::new().write(true)).ok();
         Ok(Box::new(RealFile {
@@ -88,6 +92,7 @@ impl Disk for RealDisk {
     }
 
     fn create(&self, path: &Path) -> io::Result<Box<dyn DiskFile>> {
+        assert_may_block();
         let file = OpenOptions::new()
             .read(true)
             .write(true)
@@ -97,14 +102,17 @@ impl Disk for RealDisk {
     }
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
+        assert_may_block();
         fs::rename(from, to)
     }
 
     fn remove(&self, path: &Path) -> io::Result<()> {
+        assert_may_block();
         fs::remove_file(path)
     }
 
     fn create_dir_all(&self, path: &Path) -> io::Result<()> {
+        assert_may_block();
         fs::create_dir_all(path)
     }
 
@@ -113,6 +121,7 @@ impl Disk for RealDisk {
     }
 
     fn names(&self, path: &Path) -> io::Result<api::disk::Names> {
+        assert_may_block();
         let visible = |entry: fs::DirEntry| {
             let name = entry.file_name().to_string_lossy().into_owned();
             // File servers add directories such as `.snapshot`, `@eaDir` and `#recycle`.
@@ -126,14 +135,17 @@ impl Disk for RealDisk {
     }
 
     fn len(&self, path: &Path) -> io::Result<u64> {
+        assert_may_block();
         Ok(fs::metadata(path)?.len())
     }
 
     fn open_dir(&self, path: &Path) -> io::Result<Box<dyn DiskDir>> {
+        assert_may_block();
         Ok(Box::new(RealDir(File::open(path)?)))
     }
 
     fn space(&self, path: &Path) -> io::Result<Space> {
+        assert_may_block();
         let found = rustix::fs::statvfs(path)?;
         Ok(Space {
             free: found.f_bavail * found.f_frsize,
@@ -150,19 +162,23 @@ impl Disk for RealDisk {
     }
 
     fn file_system(&self, path: &Path) -> io::Result<u64> {
+        assert_may_block();
         Ok(fs::metadata(path)?.dev())
     }
 
     fn remove_all(&self, path: &Path) -> io::Result<()> {
+        assert_may_block();
         fs::remove_dir_all(path)
     }
 
     fn make_private(&self, path: &Path) {
+        assert_may_block();
         // Some mounts have fixed modes. A server warns about those.
         fs::set_permissions(path, fs::Permissions::from_mode(0o600)).ok();
     }
 
     fn drop_cache(&self, path: &Path) -> io::Result<()> {
+        assert_may_block();
         Ok(rustix::fs::fadvise(
             File::open(path)?,
             0,
@@ -173,6 +189,7 @@ impl Disk for RealDisk {
 
     /// Locks a directory, or a file in it, which is created if it does not exist.
     fn lock(&self, path: &Path) -> io::Result<Box<dyn Send + Sync>> {
+        assert_may_block();
         let is_shared = has_type(path, &NETWORK_FILE_SYSTEMS);
         Ok(Box::new(lock_all(path, is_shared)?))
     }
@@ -190,6 +207,7 @@ struct RealDir(File);
 
 impl DiskDir for RealDir {
     fn sync(&self) -> io::Result<()> {
+        assert_may_block();
         let is_read_only = || {
             let found = rustix::fs::fstatvfs(&self.0);
             found.is_ok_and(|found| found.f_flag.contains(StatVfsMountFlags::RDONLY))
@@ -298,6 +316,7 @@ fn open_directly(_: &File, _: &mut OpenOptions) -> io::Result<File> {
 
 impl DiskFile for RealFile {
     fn read_at(&self, out: &mut [u8], offset: u64) -> io::Result<()> {
+        assert_may_block();
         self.file.read_exact_at(out, offset)
     }
 
@@ -310,6 +329,7 @@ impl DiskFile for RealFile {
     }
 
     fn read_uncached_at(&self, out: &mut [u8], offset: u64) -> io::Result<()> {
+        assert_may_block();
         match self.read_directly(out, offset) {
             // The page cache must not hide an error of the device.
             Err(error) if Errno::from_io_error(&error) == Some(Errno::IO) => Err(error),
@@ -328,16 +348,19 @@ impl DiskFile for RealFile {
     }
 
     fn note(&self) -> Option<Vec<u8>> {
+        assert_may_block();
         let mut note = [0; api::disk::MAX_NOTE_BYTES];
         let length = rustix::fs::fgetxattr(&self.file, NOTE, &mut note[..]).ok()?;
         Some(note[..length].to_vec())
     }
 
     fn set_note(&self, note: &[u8]) {
+        assert_may_block();
         let _ = rustix::fs::fsetxattr(&self.file, NOTE, note, rustix::fs::XattrFlags::empty());
     }
 
     fn write_at(&self, bytes: &[u8], offset: u64) -> io::Result<()> {
+        assert_may_block();
         self.refusal.map_or(Ok(()), Err)?;
         let written = self.write_directly(bytes, offset);
         self.file
@@ -345,6 +368,7 @@ impl DiskFile for RealFile {
     }
 
     fn allocate(&self, offset: u64, bytes: usize) -> io::Result<()> {
+        assert_may_block();
         let flags = rustix::fs::FallocateFlags::empty();
         // Not all file systems have this call. Other errors happen again in the write.
         rustix::fs::fallocate(&self.file, flags, offset, bytes as u64)
@@ -352,6 +376,7 @@ impl DiskFile for RealFile {
     }
 
     fn set_len(&self, bytes: u64) -> io::Result<()> {
+        assert_may_block();
         self.refusal.map_or(Ok(()), Err)?;
         self.file.set_len(bytes)
     }
@@ -361,6 +386,7 @@ impl DiskFile for RealFile {
     }
 
     fn sync_data(&self) -> io::Result<()> {
+        assert_may_block();
         self.file.sync_data()
     }
 }

@@ -13,9 +13,9 @@ use api::chunk_store::{CHUNK_TIMEOUT, ChunkError};
 use api::frames::PATH;
 use api::pages::Incoming;
 use api::request_id;
+use api::sync::Mutex;
 use bytes::{Buf, Bytes, BytesMut};
 use domain::chunking::MAX_CHUNK_BYTES;
-use parking_lot::Mutex;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::{Instant, timeout};
 

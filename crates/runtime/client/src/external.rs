@@ -12,10 +12,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use api::http_client::{HttpClient, IgnoreBody, MAX_RESPONSE_BYTES};
+use api::sync::Mutex;
 use async_trait::async_trait;
 use bytes::Bytes;
 use http::{Request, Response};
-use parking_lot::Mutex;
 use tokio::time::{Instant, timeout, timeout_at};
 
 pub use self::connect::{Endpoint, ExternalConnector};

@@ -18,10 +18,9 @@ use api::metadata::{MetaError, VIEW_POLL};
 use api::reads::Read;
 use api::routes;
 use api::rpc::{MetaReply, MetaRequest, Remote, Transport};
+use api::sync::{Mutex, watch};
 use async_trait::async_trait;
 use domain::codec;
-use parking_lot::Mutex;
-use tokio::sync::watch;
 use tokio::time::Instant;
 
 use crate::calls::Calls;
@@ -93,7 +92,7 @@ impl Transport for Coordinators {
         // cannot connect, the error would wrongly say that nothing was changed.
         let ask = if request.changes() { ask.once() } else { ask };
         let mut search = LeaderSearch::default();
-        let mut next = Some(self.leader.borrow().clone());
+        let mut next = Some(self.leader.get());
         while let Some(address) = next {
             let response = if request.is_watch() {
                 self.ask_while_it_leads(&address, &ask, &request).await
@@ -157,7 +156,7 @@ impl Coordinators {
         request: &MetaRequest,
     ) -> Result<MetaReply, MetaError> {
         let mut leader = self.leader.subscribe();
-        let sent_to = leader.borrow_and_update().clone();
+        let sent_to = leader.get_and_update();
         let deposed = async {
             leader
                 .wait_for(|leader| sent_to == address && leader != address)

@@ -14,8 +14,7 @@ use std::net::{SocketAddr, ToSocketAddrs};
 use std::sync::Arc;
 use std::time::Duration;
 
-use parking_lot::Mutex;
-use tokio::sync::watch;
+use api::sync::{Mutex, watch};
 
 /// Time for which a lookup is awaited if there is an earlier response.
 const WAIT_IF_KNOWN: Duration = Duration::from_millis(100);
@@ -36,7 +35,7 @@ pub(crate) struct Names {
     known: Mutex<BTreeMap<String, Arc<watch::Sender<Name>>>>,
 }
 
-#[derive(Default)]
+#[derive(Clone, Default)]
 struct Name {
     is_pending: bool,
     /// The last response. Empty if there was none.
@@ -59,7 +58,7 @@ impl Names {
             return Ok(vec![literal]);
         }
         let mut name = self.begin(address)?;
-        let is_known = !name.borrow().addresses.is_empty();
+        let is_known = !name.get().addresses.is_empty();
         let limit = if is_known {
             WAIT_IF_KNOWN
         } else {
@@ -68,7 +67,7 @@ impl Names {
         // After a timeout, the last response is used.
         drop(tokio::time::timeout(limit, name.wait_for(|name| !name.is_pending)).await);
 
-        let name = name.borrow();
+        let name = name.get();
         if name.addresses.is_empty() {
             return Err(io::Error::other(name.problem.clone()));
         }
@@ -79,7 +78,7 @@ impl Names {
     fn begin(&self, address: &str) -> io::Result<watch::Receiver<Name>> {
         let mut known = self.known.lock();
         if known.len() >= MAX_NAMES {
-            known.retain(|_, name| name.borrow().is_pending);
+            known.retain(|_, name| name.get().is_pending);
         }
         if known.len() >= MAX_NAMES {
             return Err(io::Error::other("too many host names are being looked up"));

@@ -6,11 +6,11 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
+use api::sync::Mutex;
 use bytes::Bytes;
 use domain::sigv4::AccessKey;
 use futures_util::{StreamExt, stream};
 use http::{HeaderMap, Method};
-use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWriteExt, ReadBuf};
 use tokio::time::{Instant, sleep};
 

@@ -1,7 +1,7 @@
 //! Random numbers determined by a seed.
 
 use api::Entropy;
-use parking_lot::Mutex;
+use api::sync::Mutex;
 
 /// Returns the first seed of a random test: 0, unless a nightly run has set `KVFS_SEED`.
 ///

@@ -85,8 +85,8 @@ impl OtherServers for State {
 
     fn host_of(&self, name: &str) -> Option<String> {
         // Its own host name may be unknown to other machines, and missing in its certificate.
-        let own = (name == self.name)
-            .then(|| membership::gossip::seen_at(&self.responses.borrow(), name));
+        let own =
+            (name == self.name).then(|| membership::gossip::seen_at(&self.responses.get(), name));
         let address = own
             .flatten()
             .or_else(|| self.roster().addresses.remove(name))?;
@@ -173,7 +173,7 @@ pub async fn find_leader(state: &State) -> Result<(String, Vec<CoordInfo>)> {
 pub fn is_older(state: &State, server: &str) -> bool {
     state
         .responses
-        .borrow()
+        .get()
         .values()
         .flatten()
         .any(|gossip| gossip.profile.name == server && gossip.report.is_none())

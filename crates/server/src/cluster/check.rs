@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use api::servers::Check;
+use api::sync::Mutex;
 use axum::Router;
 use axum::extract::Request;
 use axum::http::StatusCode;
@@ -17,7 +18,6 @@ use bootstrap::respond::Respond;
 use coord::{Coordinator, Depth};
 use futures_util::future::BoxFuture;
 use membership::losses::UnknownName;
-use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
@@ -43,7 +43,8 @@ pub async fn ask(state: &State, stop_query: StopQuery) -> Result<Result<Check, U
     let (leader, _) = calls::find_leader(state).await?;
     ensure!(
         !calls::is_older(state, &leader),
-        "the leader {leader} has an older version; use `kvfs ready` until it is upgraded"
+        "the leader {leader} {}; use `kvfs ready` until it is upgraded",
+        api::servers::OLDER_LEADER
     );
     calls::send(state, &leader, calls::Request::Check(stop_query)).await
 }

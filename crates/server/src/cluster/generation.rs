@@ -175,7 +175,7 @@ pub async fn tell(
     mut servers: Vec<(String, Gossip)>,
     generation: u64,
 ) -> BTreeSet<String> {
-    for (address, response) in state.responses.borrow().clone() {
+    for (address, response) in state.responses.get() {
         let peer = response.ok().filter(|peer| peer.profile.name != state.name);
         servers.extend(peer.map(|peer| (address, peer)));
     }
@@ -314,20 +314,22 @@ fn refuse(state: &State, generations: impl IntoIterator<Item = u64>) -> Result<(
 
 /// Changes the decisions durably. A new server saves them when it has found its cluster.
 fn decide(state: &State, change: impl FnOnce(&mut Generations)) -> Result<()> {
-    let mut layout = state.layout.lock();
-    let before = layout.generations.clone();
-    change(&mut layout.generations);
-    if layout.generations == before {
-        return Ok(());
+    let mut has_changed = false;
+    state.with_layout(|layout| {
+        let before = layout.generations.clone();
+        change(&mut layout.generations);
+        has_changed = layout.generations != before;
+        if layout.generations.refused != before.refused {
+            tracing::warn!(generations = ?layout.generations.refused, "ignoring recovered copies");
+        }
+        if has_changed && state.data_dir.exists(&state.data_dir.server_file()) {
+            layout.save(&state.data_dir)?;
+        }
+        Ok(())
+    })?;
+    if has_changed {
+        refresh(state);
     }
-    if layout.generations.refused != before.refused {
-        tracing::warn!(generations = ?layout.generations.refused, "ignoring recovered copies");
-    }
-    if state.data_dir.disk.exists(&state.data_dir.server_file()) {
-        layout.save(&state.data_dir)?;
-    }
-    drop(layout);
-    refresh(state);
     Ok(())
 }
 

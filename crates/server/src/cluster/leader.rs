@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use api::MetaError;
 use api::rpc::{self, MetaReply, MetaRequest, Transport};
+use api::sync::Mutex;
 use async_trait::async_trait;
 use axum::Router;
 use bootstrap::Secret;
@@ -13,7 +14,6 @@ use client::{HttpAdmin, HttpMetadata, framed_metadata};
 use coord::http::forwarding_router;
 use coord::{Coordinator, Leader};
 use membership::{AddressBook, names};
-use parking_lot::Mutex;
 use tokio::time::{Instant, timeout};
 
 use super::keys::{self, Keys};

@@ -8,17 +8,20 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result};
 use api::Clock;
+use api::workers::blocking;
 
 use crate::data_dir::DataDir;
 
 /// Makes the directory `restored` the next metadata. With `None`, the server gets it from others.
 pub fn prepare(data_dir: &DataDir, restored: Option<&Path>) -> Result<()> {
     let next = path(data_dir);
-    match restored {
-        Some(restored) => data_dir.disk.rename(restored, &next),
-        None => data_dir.disk.create_dir_all(&next),
-    }
-    .and_then(|()| data_dir.disk.sync_dir(&data_dir.path))
+    blocking(|| {
+        match restored {
+            Some(restored) => data_dir.disk.rename(restored, &next),
+            None => data_dir.disk.create_dir_all(&next),
+        }
+        .and_then(|()| data_dir.disk.sync_dir(&data_dir.path))
+    })
     .with_context(|| format!("writing {}", next.display()))
 }
 

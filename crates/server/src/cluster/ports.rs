@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use api::endpoints::{LOCAL_STATUS, RECOVER};
 use api::routes::QUERY_GENERATION;
+use api::sync::Mutex;
 use axum::extract::{Request, State};
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
@@ -13,7 +14,6 @@ use axum::{Json, Router};
 use bootstrap::bearer;
 use bootstrap::respond::forward;
 use membership::{Report, names};
-use parking_lot::Mutex;
 use serde_json::json;
 
 use crate::disks::Disks;

@@ -13,10 +13,10 @@ use std::time::Duration;
 use anyhow::{Context, Result, bail, ensure};
 use api::endpoints::STATUS;
 use api::repair::Reason;
+use api::sync::Mutex;
 use domain::view::{ClusterView, Health, NodeView};
 use membership::names;
 use membership::votes::Votes;
-use parking_lot::Mutex;
 
 use super::calls::{self, Request};
 use super::state::State;

@@ -16,11 +16,12 @@ use ::recovery::plan::{self, Planner};
 use ::recovery::{Candidate, Progress, Source, Survey, Survivor, Workspace, lost_keys};
 use anyhow::{Context, Result, ensure};
 use api::recovery::{RecoveryJob, RecoveryOptions, RecoveryPlan, RecoveryRequest, RecoveryState};
+use api::sync::Mutex;
+use api::workers::blocking;
 use async_trait::async_trait;
 use bootstrap::BackupKey;
 use domain::backup::Succession;
 use membership::{gossip, names};
-use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::calls::{self, Request};
@@ -208,10 +209,7 @@ impl Recovery {
         entry: Option<u64>,
     ) -> Result<Source> {
         let dir = self.scratch().join(entry.map_or("newest", |_| "chosen"));
-        self.state
-            .data_dir
-            .disk
-            .create_dir_all(&dir)
+        blocking(|| self.state.data_dir.disk.create_dir_all(&dir))
             .with_context(|| format!("making {}", dir.display()))?;
         let workspace = Workspace {
             disk: self.state.platform.disk.clone(),
@@ -303,7 +301,7 @@ impl Recovery {
 
     fn clear(&self) {
         // It usually does not exist. What is left makes the next plan fail with its path.
-        self.state.data_dir.disk.remove_all(&self.scratch()).ok();
+        blocking(|| self.state.data_dir.disk.remove_all(&self.scratch())).ok();
     }
 }
 
@@ -405,13 +403,7 @@ async fn until_all_are_known(state: &State) {
 }
 
 fn messages(state: &State) -> Vec<gossip::Gossip> {
-    let mut all: Vec<_> = state
-        .responses
-        .borrow()
-        .values()
-        .flatten()
-        .cloned()
-        .collect();
+    let mut all: Vec<_> = state.responses.get().values().flatten().cloned().collect();
     all.push(state.gossiper.message());
     all
 }

@@ -8,13 +8,13 @@ use anyhow::Result;
 use api::AdminError;
 use api::endpoints::requests::{NodeMove, WhichNode};
 use api::endpoints::{ADD_NODE, LABEL_NODE, MOVE_NODE, REMOVE_NODE, STATUS};
+use api::sync::watch;
 use client::HttpAdmin;
 use domain::registry::{NodeLabels, NodeState};
 use domain::view::{ClusterView, Health};
 use membership::gossip;
 use membership::names;
 use membership::secret::fingerprint;
-use tokio::sync::watch;
 use tokio::time::Instant;
 
 use super::layout::Disk;
@@ -94,7 +94,7 @@ impl State {
         };
         let mut alone_since = Instant::now();
         loop {
-            let view = views.borrow().clone();
+            let view = views.get();
             let (own, others): (Vec<_>, Vec<_>) = view
                 .nodes
                 .iter()
@@ -137,7 +137,7 @@ impl State {
         let mut marked = BTreeMap::new();
         let mut disks = self.layout.lock().used().count();
         loop {
-            let view = views.borrow_and_update().clone();
+            let view = views.get_and_update();
             // A server that has registered its disks waits for its vote.
             if std::mem::replace(&mut disks, view.nodes.len()) != disks
                 && self.leader.own_leader().is_some()

@@ -26,7 +26,7 @@ pub async fn run_gossip(state: Arc<State>) -> Result<()> {
             preflight::second_store(&state.gossiper, &state.settings, &responses)
         {
             // The next start must ask there before it serves a request.
-            if state.data_dir.disk.exists(&state.data_dir.server_file()) {
+            if state.data_dir.exists(&state.data_dir.server_file()) {
                 state.change_layout(|layout| layout.other_cluster = Some(address))?;
             }
             bail!(problem);
@@ -98,6 +98,9 @@ pub fn refresh(state: &State) {
         .choice()
         .or_else(|| master_keys::remedy(state));
 
+    // This may wait for the disk, so it comes before the lock.
+    let lost_changes = rollback::warnings(state).collect();
+
     let mut report = state.gossiper.report.lock();
     report.log = group.map(|group| {
         let (term, index) = group.end_of_log();
@@ -162,7 +165,7 @@ pub fn refresh(state: &State) {
             .map(String::from)
             .collect();
     }
-    report.notices = own_notices(state, !report.expects.is_empty());
+    report.notices = own_notices(state, !report.expects.is_empty(), lost_changes);
 }
 
 /// Returns the registered disks: from the view, or without a leader from this server's tables.
@@ -235,7 +238,7 @@ fn save_peers(state: &State) -> Result<()> {
         .all(|name| reports.contains_key(name));
     let has_older = state
         .responses
-        .borrow()
+        .get()
         .values()
         .flatten()
         .any(|gossip| gossip.report.is_none());
@@ -249,7 +252,7 @@ fn save_peers(state: &State) -> Result<()> {
     })
 }
 
-fn own_notices(state: &State, has_peers: bool) -> Notices {
+fn own_notices(state: &State, has_peers: bool, lost_changes: Vec<Warning>) -> Notices {
     let name = &state.name;
     let mut problems = state.warnings.lock().clone();
     if has_peers && state.settings.join.is_empty() {
@@ -270,7 +273,7 @@ fn own_notices(state: &State, has_peers: bool) -> Notices {
         warnings: problems
             .into_iter()
             .map(warning)
-            .chain(rollback::warnings(state))
+            .chain(lost_changes)
             .chain(master_keys::warnings(state))
             .chain(state.growth_warnings.lock().clone())
             .chain(state.start_warnings.lock().clone())

@@ -71,7 +71,7 @@ pub fn warnings(state: &State) -> impl Iterator<Item = Warning> {
         .iter()
         .cloned()
         .chain(own)
-        .filter(|path| state.data_dir.disk.exists(path));
+        .filter(|path| state.data_dir.exists(path));
     kept.map(|path| {
         let problem = "the cluster has lost acknowledged changes, because a server was rolled \
                        back to an old copy";

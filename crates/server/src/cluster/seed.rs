@@ -11,6 +11,7 @@ use api::endpoints::requests::WhichAccessKey;
 use api::endpoints::{ACCESS_KEYS, PUT_ACCESS_KEY, REMOVE_ACCESS_KEY};
 use api::keys::{NewAccessKey, access_key_id};
 use api::reads::Credential;
+use api::sync::watch;
 use api::{AdminError, Query};
 use bootstrap::client_file::{ClientFile, secret_text};
 use bootstrap::{BackupKey, Secret};
@@ -25,7 +26,6 @@ use membership::secret::fingerprint;
 use membership::trust::derive;
 use s3::cluster::ADMIN;
 use s3::cluster::COMMAND_KEY;
-use tokio::sync::watch;
 
 use super::keys::{self, Origin};
 use super::state::State;
@@ -75,7 +75,7 @@ pub async fn follow_url_key(state: Arc<State>, mut views: watch::Receiver<Arc<Cl
     let mut known = None;
     let revision = |view: &ClusterView| Some((view.generation, view.keys_revision));
     while views.wait_for(|view| revision(view) != known).await.is_ok() {
-        let current = revision(&views.borrow());
+        let current = revision(&views.get());
         match replace_removed_url_key(&state).await {
             Ok(()) => known = current,
             Err(error) => tracing::debug!(%error, "failed to update client.toml, will retry"),
@@ -168,7 +168,7 @@ async fn first_redundancy(state: &State) -> Result<()> {
         && credentials(state).await?.is_empty()
         && state.meta().buckets(None, 1).await?.is_empty();
     // Older members would store the row while newer ones refuse it.
-    let has_older = state.responses.borrow().values().flatten().any(|gossip| {
+    let has_older = state.responses.get().values().flatten().any(|gossip| {
         let version = gossip
             .report
             .as_ref()

@@ -6,6 +6,7 @@ use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock};
 
 use anyhow::{Context, Result};
+use api::sync::Mutex;
 use bootstrap::admin_router::AdminAuth;
 use bootstrap::peer_layer;
 use bootstrap::respond::Respond;
@@ -13,7 +14,6 @@ use bootstrap::server::Server;
 use consensus::{ClusterKey, Identity};
 use membership::start::{self, Start};
 use membership::{gossip, names};
-use parking_lot::Mutex;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
@@ -50,11 +50,12 @@ pub async fn run(
     let server = Listening::open(process, machine, settings, added).await?;
     let state = state.get_or_init(|| server.state.clone());
 
+    let gossip = api::workers::watched("gossip", report::run_gossip(state.clone()));
     tokio::select! {
         // The start subscribes to the gossip before its first round.
         biased;
         failed = server.start() => failed,
-        ended = report::run_gossip(state.clone()) => ended.map(|()| Exit::Restart),
+        ended = gossip => ended.map(|()| Exit::Restart),
         () = state.restart.cancelled() => Ok(Exit::Restart),
     }
 }
@@ -134,6 +135,7 @@ impl Listening {
             started: Instant::now(),
             waiting: UnreadyReason::default(),
             layout: Mutex::new(checked.layout),
+            changing_layout: Mutex::default(),
             responses: Default::default(),
             membership_changed: Default::default(),
             notices: config
@@ -224,7 +226,7 @@ impl Listening {
         let mut offers_disks = false;
         loop {
             rounds.changed().await?;
-            let responses = rounds.borrow_and_update().clone();
+            let responses = rounds.get_and_update();
             let own = state.address_book.own();
             // The servers of a new cluster usually start together, so their waits end together.
             let now = Instant::now();

@@ -9,15 +9,16 @@ use api::Metadata;
 use api::endpoints::responses::Mount;
 use api::rpc::Remote;
 use api::warning::Warning;
+use api::workers::blocking;
 use bootstrap::client_file::secret_text;
 use bootstrap::client_file::{ClientFile, FIRST_KID};
 use tokio::time::Instant;
 
+use api::sync::{Mutex, watch};
 use membership::gossip::{Gossiper, Responses};
 use membership::secret::fingerprint;
 use membership::{AddressBook, Report, Roster};
-use parking_lot::Mutex;
-use tokio::sync::{Notify, watch};
+use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 
 use super::disk_labels::DiskLabels;
@@ -43,7 +44,9 @@ pub struct State {
     pub platform: Platform,
     pub keys: Keys,
     pub data_dir: DataDir,
+    /// Change it with [`Self::with_layout`].
     pub layout: Mutex<Layout>,
+    pub changing_layout: Mutex<()>,
     /// The labels of the stamped disks by slot, as the start has found them.
     pub disk_labels: BTreeMap<u32, DiskLabels>,
     /// The disks, as the start has found them.
@@ -99,24 +102,38 @@ impl State {
 
     /// Changes `server.toml`.
     pub fn change_layout(&self, change: impl FnOnce(&mut Layout)) -> Result<()> {
-        let mut layout = self.layout.lock();
-        change(&mut layout);
-        layout.save(&self.data_dir)
+        self.with_layout(|layout| {
+            change(layout);
+            layout.save(&self.data_dir)
+        })
+    }
+
+    /// Lets `change` modify and save a copy of the layout, which then becomes the current one. So
+    /// readers never wait for the disk.
+    pub fn with_layout(&self, change: impl FnOnce(&mut Layout) -> Result<()>) -> Result<()> {
+        blocking(|| {
+            let _turn = self.changing_layout.lock();
+            let mut layout = self.layout.lock().clone();
+            let saved = change(&mut layout);
+            *self.layout.lock() = layout;
+            saved
+        })
     }
 
     /// Fixes the name, the slots and the secret of a server that has found its cluster. Until then,
     /// the operator can still correct them.
     pub fn settle(&self) -> Result<()> {
-        self.data_dir.create()?;
-        self.keys.save(&self.data_dir)?;
-        let mut layout = self.layout.lock();
-        // With metadata of its own, only its keys prove a secret.
-        if self.address_book.own().member.is_none() {
-            layout
-                .secret_fingerprint
-                .get_or_insert(fingerprint(&self.keys.cluster));
-        }
-        layout.save_with_labels(&self.data_dir)
+        self.with_layout(|layout| {
+            self.data_dir.create()?;
+            self.keys.save(&self.data_dir)?;
+            // With metadata of its own, only its keys prove a secret.
+            if self.address_book.own().member.is_none() {
+                layout
+                    .secret_fingerprint
+                    .get_or_insert(fingerprint(&self.keys.cluster));
+            }
+            layout.save_with_labels(&self.data_dir)
+        })
     }
 
     /// Writes the file for commands. It has the admin token before the keys of the store are known,
@@ -148,7 +165,7 @@ impl State {
 
     /// Returns the servers of the last round.
     pub fn roster(&self) -> Roster {
-        self.roster_of(&self.responses.borrow())
+        self.roster_of(&self.responses.get())
     }
 
     /// Returns the servers of a round.
@@ -168,7 +185,7 @@ impl State {
 
     /// Returns the reports of this server and of those in the last round, by their names.
     pub fn reports(&self) -> BTreeMap<String, Report> {
-        let responses = self.responses.borrow();
+        let responses = self.responses.get();
         let others = responses
             .values()
             .flatten()

@@ -5,11 +5,11 @@ use std::time::Duration;
 
 use api::AdminError;
 use api::admin::CoordChange;
+use api::sync::watch;
 use coord::Coordinator;
 use membership::gossip::Responses;
 use membership::names;
 use membership::votes::{self, Registered, Votes};
-use tokio::sync::watch;
 use tokio::time::Instant;
 
 use super::state::State;
@@ -26,7 +26,7 @@ impl State {
             let Some(coordinator) = self.leader.own_leader() else {
                 continue;
             };
-            let latest = responses.borrow_and_update().clone();
+            let latest = responses.get_and_update();
             match self.change_votes(coordinator, &latest).await {
                 Ok(false) => continue,
                 Ok(true) => self.membership_changed.notify_one(),

@@ -5,6 +5,7 @@
 //! computed is compared with its id, so a bad source does no harm. It is named in the result.
 
 use api::chunk_store::fetch::{FETCH_WITHIN, Fetch, FetchError, Fetched};
+use api::sync::Mutex;
 use api::{ChunkError, ChunkStore};
 use bytes::Bytes;
 use domain::record::RepairCause;
@@ -12,7 +13,6 @@ use domain::{NodeId, Scheme};
 use erasure::Codec;
 use futures_util::future::BoxFuture;
 use futures_util::{StreamExt, stream};
-use parking_lot::Mutex;
 
 use crate::Connect;
 use crate::bad_copies::cause_of;

@@ -6,11 +6,10 @@ use std::time::Duration;
 
 use api::ChunkStore;
 use api::metadata::{MAX_SEEN, REPORT_EVERY, Seen};
+use api::sync::{Mutex, watch};
 use domain::NodeId;
 use domain::registry::Directory;
 use domain::view::{ClusterView, Health, NodeView};
-use parking_lot::Mutex;
-use tokio::sync::watch;
 
 use crate::hedges::Hedges;
 use crate::stats::NodeStats;
@@ -77,7 +76,7 @@ impl Nodes {
 
     /// Returns the current view.
     pub fn view(&self) -> Arc<ClusterView> {
-        self.view.borrow().clone()
+        self.view.get()
     }
 
     /// Returns the store of a node, if it is in the view.

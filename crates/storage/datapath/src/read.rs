@@ -446,11 +446,11 @@ async fn fetch_checked(peer: &Peer, chunk: &ChunkRef, part: &Part) -> Result<Byt
 mod tests {
     use super::*;
     use api::ChunkStore;
+    use api::sync::watch;
     use domain::registry::NodeState;
     use domain::view::{ClusterView, Health};
     use domain::{ChunkId, ClassId, Incarnation};
     use testkit::mem_chunk_store::{Fault, MemChunkStore};
-    use tokio::sync::watch;
 
     struct InMemory(Vec<Arc<MemChunkStore>>);
 

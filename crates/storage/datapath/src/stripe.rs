@@ -7,12 +7,12 @@
 use std::sync::Arc;
 
 use api::pages::Gathered;
+use api::sync::Mutex;
 use bytes::Bytes;
 use domain::record::ChunkRef;
 use domain::stripe::StripeRef;
 use domain::{ChunkId, Crc32c, Scheme, StripeId};
 use erasure::{Codec, Rebuild};
-use parking_lot::Mutex;
 
 use crate::compute::describe_each;
 

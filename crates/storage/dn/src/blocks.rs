@@ -15,9 +15,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use api::chunk_store::ChunkPart;
+use api::sync::Mutex;
 use bytes::Bytes;
 use domain::{ChunkId, Crc32c};
-use parking_lot::Mutex;
 
 /// Length of a block. Gateways read parts that begin and end with blocks.
 pub const BLOCK_BYTES: usize = 256 << 10;

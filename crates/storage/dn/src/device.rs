@@ -16,8 +16,8 @@ use std::io;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use api::sync::Mutex;
 use domain::ChunkId;
-use parking_lot::Mutex;
 
 /// The shortest interval between two checks, and between two errors in the log.
 const EVERY: Duration = Duration::from_secs(1);

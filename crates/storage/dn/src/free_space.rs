@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use api::ChunkError;
 use api::disk::Space;
-use parking_lot::Mutex;
+use api::sync::Mutex;
 
 /// The smallest default reserve of a disk of at least 10 GiB.
 const LEAST_RESERVE_BYTES: u64 = 1 << 30;

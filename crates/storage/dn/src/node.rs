@@ -93,7 +93,7 @@ struct Shared {
     check_every: Duration,
     jobs: Arc<Jobs>,
     /// The last status that the disk returned.
-    last_status: parking_lot::Mutex<Option<NodeStatus>>,
+    last_status: api::sync::Mutex<Option<NodeStatus>>,
     /// Wakes the task that walks in the background, and ends it when it is dropped.
     wake_walker: mpsc::Sender<()>,
     /// Permits to fetch a file from other nodes.
@@ -134,7 +134,7 @@ impl Node {
                 domain: options.domain,
                 check_every: options.check_every,
                 jobs,
-                last_status: parking_lot::Mutex::default(),
+                last_status: api::sync::Mutex::default(),
                 wake_walker,
                 fetches: Semaphore::new(MAX_FETCHES),
             });

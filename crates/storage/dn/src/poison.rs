@@ -7,8 +7,8 @@
 use std::path::Path;
 
 use api::poison::Marker;
+use api::sync::watch;
 use api::{ChunkError, Disk};
-use tokio::sync::watch;
 
 /// The state of a store: usable, or the first error.
 #[derive(Debug)]
@@ -27,7 +27,7 @@ impl Poison {
 
     /// Returns the first error, if there was one.
     pub fn reason(&self) -> Option<String> {
-        self.reason.borrow().clone()
+        self.reason.get()
     }
 
     /// Fails if the store is poisoned. Every function that changes the store calls this first.

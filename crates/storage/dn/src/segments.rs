@@ -34,10 +34,10 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock, mpsc};
 
+use api::sync::{MappedMutexGuard, Mutex, MutexGuard};
 use api::{Disk, DiskFile, disk};
 use bytes::Bytes;
 use domain::{ChunkId, Crc32c};
-use parking_lot::{MappedMutexGuard, Mutex, MutexGuard};
 
 use self::format::{Batch, Change, Scanned};
 use self::index::{Index, Position};

@@ -17,8 +17,8 @@ use std::path::Path;
 
 use api::Disk;
 use api::chunk_store::NodeIdentity;
+use api::sync::Mutex;
 use domain::codec::{self, CodecError};
-use parking_lot::Mutex;
 
 use crate::error::{DiskError, OpenError, wrong_bytes};
 use crate::framed;

@@ -32,11 +32,11 @@ use std::time::Duration;
 use api::chunk_store::{Held, NodeIdentity, Stored};
 use api::disk::Space;
 use api::pass::PassKind;
+use api::sync::Mutex;
 use api::{ChunkError, Clock, Disk, Entropy, NodeStatus};
 use bytes::Bytes;
 use domain::merkle::{self, Bucket};
 use domain::{ChunkId, Crc32c};
-use parking_lot::Mutex;
 
 use self::walk::Walks;
 use crate::blocks::Verified;

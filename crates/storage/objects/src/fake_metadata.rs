@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use api::metadata::{Changed, FoundExtent, Grant, ListPage, ListQuery, LookupResult, Seen};
 use api::reads::{Read, ReadResponse};
+use api::sync::Mutex;
 use api::{ChunkStore, MetaError, Metadata};
 use async_trait::async_trait;
 use datapath::Connect;
@@ -14,7 +15,6 @@ use domain::record::{BucketRow, ObjectName};
 use domain::urlkey::UrlKey;
 use domain::view::{ClusterView, NodeView};
 use domain::{BucketName, LogPosition, NodeId};
-use parking_lot::Mutex;
 
 /// A fault of the metadata.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

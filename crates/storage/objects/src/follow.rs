@@ -7,11 +7,12 @@ use std::time::Duration;
 
 use api::Metadata;
 use api::metadata::{Changed, REPORT_EVERY};
+use api::sync::watch;
 use datapath::{LateAck, Nodes};
 use domain::LogPosition;
 use domain::change::{Change, LateReplica};
 use domain::view::ClusterView;
-use tokio::sync::{mpsc, watch};
+use tokio::sync::mpsc;
 
 use crate::lease::{FloorGuard, LeaseKeeper};
 

@@ -18,12 +18,12 @@ use std::sync::Arc;
 use api::MetaError;
 use api::metadata::Changed;
 use api::reads::{Read, ReadResponse};
+use api::sync::Mutex;
 use domain::change::{Change, NewBody, Refusal};
 use domain::encryption::Parent;
 use domain::keys_version::KeysVersion;
 use domain::level::KEYED_LEVEL;
 use futures_util::future::BoxFuture;
-use parking_lot::Mutex;
 
 use crate::error::ObjectError;
 use crate::lease::ChangeNumber;

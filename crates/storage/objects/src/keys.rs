@@ -4,11 +4,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use api::MetaError;
+use api::sync::{Mutex, watch};
 use domain::keys_version::KeysVersion;
 use domain::view::ClusterView;
 use futures_util::future::BoxFuture;
-use parking_lot::Mutex;
-use tokio::sync::watch;
 
 /// Interval between requests for the keys, if the view reports no change.
 const POLL_EVERY: Duration = Duration::from_secs(30);
@@ -47,7 +46,7 @@ impl<T: Send + Sync + 'static> FollowedKeys<T> {
         let weak = Arc::downgrade(&followed);
         let follow = async move {
             while let Some(followed) = weak.upgrade() {
-                let asked_at = KeysVersion::from(&**view.borrow());
+                let asked_at = KeysVersion::from(&*view.get());
                 let wait = followed.poll(asked_at).await;
                 drop(followed);
 
@@ -65,7 +64,7 @@ impl<T: Send + Sync + 'static> FollowedKeys<T> {
 
     /// Returns the keys without a request.
     pub fn current(&self) -> Arc<Vec<T>> {
-        self.keys.borrow().clone()
+        self.keys.get()
     }
 
     /// Returns the keys, and later changes of them.

@@ -49,8 +49,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use api::sync::watch;
 use datapath::{ByteBudget, Reservation};
-use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
 
 /// Largest number of bytes in a small request. A connection may use the same amount for its

@@ -7,9 +7,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use api::sync::Mutex;
 use bytes::{Buf, Bytes};
 use datapath::Reservation;
-use parking_lot::Mutex;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep};
 

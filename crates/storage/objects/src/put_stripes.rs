@@ -11,6 +11,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use api::pages::Gathered;
+use api::sync::watch;
 use datapath::{Reservation, Spread, StripeWrite};
 use domain::cdc::Profile;
 use domain::chunking::{ChunkMode, MAX_CHUNK_BYTES};
@@ -20,7 +21,6 @@ use domain::registry::NodeState;
 use domain::stripe::{DEFAULT_PAYLOAD_BYTES, SMALL_BODY_BYTES};
 use domain::view::{ClusterView, Health, NodeView};
 use domain::{ChunkId, Scheme};
-use tokio::sync::watch;
 
 use crate::error::ObjectError;
 use crate::fallback::Fallback;
@@ -88,7 +88,7 @@ async fn wait_for_nodes(
     let decided = views.wait_for(|view| !matches!(check(view), Err(ObjectError::NotReady(_))));
     // After a timeout, the check below says what is missing.
     tokio::time::timeout(timeout, decided).await.ok();
-    check(&views.borrow())
+    check(&views.get())
 }
 
 impl Objects {

@@ -8,6 +8,7 @@ mod version;
 use std::time::Duration;
 
 use api::Query;
+use api::sync::Mutex;
 use domain::change::rewrite::{Rewrite, RewriteProgress, RewriteRow, RewriteStep};
 use domain::change::{Change, Refusal};
 use domain::feed::{Cursor, PageQuery, Start};
@@ -18,7 +19,6 @@ use domain::version::{Entry, ListRequest, Listed};
 use domain::{BucketName, LogPosition, ObjectKey};
 use futures_util::future::BoxFuture;
 use futures_util::{StreamExt, stream};
-use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
@@ -47,7 +47,7 @@ impl Objects {
         Box::pin(async move {
             let mut view = objects.views();
             loop {
-                let revision = view.borrow().keys_revision;
+                let revision = view.get().keys_revision;
                 let is_left = objects.rewrite_buckets().await.unwrap_or_else(|error| {
                     tracing::debug!(%error, "a rewrite was interrupted, will continue");
                     true

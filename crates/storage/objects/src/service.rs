@@ -7,6 +7,7 @@ use std::time::Duration;
 use api::background::essential;
 use api::metadata::{Changed, ListPage, ListQuery};
 use api::reads::{Read, ReadResponse};
+use api::sync::watch;
 use api::{MetaError, Metadata, Query, pace};
 use datapath::{Connect, LateAck, Nodes};
 use domain::change::{Change, Outcome, Precondition, Refusal};
@@ -18,7 +19,7 @@ use domain::record::{BucketRow, ObjectName};
 use domain::view::{ClusterView, Health, NodeView};
 use domain::{BucketName, ClassId, quorum};
 use futures_util::future::BoxFuture;
-use tokio::sync::{mpsc, watch};
+use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 
 use crate::encryption::{KeySettings, KnownKeys, PeerKeys};
@@ -133,10 +134,10 @@ pub(crate) struct Inner {
     pub forged: AtomicU64,
     /// The level that the metadata is known to have.
     pub level: AtomicU32,
-    pub keys: parking_lot::Mutex<Option<KnownKeys>>,
-    pub peer_keys: parking_lot::Mutex<PeerKeys>,
+    pub keys: api::sync::Mutex<Option<KnownKeys>>,
+    pub peer_keys: api::sync::Mutex<PeerKeys>,
     /// The newest version of the keys in a reply. The view can be older.
-    pub newest_keys: parking_lot::Mutex<KeysVersion>,
+    pub newest_keys: api::sync::Mutex<KeysVersion>,
     view: watch::Receiver<Arc<ClusterView>>,
     _background: JoinSet<()>,
 }
@@ -193,9 +194,9 @@ impl Objects {
             degraded,
             forged: AtomicU64::new(0),
             level: AtomicU32::new(0),
-            keys: parking_lot::Mutex::default(),
-            peer_keys: parking_lot::Mutex::default(),
-            newest_keys: parking_lot::Mutex::default(),
+            keys: api::sync::Mutex::default(),
+            peer_keys: api::sync::Mutex::default(),
+            newest_keys: api::sync::Mutex::default(),
             view,
             _background: background,
         };
@@ -207,7 +208,7 @@ impl Objects {
 
     /// Returns the reason why no writes are possible right now; `None` if they are.
     pub fn not_ready(&self) -> Option<String> {
-        let view = self.inner.view.borrow();
+        let view = self.inner.view.get();
         if let Some(reason) = &view.outdated {
             return Some(reason.clone());
         }
@@ -229,7 +230,7 @@ impl Objects {
 
     /// Returns the reason why this gateway cannot read right now, whichever nodes are up.
     pub fn not_readable(&self) -> Option<String> {
-        if let Some(reason) = &self.inner.view.borrow().outdated {
+        if let Some(reason) = &self.inner.view.get().outdated {
             return Some(reason.clone());
         }
         let locked = self
@@ -271,7 +272,7 @@ impl Objects {
 
     /// Returns the current cluster view.
     pub fn view(&self) -> Arc<ClusterView> {
-        self.inner.view.borrow().clone()
+        self.inner.view.get()
     }
 
     /// Returns the id of the current lease, if there is one.
@@ -565,7 +566,7 @@ impl Objects {
     pub(crate) fn class(&self) -> ClassId {
         let preferred = self.inner.settings.prefer.as_deref();
         preferred
-            .and_then(|class| self.inner.view.borrow().class(class))
+            .and_then(|class| self.inner.view.get().class(class))
             .unwrap_or_default()
     }
 }

@@ -6,13 +6,13 @@ use std::sync::atomic::Ordering;
 
 use api::metadata::FoundExtent;
 use api::request_id;
+use api::sync::Mutex;
 use bytes::Bytes;
 use datapath::{Part, ReadError, Reservation, StripePart};
 use domain::change::{BadCopy, Change};
 use domain::located::{LocatedChunk, LocatedStripe};
 use domain::record::ObjectName;
 use domain::stripe::Unit;
-use parking_lot::Mutex;
 
 use crate::error::ObjectError;
 use crate::lease::FloorGuard;

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use api::sync::watch;
 use api::{ChunkError, ChunkStore};
 use datapath::{Nodes, WriteRequest};
 use domain::record::ChunkRef;
@@ -10,7 +11,7 @@ use domain::registry::NodeState;
 use domain::view::{ClusterView, Health, NodeView};
 use domain::{ChunkId, ClassId, Crc32c, Incarnation, NodeId, placement};
 use testkit::mem_chunk_store::{Fault, MemChunkStore};
-use tokio::sync::{mpsc, watch};
+use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::property::{Checked, Property, case, ensure, note, sequences};

@@ -50,7 +50,7 @@ pub use launch::{
     ADMIN_TOKEN, CLUSTER_SECRET, SECRETS, URL_SECRET, binary, launch, launch_of, processes_below,
     start, start_by,
 };
-pub use machine::{Machine, ROOT_PASSWORD, ROOT_USER};
+pub use machine::{Machine, ROOT_PASSWORD, ROOT_USER, http};
 pub use operator::Operator;
 pub use plan::{Role, Shape, USUAL};
 pub use scale::Scale;

@@ -294,7 +294,8 @@ impl Machine {
         std::fs::read_to_string(self.dir.with_extension("log")).unwrap_or_default()
     }
 
-    fn admin_token(&self) -> Result<String> {
+    /// Reads the admin token from the data directory.
+    pub fn admin_token(&self) -> Result<String> {
         ClientFile::read(&self.data_dir().join("client.toml"))?
             .admin_token
             .context("no admin token")
@@ -316,6 +317,7 @@ impl Machine {
     }
 }
 
-fn http() -> Http {
+/// Returns a client without credentials.
+pub fn http() -> Http {
     Http::new(Arc::new(TcpConnector), Arc::new(SystemClock::new()), None)
 }

@@ -9,13 +9,13 @@ use std::time::Duration;
 use api::chunk_store::{
     ChunkPart, Held, MerkleSummary, NodeIdentity, Restamp, Stored, check_backup_list,
 };
+use api::sync::Mutex;
 use api::{ChunkError, ChunkStore, NodeStatus};
 use async_trait::async_trait;
 use bytes::Bytes;
 use domain::chunking::MAX_CHUNK_BYTES;
 use domain::record::HoldingRow;
 use domain::{ChunkId, Crc32c, Incarnation, NodeId, Token, merkle};
-use parking_lot::Mutex;
 
 use crate::entropy::split_mix;
 

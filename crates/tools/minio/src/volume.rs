@@ -26,7 +26,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use anyhow::{Context, Result, bail, ensure};
-use parking_lot::Mutex;
+use api::sync::Mutex;
 use serde_json::Value;
 
 use self::drives::Drives;

@@ -11,6 +11,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use api::sync::Mutex;
 use api::{Clock, Entropy};
 use bootstrap::{SystemClock, SystemEntropy};
 use bytes::Bytes;
@@ -20,7 +21,6 @@ use client::{Connector, Download, Endpoint, ErrorCode, HttpError, Payload, S3, T
 use futures_util::future::BoxFuture;
 use futures_util::{Stream, TryStreamExt};
 use http::{HeaderMap, Method, StatusCode};
-use parking_lot::Mutex;
 use s3::wire::xml::Element;
 
 pub use credentials::Credentials;

@@ -2,7 +2,7 @@
 
 use std::fmt::Display;
 
-use parking_lot::Mutex;
+use api::sync::Mutex;
 use serde::Serialize;
 
 use crate::error::TransferError;

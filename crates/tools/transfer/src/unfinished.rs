@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
+use api::sync::Mutex;
 use futures_util::future::{BoxFuture, join_all};
-use parking_lot::Mutex;
 
 /// Has at most one entry for each running job.
 static REMOVALS: Mutex<BTreeMap<u64, BoxFuture<'static, ()>>> = Mutex::new(BTreeMap::new());

@@ -6,13 +6,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use api::disk::{self, Disk};
-use openraft::async_runtime::WatchReceiver;
+use api::workers::blocking;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use crate::error::ConsensusError;
 use crate::log::Log;
 use crate::raft::machine::Raft;
+use crate::raft::metrics;
 use crate::raft::transfer::Sender;
 use crate::settings::Settings;
 use crate::tables::{FILE, Store};
@@ -149,7 +150,7 @@ impl Checkpoints {
 
         if let Some(needed) = self.first_needed(last) {
             // A longer log takes more time than another snapshot, and could fill the disk.
-            let tables = self.disk.len(&self.settings.dir.join(FILE)).unwrap_or(0);
+            let tables = blocking(|| self.disk.len(&self.settings.dir.join(FILE))).unwrap_or(0);
             let too_much = surplus(most_bytes.saturating_add(tables), u64::MAX);
             upto = upto.min(needed.saturating_sub(1).max(too_much));
         }
@@ -158,7 +159,7 @@ impl Checkpoints {
 
     /// Returns the first entry that is still needed. `last` is the index of the last checkpoint.
     fn first_needed(&self, last: u64) -> Option<u64> {
-        let replication = self.raft.metrics().borrow_watched().replication.clone();
+        let replication = metrics::read(&self.raft.metrics(), |now| now.replication.clone());
         let matched = |member| Some(replication.as_ref()?.get(&member)?.as_ref()?.index());
         self.sender.follow(last, matched);
         self.log.holds.first()

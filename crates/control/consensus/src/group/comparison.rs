@@ -23,12 +23,11 @@ use std::time::Duration;
 
 use api::disk::{self, Disk};
 use api::pass::{PassKind, Share};
+use api::sync::{Mutex, watch};
 use domain::level::{NAMED_LEVEL, PASSES_LEVEL};
 use futures_util::future::{join_all, try_join};
 use meta::passes::{RowCursor, hash_cursor, row_count};
-use openraft::async_runtime::WatchReceiver;
-use parking_lot::Mutex;
-use tokio::sync::{mpsc, oneshot, watch};
+use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
 
 use super::proposals::Proposal;
@@ -36,6 +35,7 @@ use crate::failure::Failure;
 use crate::passes::Passes;
 use crate::raft::leadership::Leadership;
 use crate::raft::machine::Raft;
+use crate::raft::metrics;
 use crate::raft::peer::Peer;
 use crate::snapshot::range_hash;
 use crate::tables::{Snapshot, Store};
@@ -118,7 +118,7 @@ impl Comparison {
             let (hash, from, next) = self.read(rows, step).await?;
             *self.own.lock() = Some(MarkHash { index, hash });
 
-            if next == from || !leadership.borrow().mine {
+            if next == from || !leadership.get().mine {
                 continue;
             }
             let commands = vec![meta::Command::SaveHashCursor { at: next }];
@@ -173,7 +173,7 @@ impl Comparison {
         let mut agreed = None;
         loop {
             tokio::time::sleep(ASK_EVERY).await;
-            let now = raft.server_metrics().borrow_watched().clone();
+            let now = metrics::read(&raft.server_metrics(), Clone::clone);
             let membership = now.membership_config.membership();
             if !now.state.is_leader() || membership.nodes().count() == 1 {
                 self.reports.lock().clear();

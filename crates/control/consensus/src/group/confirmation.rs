@@ -19,9 +19,9 @@
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use openraft::async_runtime::WatchReceiver;
 
 use crate::group::Group;
+use crate::raft::metrics;
 use crate::record::StoredVote;
 use crate::wire::{MemberRequest, PeerResponse};
 
@@ -61,23 +61,23 @@ impl Group {
 
     /// Returns the voters that make a majority with this member and `witness`, and their addresses.
     fn rest_of_majority(&self, witness: Option<u64>) -> Option<Vec<(u64, String)>> {
-        let metrics = self.inner.raft.metrics();
-        let now = metrics.borrow_watched();
-        let members = now.membership_config.membership();
-        let [voters] = &members.get_joint_config()[..] else {
-            return None;
-        };
-        let others = voters
-            .iter()
-            .filter(|id| **id != now.id && Some(**id) != witness);
-        let known = voters.len() - others.clone().count();
-        let needed = (voters.len() / 2 + 1).saturating_sub(known);
+        metrics::read(&self.inner.raft.metrics(), |now| {
+            let members = now.membership_config.membership();
+            let [voters] = &members.get_joint_config()[..] else {
+                return None;
+            };
+            let others = voters
+                .iter()
+                .filter(|id| **id != now.id && Some(**id) != witness);
+            let known = voters.len() - others.clone().count();
+            let needed = (voters.len() / 2 + 1).saturating_sub(known);
 
-        let timed = |id: &u64| Some((self.inner.followers.round_trip(*id)?, *id));
-        let mut others: Vec<(Duration, u64)> = others.filter_map(timed).collect();
-        others.sort_unstable();
-        let fastest = others.get(..needed).filter(|_| now.state.is_leader())?;
-        let with_address = |(_, id): &(_, u64)| Some((*id, members.get_node(id)?.addr.clone()));
-        fastest.iter().map(with_address).collect()
+            let timed = |id: &u64| Some((self.inner.followers.round_trip(*id)?, *id));
+            let mut others: Vec<(Duration, u64)> = others.filter_map(timed).collect();
+            others.sort_unstable();
+            let fastest = others.get(..needed).filter(|_| now.state.is_leader())?;
+            let with_address = |(_, id): &(_, u64)| Some((*id, members.get_node(id)?.addr.clone()));
+            fastest.iter().map(with_address).collect()
+        })
     }
 }

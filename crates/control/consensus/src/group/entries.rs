@@ -3,9 +3,9 @@
 use std::sync::Arc;
 
 use api::clock::Clock;
+use api::sync::watch;
 use meta::{Batch, Command};
 use openraft::errors::{ClientWriteError, Fatal, RaftError};
-use tokio::sync::watch;
 
 use crate::error::ProposeError;
 use crate::failure::Failure;
@@ -53,7 +53,7 @@ impl Entries {
         expected_term: Option<u64>,
         commands: Vec<Command>,
     ) -> Result<Batch, ProposeError> {
-        let term = self.leadership.borrow().term;
+        let term = self.leadership.get().term;
         let ticks_ms = self
             .ticks
             .now(term, &self.store, self.clock.as_ref())

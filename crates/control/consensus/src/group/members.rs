@@ -12,11 +12,12 @@ use std::time::Duration;
 use futures_util::future::BoxFuture;
 use meta::Command;
 use openraft::ChangeMembers;
-use openraft::async_runtime::{Instant as _, WatchReceiver};
+use openraft::async_runtime::Instant as _;
 use openraft::errors::{ClientWriteError, RaftError};
 
 use crate::error::ProposeError;
 use crate::group::Group;
+use crate::raft::metrics;
 use crate::raft::running::spawn_uncancellable;
 use crate::raft::transport;
 use crate::types::{Node, TypeConfig};
@@ -76,40 +77,40 @@ pub enum MembersError {
 impl Group {
     /// Returns the members, ordered by id.
     pub fn members(&self) -> Vec<MemberStatus> {
-        let metrics = self.inner.raft.metrics();
-        let now = metrics.borrow_watched();
-        let membership = now.membership_config.membership();
-        let voters: BTreeSet<u64> = membership.voter_ids().collect();
-        let matched = |id: &u64| match now.replication.as_ref() {
-            _ if *id == now.id => now.last_log_index,
-            Some(replication) => replication
-                .get(id)
-                .and_then(|at| at.as_ref().map(|at| at.index())),
-            None => None,
-        };
+        metrics::read(&self.inner.raft.metrics(), |now| {
+            let membership = now.membership_config.membership();
+            let voters: BTreeSet<u64> = membership.voter_ids().collect();
+            let matched = |id: &u64| match now.replication.as_ref() {
+                _ if *id == now.id => now.last_log_index,
+                Some(replication) => replication
+                    .get(id)
+                    .and_then(|at| at.as_ref().map(|at| at.index())),
+                None => None,
+            };
 
-        let silent_for = |id: &u64| match now.heartbeat.as_ref() {
-            _ if *id == now.id => Some(Duration::ZERO),
-            heard => Some(heard?.get(id)?.as_ref()?.elapsed()),
-        };
+            let silent_for = |id: &u64| match now.heartbeat.as_ref() {
+                _ if *id == now.id => Some(Duration::ZERO),
+                heard => Some(heard?.get(id)?.as_ref()?.elapsed()),
+            };
 
-        let status = |(id, node): (&u64, &Node)| MemberStatus {
-            node: *id,
-            address: node.addr.clone(),
-            voter: voters.contains(id),
-            leader: now.current_leader == Some(*id),
-            matched: matched(id),
-            silent_for: silent_for(id),
-            free_bytes: self.inner.comparison.state_of(*id).0,
-            differs: self.inner.comparison.state_of(*id).1,
-            rolled_back: if *id == now.id {
-                self.inner.rolled_back.why()
-            } else {
-                self.inner.followers.rolled_back(*id)
-            },
-        };
+            let status = |(id, node): (&u64, &Node)| MemberStatus {
+                node: *id,
+                address: node.addr.clone(),
+                voter: voters.contains(id),
+                leader: now.current_leader == Some(*id),
+                matched: matched(id),
+                silent_for: silent_for(id),
+                free_bytes: self.inner.comparison.state_of(*id).0,
+                differs: self.inner.comparison.state_of(*id).1,
+                rolled_back: if *id == now.id {
+                    self.inner.rolled_back.why()
+                } else {
+                    self.inner.followers.rolled_back(*id)
+                },
+            };
 
-        membership.nodes().map(status).collect()
+            membership.nodes().map(status).collect()
+        })
     }
 
     /// Adds the coordinator at `address` as a learner and returns its id. It must be empty, or a

@@ -17,7 +17,7 @@
 
 use std::sync::Arc;
 
-use parking_lot::Mutex;
+use api::sync::Mutex;
 use tokio::sync::oneshot;
 
 use crate::error::ReadError;

@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use api::workers;
+use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use openraft::ReadPolicy;
 use openraft::errors::LinearizableReadError;
@@ -38,12 +40,20 @@ impl Group {
                     None => return Err(ReadError::Unavailable(HANGS.into())),
                 }
             }
+            // The caller's lookups block a thread if their pages are not in memory.
+            if workers::admit().now_or_never().is_none() {
+                let admitted = self.unless_it_hangs(workers::admit()).await;
+                admitted.ok_or_else(|| ReadError::Unavailable(HANGS.into()))?;
+            }
             self.stale_read()
         })
     }
 
     /// Returns the tables of this member, which may be outdated.
     pub fn stale_read(&self) -> Result<Snapshot, ReadError> {
+        if workers::are_threads_scarce() {
+            return Err(ReadError::Unavailable(HANGS.into()));
+        }
         self.inner
             .store
             .snapshot()
@@ -78,7 +88,7 @@ impl Group {
         let deadline = Instant::now() + READ_WITHIN;
         let mut leadership = self.watch_leadership();
         loop {
-            let known = leadership.borrow_and_update().clone();
+            let known = leadership.get_and_update();
             let (leader, address) = match known.leader {
                 Some(other) if !known.mine && other.0 != self.node() => other,
                 _ => return self.read_index(None).await,

@@ -15,9 +15,8 @@
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use openraft::async_runtime::WatchReceiver;
-
 use crate::raft::machine::Raft;
+use crate::raft::metrics;
 
 /// The group is shut down.
 const CLOSED: u64 = u64::MAX;
@@ -29,13 +28,13 @@ pub(crate) struct SoleVoter(AtomicU64);
 impl SoleVoter {
     /// Returns the term in which this member leads a group without others.
     pub fn term(raft: &Raft) -> Option<u64> {
-        let metrics = raft.metrics();
-        let now = metrics.borrow_watched();
-        let members = now.membership_config.membership();
-        let sets = members.get_joint_config();
-        let is_alone = matches!(&sets[..], [voters] if voters.iter().eq([&now.id]))
-            && members.nodes().count() == 1;
-        (is_alone && now.state.is_leader()).then_some(now.current_term)
+        metrics::read(&raft.metrics(), |now| {
+            let members = now.membership_config.membership();
+            let sets = members.get_joint_config();
+            let is_alone = matches!(&sets[..], [voters] if voters.iter().eq([&now.id]))
+                && members.nodes().count() == 1;
+            (is_alone && now.state.is_leader()).then_some(now.current_term)
+        })
     }
 
     /// Returns `true` if the tables contain all entries that were committed before this call.

@@ -8,6 +8,7 @@ use api::background::essential;
 use api::clock::Clock;
 use api::disk::Disk;
 use api::sync::{Mutex, watch};
+use api::workers::blocking;
 use tokio::sync::{Notify, mpsc};
 
 use super::checkpoints::Checkpoints;
@@ -62,7 +63,8 @@ impl Group {
             applied.clone(),
             applying.clone(),
             evidence.clone(),
-        );
+        )
+        .installing_on(tracked.clone());
         let log_store = LogStore::new(log.clone(), failure.clone());
         let Identity { key, node, .. } = member.identity;
         let spools = Spools::new(&settings, disk.clone());
@@ -83,7 +85,7 @@ impl Group {
             me: node,
         };
 
-        let rolled_back = RolledBack::read(disk.clone(), clock.clone(), &settings.dir);
+        let rolled_back = blocking(|| RolledBack::read(disk.clone(), clock.clone(), &settings.dir));
         let config = opening::config(&settings, rolled_back.why().is_none())?;
         let raft = Raft::new(node, Arc::new(config), network, log_store, machine).await;
         let raft = raft.map_err(ConsensusError::raft("starting"))?;

@@ -1,12 +1,18 @@
 //! The state of a group: its position in the log, and the free space on its disk.
 
-use api::disk::{self, Space};
+use std::path::Path;
+use std::time::Duration;
+
+use api::disk::{self, Disk, Space};
 use api::pass::Share;
 use futures_util::future::BoxFuture;
 
 use crate::error::ConsensusError;
 use crate::group::Group;
 use crate::passes::Passes;
+
+/// Prometheus waits ten seconds for a scrape, which measures the files twice.
+const MEASURE_WITHIN: Duration = Duration::from_secs(2);
 
 /// The state of a group.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -23,6 +29,32 @@ pub struct Status {
     pub purged: u64,
     /// Size of the log's files in bytes.
     pub file_bytes: u64,
+}
+
+/// The lengths of a group's files. A file that cannot be found counts as 0.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct FileSizes {
+    /// All files of the log, with the space that is prepared for new entries.
+    pub log_bytes: u64,
+    /// The file of the tables.
+    pub table_bytes: u64,
+    /// Whether a job is measuring them again.
+    is_pending: bool,
+}
+
+impl FileSizes {
+    fn measure(disk: &dyn Disk, dir: &Path) -> Self {
+        let log = dir.join(crate::log::DIRECTORY);
+        // A purge can remove a file meanwhile.
+        let names = disk.list(&log).unwrap_or_default().into_iter();
+        Self {
+            log_bytes: names
+                .filter_map(|name| disk.len(&log.join(name)).ok())
+                .sum(),
+            table_bytes: disk.len(&dir.join(crate::tables::FILE)).unwrap_or(0),
+            is_pending: false,
+        }
+    }
 }
 
 impl Group {
@@ -59,26 +91,27 @@ impl Group {
     }
 
     /// Returns the directory of the log and the tables.
-    pub fn dir(&self) -> &std::path::Path {
+    pub fn dir(&self) -> &Path {
         &self.inner.settings.dir
     }
 
-    /// Returns the length of all files of the log, with the space that is prepared for new entries.
-    pub fn log_bytes(&self) -> u64 {
-        let disk = &self.inner.disk;
-        let dir = self.inner.settings.dir.join(crate::log::DIRECTORY);
-        // A purge can remove a file meanwhile.
-        let names = disk.list(&dir).unwrap_or_default();
-        names
-            .iter()
-            .filter_map(|name| disk.len(&dir.join(name)).ok())
-            .sum()
-    }
-
-    /// Returns the length of the file of the tables; 0 if it cannot be found.
-    pub fn table_bytes(&self) -> u64 {
-        let path = self.inner.settings.dir.join(crate::tables::FILE);
-        self.inner.disk.len(&path).unwrap_or(0)
+    /// Returns the lengths of the files. While the disk hangs, these are the last known ones.
+    pub fn file_sizes(&self) -> BoxFuture<'_, FileSizes> {
+        Box::pin(async move {
+            let known = self.inner.file_sizes.clone();
+            let mut sizes = known.subscribe();
+            // Callers share one job, so that scrapes cannot take all threads.
+            if known.send_if_modified(|sizes| !std::mem::replace(&mut sizes.is_pending, true)) {
+                let disk = self.inner.disk.clone();
+                let dir = self.dir().to_owned();
+                self.inner.disk.spawn(Box::new(move || {
+                    known.send_replace(FileSizes::measure(&*disk, &dir));
+                }));
+            }
+            let measured = sizes.wait_for(|sizes| !sizes.is_pending);
+            tokio::time::timeout(MEASURE_WITHIN, measured).await.ok();
+            sizes.get()
+        })
     }
 
     /// Returns the space on the file system of the group's directory.

@@ -4,7 +4,7 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 
-use parking_lot::Mutex;
+use api::sync::Mutex;
 
 /// Keeps the entries from an index on, until it is dropped or the log reaches its size limit.
 #[derive(Debug)]

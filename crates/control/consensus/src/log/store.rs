@@ -68,8 +68,8 @@ impl RaftLogReader<TypeConfig> for LogStore {
         self.failure.noting("reading the log", read)
     }
 
-    /// Reads the entries step by step, because a restart may have to apply more than fits into
-    /// memory.
+    /// Reads the entries in steps. That bounds each read, but not the memory: openraft may collect
+    /// the whole stream.
     async fn entries_stream<RB>(
         &mut self,
         range: RB,

@@ -21,8 +21,8 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use api::disk::{self, Disk, DiskFile};
+use api::sync::Mutex;
 use domain::{Crc32c, codec};
-use parking_lot::Mutex;
 
 use crate::MAX_ENTRY_BYTES;
 use crate::log::Log;

@@ -3,15 +3,15 @@
 use std::time::Duration;
 
 use api::clock::Clock;
+use api::sync::{Mutex, watch};
 use domain::codec;
 use domain::record::ClusterRow;
 use meta::{Table, Tables};
 use openraft::async_runtime::WatchReceiver;
-use parking_lot::Mutex;
-use tokio::sync::watch;
 
 use crate::error::ConsensusError;
 use crate::raft::machine::Raft;
+use crate::raft::metrics;
 use crate::tables::Store;
 
 /// The leader of the group, as far as this member knows.
@@ -45,7 +45,7 @@ pub(crate) async fn follow(
     let mut metrics = raft.server_metrics();
     loop {
         let next = {
-            let now = metrics.borrow_watched();
+            let now = metrics::read(&metrics, Clone::clone);
             let address = |id: u64| {
                 now.membership_config
                     .membership()
@@ -53,7 +53,7 @@ pub(crate) async fn follow(
                     .map(|node| (id, node.addr.clone()))
             };
             let sole = now.membership_config.membership().voter_ids().eq([now.id]);
-            let knows = sole || !*hangs.borrow_and_update();
+            let knows = sole || !hangs.get_and_update();
             Leadership {
                 term: now.vote.leader_id.term,
                 leader: now.current_leader.filter(|_| knows).and_then(address),

@@ -78,6 +78,8 @@ const TRANSACTION_BYTES: usize = 8 << 20;
 pub(crate) struct Machine {
     store: Arc<Store>,
     disk: Arc<dyn Disk>,
+    /// Opens received tables.
+    tracked: Arc<dyn Disk>,
     settings: Settings,
     failure: Failure,
     /// Notified after every apply.
@@ -98,6 +100,7 @@ impl Machine {
     ) -> Self {
         Self {
             store,
+            tracked: disk.clone(),
             disk,
             settings,
             failure,
@@ -105,6 +108,11 @@ impl Machine {
             applying,
             evidence,
         }
+    }
+
+    /// Sets the disk that records failed syncs, which received tables need like the first ones.
+    pub(crate) fn installing_on(self, tracked: Arc<dyn Disk>) -> Self {
+        Self { tracked, ..self }
     }
 
     /// Applies entries in one transaction, then sends the replies.
@@ -187,8 +195,11 @@ impl RaftStateMachine<TypeConfig> for Machine {
 
         let ready = ready
             .ok_or_else(|| io::Error::other("a snapshot without tables was to be installed"))?;
-        let (store, disk, settings) =
-            (self.store.clone(), self.disk.clone(), self.settings.clone());
+        let (store, disk, settings) = (
+            self.store.clone(),
+            self.tracked.clone(),
+            self.settings.clone(),
+        );
         let install = move || {
             store.install(
                 &ready,

@@ -24,8 +24,7 @@ use std::time::Duration;
 use api::clock::Clock;
 use api::disk::{self, Disk};
 use api::poison::Marker;
-use parking_lot::Mutex;
-use tokio::sync::watch;
+use api::sync::{Mutex, watch};
 
 use crate::log::Log;
 use crate::record::{EntryId, StoredVote};
@@ -195,7 +194,7 @@ impl RolledBack {
 
     /// Returns the reason if this member was rolled back.
     pub(crate) fn why(&self) -> Option<String> {
-        self.why.borrow().clone()
+        self.why.get()
     }
 
     /// Handles the leader's message that this member once acknowledged the entry `had`.

@@ -16,11 +16,10 @@ use std::time::Duration;
 
 use api::disk::{self, Disk};
 use api::pass::PassKind;
+use api::sync::Mutex;
 use bytes::Bytes;
-use openraft::async_runtime::WatchReceiver;
 use openraft::errors::StreamingError;
 use openraft::raft::SnapshotResponse;
-use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use crate::failure::Failure;
@@ -28,6 +27,7 @@ use crate::log::Log;
 use crate::log::holds::LogHold;
 use crate::raft::divergence::Evidence;
 use crate::raft::machine::{Raft, Snapshot, SnapshotSource};
+use crate::raft::metrics;
 use crate::raft::peer::Peer;
 use crate::record::{EntryId, StoredVote};
 use crate::snapshot::{Header, Installer, Spools};
@@ -255,7 +255,7 @@ impl Receiver {
         ballot: StoredVote,
         part: Part,
     ) -> Result<StoredVote, String> {
-        let known = StoredVote::of(&raft.metrics().borrow_watched().vote);
+        let known = metrics::read(&raft.metrics(), |now| StoredVote::of(&now.vote));
         if ballot < known {
             return Ok(known);
         }
@@ -336,12 +336,9 @@ impl Receiver {
         }
 
         let last = ready.applied.last.ok_or("the snapshot is empty")?;
-        let committed = raft
-            .metrics()
-            .borrow_watched()
-            .local_committed
-            .as_ref()
-            .map(EntryId::of);
+        let committed = metrics::read(&raft.metrics(), |now| {
+            now.local_committed.as_ref().map(EntryId::of)
+        });
         let newer = committed.is_none_or(|known| last > known);
         if !ballot.granted
             || last.term > ballot.term

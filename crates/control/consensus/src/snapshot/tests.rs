@@ -360,7 +360,7 @@ fn failed_installation_changes_nothing() {
     );
 
     install(&store, &disk, &good).unwrap();
-    assert_eq!(*watch.borrow_and_update(), 90);
+    assert_eq!(watch.get_and_update(), 90);
     assert_eq!(
         (store.applied(), store.checkpointed()),
         (applied(90), applied(90))

@@ -25,9 +25,9 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use api::disk::{Disk, DiskFile};
+use api::sync::Mutex;
 use domain::timestamp;
 use meta::Batch;
-use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
 use crate::failure::Failure;

@@ -4,9 +4,11 @@
 use std::fmt;
 use std::io;
 use std::sync::Arc;
+use std::time::Duration;
 
 use api::disk::DiskFile;
-use parking_lot::Mutex;
+use api::sync::{Mutex, MutexGuard};
+use api::workers::blocking;
 use redb::StorageBackend;
 use tokio::runtime::{Handle, RuntimeFlavor};
 
@@ -41,7 +43,14 @@ impl Backend {
         if self.file.read_cached_at(out, offset) {
             return Ok(());
         }
-        tokio::task::block_in_place(|| self.file.read_at(out, offset))
+        blocking(|| self.file.read_at(out, offset))
+    }
+
+    /// A checkpoint holds this lock while it writes the checksums, so a long wait is one for the
+    /// disk.
+    fn lock_checksums(&self) -> MutexGuard<'_, Checksums> {
+        let quickly = self.checksums.try_lock_for(Duration::from_millis(5));
+        quickly.unwrap_or_else(|| blocking(|| self.checksums.lock()))
     }
 
     fn damage(&self, why: String) -> io::Error {
@@ -66,12 +75,15 @@ impl fmt::Debug for Backend {
 
 /// After a failure, reads still work and writes do not. This includes the writes of redb when it is
 /// dropped. The disk records the failures (see `failure_tracking_disk`).
+///
+/// Any task can write: it may drop the last snapshot of a replaced file.
 impl StorageBackend for Backend {
     fn len(&self) -> io::Result<u64> {
-        self.file.len()
+        blocking(|| self.file.len())
     }
 
     fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
+        api::workers::progress();
         match self.read_without_blocking_others(out, offset) {
             Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => {
                 return Err(self.damage(format!("the tables end before byte {offset}")));
@@ -79,7 +91,7 @@ impl StorageBackend for Backend {
             read => self.failure.noting("reading the tables", read)?,
         }
         for (number, crc) in blocks(offset, out) {
-            if !self.checksums.lock().accept(number, crc) {
+            if !self.lock_checksums().accept(number, crc) {
                 let why = format!("block {number} of the tables does not match its checksum");
                 return Err(self.damage(why));
             }
@@ -89,20 +101,22 @@ impl StorageBackend for Backend {
 
     fn set_len(&self, len: u64) -> io::Result<()> {
         self.failure.check()?;
-        self.file.set_len(len)
+        blocking(|| self.file.set_len(len))
     }
 
     fn sync_data(&self) -> io::Result<()> {
         self.failure.check()?;
-        self.checksums.lock().save(&*self.file)?;
-        self.file.sync_data()
+        blocking(|| {
+            self.checksums.lock().save(&*self.file)?;
+            self.file.sync_data()
+        })
     }
 
     fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
         self.failure.check()?;
-        self.file.write_at(data, offset)?;
+        blocking(|| self.file.write_at(data, offset))?;
         for (number, crc) in blocks(offset, data) {
-            self.checksums.lock().set(number, crc);
+            self.lock_checksums().set(number, crc);
         }
         Ok(())
     }

@@ -88,6 +88,8 @@ impl Layers {
         keys: Keys<'_>,
         visit: &mut dyn FnMut(&[u8], &[u8]) -> bool,
     ) -> Result<(), StorageError> {
+        api::workers::assert_holds_no_lock();
+        api::workers::progress();
         let frozen = self.frozen.range(table, keys);
         let mut changes = merge(self.active.range(table, keys), frozen).peekable();
         let mut goes_on = |(key, value): Change<'_>| value.is_none_or(|value| visit(key, value));
@@ -133,6 +135,8 @@ fn read(
 
 impl Tables for Layers {
     fn get(&self, table: Table, key: &[u8]) -> Result<Option<Vec<u8>>, StorageError> {
+        // Any row can be on the disk, although most tests have all of them in memory.
+        api::workers::assert_holds_no_lock();
         read(&[&self.active, &self.frozen], &self.saved, table, key)
     }
 

@@ -10,8 +10,8 @@
 use std::sync::OnceLock;
 use std::time::Duration;
 
+use api::sync::Mutex;
 use meta::Tables;
-use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use super::layers::Snapshot;

@@ -8,8 +8,8 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::Path;
 
 use api::disk::{Disk, DiskFile};
+use api::sync::Mutex;
 use meta::{StorageError, Tables};
-use parking_lot::Mutex;
 use redb::{Builder, StorageBackend};
 
 use super::{FILE, read_rows};

@@ -104,15 +104,19 @@ fn file_shrinks_after_large_deletes_and_survives_a_crash() {
     let kept = life(async {
         let group = open_sim_with(&disk, settings.clone()).await.unwrap();
         let leases = fill(&group, 600).await;
-        let full = group.table_bytes();
+        let full = group.file_sizes().await.table_bytes;
         let close = |lease: &LogPosition| Command::CloseLease { lease: *lease };
         // Every page keeps a row, so the end of the file is in use.
         let closed = leases.chunks(50).flat_map(|some| &some[..49]).map(close);
         group.propose(closed.collect()).await.unwrap();
 
         let mut written = 0;
-        while group.table_bytes() > full / 3 {
-            assert!(written < 1000, "{} of {full} bytes", group.table_bytes());
+        while group.file_sizes().await.table_bytes > full / 3 {
+            assert!(
+                written < 1000,
+                "{} of {full} bytes",
+                group.file_sizes().await.table_bytes
+            );
             propose(&group, &format!("meanwhile {written}"))
                 .await
                 .unwrap();
@@ -199,7 +203,7 @@ fn stalled_backup_does_not_inflate_the_tables() {
                 .unwrap();
             let mut leases = fill(&group, 200).await;
             group.checkpoint().await.unwrap();
-            let before = group.table_bytes();
+            let before = group.file_sizes().await.table_bytes;
             let backup = has_backup.then(|| group.spooled_backup(0).unwrap());
             for _ in 0..16 {
                 let closed = leases
@@ -216,7 +220,7 @@ fn stalled_backup_does_not_inflate_the_tables() {
                 until("the spool is removed", || spool_files(&disk) == 0).await;
                 assert!(group.passes().list().is_empty());
             }
-            group.table_bytes().saturating_sub(before)
+            group.file_sizes().await.table_bytes.saturating_sub(before)
         })
     };
     let quiet = growth(false);

@@ -27,7 +27,7 @@ fn read_is_a_snapshot_of_acknowledged_changes() {
         let later = group.read().await.unwrap();
         assert_eq!(later.count(Table::Leases), Ok(2));
         assert!(later.index() > snapshot.index());
-        assert_eq!(*group.applied().borrow(), later.index());
+        assert_eq!(group.applied().get(), later.index());
 
         let shared = std::sync::Arc::new(later);
         let readers: Vec<_> = (0..8)

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use api::disk::Disk;
+use api::sync::Mutex;
 use async_trait::async_trait;
 use bytes::Bytes;
 use consensus::{
@@ -13,7 +14,6 @@ use consensus::{
     Unreachable,
 };
 use futures_util::FutureExt;
-use parking_lot::Mutex;
 use testkit::clock::SimClock;
 use testkit::entropy::SeededEntropy;
 use testkit::sim_disk::SimDisk;

@@ -39,7 +39,7 @@ pub(crate) async fn report(core: &Core) -> Result<HoldAudit, AdminError> {
 /// Starts an audit in the background, unless one is running.
 pub(crate) async fn begin(core: &Arc<Core>) -> Result<HoldAudit, AdminError> {
     let hold = present_hold(core).await?;
-    let index = *core.group.applied().borrow();
+    let index = core.group.applied().get();
     {
         let mut report = core.backups.audit.lock();
         if report.state != AuditState::Running {
@@ -155,7 +155,7 @@ async fn compare(core: &Arc<Core>) -> Result<(), MetaError> {
     // The nodes may have changed since the backup.
     scan::complete(core).await?;
     let present: BTreeMap<_, _> = audit::present(core).into_iter().collect();
-    let nodes = core.view.borrow().nodes.clone();
+    let nodes = core.view.get().nodes.clone();
     let pieces = pieces_of_backups(core, present.keys()).await;
     let (mut silent, mut done) = (BTreeSet::new(), 0);
     for node in &nodes {

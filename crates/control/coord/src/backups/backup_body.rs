@@ -25,6 +25,7 @@ use std::time::Duration;
 
 use api::pages::Gathered;
 use api::pass::Share;
+use api::sync::watch;
 use api::{ChunkStore, MetaError, disk};
 use bootstrap::BackupKey;
 use bootstrap::backup_key::{OVERHEAD_BYTES, PieceId};
@@ -41,7 +42,7 @@ use domain::registry::{NodeRow, NodeState};
 use domain::view::{ClusterView, NodeView};
 use domain::{ChunkId, ClassId, Crc32c, LogPosition, NodeId, codec, quorum};
 use meta::{Command, Reply, query};
-use tokio::sync::{mpsc, watch};
+use tokio::sync::mpsc;
 
 use super::dependencies::{Dependencies, check_secret};
 use crate::core::Core;
@@ -175,7 +176,7 @@ pub(super) struct Upload<'a> {
 impl<'a> Upload<'a> {
     pub(super) async fn begin(core: &'a Core, copies: u8) -> Result<Self, MetaError> {
         check_secret(core, &core.read().await?)?;
-        let (view, views) = watch::channel(Arc::new(core.view.borrow().clone()));
+        let (view, views) = watch::channel(core.view.get());
         let (late_sender, late) = mpsc::channel(LATE_RESPONSES);
         Ok(Self {
             core,
@@ -208,7 +209,7 @@ impl<'a> Upload<'a> {
                 None => {
                     let (piece, is_last) = pieces.next().await?;
                     info.bytes += piece.len() as u64;
-                    let cluster_id = self.core.view.borrow().cluster_id;
+                    let cluster_id = self.core.view.get().cluster_id;
                     let place = PieceId::new(cluster_id, &info, number, is_last);
                     let written = self.store(piece, key.clone().zip(Some(place))).await?;
                     stored.push(written.chunk);
@@ -286,8 +287,7 @@ impl<'a> Upload<'a> {
         let prepared = disk::run(&**self.core.group.disk(), prepare).await;
         let (bytes, chunk) = prepared.map_err(failed)?;
 
-        self.view
-            .send_replace(Arc::new(self.core.view.borrow().clone()));
+        self.view.send_replace(self.core.view.get());
         let request = WriteRequest {
             chunk,
             class: ClassId::default(),
@@ -321,7 +321,7 @@ impl<'a> Upload<'a> {
         }
 
         // Everything that was stored so far has a record after this change.
-        let floor = *self.core.group.applied().borrow();
+        let floor = self.core.group.applied().get();
         let changes = [change, Change::Confirm { late }];
         let mut commands: Vec<_> = changes.into_iter().map(|one| self.request(one)).collect();
         commands.push(Command::RenewLease {

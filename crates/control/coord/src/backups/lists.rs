@@ -33,7 +33,7 @@ pub(super) async fn publish(core: &Core) -> Result<u32, MetaError> {
     drop(tables);
 
     let up: Vec<_> = {
-        let view = core.view.borrow();
+        let view = core.view.get();
         let up = view.nodes.iter().filter(|node| node.health == Health::Up);
         up.map(|node| node.id).collect()
     };

@@ -16,13 +16,13 @@ use std::time::Duration;
 
 use api::MetaError;
 use api::pass::{PassKind, Share};
+use api::sync::Mutex;
 use async_trait::async_trait;
 use consensus::passes::RunningPass;
 use domain::level::PASSES_LEVEL;
 use domain::view::Health;
 use meta::passes::{self, RehearsalRow};
 use meta::{Command, backups, query};
-use parking_lot::Mutex;
 use recovery::losses::locked_secrets;
 use recovery::{Backups, DataNode, Progress, RecoveryError, Workspace};
 
@@ -173,7 +173,7 @@ async fn until_due(
         // While servers start, their disks are not known to be up or down.
         let is_probed = core
             .view
-            .borrow()
+            .get()
             .nodes
             .iter()
             .all(|node| node.health != Health::Suspect);
@@ -186,7 +186,7 @@ async fn until_due(
 /// Returns why a restore would fail, or would lose more than the last seconds.
 async fn rehearse(core: &Core) -> Result<(), String> {
     let free = core.group.disk_space().await.map_err(text)?.free;
-    let needed = 2 * core.group.table_bytes() + core.settings.reserve_bytes;
+    let needed = 2 * core.group.file_sizes().await.table_bytes + core.settings.reserve_bytes;
     if free < needed {
         return Err(format!(
             "it needs {} MiB in the leader's data directory",
@@ -247,7 +247,7 @@ async fn rehearse(core: &Core) -> Result<(), String> {
 
 /// Returns the nodes that respond.
 fn nodes(core: &Core) -> Vec<DataNode<'static>> {
-    let nodes = core.view.borrow().nodes.clone();
+    let nodes = core.view.get().nodes.clone();
     let up = nodes.into_iter().filter(|node| node.health == Health::Up);
     up.filter_map(|node| {
         Some(DataNode::Running(

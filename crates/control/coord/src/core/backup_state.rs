@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use api::MetaError;
 use api::meta_admin::HoldAudit;
+use api::sync::Mutex;
 use domain::backup::BackupRef;
-use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 
 /// Backups at a time. A guess: a scheduled one, and one by an operator.

@@ -59,7 +59,7 @@ impl References {
     /// Checks that none of the next references names one of these units.
     async fn compare(&mut self, core: &Core, garbage: &[ClassUnit]) -> Result<(), MetaError> {
         // Each leader begins elsewhere, so that frequent elections leave nothing out.
-        let applied = *core.group.applied().borrow();
+        let applied = core.group.applied().get();
         let generated = || Cursor::at(LogPosition::new(core.entropy.u64() % applied.max(1), 0));
         let first = self.next.unwrap_or_else(generated);
 

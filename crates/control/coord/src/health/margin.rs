@@ -132,7 +132,7 @@ fn read_page(
 /// Returns the nodes whose copies count, and that do not respond.
 fn away(core: &Core) -> BTreeSet<NodeId> {
     let present: BTreeSet<_> = audit::present(core).into_iter().map(|(id, _)| id).collect();
-    let view = core.view.borrow();
+    let view = core.view.get();
     let counted = view.nodes.iter().filter(|node| node.incarnation.is_some());
     counted
         .map(|node| node.id)

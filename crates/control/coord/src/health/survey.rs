@@ -55,7 +55,7 @@ pub(crate) async fn take(
     // A node that fails or returns meanwhile must not count as up with the other state's margin.
     let present: BTreeSet<_> = audit::present(core).into_iter().map(|(id, _)| id).collect();
     let facts = facts(core, tables, &query::nodes(tables)?)?;
-    let view = core.view.borrow().clone();
+    let view = core.view.get();
     let counted = view
         .nodes
         .iter()

@@ -169,7 +169,7 @@ pub(crate) async fn attempt(
 
 /// Returns the nodes that respond, and their last start.
 pub(crate) fn present(core: &Core) -> Vec<(NodeId, NodeStart)> {
-    let view = core.view.borrow().clone();
+    let view = core.view.get();
     let probes = core.probes.lock();
     let start = |node: &domain::view::NodeView| {
         let probe = probes.get(&node.id)?;
@@ -201,7 +201,7 @@ async fn audit(
     let store = core.background_store(node);
     let store = store.ok_or_else(|| unavailable(format!("node {node} has no directory")))?;
     let seen = core.read().await?.index();
-    let view = core.view.borrow().clone();
+    let view = core.view.get();
     let address = view
         .nodes
         .iter()
@@ -399,7 +399,7 @@ fn sweep_delay(core: &Core) -> Duration {
     let usual = core.settings.sweep_delay;
     let hold_ended = core.audits.lock().hold_ended;
     let since = hold_ended.max(*core.leads_since.lock());
-    let is_recent = core.view.borrow().generation > 1 && core.clock.monotonic() < since + usual;
+    let is_recent = core.view.get().generation > 1 && core.clock.monotonic() < since + usual;
     if core.is_short_of_room() && !is_recent {
         Duration::ZERO
     } else {

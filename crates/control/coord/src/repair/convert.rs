@@ -11,6 +11,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use api::pages::Gathered;
+use api::sync::watch;
 use api::{ChunkStore, MetaError};
 use datapath::{Connect, Nodes, Part, Spread, StripeWrite};
 use domain::change::{Change, Renewal, WrittenStripe};
@@ -22,7 +23,7 @@ use domain::{ClassId, LogPosition, Scheme};
 use futures_util::future::join_all;
 use meta::conversions::{self, Mark};
 use meta::{Command, Tables, query};
-use tokio::sync::{mpsc, watch};
+use tokio::sync::mpsc;
 use tokio::time::sleep;
 
 use crate::backups::node_backups;
@@ -77,7 +78,7 @@ async fn step(core: &Core, after: &mut Option<Mark>) -> Result<Duration, MetaErr
         return Ok(LOOK_EVERY);
     };
 
-    let (_sender, view) = watch::channel(Arc::new(core.view.borrow().clone()));
+    let (_sender, view) = watch::channel(core.view.get());
     let nodes = Nodes::new(view, Arc::new(InBackground(core.connect.clone())));
     let mut jobs = Vec::new();
     for mark in marks {

@@ -138,7 +138,7 @@ pub(crate) async fn copy(
     // from deleting the new files, which have no record yet.
     let lease = open_lease(core).await?;
     let permits = |node: &domain::layout::LayoutNode| (node.id, Semaphore::new(at_a_time));
-    let view = core.view.borrow().clone();
+    let view = core.view.get();
     let batch = Batch {
         core,
         layout,
@@ -225,7 +225,7 @@ async fn report_again(core: &Core, mut reports: Vec<Change>) -> Result<(), MetaE
 struct Batch<'a> {
     core: &'a Core,
     layout: &'a Layout,
-    view: ClusterView,
+    view: std::sync::Arc<ClusterView>,
     begun: Duration,
     /// Permits to write a file, for each disk.
     disks: BTreeMap<NodeId, Semaphore>,

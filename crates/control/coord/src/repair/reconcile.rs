@@ -251,7 +251,7 @@ impl Reconciler {
         let (mut tasks, mut surplus) = (Vec::new(), Vec::new());
         // The files and bytes on each disk, and the units that wait because one has enough.
         let (mut load, mut skipped) = (BTreeMap::<NodeId, (u64, u64)>::new(), 0);
-        let (view, release_units) = (core.view.borrow().clone(), self.release_units());
+        let (view, release_units) = (core.view.get(), self.release_units());
         let (mut after, mut unreadable) = (None, 0);
         let last_unreadable = self.last_unreadable.take();
         let paced_bytes = (core.repair_rate() / 2).min(DISK_BYTES);

@@ -50,7 +50,7 @@ pub(crate) async fn run(core: Arc<Core>) {
             continue;
         }
         core.work.notify_one();
-        let known = core.view.borrow().epoch;
+        let known = core.view.get().epoch;
         let changed = view.wait_for(|view| view.epoch != known);
         tokio::time::timeout(LOOK_EVERY, changed).await.ok();
     }

@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use api::admin::{ClusterStatus, NodeInfo};
 use api::metadata::{Changed, MetaError};
+use api::sync::Mutex;
 use api::{ChunkError, ChunkStore, Clock, Disk, Metadata};
 use bytes::Bytes;
 use consensus::Group;
@@ -22,7 +23,6 @@ use domain::change::{
 use domain::record::{ChunkRef, ObjectName};
 use domain::view::NodeView;
 use domain::{BucketName, ChunkId, ClassId, Crc32c, LogPosition, NodeId, ObjectKey};
-use parking_lot::Mutex;
 use testkit::clock::SimClock;
 use testkit::entropy::SeededEntropy;
 use testkit::mem_chunk_store::{Fault, MemChunkStore};

@@ -7,12 +7,12 @@ use std::sync::atomic::Ordering;
 use ::objects::ObjectError;
 use api::Query;
 use api::reads::FoundBucket;
+use api::sync::Mutex;
 use api::usage::BucketUsage;
 use domain::BucketName;
 use domain::change::guarded::BucketChange;
 use domain::change::{Change, Refusal};
 use domain::encryption::{BucketEncryption, Encryption};
-use parking_lot::Mutex;
 
 use super::attributes::{self, Outline};
 use super::{Cluster, refused};

@@ -4,14 +4,14 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use api::sync::RwLock;
+use api::sync::watch;
 use api::{MetaError, Metadata, Query};
 use async_trait::async_trait;
 use domain::config::MAX_CHANGED_ROWS;
 use domain::keys_version::KeysVersion;
 use domain::level::{BOUND_LEVEL, IDENTITY_LEVEL};
 use domain::view::ClusterView;
-use parking_lot::RwLock;
-use tokio::sync::watch;
 
 use super::{Cluster, attributes, refused};
 use crate::iam::rows::{self, Row};
@@ -63,7 +63,7 @@ impl Followed {
         let follow = async move {
             let version = |view: &ClusterView| (view.generation, view.keys_revision);
             while let Some(followed) = weak.upgrade() {
-                let asked_at = version(&views.borrow());
+                let asked_at = version(&views.get());
                 let read = followed.refresh().await;
                 drop(followed);
                 tokio::time::sleep(PAUSE).await;

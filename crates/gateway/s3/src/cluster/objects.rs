@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use ::objects::{ObjectError, StoredBody};
 use api::Query;
+use api::sync::Mutex;
 use domain::BucketName;
 use domain::change::dated::DatedChange;
 use domain::change::guarded::BucketChange;
@@ -18,7 +19,6 @@ use domain::record::ObjectName;
 use domain::usage::Destination;
 use futures_util::StreamExt;
 use md5::{Digest, Md5};
-use parking_lot::Mutex;
 
 use super::attributes::{self, StoredAttributes, body_request, divide, lock, stored_etag};
 use super::{

@@ -2,12 +2,12 @@
 
 use api::headers::Named;
 use api::pace::TooSlow;
+use api::sync::Mutex;
 use axum::body::{Body, BodyDataStream};
 use axum::http::HeaderMap;
 use bytes::Bytes;
 use futures_util::StreamExt;
 use futures_util::stream::try_unfold;
-use parking_lot::Mutex;
 use std::sync::Arc;
 
 use super::hashing::Hashing;

@@ -8,6 +8,7 @@ use std::sync::{Arc, OnceLock};
 use api::headers::Named;
 use api::shares::Permit;
 use api::sign_on::REVOCATION_MARK;
+use api::sync::Mutex;
 use axum::body::{Body, BodyDataStream};
 use axum::http::HeaderMap;
 use axum::http::request::Parts;
@@ -15,7 +16,6 @@ use domain::change::Precondition;
 use domain::encryption::Envelope;
 use domain::record::ObjectName;
 use domain::{BucketName, ObjectKey};
-use parking_lot::Mutex;
 use percent_encoding::percent_encode;
 
 pub(super) use self::permissions::Described;

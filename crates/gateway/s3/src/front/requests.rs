@@ -8,8 +8,8 @@ use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
 
 use api::diagnostics::Authorship;
+use api::sync::Mutex;
 use api::trace::{MAX_REQUESTS, Trace, TraceQuery, TracedRequest};
-use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use crate::iam::credentials::TEMPORARY;

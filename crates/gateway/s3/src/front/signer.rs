@@ -4,9 +4,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use api::MetaError;
+use api::sync::Mutex;
 use domain::keys_version::KeysVersion;
 use futures_util::future::BoxFuture;
-use parking_lot::Mutex;
 
 use super::S3Service;
 use crate::access::Caller;

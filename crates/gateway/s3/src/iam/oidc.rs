@@ -16,8 +16,8 @@ use std::time::Duration;
 
 use api::Clock;
 use api::http_client::HttpClient;
+use api::sync::Mutex;
 use bytes::Bytes;
-use parking_lot::Mutex;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Map, Value};

@@ -7,7 +7,7 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use parking_lot::Mutex;
+use api::sync::Mutex;
 use subtle::ConstantTimeEq;
 
 use crate::access::Caller;

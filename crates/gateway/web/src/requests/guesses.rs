@@ -5,8 +5,9 @@
 
 use std::collections::HashMap;
 use std::net::IpAddr;
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
+
+use api::sync::Mutex;
 
 /// The debt for a wrong secret.
 const COST: Duration = Duration::from_secs(1);
@@ -24,7 +25,7 @@ pub(super) struct Guesses(Mutex<HashMap<Option<IpAddr>, Duration>>);
 impl Guesses {
     /// Counts an attempt. Returns whether its client may learn the result.
     pub fn admit(&self, address: Option<IpAddr>, is_right: bool, now: Duration) -> bool {
-        let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut all = self.0.lock();
         let paid_at = all.get(&address).map_or(now, |paid_at| now.max(*paid_at));
         if paid_at > now + MAX_DEBT {
             return false;

@@ -2,12 +2,12 @@
 
 use std::collections::VecDeque;
 use std::net::{IpAddr, SocketAddr};
-use std::sync::{MutexGuard, PoisonError};
 
 use api::ErrorCode;
 use api::caller::{SignedIn, UsedKey};
 use api::routes::CallerName;
 use api::sign_on::sign_in_signature;
+use api::sync::MutexGuard;
 use axum::Json;
 use axum::extract::{ConnectInfo, Request};
 use axum::http::{HeaderMap, header};
@@ -188,9 +188,7 @@ impl Server {
     }
 
     fn used_links(&self) -> MutexGuard<'_, VecDeque<String>> {
-        self.used_links
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
+        self.used_links.lock()
     }
 
     /// Revokes the session of a request on all gateways.
@@ -265,7 +263,7 @@ impl Server {
     /// removed it, any account can give its id to a user.
     pub(super) fn root_key(&self) -> Option<(String, Vec<u8>)> {
         let id = self.console.root_key.as_ref()?;
-        let keys = self.console.access_keys.borrow();
+        let keys = self.console.access_keys.get();
         let mut own = keys
             .iter()
             .filter(|key| key.user == self.console.admin_user);
@@ -279,7 +277,7 @@ impl Server {
             Subject::Admin => Some(self.console.admin_token.as_ref()?.as_bytes().to_vec()),
             Subject::Root => self.root_key().map(|(_, secret)| secret),
             Subject::Key(id) => {
-                let keys = self.console.access_keys.borrow();
+                let keys = self.console.access_keys.get();
                 let of_account = keys
                     .iter()
                     .find(|key| key.id == *id)

@@ -222,14 +222,14 @@ fn pick(faults: &[Fault], random: &mut u64) -> Fault {
 /// fail.
 struct Load {
     is_over: Arc<AtomicBool>,
-    written: tokio::sync::watch::Receiver<u64>,
+    written: api::sync::watch::Receiver<u64>,
     task: JoinHandle<Result<BTreeMap<String, Content>>>,
 }
 
 impl Load {
     fn start(native: &Native) -> Self {
         let (native, is_over) = (native.clone(), Arc::new(AtomicBool::new(false)));
-        let (progress, written) = tokio::sync::watch::channel(0);
+        let (progress, written) = api::sync::watch::channel(0);
         let over = is_over.clone();
         let task = tokio::spawn(async move {
             let (mut objects, mut nth) = (BTreeMap::new(), 0);
@@ -270,7 +270,7 @@ impl Load {
 
     /// Waits until more objects were written.
     async fn go_on(&self) -> Result<()> {
-        let now = *self.written.borrow();
+        let now = self.written.get();
         self.until(now + 10).await
     }
 

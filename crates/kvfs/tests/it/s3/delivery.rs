@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
 use api::endpoints::STATUS;
+use api::sync::{Mutex, watch};
 use axum::{Json, Router};
 use client::NativeError;
 use client::s3::S3Path;
@@ -17,10 +18,9 @@ use futures_util::{StreamExt, TryStreamExt, stream};
 use harness::report::number;
 use harness::{Cluster, Scale, Shape, Stopwatch, eventually_within, free_port, scenario};
 use http::{HeaderMap, Method, StatusCode};
-use parking_lot::Mutex;
 use serde_json::Value;
 use tokio::net::TcpListener;
-use tokio::sync::{oneshot, watch};
+use tokio::sync::oneshot;
 
 use crate::s3_load::retry::{Gateways, is_transient};
 

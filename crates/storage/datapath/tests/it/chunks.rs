@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use api::sync::watch;
 use api::{ChunkError, ChunkStore};
 use bytes::Bytes;
 use datapath::{LateAck, Nodes, Part, ReadError, WriteError, WriteRequest};
@@ -13,7 +14,7 @@ use domain::stripe::Unit;
 use domain::view::{ClusterView, Health, NodeView};
 use domain::{ChunkId, ClassId, Crc32c, Incarnation, NodeId};
 use testkit::mem_chunk_store::{Fault, MemChunkStore};
-use tokio::sync::{mpsc, watch};
+use tokio::sync::mpsc;
 use tokio::time::Instant;
 
 use crate::InMemory;
@@ -521,7 +522,7 @@ async fn acks_contain_the_incarnation_of_the_node() {
     let cluster = Cluster::new(3).await;
     let known: Vec<Incarnation> = cluster
         .view
-        .borrow()
+        .get()
         .nodes
         .iter()
         .filter_map(|node| node.incarnation)

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use api::pages::Gathered;
+use api::sync::watch;
 use api::{ChunkError, ChunkStore};
 use datapath::{
     LateAck, Nodes, ReadError, Spread, StripeBytes, StripePart, StripeWrite, WriteError,
@@ -18,7 +19,7 @@ use domain::stripe::Unit;
 use domain::view::{ClusterView, Health, NodeView};
 use domain::{ClassId, NodeId, Scheme};
 use testkit::mem_chunk_store::{Fault, MemChunkStore};
-use tokio::sync::{mpsc, watch};
+use tokio::sync::mpsc;
 use tokio::time::Instant;
 
 use crate::InMemory;
@@ -129,7 +130,7 @@ impl Cluster {
             .unwrap()
             .stripe
             .id;
-        let view = self.view.borrow().clone();
+        let view = self.view.get();
         let order = view.place_stripe(
             &stripe,
             PlacementRequest {

@@ -11,8 +11,8 @@ use std::time::Duration;
 
 use api::chunk_store::CHUNK_TIMEOUT;
 use api::pass::Share;
+use api::sync::Mutex;
 use api::{ChunkError, Clock, disk};
-use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use super::{Node, Shared};

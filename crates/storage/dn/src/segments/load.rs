@@ -4,7 +4,7 @@ use std::io::{self, ErrorKind};
 use std::sync::Arc;
 
 use api::pass::Progress;
-use parking_lot::Mutex;
+use api::sync::Mutex;
 
 use super::index::Index;
 use super::{Segments, numbers, path, read_batches};

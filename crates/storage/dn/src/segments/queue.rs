@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 use std::io;
 
-use parking_lot::Mutex;
+use api::sync::Mutex;
 
 use super::format::Change;
 use crate::error::DiskError;

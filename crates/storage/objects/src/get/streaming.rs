@@ -6,12 +6,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use api::metadata::FoundExtent;
+use api::sync::Mutex;
 use api::{Query, request_id};
 use bytes::Bytes;
 use domain::packets;
 use domain::version::PartRef;
 use futures_util::stream;
-use parking_lot::Mutex;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, timeout};
 

@@ -2,6 +2,7 @@
 
 use super::Finding;
 use super::tree::Tree;
+use crate::source::{Source, has_word};
 
 /// Names that a crate must not use.
 struct Wall {
@@ -50,7 +51,14 @@ const WALLS: &[Wall] = &[
     },
     Wall {
         inside: "api",
-        absent: &["tokio", "hyper", "axum", "reqwest", "std::net", "std::fs"],
+        absent: &[
+            "tokio::net",
+            "hyper",
+            "axum",
+            "reqwest",
+            "std::net",
+            "std::fs",
+        ],
         why: "api uses no sockets",
         remedy: ELSEWHERE,
     },
@@ -89,10 +97,34 @@ const SEAMS: &[(&str, &str)] = &[
     ("getrandom", "`api::Entropy`"),
 ];
 
+/// Locks that tests cannot check, and the files that may use them. Most of these need a `Condvar`.
+const UNCHECKED_LOCKS: &[(&[&str], &[&str])] = &[
+    (&["tokio::sync", "watch"], &["api/src/sync/watch.rs"]),
+    (&["borrow_watched"], &["consensus/src/raft/metrics.rs"]),
+    (
+        &["parking_lot"],
+        &[
+            "disk_threads.rs",
+            "log_queue.rs",
+            "datapath/src/compute.rs",
+            "watchdog/tests.rs",
+        ],
+    ),
+    (&["std::sync", "RwLock"], &[]),
+    (
+        &["std::sync", "Mutex"],
+        &["erasure/src/cache.rs", "demos/src/requests.rs"],
+    ),
+];
+
 /// Finds forbidden names and libraries.
 pub fn check(tree: &Tree) -> Vec<Finding> {
     let walls = WALLS.iter().flat_map(|wall| behind(tree, wall));
-    walls.chain(confined(tree)).chain(seams(tree)).collect()
+    walls
+        .chain(confined(tree))
+        .chain(seams(tree))
+        .chain(unchecked_locks(tree))
+        .collect()
 }
 
 fn behind(tree: &Tree, wall: &Wall) -> Vec<Finding> {
@@ -169,6 +201,30 @@ fn seams(tree: &Tree) -> Vec<Finding> {
     findings
 }
 
+fn unchecked_locks(tree: &Tree) -> Vec<Finding> {
+    let mut findings = Vec::new();
+    let is_product = |source: &&Source| !source.path.starts_with("crates/testing");
+    for source in tree.sources.iter().filter(is_product) {
+        for (words, files) in UNCHECKED_LOCKS {
+            if files.iter().any(|file| source.path.ends_with(file)) {
+                continue;
+            }
+            for (number, line) in source.numbered() {
+                if !line.test && words.iter().all(|word| has_word(&line.code, word)) {
+                    let what = format!("tests cannot check `{}`", words.join("::"));
+                    findings.push(Finding::error(
+                        &source.path,
+                        number,
+                        what,
+                        "Use `api::sync`.",
+                    ));
+                }
+            }
+        }
+    }
+    findings
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -204,6 +260,19 @@ mod tests {
             "`meta` must not use `openraft`",
         ];
         assert_eq!(whats(&tree), expected);
+    }
+
+    #[test]
+    fn only_the_wrapper_may_use_the_watch_of_tokio() {
+        let text = "//! Docs.\nuse tokio::sync::{mpsc, watch};\n";
+        let files = [
+            ("crates/dn/src/a.rs", text),
+            ("crates/api/src/sync/watch.rs", text),
+        ];
+        assert_eq!(
+            whats(&planted(&[], &files)),
+            ["tests cannot check `tokio::sync::watch`"]
+        );
     }
 
     #[test]

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use api::http_client::{HttpClient, IgnoreBody};
+use api::sync::Mutex;
 use domain::BucketName;
 use domain::encryption::Parent;
 use domain::feed::Listed;
@@ -12,7 +13,6 @@ use domain::timestamp::parse_http_date;
 use domain::version::VersionId;
 use futures_util::{FutureExt, StreamExt, stream};
 use http::header::{AUTHORIZATION, CONTENT_TYPE, RETRY_AFTER};
-use parking_lot::Mutex;
 use serde_json::Value;
 use tokio::time::Instant;
 

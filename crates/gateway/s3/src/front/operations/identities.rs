@@ -4,13 +4,13 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use api::caller::WithAdminToken;
+use api::sync::Mutex;
 use axum::body::{Body, Bytes};
 use axum::http::Method;
 use axum::http::request::Parts;
 use axum::response::Response;
 use domain::BucketName;
 use domain::id::hex;
-use parking_lot::Mutex;
 use sha2::{Digest, Sha256};
 
 use crate::access::arn::Arn;

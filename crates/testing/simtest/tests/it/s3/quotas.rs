@@ -5,11 +5,11 @@
 //! fitted was accepted.
 
 use api::ErrorCode;
+use api::sync::watch;
 use domain::usage::Quota;
 use futures_util::future::join_all;
 use objects::Objects;
 use simtest::requests::{BUCKET, bucket, put_bytes};
-use tokio::sync::watch;
 
 use super::failover::{Gateway, restart_leader, start_cluster};
 use super::{element_text, leader_of};
@@ -47,7 +47,7 @@ fn writers_fill_a_quota_to_the_byte_while_leaders_are_killed() {
             let (accepted, mut progress) = watch::channel(0);
             let writing = async {
                 join_all(writers.iter_mut().map(|writer| writer.fill(&accepted))).await;
-                assert_eq!(*accepted.borrow(), ROOM_BYTES);
+                assert_eq!(accepted.get(), ROOM_BYTES);
             };
             tokio::join!(writing, async {
                 progress
@@ -123,7 +123,7 @@ impl<'a> Writer<'a> {
             if self.write(&"x".repeat(size)).await {
                 self.accepted_bytes += size;
                 accepted.send_modify(|bytes| *bytes += size);
-                assert!(*accepted.borrow() <= ROOM_BYTES, "the quota is exceeded");
+                assert!(accepted.get() <= ROOM_BYTES, "the quota is exceeded");
             } else if size == 1 {
                 return;
             } else {

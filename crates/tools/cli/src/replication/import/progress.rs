@@ -4,7 +4,7 @@
 
 use std::time::{Duration, Instant};
 
-use parking_lot::Mutex;
+use api::sync::Mutex;
 use transfer::{Amount, Transfer};
 
 use crate::output::human;

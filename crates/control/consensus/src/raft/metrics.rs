@@ -1,0 +1,18 @@
+//! Reads the `watch` channels of openraft, without letting their guards out.
+
+use api::sync::RwLock;
+use openraft::async_runtime::WatchReceiver;
+
+use crate::types::TypeConfig;
+
+/// Stands in for the locks of openraft, which [`api::sync`] cannot check.
+static CHECKED: RwLock<()> = RwLock::new(());
+
+/// Calls `look` under the read lock. A clone of all metrics would be too slow for each request.
+pub(crate) fn read<T: Send + Sync, R>(
+    channel: &openraft::type_config::alias::WatchReceiverOf<TypeConfig, T>,
+    look: impl FnOnce(&T) -> R,
+) -> R {
+    let _checked = cfg!(debug_assertions).then(|| CHECKED.read());
+    look(&channel.borrow_watched())
+}

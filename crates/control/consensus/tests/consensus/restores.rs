@@ -314,10 +314,7 @@ fn restored_member_accepts_new_members() {
         let joiner = cluster.start(5, &fifth, &[]).await.unwrap();
         let node = new.add_member(&address(5)).await.unwrap();
         let joined = joiner.joined().await.unwrap();
-        until("the snapshot is there", || {
-            *joined.applied().borrow() > 1 << 36
-        })
-        .await;
+        until("the snapshot is there", || joined.applied().get() > 1 << 36).await;
         assert_eq!(joined.stale_read().unwrap().count(Table::Nodes), Ok(1));
         until("it can vote", || {
             new.members().iter().any(|member| member.node == node)
@@ -333,5 +330,40 @@ fn restored_member_accepts_new_members() {
                 .generation,
             new.key().generation
         );
+    });
+}
+
+#[test]
+fn failed_sync_of_received_tables_is_final() {
+    life(async {
+        let old = open_sim(&SimDisk::new(1)).await.unwrap();
+        initialize(&old).await;
+        let first = SimDisk::new(2);
+        first.create_dir_all("/kvfs".as_ref()).unwrap();
+        write(&first, Path::new(FILE), &backup(&old).await);
+        let disk: Arc<dyn Disk> = Arc::new(first.clone());
+        let how = Restore {
+            own: Some(address(1)),
+            ..how(Path::new(FILE), false)
+        };
+        consensus::restore(&sim_settings(), &disk, &how, |_| "look first".into()).unwrap();
+
+        // A restored group has no log, so a new member gets a snapshot.
+        let cluster = TestCluster::default();
+        let restored = cluster.start(1, &first, &[]).await.unwrap();
+        let restored = restored.joined().await.unwrap();
+        until("it leads", || restored.leadership().mine).await;
+        let second = SimDisk::new(3);
+        let joiner = cluster.start(2, &second, &[]).await.unwrap();
+        restored.add_member(&address(2)).await.unwrap();
+        let joined = joiner.joined().await.unwrap();
+        until("it has all entries", || {
+            joined.applied().get() == restored.status().last_log
+        })
+        .await;
+
+        second.fail_sync(1);
+        assert!(joined.checkpoint().await.is_err());
+        assert!(joined.is_poisoned());
     });
 }

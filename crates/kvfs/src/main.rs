@@ -11,6 +11,7 @@ mod reference;
 mod runtime;
 mod settings;
 mod signals;
+mod systemd;
 mod variables;
 
 use std::collections::BTreeMap;
@@ -140,8 +141,7 @@ async fn run(
     }
     api::background::on_panic(|name| {
         tracing::error!(name, "a background loop panicked, which is a bug; stopping");
-        log_queue::flush();
-        std::process::exit(api::poison::EXIT_TRY_AGAIN.into());
+        bootstrap::watchdog::exit();
     });
     let outcome = match cli.verb {
         Verb::Server {

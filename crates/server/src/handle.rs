@@ -30,6 +30,11 @@ impl Handle {
         self.0.stop.cancel();
     }
 
+    /// Returns whether a shutdown has begun, for any reason.
+    pub fn is_stopping(&self) -> bool {
+        self.0.stop.is_cancelled()
+    }
+
     /// Returns the data nodes that are open.
     pub fn nodes(&self) -> Vec<dn::Node> {
         self.0.nodes()

@@ -5,12 +5,15 @@ use std::process::ExitCode;
 
 use anyhow::{Context, Result};
 use bootstrap::settings::Resolved;
+use bootstrap::watchdog::Watchdog;
 use bootstrap::{RealDisk, shutdown};
 use server::{Exit, Handle};
 use tokio_util::sync::CancellationToken;
+use tokio_util::task::AbortOnDropHandle;
 
 use crate::settings::tls::Tls;
 use crate::settings::{Read, Settings};
+use crate::systemd;
 
 /// Runs `dn`, `coord` or `edge`.
 pub async fn role(read: Read) -> Result<ExitCode> {
@@ -43,6 +46,15 @@ pub async fn run(
     let platform = Tls::open(&settings.tls)?.platform();
     let (config, extension) = (settings.config.clone(), settings.extension.clone());
     let (handle, mut running) = server::start_with(config, platform, Some(extension));
+
+    // A start that waits for its data directory does not pass the signal on to the handle.
+    let is_stopping = {
+        let stop = stop.clone();
+        let handle = handle.clone();
+        move || stop.is_cancelled() || handle.is_stopping()
+    };
+    let _watchdog = Watchdog::start(Box::new(is_stopping)).context("starting the watchdog")?;
+    let _notices = AbortOnDropHandle::new(tokio::spawn(systemd::report_start(handle.clone())));
 
     let watched = tokio::select! {
         exit = &mut running => return exit,

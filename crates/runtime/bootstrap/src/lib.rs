@@ -50,6 +50,7 @@ pub mod text;
 pub mod tls;
 #[cfg(feature = "otlp")]
 pub mod traces;
+pub mod watchdog;
 
 pub use backup_key::BackupKey;
 pub use process::{Launch, Process, ProcessError};

@@ -1,0 +1,48 @@
+//! Tells a unit with `Type=notify` when the process is ready, as sd_notify(3) describes.
+
+use std::ffi::OsStr;
+use std::io;
+#[cfg(target_os = "linux")]
+use std::os::linux::net::SocketAddrExt;
+use std::os::unix::net::{SocketAddr, UnixDatagram};
+use std::time::Duration;
+
+use server::Handle;
+
+/// A start can wait for other servers or copy MinIO's drives for days.
+const EXTEND: &str = "EXTEND_TIMEOUT_USEC=90000000";
+
+/// Interval between extensions, and between attempts.
+const SEND_EVERY: Duration = Duration::from_secs(2);
+
+/// Extends the timeout of the start until the process is ready, and then says so.
+pub async fn report_start(handle: Handle) {
+    let Some(socket) = std::env::var_os("NOTIFY_SOCKET").filter(|name| !name.is_empty()) else {
+        return;
+    };
+    let mut is_ready = false;
+    loop {
+        match send(&socket, if is_ready { "READY=1" } else { EXTEND }) {
+            Ok(()) if is_ready => return,
+            Ok(()) => {}
+            // The queue of a busy systemd is full.
+            Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
+                tokio::time::sleep(SEND_EVERY).await;
+            }
+            Err(error) => return tracing::warn!(%error, ?socket, "failed to use NOTIFY_SOCKET"),
+        }
+        let ready = tokio::time::timeout(SEND_EVERY, handle.until_ready());
+        is_ready = ready.await.is_ok();
+    }
+}
+
+fn send(name: &OsStr, message: &str) -> io::Result<()> {
+    let address = match name.as_encoded_bytes() {
+        #[cfg(target_os = "linux")]
+        [b'@', name @ ..] => SocketAddr::from_abstract_name(name)?,
+        _ => SocketAddr::from_pathname(name)?,
+    };
+    let socket = UnixDatagram::unbound()?;
+    socket.set_nonblocking(true)?;
+    socket.send_to_addr(message.as_bytes(), &address).map(drop)
+}

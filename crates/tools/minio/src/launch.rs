@@ -185,6 +185,13 @@ impl Variables {
                 self.set(name.trim(), unquoted(value.trim()));
             }
         }
+        // Under systemd, the file is also the unit's environment, and so names itself.
+        if let Some(named) = self.take("MINIO_CONFIG_ENV_FILE") {
+            anyhow::ensure!(
+                named == path,
+                "{path} sets MINIO_CONFIG_ENV_FILE to {named}, but only one such file is read"
+            );
+        }
         Ok(Some(path.into()))
     }
 

@@ -216,7 +216,7 @@ COMMAND_LINES = [
         "environment-file",
         command="minio server --console-address :9001",
         variables={"MINIO_CONFIG_ENV_FILE": "/etc/config.env"},
-        files={"/etc/config.env": f'# The root key\nMINIO_ROOT_USER={ROOT[0]}\nexport MINIO_ROOT_PASSWORD="{ROOT[1]}"\n\nMINIO_VOLUMES="/mnt/data"\n'},
+        files={"/etc/config.env": f'MINIO_CONFIG_ENV_FILE=/etc/config.env\n# The root key\nMINIO_ROOT_USER={ROOT[0]}\nexport MINIO_ROOT_PASSWORD="{ROOT[1]}"\n\nMINIO_VOLUMES="/mnt/data"\n'},
         volumes=(),
         folders=("/mnt/data",),
         health=CURL_LIVE,

@@ -46,7 +46,7 @@ impl Laptop {
     }
 
     fn command(&self, line: &str) -> std::process::Command {
-        let mut command = std::process::Command::new(env!("CARGO_BIN_EXE_kvfs"));
+        let mut command = std::process::Command::new(harness::binary().unwrap());
         command.args(line.split(' ')).current_dir(&self.0);
         command.env_clear().env("HOME", self.0.path());
         command

@@ -15,11 +15,8 @@ use harness::{Builder, Cluster, Role, Slot};
 use tempfile::TempDir;
 use tokio::runtime::Runtime;
 
-/// Returns the `kvfs` under test: this version, or the one in `KVFS_GOLDEN_BIN`, which lets a
-/// release write its golden store.
 fn binary() -> PathBuf {
-    let release = std::env::var_os("KVFS_GOLDEN_BIN");
-    release.map_or(env!("CARGO_BIN_EXE_kvfs").into(), PathBuf::from)
+    harness::binary().unwrap()
 }
 
 /// Returns the path in an environment variable that the test has declared as a requirement.

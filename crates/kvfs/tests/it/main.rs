@@ -52,6 +52,7 @@ mod scripts;
 mod servers;
 mod settings;
 mod speed;
+mod stalling;
 mod stripes;
 mod support;
 mod throttle;

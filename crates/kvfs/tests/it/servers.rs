@@ -5,6 +5,7 @@
 
 mod contents;
 mod filters;
+mod freezes;
 mod gray;
 mod install;
 mod mixed_versions;
@@ -14,6 +15,7 @@ mod redundancy;
 mod reporting;
 mod rolls;
 mod starts;
+mod stress;
 mod table;
 mod upgrade;
 mod vault;

@@ -43,6 +43,8 @@ pub enum Need {
 pub const PACKAGES: &[(Need, &str)] = &[
     // The order of syncs and responses is read from a trace.
     (Need::Program("strace"), "strace"),
+    // The stress test prints the stacks of a frozen server.
+    (Need::Program("gdb"), "gdb"),
     // The commands of the documentation run in network namespaces.
     (Need::Program("curl"), "curl"),
     (Need::Program("openssl"), "openssl"),

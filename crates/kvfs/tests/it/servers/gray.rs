@@ -1,8 +1,6 @@
 //! Gray failures with real processes. Each test runs in namespaces of its own.
 
-use std::process::Command;
-
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result};
 use api::warning::WarningCode;
 use client::s3::S3Path;
 use demos::net;
@@ -12,6 +10,7 @@ use http::{HeaderMap, Method};
 use needs::Need;
 
 use super::contents::{BUCKET, check, get, put, put_and_back_up, recover, warning};
+use crate::stalling::StallingDir;
 
 #[test]
 #[ignore = "soak test"]
@@ -92,27 +91,8 @@ async fn hanging_disk() -> Result<()> {
     put(&servers[0], 0..5).await?;
     servers.stop().await?;
 
-    let disk = servers[0].disks[1].clone();
-    let contents = disk.with_extension("contents");
-    std::fs::rename(&disk, &contents)?;
-    std::fs::create_dir(&disk)?;
-    let mut bindfs = tokio::process::Command::new("bindfs");
-    let bindfs = bindfs
-        .arg("-f")
-        .args([&contents, &disk])
-        .kill_on_drop(true)
-        .spawn()?;
-    let id = bindfs.id().context("bindfs has ended")?.to_string();
-    harness::eventually("the disk is mounted", || async {
-        Ok(disk.join("kvfs").metadata()?)
-    })
-    .await?;
-    ensure!(
-        Command::new("kill")
-            .args(["-STOP", &id])
-            .status()?
-            .success()
-    );
+    let disk = StallingDir::mount(&servers[0].disks[1]).await?;
+    disk.stall()?;
 
     servers.start().await?;
     put(&servers[0], 5..10).await?;
@@ -122,17 +102,10 @@ async fn hanging_disk() -> Result<()> {
         })
         .await?;
 
-    ensure!(
-        Command::new("kill")
-            .args(["-CONT", &id])
-            .status()?
-            .success()
-    );
+    disk.resume()?;
     servers.until_safe().await?;
     check(&servers[0], 0..10).await?;
-    servers.stop().await?;
-    ensure!(Command::new("umount").arg(&disk).status()?.success());
-    Ok(())
+    servers.stop().await
 }
 
 /// Sends puts and gets to each server in turn, until one fails.

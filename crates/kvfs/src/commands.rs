@@ -1,14 +1,11 @@
 //! The commands that need no running store. The others are in the crate `cli`.
 
-pub mod certs;
 pub mod config_show;
 pub mod demo;
 pub mod lab;
 pub mod manual;
 pub mod minio;
 pub mod owner;
-pub mod processes;
 pub mod serve;
 pub mod server;
-pub mod up;
 pub mod version;

@@ -6,6 +6,7 @@ mod commands;
 mod help;
 #[cfg(test)]
 mod interface;
+mod legacy;
 #[cfg(test)]
 mod reference;
 mod runtime;
@@ -24,8 +25,9 @@ use clap::FromArgMatches;
 use cli::terminal::Filter;
 
 use crate::args::{CertsVerb, Cli, ConfigVerb, LogFormat, Verb};
-use crate::commands::{certs, config_show, demo, lab, manual, owner, processes, serve, server, up};
-use crate::settings::{Read, roles};
+use crate::commands::{config_show, demo, lab, manual, owner, serve, server};
+use crate::legacy::{certs, processes, roles, up};
+use crate::settings::Read;
 use crate::variables::ignored;
 
 /// Many threads allocate and free chunk buffers. This allocator returns their memory to the system;

@@ -4,15 +4,13 @@
 //! All errors are reported together.
 
 pub mod declared;
-mod election;
-mod gateway;
-mod go_settings;
+pub mod election;
+pub mod gateway;
 mod hanging;
 mod memory;
-mod parts;
+pub mod parts;
 pub mod places;
-mod role_reader;
-pub mod roles;
+pub mod role_reader;
 pub mod server;
 pub mod start_check;
 pub mod tls;

@@ -14,7 +14,8 @@ use bootstrap::settings::Sources;
 use clap::{Command, CommandFactory};
 
 use crate::args::Cli;
-use crate::settings::{roles, server};
+use crate::legacy::roles;
+use crate::settings::server;
 
 /// Set if this command runs inside a network namespace that was created for it.
 pub const INSIDE: &str = "KVFS_DEMO_INSIDE";

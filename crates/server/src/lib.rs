@@ -6,7 +6,7 @@
 //! | Command | Disks | Coordinator | Gateway | [`Peers`] |
 //! |---|---|---|---|---|
 //! | `server` | any | yes | yes | found by gossip (`cluster`) |
-//! | `up` | several | yes | yes | none (`fixed`) |
+//! | `up` | several | yes | yes | none (`legacy`) |
 //! | `dn` | one | | | fixed |
 //! | `coord` | | yes | | fixed |
 //! | `edge` | | optional | yes | fixed |
@@ -19,9 +19,9 @@ pub mod config;
 mod coordinator_mode;
 pub mod data_dir;
 mod disks;
-mod fixed;
 mod gateway;
 mod handle;
+mod legacy;
 mod measure;
 mod platform;
 mod process;
@@ -71,7 +71,7 @@ async fn run(
 
     let serving = async {
         match &process.config.peers {
-            Peers::Fixed(peers) => fixed::run(&process, &platform, peers).await,
+            Peers::Fixed(peers) => legacy::run(&process, &platform, peers).await,
             Peers::Gossip(settings) => {
                 cluster::run(&process, &platform, settings, extension, &member).await
             }

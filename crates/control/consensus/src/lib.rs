@@ -56,7 +56,7 @@
 //! | `group` | the handle: proposals, reads, members, status |
 //! | `formation` | how coordinators become members of one group |
 //! | `recovery` | restore, recovery from a single survivor, replay of the audit log |
-//! | `migration` | converts directories and backups of format 1 |
+//! | `legacy` | converts directories and backups of format 1 |
 //!
 //! Source: Ongaro & Ousterhout, "In Search of an Understandable Consensus Algorithm", ATC 2014;
 //! read index: Ongaro's dissertation, §6.4.
@@ -72,8 +72,8 @@ mod fuzz;
 mod group;
 mod growth;
 mod identity;
+pub mod legacy;
 mod log;
-pub mod migration;
 pub mod passes;
 mod progress;
 mod raft;

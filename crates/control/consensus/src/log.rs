@@ -18,13 +18,11 @@
 //! | [`store`] | the log in openraft's terms |
 //! | [`holds`] | keeps entries that are still needed |
 //! | [`salvage`] | reads what is left of a damaged log |
-//! | [`old`] | converts logs of earlier versions |
 
 mod contents;
-mod files;
+pub(crate) mod files;
 pub(crate) mod frame;
 pub(crate) mod holds;
-pub(crate) mod old;
 pub(crate) mod salvage;
 pub(crate) mod store;
 #[cfg(test)]
@@ -139,7 +137,7 @@ pub(crate) fn open(settings: &Settings, disk: &Arc<dyn Disk>) -> io::Result<Arc<
     disk.create_dir_all(&dir)?;
     disk.sync_dir(&settings.dir)?;
     settle(disk.as_ref(), &dir)?;
-    old::convert(&dir, settings, disk)?;
+    crate::legacy::old_log::convert(&dir, settings, disk)?;
     Log::open(&dir, settings, disk)
 }
 
@@ -162,7 +160,11 @@ fn settle(disk: &dyn Disk, dir: &Path) -> io::Result<()> {
 
 impl Log {
     /// Opens the log in `dir`. The caller has synced its files.
-    fn open(dir: &Path, settings: &Settings, disk: &Arc<dyn Disk>) -> io::Result<Arc<Self>> {
+    pub(crate) fn open(
+        dir: &Path,
+        settings: &Settings,
+        disk: &Arc<dyn Disk>,
+    ) -> io::Result<Arc<Self>> {
         let directory = Directory {
             disk: disk.clone(),
             path: dir.to_path_buf(),

@@ -3,12 +3,17 @@
 
 use std::collections::BTreeSet;
 
-use harness::Cluster;
+use harness::LegacyCluster;
 use serde_json::Value;
 
 use super::support::{self, Requests, noise, until};
 
-fn put(store: &Cluster, key: &str, headers: &[(&str, &str)], body: &[u8]) -> Vec<(String, u64)> {
+fn put(
+    store: &LegacyCluster,
+    key: &str,
+    headers: &[(&str, &str)],
+    body: &[u8],
+) -> Vec<(String, u64)> {
     let response = store.send_request("PUT", &format!("/v1/o/b/{key}"), headers, body);
     assert_eq!(response.status, 201, "{}", response.error());
     let response = response.json();
@@ -27,7 +32,7 @@ fn put(store: &Cluster, key: &str, headers: &[(&str, &str)], body: &[u8]) -> Vec
         .collect()
 }
 
-fn totals(store: &Cluster) -> [u64; 3] {
+fn totals(store: &LegacyCluster) -> [u64; 3] {
     let output = store.run(&["stat", "--output", "json"]);
     assert!(output.status.success(), "{output:?}");
     let totals: Value = serde_json::from_slice(&output.stdout).unwrap();

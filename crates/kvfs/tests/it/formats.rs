@@ -17,7 +17,7 @@ use std::path::Path;
 use std::process::Output;
 
 use api::endpoints::USAGE;
-use harness::Cluster;
+use harness::LegacyCluster;
 use tempfile::TempDir;
 
 use super::support::{self, Requests, kvfs, noise};
@@ -112,7 +112,7 @@ fn opens(dir: TempDir) {
 }
 
 /// Waits until all buckets are counted, and compares the usage of one with its objects.
-fn is_counted(store: &Cluster) {
+fn is_counted(store: &LegacyCluster) {
     let mut deadline = harness::Deadline::default();
     let buckets = loop {
         let report =
@@ -131,7 +131,7 @@ fn is_counted(store: &Cluster) {
 }
 
 /// Starts `kvfs up` with small chunks, so that small objects have several.
-fn start(dir: TempDir, variables: &[(&str, &str)]) -> Cluster {
+fn start(dir: TempDir, variables: &[(&str, &str)]) -> LegacyCluster {
     let variables = [variables, &[("UP_CHUNK_SIZE", "4096")]].concat();
     support::up_in(dir, &[], &variables)
 }

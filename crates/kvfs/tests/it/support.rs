@@ -11,7 +11,7 @@ use api::NodeDirectory;
 use bootstrap::{Process, RealDisk};
 use domain::ChunkId;
 pub use harness::SECRETS;
-use harness::{Builder, Cluster, Role, Slot};
+use harness::{Builder, LegacyCluster, Role, Slot};
 use tempfile::TempDir;
 use tokio::runtime::Runtime;
 
@@ -98,30 +98,30 @@ pub fn wait<T>(future: impl Future<Output = anyhow::Result<T>>) -> T {
 }
 
 /// Starts a cluster of the `kvfs` under test in `home`.
-pub fn cluster(builder: Builder, home: TempDir) -> Cluster {
+pub fn cluster(builder: Builder, home: TempDir) -> LegacyCluster {
     wait(builder.binary(binary()).start_in(home))
 }
 
 /// Starts a `kvfs up` in a new directory.
-pub fn up() -> Cluster {
+pub fn up() -> LegacyCluster {
     up_in(tempfile::tempdir().unwrap(), &[], &[])
 }
 
 /// Starts a `kvfs up` in `home`, which may have its data already.
-pub fn up_in(home: TempDir, arguments: &[&str], variables: &[(&str, &str)]) -> Cluster {
+pub fn up_in(home: TempDir, arguments: &[&str], variables: &[(&str, &str)]) -> LegacyCluster {
     // Tests only read what this process logs.
     std::fs::remove_file(home.path().join("up.log")).ok();
-    let builder = Cluster::up().arguments(arguments);
+    let builder = LegacyCluster::up().arguments(arguments);
     cluster(builder.variables(Role::Up, variables), home)
 }
 
 /// Returns the directory and the process of a `kvfs up`.
-pub fn take_apart(mut store: Cluster) -> (TempDir, Process) {
+pub fn take_apart(mut store: LegacyCluster) -> (TempDir, Process) {
     (store.home.take().unwrap(), store.edges.remove(0))
 }
 
 /// Stops or kills a `kvfs up`, and starts it again without arguments and variables.
-pub fn restart(store: Cluster, gracefully: bool) -> Cluster {
+pub fn restart(store: LegacyCluster, gracefully: bool) -> LegacyCluster {
     let (home, process) = take_apart(store);
     if gracefully {
         stop(process);
@@ -131,15 +131,15 @@ pub fn restart(store: Cluster, gracefully: bool) -> Cluster {
     up_in(home, &[], &[])
 }
 
-impl Requests for Cluster {
-    fn cluster(&self) -> &Cluster {
+impl Requests for LegacyCluster {
+    fn cluster(&self) -> &LegacyCluster {
         self
     }
 }
 
 /// Requests as bytes to the first gateway of a cluster, and commands in its directory.
 pub trait Requests {
-    fn cluster(&self) -> &Cluster;
+    fn cluster(&self) -> &LegacyCluster;
 
     /// `path` (as on the wire) signed for `method`, good for ten minutes.
     fn signed(&self, method: &str, path: &str) -> String {

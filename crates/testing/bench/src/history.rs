@@ -7,7 +7,7 @@ use anyhow::{Result, ensure};
 use client::S3;
 use client::s3::S3Path;
 use futures_util::{StreamExt, TryStreamExt, stream};
-use harness::Cluster;
+use harness::LegacyCluster;
 use harness::report::goal;
 use http::{HeaderMap, Method};
 use serde_json::Value;
@@ -24,7 +24,7 @@ const CHANGES: u64 = 1000;
 
 pub async fn run() -> Result<()> {
     let home = tempfile::tempdir()?;
-    let store = Cluster::up().start(home.path()).await?;
+    let store = LegacyCluster::up().start(home.path()).await?;
     let s3 = store.s3().await?;
     let kvfs = async |line: &str| store.kvfs(&line.split(' ').collect::<Vec<_>>()).await;
     for bucket in ["plain", "kept", "small", "large"] {

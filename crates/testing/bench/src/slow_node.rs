@@ -7,7 +7,7 @@ use anyhow::Result;
 use harness::content::Content;
 use harness::proxy::{LinkFaults, Proxy};
 use harness::report::{number, within};
-use harness::{Cluster, Role, free_port};
+use harness::{LegacyCluster, Role, free_port};
 use http::HeaderMap;
 
 /// Delay of the node in each direction.
@@ -20,13 +20,12 @@ const FIRST: u64 = 40;
 const LONGER: Duration = Duration::from_millis(20);
 
 /// Starts a gateway over three data nodes. The first is behind the proxy, which can make it late.
-pub async fn start(home: &Path) -> Result<(Cluster, Proxy)> {
+pub async fn start(home: &Path) -> Result<(LegacyCluster, Proxy)> {
     let address = format!("127.0.0.1:{}", free_port()?);
     let proxy = Proxy::start("127.0.0.1", address.clone()).await?;
-    let builder =
-        Cluster::hosted(3)
-            .address(Role::Node, 0, &address)
-            .proxy(Role::Node, 0, &proxy.address);
+    let builder = LegacyCluster::hosted(3)
+        .address(Role::Node, 0, &address)
+        .proxy(Role::Node, 0, &proxy.address);
     // A repair would record late copies, too.
     let builder = builder.variables(Role::Edge, &[("EDGE_REPAIR_RATE", "0")]);
     Ok((builder.start(home).await?, proxy))

@@ -8,14 +8,14 @@ use client::Connector;
 use futures_util::future::BoxFuture;
 use tempfile::TempDir;
 
-use crate::cluster::Cluster;
+use crate::cluster::LegacyCluster;
 use crate::plan::{Plan, Role, Shape, Variable};
 
 /// A cluster that has not started yet.
 #[must_use]
 pub struct Builder(Plan);
 
-impl Cluster {
+impl LegacyCluster {
     /// Describes a `kvfs up`. Its process is the only gateway of the cluster.
     pub fn up() -> Builder {
         Builder(Plan::default())
@@ -71,7 +71,7 @@ impl Builder {
         self
     }
 
-    /// Runs another `kvfs` than [`binary`](crate::binary), until [`Cluster::upgrade`].
+    /// Runs another `kvfs` than [`binary`](crate::binary), until [`LegacyCluster::upgrade`].
     pub fn binary(mut self, binary: PathBuf) -> Self {
         self.0.binary = Some(binary);
         self
@@ -90,19 +90,19 @@ impl Builder {
         self
     }
 
-    /// Makes `strace` write the syncs of each coordinator to [`Cluster::trace_of`].
+    /// Makes `strace` write the syncs of each coordinator to [`LegacyCluster::trace_of`].
     pub fn trace_syncs(mut self) -> Self {
         self.0.traces_syncs = true;
         self
     }
 
     /// Starts the cluster in `dir`. A `kvfs up` continues with the data that it finds there.
-    pub fn start(self, dir: &Path) -> BoxFuture<'_, Result<Cluster>> {
-        Box::pin(Cluster::start(self.0, dir))
+    pub fn start(self, dir: &Path) -> BoxFuture<'_, Result<LegacyCluster>> {
+        Box::pin(LegacyCluster::start(self.0, dir))
     }
 
     /// Starts the cluster in a temporary directory, which is deleted with it.
-    pub async fn start_in(self, home: TempDir) -> Result<Cluster> {
+    pub async fn start_in(self, home: TempDir) -> Result<LegacyCluster> {
         let mut cluster = self.start(home.path()).await?;
         cluster.home = Some(home);
         Ok(cluster)

@@ -29,7 +29,7 @@ const STRACE: [&str; 8] = [
 ];
 
 /// Running processes. Their logs and data directories are named `dnN`, `coordN` and `edgeN`.
-pub struct Cluster {
+pub struct LegacyCluster {
     /// The gateways.
     pub edges: Vec<Process>,
     /// The coordinators that are processes of their own. `None` is down.
@@ -55,7 +55,7 @@ pub struct Cluster {
     pub(crate) http: Http,
 }
 
-impl Cluster {
+impl LegacyCluster {
     /// Returns the first gateway, or the process of `kvfs up`.
     pub fn edge(&self) -> &Process {
         &self.edges[0]

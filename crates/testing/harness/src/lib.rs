@@ -4,11 +4,11 @@
 //! [`eventually`].
 //!
 //! A [`Builder`] describes the others: a `kvfs up`, or data nodes, coordinators and gateways. The
-//! [`Cluster`] that it starts can stop, kill and restart each process, and has clients for the
+//! [`LegacyCluster`] that it starts can stop, kill and restart each process, and has clients for the
 //! native API, S3 and the admin API. Dropping it kills the processes.
 //!
 //! ```text
-//! let mut cluster = Cluster::of(USUAL)
+//! let mut cluster = LegacyCluster::of(USUAL)
 //!     .variables(Role::Coord, &[("COORD_GC_DELAY", "5s")])
 //!     .start(dir)
 //!     .await?;
@@ -45,7 +45,7 @@ pub use self::servers::{RANDOM_SECRET, Servers};
 pub use bootstrap::ports::free_port;
 pub use builder::Builder;
 pub use clients::{native, s3};
-pub use cluster::Cluster;
+pub use cluster::LegacyCluster;
 pub use launch::{
     ADMIN_TOKEN, CLUSTER_SECRET, SECRETS, URL_SECRET, binary, launch, launch_of, processes_below,
     start, start_by,

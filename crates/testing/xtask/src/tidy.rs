@@ -8,6 +8,7 @@ mod arrows;
 mod cycles;
 mod docs;
 mod leftovers;
+mod legacy;
 mod lengths;
 mod links;
 mod machine;
@@ -49,6 +50,7 @@ const RULES: &[Rule] = &[
     cycles::check,
     purity::check,
     walls::check,
+    legacy::check,
     docs::check,
     leftovers::check,
     waits::check,

@@ -14,6 +14,7 @@ mod diagnosis;
 mod errors;
 mod history;
 mod identities;
+mod legacy;
 pub mod link;
 mod objects;
 pub mod output;
@@ -31,9 +32,9 @@ use futures_util::future::LocalBoxFuture;
 
 pub use errors::{exit_code, hint};
 pub use identities::vault::{Vault, VaultOptions};
+pub use legacy::migrate;
 pub use objects::target::RemotePath;
 pub use output::{Output, progress, terminal};
-pub use recovery::migrate;
 pub use secrets::read_master_keys;
 pub use session::{ClientOptions, GivenAdmin, Session};
 pub use transfer::files::clean_up;
@@ -179,7 +180,7 @@ pub enum Command {
     /// Write all readable objects of a stopped store as files.
     Recover(recovery::fsck::Recover),
     /// Convert a directory or a backup that the first release wrote (format 1).
-    Migrate(recovery::migrate::Migrate),
+    Migrate(legacy::migrate::Migrate),
     /// Simulate the placement of chunks, and count how many would move if nodes were added, removed
     /// or relabelled.
     PlacementSim(cluster::placement_sim::PlacementSim),

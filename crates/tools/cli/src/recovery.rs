@@ -3,7 +3,6 @@
 mod encrypted_backup;
 pub(crate) mod fsck;
 pub(crate) mod meta;
-pub mod migrate;
 mod node_backups;
 pub(crate) mod offline;
 mod recovery_keys;

@@ -12,6 +12,7 @@ use openraft::{Config, ReadPolicy, SnapshotPolicy};
 
 use crate::error::ConsensusError;
 use crate::failure::Failure;
+use crate::legacy::old_log;
 use crate::log::{self, Log};
 use crate::raft::machine::Raft;
 use crate::record::damaged;
@@ -57,7 +58,7 @@ pub(crate) fn refuse_unfinished_migration(dir: &Path, disk: &dyn Disk) -> io::Re
 /// Fails if the tables in `dir` have format 1. Opening its log would convert that, and then the
 /// version that wrote the tables could no longer use them.
 fn refuse_first_format(dir: &Path, disk: &dyn Disk, failure: &Failure) -> io::Result<()> {
-    if log::old::is_in(&dir.join(log::DIRECTORY), disk) && disk.len(&dir.join(FILE)).is_ok() {
+    if old_log::is_in(&dir.join(log::DIRECTORY), disk) && disk.len(&dir.join(FILE)).is_ok() {
         let database = tables::inspect(&dir.join(FILE), 1 << 20, disk, failure)?;
         tables::read_applied(&database)?;
     }

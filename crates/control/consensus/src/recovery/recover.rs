@@ -27,6 +27,7 @@ use crate::error::ConsensusError;
 use crate::failure::Failure;
 use crate::group::opening::{open, refuse_unfinished};
 use crate::identity::Identity;
+use crate::legacy::old_log;
 use crate::log::{self, Log, salvage};
 use crate::record::damaged;
 use crate::recovery::restore::{Restore, RestoreError, Restored, restore, temporary_backup};
@@ -125,7 +126,7 @@ fn salvaged(
     let (dir, cache_bytes) = (&settings.dir, settings.table_cache_bytes);
     let _lock = disk.lock(dir)?;
     let log_dir = dir.join(log::DIRECTORY);
-    if disk.len(&dir.join(FILE)).is_err() || log::old::is_in(&log_dir, disk.as_ref()) {
+    if disk.len(&dir.join(FILE)).is_err() || old_log::is_in(&log_dir, disk.as_ref()) {
         return Ok(None);
     }
     if let Ok(intact) = log::open(settings, disk) {

@@ -11,7 +11,7 @@ use client::Native;
 use domain::ChunkId;
 use harness::content::Content;
 use harness::report::number;
-use harness::{Cluster, Scale, Shape, binary, eventually, scenario, until_counted};
+use harness::{LegacyCluster, Scale, Shape, binary, eventually, scenario, until_counted};
 use testkit::entropy::split_mix;
 
 use crate::files::chunks;
@@ -41,7 +41,7 @@ async fn run(scale: Scale) -> Result<()> {
         (3_000, 1_000)
     };
     let home = tempfile::tempdir()?;
-    let mut group = Cluster::of(Shape {
+    let mut group = LegacyCluster::of(Shape {
         coords: 3,
         edges: 1,
         nodes: 3,
@@ -57,7 +57,7 @@ async fn run(scale: Scale) -> Result<()> {
 
 /// Makes a backup while a writer adds objects. Returns how many were acknowledged before it began,
 /// and how many were begun before it ended.
-async fn under_load(group: &Cluster, first: u64) -> Result<(u64, u64)> {
+async fn under_load(group: &LegacyCluster, first: u64) -> Result<(u64, u64)> {
     let (acknowledged, stop) = (
         Arc::new(AtomicU64::new(first)),
         Arc::new(AtomicBool::new(false)),
@@ -101,7 +101,7 @@ async fn under_load(group: &Cluster, first: u64) -> Result<(u64, u64)> {
 }
 
 /// One byte flipped at each of many places: `kvfs meta verify` finds every one.
-async fn flipped(group: &Cluster, flips: u64) -> Result<()> {
+async fn flipped(group: &LegacyCluster, flips: u64) -> Result<()> {
     let (backup, spoilt) = (group.dir.join("backup.kvfs"), group.dir.join("spoilt.kvfs"));
     let mut bytes = std::fs::read(&backup)?;
     ensure!(
@@ -140,7 +140,7 @@ async fn verifies(file: &Path) -> Result<bool> {
 
 /// A restore against nodes that have gone on: the state of one log position, nothing deleted before
 /// the hold is released, and what is missing is named.
-async fn restored(group: &mut Cluster, objects: u64, before: u64, after: u64) -> Result<()> {
+async fn restored(group: &mut LegacyCluster, objects: u64, before: u64, after: u64) -> Result<()> {
     put_all(group, after + 1_000..after + 1_020).await?;
     for nth in 0..3 {
         group.stop_coord(nth).await?;
@@ -202,7 +202,7 @@ async fn restored(group: &mut Cluster, objects: u64, before: u64, after: u64) ->
 
 /// The last object there is: all before it are, none after it is, and that is between what was
 /// acknowledged before and begun after.
-async fn prefix(group: &Cluster, objects: u64, before: u64, after: u64) -> Result<u64> {
+async fn prefix(group: &LegacyCluster, objects: u64, before: u64, after: u64) -> Result<u64> {
     let native = &group.natives[0];
     let mut last = None;
     for nth in (objects..after + 20).chain(after + 1_000..after + 1_020) {
@@ -232,13 +232,13 @@ async fn told(native: &Native, nth: u64) -> Result<bool> {
 }
 
 /// Returns the ids of the chunks on each node.
-fn copies(group: &Cluster) -> Result<Vec<Vec<ChunkId>>> {
+fn copies(group: &LegacyCluster) -> Result<Vec<Vec<ChunkId>>> {
     let nodes = 0..group.node_addrs.len();
     nodes.map(|nth| chunks(&group.node_dir(nth))).collect()
 }
 
 /// Removes every copy of [`LARGE`].
-fn lose_large(group: &Cluster) -> Result<()> {
+fn lose_large(group: &LegacyCluster) -> Result<()> {
     let id = ChunkId::of(&LARGE.bytes());
     let mut lost = 0;
     for (node, held) in copies(group)?.iter().enumerate() {

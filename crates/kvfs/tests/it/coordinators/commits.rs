@@ -4,7 +4,7 @@ use std::path::Path;
 
 use anyhow::{Context, Result, ensure};
 use harness::report::{goal, number};
-use harness::{Cluster, Shape, scenario};
+use harness::{LegacyCluster, Shape, scenario};
 use needs::Need;
 use serde::Deserialize;
 
@@ -46,7 +46,7 @@ async fn run() -> Result<()> {
 /// Measures the duration of a commit, alone and with others.
 async fn latency(coords: usize) -> Result<()> {
     let home = tempfile::tempdir()?;
-    let group = Cluster::of(Shape {
+    let group = LegacyCluster::of(Shape {
         coords,
         edges: 1,
         nodes: 3,
@@ -104,7 +104,10 @@ async fn syncs(coords: usize) -> Result<()> {
         edges: 1,
         nodes: 3,
     };
-    let group = Cluster::of(shape).trace_syncs().start(home.path()).await?;
+    let group = LegacyCluster::of(shape)
+        .trace_syncs()
+        .start(home.path())
+        .await?;
     for one in bench(&group, "5s", &AT_ONCE).await.context("measuring")? {
         let leader = group.until_led().await?;
         let syncs = log_syncs(&group.trace_of(leader), one.began, one.began + one.seconds)?;
@@ -138,7 +141,7 @@ async fn syncs(coords: usize) -> Result<()> {
 }
 
 /// Runs `kvfs bench meta` against the group.
-async fn bench(group: &Cluster, length: &str, at_once: &[usize]) -> Result<Vec<Measured>> {
+async fn bench(group: &LegacyCluster, length: &str, at_once: &[usize]) -> Result<Vec<Measured>> {
     let at_once: Vec<_> = at_once.iter().map(usize::to_string).collect();
     let (at_once, coords) = (at_once.join(","), group.coord_addrs.join(","));
     let wanted = [

@@ -8,7 +8,9 @@ use api::admin::CoordChange;
 use api::endpoints::{CHANGE_MEMBERS, STATUS};
 use bytes::Bytes;
 use harness::report::number;
-use harness::{Cluster, Role, Scale, Stopwatch, USUAL, eventually, eventually_within, scenario};
+use harness::{
+    LegacyCluster, Role, Scale, Stopwatch, USUAL, eventually, eventually_within, scenario,
+};
 use http::HeaderMap;
 
 const BUCKET: &str = "lost";
@@ -23,7 +25,7 @@ fn coordinators_recover_from_lost_disks_soak() {
 }
 
 /// One of three coordinators loses its disk. It is replaced with a new id while writes continue.
-pub async fn one(group: &mut Cluster, begin: u64) -> Result<()> {
+pub async fn one(group: &mut LegacyCluster, begin: u64) -> Result<()> {
     let leader = group.until_led().await?;
     let lost = (leader + 1) % group.coords.len();
     let address = group.coord_addrs[lost].clone();
@@ -127,7 +129,7 @@ pub async fn one(group: &mut Cluster, begin: u64) -> Result<()> {
 
 /// Two of three lose their disks and are started pristine: no second group, a clear message, and
 /// the third keeps what it has.
-pub async fn two(group: &mut Cluster) -> Result<()> {
+pub async fn two(group: &mut LegacyCluster) -> Result<()> {
     put(group, 1_000_000).await?;
     // Changes that only the lost two have are lost. This test checks all others.
     eventually("no coordinator lags", || async {
@@ -178,7 +180,7 @@ pub async fn two(group: &mut Cluster) -> Result<()> {
 }
 
 /// The way that `kvfs coord members recover --help` describes.
-async fn recover(group: &mut Cluster) -> Result<()> {
+async fn recover(group: &mut LegacyCluster) -> Result<()> {
     let survivor = 2;
     let address = group.coord_addrs[survivor].clone();
     group.kill_coord(survivor).await?;
@@ -273,7 +275,7 @@ async fn run(scale: Scale) -> Result<()> {
         ("COORD_LOG_KEEP", "5s"),
         ("KVFS_LOG", "warn,consensus=info"),
     ];
-    let builder = Cluster::of(USUAL).variables(Role::Coord, &short);
+    let builder = LegacyCluster::of(USUAL).variables(Role::Coord, &short);
     let mut group = builder.start(home.path()).await?;
     fill(&group, scale).await.context("filling")?;
     one(&mut group, if scale.is_small() { 50 } else { 2_000 })
@@ -283,7 +285,7 @@ async fn run(scale: Scale) -> Result<()> {
 }
 
 /// As many objects as make a snapshot large, and a log that no longer reaches back to the first.
-async fn fill(group: &Cluster, scale: Scale) -> Result<()> {
+async fn fill(group: &LegacyCluster, scale: Scale) -> Result<()> {
     let (objects, chunks, at_once) = if scale.is_small() {
         ("2000", "50", "32")
     } else {
@@ -346,7 +348,7 @@ fn mib(bytes: u64) -> String {
     format!("{:.1} MiB", bytes as f64 / f64::from(1 << 20))
 }
 
-async fn number_of(group: &Cluster, address: &str) -> Result<u64> {
+async fn number_of(group: &LegacyCluster, address: &str) -> Result<u64> {
     let members = group.admin().coordinators().await?;
     let member = members.iter().find(|member| member.addr == address);
     Ok(member
@@ -354,7 +356,7 @@ async fn number_of(group: &Cluster, address: &str) -> Result<u64> {
         .node)
 }
 
-async fn put(group: &Cluster, nth: u64) -> Result<()> {
+async fn put(group: &LegacyCluster, nth: u64) -> Result<()> {
     let bytes = Bytes::from(format!("object {nth}"));
     let body = futures_util::stream::iter([Ok::<_, std::io::Error>(bytes.clone())]);
     let native = &group.natives[nth as usize % group.natives.len()];
@@ -371,7 +373,7 @@ async fn put(group: &Cluster, nth: u64) -> Result<()> {
         .with_context(|| format!("putting object {nth}"))
 }
 
-async fn get(group: &Cluster, nth: u64) -> Result<()> {
+async fn get(group: &LegacyCluster, nth: u64) -> Result<()> {
     let native = &group.natives[nth as usize % group.natives.len()];
     let mut download = native
         .get(BUCKET, format!("{nth:07}").as_bytes(), HeaderMap::new())

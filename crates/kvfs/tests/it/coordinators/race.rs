@@ -7,7 +7,7 @@ use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
 use client::{Native, NativeError};
 use harness::report::number;
-use harness::{Cluster, Scale, Shape, USUAL, scenario};
+use harness::{LegacyCluster, Scale, Shape, USUAL, scenario};
 use http::{HeaderMap, HeaderName, HeaderValue, StatusCode, header};
 use testkit::entropy::split_mix;
 use tokio::sync::Barrier;
@@ -30,7 +30,7 @@ fn one_conditional_s3_put_wins_soak() {
 
 async fn run(scale: Scale) -> Result<()> {
     let home = tempfile::tempdir()?;
-    let group = Cluster::of(USUAL).start(home.path()).await?;
+    let group = LegacyCluster::of(USUAL).start(home.path()).await?;
     compete(group, scale).await
 }
 
@@ -38,7 +38,7 @@ async fn run(scale: Scale) -> Result<()> {
 /// of fifty others.
 async fn over_s3(scale: Scale) -> Result<()> {
     let home = tempfile::tempdir()?;
-    let mut group = Cluster::of(Shape { edges: 3, ..USUAL })
+    let mut group = LegacyCluster::of(Shape { edges: 3, ..USUAL })
         .start(home.path())
         .await?;
     let key = group.access_key().await?;
@@ -48,7 +48,7 @@ async fn over_s3(scale: Scale) -> Result<()> {
     compete(group, scale).await
 }
 
-async fn compete(mut group: Cluster, scale: Scale) -> Result<()> {
+async fn compete(mut group: LegacyCluster, scale: Scale) -> Result<()> {
     let rounds = if scale.is_small() { 20 } else { 200 };
     let mut random = 11;
     let mut kills = 0;
@@ -163,7 +163,7 @@ async fn write(native: &Native, key: &str, writer: usize, when: Condition) -> Re
 }
 
 /// Checks at each gateway that the winner's contents are there.
-async fn check(group: &Cluster, key: &str, winner: usize) -> Result<()> {
+async fn check(group: &LegacyCluster, key: &str, winner: usize) -> Result<()> {
     for native in &group.natives {
         let mut download = native.get(BUCKET, key.as_bytes(), HeaderMap::new()).await?;
         let mut bytes = Vec::new();

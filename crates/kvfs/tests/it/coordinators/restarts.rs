@@ -5,7 +5,7 @@ use anyhow::{Context, Result, ensure};
 use api::admin::{ClusterStatus, NodeInfo};
 use api::endpoints::STATUS;
 use harness::report::number;
-use harness::{Cluster, Scale, Shape, scenario};
+use harness::{LegacyCluster, Scale, Shape, scenario};
 
 use crate::files::copy_dir;
 use crate::workload::{get_all, put_all};
@@ -24,7 +24,7 @@ fn objects_survive_restarts_of_all_processes_soak() {
 async fn run(scale: Scale) -> Result<()> {
     let objects = if scale.is_small() { 60 } else { 1_000 };
     let home = tempfile::tempdir()?;
-    let mut group = Cluster::of(Shape {
+    let mut group = LegacyCluster::of(Shape {
         coords: 3,
         edges: 2,
         nodes: 4,
@@ -59,7 +59,7 @@ async fn run(scale: Scale) -> Result<()> {
     Ok(())
 }
 
-async fn rolling(group: &mut Cluster, objects: u64) -> Result<()> {
+async fn rolling(group: &mut LegacyCluster, objects: u64) -> Result<()> {
     for nth in 0..group.coords.len() {
         group.stop_coord(nth).await?;
         group.restart_coord(nth).await?;
@@ -79,14 +79,14 @@ async fn rolling(group: &mut Cluster, objects: u64) -> Result<()> {
     get_all(group, 0..objects).await
 }
 
-async fn all_at_once(group: &mut Cluster, objects: u64) -> Result<()> {
+async fn all_at_once(group: &mut LegacyCluster, objects: u64) -> Result<()> {
     group.stop_everything().await?;
     group.start_everything().await?;
     group.until_led().await?;
     get_all(group, 0..objects).await
 }
 
-/// Cluster, nodes and their names are the ones of before.
+/// LegacyCluster, nodes and their names are the ones of before.
 fn same(before: &ClusterStatus, after: &ClusterStatus) -> Result<()> {
     let nodes = |status: &ClusterStatus| -> Vec<_> {
         status
@@ -121,7 +121,7 @@ enum Damage {
 /// A group for each, whose chunks are all well before.
 async fn directory(damage: Damage, objects: u64) -> Result<()> {
     let home = tempfile::tempdir()?;
-    let mut group = Cluster::of(Shape {
+    let mut group = LegacyCluster::of(Shape {
         coords: 3,
         edges: 1,
         nodes: 4,
@@ -181,7 +181,7 @@ async fn directory(damage: Damage, objects: u64) -> Result<()> {
 
 /// Node 0, started as it is now, is refused with a reason that has `why` in it, and its copies
 /// count as missing.
-async fn refused(group: &mut Cluster, why: &str) -> Result<()> {
+async fn refused(group: &mut LegacyCluster, why: &str) -> Result<()> {
     group.restart_node(0).await?;
     let is_refused = |status: &ClusterStatus| {
         let node = find(status, &group.node_addrs[0]).ok();
@@ -197,7 +197,7 @@ async fn refused(group: &mut Cluster, why: &str) -> Result<()> {
 }
 
 /// Chunks that node 0 said it holds when it was last probed.
-async fn chunks(group: &Cluster) -> Result<u64> {
+async fn chunks(group: &LegacyCluster) -> Result<u64> {
     Ok(
         find(&group.admin().fetch(&STATUS).await?, &group.node_addrs[0])?
             .chunks

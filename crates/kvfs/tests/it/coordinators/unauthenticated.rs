@@ -21,7 +21,9 @@ use domain::peer_auth::Signed;
 use domain::{ChunkId, Crc32c, codec};
 use futures_util::{StreamExt, TryStreamExt, stream};
 use harness::report::number;
-use harness::{ADMIN_TOKEN, CLUSTER_SECRET, Cluster, Scale, Shape, USUAL, free_port, scenario};
+use harness::{
+    ADMIN_TOKEN, CLUSTER_SECRET, LegacyCluster, Scale, Shape, USUAL, free_port, scenario,
+};
 use http::{HeaderMap, Method};
 use serde::Serialize;
 
@@ -107,7 +109,7 @@ fn every_route_refuses_wrong_credentials_soak() {
 
 async fn run(scale: Scale) -> Result<()> {
     let home = tempfile::tempdir()?;
-    let group = Cluster::of(Shape { edges: 1, ..USUAL })
+    let group = LegacyCluster::of(Shape { edges: 1, ..USUAL })
         .start(home.path())
         .await?;
     let headers = HeaderMap::new();
@@ -381,7 +383,7 @@ enum Question {
 
 /// Forged messages under the right signature: wrong cluster, generation or addressee, another seat,
 /// garbage.
-async fn messages(group: &Cluster) -> Result<()> {
+async fn messages(group: &LegacyCluster) -> Result<()> {
     let secret: Arc<[u8]> = CLUSTER_SECRET.as_bytes().into();
     let http = Http::new(
         Arc::new(TcpConnector),

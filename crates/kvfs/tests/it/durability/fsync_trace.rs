@@ -16,7 +16,7 @@ use domain::ChunkId;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use harness::content::Content;
 use harness::report::number;
-use harness::{Cluster, DEADLINE, Scale, eventually, scenario};
+use harness::{DEADLINE, LegacyCluster, Scale, eventually, scenario};
 use http::HeaderMap;
 use needs::Need;
 use tokio::process::Command;
@@ -42,7 +42,7 @@ async fn run(scale: Scale) -> Result<()> {
     let requests = if scale.is_small() { 100 } else { 1_000 };
     let home = tempfile::tempdir()?;
     let trace = home.path().join("trace");
-    let up = Cluster::up().start(home.path()).await?;
+    let up = LegacyCluster::up().start(home.path()).await?;
     let mut strace = Command::new("strace")
         .args([
             "-f",
@@ -119,7 +119,7 @@ fn content(request: u64) -> Content {
 }
 
 /// Sends small puts until one of them shows on the trace.
-async fn until_attached(up: &Cluster, trace: &Path) -> Result<()> {
+async fn until_attached(up: &LegacyCluster, trace: &Path) -> Result<()> {
     let content = Content {
         seed: 1 << 32,
         size: 10,

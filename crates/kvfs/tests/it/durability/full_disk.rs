@@ -4,7 +4,7 @@
 use anyhow::{Context, Result, bail, ensure};
 use harness::content::Content;
 use harness::report::number;
-use harness::{Cluster, Scale, Stopwatch, eventually, scenario};
+use harness::{LegacyCluster, Scale, Stopwatch, eventually, scenario};
 use http::StatusCode;
 use needs::Need;
 
@@ -51,7 +51,7 @@ async fn run(scale: Scale) -> Result<()> {
         format!("[up]\nreserve_bytes = {}\n", disk_bytes / 12),
     )?;
     let config = config.to_str().context("a path that is text")?.to_string();
-    let up = Cluster::up()
+    let up = LegacyCluster::up()
         .arguments(&["--config", &config])
         .start(&disk.at)
         .await?;
@@ -114,7 +114,7 @@ fn content(index: u64) -> Content {
 
 /// Stores objects until the store says that it is full; any other refusal is a failure. Returns the
 /// next index.
-async fn fill(up: &Cluster, from: u64) -> Result<u64> {
+async fn fill(up: &LegacyCluster, from: u64) -> Result<u64> {
     for index in from..from + 10_000 {
         if let Err(error) = put_each(up, index..index + 1, content).await {
             let is_full = status_of(&error) == Some(StatusCode::INSUFFICIENT_STORAGE);

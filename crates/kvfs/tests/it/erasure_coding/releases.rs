@@ -6,7 +6,7 @@ use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
 use harness::report::number;
-use harness::{Cluster, binary, scenario};
+use harness::{LegacyCluster, binary, scenario};
 use http::{HeaderMap, HeaderValue};
 use serde_json::Value;
 use tokio_util::io::ReaderStream;
@@ -28,7 +28,7 @@ async fn run() -> Result<()> {
     for release in RELEASES {
         archives.push(archive(home.path(), release)?);
     }
-    let up = Cluster::up().start(home.path()).await?;
+    let up = LegacyCluster::up().start(home.path()).await?;
     let bytes = archives
         .iter()
         .map(|archive| Ok(archive.metadata()?.len()))
@@ -109,7 +109,7 @@ fn archive(home: &Path, release: &str) -> Result<PathBuf> {
 
 /// Stores the archives, cut in this way: the bytes of all objects, and of each chunk once.
 async fn stored(
-    up: &Cluster,
+    up: &LegacyCluster,
     home: &Path,
     mode: &'static str,
     archives: &[PathBuf],

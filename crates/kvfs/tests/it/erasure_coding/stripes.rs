@@ -5,7 +5,7 @@ use client::NativeError;
 use harness::content::Content;
 use harness::report::number;
 use harness::striped::{self, Sampler, choices};
-use harness::{Cluster, Scale, scenario};
+use harness::{LegacyCluster, Scale, scenario};
 use http::StatusCode;
 
 /// Memory limit for the gateway, in KiB.
@@ -103,7 +103,7 @@ async fn one(scheme: &str, k: usize, m: usize, scale: Scale) -> Result<()> {
 ///
 /// Has an object of its own: the other one is still being repaired, and a repair could put a shard
 /// back that is taken away here.
-async fn one_too_many(cluster: &Cluster, scheme: &str, k: usize, m: usize) -> Result<()> {
+async fn one_too_many(cluster: &LegacyCluster, scheme: &str, k: usize, m: usize) -> Result<()> {
     let content = Content {
         seed: 70 + k as u64,
         size: 64 << 20,

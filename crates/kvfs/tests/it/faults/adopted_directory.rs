@@ -9,7 +9,7 @@ use api::endpoints::{ADD_NODE, REPLACE_NODE};
 use domain::ChunkId;
 use domain::view::Health;
 use harness::report::number;
-use harness::{Cluster, Role, Scale, scenario};
+use harness::{LegacyCluster, Role, Scale, scenario};
 
 use super::restored_metadata::EAGER;
 use crate::files::chunks;
@@ -29,7 +29,7 @@ fn directory_without_a_stamp_keeps_its_chunks_soak() {
 async fn run(scale: Scale) -> Result<()> {
     let home = tempfile::tempdir()?;
     let (dir, objects) = (home.path(), if scale.is_small() { 30 } else { 300 });
-    let mut fleet = Cluster::hosted(3)
+    let mut fleet = LegacyCluster::hosted(3)
         .variables(Role::Edge, &EAGER)
         .start(dir)
         .await?;

@@ -8,7 +8,7 @@ use api::admin::{ClusterStatus, NodeInfo};
 use api::repair::DataState;
 use domain::view::Health;
 use harness::report::{number, within};
-use harness::{Cluster, Role, Scale, Stopwatch, scenario};
+use harness::{LegacyCluster, Role, Scale, Stopwatch, scenario};
 use needs::Need;
 
 use crate::files::chunks;
@@ -40,7 +40,7 @@ async fn run(scale: Scale) -> Result<()> {
     for nth in 0..NODES {
         disks.push(Mount::create(home.path(), &format!("dn{nth}"), 512 << 20, &[]).await?);
     }
-    let cluster = Cluster::hosted(NODES)
+    let cluster = LegacyCluster::hosted(NODES)
         .variables(Role::Edge, &[("EDGE_REPAIR_AFTER", "8s")])
         .start(home.path())
         .await?;

@@ -4,7 +4,7 @@ use anyhow::{Result, ensure};
 use api::endpoints::STATUS;
 use domain::view::Health;
 use harness::report::number;
-use harness::{Cluster, Scale, scenario};
+use harness::{LegacyCluster, Scale, scenario};
 
 use crate::files::chunks;
 use crate::workload::put;
@@ -22,7 +22,7 @@ fn status_counts_the_chunks_of_a_down_node_soak() {
 
 async fn run(scale: Scale) -> Result<()> {
     let home = tempfile::tempdir()?;
-    let mut fleet = Cluster::hosted(4).start(home.path()).await?;
+    let mut fleet = LegacyCluster::hosted(4).start(home.path()).await?;
     let operator = fleet.operator();
     for nth in 0..if scale.is_small() { 12 } else { 200 } {
         put(fleet.native(), nth).await?;

@@ -14,7 +14,7 @@ use bootstrap::SystemClock;
 use client::{Http, HttpChunkStore, TcpConnector};
 use harness::report::number;
 use harness::{
-    ADMIN_TOKEN, CLUSTER_SECRET, Cluster, Operator, Role, Scale, Shape, binary, eventually,
+    ADMIN_TOKEN, CLUSTER_SECRET, LegacyCluster, Operator, Role, Scale, Shape, binary, eventually,
     scenario,
 };
 use tokio::process::Command;
@@ -53,7 +53,7 @@ async fn run(scale: Scale) -> Result<()> {
         dir.join("edge.image"),
         dir.join("edge.newest"),
     );
-    let mut fleet = Cluster::hosted(3)
+    let mut fleet = LegacyCluster::hosted(3)
         .variables(Role::Edge, &EAGER)
         .start(dir)
         .await?;
@@ -143,7 +143,7 @@ async fn run(scale: Scale) -> Result<()> {
 }
 
 /// Runs a second coordinator on an older copy of the first one's directory, over the same nodes.
-async fn twin(fleet: &Cluster, dir: &Path, image: &Path) -> Result<()> {
+async fn twin(fleet: &LegacyCluster, dir: &Path, image: &Path) -> Result<()> {
     let copy = dir.join("twin");
     copy_dir(image, &copy)?;
     let nodes: Vec<_> = (0..3)
@@ -175,7 +175,7 @@ async fn twin(fleet: &Cluster, dir: &Path, image: &Path) -> Result<()> {
 /// image, and coordinator 0 is down. So the remaining two lack acknowledged changes.
 async fn restored_member() -> Result<()> {
     let home = tempfile::tempdir()?;
-    let mut group = Cluster::of(Shape {
+    let mut group = LegacyCluster::of(Shape {
         coords: 3,
         edges: 1,
         nodes: 3,
@@ -219,7 +219,7 @@ async fn restored_member() -> Result<()> {
 }
 
 /// Returns the witness of each node.
-async fn witnesses(group: &Cluster) -> Result<Vec<u64>> {
+async fn witnesses(group: &LegacyCluster) -> Result<Vec<u64>> {
     let secret = Some(Arc::from(CLUSTER_SECRET.as_bytes()));
     let http = Http::new(Arc::new(TcpConnector), Arc::new(SystemClock::new()), secret);
     let mut witnesses = Vec::new();
@@ -253,7 +253,7 @@ async fn recover(dir: &Path) -> Result<()> {
     Ok(())
 }
 
-async fn put_range(fleet: &Cluster, which: std::ops::Range<u64>) -> Result<()> {
+async fn put_range(fleet: &LegacyCluster, which: std::ops::Range<u64>) -> Result<()> {
     for nth in which {
         put(fleet.native(), nth).await?;
     }
@@ -261,7 +261,7 @@ async fn put_range(fleet: &Cluster, which: std::ops::Range<u64>) -> Result<()> {
 }
 
 /// Returns the number of chunks on all nodes.
-fn copies(fleet: &Cluster) -> Result<usize> {
+fn copies(fleet: &LegacyCluster) -> Result<usize> {
     let mut copies = 0;
     for index in 0..3 {
         copies += chunks(&fleet.node_dir(index))?.len();

@@ -13,7 +13,7 @@ use api::warning::WarningCode;
 use domain::registry::NodeLabels;
 use domain::view::Health;
 use harness::report::{number, within};
-use harness::{Cluster, Role, Shape, eventually, scenario};
+use harness::{LegacyCluster, Role, Shape, eventually, scenario};
 
 use crate::workload::{is_there, put};
 
@@ -45,7 +45,7 @@ async fn changed_addresses() -> Result<()> {
         edges: 1,
         nodes: 3,
     };
-    let mut fleet = Cluster::of(shape).start(home.path()).await?;
+    let mut fleet = LegacyCluster::of(shape).start(home.path()).await?;
     for nth in 0..OBJECTS {
         put(fleet.native(), nth).await?;
     }
@@ -74,7 +74,7 @@ async fn changed_addresses() -> Result<()> {
 }
 
 /// Waits until the cluster has exactly its current addresses, and all nodes are up.
-async fn until_complete(fleet: &Cluster) -> Result<()> {
+async fn until_complete(fleet: &LegacyCluster) -> Result<()> {
     let operator = fleet.operator();
     let is_complete = |status: &ClusterStatus| {
         let nodes = status.nodes.iter().filter(|node| node.health == Health::Up);
@@ -106,7 +106,7 @@ fn on_host(address: &str, host: &str) -> String {
 
 async fn shared_hosts() -> Result<()> {
     let home = tempfile::tempdir()?;
-    let builder = Cluster::hosted(3).variables_of(Role::Node, 2, &[("DN_DOMAIN", "rack-2")]);
+    let builder = LegacyCluster::hosted(3).variables_of(Role::Node, 2, &[("DN_DOMAIN", "rack-2")]);
     let mut fleet = builder.start(home.path()).await?;
     let operator = fleet.operator();
     let has_domains = |wanted: [&'static str; 3]| {
@@ -161,7 +161,7 @@ async fn missing_directory() -> Result<()> {
         home.path().join("kvfs-data/nodes/node-2"),
         home.path().join("dn2"),
     );
-    let up = Cluster::up().start(home.path()).await?;
+    let up = LegacyCluster::up().start(home.path()).await?;
     put(up.native(), 0).await?;
     up.stop().await?;
 
@@ -171,7 +171,7 @@ async fn missing_directory() -> Result<()> {
         node.display()
     );
     std::fs::rename(&node, &aside)?;
-    let up = Cluster::up()
+    let up = LegacyCluster::up()
         .start(home.path())
         .await
         .context("starting without the directory")?;
@@ -186,7 +186,7 @@ async fn missing_directory() -> Result<()> {
 
     std::fs::remove_dir_all(&node)?;
     std::fs::rename(&aside, &node)?;
-    let up = Cluster::up()
+    let up = LegacyCluster::up()
         .start(home.path())
         .await
         .context("starting with the directory again")?;

@@ -11,7 +11,7 @@ use client::s3::S3Path;
 use client::{NativeError, S3, TcpConnector};
 use domain::ChunkId;
 use domain::sigv4::AccessKey;
-use harness::Cluster;
+use harness::LegacyCluster;
 use http::{HeaderMap, HeaderName};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -63,7 +63,7 @@ struct Exchange {
 }
 
 /// Sends the requests in order, and returns the contents of [`FILE`].
-pub fn record(store: &Cluster, requests: Vec<Request>) -> String {
+pub fn record(store: &LegacyCluster, requests: Vec<Request>) -> String {
     let line = |request: Request| {
         let response = send(store, &request);
         serde_json::to_string(&Exchange { request, response }).unwrap() + "\n"
@@ -72,7 +72,7 @@ pub fn record(store: &Cluster, requests: Vec<Request>) -> String {
 }
 
 /// Repeats the recorded requests, if the store has any.
-pub fn check(store: &Cluster) {
+pub fn check(store: &LegacyCluster) {
     let Ok(file) = fs::File::open(store.dir.join("kvfs-data").join(FILE)) else {
         return;
     };
@@ -102,7 +102,7 @@ fn contains(found: &Value, recorded: &Value) -> bool {
     }
 }
 
-fn send(store: &Cluster, request: &Request) -> Value {
+fn send(store: &LegacyCluster, request: &Request) -> Value {
     let mut response = match request {
         Request::Command(arguments) => {
             let arguments = arguments.iter().map(String::as_str);
@@ -124,7 +124,7 @@ fn send(store: &Cluster, request: &Request) -> Value {
 
 impl S3Request {
     /// Sends the request, and describes the response.
-    pub fn send(&self, store: &Cluster) -> Value {
+    pub fn send(&self, store: &LegacyCluster) -> Value {
         let key = AccessKey {
             id: self.key.0.clone(),
             secret: self.key.1.clone().into_bytes(),

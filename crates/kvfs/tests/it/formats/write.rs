@@ -7,7 +7,7 @@ use serde_json::Value;
 
 use super::responses::{self, Request, S3Request};
 use super::{FIRST, NESTED, OBJECTS, copy, run, start};
-use harness::Cluster;
+use harness::LegacyCluster;
 
 use crate::support::{self, exchange, noise, stop};
 
@@ -68,7 +68,7 @@ fn command(line: &str) -> Request {
 }
 
 /// Writes what the first release knows: objects, policies, labels of nodes and URL keys.
-fn write_native(store: &Cluster) -> Vec<Request> {
+fn write_native(store: &LegacyCluster) -> Vec<Request> {
     let kvfs = |line: &str| {
         let output = run(&store.dir, &line.split(' ').collect::<Vec<_>>());
         String::from_utf8(output.stdout).unwrap()
@@ -124,12 +124,12 @@ fn write_native(store: &Cluster) -> Vec<Request> {
 
 /// Sends S3 requests with one access key.
 struct User<'a> {
-    store: &'a Cluster,
+    store: &'a LegacyCluster,
     key: (String, String),
 }
 
 impl<'a> User<'a> {
-    fn create(store: &'a Cluster, name: &str) -> Self {
+    fn create(store: &'a LegacyCluster, name: &str) -> Self {
         let output = run(&store.dir, &["keys", "create", name, "--output", "json"]);
         let key: Value = serde_json::from_slice(&output.stdout).unwrap();
         let field = |name: &str| key[name].as_str().unwrap().to_string();
@@ -182,7 +182,7 @@ impl<'a> User<'a> {
 }
 
 /// Writes a website with a redirect, an operator, and a key that expires.
-fn write_website_and_operator(store: &Cluster) -> Vec<Request> {
+fn write_website_and_operator(store: &LegacyCluster) -> Vec<Request> {
     let owner = User::create(store, "publisher");
     let site = "<WebsiteConfiguration><IndexDocument><Suffix>i.html</Suffix></IndexDocument>\
         <RoutingRules><RoutingRule><Condition><KeyPrefixEquals>a</KeyPrefixEquals></Condition>\
@@ -215,7 +215,7 @@ fn write_website_and_operator(store: &Cluster) -> Vec<Request> {
 }
 
 /// Writes a revoked session. Sessions expire, so no later request can use it.
-fn write_sign_out(store: &Cluster) {
+fn write_sign_out(store: &LegacyCluster) {
     let address = &store.edge().address;
     let login = serde_json::json!({ "token": &*store.admin_token }).to_string();
     let issued = exchange(address, "POST", web::SESSION, &[], login.as_bytes()).json();
@@ -228,7 +228,7 @@ fn write_sign_out(store: &Cluster) {
 }
 
 /// Writes each kind of encryption, a rotated key, a default of a bucket, and parts.
-fn write_encrypted(store: &Cluster) -> Vec<Request> {
+fn write_encrypted(store: &LegacyCluster) -> Vec<Request> {
     let owner = User::create(store, "secretive");
     const SSE: &str = "x-amz-server-side-encryption";
     let named = [
@@ -283,7 +283,7 @@ fn write_encrypted(store: &Cluster) -> Vec<Request> {
 }
 
 /// Writes a user with each kind of policy, a role, a provider, and a bucket that names the user.
-fn write_identities(store: &Cluster) -> Vec<Request> {
+fn write_identities(store: &LegacyCluster) -> Vec<Request> {
     let owner = User::create(store, "team");
     let iam = |form: &str| owner.send("POST ", &[], &format!("Action={form}"));
     let policy = |effect: &str, more: &str, key: &str| {
@@ -335,7 +335,7 @@ fn write_identities(store: &Cluster) -> Vec<Request> {
 }
 
 /// Writes a bucket that has room for one more byte, and an account that may have no more buckets.
-fn write_quota(store: &Cluster) -> Vec<Request> {
+fn write_quota(store: &LegacyCluster) -> Vec<Request> {
     let owner = User::create(store, "limited");
     owner.send("PUT limited", &[], "");
     owner.send("PUT limited/object", &[], "12345");
@@ -362,7 +362,7 @@ fn write_quota(store: &Cluster) -> Vec<Request> {
 }
 
 /// Gives an object, and one of parts, another redundancy.
-fn write_rewritten(store: &Cluster) -> Vec<Request> {
+fn write_rewritten(store: &LegacyCluster) -> Vec<Request> {
     let owner = User::create(store, "thrifty");
     owner.send("PUT rewritten", &[], "");
     run(
@@ -386,7 +386,7 @@ fn write_rewritten(store: &Cluster) -> Vec<Request> {
 
 /// Writes copies in place of stripes, with one extent and with two. The store has too few nodes to
 /// convert them.
-fn write_fallback(store: &Cluster) -> Vec<Request> {
+fn write_fallback(store: &LegacyCluster) -> Vec<Request> {
     run(&store.dir, &["mb", "fallback"]);
     run(&store.dir, &["bucket", "policy", "fallback", "--ec", "4+2"]);
     let admin = User::create(store, "admin");
@@ -400,7 +400,7 @@ fn write_fallback(store: &Cluster) -> Vec<Request> {
 }
 
 /// Writes a history with a snapshot, a target that no event matches, and the cursor of a mirror.
-fn write_feeds(store: &Cluster) -> Vec<Request> {
+fn write_feeds(store: &LegacyCluster) -> Vec<Request> {
     fs::write(store.dir.join("file"), "as-it-was").unwrap();
     for line in [
         "put file past/deleted",
@@ -435,7 +435,7 @@ fn write_feeds(store: &Cluster) -> Vec<Request> {
 }
 
 /// Writes policies whose users have given up their names, a removed account, and counted markers.
-fn write_former_names(store: &Cluster) -> Vec<Request> {
+fn write_former_names(store: &LegacyCluster) -> Vec<Request> {
     let owner = User::create(store, "former");
     let iam = |form: &str| owner.send("POST ", &[], &format!("Action={form}"));
     let add = |name: &str, id: &str| {
@@ -474,7 +474,7 @@ fn write_former_names(store: &Cluster) -> Vec<Request> {
 }
 
 /// Writes the checksums and the lifecycle rules of level 12.
-fn write_further_rules(store: &Cluster) -> Vec<Request> {
+fn write_further_rules(store: &LegacyCluster) -> Vec<Request> {
     let owner = User::create(store, "further");
     owner.send("PUT further", &[], "");
     owner.send("PUT further/source", &[], "content");
@@ -512,7 +512,7 @@ fn write_further_rules(store: &Cluster) -> Vec<Request> {
 }
 
 /// Writes what comes from MinIO: a key with a policy and an `@`, and versions with their own times.
-fn write_imported(store: &Cluster) -> Vec<Request> {
+fn write_imported(store: &LegacyCluster) -> Vec<Request> {
     let owner = User::create(store, "moved");
     let enabled = "<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>";
     owner.send("PUT moved", &[], "");
@@ -550,7 +550,7 @@ fn write_imported(store: &Cluster) -> Vec<Request> {
 }
 
 /// Writes a history with a limit in bytes, a restore that has encrypted, and a forgotten key.
-fn write_safeguards(store: &Cluster) -> Vec<Request> {
+fn write_safeguards(store: &LegacyCluster) -> Vec<Request> {
     fs::write(store.dir.join("file"), "ten bytes!").unwrap();
     for line in [
         "put file guarded/old",
@@ -572,7 +572,7 @@ fn write_safeguards(store: &Cluster) -> Vec<Request> {
 }
 
 /// Writes a fork whose source is gone, and a fork of a snapshot.
-fn write_forks(store: &Cluster) -> Vec<Request> {
+fn write_forks(store: &LegacyCluster) -> Vec<Request> {
     let owner = User::create(store, "forker");
     for form in [
         "CreateUser",
@@ -603,7 +603,7 @@ fn write_forks(store: &Cluster) -> Vec<Request> {
 }
 
 /// Writes versions, multipart uploads, a lock, a policy and access keys.
-fn write_s3(store: &Cluster) -> Vec<Request> {
+fn write_s3(store: &LegacyCluster) -> Vec<Request> {
     let [owner, reader, disabled] =
         ["owner", "reader", "gone"].map(|name| User::create(store, name));
     run(&store.dir, &["keys", "disable", &disabled.key.0]);

@@ -18,7 +18,7 @@ use futures_util::future::try_join_all;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use harness::content::Content;
 use harness::report::{at_most, goal};
-use harness::{CLUSTER_SECRET, Cluster, Stopwatch, scenario};
+use harness::{CLUSTER_SECRET, LegacyCluster, Stopwatch, scenario};
 use http::{HeaderMap, HeaderName, HeaderValue};
 
 use super::fleet;
@@ -95,7 +95,7 @@ async fn run() -> Result<()> {
 
 /// Kills a node for good, and returns the bytes that are copied in a second until everything is
 /// complete.
-async fn lose(store: &mut Cluster, admin: &HttpAdmin, node: usize) -> Result<f64> {
+async fn lose(store: &mut LegacyCluster, admin: &HttpAdmin, node: usize) -> Result<f64> {
     let address = store.node_addrs[node].clone();
     store.kill_node(node).await?;
     let is_down = |status: &api::admin::ClusterStatus| {
@@ -116,7 +116,7 @@ async fn lose(store: &mut Cluster, admin: &HttpAdmin, node: usize) -> Result<f64
 }
 
 /// Returns direct access to the data nodes.
-fn nodes(store: &Cluster) -> Vec<HttpChunkStore> {
+fn nodes(store: &LegacyCluster) -> Vec<HttpChunkStore> {
     let secret = Some(Arc::from(CLUSTER_SECRET.as_bytes()));
     let http = Http::new(Arc::new(TcpConnector), Arc::new(SystemClock::new()), secret);
     let node = |nth: usize| HttpChunkStore::new(http.clone(), store.node_addrs[nth].clone());
@@ -125,7 +125,7 @@ fn nodes(store: &Cluster) -> Vec<HttpChunkStore> {
 
 /// Creates a shard from four others, four at a time, and returns the bytes of new shards in a
 /// second.
-async fn plain_shards(store: &Cluster, stripes: u64) -> Result<f64> {
+async fn plain_shards(store: &LegacyCluster, stripes: u64) -> Result<f64> {
     let (nodes, codec) = (nodes(store), Codec::new(4, 2)?);
     let mut written = Vec::new();
     for nth in 0..stripes {
@@ -172,7 +172,7 @@ async fn plain_shards(store: &Cluster, stripes: u64) -> Result<f64> {
 }
 
 /// Copies chunks from one node to another, four at a time, and returns the bytes in a second.
-async fn plain_copies(store: &Cluster, chunks: u64) -> Result<f64> {
+async fn plain_copies(store: &LegacyCluster, chunks: u64) -> Result<f64> {
     let nodes = nodes(store);
     let (from, to) = (&nodes[2], &nodes[3]);
     let size = 4 << 20;

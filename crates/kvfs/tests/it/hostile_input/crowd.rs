@@ -3,7 +3,7 @@
 use anyhow::{Context, Result, ensure};
 use bootstrap::server::max_connections;
 use harness::report::number;
-use harness::{Cluster, scenario};
+use harness::{LegacyCluster, scenario};
 
 use super::idle::{Holder, hold};
 use crate::workload::{get_all, put_all};
@@ -20,7 +20,7 @@ async fn run() -> Result<()> {
     }
 
     let home = tempfile::tempdir()?;
-    let up = Cluster::up().start(home.path()).await?;
+    let up = LegacyCluster::up().start(home.path()).await?;
     // The store accepts fewer connections if this system allows few open files.
     let count = (max_connections(2) * 9 / 10).min(10_000);
     let before = up.edge().memory_kib("VmRSS")?;

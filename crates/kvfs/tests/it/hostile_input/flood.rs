@@ -15,7 +15,7 @@ use domain::timestamp::rfc3339;
 use futures_util::future::try_join_all;
 use harness::content::Content;
 use harness::report::{at_most, number};
-use harness::{Cluster, scenario};
+use harness::{LegacyCluster, scenario};
 use http::HeaderMap;
 use tokio::io::AsyncWriteExt;
 use tokio::net::TcpStream;
@@ -38,7 +38,7 @@ fn anonymous_clients_cannot_exhaust_memory_soak() {
 async fn run() -> Result<()> {
     bootstrap::system::raise_file_limit();
     let home = tempfile::tempdir()?;
-    let up = Cluster::up().start(home.path()).await?;
+    let up = LegacyCluster::up().start(home.path()).await?;
     let client = ClientFile::read(&home.path().join("kvfs-data/client.toml"))?;
     let secret = client.access_secret.context("an access key")?;
     let id = access_key_id(&secret);

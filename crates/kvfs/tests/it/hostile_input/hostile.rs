@@ -7,7 +7,7 @@
 
 use anyhow::{Context, Result, ensure};
 use harness::report::number;
-use harness::{Cluster, Scale, Stopwatch, eventually, scenario};
+use harness::{LegacyCluster, Scale, Stopwatch, eventually, scenario};
 use http::HeaderMap;
 
 use super::requests::{self, Case, To};
@@ -37,7 +37,7 @@ fn invalid_requests_get_exact_errors_soak() {
 /// Sends them.
 async fn run(scale: Scale) -> Result<()> {
     let home = tempfile::tempdir()?;
-    let fleet = Cluster::hosted(3).start(home.path()).await?;
+    let fleet = LegacyCluster::hosted(3).start(home.path()).await?;
     for (bucket, key) in [("b", "key"), ("full", "object")] {
         let body = futures_util::stream::iter([Ok::<_, std::io::Error>("hello".into())]);
         fleet
@@ -72,7 +72,7 @@ async fn run(scale: Scale) -> Result<()> {
 }
 
 /// Every case once, one after the other; what was wrong.
-async fn table(fleet: &Cluster, cases: &[Case]) -> Result<Vec<String>> {
+async fn table(fleet: &LegacyCluster, cases: &[Case]) -> Result<Vec<String>> {
     let mut wrong = Vec::new();
     for case in cases {
         let response = exchange(address(fleet, case.to)?, &case.bytes, case.then).await?;
@@ -93,7 +93,7 @@ async fn table(fleet: &Cluster, cases: &[Case]) -> Result<Vec<String>> {
     Ok(wrong)
 }
 
-fn address(fleet: &Cluster, to: To) -> Result<&str> {
+fn address(fleet: &LegacyCluster, to: To) -> Result<&str> {
     match to {
         To::Gateway => Ok(&fleet.edge().address),
         To::Node => Ok(&fleet.nodes[0].as_ref().context("the node is down")?.address),
@@ -102,7 +102,7 @@ fn address(fleet: &Cluster, to: To) -> Result<&str> {
 
 /// All cases but the large, over and over; memory and descriptors of gateway and node before and
 /// after.
-async fn long_run(fleet: &Cluster, cases: &[Case], count: usize) -> Result<()> {
+async fn long_run(fleet: &LegacyCluster, cases: &[Case], count: usize) -> Result<()> {
     let small: Vec<&Case> = cases
         .iter()
         .filter(|case| case.bytes.len() < 1 << 20)
@@ -143,7 +143,7 @@ async fn long_run(fleet: &Cluster, cases: &[Case], count: usize) -> Result<()> {
     Ok(())
 }
 
-async fn send(fleet: &Cluster, cases: &[&Case], count: usize) -> Result<()> {
+async fn send(fleet: &LegacyCluster, cases: &[&Case], count: usize) -> Result<()> {
     use futures_util::{StreamExt, TryStreamExt};
     let sending = (0..count).map(|nth| async move {
         let case = cases[nth % cases.len()];
@@ -178,7 +178,7 @@ struct Footprint([(&'static str, Process); 2]);
 
 impl Footprint {
     /// Once connections of before are gone, and no more files are open than at `before`.
-    async fn settled(fleet: &Cluster, before: Option<&Self>) -> Result<Self> {
+    async fn settled(fleet: &LegacyCluster, before: Option<&Self>) -> Result<Self> {
         let node = fleet.nodes[0].as_ref().context("the node is down")?;
         let look = |daemon: &bootstrap::Process| -> Result<Process> {
             Ok(Process {

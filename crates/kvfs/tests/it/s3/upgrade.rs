@@ -14,7 +14,7 @@ use consensus::snapshot::{Reader, StateHash};
 use domain::id::hex;
 use harness::content::Content;
 use harness::report::number;
-use harness::{ADMIN_TOKEN, Cluster, Shape, Stopwatch, eventually_within, scenario};
+use harness::{ADMIN_TOKEN, LegacyCluster, Shape, Stopwatch, eventually_within, scenario};
 use http::{HeaderMap, Method};
 use needs::Need;
 use tokio::sync::RwLock;
@@ -48,7 +48,10 @@ async fn run(old: &Path) -> Result<()> {
         nodes: 4,
     };
     let old = old.canonicalize().context("KVFS_OLD_BIN")?;
-    let mut group = Cluster::of(shape).binary(old).start(home.path()).await?;
+    let mut group = LegacyCluster::of(shape)
+        .binary(old)
+        .start(home.path())
+        .await?;
     let gateways = Gateways::connect(group.s3_clients().await?).await?;
     let clients = Arc::new(Clients {
         gateways,
@@ -115,7 +118,7 @@ struct State {
 }
 
 /// Returns the state of all coordinators. Fails if two of them differ at the same log index.
-async fn common_state(group: &Cluster) -> Result<State> {
+async fn common_state(group: &LegacyCluster) -> Result<State> {
     let mut states = eventually_within(
         WAIT_FOR,
         "all coordinators are at one log index",
@@ -140,7 +143,7 @@ async fn common_state(group: &Cluster) -> Result<State> {
 }
 
 /// Reads a backup, which each coordinator makes from its own tables.
-async fn state_of(group: &Cluster, address: &str) -> Result<State> {
+async fn state_of(group: &LegacyCluster, address: &str) -> Result<State> {
     let admin = HttpAdmin::new(group.http().clone(), vec![address.into()], ADMIN_TOKEN);
     let mut backup = admin.backup().await?;
     let (mut reader, mut hash, mut level) = (Reader::new(), StateHash::new(), meta::LOWEST_LEVEL);

@@ -11,7 +11,7 @@ use futures_util::future::try_join_all;
 use harness::content::Content;
 use harness::measure::{SMALL, measure_for};
 use harness::report::{at_most, goal, number};
-use harness::{Cluster, Role, Scale, binary, scenario};
+use harness::{LegacyCluster, Role, Scale, binary, scenario};
 use http::HeaderMap;
 use needs::Need;
 
@@ -62,7 +62,7 @@ async fn streams(scale: Scale) -> Result<()> {
     let large_bytes = if scale.is_small() { 16 << 20 } else { 64 << 20 };
     let home = tempfile::tempdir()?;
     let budget = (BUDGET_MIB << 20).to_string();
-    let fleet = Cluster::hosted(3).variables(Role::Edge, &[("EDGE_BODY_BUDGET", &budget)]);
+    let fleet = LegacyCluster::hosted(3).variables(Role::Edge, &[("EDGE_BODY_BUDGET", &budget)]);
     let fleet = fleet.start(home.path()).await?;
     measure_for(
         length(scale),
@@ -100,7 +100,7 @@ async fn ranges() -> Result<()> {
     const CHUNK: u64 = 4 << 20;
     let home = tempfile::tempdir()?;
     // A scrub would read the same four chunks, whole, right after the restart.
-    let fleet = Cluster::hosted(3).variables(Role::Edge, &[("EDGE_SCRUB_PERIOD", "0s")]);
+    let fleet = LegacyCluster::hosted(3).variables(Role::Edge, &[("EDGE_SCRUB_PERIOD", "0s")]);
     let mut fleet = fleet.start(home.path()).await?;
     let content = Content {
         seed: 1,
@@ -165,7 +165,7 @@ async fn ranges() -> Result<()> {
 /// Writes and reads small objects in a `kvfs up`.
 async fn small_writers(scale: Scale) -> Result<()> {
     let home = tempfile::tempdir()?;
-    let up = Cluster::up().start(home.path()).await?;
+    let up = LegacyCluster::up().start(home.path()).await?;
     let native = up.native().clone();
     measure_for(length(scale), &native, (SMALL, CONNECTIONS), false).await?;
     at_most("peak memory", peak_mib(up.edge())?, PROCESS_MIB, "MiB")?;
@@ -197,7 +197,7 @@ fn peak_mib(process: &Process) -> Result<u64> {
 
 /// Returns how many bytes the nodes read from their files for each byte that clients receive. All
 /// readers run at once, because a gateway asks a second node only if the first one is slow.
-async fn reads_of_gets(fleet: &Cluster, size: u64, readers: usize) -> Result<f64> {
+async fn reads_of_gets(fleet: &LegacyCluster, size: u64, readers: usize) -> Result<f64> {
     let body = Content { seed: 1, size }.body();
     let headers = HeaderMap::new();
     let put = fleet.native().put("b", b"read", Some(size), headers, body);
@@ -221,7 +221,7 @@ async fn reads_of_gets(fleet: &Cluster, size: u64, readers: usize) -> Result<f64
 /// Returns how many bytes each node has read from files since its start. The `counter`
 /// `read_bytes` has those from the disk, and `rchar` those that it has asked for. Linux does not
 /// count what is received from sockets.
-fn bytes_read(fleet: &Cluster, counter: &str) -> Result<Vec<u64>> {
+fn bytes_read(fleet: &LegacyCluster, counter: &str) -> Result<Vec<u64>> {
     let mut all = Vec::new();
     for nth in 0..3 {
         let path = format!("/proc/{}/io", fleet.node(nth)?.id());

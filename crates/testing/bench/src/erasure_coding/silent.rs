@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, ensure};
 use harness::content::Content;
 use harness::report::{goal, number};
-use harness::{Cluster, striped};
+use harness::{LegacyCluster, striped};
 use rustix::process::Signal;
 
 const OBJECT: Content = Content {
@@ -106,12 +106,12 @@ impl Limits {
 }
 
 /// The usual time of a read, once connections are open and nothing is new.
-async fn healthy(cluster: &Cluster, key: &str) -> Result<Duration> {
+async fn healthy(cluster: &LegacyCluster, key: &str) -> Result<Duration> {
     read(cluster, key).await?;
     several(cluster, key).await
 }
 
-async fn several(cluster: &Cluster, key: &str) -> Result<Duration> {
+async fn several(cluster: &LegacyCluster, key: &str) -> Result<Duration> {
     let mut took = Vec::new();
     for _ in 0..READS {
         took.push(read(cluster, key).await?);
@@ -121,7 +121,7 @@ async fn several(cluster: &Cluster, key: &str) -> Result<Duration> {
 
 /// One read: the time until its last byte. That the bytes are right is seen afterwards, so that no
 /// comparison is measured.
-async fn read(cluster: &Cluster, key: &str) -> Result<Duration> {
+async fn read(cluster: &LegacyCluster, key: &str) -> Result<Duration> {
     let begun = Instant::now();
     let mut download = striped::get(cluster, key, None).await?;
     let mut pieces = Vec::new();
@@ -137,7 +137,7 @@ async fn read(cluster: &Cluster, key: &str) -> Result<Duration> {
 }
 
 /// Waits until the gateway's metrics report no silent node.
-async fn until_all_respond(cluster: &Cluster) -> Result<()> {
+async fn until_all_respond(cluster: &LegacyCluster) -> Result<()> {
     let deadline = Instant::now() + Duration::from_secs(30);
     loop {
         let metrics = striped::metrics(cluster).await?;

@@ -1,7 +1,8 @@
 //! Finds modules of a crate that use each other.
 //!
 //! A module and its submodules count as one when they are compared with their neighbours. A module
-//! may use its submodules, and they may use it.
+//! may use its submodules, and they may use it. A module `legacy` builds on its neighbours, and
+//! their few calls of it have a rule of their own.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -32,7 +33,7 @@ fn in_crate(modules: &BTreeMap<Path, &Source>) -> Vec<Finding> {
         for (line, name) in source.imports().into_iter().chain(source.paths()) {
             let neighbours = resolve(modules, module, &name)
                 .and_then(|used| neighbours(module, &used))
-                .filter(|(user, used)| user != used);
+                .filter(|(user, used)| user != used && used != &["legacy"]);
             if let Some(neighbours) = neighbours {
                 uses.entry(neighbours).or_insert((&source.path, line));
             }

@@ -15,8 +15,8 @@ use domain::Crc32c;
 use raft_log::RaftLog;
 use raft_log::codeq::{Decode, Encode};
 
-use super::files::Directory;
-use super::{Log, durably};
+use crate::log::files::Directory;
+use crate::log::{Log, durably};
 use crate::record::{EntryId, Kind, LogEntry, StoredVote, damaged};
 use crate::settings::Settings;
 

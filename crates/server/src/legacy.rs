@@ -1,4 +1,7 @@
 //! The start of a process whose settings name its peers: `dn`, `coord`, `edge` and `up`.
+//!
+//! It serves the command lines of the Go version, 0.1 and 0.2. The end-to-end tests `roles`
+//! hold it.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

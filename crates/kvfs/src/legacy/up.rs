@@ -20,8 +20,9 @@ use coord::Coordinator;
 use server::data_dir::{DataDir, GeneratedSecrets, add_first_key};
 use server::{Config, Handle, Platform};
 
-use super::serve;
-use crate::settings::{Settings, roles};
+use super::roles;
+use crate::commands::serve;
+use crate::settings::Settings;
 
 /// Interval between messages about a start that waits.
 const SAY_EVERY: Duration = Duration::from_secs(5);

@@ -28,10 +28,11 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
-use super::serve::write_ready_file;
+use super::roles;
 use super::up::{region, say_next, self_test};
+use crate::commands::serve::write_ready_file;
+use crate::settings::Settings;
 use crate::settings::declared::{self, Role};
-use crate::settings::{Settings, roles};
 
 /// First and longest pause before a restart. The pause doubles each time, and starts again when a
 /// process has run that long.

@@ -9,11 +9,12 @@ use server::config::{CoordinatorConfig, FixedPeers, GatewayConfig, Member, Secre
 use server::data_dir::{DataDir, node_name};
 use server::{Config, Peers};
 
-use super::gateway::gateway;
-use super::parts::{self, OLD_SECRET, finish};
-use super::role_reader::RoleReader;
-use super::tls::{self, TlsFiles};
-use super::{Read, Settings, declared, election, go_settings};
+use super::go_settings;
+use crate::settings::gateway::gateway;
+use crate::settings::parts::{self, OLD_SECRET, finish};
+use crate::settings::role_reader::RoleReader;
+use crate::settings::tls::{self, TlsFiles};
+use crate::settings::{Read, Settings, declared, election};
 
 /// Reads the settings of `up`.
 pub fn up(sources: Sources) -> Read {

@@ -30,6 +30,7 @@ use domain::codec::{self, FIRST_FORMAT};
 use self::source::{OldBackup, OldTables, Source};
 use crate::failure::Failure;
 use crate::identity::{self, Identity};
+use crate::legacy::old_log;
 use crate::log::{self, Log, durably};
 use crate::record::{Applied, Kind, LogEntry, damaged};
 use crate::settings::Settings;
@@ -57,7 +58,7 @@ pub fn convert_directory(
     };
 
     let settings = Settings::new(old);
-    let is_original = log::old::prefer_if_used(&old.join(log::DIRECTORY), &settings, &**disk)?;
+    let is_original = old_log::prefer_if_used(&old.join(log::DIRECTORY), &settings, &**disk)?;
     let old_log = log::open(&settings, disk)?;
     let new_log = log::open(&Settings::new(new), disk)?;
     let continued = continue_log(&old_log, &new_log, source.applied(), is_original);

@@ -15,7 +15,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
 use clap::Args;
-use consensus::migration::{Converted, Step};
+use consensus::legacy::migration::{Converted, Step};
 use serde::Serialize;
 
 use crate::recovery::offline::keep_private;

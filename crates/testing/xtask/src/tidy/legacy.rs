@@ -1,0 +1,51 @@
+//! Keeps today's code from depending on the modules that only serve old releases.
+
+use super::Finding;
+use super::tree::Tree;
+
+/// The files below `crates` that may use a module `legacy`, apart from those modules.
+const IMPORTERS: &[&str] = &[
+    "control/consensus/src/fuzz.rs",
+    "control/consensus/src/group/opening.rs",
+    "control/consensus/src/log.rs",
+    "control/consensus/src/recovery/recover.rs",
+    "kvfs/src/commands/config_show.rs",
+    "kvfs/src/main.rs",
+    "kvfs/src/variables.rs",
+    "server/src/lib.rs",
+    "tools/cli/src/lib.rs",
+];
+
+/// Finds other files that do.
+pub fn check(tree: &Tree) -> Vec<Finding> {
+    let mut findings = Vec::new();
+    for source in &tree.sources {
+        let path = source.path.trim_start_matches("crates/");
+        if path.contains("/src/legacy") || IMPORTERS.contains(&path) || path.contains("/xtask/") {
+            continue;
+        }
+        for (line, name) in source.imports().into_iter().chain(source.paths()) {
+            // That library has a module of the same name.
+            if !name.starts_with("hyper_util") && name.split("::").any(|part| part == "legacy") {
+                let what = format!("`{name}` only serves old releases");
+                let remedy = "Move what today's code needs out of `legacy`.";
+                findings.push(Finding::error(&source.path, line, what, remedy));
+            }
+        }
+    }
+    findings
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::tidy::tree::planted;
+
+    #[test]
+    fn only_listed_files_may_import_legacy() {
+        let passes = |path| check(&planted(&[], &[(path, "use crate::legacy::up;")])).is_empty();
+        assert!(passes("crates/kvfs/src/main.rs"));
+        assert!(passes("crates/kvfs/src/legacy/processes.rs"));
+        assert!(!passes("crates/kvfs/src/settings.rs"));
+    }
+}

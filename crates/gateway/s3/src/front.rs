@@ -98,7 +98,7 @@ const DEFAULT_REGION: &str = "us-east-1";
 pub struct S3Service {
     /// Buckets and objects.
     pub store: Arc<Cluster>,
-    /// The settings.
+    /// The region, the domains and the limits.
     pub settings: Arc<Settings>,
     /// Clock for the validity of signatures.
     pub clock: Arc<dyn Clock>,
@@ -125,7 +125,7 @@ const MAX_WATCHERS: usize = 512;
 
 /// A listener with the state that its requests share.
 struct Listener {
-    front: S3Service,
+    service: S3Service,
     documents: DocumentBudget,
     /// Places for requests that wait for changes.
     watchers: Shares,
@@ -134,9 +134,9 @@ struct Listener {
 }
 
 /// Returns an S3 listener. It responds to every path.
-pub fn service(front: S3Service) -> Service {
+pub fn service(service: S3Service) -> Service {
     Arc::new(SharedListener(Arc::new(Listener {
-        front,
+        service,
         documents: DocumentBudget::default(),
         watchers: Shares::new(MAX_WATCHERS),
         turn: tokio::sync::Mutex::default(),
@@ -144,8 +144,8 @@ pub fn service(front: S3Service) -> Service {
 }
 
 /// Returns the same as a router of axum.
-pub fn router(front: S3Service) -> axum::Router {
-    service(front).into_router()
+pub fn router(service: S3Service) -> axum::Router {
+    self::service(service).into_router()
 }
 
 /// An audited request outlives its connection, so it needs a share of the listener.
@@ -153,7 +153,7 @@ struct SharedListener(Arc<Listener>);
 
 impl Respond for SharedListener {
     fn respond(&self, request: Request) -> BoxFuture<'_, Response> {
-        if self.0.front.audit.is_none() {
+        if self.0.service.audit.is_none() {
             return Box::pin(handle(&self.0, request));
         }
         let listener = self.0.clone();
@@ -162,25 +162,25 @@ impl Respond for SharedListener {
 }
 
 async fn handle(listener: &Listener, request: Request) -> Response {
-    let front = &listener.front;
-    let begun = front.clock.monotonic();
+    let service = &listener.service;
+    let begun = service.clock.monotonic();
     let (parts, body) = request.into_parts();
     let id = request_id::current().unwrap_or_else(|| "-".into());
 
     // A handler takes the body when it needs it. Until then, the request can be retried.
     let body = Mutex::new(Some(body));
-    let sites = cors_headers(front, &parts).await;
+    let sites = cors_headers(service, &parts).await;
     let audit = AuditContext::default();
-    let is_for_identities = identities::is_for(front, &parts);
+    let is_for_identities = identities::is_for(service, &parts);
 
     // Reserve the audit line first: if a required log is unwritable, nothing may be executed. Then
     // authenticate and dispatch the request, to IAM and STS or to S3.
-    let (line, mut result) = match reserve(front.audit.as_ref(), &front.clock) {
+    let (line, mut result) = match reserve(service.audit.as_ref(), &service.clock) {
         Ok(line) if is_for_identities => {
             // Boxed, so that the future of each S3 request stays small.
             (
                 line,
-                Box::pin(identities::respond_to(front, &parts, &body, &audit, &id)).await,
+                Box::pin(identities::respond_to(service, &parts, &body, &audit, &id)).await,
             )
         }
         Ok(line) => (
@@ -191,12 +191,12 @@ async fn handle(listener: &Listener, request: Request) -> Response {
     };
 
     // Record the result for `kvfs trace`, and render an error in the format of its API.
-    traced::record(front, &parts, &audit, &id, begun, &mut result);
+    traced::record(service, &parts, &audit, &id, begun, &mut result);
     let refused = result.as_ref().err().map(|error| error.code);
     let mut response = match result {
         Ok(response) => response,
         Err(error) if is_for_identities => identities::refusal(&id, error),
-        Err(error) => refusal(front, &parts, &id, error),
+        Err(error) => refusal(service, &parts, &id, error),
     };
 
     // Pass the caller and the operation to the access log and the metrics.
@@ -229,7 +229,7 @@ async fn handle(listener: &Listener, request: Request) -> Response {
     // Attach the audit line to the response.
     match line {
         Some(line) => {
-            let action = audit.into_action(front, &parts, refused, &response);
+            let action = audit.into_action(service, &parts, refused, &response);
             line.follow(&parts, action, response)
         }
         None => response,
@@ -244,7 +244,7 @@ async fn respond_to(
     audit: &AuditContext,
     is_allowed_site: bool,
 ) -> Result<Response> {
-    let store = &listener.front.store;
+    let store = &listener.service.store;
     for _ in 0..ATTEMPTS {
         let credentials = RequestCredentials {
             store: store.clone(),
@@ -292,9 +292,10 @@ async fn verify_and_dispatch(
 ) -> Result<Response> {
     let headers = headers::with_query(&parts.headers, parts.uri.query().unwrap_or_default())?;
     let begin = || RequestContext::begin(listener, parts, &headers, body, audit);
-    let call = with_new_keys(&listener.front, begin).await?;
+    let call = with_new_keys(&listener.service, begin).await?;
 
-    let (mut attempt, mut turn) = (1, None);
+    let mut attempt = 1;
+    let mut turn = None;
     loop {
         // A future is as large as its largest branch, and is copied several times. So these are
         // boxed, and the cheapest operations do not share theirs with the others.
@@ -400,23 +401,23 @@ async fn dispatch(
 /// Returns the headers that let another site read the response, if the bucket allows that. Refusals
 /// have them too. Otherwise, the site could not find out what is wrong.
 async fn cors_headers(
-    front: &S3Service,
+    service: &S3Service,
     parts: &axum::http::request::Parts,
 ) -> Option<Vec<(&'static str, String)>> {
     parts.headers.get(header::ORIGIN)?;
     let host = parts.headers.get(header::HOST);
     let host = host.and_then(|host| host.to_str().ok()).unwrap_or_default();
-    let address = Address::parse(parts.uri.path(), host, front.settings.domain.as_deref());
+    let address = Address::parse(parts.uri.path(), host, service.settings.domain.as_deref());
     let (Address::Bucket(bucket) | Address::Object(bucket, _)) = address.ok()? else {
         return None;
     };
-    let bucket = front.store.bucket(&bucket).await.ok()?;
-    cors_of_bucket(front, &bucket, parts)
+    let bucket = service.store.bucket(&bucket).await.ok()?;
+    cors_of_bucket(service, &bucket, parts)
 }
 
 /// Like [`cors_headers`], for a bucket that was already read.
 pub(crate) fn cors_of_bucket(
-    front: &S3Service,
+    service: &S3Service,
     bucket: &Bucket,
     parts: &axum::http::request::Parts,
 ) -> Option<Vec<(&'static str, String)>> {
@@ -425,7 +426,7 @@ pub(crate) fn cors_of_bucket(
     let method = header("access-control-request-method").unwrap_or(parts.method.as_str());
     let headers = header("access-control-request-headers").unwrap_or_default();
     let rules = if bucket.cors.is_empty() {
-        &front.settings.cors[..]
+        &service.settings.cors[..]
     } else {
         &bucket.cors[..]
     };

@@ -109,7 +109,8 @@ impl Sources<'_> {
     /// Computes the wanted shard from the others.
     async fn compute(&self, scheme: Scheme) -> Result<Bytes, String> {
         let needed = scheme.data();
-        let (mut found, mut problem) = (0, String::new());
+        let mut found = 0;
+        let mut problem = String::new();
         let mut shards: Vec<Option<Vec<u8>>> = vec![None; self.order.files.len()];
         for is_counted in [true, false] {
             // Read as many at once as are needed, and others only if some of these fail.

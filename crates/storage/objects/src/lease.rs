@@ -74,7 +74,6 @@ pub struct LeaseKeeper {
 
 #[derive(Debug, Default)]
 struct LeaseState {
-    /// The current lease.
     lease: Option<LogPosition>,
     /// Time at which the coordinator last granted or renewed it.
     acknowledged: Option<Instant>,
@@ -190,7 +189,7 @@ impl LeaseKeeper {
     /// Returns the reason why no change can be committed right now; `None` if one can.
     pub fn problem(&self) -> Option<String> {
         let state = self.state.lock();
-        let Some(acknowledged) = state.acknowledged.filter(|_| state.lease.is_some()) else {
+        let Some(acknowledged) = state.lease.and(state.acknowledged) else {
             return Some("no lease from a coordinator".into());
         };
 
@@ -213,7 +212,8 @@ impl LeaseKeeper {
         let mut state = self.state.lock();
         let lease = state.lease?;
         state.last_begun += 1;
-        let (number, floor) = (state.last_begun, Some(state.known));
+        let number = state.last_begun;
+        let floor = Some(state.known);
         state.begun.insert(number, Reliance { floor, read: None });
         Some(FloorGuard {
             keeper: self.clone(),

@@ -45,5 +45,5 @@ pub use get::{GetRequest, ObjectBody, ObjectHead, ObjectReader, Opened, OpenedVe
 pub use key_check::{Credentials, KeyCheck};
 pub use keys::FollowedKeys;
 pub use policy::ResolvedPolicy;
-pub use put::{BodyHash, BodyRequest, PutDone, PutRequest, StoredBody};
+pub use put::{Api, BodyHash, BodyRequest, PutDone, PutRequest, StoredBody};
 pub use service::{Objects, Settings};

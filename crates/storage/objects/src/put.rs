@@ -126,9 +126,26 @@ pub struct BodyRequest {
     pub encryption: Option<Encryption>,
     /// Set if the caller hashes the body anyway.
     pub hash: Option<BodyHash>,
-    /// Allows [`Scheme::long_shard`], and the scheme that the store has chosen. Then
+    /// Selects the default redundancy and the shape of stripes.
+    pub api: Api,
+}
+
+/// The API whose rules a body follows.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Api {
+    /// Uses [`Scheme::long_shard`], and the scheme that the store has chosen. So
     /// [`StoredBody::etag`] depends on the gateway's memory and on the disks.
-    pub has_long_shards: bool,
+    S3,
+    /// Its clients see [`StoredBody::etag`], so a body is cut only as the settings say.
+    Native,
+}
+
+/// The replication of each chunk of a body.
+#[derive(Clone, Copy)]
+pub(crate) struct Replication {
+    pub copies: u8,
+    /// Number of copies that must be durable before the commit.
+    pub quorum: u8,
 }
 
 /// The SHA-256 of a whole body, which its stream sets before it ends. A body of one plain chunk
@@ -167,7 +184,7 @@ impl Objects {
             write_quorum: request.write_quorum,
             chunk_mode: request.chunk_mode,
             hash: None,
-            has_long_shards: false,
+            api: Api::Native,
         };
         let change = |stored: &StoredBody| {
             Change::PutObject(PutObject {
@@ -183,8 +200,8 @@ impl Objects {
         };
 
         let (outcome, stored) = self.put_body(wanted, body, change).await?;
-        let (Outcome::Put { revision, .. }, Some(units)) = (&outcome, stored.body.into_units())
-        else {
+        let units = stored.body.into_units();
+        let (Outcome::Put { revision, .. }, Some(units)) = (&outcome, units) else {
             let why = format!("unexpected response to a put: {outcome:?}");
             return Err(ObjectError::NotReady(why));
         };
@@ -216,7 +233,7 @@ impl Objects {
     /// Returns the redundancy of one body. With the scheme of the store, a short one takes the
     /// path of copies from the start.
     fn policy_of(&self, request: &BodyRequest) -> Result<ResolvedPolicy, ObjectError> {
-        if !request.has_long_shards {
+        if request.api == Api::Native {
             return self.resolve_native_policy(&request.bucket, request.keep, request.write_quorum);
         }
         let policy = self.resolve_policy(&request.bucket, request.keep, request.write_quorum)?;
@@ -302,9 +319,8 @@ pub(crate) struct Upload<'a> {
     /// one.
     pub class: ClassId,
     pub chunk_mode: ChunkMode,
-    pub has_long_shards: bool,
-    /// Number of copies of each chunk, and how many of them must be durable.
-    pub copies: (u8, u8),
+    pub api: Api,
+    pub replication: Replication,
     scheme: Option<Scheme>,
     pub fallback: Fallback,
     pub announced: Option<u64>,
@@ -343,8 +359,11 @@ impl<'a> Upload<'a> {
             guard,
             class: objects.class(),
             chunk_mode: request.chunk_mode.unwrap_or(objects.settings().chunk_mode),
-            has_long_shards: request.has_long_shards,
-            copies: (policy.copies, policy.quorum),
+            api: request.api,
+            replication: Replication {
+                copies: policy.copies,
+                quorum: policy.quorum,
+            },
             scheme: policy.scheme,
             fallback,
             announced: request.length,
@@ -417,13 +436,13 @@ impl<'a> Upload<'a> {
         bytes: usize,
         body: &mut Incoming<'_>,
     ) -> Result<Option<ChunkId>, ObjectError> {
-        let Some(hash) = self
-            .hash
-            .take()
-            .filter(|_| self.announced == Some(bytes as u64))
-        else {
+        let Some(hash) = self.hash.take() else {
             return Ok(None);
         };
+        if self.announced != Some(bytes as u64) {
+            return Ok(None);
+        }
+        // The stream sets the hash only at its end.
         body.must_be_over().await?;
         Ok(hash.get().copied().map(ChunkId::from_bytes))
     }
@@ -482,7 +501,7 @@ impl<'a> Upload<'a> {
     /// uses free memory or waits for the end of that write.
     pub async fn room(&mut self, bytes: usize) -> Result<UploadRoom, ObjectError> {
         let memory = self.objects.inner.memory.clone();
-        let limit = if self.scheme.is_some() && self.has_long_shards {
+        let limit = if self.scheme.is_some() && self.api == Api::S3 {
             STRIPES_IN_FLIGHT
         } else {
             IN_FLIGHT
@@ -518,7 +537,8 @@ impl<'a> Upload<'a> {
     ) -> Result<(), ObjectError> {
         let hold = self.new_floor()?;
         let room = Arc::new(reservation);
-        let ((copies, quorum), class) = (self.copies, self.class);
+        let Replication { copies, quorum } = self.replication;
+        let class = self.class;
         let nodes = self.objects.inner.nodes.clone();
         let late = self.late.sender();
         self.spawn_write(async move {
@@ -542,7 +562,6 @@ impl<'a> Upload<'a> {
         Ok(Arc::new(self.objects.begin()?))
     }
 
-    /// Starts a write.
     pub fn spawn_write(
         &mut self,
         write: impl Future<Output = Result<WrittenUnit, WriteError>> + Send + 'static,

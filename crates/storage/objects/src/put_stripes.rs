@@ -25,7 +25,7 @@ use domain::{ChunkId, Scheme};
 use crate::error::ObjectError;
 use crate::fallback::Fallback;
 use crate::incoming::Incoming;
-use crate::put::{BodyRequest, Upload};
+use crate::put::{Api, BodyRequest, Replication, Upload};
 use crate::service::Objects;
 
 /// The time in which a new node gets its stamp: two probes of the leader.
@@ -92,7 +92,7 @@ async fn wait_for_nodes(
 }
 
 impl Objects {
-    fn shape(&self, scheme: Scheme, mode: ChunkMode, has_long_shards: bool) -> Shape {
+    fn shape(&self, scheme: Scheme, mode: ChunkMode, api: Api) -> Shape {
         let longest_piece = u64::from(Profile::DEFAULT.max());
         let (full_shard, payload) = match mode {
             ChunkMode::ContentDefined => {
@@ -100,7 +100,7 @@ impl Objects {
             }
             ChunkMode::Fixed => {
                 let set = self.settings().shard_bytes.map(u64::from);
-                let full = set.unwrap_or(if has_long_shards {
+                let full = set.unwrap_or(if api == Api::S3 {
                     // Two stripes fit into the 3/16 of the budget that fast uploads have.
                     scheme.long_shard(self.settings().budget_bytes as u64 / 32 * 3)
                 } else {
@@ -119,7 +119,8 @@ impl Objects {
 
     /// Returns whether the byte budget has room for two stripes of an S3 object.
     pub(crate) fn has_memory_for(&self, scheme: Scheme) -> bool {
-        2 * self.shape(scheme, ChunkMode::Fixed, true).room() <= self.settings().budget_bytes as u64
+        2 * self.shape(scheme, ChunkMode::Fixed, Api::S3).room()
+            <= self.settings().budget_bytes as u64
     }
 
     /// Returns the fallback of a body. `quorum` is that of replicated writes. Fails if the byte
@@ -147,10 +148,8 @@ impl Objects {
 
         let mode = request.chunk_mode.unwrap_or(settings.chunk_mode);
 
-        let (room, budget) = (
-            2 * self.shape(scheme, mode, request.has_long_shards).room(),
-            self.settings().budget_bytes as u64,
-        );
+        let room = 2 * self.shape(scheme, mode, request.api).room();
+        let budget = self.settings().budget_bytes as u64;
         if room > budget {
             return Err(ObjectError::Scheme(format!(
                 "two stripes of EC {scheme} take {room} bytes, and the gateway holds {budget} at \
@@ -185,9 +184,7 @@ impl Upload<'_> {
         scheme: Scheme,
         body: &mut Incoming<'_>,
     ) -> Result<(), ObjectError> {
-        let mut shape = self
-            .objects
-            .shape(scheme, self.chunk_mode, self.has_long_shards);
+        let mut shape = self.objects.shape(scheme, self.chunk_mode, self.api);
         if self.envelope.is_some() {
             shape.full_shard = scheme.last_shard(
                 self.scaled(shape.full_shard) * scheme.data() as u64,
@@ -244,7 +241,10 @@ impl Upload<'_> {
                 }
                 _ => scheme.small_quorum(),
             };
-            self.copies = (scheme.small_copies(), quorum);
+            self.replication = Replication {
+                copies: scheme.small_copies(),
+                quorum,
+            };
             let bytes = payload.finish();
             reservation.shrink_to(bytes.len());
             return self.send_chunk(bytes, id, reservation);
@@ -253,7 +253,8 @@ impl Upload<'_> {
         let shard_bytes = scheme.last_shard(length, full_shard) as u32;
         let whole = shard_bytes as usize * scheme.shards();
         reservation.shrink_to(whole);
-        let (class, hold) = (self.class, self.new_floor()?);
+        let class = self.class;
+        let hold = self.new_floor()?;
         let room = Arc::new(reservation);
         let nodes = self.objects.inner.nodes.clone();
         let late = self.late.sender();

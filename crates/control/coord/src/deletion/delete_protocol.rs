@@ -47,7 +47,8 @@ pub(crate) type Tokens = BTreeMap<(NodeId, ChunkId), Token>;
 /// Step 1. A node that does not respond keeps its files. An audit finds them when it is back.
 pub(crate) async fn ask_tokens(core: &Core, holders: &BTreeMap<NodeId, Vec<ChunkId>>) -> Tokens {
     let request = |(&node, ids): (&NodeId, &Vec<ChunkId>)| {
-        let (store, ids) = (core.store(node), ids.clone());
+        let store = core.store(node);
+        let ids = ids.clone();
         async move {
             let mut tokens = Vec::new();
             let Some(store) = store else { return tokens };

@@ -40,7 +40,8 @@ pub(crate) async fn release(
     let tables = core.read().await?;
     let seen = tables.index();
     let layout = core.layout(&tables)?;
-    let (mut garbage, mut surplus) = (Vec::new(), Vec::new());
+    let mut garbage = Vec::new();
+    let mut surplus = Vec::new();
     let mut holders: BTreeMap<NodeId, Vec<ChunkId>> = BTreeMap::new();
     for at in units {
         let Some(row) = query::unit(&tables, at)? else {
@@ -154,7 +155,8 @@ pub(crate) async fn with_good_replicas(
         })
         .buffer_unordered(VERIFICATIONS * core.width());
 
-    let (mut good, mut reports) = (Vec::new(), Vec::new());
+    let mut good = Vec::new();
+    let mut reports = Vec::new();
     while let Some((at, verified)) = checked.next().await {
         let (class, unit) = at;
         let copies = verified.bad;

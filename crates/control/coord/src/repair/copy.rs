@@ -149,12 +149,17 @@ pub(crate) async fn copy(
     };
     let results = join_all(tasks.iter().map(|task| batch.execute(task))).await;
 
-    let (mut done, mut late, mut reports, mut bytes) = (Vec::new(), Vec::new(), Vec::new(), 0);
+    let mut done = Vec::new();
+    let mut late = Vec::new();
+    let mut reports = Vec::new();
+    let mut bytes = 0;
     for (task, created) in tasks.iter().zip(results) {
         if !created.has_begun {
             continue;
         }
-        let ((class, unit), seen, copies) = (task.at, task.seen, created.bad);
+        let (class, unit) = task.at;
+        let seen = task.seen;
+        let copies = created.bad;
         if !copies.is_empty() {
             reports.push(Change::Report {
                 class,
@@ -169,7 +174,8 @@ pub(crate) async fn copy(
         };
         late.extend(created.replicas);
         bytes += created.bytes;
-        let (at, load) = (task.at, created.load);
+        let at = task.at;
+        let load = created.load;
         done.push(Done { at, files, load });
     }
 
@@ -192,7 +198,8 @@ pub(crate) async fn copy(
 async fn report_again(core: &Core, mut reports: Vec<Change>) -> Result<(), MetaError> {
     while !reports.is_empty() {
         let tables = core.read().await?;
-        let (now, layout) = (tables.index(), core.layout(&tables)?);
+        let now = tables.index();
+        let layout = core.layout(&tables)?;
         let mut ignored = Vec::new();
         for mut report in reports {
             if let Change::Report {

@@ -379,7 +379,7 @@ pub(super) fn body_request(bucket: &BucketName, length: Option<u64>) -> objects:
         write_quorum: None,
         chunk_mode: None,
         hash: None,
-        has_long_shards: true,
+        api: objects::Api::S3,
         encryption: None,
     }
 }

@@ -101,7 +101,7 @@ impl<'a> RequestContext<'a> {
         body: &'a Mutex<Option<Body>>,
         audit: &'a AuditContext,
     ) -> Result<Self> {
-        let front = &listener.front;
+        let front = &listener.service;
         let host = headers
             .get(http::header::HOST)
             .and_then(|host| host.to_str().ok());

@@ -129,7 +129,7 @@ impl Task<'_> {
         };
         let request = BodyRequest {
             hash: None,
-            has_long_shards: true,
+            api: crate::put::Api::S3,
             bucket: self.name.bucket.clone(),
             length: Some(old.size),
             keep,

@@ -96,7 +96,7 @@ fn body_falls_back_in_its_middle_and_a_read_outlasts_the_copies() {
         let key = ClientKey([7; 32]);
         let request = BodyRequest {
             hash: None,
-            has_long_shards: true,
+            api: objects::Api::S3,
             bucket: name("k").bucket,
             length: None,
             keep: Default::default(),

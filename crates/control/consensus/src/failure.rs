@@ -73,7 +73,7 @@ impl Failure {
 
     /// Fails if there is a marker of an earlier process.
     pub(crate) fn check_marker(&self) -> Result<(), ConsensusError> {
-        match self.0.marker.read(self.0.disk.as_ref()) {
+        match blocking(|| self.0.marker.read(self.0.disk.as_ref())) {
             Some(reason) => Err(ConsensusError::Poisoned {
                 reason,
                 marker: self.0.marker.path().to_owned(),
@@ -84,7 +84,8 @@ impl Failure {
 
     /// Fails if an earlier process has found damage.
     pub(crate) fn check_damage_marker(&self) -> Result<(), ConsensusError> {
-        let reason = Marker::named(&self.0.directory, DAMAGED).read(self.0.disk.as_ref());
+        let reason =
+            blocking(|| Marker::named(&self.0.directory, DAMAGED).read(self.0.disk.as_ref()));
         reason.map_or(Ok(()), |reason| Err(self.damage_error(reason)))
     }
 

@@ -100,13 +100,16 @@ impl Ticks {
         store: &Store,
         clock: &dyn Clock,
     ) -> Result<u64, ConsensusError> {
-        let mut began = self.began.lock();
-        let (ticks_ms, since) = match *began {
-            Some((known, ticks_ms, since)) if known == term => (ticks_ms, since),
-            _ => {
-                let fresh = (applied_ticks(store)?, clock.monotonic());
-                *began = Some((term, fresh.0, fresh.1));
-                fresh
+        let of_term = |began: &(u64, u64, Duration)| began.0 == term;
+        let known = self.began.lock().filter(of_term);
+        let (_, ticks_ms, since) = match known {
+            Some(known) => known,
+            None => {
+                // This may wait for the disk, so it runs without the lock. The first result stays.
+                let fresh = (term, applied_ticks(store)?, clock.monotonic());
+                let mut began = self.began.lock();
+                let first = began.filter(of_term).unwrap_or(fresh);
+                *began.insert(first)
             }
         };
         let elapsed = clock.monotonic().saturating_sub(since);

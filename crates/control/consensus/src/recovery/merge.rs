@@ -94,6 +94,6 @@ impl Merge {
 impl Drop for Merge {
     fn drop(&mut self) {
         self.stage = None;
-        api::workers::blocking(|| spare::remove(self.disk.as_ref(), &self.path));
+        spare::remove(self.disk.as_ref(), &self.path);
     }
 }

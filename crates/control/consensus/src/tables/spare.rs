@@ -60,6 +60,8 @@ impl Spare {
 /// Removes the tables at `path`, if there are any.
 pub(crate) fn remove(disk: &dyn Disk, path: &Path) {
     // The next start removes what is left.
-    let _ = disk.remove(path);
-    let _ = disk.remove(&checksums::path(path));
+    api::workers::blocking(|| {
+        let _ = disk.remove(path);
+        let _ = disk.remove(&checksums::path(path));
+    });
 }

@@ -1,7 +1,8 @@
 //! Golden stores of three `kvfs server`, in `tests/formats/servers`.
 //!
-//! Each server has the directories `data` and `disk`. Its TOML files have placeholders for paths
-//! and addresses, so that a copy uses only the directories and ports of its own test.
+//! Each server has the directories `data` and `disk`. Since 0.5 it also has `disk2`, and the store
+//! has stripes and a fork. The TOML files have placeholders for paths and addresses, so that a copy
+//! uses only the directories and ports of its own test.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -37,6 +38,12 @@ const SECRET: &str = "the secret that a person has chosen for a golden store";
 const KEYS: &str = "keys.json";
 
 const BUCKET: &str = "data";
+const FORK: &str = "fork";
+const DISKS: [&str; 2] = ["disk", "disk2"];
+
+/// The length of the object `striped`: the minimum for which `auto` writes stripes.
+const STRIPED_BYTES: usize = (1 << 20) + 1;
+
 const SSE: &str = "x-amz-server-side-encryption";
 
 /// The key and the length of each object, and whether it has SSE-S3.
@@ -98,13 +105,22 @@ fn stores() -> Result<Vec<PathBuf>> {
 /// Writes a store to the new directory `to`.
 async fn write(to: &Path) -> Result<()> {
     ensure!(!to.exists(), "{to:?} exists, and must never change");
-    let mut store = Store::new()?;
+    let mut store = Store::new(&DISKS)?;
     store.start().await?;
     let first = &store.machines[0];
     put(first, "", 0, false).await?;
     for (key, length, is_encrypted) in OBJECTS {
         put(first, key, length, is_encrypted).await?;
     }
+    first
+        .until("the store uses stripes", |status| {
+            status.nodes.len() == 6 && status.data.state == DataState::Safe
+        })
+        .await?;
+    put(first, "striped", STRIPED_BYTES, false).await?;
+    put(first, "changed", 10, false).await?;
+    first.kvfs(&["bucket", "fork", BUCKET, FORK]).await?;
+    put(first, "changed", 20, false).await?;
     let user = first
         .kvfs(&["user", "add", "ann", "--read", BUCKET])
         .await?;
@@ -127,7 +143,9 @@ async fn write(to: &Path) -> Result<()> {
             replace_in_toml(machine, &text, &placeholder)?;
         }
         copy(&machine.data_dir(), &to.join(machine.name()).join("data"));
-        copy(&machine.disks[0], &to.join(machine.name()).join("disk"));
+        for (disk, name) in machine.disks.iter().zip(DISKS) {
+            copy(disk, &to.join(machine.name()).join(name));
+        }
     }
     remove_prepared_space(to);
     Ok(fs::write(to.join(KEYS), format!("{keys:#}\n"))?)
@@ -153,7 +171,7 @@ async fn until_backed_up(machine: &Machine) -> Result<()> {
     safe.await.map(drop)
 }
 
-/// Three machines with one disk each.
+/// Three machines.
 struct Store {
     machines: Vec<Machine>,
     home: TempDir,
@@ -161,14 +179,15 @@ struct Store {
 
 impl Store {
     /// Creates empty machines. Their settings are those of the golden stores, and never change.
-    fn new() -> Result<Self> {
+    fn new(disks: &[&str]) -> Result<Self> {
         let home = tempfile::tempdir()?;
         let address = || anyhow::Ok(format!("127.0.0.1:{}", free_port()?));
         let peers = [address()?, address()?, address()?];
         let mut machines = Vec::new();
         for (name, cluster_address) in ["a", "b", "c"].into_iter().zip(peers.clone()) {
             let dir = home.path().join(name);
-            fs::create_dir_all(dir.join("disk"))?;
+            let disks: Vec<_> = disks.iter().map(|name| dir.join(name)).collect();
+            disks.iter().try_for_each(fs::create_dir_all)?;
             let variables = [
                 ("KVFS_NAME", name),
                 ("KVFS_JOIN", &peers.join(",")),
@@ -177,7 +196,7 @@ impl Store {
                 ("KVFS_ROOT_PASSWORD", ROOT_PASSWORD),
             ];
             machines.push(Machine {
-                disks: vec![dir.join("disk")],
+                disks,
                 dir,
                 address: address()?,
                 cluster_address,
@@ -189,16 +208,26 @@ impl Store {
                     .into(),
             });
         }
+        if disks.len() > 1 {
+            for machine in &mut machines {
+                machine.set("KVFS_ALLOW_SHARED_DISK", "true");
+            }
+        }
         Ok(Self { machines, home })
     }
 
     fn unpack(golden: &Path) -> Result<Self> {
         println!("the store {}", golden.display());
-        let store = Self::new()?;
+        let disks = DISKS
+            .into_iter()
+            .filter(|name| golden.join("a").join(name).exists());
+        let store = Self::new(&Vec::from_iter(disks))?;
         for machine in &store.machines {
             let from = golden.join(machine.name());
             copy(&from.join("data"), &machine.data_dir());
-            copy(&from.join("disk"), &machine.disks[0]);
+            for (disk, name) in machine.disks.iter().zip(DISKS) {
+                copy(&from.join(name), disk);
+            }
             for (placeholder, text) in store.placeholders() {
                 replace_in_toml(machine, &placeholder, &text)?;
             }
@@ -258,12 +287,43 @@ impl Store {
             ensure!(users.to_string().contains("\"ann\""), "{users}");
             put(machine, "new", 100, true).await?;
         }
+        let first = &self.machines[0];
+        if first.disks.len() > 1 {
+            first
+                .eventually("the fork is read", || check_stripes_and_fork(first))
+                .await?;
+        }
         if [FIRST, "1db3519"].iter().any(|name| golden.ends_with(name)) {
             let redundancy = self.machines[0].kvfs(&["cluster", "redundancy"]).await?;
             ensure!(redundancy["setting"] == "copies", "{redundancy}");
         }
         Ok(())
     }
+}
+
+async fn check_stripes_and_fork(machine: &Machine) -> Result<()> {
+    let redundancy = machine.kvfs(&["cluster", "redundancy"]).await?;
+    ensure!(redundancy["setting"] == "auto", "{redundancy}");
+    let counts = machine.kvfs(&["meta", "info"]).await?;
+    ensure!(counts["stripes"].as_u64() > Some(0), "{counts}");
+
+    let s3 = machine.s3();
+    for (bucket, key, length) in [
+        (BUCKET, "striped", STRIPED_BYTES),
+        (FORK, "striped", STRIPED_BYTES),
+        (BUCKET, "changed", 20),
+        (FORK, "changed", 10),
+    ] {
+        let path = S3Path {
+            bucket,
+            ..target(key)
+        };
+        let (_, bytes) = s3
+            .send_request(Method::GET, path, HeaderMap::new(), "")
+            .await?;
+        ensure!(bytes == content(length), "{bucket}/{key} has other bytes");
+    }
+    Ok(())
 }
 
 async fn read_all(s3: &S3) -> Result<()> {

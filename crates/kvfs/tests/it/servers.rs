@@ -3,7 +3,7 @@
 //! No ordinary step may lose the store. The disks and the secret bring it back, a wrong start
 //! changes nothing, and a roll stops before it destroys data.
 
-mod contents;
+pub mod contents;
 mod filters;
 mod freezes;
 mod gray;

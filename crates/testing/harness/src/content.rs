@@ -46,16 +46,16 @@ impl Content {
 
     /// Stores it as an object.
     pub async fn put(self, native: &Native, bucket: &str, key: &str) -> Result<()> {
-        let put = native.put(
+        let put = native.upload(
             bucket,
             key.as_bytes(),
             Some(self.size),
             HeaderMap::new(),
             self.body(),
         );
-        put.await
-            .map(drop)
-            .with_context(|| format!("putting {key}"))
+        // Reading the response to its end keeps the connection.
+        let done = async { digest(put.await?).await.map(drop) };
+        done.await.with_context(|| format!("putting {key}"))
     }
 
     /// Fails unless an object has this content.

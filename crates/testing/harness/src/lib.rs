@@ -4,8 +4,8 @@
 //! [`eventually`].
 //!
 //! A [`Builder`] describes the others: a `kvfs up`, or data nodes, coordinators and gateways. The
-//! [`LegacyCluster`] that it starts can stop, kill and restart each process, and has clients for the
-//! native API, S3 and the admin API. Dropping it kills the processes.
+//! [`LegacyCluster`] that it starts can stop, kill and restart each process, and has clients for
+//! the native API, S3 and the admin API. Dropping it kills the processes.
 //!
 //! ```text
 //! let mut cluster = LegacyCluster::of(USUAL)

@@ -11,7 +11,7 @@ use api::endpoints::STATUS;
 use bootstrap::client_file::ClientFile;
 use bootstrap::ports::free_port;
 use bootstrap::{Launch, Process, SystemClock};
-use client::{Http, HttpAdmin, HttpRequest, S3, TcpConnector};
+use client::{Http, HttpAdmin, HttpRequest, Native, S3, TcpConnector};
 use demos::net;
 use domain::sigv4::AccessKey;
 use http::{Method, StatusCode};
@@ -215,6 +215,21 @@ impl Machine {
     /// Returns a client with the root key.
     pub fn s3(&self) -> S3 {
         self.s3_with(ROOT_USER, ROOT_PASSWORD)
+    }
+
+    /// Returns a client that streams bodies through S3, with the root key.
+    pub fn streaming_s3(&self) -> Native {
+        // S3 requests do not use the URL key.
+        crate::clients::native(&self.address, "", "").over_s3(AccessKey {
+            id: ROOT_USER.into(),
+            secret: ROOT_PASSWORD.into(),
+            region: "us-east-1".into(),
+        })
+    }
+
+    /// Returns its process, or an error if it is off.
+    pub fn running(&self) -> Result<&Process> {
+        self.process.as_ref().context("it is off")
     }
 
     /// Returns a client with another key.

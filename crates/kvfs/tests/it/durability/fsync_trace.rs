@@ -1,28 +1,34 @@
-//! fsync is real: system calls in the order in which they happened, and no `201` before its syncs.
+//! fsync is real: system calls in the order in which they happened, and no `200` before its syncs.
 //!
 //! `strace` writes one line a system call (two, where another thread's calls come between its
-//! beginning and its end). For each acknowledged put the chunk's id is known. On W nodes, one of
-//! these must have ended before the `201` leaves, and then a sync of the log:
+//! beginning and its end). For each acknowledged put the test computes the ids of its chunks or
+//! shards. On a quorum of disks, one of these must have ended before the `200` leaves, and then a
+//! sync of the log:
 //!
 //! - a write of the id to a segment, and a sync of the segment
 //! - a sync of the chunk's temporary file, its rename to that id, and a sync of the directory
 
-use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
+use std::collections::{BTreeMap, HashMap, HashSet};
 use std::path::Path;
 use std::process::Stdio;
 
 use anyhow::{Context, Result, bail, ensure};
+use client::S3;
+use client::s3::S3Path;
 use domain::ChunkId;
+use erasure::Codec;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use harness::content::Content;
 use harness::report::number;
-use harness::{DEADLINE, LegacyCluster, Scale, eventually, scenario};
-use http::HeaderMap;
+use harness::{DEADLINE, Scale, Servers, eventually, scenario};
+use http::{HeaderMap, Method};
 use needs::Need;
 use tokio::process::Command;
 
-/// Write quorum of the store under trace.
-const W: usize = 2;
+const BUCKET: &str = "fsync";
+
+/// With six disks: copies in segments, shards in segments, and shards in files of their own.
+const SIZES: [u64; 5] = [2_000, 2_000, 2_000, 2 << 20, 5 << 20];
 
 /// Puts at once: enough that equal chunks are on their way together.
 const AT_ONCE: usize = 8;
@@ -39,10 +45,20 @@ fn put_is_acknowledged_only_after_fsync_soak() {
 }
 
 async fn run(scale: Scale) -> Result<()> {
-    let requests = if scale.is_small() { 100 } else { 1_000 };
-    let home = tempfile::tempdir()?;
-    let trace = home.path().join("trace");
-    let up = LegacyCluster::up().start(home.path()).await?;
+    let requests = if scale.is_small() { 40 } else { 400 };
+    trace_puts(1, requests).await.context("one disk")?;
+    trace_puts(6, requests).await.context("six disks")
+}
+
+async fn trace_puts(disks: usize, requests: u64) -> Result<()> {
+    let mut servers = Servers::new(1, disks)?;
+    // The length of a stripe depends on the memory.
+    servers.set("KVFS_MEMORY", "2GiB");
+    servers.start().await?;
+    let server = &servers[0];
+    let s3 = &server.s3();
+    server.streaming_s3().create_bucket(BUCKET).await?;
+    let trace = servers.home.path().join("trace");
     let mut strace = Command::new("strace")
         .args([
             "-f",
@@ -55,47 +71,28 @@ async fn run(scale: Scale) -> Result<()> {
         ])
         .arg("-o")
         .arg(&trace)
-        .args(["-p", &up.edge().id().to_string()])
+        .args(["-p", &server.running()?.id().to_string()])
         .stdin(Stdio::null())
         .stdout(Stdio::null())
         .stderr(Stdio::null())
         .kill_on_drop(true)
         .spawn()
         .context("starting strace; is it installed?")?;
-    until_attached(&up, &trace).await?;
+    until_attached(s3, &trace).await?;
     // Every content is put twice, at nearly the same time: half of the puts find their chunk
     // present, or being written.
-    let put = |request: u64| {
-        let (native, content) = (up.native().clone(), content(request));
-        async move {
-            let key = format!("k{request:05}");
-            native
-                .put(
-                    "fsync",
-                    key.as_bytes(),
-                    Some(content.size),
-                    HeaderMap::new(),
-                    content.body(),
-                )
-                .await
-                .map(drop)
-        }
+    let put = |request: u64| async move {
+        let bytes = content(request).bytes();
+        let units = units(&bytes, disks)?;
+        anyhow::Ok((put(s3, &format!("k{request}"), bytes).await?, units))
     };
-
-    stream::iter(0..requests)
-        .map(put)
-        .buffer_unordered(AT_ONCE)
-        .try_collect::<()>()
-        .await?;
-    up.stop().await?;
+    let puts = stream::iter(0..requests).map(put).buffer_unordered(AT_ONCE);
+    let objects = puts.try_collect().await?;
+    servers.stop().await?;
     let ended = tokio::time::timeout(DEADLINE, strace.wait()).await;
     ended.context("strace did not end with its process")??;
-    let verdict = judge(&std::fs::read_to_string(&trace)?, requests)?;
+    let verdict = judge(&std::fs::read_to_string(&trace)?, &objects)?;
     number("acknowledged puts on the timeline", verdict.acknowledged);
-    number(
-        "of these, found their chunk present",
-        verdict.acknowledged - verdict.written_first,
-    );
     number(
         "syncs: of files with chunks, of directories, of the log",
         format!(
@@ -114,20 +111,56 @@ async fn run(scale: Scale) -> Result<()> {
 fn content(request: u64) -> Content {
     Content {
         seed: request / 2 + 1,
-        size: 2_000,
+        size: SIZES[request as usize / 2 % SIZES.len()],
     }
 }
 
-/// Sends small puts until one of them shows on the trace.
-async fn until_attached(up: &LegacyCluster, trace: &Path) -> Result<()> {
-    let content = Content {
-        seed: 1 << 32,
-        size: 10,
+/// A chunk or a stripe.
+struct Unit {
+    /// The chunk, or each shard.
+    files: Vec<ChunkId>,
+    /// Number of disks that must have synced one of them.
+    quorum: usize,
+}
+
+/// Returns the units of an object with the default redundancy, which is 4+2 on six disks.
+fn units(bytes: &[u8], disks: usize) -> Result<Vec<Unit>> {
+    if disks < 6 || bytes.len() <= 1 << 20 {
+        let chunk = |bytes| Unit {
+            files: vec![ChunkId::of(bytes)],
+            quorum: disks.min(2),
+        };
+        return Ok(bytes.chunks(4 << 20).map(chunk).collect());
+    }
+    let data = Vec::from_iter(bytes.chunks(bytes.len() / 4));
+    let mut parity = vec![vec![0; bytes.len() / 4]; 2];
+    Codec::new(4, 2)?.encode(&data, &mut parity)?;
+    let shards = data.into_iter().chain(parity.iter().map(Vec::as_slice));
+    let files = shards.map(ChunkId::of).collect();
+    Ok(vec![Unit { files, quorum: 5 }])
+}
+
+/// Returns the ETag, by which the trace shows the response.
+async fn put(s3: &S3, key: &str, bytes: Vec<u8>) -> Result<String> {
+    let path = S3Path {
+        bucket: BUCKET,
+        key: key.as_bytes(),
+        query: &[],
     };
+    let (headers, _) = s3
+        .send_request(Method::PUT, path, HeaderMap::new(), bytes)
+        .await?;
+    Ok(headers["etag"].to_str()?.trim_matches('"').into())
+}
+
+/// Sends small puts until one of them shows on the trace.
+async fn until_attached(s3: &S3, trace: &Path) -> Result<()> {
     eventually("strace shows the process", || async {
-        content.put(up.native(), "warmup", "attach-0").await?;
-        let trace = std::fs::read_to_string(trace)?;
-        ensure!(trace.contains("\\\"key\\\":\\\"attach-"), "it shows no put");
+        let etag = put(s3, "warmup", vec![1]).await?;
+        ensure!(
+            std::fs::read_to_string(trace)?.contains(&etag),
+            "it shows no put"
+        );
         Ok(())
     })
     .await
@@ -137,7 +170,6 @@ async fn until_attached(up: &LegacyCluster, trace: &Path) -> Result<()> {
 #[derive(Debug, Default)]
 struct TraceFindings {
     acknowledged: usize,
-    written_first: usize,
     files: usize,
     directories: usize,
     log: usize,
@@ -152,30 +184,25 @@ struct Call {
     ended: usize,
 }
 
-fn judge(trace: &str, requests: u64) -> Result<TraceFindings> {
+/// `objects` has the units for each ETag.
+fn judge(trace: &str, objects: &HashMap<String, Vec<Unit>>) -> Result<TraceFindings> {
     let calls = calls(trace);
     let mut verdict = TraceFindings::default();
-    let ids = (0..requests).map(|request| *ChunkId::of(&content(request).bytes()).as_bytes());
-    let timeline = Timeline::of(&calls, &ids.collect(), &mut verdict);
-    let mut seen = BTreeSet::new();
+    let files = objects.values().flatten().flat_map(|unit| &unit.files);
+    let ids = files.map(|id| *id.as_bytes()).collect();
+    let timeline = Timeline::of(&calls, &ids, &mut verdict);
     for call in calls
         .iter()
-        .filter(|call| call.text.contains("HTTP/1.1 201"))
+        .filter(|call| call.text.contains("HTTP/1.1 200"))
     {
-        let Some(key) = text_between(&call.text, "\\\"key\\\":\\\"k", "\\\"") else {
-            continue;
-        };
-        let request: u64 = key.parse()?;
-        ensure!(
-            request < requests,
-            "a 201 for a request that was never sent: {key}"
-        );
-        let chunk = ChunkId::of(&content(request).bytes()).to_hex();
-        timeline
-            .allows(&chunk, call.began)
-            .with_context(|| format!("request {request} was acknowledged too early"))?;
-        verdict.acknowledged += 1;
-        verdict.written_first += usize::from(seen.insert(chunk));
+        for (etag, units) in objects.iter().filter(|(etag, _)| call.text.contains(*etag)) {
+            for unit in units {
+                timeline
+                    .allows(unit, call.began)
+                    .with_context(|| format!("{etag} was acknowledged too early"))?;
+            }
+            verdict.acknowledged += 1;
+        }
     }
 
     Ok(verdict)
@@ -214,7 +241,6 @@ impl Timeline {
                         }
                     } else if let Some((node, _)) = path.split_once("/segments/") {
                         verdict.files += 1;
-                        let node = node.rsplit('/').next().unwrap_or_default();
                         let waiting = written.entry(path.to_string()).or_default();
                         for (id, _) in waiting.extract_if(.., |(_, at)| *at < call.began) {
                             let place = (ChunkId::from_bytes(id).to_hex(), node.to_string());
@@ -227,7 +253,7 @@ impl Timeline {
                         {
                             timeline.durable.entry((chunk, node)).or_insert(call.ended);
                         }
-                    } else if path.contains("/nodes/") {
+                    } else {
                         verdict.files += 1;
                         synced_files.insert(path.to_string(), call.ended);
                     }
@@ -265,32 +291,38 @@ impl Timeline {
         timeline
     }
 
-    /// Whether a `201` at line `at` for this chunk was allowed: durable on W nodes before, and the
-    /// log synced after that.
-    fn allows(&self, chunk: &str, at: usize) -> Result<()> {
-        let mut nodes: Vec<usize> = self
-            .durable
-            .iter()
-            .filter(|((id, _), _)| id == chunk)
-            .map(|(_, ended)| *ended)
-            .collect();
-        nodes.sort_unstable();
-        let Some(&written) = nodes.get(W - 1) else {
+    /// Whether a `200` at line `at` was allowed: the unit durable on its quorum before, and the log
+    /// synced after that.
+    fn allows(&self, unit: &Unit, at: usize) -> Result<()> {
+        let mut lines = Vec::new();
+        for file in unit.files.iter().map(|id| id.to_hex()) {
+            let copies = self.durable.iter().filter(|((id, _), _)| *id == file);
+            let ends = copies.map(|(_, ended)| *ended);
+            // A second copy of a shard does not replace another shard.
+            if unit.files.len() > 1 {
+                lines.extend(ends.min());
+            } else {
+                lines.extend(ends);
+            }
+        }
+        lines.sort_unstable();
+        let Some(&written) = lines.get(unit.quorum - 1) else {
             bail!(
-                "chunk {chunk} became durable on {} nodes in all",
-                nodes.len()
+                "only {} of {} files became durable",
+                lines.len(),
+                unit.quorum
             );
         };
 
         ensure!(
             written < at,
-            "chunk {chunk} was durable on {W} nodes at line {written}, the 201 left at line {at}"
+            "its quorum was durable at line {written}, the 200 left at line {at}"
         );
         ensure!(
             self.log
                 .iter()
                 .any(|(began, ended)| *began > written && *ended < at),
-            "the log was not synced between line {written} and the 201 at line {at}"
+            "the log was not synced between line {written} and the 200 at line {at}"
         );
         Ok(())
     }
@@ -300,7 +332,7 @@ impl Timeline {
 fn chunk_path(path: &str) -> Option<(String, String, String)> {
     let (directory, rest) = path.rsplit_once('/')?;
     let (parent, bucket) = directory.rsplit_once('/')?;
-    let node = parent.strip_suffix("/chunks")?.rsplit('/').next()?;
+    let node = parent.strip_suffix("/chunks")?;
     let absolute = if path.starts_with('/') {
         directory.to_string()
     } else {
@@ -383,7 +415,7 @@ fn call(text: String, began: usize, ended: usize) -> Call {
 mod tests {
     use super::*;
 
-    /// Returns the calls for a put that W nodes store in files or segments.
+    /// Returns the calls for a put that two disks store in files or segments.
     fn trace(acknowledge_early: bool, in_segments: bool) -> String {
         let id = ChunkId::of(&content(0).bytes());
         let hex = id.to_hex();
@@ -414,8 +446,7 @@ mod tests {
             }
         };
 
-        let response = "5 writev(3<socket>, [{iov_base=\"HTTP/1.1 201 Created..\
-                      {\\\"bucket\\\":\\\"b\\\",\\\"key\\\":\\\"k00000\\\"\"}]) = 9\n";
+        let response = "5 write(3<socket>, \"HTTP/1.1 200 OK..etag: e7a9\") = 9\n";
         let log = "6 fdatasync(4</d/meta/log/r1>) = 0\n";
         if !acknowledge_early {
             format!("{}{}{log}{response}", put(1), put(2))
@@ -425,18 +456,19 @@ mod tests {
     }
 
     #[test]
-    fn a_201_after_its_syncs_is_accepted_and_one_before_them_is_not() {
+    fn response_is_accepted_only_after_its_syncs() {
+        let objects = HashMap::from([("e7a9".into(), units(&content(0).bytes(), 6).unwrap())]);
         for (in_segments, syncs) in [
             (false, vec!["fdatasync(9", "fsync(8"]),
             (true, vec!["fdatasync(9"]),
         ] {
             let whole = trace(false, in_segments);
-            assert_eq!(judge(&whole, 1).unwrap().acknowledged, 1);
+            assert_eq!(judge(&whole, &objects).unwrap().acknowledged, 1);
             let early = trace(true, in_segments);
-            assert!(judge(&early, 1).is_err(), "one node is not a quorum");
+            assert!(judge(&early, &objects).is_err(), "one node is not a quorum");
             for sync in syncs.into_iter().chain(["fdatasync(4"]) {
                 let without = whole.replace(sync, "close(0");
-                assert!(judge(&without, 1).is_err(), "{sync} is missing");
+                assert!(judge(&without, &objects).is_err(), "{sync} is missing");
             }
         }
     }

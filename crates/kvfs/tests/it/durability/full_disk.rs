@@ -1,15 +1,16 @@
-//! A disk of 3 GiB, filled to the brim under `kvfs up`, emptied by deletes, and used again: no
+//! A disk of 3 GiB, filled to the brim under a server, emptied by deletes, and used again: no
 //! restart, nothing lost.
 
 use anyhow::{Context, Result, bail, ensure};
+use client::Native;
 use harness::content::Content;
 use harness::report::number;
-use harness::{LegacyCluster, Scale, Stopwatch, eventually, scenario};
+use harness::{Machine, Scale, Servers, Stopwatch, eventually, scenario};
 use http::StatusCode;
 use needs::Need;
 
 use crate::mount::Mount;
-use crate::workload::{BUCKET, get_each, key, put_each, status_of};
+use crate::workload::{BUCKET, key, status_of};
 
 const MIB: u64 = 1 << 20;
 const OBJECT_BYTES: u64 = 8 * MIB;
@@ -27,10 +28,10 @@ fn full_disk_accepts_writes_after_deletes_soak() {
 
 /// Free bytes of the disk, the coordinator's ballast among them: it gives that up on a full disk,
 /// and takes it back afterwards.
-fn free(disk: &Mount) -> Result<u64> {
-    let space = rustix::fs::statvfs(&disk.at)?;
+fn free(server: &Machine) -> Result<u64> {
+    let space = rustix::fs::statvfs(&server.dir)?;
     let ballast =
-        std::fs::metadata(disk.at.join("kvfs-data/meta/ballast")).map_or(0, |file| file.len());
+        std::fs::metadata(server.data_dir().join("meta/ballast")).map_or(0, |file| file.len());
     Ok(space.f_bavail * space.f_frsize + ballast)
 }
 
@@ -43,34 +44,26 @@ async fn run(scale: Scale) -> Result<()> {
         3072 * MIB
     };
     let disk = Mount::create(home.path(), "disk", disk_bytes, &[]).await?;
-    // A twelfth of the disk is kept in reserve, instead of a GiB: on one this small the default
-    // would leave little to fill.
-    let config = disk.at.join("kvfs.toml");
-    std::fs::write(
-        &config,
-        format!("[up]\nreserve_bytes = {}\n", disk_bytes / 12),
-    )?;
-    let config = config.to_str().context("a path that is text")?.to_string();
-    let up = LegacyCluster::up()
-        .arguments(&["--config", &config])
-        .start(&disk.at)
-        .await?;
+    let mut servers = Servers::new_in(&disk.at, 1, 3)?;
+    // The default reserve would leave little to fill on a disk this small.
+    servers.set("KVFS_RESERVE_BYTES", &(disk_bytes / 12).to_string());
+    servers.start().await?;
+    let server = &servers[0];
+    let s3 = server.streaming_s3();
+    s3.create_bucket(BUCKET).await?;
 
-    let first = fill(&up, 0).await?;
+    let first = fill(&s3, 0).await?;
     number("objects of 8 MiB stored until the disk was full", first);
-    let full = free(&disk)?;
+    let full = free(server)?;
     number(
         "free when the store said 507",
         format!("{} MiB of {} MiB", full / MIB, disk_bytes / MIB),
     );
-    get_each(&up, 0..first, content)
-        .await
-        .context("on the full disk")?;
+    check(&s3, 0..first).await.context("on the full disk")?;
 
     let begun = Stopwatch::start();
     for index in 0..first / 2 {
-        up.native()
-            .delete(BUCKET, key(index).as_bytes())
+        s3.delete(BUCKET, key(index).as_bytes())
             .await
             .context("deleting on a full disk")?;
     }
@@ -78,7 +71,7 @@ async fn run(scale: Scale) -> Result<()> {
     // Three copies of each object; what the deletes gave back before this line counts too.
     let wanted = full + first / 2 * OBJECT_BYTES * 3 * 9 / 10;
     eventually("the space is back", || async {
-        let free = free(&disk)?;
+        let free = free(server)?;
         ensure!(free >= wanted, "{free} of {wanted} bytes are free");
         Ok(())
     })
@@ -89,20 +82,28 @@ async fn run(scale: Scale) -> Result<()> {
     );
 
     // The store looks at its room once a second.
-    eventually("a put succeeds", || {
-        put_each(&up, first..first + 1, content)
-    })
-    .await?;
-    let second = fill(&up, first + 1).await?;
+    eventually("a put succeeds", || put(&s3, first)).await?;
+    let second = fill(&s3, first + 1).await?;
     number("objects stored in the space that came back", second - first);
-    get_each(&up, first / 2..second, content)
+    check(&s3, first / 2..second)
         .await
         .context("after the delete and the second fill")?;
     number(
         "objects alive at the end, all read back identical",
         second - first / 2,
     );
-    up.stop().await
+    servers.stop().await
+}
+
+async fn put(s3: &Native, index: u64) -> Result<()> {
+    content(index).put(s3, BUCKET, &key(index)).await
+}
+
+async fn check(s3: &Native, indexes: std::ops::Range<u64>) -> Result<()> {
+    for index in indexes {
+        content(index).check(s3, BUCKET, &key(index)).await?;
+    }
+    Ok(())
 }
 
 fn content(index: u64) -> Content {
@@ -114,9 +115,9 @@ fn content(index: u64) -> Content {
 
 /// Stores objects until the store says that it is full; any other refusal is a failure. Returns the
 /// next index.
-async fn fill(up: &LegacyCluster, from: u64) -> Result<u64> {
+async fn fill(s3: &Native, from: u64) -> Result<u64> {
     for index in from..from + 10_000 {
-        if let Err(error) = put_each(up, index..index + 1, content).await {
+        if let Err(error) = put(s3, index).await {
             let is_full = status_of(&error) == Some(StatusCode::INSUFFICIENT_STORAGE);
             ensure!(
                 is_full && format!("{error:#}").contains("full"),

@@ -3,10 +3,10 @@
 use anyhow::{Context, Result, ensure};
 use bootstrap::server::max_connections;
 use harness::report::number;
-use harness::{LegacyCluster, scenario};
+use harness::{Servers, scenario};
 
 use super::idle::{Holder, hold};
-use crate::workload::{get_all, put_all};
+use crate::servers::contents::{check, put};
 
 #[test]
 #[ignore = "soak test"]
@@ -19,15 +19,19 @@ async fn run() -> Result<()> {
         return hold(&argument).await;
     }
 
-    let home = tempfile::tempdir()?;
-    let up = LegacyCluster::up().start(home.path()).await?;
+    let mut servers = Servers::started(1, 6).await?;
+    let server = &servers[0];
     // The store accepts fewer connections if this system allows few open files.
-    let count = (max_connections(2) * 9 / 10).min(10_000);
-    let before = up.edge().memory_kib("VmRSS")?;
-    let holder = Holder::start(&up.edge().address, count).await?;
-    let each = up.edge().memory_kib("VmRSS")?.saturating_sub(before) as f64 / count as f64;
-    put_all(&up, 0..100).await?;
-    get_all(&up, 0..100).await?;
+    let count = (max_connections(8) * 9 / 10).min(10_000);
+    let before = server.running()?.memory_kib("VmRSS")?;
+    let holder = Holder::start(&server.address, count).await?;
+    let each = server
+        .running()?
+        .memory_kib("VmRSS")?
+        .saturating_sub(before) as f64
+        / count as f64;
+    put(server, 0..100).await?;
+    check(server, 0..100).await?;
 
     let closed = holder
         .closed()
@@ -36,5 +40,5 @@ async fn run() -> Result<()> {
     number(&format!("{count} idle connections"), &closed);
     number("resident memory for each", format!("{each:.1} KiB"));
     ensure!(closed.starts_with(&format!("closed {count} ")), "{closed}");
-    up.stop().await
+    servers.stop().await
 }

@@ -5,18 +5,14 @@ use std::collections::BTreeMap;
 
 use anyhow::{Context, Result, ensure};
 use api::Clock;
-use api::keys::access_key_id;
 use bootstrap::SystemClock;
-use bootstrap::client_file::ClientFile;
 use bootstrap::server::max_connections;
 use client::Native;
-use domain::sigv4::AccessKey;
 use domain::timestamp::rfc3339;
 use futures_util::future::try_join_all;
 use harness::content::Content;
 use harness::report::{at_most, number};
-use harness::{LegacyCluster, scenario};
-use http::HeaderMap;
+use harness::{Servers, scenario};
 use tokio::io::AsyncWriteExt;
 use tokio::net::TcpStream;
 
@@ -37,24 +33,17 @@ fn anonymous_clients_cannot_exhaust_memory_soak() {
 /// Sends each kind of request on all connections at once.
 async fn run() -> Result<()> {
     bootstrap::system::raise_file_limit();
-    let home = tempfile::tempdir()?;
-    let up = LegacyCluster::up().start(home.path()).await?;
-    let client = ClientFile::read(&home.path().join("kvfs-data/client.toml"))?;
-    let secret = client.access_secret.context("an access key")?;
-    let id = access_key_id(&secret);
-    let user = up.native().over_s3(AccessKey {
-        id: id.clone(),
-        secret: secret.into_bytes(),
-        region: "us-east-1".into(),
-    });
-    up.native().create_bucket("docs").await?;
+    let mut servers = Servers::started(1, 6).await?;
+    let server = &servers[0];
+    let user = server.streaming_s3();
+    user.create_bucket("docs").await?;
     put_and_get(&user).await?;
 
-    let idle_kib = up.edge().memory_kib("VmRSS")?;
+    let idle_kib = server.running()?.memory_kib("VmRSS")?;
     // The store accepts fewer connections if this system allows few open files.
-    let count = CONNECTIONS.min(max_connections(2) * 9 / 10);
-    for (what, bytes) in requests(&id) {
-        let address = &up.edge().address;
+    let count = CONNECTIONS.min(max_connections(8) * 9 / 10);
+    for (what, bytes) in requests(harness::ROOT_USER) {
+        let address = &server.address;
         let (first, last) = bytes.split_at(bytes.len() - 1);
         let held = try_join_all((0..count).map(|_| begin(address, first))).await?;
         put_and_get(&user).await.context(what)?;
@@ -72,9 +61,12 @@ async fn run() -> Result<()> {
         ensure!(refusals.keys().all(is_clear), "{what}: {refusals:?}");
     }
 
-    let most_kib = up.edge().memory_kib("VmHWM")?.saturating_sub(idle_kib);
+    let most_kib = server
+        .running()?
+        .memory_kib("VmHWM")?
+        .saturating_sub(idle_kib);
     at_most("memory above idle", most_kib >> 10, MOST_MIB, "MiB")?;
-    up.stop().await
+    servers.stop().await
 }
 
 /// Returns the requests, with their descriptions. The id of a key is in every presigned URL.
@@ -142,15 +134,6 @@ async fn put_and_get(user: &Native) -> Result<()> {
         seed: 1,
         size: 1 << 20,
     };
-    let put = user.upload(
-        "docs",
-        b"k",
-        Some(content.size),
-        HeaderMap::new(),
-        content.body(),
-    );
-    put.await?;
-    let found = user.get("docs", b"k", HeaderMap::new()).await?;
-    ensure!(content.same(found).await?, "the object has changed");
-    Ok(())
+    content.put(user, "docs", "k").await?;
+    content.check(user, "docs", "k").await
 }

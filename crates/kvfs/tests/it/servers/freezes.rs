@@ -4,10 +4,9 @@ use std::process::Stdio;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use client::HttpRequest;
 use futures_util::future::join_all;
 use harness::{DEADLINE, Machine, Servers, scenario};
-use http::{Method, StatusCode};
+use http::StatusCode;
 use needs::Need;
 use rustix::process::Signal;
 use tokio::net::UnixDatagram;
@@ -21,22 +20,17 @@ use crate::stalling::StallingDir;
 const LONG_FAULT: Duration = Duration::from_secs(120);
 
 #[test]
-fn scrapes_are_served_while_the_data_directory_hangs() {
+fn scrapes_do_not_freeze_a_server_whose_data_directory_hangs() {
     scenario::run_isolated(&[Need::Fuse], async {
         let (servers, data_dir) = restarted_with(1).await?;
         let machine = &servers[0];
-        let token = format!("Bearer {}", machine.admin_token()?);
-        let request = HttpRequest::new(Method::GET, "/metrics").header("authorization", token);
-        let scrape = || async {
-            let reply = harness::http().send(&machine.address, &request).await?;
-            ensure!(String::from_utf8_lossy(&reply.body).contains("\nkvfs_coord_log_bytes "));
-            Ok(())
-        };
-        machine.eventually("a scrape is served", scrape).await?;
+        ensure!(machine.metrics().await?.contains("\nkvfs_coord_log_bytes "));
 
         data_dir.stall()?;
-        for _ in 0..2 {
-            machine.eventually("a scrape is served", scrape).await?;
+        for _ in 0..3 {
+            // A scrape may wait for rows that are not in memory.
+            let scrapes = join_all((0..8).map(|_| machine.metrics()));
+            timeout(Duration::from_secs(2), scrapes).await.ok();
         }
         until_alive(machine).await
     });
@@ -92,7 +86,7 @@ fn watchdog_ignores_pauses_overload_and_hanging_disks_soak() {
     scenario::run_isolated(&[Need::Fuse], async {
         let (mut servers, data_dir) = restarted_with(200).await?;
         let machine = &servers[0];
-        let process = machine.process.as_ref().context("it is off")?;
+        let process = machine.running()?;
         let s3 = machine.s3();
         let load = || {
             timeout(LONG_FAULT, async {

@@ -1,4 +1,5 @@
-//! `cargo install --git` builds the last commit with the newest versions of its dependencies.
+//! `cargo install --git` builds the last commit with the newest versions of its dependencies,
+//! and the binary needs no more than the first processors with x86-64 had.
 
 use std::path::Path;
 
@@ -12,6 +13,35 @@ use super::contents::{check, put};
 #[ignore = "soak test"]
 fn cargo_install_builds_a_working_server_soak() {
     scenario::run(&[], from_git());
+}
+
+#[test]
+#[ignore = "soak test"]
+#[cfg(target_arch = "x86_64")]
+fn server_works_on_a_kvm64_processor_soak() {
+    use std::os::unix::fs::PermissionsExt;
+
+    scenario::run(&[needs::Need::Program("qemu-x86_64")], async {
+        let mut servers = Servers::new(1, 6)?;
+        let script = servers.home.path().join("kvfs");
+        let real = std::mem::replace(&mut servers[0].binary, script.clone());
+        let text = format!("#!/bin/sh\nexec qemu-x86_64 -cpu kvm64 {real:?} \"$@\"\n");
+        std::fs::write(&script, text)?;
+        std::fs::set_permissions(&script, PermissionsExt::from_mode(0o755))?;
+        servers.start().await?;
+
+        // Hashes, ciphers and the erasure code all choose their instructions at run time.
+        put(&servers[0], 0..3).await?;
+        super::contents::put_encrypted(&servers[0], 3..6).await?;
+        check(&servers[0], 0..6).await?;
+        let s3 = servers[0].streaming_s3();
+        let striped = harness::content::Content {
+            seed: 1,
+            size: 5 << 20,
+        };
+        striped.put(&s3, super::contents::BUCKET, "striped").await?;
+        striped.check(&s3, super::contents::BUCKET, "striped").await
+    });
 }
 
 /// Installs as the manual says. The server must then store objects, and return them.

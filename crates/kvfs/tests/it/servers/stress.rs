@@ -7,7 +7,7 @@ mod stacks;
 
 use std::time::Duration;
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Result, ensure};
 use api::endpoints::RUN_REPAIRS;
 use harness::report::number;
 use harness::{Machine, Scale, Servers, scenario};
@@ -129,7 +129,7 @@ async fn run(servers: &Servers, mounts: &[StallingDir], duration: Duration) -> R
 }
 
 async fn pause(machine: &Machine) -> Result<()> {
-    let process = machine.process.as_ref().context("it is off")?;
+    let process = machine.running()?;
     process.signal(Signal::STOP)?;
     // waits: the length of the fault
     sleep(FAULT_LASTS).await;

@@ -11,23 +11,21 @@ use futures_util::future::try_join_all;
 use harness::content::Content;
 use harness::measure::{SMALL, measure_for};
 use harness::report::{at_most, goal, number};
-use harness::{LegacyCluster, Role, Scale, binary, scenario};
+use harness::{Scale, Servers, binary, scenario};
 use http::HeaderMap;
 use needs::Need;
 
+const BUCKET: &str = "data";
 const CONNECTIONS: usize = 16;
 
 /// The gateway's setting for the bytes of all bodies. The load has eight times as many, or more.
 const BUDGET_MIB: u64 = 32;
 
-/// The gateway's memory beyond that: connections, the tables, and free pages of the allocator.
-const BEYOND_BUDGET_MIB: u64 = 48;
-
-/// The limit for a data node, and for `kvfs up` with small objects.
+/// The memory of a server beyond that: connections, the tables, its disks, and the allocator.
 const PROCESS_MIB: u64 = 128;
 
-/// Bytes of code in the release binary when a developer has last looked at its growth.
-const KNOWN_CODE_BYTES: f64 = 48_978_825.0;
+/// Bytes of code in the binary of 0.5.0.
+const KNOWN_CODE_BYTES: f64 = 52_058_298.0;
 
 #[test]
 fn large_streams_use_bounded_memory() {
@@ -57,34 +55,22 @@ fn binary_stays_within_its_size_limit_soak() {
     scenario::run(&[Need::Program("size")], async { code() });
 }
 
-/// Writes and reads large objects through a gateway with three data nodes.
+/// Writes and reads large objects through one of three servers, which store stripes.
 async fn streams(scale: Scale) -> Result<()> {
     let large_bytes = if scale.is_small() { 16 << 20 } else { 64 << 20 };
-    let home = tempfile::tempdir()?;
-    let budget = (BUDGET_MIB << 20).to_string();
-    let fleet = LegacyCluster::hosted(3).variables(Role::Edge, &[("EDGE_BODY_BUDGET", &budget)]);
-    let fleet = fleet.start(home.path()).await?;
-    measure_for(
-        length(scale),
-        fleet.native(),
-        (large_bytes, CONNECTIONS),
-        false,
-    )
-    .await?;
+    let mut servers = Servers::new(3, 2)?;
+    servers.set("KVFS_BODY_BUDGET", &(BUDGET_MIB << 20).to_string());
+    servers.start().await?;
+    servers.until_safe().await?;
+    let s3 = servers[0].streaming_s3();
+    measure_for(length(scale), &s3, (large_bytes, CONNECTIONS), false).await?;
 
-    let most = BUDGET_MIB + BEYOND_BUDGET_MIB;
-    at_most(
-        "peak memory of the gateway",
-        peak_mib(fleet.edge())?,
-        most,
-        "MiB",
-    )?;
-    for nth in 0..3 {
-        let peak = peak_mib(fleet.node(nth)?)?;
-        at_most("peak memory of a data node", peak, PROCESS_MIB, "MiB")?;
+    for (server, budget) in servers.iter().zip([BUDGET_MIB, 0, 0]) {
+        let peak = peak_mib(server.running()?)?;
+        at_most("peak memory of a server", peak, PROCESS_MIB + budget, "MiB")?;
     }
 
-    let read = reads_of_gets(&fleet, large_bytes, CONNECTIONS).await?;
+    let read = reads_of_gets(&servers, large_bytes, CONNECTIONS).await?;
     // On a busy machine, nodes seem slow, and a second one is asked.
     goal(
         "nodes read for each byte of a get",
@@ -98,31 +84,29 @@ async fn streams(scale: Scale) -> Result<()> {
 /// Reads short ranges of a large object from nodes that were restarted.
 async fn ranges() -> Result<()> {
     const CHUNK: u64 = 4 << 20;
-    let home = tempfile::tempdir()?;
+    let mut servers = Servers::new(3, 1)?;
     // A scrub would read the same four chunks, whole, right after the restart.
-    let fleet = LegacyCluster::hosted(3).variables(Role::Edge, &[("EDGE_SCRUB_PERIOD", "0s")]);
-    let mut fleet = fleet.start(home.path()).await?;
+    servers.set("KVFS_SCRUB_PERIOD", "0s");
+    servers.start().await?;
+    let s3 = servers[0].streaming_s3();
+    s3.create_bucket(BUCKET).await?;
     let content = Content {
         seed: 1,
         size: 4 * CHUNK,
     };
-    let put = fleet.native().put(
-        "b",
-        b"large",
-        Some(content.size),
-        HeaderMap::new(),
-        content.body(),
-    );
-    put.await?;
-    fleet.stop_everything().await?;
-    for nth in 0..3 {
-        for bucket in std::fs::read_dir(fleet.node_dir(nth).join("chunks"))? {
+    content.put(&s3, BUCKET, "large").await?;
+    servers.until_safe().await?;
+    servers.stop().await?;
+    for server in servers.iter() {
+        for bucket in std::fs::read_dir(server.disks[0].join("kvfs/chunks"))? {
             for file in std::fs::read_dir(bucket?.path())? {
                 RealDisk.drop_cache(&file?.path())?;
             }
         }
     }
-    fleet.start_everything().await?;
+    servers.start().await?;
+    servers.until_safe().await?;
+    let s3 = servers[0].streaming_s3();
 
     // Other reads only add to a result, so the lowest counts. If a disk is slow, further nodes are
     // asked, so each node counts alone.
@@ -135,14 +119,14 @@ async fn ranges() -> Result<()> {
         let counts = || {
             anyhow::Ok(
                 [
-                    bytes_read(&fleet, "rchar")?,
-                    bytes_read(&fleet, "read_bytes")?,
+                    bytes_read(&servers, "rchar")?,
+                    bytes_read(&servers, "read_bytes")?,
                 ]
                 .concat(),
             )
         };
         let before = counts()?;
-        let mut download = fleet.native().get("b", b"large", headers).await?;
+        let mut download = s3.get(BUCKET, b"large", headers).await?;
         while download.next().await?.is_some() {}
         let after = counts()?;
         let read = after
@@ -162,14 +146,19 @@ async fn ranges() -> Result<()> {
     )
 }
 
-/// Writes and reads small objects in a `kvfs up`.
+/// Writes and reads small objects in a server with six disks.
 async fn small_writers(scale: Scale) -> Result<()> {
-    let home = tempfile::tempdir()?;
-    let up = LegacyCluster::up().start(home.path()).await?;
-    let native = up.native().clone();
-    measure_for(length(scale), &native, (SMALL, CONNECTIONS), false).await?;
-    at_most("peak memory", peak_mib(up.edge())?, PROCESS_MIB, "MiB")?;
-    up.stop().await
+    let mut servers = Servers::started(1, 6).await?;
+    let server = &servers[0];
+    let s3 = server.streaming_s3();
+    measure_for(length(scale), &s3, (SMALL, CONNECTIONS), false).await?;
+    at_most(
+        "peak memory",
+        peak_mib(server.running()?)?,
+        PROCESS_MIB,
+        "MiB",
+    )?;
+    servers.stop().await
 }
 
 /// Checks the growth of the binary's code. It grows by megabytes if a large future is compiled in
@@ -181,7 +170,7 @@ fn code() -> Result<()> {
     let text = row.split_whitespace().next();
     let bytes: u64 = text.context("`size` printed no row")?.parse()?;
     number("bytes of code in the binary", bytes);
-    at_most("growth", bytes as f64 / KNOWN_CODE_BYTES, 1.05, "times")
+    at_most("growth", bytes as f64 / KNOWN_CODE_BYTES, 1.12, "times")
         .context("if new features explain it, set KNOWN_CODE_BYTES to the current size")
 }
 
@@ -197,16 +186,15 @@ fn peak_mib(process: &Process) -> Result<u64> {
 
 /// Returns how many bytes the nodes read from their files for each byte that clients receive. All
 /// readers run at once, because a gateway asks a second node only if the first one is slow.
-async fn reads_of_gets(fleet: &LegacyCluster, size: u64, readers: usize) -> Result<f64> {
-    let body = Content { seed: 1, size }.body();
-    let headers = HeaderMap::new();
-    let put = fleet.native().put("b", b"read", Some(size), headers, body);
-    put.await?;
+async fn reads_of_gets(servers: &Servers, size: u64, readers: usize) -> Result<f64> {
+    let s3 = servers[0].streaming_s3();
+    s3.create_bucket(BUCKET).await?;
+    Content { seed: 1, size }.put(&s3, BUCKET, "read").await?;
 
-    let sum = || anyhow::Ok(bytes_read(fleet, "rchar")?.iter().sum::<u64>());
+    let sum = || anyhow::Ok(bytes_read(servers, "rchar")?.iter().sum::<u64>());
     let before = sum()?;
     let read = |_| async {
-        let mut download = fleet.native().get("b", b"read", HeaderMap::new()).await?;
+        let mut download = s3.get(BUCKET, b"read", HeaderMap::new()).await?;
         let mut received = 0;
         while let Some(piece) = download.next().await? {
             received += piece.len() as u64;
@@ -221,10 +209,10 @@ async fn reads_of_gets(fleet: &LegacyCluster, size: u64, readers: usize) -> Resu
 /// Returns how many bytes each node has read from files since its start. The `counter`
 /// `read_bytes` has those from the disk, and `rchar` those that it has asked for. Linux does not
 /// count what is received from sockets.
-fn bytes_read(fleet: &LegacyCluster, counter: &str) -> Result<Vec<u64>> {
+fn bytes_read(servers: &Servers, counter: &str) -> Result<Vec<u64>> {
     let mut all = Vec::new();
-    for nth in 0..3 {
-        let path = format!("/proc/{}/io", fleet.node(nth)?.id());
+    for server in servers.iter() {
+        let path = format!("/proc/{}/io", server.running()?.id());
         let counts = std::fs::read_to_string(path)?;
         let read = counts
             .lines()

@@ -180,7 +180,7 @@ async fn sign_in(machine: &Machine) -> Result<String> {
     let attempt = || async {
         let reply = harness::http().send(&machine.address, &request).await?;
         let session: Value = serde_json::from_slice(&reply.body)?;
-        Ok(session["token"].as_str().context(reply.text())?.into())
+        Ok(session["session"].as_str().context(reply.text())?.into())
     };
     machine.eventually("root signs in", attempt).await
 }

@@ -9,4 +9,4 @@ runs:
     - shell: bash
       run: cargo test --workspace --exclude bench --exclude harness --exclude xtask --lib --bins --locked --no-fail-fast
     - shell: bash
-      run: "cargo test -p simtest --test it --locked s3::"
+      run: "cargo test -p simtest --test simulator --locked s3::"

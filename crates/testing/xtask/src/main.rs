@@ -19,6 +19,7 @@ mod needs;
 mod nightly;
 mod notices;
 mod platform;
+mod quick;
 mod rustdoc;
 mod site;
 mod skips;
@@ -39,6 +40,8 @@ const USAGE: &str = "\
 usage: cargo xtask COMMAND
 
   test                  run all checks of CI: format, tidy, linters, clippy, tests
+  quick [--test simulator | --test it | --lib] FILTER
+                        compile incrementally, and run the tests that match
   course                write ten functions of the core yourself; prints its own commands
   nightly [FILTER…]     run the tests, rustdoc and the soak tests with a new seed
   tidy                  check rules that the compiler does not: dependencies between crates, module
@@ -82,6 +85,7 @@ fn run(words: &[&str]) -> Result<bool> {
     let root = root()?;
     match words {
         ["test"] => test::run(&root),
+        ["quick", rest @ ..] => quick::run(&root, rest),
         ["nightly", filters @ ..] => nightly::run(&root, filters),
         ["tidy"] => tidy::run(&root),
         ["lint"] => {

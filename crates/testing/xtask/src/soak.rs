@@ -13,9 +13,6 @@ use crate::skips;
 use crate::steps::{self, Steps, cargo};
 use crate::summary::Counts;
 
-/// The packages whose integration tests include soak tests.
-const PACKAGES: [&str; 2] = ["kvfs", "simtest"];
-
 /// A test or a benchmark.
 #[derive(Default)]
 struct Case {
@@ -40,7 +37,7 @@ pub fn add_steps(
     variables: &[(&str, String)],
     steps: &mut Steps,
 ) -> Result<()> {
-    let mut selection = "--release -p kvfs -p simtest --test it";
+    let mut selection = "--release -p kvfs -p simtest --test it --test simulator";
     let mut variables = variables.to_vec();
     let mut filters = Vec::new();
     let mut wants_list = false;
@@ -121,7 +118,7 @@ fn build(root: &Path, selection: &str) -> Result<Vec<Case>> {
         let directory = Path::new(manifest).parent().unwrap_or(root);
         let target = &message["target"]["name"];
         let is_benchmark = target == "bench" && selection.contains("-p bench");
-        let is_test = target == "it" && PACKAGES.iter().any(|name| directory.ends_with(name));
+        let is_test = target == "simulator" || target == "it" && directory.ends_with("kvfs");
         if !is_benchmark && !is_test {
             continue;
         }

@@ -25,8 +25,8 @@ pub fn check(tree: &Tree) -> Vec<Finding> {
             continue;
         }
         for (line, name) in source.imports().into_iter().chain(source.paths()) {
-            // That library has a module of the same name.
-            if !name.starts_with("hyper_util") && name.split("::").any(|part| part == "legacy") {
+            // Ours are at the root of a crate, unlike `hyper_util::client::legacy`.
+            if name.split("::").skip(1).find(|part| *part != "super") == Some("legacy") {
                 let what = format!("`{name}` only serves old releases");
                 let remedy = "Move what today's code needs out of `legacy`.";
                 findings.push(Finding::error(&source.path, line, what, remedy));

@@ -166,7 +166,7 @@ impl Cluster {
 
     /// Returns the object service of a gateway, if it runs.
     pub fn gateway(&self, nth: usize) -> Option<Objects> {
-        self.handle(ProcessId::Gateway(nth))?.objects()
+        self.handle(self.options().gateway_process(nth))?.objects()
     }
 
     /// Returns the first coordinator, if it runs.
@@ -176,7 +176,8 @@ impl Cluster {
 
     /// Returns a coordinator, if it runs and is a member of its group.
     pub fn coordinator_at(&self, nth: usize) -> Option<Coordinator> {
-        self.0.directory.coordinator_itself(nth)
+        self.handle(self.options().coordinator_process(nth))?
+            .coordinator()
     }
 
     /// Returns the number of the coordinator that leads a majority, if there is one.
@@ -210,7 +211,7 @@ impl Cluster {
     /// # Panics
     /// If it does not run.
     pub fn metadata(&self, nth: usize) -> Arc<dyn Metadata> {
-        let handle = self.handle(ProcessId::Gateway(nth));
+        let handle = self.handle(self.options().gateway_process(nth));
         handle
             .and_then(|handle| handle.metadata())
             .expect("the gateway runs")

@@ -136,6 +136,24 @@ impl Options {
             .chain((0..self.servers).map(ProcessId::Server))
     }
 
+    /// Returns the process with gateway `nth`, which can be a server.
+    pub fn gateway_process(&self, nth: usize) -> ProcessId {
+        if self.gateways == 0 {
+            ProcessId::Server(nth)
+        } else {
+            ProcessId::Gateway(nth)
+        }
+    }
+
+    /// Returns the process with coordinator `nth`, which can be a server.
+    pub fn coordinator_process(&self, nth: usize) -> ProcessId {
+        if self.coordinators == 0 {
+            ProcessId::Server(nth)
+        } else {
+            ProcessId::Coordinator(nth)
+        }
+    }
+
     /// Switches off that the coordinator repairs, moves and verifies chunks. Then the loss of a
     /// single file is an error that the simulation can see.
     pub fn without_repairs(mut self) -> Self {

@@ -10,6 +10,8 @@ use futures_util::future::BoxFuture;
 use meta::{Table, Tables, keys, query};
 use sim::cluster::Cluster;
 
+use crate::disks;
+
 /// Copies that the simulation damaged, by node and chunk.
 pub type Damaged = BTreeSet<(usize, ChunkId)>;
 
@@ -55,7 +57,7 @@ pub fn machines(tables: &Snapshot) -> Result<BTreeMap<NodeId, usize>, String> {
 
 /// Returns whether the file of `chunk` on node `nth` matches its id.
 pub fn is_whole(cluster: &Cluster, nth: usize, chunk: ChunkId) -> bool {
-    let bytes = cluster.node_directory(nth).read(chunk);
+    let bytes = disks::all(cluster)[nth].directory(cluster).read(chunk);
     matches!(bytes, Ok(Some(bytes)) if chunk.names(&bytes))
 }
 
@@ -71,7 +73,12 @@ pub fn sound<'a>(
         if !problems.is_empty() {
             return Err(format!("the audit failed: {}", problems.join("; ")));
         }
-        let machines = machines(&tables)?;
+        let disks = disks::all(cluster);
+        let mut machines = BTreeMap::new();
+        for (id, row) in query::nodes(&tables).map_err(|error| error.to_string())? {
+            let nth = disks.iter().position(|disk| disk.address == row.name);
+            machines.extend(nth.map(|nth| (id, nth)));
+        }
         let layout = query::layout(&tables).map_err(|error| error.to_string())?;
         damaged.retain(|(nth, chunk)| !is_whole(cluster, *nth, *chunk));
         for (chunk, row) in chunks(&tables)? {
@@ -108,8 +115,8 @@ pub fn no_orphans(cluster: &Cluster) -> BoxFuture<'_, Result<(), String>> {
         }
         drop(tables);
 
-        for nth in 0..cluster.options().nodes {
-            let node = cluster.node(nth).ok_or("a node is down")?;
+        for (nth, disk) in disks::all(cluster).iter().enumerate() {
+            let node = disk.node(cluster).ok_or("a node is down")?;
             let held = node
                 .inventory(None, usize::MAX)
                 .await
@@ -171,7 +178,7 @@ pub fn empty(cluster: &Cluster) -> BoxFuture<'_, Result<(), String>> {
             }
         }
 
-        for nth in 0..cluster.options().nodes {
+        for nth in 0..disks::all(cluster).len() {
             let files = files(cluster, nth)?;
             if !files.is_empty() {
                 return Err(format!(
@@ -187,7 +194,7 @@ pub fn empty(cluster: &Cluster) -> BoxFuture<'_, Result<(), String>> {
 
 /// Returns the ids of all chunk files on node `nth`.
 pub fn files(cluster: &Cluster, nth: usize) -> Result<BTreeSet<ChunkId>, String> {
-    let directory = cluster.node_directory(nth);
+    let directory = disks::all(cluster)[nth].directory(cluster);
     let parts = (0..=u8::MAX).map(|first| directory.ids(first));
     let parts: Result<Vec<_>, _> = parts.collect();
     let ids = parts.map_err(|error| error.to_string())?;

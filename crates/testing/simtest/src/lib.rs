@@ -18,6 +18,7 @@
 pub mod checks;
 pub mod contents;
 pub mod disk_run;
+mod disks;
 pub mod faults;
 pub mod key_service;
 pub mod metadata_restore;

@@ -157,8 +157,10 @@ fn chunks_on(cluster: &Cluster, nth: usize) -> std::io::Result<Vec<ChunkId>> {
 pub fn fsck_agrees(
     cluster: &Cluster,
 ) -> futures_util::future::LocalBoxFuture<'_, Result<(), String>> {
-    let open = |nth| Ok(cluster.node_directory(nth));
-    Box::pin(compare_files(cluster, 0..cluster.options().nodes, open))
+    let disks = crate::disks::all(cluster);
+    let numbers = 0..disks.len();
+    let open = move |nth: usize| Ok(disks[nth].directory(cluster));
+    Box::pin(compare_files(cluster, numbers, open))
 }
 
 /// Compares the metadata with the directories that `open` returns for these nodes.

@@ -84,16 +84,20 @@ fn servers(scale: Scale) -> Result<()> {
     Ok(())
 }
 
-/// Runs 1,000 seeds of the simulated operator, or as many as `KVFS_SEEDS` says.
+/// Runs the simulated operator for half an hour, or for as many seeds as `KVFS_SEEDS` says.
 fn operator(scale: Scale) -> Result<()> {
     let seeds = match std::env::var("KVFS_SEEDS") {
         Ok(count) => count.parse().context("KVFS_SEEDS")?,
         Err(_) if scale.is_small() => 16,
-        Err(_) => 1000,
+        Err(_) => usize::MAX,
     };
+    let begun = Stopwatch::start();
     let mut counts = Counts::default();
     let mut failed = Vec::new();
     for seed in (first_seed()..).take(seeds) {
+        if seeds == usize::MAX && begun.elapsed().as_secs() >= 30 * 60 {
+            break;
+        }
         match run_operator(seed, 3, None) {
             Ok(summary) => {
                 eprintln!("seed {seed} has passed");

@@ -76,7 +76,7 @@ fn secret(user: &str) -> String {
 
 /// Returns the coordinator that leads.
 fn leader_of(cluster: &sim::cluster::Cluster) -> coord::Coordinator {
-    let all = 0..cluster.options().coordinators;
+    let all = 0..cluster.options().coordinators + cluster.options().servers;
     let mut coordinators = all.flat_map(|nth| cluster.coordinator_at(nth));
     coordinators
         .find(|coordinator| coordinator.group().leadership().mine)

@@ -8,6 +8,8 @@
 //! close to what a bucket contains. In half of the programs, buckets have a history. The model then
 //! keeps each past state, replays the feed, and restores to any of these states.
 //!
+//! A third of the seeds run on three servers with `auto`, and the others on separate roles.
+//!
 //! The history is at one of its limits during most restores, and some restores are undone. The
 //! operator also rewrites buckets, rotates the key, and restores the metadata from a backup.
 //!

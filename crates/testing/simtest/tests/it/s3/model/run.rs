@@ -20,7 +20,6 @@ use objects::{ObjectError, PutRequest};
 use s3::cluster::Cluster;
 use s3::wire::lifecycle::DAY_MS;
 use sim::options::Options;
-use sim::process_id::ProcessId;
 use sim::random::Random;
 use simtest::checks;
 use tokio::sync::oneshot;
@@ -124,7 +123,11 @@ pub async fn program(seed: u64, with_forks: bool) -> Result<(), Violation> {
         options.objects.shard_bytes = Some(384);
     }
     options.objects.keys = Some(crate::s3::key_settings(seed));
-    let cluster = sim::cluster::Cluster::start(options).await.unwrap();
+    let cluster = if seed % 3 == 1 {
+        start_servers(options).await
+    } else {
+        sim::cluster::Cluster::start(options).await.unwrap()
+    };
     add_users(&cluster).await;
     let mut gateways = Vec::new();
     for nth in 0..GATEWAYS {
@@ -150,6 +153,28 @@ pub async fn program(seed: u64, with_forks: bool) -> Result<(), Violation> {
     let outcome = world.run(with_forks).await;
     let steps = world.steps;
     outcome.map_err(|what| Violation { what, steps })
+}
+
+/// Starts what users run: three servers with two disks each, for which `auto` chooses 4+2.
+async fn start_servers(of_roles: Options) -> sim::cluster::Cluster {
+    let cluster = sim::cluster::Cluster::new(Options {
+        // The last check needs a quick garbage collection, and disks without backups.
+        coord: coord::Settings {
+            copies: 3,
+            ..of_roles.coord
+        },
+        disk_time: of_roles.disk_time,
+        ..Options::servers(of_roles.seed, 3)
+    });
+    for server in cluster.options().machines() {
+        cluster.configure(server, |config| config.disks.push("/mnt/d2".into()));
+    }
+    cluster.restart().await.unwrap();
+    // waits: in simulated time, until all servers vote.
+    sleep(SETTLE).await;
+    let scheme = cluster.gateway(0).unwrap().view().store_scheme();
+    assert_eq!(scheme, "4+2".parse().ok());
+    cluster
 }
 
 impl Gateway {
@@ -224,7 +249,14 @@ impl World {
 
             // A new retention must be in the future for both gateways.
             let now_ms = self.gateways[1].clock.wall_ms();
-            for step in draw::steps(&mut self.random, &self.state, now_ms) {
+            for mut step in draw::steps(&mut self.random, &self.state, now_ms) {
+                // With the defaults, only bodies above 1 MiB get stripes.
+                if self.cluster.options().servers > 0
+                    && let Action::Put(noise, _) | Action::Part(_, _, noise) = &mut step.action
+                    && noise.1 >= 1024
+                {
+                    noise.1 += 1 << 20;
+                }
                 self.take(step).await?;
             }
         }
@@ -328,20 +360,28 @@ impl World {
         ))
         .await;
 
-        let down = self.cluster.down();
         self.cluster.network().mend();
+        self.restart().await?;
+        let response = response.await.unwrap();
+        // waits: in simulated time, until late changes are decided and all leases are open again.
+        sleep(SETTLE).await;
+        Ok(response)
+    }
+
+    /// Starts the processes that are down, and connects to their gateways again.
+    async fn restart(&mut self) -> Checked {
+        let down = self.cluster.down();
         self.cluster
             .restart()
             .await
             .map_err(|error| error.to_string())?;
-        let response = response.await.unwrap();
-        for nth in (0..GATEWAYS).filter(|nth| down.contains(&ProcessId::Gateway(*nth))) {
-            self.paused.retain(|paused| paused.step.gateway != nth);
-            self.gateways[nth] = Gateway::start(&self.cluster, nth).await;
+        for nth in 0..GATEWAYS {
+            if down.contains(&self.cluster.options().gateway_process(nth)) {
+                self.paused.retain(|paused| paused.step.gateway != nth);
+                self.gateways[nth] = Gateway::start(&self.cluster, nth).await;
+            }
         }
-        // waits: in simulated time, until late changes are decided and all leases are open again.
-        sleep(SETTLE).await;
-        Ok(response)
+        Ok(())
     }
 
     /// Compares the store with the model after a step, and continues from what it finds.

@@ -132,11 +132,10 @@ impl World {
             let coordinator = self.cluster.coordinator_at(*nth);
             coordinator.is_some_and(|coordinator| coordinator.group().leadership().mine)
         };
-        let leader = (0..self.cluster.options().coordinators).find(leads);
-        self.cluster.kill(ProcessId::Coordinator(leader.unwrap()));
+        let options = self.cluster.options();
+        let leader = (0..options.coordinators + options.servers).find(leads);
         self.cluster
-            .restart()
-            .await
-            .map_err(|error| error.to_string())
+            .kill(options.coordinator_process(leader.unwrap()));
+        self.restart().await
     }
 }

@@ -1,0 +1,69 @@
+//! The data disks of a cluster, whether they belong to servers or to separate data nodes.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use api::NodeDirectory;
+use sim::cluster::{Cluster, home};
+use sim::process_id::ProcessId;
+
+/// A data node and its directory.
+pub(crate) struct DataDisk {
+    /// Its address in the registry.
+    pub address: String,
+    machine: ProcessId,
+    /// Its position among the disks of that machine.
+    nth: usize,
+    path: PathBuf,
+}
+
+/// Returns all disks. Those of a server must be the ones of its first start.
+pub(crate) fn all(cluster: &Cluster) -> Vec<DataDisk> {
+    let mut all = Vec::new();
+    for machine in cluster.options().machines() {
+        match machine {
+            ProcessId::Node(number) => all.push(DataDisk {
+                address: machine.address(),
+                machine,
+                nth: 0,
+                path: home(number),
+            }),
+            ProcessId::Server(_) => cluster.configure(machine, |config| {
+                all.extend(
+                    config
+                        .disks
+                        .iter()
+                        .enumerate()
+                        .map(|(nth, mount)| DataDisk {
+                            address: membership::names::of_disk(
+                                &machine.to_string(),
+                                nth as u32 + 1,
+                            ),
+                            machine,
+                            nth,
+                            path: mount.join("kvfs"),
+                        }),
+                );
+            }),
+            ProcessId::Gateway(_) | ProcessId::Coordinator(_) => {}
+        }
+    }
+    all
+}
+
+impl DataDisk {
+    /// Returns `None` while its machine is down.
+    pub fn node(&self, cluster: &Cluster) -> Option<dn::Node> {
+        cluster
+            .handle(self.machine)?
+            .nodes()
+            .into_iter()
+            .nth(self.nth)
+    }
+
+    /// Reads its files directly from the simulated disk.
+    pub fn directory(&self, cluster: &Cluster) -> Box<dyn NodeDirectory> {
+        let disk = Arc::new(cluster.power().disk(self.machine).clone());
+        dn::directory::open(disk, &self.path).expect("the node has a directory")
+    }
+}

@@ -284,7 +284,7 @@ groups:
         annotations:
           summary: A coordinator has lost changes that it acknowledged
           description: It was probably restored from an old copy, and must be replaced.
-          runbook_url: docs/operations/appendix/separate-coordinators.md#one-was-restored-from-an-old-copy
+          runbook_url: docs/appendix/separate-coordinators.md#one-was-restored-from-an-old-copy
 
       - alert: KvfsFeedReaderBehind
         expr: max(kvfs_warnings{code="reader-behind"}) > 0

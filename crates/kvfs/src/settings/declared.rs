@@ -504,7 +504,7 @@ mod tests {
     const PAGE: &str = "../../docs/operations/reference/settings.md";
 
     /// Page with those of the other roles.
-    const ROLES_PAGE: &str = "../../docs/operations/appendix/settings-of-the-separate-roles.md";
+    const ROLES_PAGE: &str = "../../docs/appendix/settings-of-the-separate-roles.md";
 
     /// Returns the table of a role for its page. It only names settings that equal a server's.
     fn table(role: &Role) -> String {
@@ -540,7 +540,7 @@ mod tests {
                 .map(|setting| role.variable(setting.name))
                 .collect();
             let names = names.join("`, `");
-            let link = "[in a server](../reference/settings.md#kvfs-server)";
+            let link = "[in a server](../operations/reference/settings.md#kvfs-server)";
             table += &format!("\nThe same as {link}: `{names}`.\n");
         }
         table

@@ -186,7 +186,7 @@ mod tests {
         let root = crate::root().unwrap();
         let read = |page| fs::read_to_string(root.join("docs/operations").join(page)).unwrap();
         let known = read("reference/settings.md")
-            + &read("appendix/settings-of-the-separate-roles.md")
+            + &read("../appendix/settings-of-the-separate-roles.md")
             + &read("use/mirror-a-bucket.md");
         let known: BTreeSet<_> = known.split('`').collect();
         for name in names(&root.join("packaging/etc")).unwrap() {

@@ -10,7 +10,7 @@ use crate::manual::{INDEX, entries, is_forwarding};
 /// Pages outside of the manual's directory that operators follow too.
 const ALSO: [&str; 3] = ["README.md", "README.ko.md", "docs/s3.md"];
 
-/// The generated page with all commands, including those of other roles.
+/// The generated page of commands, whose help texts also name other roles.
 const COMMANDS: &str = "docs/operations/reference/commands.md";
 
 const PREFIXES: [&str; 4] = ["UP_", "EDGE_", "COORD_", "DN_"];
@@ -27,8 +27,7 @@ pub fn check(tree: &Tree) -> Vec<Finding> {
             findings.push(Finding::error(path, 1, what, format!("Add it to {INDEX}.")));
         }
 
-        let is_exempt = path == COMMANDS || entry.is_some_and(|page| page.part == "Appendix");
-        if is_exempt || !(is_manual || ALSO.contains(&path.as_str())) {
+        if path == COMMANDS || !(is_manual || ALSO.contains(&path.as_str())) {
             continue;
         }
         for (at, line) in text.lines().enumerate() {
@@ -61,13 +60,13 @@ mod tests {
 
     #[test]
     fn other_roles_belong_in_the_appendix() {
-        let index = "## Use\n- [A](a.md)\n## Appendix\n- [B](b.md)\n";
+        let index = "## Use\n- [A](a.md)\n";
         let table = [
             ("docs/operations/a.md", "kvfs up &", 1),
             ("docs/operations/a.md", "http://host:8000/", 1),
             ("docs/operations/a.md", "set `EDGE_UI`", 1),
             ("docs/operations/a.md", "kvfs uploads BACKUP_DIR 18000", 0),
-            ("docs/operations/b.md", "kvfs up", 0),
+            ("docs/appendix/b.md", "kvfs up", 0),
             ("docs/operations/unlisted.md", "", 1),
             ("docs/operations/old.md", "# Moved\n", 0),
             ("docs/book/a.md", "kvfs up", 0),

@@ -7,24 +7,69 @@ use clap::{Arg, Command, CommandFactory};
 use crate::args::Cli;
 
 const PAGE: &str = "../../docs/operations/reference/commands.md";
+const APPENDIX_PAGE: &str = "../../docs/appendix/commands.md";
+
+/// Commands that an operator of `kvfs server` rarely needs.
+const IN_APPENDIX: &[&str] = &[
+    "bench",
+    "coord",
+    "demo",
+    "dn",
+    "dns",
+    "edge",
+    "heartbeat",
+    "lab",
+    "migrate",
+    "node",
+    "placement-sim",
+    "role",
+    "sign",
+    "up",
+    "urlkey",
+];
 
 /// Everything after this line is generated.
 const MARKER: &str = "<!-- commands -->\n";
 
 #[test]
 fn command_page_contains_all_commands() {
-    let before = std::fs::read_to_string(PAGE).unwrap();
+    let root = Cli::command();
+    let mut manual = describe("kvfs", &root);
+    let mut appendix = String::new();
+    for verb in root.get_subcommands().filter(|verb| !verb.is_hide_set()) {
+        let text = section(&format!("kvfs {}", verb.get_name()), verb);
+        if IN_APPENDIX.contains(&verb.get_name()) {
+            appendix += &text;
+        } else {
+            manual += &text;
+        }
+    }
+    check_page(PAGE, &manual);
+    check_page(APPENDIX_PAGE, &appendix);
+}
+
+fn check_page(path: &str, commands: &str) {
+    let before = std::fs::read_to_string(path).unwrap();
     let (introduction, _) = before.split_once(MARKER).unwrap();
-    let page = format!("{introduction}{MARKER}{}", section("kvfs", &Cli::command()));
+    let page = format!("{introduction}{MARKER}{commands}");
     if std::env::var_os("KVFS_UPDATE").is_some() {
-        std::fs::write(PAGE, page).unwrap();
+        std::fs::write(path, page).unwrap();
     } else {
-        assert!(page == before, "{PAGE} is outdated: use KVFS_UPDATE=1");
+        assert!(page == before, "{path} is outdated: use KVFS_UPDATE=1");
     }
 }
 
 /// Describes `command`, which users call as `path`, and its subcommands.
 fn section(path: &str, command: &Command) -> String {
+    let mut text = describe(path, command);
+    for verb in command.get_subcommands().filter(|verb| !verb.is_hide_set()) {
+        text += &section(&format!("{path} {}", verb.get_name()), verb);
+    }
+    text
+}
+
+/// Describes `command` without its subcommands.
+fn describe(path: &str, command: &Command) -> String {
     let level = if path.matches(' ').count() > 1 {
         "###"
     } else {
@@ -42,10 +87,6 @@ fn section(path: &str, command: &Command) -> String {
     }
     if let Some(notes) = command.get_after_help() {
         text += &format!("\n```text\n{notes}\n```\n");
-    }
-
-    for verb in command.get_subcommands().filter(|verb| !verb.is_hide_set()) {
-        text += &section(&format!("{path} {}", verb.get_name()), verb);
     }
     text
 }

@@ -12,7 +12,7 @@ from stores import KVFS, PORTS, Store, compare, here, start_server
 
 BUCKETS = {"plain": False, "versions": True}
 PAGE = Path(os.environ["MANUAL"], "operations/start/import-from-another-store.md").read_text()
-FIRST, REST, COMPARE = re.findall(r"^ +kvfs (import .*)", PAGE.split("## Move a MinIO cluster")[1].split("\n## ")[0], re.M)
+FIRST, REST, COMPARE = re.findall(r"^ +kvfs (import .*)", PAGE.split("## The steps")[1].split("\n## ")[0], re.M)
 
 # In a container, MinIO forms no cluster on 127.0.0.1. This address is for examples (RFC 5737).
 assert not subprocess.check_output(["ip", "route", "show", "default"]), "this script needs a network of its own"

@@ -3,7 +3,8 @@
 //! | In the repository | In the site |
 //! |---|---|
 //! | `docs/book/log.md`, `docs/s3.md` | `log.md`, `s3.md`; mdBook converts them to HTML |
-//! | `docs/adr/README.md`, `README.md` | `adr/index.md`, `kvfs.md` |
+//! | `docs/adr/README.md`, `README.md` | `adr/index.md`, `index.md` |
+//! | `docs/book/README.md` | `book.md` |
 //! | `crates/storage/dn/src/lib.rs` | `crates/storage/dn/src/lib.rs.html`, which shows the text |
 //! | a link to `kvfs lab` | the recorded story, in the page |
 
@@ -66,6 +67,7 @@ pub fn convert(files: &Files) -> Files {
     for (path, text) in files {
         let text = match path.rsplit_once('.') {
             Some((_, "md")) => page(files, path, text),
+            Some((_, "svg")) => text.clone(),
             _ if path.starts_with(BOOK) => text.clone(),
             _ => html(path, &format!("<h1>{path}</h1><pre>{}</pre>", escape(text))),
         };
@@ -79,6 +81,8 @@ pub fn convert(files: &Files) -> Files {
     let after = format!("{}\n---\n", reference(files, &listed));
     let summary = summary.replacen("\n# ", &before, 1);
     let summary = summary.replacen("\n---\n", &after, 1);
+    // mdBook opens with the first page of the summary.
+    let summary = summary.replacen("\n[", "\n[kvfs](index.md)\n\n[", 1);
     site.insert("SUMMARY.md".into(), summary);
     site
 }
@@ -88,19 +92,17 @@ pub fn place(path: &str) -> String {
     if let Some(file) = path.strip_prefix(BOOK) {
         return match file {
             "SUMMARY.md" => CONTENTS.into(),
-            file => file.replace("README", "index"),
+            file => file.replace("README", "book"),
         };
     }
-    if path.ends_with(".png") {
+    if path.ends_with(".png") || path.ends_with(".svg") {
         return path.into();
     }
     if !path.ends_with(".md") {
         return format!("{path}.html");
     }
-    match path.strip_prefix("docs/") {
-        Some(page) => page.replace("README", "index"),
-        None => path.replace("README", "kvfs"),
-    }
+    let page = path.strip_prefix("docs/").unwrap_or(path);
+    page.replace("README", "index")
 }
 
 /// Converts a page in Markdown.
@@ -190,6 +192,7 @@ fn reference(files: &Files, listed: &[Entry<'_>]) -> String {
     let pages = files
         .iter()
         .filter(|(path, _)| path.ends_with(".md") && !path.starts_with(BOOK))
+        .filter(|(path, _)| path.as_str() != "README.md")
         .filter(|(path, text)| !is_manual(path.as_str()) && !manual::is_forwarding(text));
     let mut pages: Vec<_> = pages
         .map(|(path, text)| {
@@ -267,7 +270,7 @@ In slow motion: start `kvfs lab`, and open [this](http://127.0.0.1:8010/?story=x
 End.
 ";
         let expected = "\
-[a](adr/index.md#one), [b](kvfs.md), [`crates/a.rs`](crates/a.rs.html), [c](files.html#demos)
+[a](adr/index.md#one), [b](index.md), [`crates/a.rs`](crates/a.rs.html), [c](files.html#demos)
 <p class=\"origin\"><a href=\"crates/a.rs.html\">crates/a.rs</a></p>
 
 ```rust
@@ -299,6 +302,7 @@ End.
         let summary = &site["SUMMARY.md"];
         assert!(summary.contains("# Manual: Start\n\n- [Install](operations/start/install.md)\n"));
         for page in [
+            "(index.md)",
             "(operations/index.md)",
             "(operations/deploy/tls.md)",
             "(s3.md)",

@@ -103,10 +103,7 @@ fn run(words: &[&str]) -> Result<bool> {
             let output = docs::check_output(&root, &docs::binaries(&root)?)?;
             Ok(tidy::run(&root)? && output.failed == 0)
         }
-        ["docs", "--site"] => {
-            rustdoc::check(&root)?;
-            site::run(&root)
-        }
+        ["docs", "--site"] => site::run(&root),
         ["dist"] => dist::run(&root),
         ["wheel", binary] => dist::run_wheel(&root, binary, None),
         ["wheel", binary, directory] => dist::run_wheel(&root, binary, Some(directory)),

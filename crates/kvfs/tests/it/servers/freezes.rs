@@ -6,7 +6,8 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use futures_util::future::join_all;
 use harness::{DEADLINE, Machine, Servers, scenario};
-use http::StatusCode;
+use http::{Method, StatusCode};
+use client::HttpRequest;
 use needs::Need;
 use rustix::process::Signal;
 use tokio::net::UnixDatagram;
@@ -25,11 +26,15 @@ fn scrapes_do_not_freeze_a_server_whose_data_directory_hangs() {
         let (servers, data_dir) = restarted_with(1).await?;
         let machine = &servers[0];
         ensure!(machine.metrics().await?.contains("\nkvfs_coord_log_bytes "));
+        // The token is in the directory that is going to hang.
+        let token = format!("Bearer {}", machine.admin_token()?);
+        let scrape = HttpRequest::new(Method::GET, "/metrics").header("authorization", token);
+        let http = harness::http();
 
         data_dir.stall()?;
         for _ in 0..3 {
             // A scrape may wait for rows that are not in memory.
-            let scrapes = join_all((0..8).map(|_| machine.metrics()));
+            let scrapes = join_all((0..8).map(|_| http.send(&machine.address, &scrape)));
             timeout(Duration::from_secs(2), scrapes).await.ok();
         }
         until_alive(machine).await

@@ -208,7 +208,8 @@ impl Cutter {
 
 /// Returns the chunks of a whole body as ranges. An empty body has none.
 pub fn cuts(body: &[u8], profile: Profile) -> impl Iterator<Item = Range<usize>> {
-    let (mut cutter, mut start) = (Cutter::new(profile), 0);
+    let mut cutter = Cutter::new(profile);
+    let mut start = 0;
     std::iter::from_fn(move || {
         let rest = &body[start..];
         let length = cutter.feed(rest).unwrap_or(rest.len());

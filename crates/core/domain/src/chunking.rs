@@ -62,7 +62,8 @@ pub fn covering(lengths: &[u32], from: u64, wanted: Range<u64>) -> Vec<(usize, R
     let mut start = from;
     for (index, &length) in lengths.iter().enumerate() {
         let end = start + u64::from(length);
-        let (first, last) = (wanted.start.max(start), wanted.end.min(end));
+        let first = wanted.start.max(start);
+        let last = wanted.end.min(end);
         if first < last {
             parts.push((index, (first - start) as u32..(last - start) as u32));
         }

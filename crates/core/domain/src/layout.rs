@@ -16,14 +16,13 @@ use crate::{ClassId, Incarnation, NodeId};
 
 /// A data node, without its address and health.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[expect(missing_docs)]
 pub struct LayoutNode {
-    /// Its number.
     pub id: NodeId,
     /// Its name for placement.
     pub name: String,
     /// Failure domain. Empty if the node is its own domain.
     pub domain: String,
-    /// Storage class.
     pub class: ClassId,
     /// Share of the load, relative to the other nodes.
     pub weight: u32,

@@ -7,33 +7,24 @@
 
 /// The reason why a quorum cannot be used with `replicas` replicas.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[expect(missing_docs)]
 pub enum QuorumError {
     /// Not a positive whole number.
     #[error("{header}: not an integer: {found:?}; expected a whole number from 1 to {replicas}")]
     NotANumber {
-        /// Name of the header.
         header: &'static str,
-        /// Its value.
         found: String,
         /// The largest value that is possible.
         replicas: u8,
     },
     /// Below 1.
     #[error("{header}={found}: must be ≥ 1")]
-    TooSmall {
-        /// Name of the header.
-        header: &'static str,
-        /// Its value.
-        found: i64,
-    },
+    TooSmall { header: &'static str, found: i64 },
     /// There are fewer replicas.
     #[error("{header}={found}: exceeds available replicas {replicas}")]
     TooLarge {
-        /// Name of the header.
         header: &'static str,
-        /// Its value.
         found: i64,
-        /// Number of replicas.
         replicas: u8,
     },
 }

@@ -84,11 +84,7 @@ pub fn yearly_risk(disks: usize, parity: usize) -> f64 {
 /// nothing counts while there are two of those.
 pub fn count_disks(nodes: &[NodeView]) -> Vec<usize> {
     let staying = || nodes.iter().filter(|node| node.state == NodeState::In);
-    if staying()
-        .filter(|node| node.name.starts_with("node-"))
-        .count()
-        > 1
-    {
+    if staying().filter(|node| is_from_kvfs_up(node)).count() > 1 {
         return Vec::new();
     }
 
@@ -163,6 +159,11 @@ fn steps() -> impl Iterator<Item = Scheme> {
 fn with_parity(parity: u8) -> impl Iterator<Item = Scheme> {
     (parity.max(2)..=MAX_SET.saturating_sub(parity))
         .filter_map(move |data| Scheme::new(data.into(), parity.into()).ok())
+}
+
+/// `kvfs up` names its nodes `node-1`, `node-2` and so on, and a name never changes.
+fn is_from_kvfs_up(node: &NodeView) -> bool {
+    node.name.starts_with("node-")
 }
 
 #[cfg(test)]

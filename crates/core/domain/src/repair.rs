@@ -197,7 +197,8 @@ fn margin(
     let mut lost: Vec<_> = domains.into_values().collect();
     lost.sort_unstable_by(|a, b| b.cmp(a));
 
-    let (mut left, mut failures) = (assigned.len(), 0);
+    let mut left = assigned.len();
+    let mut failures = 0;
     for shards in lost {
         if left < row.data() {
             break;

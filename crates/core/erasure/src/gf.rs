@@ -108,7 +108,8 @@ pub fn pow(a: u8, n: usize) -> u8 {
 
 const fn powers_of_two() -> [u8; 510] {
     let mut exp = [0; 510];
-    let (mut n, mut power) = (0, 1);
+    let mut n = 0;
+    let mut power = 1;
     while n < 510 {
         exp[n] = power;
         power = double(power);
@@ -118,7 +119,9 @@ const fn powers_of_two() -> [u8; 510] {
 }
 
 const fn logarithms() -> [u8; 256] {
-    let (exp, mut log, mut n) = (powers_of_two(), [0; 256], 0);
+    let exp = powers_of_two();
+    let mut log = [0; 256];
+    let mut n = 0;
     while n < 255 {
         log[exp[n] as usize] = n as u8;
         n += 1;

@@ -47,7 +47,9 @@ impl Machine<'_> {
             }
         };
 
-        let (mut done, mut changed, mut removed) = (0, 0, 0);
+        let mut done = 0;
+        let mut changed = 0;
+        let mut removed = 0;
         let mut files = Vec::new();
         for &at in units {
             if removed >= MAX_FILES {

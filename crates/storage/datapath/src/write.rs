@@ -31,12 +31,12 @@ use crate::nodes::Nodes;
 pub type KeepAlive = Arc<dyn Any + Send + Sync>;
 
 /// A chunk to write.
+#[expect(missing_docs)]
 pub struct WriteRequest {
     /// Id, length and checksum.
     pub chunk: ChunkRef,
     /// Storage class, which decides the preferred nodes.
     pub class: ClassId,
-    /// Its bytes.
     pub bytes: Bytes,
     /// Number of copies: N.
     pub copies: u8,
@@ -59,13 +59,13 @@ pub struct LateAck {
 
 /// The reason why a write failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[expect(missing_docs)]
 pub enum WriteError {
     /// Fewer than W copies are durable.
     #[error("quorum not reached: {acknowledged}/{quorum} success; {reasons}")]
     QuorumShort {
         /// Number of durable copies.
         acknowledged: usize,
-        /// Required number.
         quorum: u8,
         /// The errors of the other nodes.
         reasons: String,
@@ -78,10 +78,7 @@ pub enum WriteError {
     },
     /// Parity could not be computed. This is a bug, or the scheme is not supported.
     #[error("the stripe could not be encoded: {reason}")]
-    Encode {
-        /// The error.
-        reason: String,
-    },
+    Encode { reason: String },
     /// Too few nodes accept more bytes right now.
     #[error("the cluster is busy: {reasons}")]
     Busy {

@@ -11,7 +11,7 @@ pub const PAGE: &str = "docs/guide/README.md";
 const MAX_LINES: usize = 5_000;
 
 /// The beginning of the table's last row.
-const TOTAL: &str = "| **In all** |";
+pub const TOTAL: &str = "| **In all** |";
 
 /// Returns the page with the current counts in the last column. `read` returns the text of a file.
 pub fn refresh(page: &str, read: &dyn Fn(&str) -> Result<String>) -> Result<String> {

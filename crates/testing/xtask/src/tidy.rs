@@ -13,6 +13,7 @@ mod lengths;
 mod links;
 mod machine;
 mod manual;
+mod plain;
 mod purity;
 mod quotes;
 pub mod tree;
@@ -59,6 +60,7 @@ const RULES: &[Rule] = &[
     links::check_released,
     machine::check,
     manual::check,
+    plain::check,
     quotes::check,
     vocabulary::check,
 ];

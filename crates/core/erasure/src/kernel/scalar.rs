@@ -1,4 +1,4 @@
-//! The Go version kernel, which works on every CPU: no intrinsics, no tables, no `unsafe`.
+//! The reference kernel, which works on every CPU: no intrinsics, no tables, no `unsafe`.
 //!
 //! The goal is to compute s = c₀·x₀ + c₁·x₁ + … for a block of bytes of the sources x. Write each
 //! coefficient as bits, c = Σ 2ᵇ·(bit b of c), and exchange the sums:

@@ -26,8 +26,13 @@ pub const LOG_VARIABLE: &str = "KVFS_LOG";
 const QUIET: &str = "openraft=error,raft_log=warn,chunked_wal=warn";
 
 /// Former and current paths of modules. The filters of operators have the former ones.
-const MOVED: [(&str, &str); 6] = [
-    ("kvfs::processes", "kvfs::commands::processes"),
+const MOVED: [(&str, &str); 11] = [
+    ("kvfs::processes", "kvfs::legacy::processes"),
+    ("kvfs::commands::processes", "kvfs::legacy::processes"),
+    ("kvfs::commands::up", "kvfs::legacy::up"),
+    ("kvfs::settings::go_settings", "kvfs::legacy::go_settings"),
+    ("server::fixed", "server::legacy"),
+    ("consensus::log::old", "consensus::legacy::old_log"),
     ("kvfs::gateway_admin", "admin"),
     ("server::gateway", "admin"),
     ("kvfs::tls", "kvfs::settings::tls"),
@@ -36,7 +41,12 @@ const MOVED: [(&str, &str); 6] = [
 ];
 
 /// The modules that all roles share, in place of one module for each role.
-const OF_ALL_ROLES: [&str; 3] = ["server::", "kvfs::commands", "kvfs::settings"];
+const OF_ALL_ROLES: [&str; 4] = [
+    "server::",
+    "kvfs::legacy",
+    "kvfs::commands",
+    "kvfs::settings",
+];
 
 /// Whether requests need spans: for traces, for a filter, or for the ids in the library's formats.
 pub(crate) static HAS_SPANS: AtomicBool = AtomicBool::new(true);

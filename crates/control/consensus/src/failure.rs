@@ -158,6 +158,9 @@ impl Failure {
         // The marker is written before the failure is reported, because the exit code depends on
         // it.
         let mark = own && !self.0.marked.swap(true, Ordering::AcqRel);
+        if mark {
+            api::poison::forbid_restart();
+        }
         let result = self.noting(doing, result);
         if let Err(error) = &result
             && mark

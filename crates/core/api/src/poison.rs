@@ -11,6 +11,7 @@
 
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use crate::disk::{self, Disk};
 
@@ -21,6 +22,23 @@ pub const EXIT_POISONED: u8 = 74;
 /// Exit code of a process that stopped because of its disk and can be started again, for example
 /// after the disk was full: `EX_TEMPFAIL`.
 pub const EXIT_TRY_AGAIN: u8 = 75;
+
+static MAY_RESTART: AtomicBool = AtomicBool::new(true);
+
+/// Makes [`abrupt_exit_code`] return [`EXIT_POISONED`]. Call it before writing the marker of the
+/// metadata, because that write can hang.
+pub fn forbid_restart() {
+    MAY_RESTART.store(false, Ordering::SeqCst);
+}
+
+/// Returns the exit code of a process that ends without a shutdown. Takes no lock.
+pub fn abrupt_exit_code() -> u8 {
+    if MAY_RESTART.load(Ordering::SeqCst) {
+        EXIT_TRY_AGAIN
+    } else {
+        EXIT_POISONED
+    }
+}
 
 /// A file in a store's directory with the reason why the store must not be used. Example:
 /// `poisoned` contains the first error.

@@ -20,7 +20,6 @@ use std::path::Path;
 use std::sync::mpsc::{self, RecvTimeoutError};
 use std::time::Duration;
 
-use api::poison::EXIT_TRY_AGAIN;
 use api::workers::{self, Activity};
 use tokio_util::task::AbortOnDropHandle;
 
@@ -94,7 +93,7 @@ impl Watchdog {
 /// Ends the process without a shutdown. That is as safe as a power failure.
 pub fn exit() -> ! {
     crate::log_queue::flush();
-    std::process::exit(EXIT_TRY_AGAIN.into())
+    std::process::exit(api::poison::abrupt_exit_code().into())
 }
 
 /// How long each thread, and the whole runtime, has made no step.

@@ -365,5 +365,6 @@ fn failed_sync_of_received_tables_is_final() {
         second.fail_sync(1);
         assert!(joined.checkpoint().await.is_err());
         assert!(joined.is_poisoned());
+        assert_eq!(api::poison::abrupt_exit_code(), api::poison::EXIT_POISONED);
     });
 }

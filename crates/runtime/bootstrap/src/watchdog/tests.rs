@@ -63,6 +63,16 @@ fn own_thread_is_runnable() {
 
 #[test]
 fn deadlock_ends_the_process_and_names_its_task() {
+    deadlock_exits_with(75, || ());
+}
+
+#[test]
+fn freeze_after_a_failed_sync_forbids_a_restart() {
+    deadlock_exits_with(74, api::poison::forbid_restart);
+}
+
+/// Runs the current test again in a child process, which calls `before` and then freezes.
+fn deadlock_exits_with(code: i32, before: fn()) {
     const CHILD: &str = "WATCHDOG_TEST_CHILD";
     if std::env::var_os(CHILD).is_none() {
         let output = Command::new(std::env::current_exe().unwrap())
@@ -72,11 +82,12 @@ fn deadlock_ends_the_process_and_names_its_task() {
             .output()
             .unwrap();
         let log = String::from_utf8_lossy(&output.stdout);
-        assert_eq!(output.status.code(), Some(75), "{log}");
+        assert_eq!(output.status.code(), Some(code), "{log}");
         let names = |line: &str| line.contains("is frozen") && line.contains("repairs");
         return assert!(log.lines().any(names), "{log}");
     }
 
+    before();
     tracing_subscriber::fmt().init();
     let runtime = tokio::runtime::Runtime::new().unwrap();
     let _context = runtime.enter();

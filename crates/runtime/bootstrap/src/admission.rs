@@ -20,6 +20,7 @@ use std::task::{Context, Poll};
 
 use api::sync::Mutex;
 use axum::body::Body;
+use axum::response::IntoResponse;
 use bytes::Bytes;
 use http::{HeaderValue, Request, Response, StatusCode, header};
 use http_body::{Frame, SizeHint};
@@ -151,15 +152,23 @@ impl Exchange {
         if self.0.is_busy() || is_probe(request) {
             return Ok(());
         }
+        Err(self.refusal())
+    }
+
+    fn refusal(&self) -> (StatusCode, String) {
         let max = self.0.admission.max_busy;
         tracing::warn!(max, "too many connections, refused a request");
         let text = "the server has too many connections, try again later\n";
-        Err((StatusCode::SERVICE_UNAVAILABLE, text.into()))
+        (StatusCode::SERVICE_UNAVAILABLE, text.into())
     }
 
     /// Lets the exchange last as long as the body of `response`.
     pub fn end_with(self, mut response: Response<Body>) -> Response<ExchangeBody> {
         if !self.0.is_busy() {
+            // An object can have the path of a probe, for example on the host of its bucket.
+            if response.headers().contains_key(header::ETAG) {
+                response = self.refusal().into_response();
+            }
             let close = HeaderValue::from_static("close");
             response.headers_mut().insert(header::CONNECTION, close);
         } else if response.status() == StatusCode::SWITCHING_PROTOCOLS {

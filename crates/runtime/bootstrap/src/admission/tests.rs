@@ -23,6 +23,7 @@ impl Port {
         let router = Router::new()
             .route("/", get(|| async {}))
             .route("/healthz", get(|| async {}))
+            .route("/minio/health/object", get(|| async { [("etag", "1")] }))
             .route("/long", get(|| async { vec![7u8; LONG] }))
             .route("/endless", get(endless))
             .route("/switch", get(switch));
@@ -115,6 +116,10 @@ async fn busy_connection_stays_and_leaves_room_only_for_probes() {
 
         assert_eq!(status(&mut port.connect().await, "/healthz").await, 200);
         assert_eq!(status(&mut port.connect().await, "/").await, 503, "{path}");
+        assert_eq!(
+            status(&mut port.connect().await, "/minio/health/object").await,
+            503
+        );
         assert!(!is_closed(&mut busy), "{path}");
 
         drop(busy);

@@ -278,7 +278,9 @@ mod tests {
     fn admit_now_does_not_wait_for_the_system() {
         let room = FreeSpace::new(Some(10_000));
         let request = || {
-            assert!(!room.admit_now(1, Duration::ZERO));
+            std::thread::scope(|scope| {
+                scope.spawn(|| assert!(!room.admit_now(1, Duration::ZERO)));
+            });
             Ok(space(10_000 + NEAR_BYTES + 2 * 8192, 1 << 40))
         };
         room.admit(1, Purpose::Objects, Duration::ZERO, request)

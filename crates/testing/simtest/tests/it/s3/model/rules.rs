@@ -77,8 +77,8 @@ pub struct Effect {
 
 impl Noise {
     pub fn bytes(self) -> Vec<u8> {
-        let mut random = sim::random::Random::new(self.0);
-        (0..self.1).map(|_| random.number() as u8).collect()
+        let mut state = sim::random::Random::new(self.0).number() | 1;
+        testkit::entropy::random_bytes(&mut state, self.1)
     }
 }
 

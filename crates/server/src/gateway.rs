@@ -8,6 +8,7 @@ use std::time::Duration;
 use admin::traffic::{Api, ByteCounters, Traffic};
 use admin::{Audited, Gate, KeyService, Local, OtherServers};
 use api::Metadata;
+use api::workers::blocking;
 use axum::Router;
 use bootstrap::respond::{Respond, Service};
 use bootstrap::{Secret, audit};
@@ -104,7 +105,7 @@ impl<'a> Gateway<'a> {
         let own_token = settings
             .oidc_token
             .clone()
-            .map(|path| Box::new(move || bootstrap::text::read(&path)) as OwnToken);
+            .map(|path| Box::new(move || blocking(|| bootstrap::text::read(&path))) as OwnToken);
         let providers = Providers::new(Arc::new(to_providers), clock.clone());
         let providers = Arc::new(providers.with_own_token(own_token));
         let front = S3Service {

@@ -2,6 +2,7 @@
 
 use std::future::ready;
 use std::sync::Arc;
+use std::time::Duration;
 
 use api::admin::{ClusterStatus, MetaInfo};
 use api::history::CursorInfo;
@@ -184,6 +185,9 @@ const NODES: &[Row<NodeSample>] = &[
         Gauge(|disks| Some(disks.worst.as_ref()?.poisoned.is_some().into()))),
 ];
 
+/// A disk that hangs must not hide the metrics of all others.
+const STATUS_WITHIN: Duration = Duration::from_secs(5);
+
 /// Maximum number of buckets in the metrics. Each has up to six time series.
 const MAX_MEASURED_BUCKETS: usize = 10_000;
 
@@ -249,11 +253,14 @@ pub fn nodes(metrics: &Metrics, nodes: impl Fn() -> Vec<dn::Node> + Send + Sync 
     metrics.table(NODES, move || {
         let nodes = nodes();
         async move {
-            let all = join_all(nodes.iter().map(|node| node.status())).await;
+            let asked = nodes
+                .iter()
+                .map(|node| tokio::time::timeout(STATUS_WITHIN, node.status()));
+            let all = join_all(asked).await;
             NodeSample {
                 worst: all
                     .into_iter()
-                    .flatten()
+                    .filter_map(|status| status.ok()?.ok())
                     .min_by_key(|status| (status.poisoned.is_none(), status.free_bytes)),
                 has_failed_disk: nodes.iter().any(|node| node.disk_failure().is_some()),
             }

@@ -154,6 +154,7 @@ pub fn reserve(
 /// Runs a handler in a task of its own. A client that hangs up drops the future of its request, but
 /// its change is still committed. The task always reaches its line in the log.
 pub async fn to_its_end(handler: impl Future<Output = Response> + Send + 'static) -> Response {
+    let handler = api::workers::watched("request", handler);
     let handled = tokio::spawn(request_id::carry(handler).in_current_span()).await;
     handled.unwrap_or_else(|_| StatusCode::INTERNAL_SERVER_ERROR.into_response())
 }

@@ -18,6 +18,7 @@ static STREAMS: Mutex<BTreeMap<PathBuf, Vec<u8>>> = Mutex::new(BTreeMap::new());
 
 /// Returns the first 16 MiB of a file as it is now, or what a pipe gave at its first read.
 pub fn read(path: &Path) -> io::Result<Vec<u8>> {
+    api::workers::assert_may_block();
     if !is_stream(path) {
         return read_now(path);
     }

@@ -23,6 +23,7 @@ pub fn variable(name: &str) -> Option<String> {
 
 /// Reads a text file, without its byte order mark.
 pub fn read(path: &Path) -> io::Result<String> {
+    api::workers::assert_may_block();
     let mut bytes = Vec::new();
     fs::File::open(path)?
         .take(MAX_BYTES + 1)

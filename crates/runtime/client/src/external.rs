@@ -71,20 +71,23 @@ impl ExternalClient {
 
     fn transport(&self, endpoint: &Endpoint) -> io::Result<Transport> {
         let key = (endpoint.address(), endpoint.is_tls);
-        let mut transports = self.transports.lock();
-        if let Some(known) = transports.get(&key) {
+        if let Some(known) = self.transports.lock().get(&key) {
             return Ok(known.clone());
         }
-        if transports.len() >= MAX_ADDRESSES {
-            transports.clear();
-        }
 
-        let connector = Arc::new(ExternalConnector::to(endpoint, self.ca.as_deref())?);
+        // This reads the files of the certificate authorities.
+        let connector =
+            api::workers::blocking(|| ExternalConnector::to(endpoint, self.ca.as_deref()));
+        let connector = Arc::new(connector?);
         let pool = PoolSettings {
             idle_timeout: IDLE,
             ..PoolSettings::default()
         };
         let transport = Transport::with_pool(connector, pool);
+        let mut transports = self.transports.lock();
+        if transports.len() >= MAX_ADDRESSES {
+            transports.clear();
+        }
         Ok(transports.entry(key).or_insert(transport).clone())
     }
 

@@ -172,10 +172,12 @@ impl AuditLog {
             serde_json::to_writer(&mut lines, &Line::of(entry)?)?;
             lines.push(b'\n');
         }
-        let mut state = self.state.lock();
-        let written = self.file.write_at(&lines, state.end);
+        // Only one thread applies entries. Scrapes take the lock, and must not wait for the write.
+        let end = self.state.lock().end;
+        let written = self.file.write_at(&lines, end);
         self.failure
             .noting_write(&format!("writing {}", self.path.display()), written)?;
+        let mut state = self.state.lock();
         state.end += lines.len() as u64;
         state.last = entries.last().map_or(state.last, |entry| entry.at.index);
         Ok(())

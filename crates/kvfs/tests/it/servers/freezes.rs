@@ -4,10 +4,10 @@ use std::process::Stdio;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
+use client::HttpRequest;
 use futures_util::future::join_all;
 use harness::{DEADLINE, Machine, Servers, scenario};
 use http::{Method, StatusCode};
-use client::HttpRequest;
 use needs::Need;
 use rustix::process::Signal;
 use tokio::net::UnixDatagram;
@@ -24,20 +24,20 @@ const LONG_FAULT: Duration = Duration::from_secs(120);
 fn scrapes_do_not_freeze_a_server_whose_data_directory_hangs() {
     scenario::run_isolated(&[Need::Fuse], async {
         let (servers, data_dir) = restarted_with(1).await?;
-        let machine = &servers[0];
-        ensure!(machine.metrics().await?.contains("\nkvfs_coord_log_bytes "));
-        // The token is in the directory that is going to hang.
-        let token = format!("Bearer {}", machine.admin_token()?);
-        let scrape = HttpRequest::new(Method::GET, "/metrics").header("authorization", token);
-        let http = harness::http();
+        scrape_during_stall(&servers[0], &data_dir).await
+    });
+}
 
-        data_dir.stall()?;
-        for _ in 0..3 {
-            // A scrape may wait for rows that are not in memory.
-            let scrapes = join_all((0..8).map(|_| http.send(&machine.address, &scrape)));
-            timeout(Duration::from_secs(2), scrapes).await.ok();
-        }
-        until_alive(machine).await
+#[test]
+fn scrapes_do_not_freeze_a_server_whose_change_log_hangs() {
+    scenario::run_isolated(&[Need::Fuse], async {
+        demos::net::create_bridge()?;
+        let mut servers = Servers::new(1, 1)?;
+        let path = servers.home.path().join("changes");
+        let mount = StallingDir::mount(&path).await?;
+        servers.set("KVFS_WAL_PATH", &path.join("log").to_string_lossy());
+        servers.start().await?;
+        scrape_during_stall(&servers[0], &mount).await
     });
 }
 
@@ -162,6 +162,23 @@ pub async fn until_alive(machine: &Machine) -> Result<()> {
         Ok(())
     };
     machine.eventually("/healthz responds", probe).await
+}
+
+async fn scrape_during_stall(machine: &Machine, mount: &StallingDir) -> Result<()> {
+    ensure!(machine.metrics().await?.contains("\nkvfs_coord_log_bytes "));
+    // The token may be in the directory that is going to hang.
+    let token = format!("Bearer {}", machine.admin_token()?);
+    let scrape = HttpRequest::new(Method::GET, "/metrics").header("authorization", token);
+    let http = harness::http();
+
+    mount.stall()?;
+    machine.until_unready("/readyz", "").await?;
+    for _ in 0..3 {
+        // A scrape may wait for rows that are not in memory.
+        let scrapes = join_all((0..8).map(|_| http.send(&machine.address, &scrape)));
+        timeout(Duration::from_secs(2), scrapes).await.ok();
+    }
+    until_alive(machine).await
 }
 
 /// Returns a server with `objects` whose rows are not in memory, and its data directory.

@@ -34,7 +34,7 @@ thread_local! {
     static ACTIVITY: OnceCell<Arc<Mutex<Activity>>> = const { OnceCell::new() };
 }
 
-/// What one thread is doing.
+/// The current work of one thread.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Activity {
     /// Differs between all threads that this process ever had.
@@ -45,7 +45,7 @@ pub struct Activity {
     pub task: Option<&'static str>,
     /// Rises with each poll, and with each sign of [`progress`].
     pub steps: u64,
-    /// Whether it is in [`blocking`].
+    /// Whether the thread is in [`blocking`].
     pub waits_for_disk: bool,
 }
 
@@ -63,7 +63,7 @@ pub async fn admit() {
     while BLOCKED.load(Ordering::Relaxed) >= MAX_ADMITTED {
         UNBLOCKED.notified().await;
         if BLOCKED.load(Ordering::Relaxed) < MAX_ADMITTED {
-            // This request may not block at all, and would then wake nobody.
+            // This request may not block at all, and would then wake no other.
             return UNBLOCKED.notify_one();
         }
     }

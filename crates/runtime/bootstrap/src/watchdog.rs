@@ -96,7 +96,7 @@ pub fn exit() -> ! {
     std::process::exit(api::poison::abrupt_exit_code().into())
 }
 
-/// How long each thread, and the whole runtime, has made no step.
+/// The time since the last step of each thread, and of the whole runtime.
 #[derive(Default)]
 struct Delays {
     threads: BTreeMap<usize, Delay>,
@@ -186,7 +186,7 @@ impl Delay {
     }
 }
 
-/// What the kernel says about a thread.
+/// The state of a thread in the kernel's scheduler.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum ThreadState {
     /// For example, it waits for a lock.

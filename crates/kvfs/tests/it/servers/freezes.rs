@@ -4,6 +4,8 @@ use std::process::Stdio;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
+use api::Disk;
+use bootstrap::RealDisk;
 use client::HttpRequest;
 use futures_util::future::join_all;
 use harness::{DEADLINE, Machine, Servers, scenario};
@@ -44,16 +46,19 @@ fn scrapes_do_not_freeze_a_server_whose_change_log_hangs() {
 #[test]
 fn cold_lookups_do_not_take_all_threads() {
     scenario::run_isolated(&[Need::Fuse], async {
-        let (servers, data_dir) = restarted_with(200).await?;
+        let (servers, data_dir) = restarted_with(900).await?;
         let s3 = servers[0].s3();
-        // The gateway must know the key before it can look for objects.
-        check(&servers[0], 0..1).await?;
+        // These rows push the others out of the table cache.
+        check(&servers[0], 200..900).await?;
+        RealDisk.drop_cache(&servers[0].data_dir().join("meta/tables.redb"))?;
 
         data_dir.stall()?;
-        let gets = join_all((0..900).map(|nth| get(&s3, nth % 200)));
+        let gets = join_all((0..900).map(|nth| get(&s3, 100 + nth % 100)));
         // They may fail or wait. Only what they do to the server matters.
         timeout(Duration::from_secs(5), gets).await.ok();
         until_alive(&servers[0]).await?;
+        let threads = std::fs::read_dir(format!("/proc/{}/task", servers[0].running()?.id()))?;
+        harness::report::number("threads", threads.count());
 
         data_dir.resume()?;
         check(&servers[0], 0..200).await
@@ -181,13 +186,14 @@ async fn scrape_during_stall(machine: &Machine, mount: &StallingDir) -> Result<(
     until_alive(machine).await
 }
 
-/// Returns a server with `objects` whose rows are not in memory, and its data directory.
+/// Returns a server with `objects` and a small table cache, and its data directory.
 async fn restarted_with(objects: usize) -> Result<(Servers, StallingDir)> {
     demos::net::create_bridge()?;
     let mut servers = Servers::started(1, 1).await?;
     put(&servers[0], 0..objects).await?;
     servers.stop().await?;
     let data_dir = StallingDir::mount(&servers[0].data_dir()).await?;
+    servers.set("KVFS_TABLE_CACHE_BYTES", "1MiB");
     servers.start().await?;
     Ok((servers, data_dir))
 }

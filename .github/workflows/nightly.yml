@@ -10,6 +10,10 @@ env:
   CARGO_INCREMENTAL: "0"
 jobs:
   soak:
+    strategy:
+      fail-fast: false
+      matrix:
+        part: [no-soak, shard=1/6, shard=2/6, shard=3/6, shard=4/6, shard=5/6, shard=6/6]
     runs-on: ubuntu-24.04
     # As in ci.yml, the tests need root on Debian and the right to mount.
     container:
@@ -22,13 +26,17 @@ jobs:
           fetch-depth: 0
           persist-credentials: false
       - uses: ./.github/actions/setup
+        timeout-minutes: 10
       # Both are outside of the checkout, where tidy would check their files.
       - name: Fetch ceph/s3-tests
+        timeout-minutes: 5
         run: |
           git clone https://github.com/ceph/s3-tests "$RUNNER_TEMP/s3-tests"
           git -C "$RUNNER_TEMP/s3-tests" checkout --detach 8f0ae7b
           echo "S3_TESTS=$RUNNER_TEMP/s3-tests" >> "$GITHUB_ENV"
       - name: Build the previous releases
+        if: matrix.part != 'no-soak'
+        timeout-minutes: 60
         run: |
           for pair in KVFS_OLD_BIN=9fb3279 KVFS_LAST_RELEASE_BIN=1db3519; do
             commit="${pair#*=}"
@@ -41,9 +49,9 @@ jobs:
               echo "${pair%=*}=$PWD/kvfs" >> "$GITHUB_ENV"
             )
           done
-      # Some soak tests need programs that Debian lacks, such as MinIO and OpenTofu. Without `CI`,
-      # they are listed as skipped.
-      - run: env -u CI cargo xtask nightly
+      # The step ends before the six hours of its job, so an overrun is reported as a failure.
+      - run: cargo xtask nightly --${{ matrix.part }}
+        timeout-minutes: 270
   fuzz:
     runs-on: ubuntu-24.04
     timeout-minutes: 150

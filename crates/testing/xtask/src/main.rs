@@ -43,7 +43,8 @@ usage: cargo xtask COMMAND
   quick [--test simulator | --test it | --lib] FILTER
                         compile incrementally, and run the tests that match
   course                write ten functions of the core yourself; prints its own commands
-  nightly [FILTER…]     run the tests, rustdoc and the soak tests with a new seed
+  nightly [FILTER…]     run the tests, rustdoc and the soak tests with a new seed; --no-soak leaves
+                        the soak tests out, and --shard=K/N runs only one of N parts of them
   tidy                  check rules that the compiler does not: dependencies between crates, module
                         comments, leftovers, links
   lint                  check JavaScript, Python and shell scripts

@@ -1,7 +1,7 @@
 //! Installs the programs that some tests need. A test whose program stays missing is skipped.
 
 use std::io::{IsTerminal, Write};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use anyhow::Result;
@@ -9,11 +9,45 @@ use needs::{Need, PACKAGES};
 
 use crate::steps;
 
+/// The further packages of soak tests in Debian.
+const SOAK_PACKAGES: &[(Need, &str)] = &[
+    (Need::Program("faketime"), "faketime"),
+    (Need::Program("promtool"), "prometheus"),
+    (Need::Program("size"), "binutils"),
+    (Need::Program("qemu-x86_64"), "qemu-user"),
+    (Need::Program("docker-registry"), "docker-registry"),
+];
+
+/// Those that come from conda-forge.
+const SOAK_CONDA: &str = "etcd garage kubernetes-helm kubernetes-server minio-client minio-server \
+    opentofu seaweedfs traefik";
+
 /// As root on Debian, installs the missing programs. On a terminal, asks first.
 pub fn provide(root: &Path) -> Result<()> {
-    provide_compose(root)?;
+    // Debian 12 only has version 1, which reads volumes in another way.
+    if Need::Compose.missing().is_some() {
+        from_conda(root, needs::COMPOSE, "docker-compose>=2")?;
+    }
+    from_debian(root, PACKAGES)
+}
 
-    let missing = PACKAGES.iter().filter(|(need, _)| need.missing().is_some());
+/// Does the same for soak tests. Returns the variables by which they find the programs.
+pub fn provide_for_soak(root: &Path) -> Result<Vec<(&'static str, String)>> {
+    from_debian(root, SOAK_PACKAGES)?;
+    let programs = from_conda(root, "tools/soak", SOAK_CONDA)?;
+    let path = format!("{}:{}", std::env::var("PATH")?, programs.display());
+    let mut variables = vec![("PATH", path)];
+    for (name, program) in [("MINIO", "minio"), ("GARAGE", "garage"), ("WEED", "weed")] {
+        let program = programs.join(program);
+        if std::env::var_os(name).is_none() && program.exists() {
+            variables.push((name, program.display().to_string()));
+        }
+    }
+    Ok(variables)
+}
+
+fn from_debian(root: &Path, packages: &[(Need, &str)]) -> Result<()> {
+    let missing = packages.iter().filter(|(need, _)| need.missing().is_some());
     let packages: Vec<_> = missing.map(|(_, package)| *package).collect();
     let names = packages.join(" ");
     if packages.is_empty() {
@@ -38,20 +72,19 @@ fn may_install(names: &str) -> Result<bool> {
     Ok(matches!(&*response.trim().to_lowercase(), "y" | "yes"))
 }
 
-/// Installs Compose below the target directory, if micromamba is there. Debian 12 only has version
-/// 1, which reads volumes in another way.
-fn provide_compose(root: &Path) -> Result<()> {
-    let place = crate::steps::target(root)?.join(needs::COMPOSE);
-    if Need::Compose.missing().is_none() || !is_there(root, &["micromamba", "--version"]) {
-        return Ok(());
+/// Installs packages at `place` below the target directory, if micromamba is there. Returns the
+/// directory of their programs.
+fn from_conda(root: &Path, place: &str, packages: &str) -> Result<PathBuf> {
+    let place = steps::target(root)?.join(place);
+    if is_there(root, &["micromamba", "--version"]) {
+        let words = format!("create --yes --quiet --override-channels -c conda-forge {packages}");
+        let mut command = steps::command(root, "micromamba", &Vec::from_iter(words.split(' ')));
+        command.arg("--prefix").arg(&place);
+        if let Err(error) = steps::run(command) {
+            println!("   the installation failed, so tests may be skipped: {error:#}");
+        }
     }
-    let words = "create --yes --quiet --override-channels --channel conda-forge docker-compose>=2";
-    let mut command = steps::command(root, "micromamba", &Vec::from_iter(words.split(' ')));
-    command.arg("--prefix").arg(place);
-    if let Err(error) = steps::run(command) {
-        println!("   Compose was not installed, so its test may be skipped: {error:#}");
-    }
-    Ok(())
+    Ok(place.join("bin"))
 }
 
 fn install(root: &Path, packages: &[&str]) {

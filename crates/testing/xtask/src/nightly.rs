@@ -19,7 +19,7 @@ pub fn run(root: &Path, filters: &[&str]) -> Result<bool> {
         Err(_) => SystemTime::now().duration_since(UNIX_EPOCH)?.as_secs(),
     };
     println!("to repeat this run, set KVFS_SEED={seed}");
-    let variables = [
+    let mut variables = vec![
         ("KVFS_SEED", seed.to_string()),
         ("PROPTEST_RNG_SEED", seed.to_string()),
         (
@@ -30,13 +30,16 @@ pub fn run(root: &Path, filters: &[&str]) -> Result<bool> {
 
     let mut steps = Steps::default();
     steps.step("tools", || needs::provide(root).map(|()| Counts::default()));
-    if filters.is_empty() {
+    if matches!(filters, [] | ["--no-soak"]) {
         steps.step("tests", || test::tests(root, &variables));
         steps.step("rustdoc", || {
             rustdoc::check(root).map(|()| Counts::default())
         });
         course::soak::run(root, &[], &mut steps)?;
     }
-    soak::add_steps(root, filters, &variables, &mut steps)?;
+    if filters != ["--no-soak"] {
+        variables.extend(needs::provide_for_soak(root)?);
+        soak::add_steps(root, filters, &variables, &mut steps)?;
+    }
     Ok(steps.finish())
 }

@@ -13,6 +13,9 @@ use crate::skips;
 use crate::steps::{self, Steps, cargo};
 use crate::summary::Counts;
 
+/// The file with the names of the tests that may be skipped in CI.
+const SKIPS: &str = ".config/nightly-skips.txt";
+
 /// A test or a benchmark.
 #[derive(Default)]
 struct Case {
@@ -41,22 +44,34 @@ pub fn add_steps(
     let mut variables = variables.to_vec();
     let mut filters = Vec::new();
     let mut wants_list = false;
+    let mut shard = "1/1";
     for &word in words {
         match word {
             // This is the build of `cargo xtask test`, so nothing is compiled again.
             "--dev" => selection = "--all-targets",
             "--small" => variables.push((SMALL_SOAK, "1".into())),
             "--list" => wants_list = true,
+            _ if word.starts_with("--shard=") => shard = &word["--shard=".len()..],
             _ if word.starts_with('-') => bail!("unknown option {word}; see `cargo xtask help`"),
             _ => filters.push(word),
         }
     }
 
-    for case in select(build(root, selection)?, &filters)? {
+    let is_ci = std::env::var("CI").is_ok_and(|value| value == "true");
+    let skips = std::fs::read_to_string(root.join(SKIPS)).context(SKIPS)?;
+    for case in in_shard(select(build(root, selection)?, &filters)?, shard)? {
         if wants_list {
             println!("{}", case.name);
         } else {
-            steps.step(&case.name, || Ok(case.run(root, &variables)?.0));
+            steps.step(&case.name, || {
+                let (counts, _) = case.run(root, &variables)?;
+                let may_skip = !is_ci || skips.lines().any(|name| name == case.name);
+                ensure!(
+                    counts.skipped == 0 || may_skip,
+                    "skipped, but not listed in {SKIPS}"
+                );
+                Ok(counts)
+            });
         }
     }
     Ok(())
@@ -157,6 +172,19 @@ fn select(mut cases: Vec<Case>, filters: &[&str]) -> Result<Vec<Case>> {
     Ok(cases)
 }
 
+/// Returns the cases of a shard such as `2/8`.
+fn in_shard(mut cases: Vec<Case>, shard: &str) -> Result<Vec<Case>> {
+    let numbers: Result<Vec<usize>, _> = shard.split('/').map(str::parse).collect();
+    match numbers.as_deref() {
+        Ok(&[nth, count]) if (1..=count).contains(&nth) => {
+            // Cargo lists the programs in the order in which they were built.
+            cases.sort_by(|a, b| a.name.cmp(&b.name));
+            Ok(cases.into_iter().skip(nth - 1).step_by(count).collect())
+        }
+        _ => bail!("invalid shard {shard}: expected K/N with 1 ≤ K ≤ N"),
+    }
+}
+
 impl Case {
     /// Runs the case, and returns its result and its output.
     fn run(&self, root: &Path, variables: &[(&str, String)]) -> Result<(Counts, String)> {
@@ -194,6 +222,24 @@ mod tests {
     fn soak_test_replaces_its_test() {
         assert_eq!(selected(&["a::"]).unwrap(), ["a::x_soak", "a::y"]);
         assert_eq!(selected(&[]).unwrap().len(), 3);
+    }
+
+    #[test]
+    fn shards_have_each_case_once_in_any_order_of_the_build() -> Result<()> {
+        let names = |built: &str, shard| {
+            let cases = built.chars().map(|name| Case {
+                name: name.into(),
+                ..Case::default()
+            });
+            let cases = in_shard(cases.collect(), shard)?.into_iter();
+            anyhow::Ok(String::from_iter(cases.map(|case| case.name)))
+        };
+        assert_eq!(
+            [names("abcde", "1/2")?, names("deabc", "2/2")?],
+            ["ace", "bd"]
+        );
+        assert!(names("a", "0/2").is_err() && names("a", "3/2").is_err());
+        Ok(())
     }
 
     #[test]

@@ -116,9 +116,11 @@ async fn run(servers: &Servers, mounts: &[StallingDir], duration: Duration) -> R
             mount => stall(&servers[victim], &mounts[2 * victim + mount]).await?,
         }
         rounds += 1;
+        requests.hold_labels(true);
         for (nth, machine) in servers.iter().enumerate() {
             until_progress(machine, rounds * servers.len() + nth).await?;
         }
+        requests.hold_labels(false);
         load.go_on(10).await?;
     }
 

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
@@ -23,6 +24,7 @@ const PAUSE: Duration = Duration::from_millis(100);
 #[derive(Default)]
 pub struct Requests {
     loops: JoinSet<()>,
+    are_labels_held: Arc<AtomicBool>,
     outcomes: Arc<Mutex<BTreeMap<String, Outcomes>>>,
 }
 
@@ -71,11 +73,22 @@ impl Requests {
         Ok(requests)
     }
 
+    /// Stops or resumes the changes of labels. Each one restarts the placement scan, for which a
+    /// run of the repairs waits.
+    pub fn hold_labels(&self, are_held: bool) {
+        self.are_labels_held.store(are_held, Ordering::Relaxed);
+    }
+
     /// Waits until each kind of request has reached its handler, and ends the loops.
     pub async fn finish(self) -> Result<()> {
         harness::eventually("each request was served", || async {
             let all = self.outcomes.lock();
             let missing = Vec::from_iter(all.iter().filter(|(_, found)| found.served == 0));
+            self.hold_labels(
+                !missing
+                    .iter()
+                    .any(|(name, _)| name.contains(LABEL_NODE.route.path)),
+            );
             ensure!(missing.is_empty(), "{missing:#?}");
             let total: u64 = all.values().map(|found| found.served).sum();
             number("other requests", format!("{total} of {} kinds", all.len()));
@@ -95,10 +108,13 @@ impl Requests {
         }
         let address = machine.address.clone();
         let outcomes = self.outcomes.clone();
+        let are_labels_held = self.are_labels_held.clone();
         self.loops.spawn(async move {
             let http = harness::http();
             for (name, request) in authorized.iter().cycle() {
-                if let Ok(reply) = http.send(&address, request).await {
+                let is_held =
+                    name.contains(LABEL_NODE.route.path) && are_labels_held.load(Ordering::Relaxed);
+                if !is_held && let Ok(reply) = http.send(&address, request).await {
                     let mut all = outcomes.lock();
                     let found = all.entry(name.clone()).or_default();
                     // Some routes look for things that this store lacks.

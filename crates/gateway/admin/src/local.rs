@@ -84,7 +84,10 @@ impl Local {
             Topic::Setup => json!(Setup {
                 urls: self.urls.clone(),
                 ignored: self.ignored.clone(),
-                certificate_expires_s: self.tls.as_ref().and_then(|tls| tls.expires_s()),
+                certificate_expires_s: self
+                    .tls
+                    .as_ref()
+                    .and_then(|tls| api::workers::blocking(|| tls.expires_s())),
             }),
         }
     }

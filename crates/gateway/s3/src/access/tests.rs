@@ -1,5 +1,8 @@
 //! Tests of decisions for users, roles and tokens, and of the surveys that summarize them.
 
+mod aws_rules;
+mod own_rules;
+
 use std::sync::Arc;
 
 use api::summary::Reach;

@@ -6,18 +6,23 @@
 
 use std::path::Path;
 
-use anyhow::Result;
+use anyhow::{Result, ensure};
 
-use crate::steps;
+use crate::{steps, summary};
 
-/// Passes `words` to `cargo test`. Returns whether it succeeded.
+/// Passes `words` to `cargo test`. Returns whether it succeeded. Fails if no test has run.
 pub fn run(root: &Path, words: &[&str]) -> Result<bool> {
-    let status = steps::cargo(root, &[&["test"], words].concat())
+    let mut command = steps::cargo(root, &[&["test"], words].concat());
+    command
         .env(
             "RUSTC_WORKSPACE_WRAPPER",
             root.join(".config/quick-rustc.sh"),
         )
-        .env("QUICK_CACHE", steps::target(root)?.join("quick"))
-        .status()?;
-    Ok(status.success())
+        .env("QUICK_CACHE", steps::target(root)?.join("quick"));
+    let (output, success) = steps::run_and_keep(command)?;
+
+    // With `--no-run` or `--list`, there are no counts.
+    let is_empty = summary::libtest(&output).is_some_and(|counts| counts.passed == 0);
+    ensure!(!(success && is_empty), "no test has run: check the filter");
+    Ok(success)
 }

@@ -95,13 +95,19 @@ impl Lineage {
             .copied()
     }
 
-    /// Returns the step for a server that waits for the operator.
-    pub fn choice(&self) -> Option<Step> {
+    /// Returns the step for a server that waits for the operator. Both sides print it, so it names
+    /// the servers that have `stopped`, and those of the `recovered` store.
+    pub fn choice(&self, stopped: &[String], recovered: &[String]) -> Option<Step> {
         let rival = self.rival.filter(|_| self.needs_choice)?;
+        let stopped = stopped.join(", ");
+        let recovered = match recovered {
+            [] => "another server".into(),
+            names => names.join(", "),
+        };
         Some(Step::by_hand(format!(
-            "to keep this history and ignore the recovered store, as after a drill, run `kvfs \
-             cluster choose {}`. To join the recovered store and give up what it lacks, run `kvfs \
-             cluster choose {rival}`",
+            "to keep the original store on {stopped} and ignore the recovered one, as after a \
+             drill, run `kvfs cluster choose {}`. To keep the recovered store on {recovered} and \
+             give up what it lacks, run `kvfs cluster choose {rival}`",
             self.generation
         )))
     }

@@ -211,7 +211,7 @@ pub fn choose(state: &State, generation: u64) -> Result<bool> {
 }
 
 /// Returns the warning about a server of another generation. `None` while it is about to join.
-pub fn warning(own: &Lineage, address: &str, other: &Gossip) -> Option<Warning> {
+pub fn warning(state: &State, own: &Lineage, address: &str, other: &Gossip) -> Option<Warning> {
     let server = format!("the server {} at {address}", other.profile.name);
     let other = Lineage::of(other);
     let (problem, step) = if own.refused.contains(&other.generation) {
@@ -234,10 +234,26 @@ pub fn warning(own: &Lineage, address: &str, other: &Gossip) -> Option<Warning> 
     } else {
         (
             format!("{server} has stopped, and may have changes that the recovery lacks"),
-            other.choice()?,
+            choice(state, &other)?,
         )
     };
     Some(Warning::new(WarningCode::ServerConflict, address, problem).then(step))
+}
+
+/// Returns the step for a server with the lineage `stopped`, if it waits for the operator.
+pub fn choice(state: &State, stopped: &Lineage) -> Option<Step> {
+    let rival = stopped.rival?;
+    let mut servers = vec![state.gossiper.message()];
+    servers.extend(state.responses.get().into_values().flatten());
+    servers.extend(relatives(state).into_iter().map(|(_, other)| other));
+    let names_in = |generation| {
+        let members = servers
+            .iter()
+            .filter(|server| Lineage::of(server).generation == generation);
+        let names: BTreeSet<_> = members.map(|server| server.profile.name.clone()).collect();
+        Vec::from_iter(names)
+    };
+    stopped.choice(&names_in(stopped.generation), &names_in(rival))
 }
 
 /// Continues [`judge`] on a server that has stopped for the generation of the `later` servers.

@@ -2,7 +2,8 @@
 //!
 //! A *slot* is the number of a disk in its server. The disk has a label with it too. So disks can
 //! change their paths, and a server that has lost its data directory still finds out who it was. A
-//! known path without a label keeps its slot: its disk is new, or not mounted.
+//! known path without a label keeps its slot: its disk is new, or not mounted. If that slot has
+//! moved, as device letters do behind a dead disk, the path gets the slot that has lost its place.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::ErrorKind;
@@ -40,12 +41,15 @@ pub struct Layout {
     /// The last addresses of the other servers.
     pub servers: BTreeMap<String, String>,
     pub disks: Vec<Disk>,
-    /// Directories that seemed to lack their disks when this file was lost. They stay unused.
+    /// Directories without a slot that seem to lack their disks. They stay unused.
     pub unmounted: BTreeSet<PathBuf>,
     pub generations: Generations,
     /// The disks whose slots are unknown, because this start cannot read them.
     #[serde(skip)]
     pub unreadable: BTreeSet<PathBuf>,
+    /// The disks that this start leaves out, each with the path of the one that has its slot now.
+    #[serde(skip)]
+    pub replaced: BTreeMap<PathBuf, PathBuf>,
 }
 
 /// The decisions about later generations of the store; see `membership::generations`.
@@ -75,6 +79,10 @@ pub struct Disk {
     /// Whether its path was a mount point when the disk was last seen there.
     #[serde(default)]
     pub is_mounted: bool,
+    /// The incarnation that the cluster has last accepted in this slot.
+    pub incarnation: Option<String>,
+    /// The weight that its size has last given it. Any other one is that of an operator.
+    pub weight: Option<u32>,
     /// Whether this start uses it.
     #[serde(skip)]
     pub is_used: bool,
@@ -92,6 +100,10 @@ impl Disk {
         self.path
             .as_ref()
             .map_or_else(own, |path| path.join(NODE_DIR))
+    }
+
+    fn is_at(&self, path: &Path) -> bool {
+        self.path.as_deref() == Some(path)
     }
 }
 
@@ -214,8 +226,14 @@ impl Layout {
             && labelled.all(|disk| !disk.is_on_system_disk);
         let unmounted = std::mem::take(&mut self.unmounted);
 
+        let before = self.disks.clone();
+        self.replaced = self.find_replaced(found, &paths);
+
         let mut unlabelled = Vec::new();
         for path in paths {
+            if self.replaced.contains_key(&path) {
+                continue;
+            }
             let Some((name, slot)) = found[&path].label.clone() else {
                 unlabelled.push(path);
                 continue;
@@ -241,14 +259,20 @@ impl Layout {
             self.slot(slot, Some(path), true);
         }
         for path in unlabelled {
+            let former = before.iter().find(|disk| disk.is_at(&path));
+            if let Some(former) = former {
+                self.follow_shift(former, &path);
+            }
             let known = self
                 .disks
                 .iter()
-                .find(|disk| !disk.is_used && disk.path.as_ref() == Some(&path));
+                .find(|disk| !disk.is_used && disk.is_at(&path));
             let disk = &found[&path];
             let is_bare = disk.is_on_system_disk
                 && disk.disk_labels.is_none()
                 && !settings.allows_shared_disk;
+            let had_disk = former.is_some() || unmounted.contains(&path);
+            let is_gone = disk.file_system.is_none();
             match (known, disk.fault) {
                 (Some(known), fault) if known.is_registered || fault.is_none() => {
                     self.slot(known.slot, Some(path), false)
@@ -263,7 +287,7 @@ impl Layout {
                     );
                     self.unreadable.insert(path);
                 }
-                _ if is_bare && (expects_mounts || unmounted.contains(&path)) => {
+                _ if (is_bare && (expects_mounts || had_disk)) || (is_gone && had_disk) => {
                     self.unmounted.insert(path);
                 }
                 _ => {
@@ -273,6 +297,53 @@ impl Layout {
             }
         }
         Ok(())
+    }
+
+    /// Returns the disks whose labels a newer one has too, each with the path of that one.
+    fn find_replaced(&self, found: &Inspections, paths: &[PathBuf]) -> BTreeMap<PathBuf, PathBuf> {
+        let stamp = |path: &PathBuf| Some(found[path].disk_labels.as_ref()?.stamp);
+        let newer = |path: &PathBuf| {
+            let own = &found[path];
+            let (_, slot) = own.label.as_ref()?;
+            let known = self.disks.iter().find(|disk| disk.slot == *slot);
+            let accepted = known.and_then(|disk| disk.incarnation.clone());
+            let rank = |other: &&PathBuf| {
+                let stamp = stamp(other);
+                (
+                    stamp.is_some_and(|stamp| Some(stamp.incarnation.to_string()) == accepted),
+                    stamp.map(|stamp| (stamp.generation, stamp.witness)),
+                    known.is_some_and(|disk| disk.is_at(other)),
+                )
+            };
+            let rivals = paths
+                .iter()
+                .filter(|other| found[*other].label == own.label);
+            let newest = rivals.max_by_key(rank)?;
+            // Two paths of one directory are a wrong start, and so is a disk of another store.
+            let is_same =
+                found[newest].file_system == own.file_system && stamp(newest) == stamp(path);
+            let stamps = stamp(newest).zip(stamp(path));
+            let is_foreign = stamps.is_some_and(|(one, other)| one.cluster_id != other.cluster_id);
+            (!is_same && !is_foreign).then(|| (path.clone(), newest.clone()))
+        };
+        paths.iter().filter_map(newer).collect()
+    }
+
+    /// Gives `path` to a slot whose own path another disk has taken, if `former` has left it.
+    fn follow_shift(&mut self, former: &Disk, path: &Path) {
+        if self.disks.iter().any(|disk| disk.is_at(path)) {
+            return;
+        }
+        let is_displaced = |disk: &Disk| {
+            !disk.is_used
+                && disk.path.is_some()
+                && disk.is_registered
+                && self.used().any(|other| other.path == disk.path)
+        };
+        if let Some(nth) = self.disks.iter().position(is_displaced) {
+            self.disks[nth].path = Some(path.into());
+            self.disks[nth].is_mounted = former.is_mounted;
+        }
     }
 
     /// Returns the slot for a new disk, unless it cannot be used.
@@ -310,6 +381,8 @@ impl Layout {
                 path,
                 is_registered,
                 is_mounted: false,
+                incarnation: None,
+                weight: None,
                 is_used: true,
             }),
         }

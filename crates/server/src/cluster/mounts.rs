@@ -4,6 +4,7 @@ use std::path::{Path, PathBuf};
 
 use api::chunk_store::NodeIdentity;
 use api::endpoints::responses::{DiskCondition, Mount};
+use api::warning::{Step, Warning, WarningCode};
 use domain::capacity;
 use membership::names;
 
@@ -63,6 +64,24 @@ pub fn current(state: &State) -> Vec<Mount> {
         }
     }
     mounts
+}
+
+/// Warns of the disks that this start has left out, because others have replaced them.
+pub fn warnings(state: &State) -> Vec<Warning> {
+    let name = &state.name;
+    let warning = |(path, current): (&PathBuf, &PathBuf)| {
+        let path = path.display();
+        let problem = format!(
+            "{name}:{path} has the disk that {} has replaced, and is not used",
+            current.display()
+        );
+        let step = Step::by_hand(format!(
+            "keep it while any object is unreadable. To use it as a new disk, erase {path}, and \
+             restart {name}"
+        ));
+        Warning::new(WarningCode::DiskUnused, name, problem).then(step)
+    };
+    state.layout.lock().replaced.iter().map(warning).collect()
 }
 
 /// Returns the stamp of a disk, which need not be open.

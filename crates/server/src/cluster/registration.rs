@@ -11,15 +11,15 @@ use api::endpoints::{ADD_NODE, LABEL_NODE, MOVE_NODE, REMOVE_NODE, STATUS};
 use api::sync::watch;
 use client::HttpAdmin;
 use domain::registry::{NodeLabels, NodeState};
-use domain::view::{ClusterView, Health};
+use domain::view::{ClusterView, Health, NodeView};
 use membership::gossip;
 use membership::names;
 use membership::secret::fingerprint;
 use tokio::time::Instant;
 
-use super::layout::Disk;
+use super::layout::{Disk, Layout};
 use super::state::State;
-use super::{disk_labels, inspection, mounts};
+use super::{device_domains, disk_labels, inspection, mounts};
 use crate::data_dir::{DataDir, node_name};
 
 /// The failure domain of the nodes in the data directory of a single server. No server has this
@@ -42,6 +42,10 @@ impl State {
             .domain
             .clone()
             .or((!is_alone).then(|| layout.name.clone()));
+        let mut of_devices = BTreeMap::new();
+        if domain.is_none() && layout.used().any(|disk| !disk.is_registered) {
+            of_devices = device_domains::of_slots(self, &layout, &nodes).await;
+        }
         for disk in layout.used() {
             let (address, former) = (
                 names::of_disk(&layout.name, disk.slot),
@@ -51,7 +55,7 @@ impl State {
                 continue;
             }
             let labels = NodeLabels {
-                domain: domain.clone(),
+                domain: domain.clone().or(of_devices.remove(&disk.slot)),
                 weight: mounts::weight(self, &layout, disk).await,
                 class: None,
             };
@@ -112,6 +116,7 @@ impl State {
                 };
                 // A label of an operator stays. A view without other servers can be a moment old.
                 let is_own_label = ["", DATA_DIRECTORY].contains(&&*node.domain)
+                    || (node.domain.starts_with(device_domains::PREFIX) && !others.is_empty())
                     || (node.domain == name && alone_since.elapsed() > ALONE_FOR);
                 let usual = is_own_label.then(|| usual.to_string());
                 let domain = self
@@ -209,6 +214,9 @@ impl State {
                 {
                     weigh().await?;
                 }
+                if let Some(node) = node {
+                    self.follow_disk(&layout, disk, node).await?;
+                }
                 marked.insert(disk.slot, is_absent);
                 self.mark(disk, is_absent).await;
             }
@@ -234,6 +242,49 @@ impl State {
                         .await?;
                 }
             }
+        }
+        Ok(())
+    }
+
+    /// Records the incarnation and the size of a disk that is up. Its weight follows a new size,
+    /// unless an operator has set it.
+    async fn follow_disk(
+        &self,
+        layout: &Layout,
+        disk: &Disk,
+        node: &NodeView,
+    ) -> Result<(), AdminError> {
+        // The size of a ZFS dataset varies, and each new weight moves chunks.
+        let is_near = |one: u32, other: u32| one.abs_diff(other) <= one / 10;
+        let measured = mounts::weight(self, layout, disk).await;
+        let changed = measured.filter(|new| disk.weight.is_none_or(|old| !is_near(old, *new)));
+        if disk.weight.is_some_and(|old| is_near(old, node.weight)) {
+            let labels = NodeLabels {
+                weight: changed,
+                ..NodeLabels::default()
+            };
+            label(&self.leader.admin(), &node.addr, &labels).await?;
+        }
+
+        let incarnation = node.incarnation.map(|accepted| accepted.to_string());
+        if changed.is_none() && incarnation == disk.incarnation {
+            return Ok(());
+        }
+        let saved = self.change_layout(|layout| {
+            if let Some(known) = layout
+                .disks
+                .iter_mut()
+                .find(|known| known.slot == disk.slot)
+            {
+                known.weight = changed.or(known.weight);
+                known.incarnation = incarnation;
+            }
+        });
+        if let Err(error) = saved {
+            tracing::warn!(
+                slot = disk.slot,
+                "the size of a disk was not saved: {error:#}"
+            );
         }
         Ok(())
     }

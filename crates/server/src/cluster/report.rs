@@ -92,14 +92,13 @@ pub fn refresh(state: &State) {
     let nodes = node_addresses(state);
     let timed_out = state.address_book.timed_out();
     generation::refresh(state);
-    let remedy = state
-        .gossiper
-        .lineage()
-        .choice()
-        .or_else(|| master_keys::remedy(state));
+    let remedy =
+        generation::choice(state, &state.gossiper.lineage()).or_else(|| master_keys::remedy(state));
 
     // This may wait for the disk, so it comes before the lock.
-    let lost_changes = rollback::warnings(state).collect();
+    let of_disks = rollback::warnings(state)
+        .chain(mounts::warnings(state))
+        .collect();
 
     let mut report = state.gossiper.report.lock();
     report.log = group.map(|group| {
@@ -165,7 +164,7 @@ pub fn refresh(state: &State) {
             .map(String::from)
             .collect();
     }
-    report.notices = own_notices(state, !report.expects.is_empty(), lost_changes);
+    report.notices = own_notices(state, !report.expects.is_empty(), of_disks);
 }
 
 /// Returns the registered disks: from the view, or without a leader from this server's tables.
@@ -252,7 +251,7 @@ fn save_peers(state: &State) -> Result<()> {
     })
 }
 
-fn own_notices(state: &State, has_peers: bool, lost_changes: Vec<Warning>) -> Notices {
+fn own_notices(state: &State, has_peers: bool, of_disks: Vec<Warning>) -> Notices {
     let name = &state.name;
     let mut problems = state.warnings.lock().clone();
     if has_peers && state.settings.join.is_empty() {
@@ -273,7 +272,7 @@ fn own_notices(state: &State, has_peers: bool, lost_changes: Vec<Warning>) -> No
         warnings: problems
             .into_iter()
             .map(warning)
-            .chain(lost_changes)
+            .chain(of_disks)
             .chain(master_keys::warnings(state))
             .chain(state.growth_warnings.lock().clone())
             .chain(state.start_warnings.lock().clone())
@@ -306,7 +305,7 @@ pub fn all_notices(state: &State) -> Notices {
             format!("the machine at {address} is a clone of the server {name}, or has its name")
         } else {
             all.warnings
-                .extend(generation::warning(&lineage, &address, &other));
+                .extend(generation::warning(state, &lineage, &address, &other));
             continue;
         };
         let step = Step::by_hand(format!("stop the server at {address}"));

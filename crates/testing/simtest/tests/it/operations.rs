@@ -10,6 +10,7 @@ mod generations;
 mod gray_disks;
 mod links;
 mod master_keys;
+mod moved_disks;
 mod redundancy;
 mod repairs;
 mod rewrites;

@@ -222,7 +222,10 @@ async fn sole_voter_goes_on() -> (Site, Vec<String>) {
     put(&site, 1, 20..21).await;
 
     site.cluster.network().mend();
-    until_printed(&site, 1, "kvfs cluster choose").await;
+    for side in [0, 1] {
+        until_printed(&site, side, "the original store on server1").await;
+        until_printed(&site, side, "the recovered store on server2").await;
+    }
     put(&site, 1, 21..22).await;
 
     // The old generation stays stopped without the new one, and after a restart.

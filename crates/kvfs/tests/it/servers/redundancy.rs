@@ -51,5 +51,11 @@ async fn native_put() -> Result<()> {
         .await?;
     let data = server.admin()?.fetch(&STATUS).await?.data;
     ensure!(data.stripes == 0 && data.unconverted == 0, "{data:?}");
+
+    for verb in ["cp", "put"] {
+        let output = server.run(&[verb, "large", "s3://data/again"]).await?;
+        let note = String::from_utf8_lossy(&output.stderr);
+        ensure!(note.contains("kvfs bucket rewrite data"), "{verb}: {note}");
+    }
     Ok(())
 }

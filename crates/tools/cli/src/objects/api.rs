@@ -1,8 +1,11 @@
 //! Chooses between S3 and the native API for the commands that have both.
 
 use anyhow::{Result, anyhow, ensure};
+use api::endpoints::requests::WhichBucket;
+use api::endpoints::{BUCKET_POLICY, STORE_REDUNDANCY};
 use bootstrap::text::variable;
 use client::Native;
+use domain::redundancy::COPIED_BYTES;
 use http::StatusCode;
 use transfer::TransferError;
 use transfer::files::Store;
@@ -60,6 +63,36 @@ pub(crate) fn check_native_flag(
 /// Says that a command has created a bucket on its way.
 pub(crate) fn note_new_bucket(bucket: &str) {
     eprintln!("created the bucket {bucket}");
+}
+
+/// Says if an upload with the native API has got copies, where S3 would have written stripes.
+pub(crate) async fn note_copies(
+    session: &Session<'_>,
+    store: &Store,
+    bucket: &str,
+    longest_bytes: u64,
+) {
+    // Without the permission to ask, there is no note.
+    let missed_scheme = async {
+        let admin = session.admin().ok()?;
+        let report = admin.fetch(&STORE_REDUNDANCY).await.ok()?;
+        let scheme = report.ec.filter(|_| !report.is_overridden)?;
+        let which = WhichBucket {
+            bucket: bucket.into(),
+        };
+        let policy = admin.query(&BUCKET_POLICY, &which).await.ok()?;
+        (policy == Default::default()).then_some(scheme)
+    };
+    if matches!(store, Store::Native(_))
+        && longest_bytes > COPIED_BYTES
+        && let Some(scheme) = missed_scheme.await
+    {
+        eprintln!(
+            "note: with a URL key, large objects are stored as copies, which take more space than \
+             the store's {scheme}. Upload with `kvfs sync`, or convert them with `kvfs bucket \
+             rewrite {bucket}`"
+        );
+    }
 }
 
 /// Explains the error of a HEAD, whose response has no room for a reason.

@@ -94,10 +94,11 @@ impl Copying {
         } = self;
         let begun = Instant::now();
         let mut new_bucket = None;
-        if let Some(bucket) = self
+        let written = self
             .bucket
-            .filter(|_| !options.is_dry_run && !plan.is_empty())
-            && store.provide_bucket(&bucket).await?
+            .filter(|_| !options.is_dry_run && !plan.is_empty());
+        if let Some(bucket) = &written
+            && store.provide_bucket(bucket).await?
         {
             new_bucket = Some(bucket);
         }
@@ -108,6 +109,7 @@ impl Copying {
             (true, false) => "moved",
             (true, true) => "would move",
         };
+        let longest = plan.sizes().max().unwrap_or(0);
         let surplus = plan.surplus_sizes().count() as u64;
         let progress = Progress::of_many(plan.sizes().count() as u64, plan.sizes().sum())
             .unless_json(session.output);
@@ -124,7 +126,10 @@ impl Copying {
         if let Some(bucket) = new_bucket
             && (report.copied > 0 || matches!(store, Store::S3(_)))
         {
-            api::note_new_bucket(&bucket);
+            api::note_new_bucket(bucket);
+        }
+        if let Some(bucket) = written.filter(|_| report.copied > 0 && report.failure.is_none()) {
+            api::note_copies(session, &store, &bucket, longest).await;
         }
         summary.report = report;
         session.show(&summary, |out, summary| show(out, &summary.report, verb))?;

@@ -16,7 +16,7 @@ use transfer::files::{SourceFile, Store, Uploader};
 use transfer::remote::Remote;
 
 use crate::errors::WrongUsage;
-use crate::objects::api::{check_native_flag, note_new_bucket, s3, store};
+use crate::objects::api::{check_native_flag, note_copies, note_new_bucket, s3, store};
 use crate::objects::attributes::Attributes;
 use crate::objects::copying::{Caution, show_kept};
 use crate::objects::files::{media_type, pieces};
@@ -128,9 +128,13 @@ impl Put {
             return show_kept(session, &sides);
         }
 
-        session.show(&stored?, |out, stored| {
-            let size = human(stored["size"].as_u64().unwrap_or(0));
-            write!(out, "stored {}: {size}", OneLine(&target))?;
+        let stored = stored?;
+        let size = stored["size"].as_u64().unwrap_or(0);
+        if self.ec.is_none() && self.chunk_mode.is_none() && self.write_quorum.is_none() {
+            note_copies(session, &store, &target.bucket, size).await;
+        }
+        session.show(&stored, |out, stored| {
+            write!(out, "stored {}: {}", OneLine(&target), human(size))?;
             match (stored["version"].as_u64(), stored["version_id"].as_str()) {
                 (Some(number), _) => writeln!(out, " as version {number}"),
                 (_, Some(id)) => writeln!(out, " as version {id}"),

@@ -88,7 +88,11 @@ fn denial_must_name_something_that_exists() {
 #[test]
 fn survey_shows_what_the_public_may_do() {
     let acl = Acl::private("owner");
-    let list = |operator: &str| json!({"Action": "s3:ListBucket", "Condition": {operator: {"s3:prefix": "in/*"}}});
+    let list = |operator: &str| {
+        json!({
+            "Action": "s3:ListBucket", "Condition": {operator: {"s3:prefix": "in/*"}},
+        })
+    };
     let outside =
         json!({"Action": "s3:GetObject", "Resource": null, "NotResource": "arn:aws:s3:::other/*"});
     for (fields, text, reach) in [

@@ -1,6 +1,7 @@
 //! The space of a store: how much more fits, and what its contents take.
 
 use domain::capacity::Layout;
+use domain::rewrite_space::Stored;
 use serde::{Deserialize, Serialize};
 
 /// The room for large objects in buckets without a redundancy of their own.
@@ -26,7 +27,7 @@ pub struct SpaceReport {
 }
 
 /// An estimate of what objects take on the disks, from a sample of the chunks and stripes.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 pub struct Footprint {
     /// Bytes of the chunks that are too short for stripes, each counted once.
@@ -41,6 +42,65 @@ pub struct Footprint {
     pub shared_bytes: u64,
     /// `false` for a store that is older than `auto`, until an operator sets its redundancy.
     pub has_store_redundancy: bool,
+    /// Bytes of the copies and shards that wait for their deletion.
+    #[serde(default)]
+    pub garbage_bytes: u64,
+    /// The data of objects, by how it is stored.
+    #[serde(default)]
+    pub kinds: Vec<StoredKind>,
+}
+
+/// The chunks or stripes that are stored alike.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
+pub struct StoredKind {
+    /// The scheme of their objects, such as `4+2`. The copies of a fallback have one too.
+    pub ec: Option<String>,
+    /// The copies of each chunk. Stripes have none.
+    pub copies: Option<u8>,
+    /// A limit for the length of each chunk. Long ones have none.
+    pub longest_bytes: Option<u64>,
+    /// Their data, each counted once.
+    pub bytes: u64,
+}
+
+/// The buckets of a rewrite.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
+pub struct WhichRewrite {
+    /// Only this bucket. The default is all of them.
+    pub bucket: Option<String>,
+}
+
+/// An estimate of a rewrite that would begin now.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
+pub struct RewritePlan {
+    /// How much less the objects would take on the disks.
+    pub gained_bytes: u64,
+    /// Bytes of objects for which the disks that are up lack room. 0 if the rewrite fits.
+    pub lacking_bytes: u64,
+    /// Up to ten unfinished uploads that would keep their stripes, as in `photos/cat.mp4 (4+2)`.
+    pub striped_uploads: Vec<String>,
+}
+
+impl StoredKind {
+    /// Converts it for an estimate.
+    pub fn parse(&self) -> Stored {
+        Stored {
+            scheme: self.ec.as_ref().and_then(|text| text.parse().ok()),
+            copies: self.copies,
+            longest_bytes: self.longest_bytes,
+            bytes: self.bytes,
+        }
+    }
+}
+
+impl WhichRewrite {
+    /// Returns whether a bucket is among them.
+    pub fn includes(&self, bucket: &str) -> bool {
+        self.bucket.as_ref().is_none_or(|only| only == bucket)
+    }
 }
 
 impl SpaceReport {

@@ -20,6 +20,7 @@ mod keys;
 mod local;
 mod named_keys;
 mod requests;
+mod rewrites;
 pub mod traffic;
 
 use std::sync::Arc;
@@ -43,6 +44,7 @@ pub fn router(context: Context, token: &Secret) -> (Vec<&'static str>, Router) {
         .serve(&endpoints::BUCKETS, buckets::list)
         .serve(&endpoints::SUMMARY, buckets::summary)
         .serve(&endpoints::DOCTOR, doctor::findings)
+        .serve(&endpoints::REWRITE_PLAN, rewrites::plan)
         .serve(&endpoints::RIGHTS, identities::buckets_of)
         .serve(&endpoints::ACCOUNTS, identities::list_accounts)
         .serve(&endpoints::REMOVE_ACCOUNT, identities::remove_account)

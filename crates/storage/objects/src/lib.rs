@@ -17,6 +17,7 @@ mod fallback;
 mod follow;
 mod full_buckets;
 mod get;
+mod growing;
 mod incoming;
 mod key_check;
 mod keys;
@@ -33,6 +34,7 @@ mod put_stripes;
 mod quotas;
 #[cfg(test)]
 mod read_faults;
+mod reserve;
 mod rewrite;
 mod service;
 mod source;

@@ -1,10 +1,10 @@
 //! Stores an object with erasure coding. Two stripes are in memory, or up to four of an S3 object
 //! while fast uploads have free memory.
 //!
-//! Memory for a whole stripe with its parity is reserved while its bytes arrive. The bytes are not
-//! copied, and stay in memory until the last shard is durable. While one stripe is encoded and
-//! written, the next one is received. A body of at most 64 KiB is stored as M + 1 copies instead,
-//! which can lose the same number of nodes.
+//! Memory is reserved while the bytes arrive, and a slow S3 upload may get
+//! [shorter stripes](crate::growing). The bytes stay in memory until the last shard is durable.
+//! While one stripe is encoded and written, the next one is received. A body of at most 64 KiB is
+//! stored as M + 1 copies instead, which can lose the same number of nodes.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use api::pages::Gathered;
 use api::sync::watch;
-use datapath::{Reservation, Spread, StripeWrite};
+use datapath::{KeepAlive, Spread, StripeWrite};
 use domain::cdc::Profile;
 use domain::chunking::{ChunkMode, MAX_CHUNK_BYTES};
 use domain::level::FALLBACK_LEVEL;
@@ -177,8 +177,8 @@ impl Objects {
 }
 
 impl Upload<'_> {
-    /// Receives a body in stripes of `scheme`. All have the same length except the last one. With
-    /// content-defined chunking, each stripe ends at a boundary.
+    /// Receives a body in stripes of `scheme`. With content-defined chunking, each stripe ends at a
+    /// boundary.
     pub async fn receive_stripes(
         &mut self,
         scheme: Scheme,
@@ -194,19 +194,15 @@ impl Upload<'_> {
         }
         while self.announced != Some(self.received) {
             let expected = self.left().min(shape.payload);
-            let room = scheme.last_shard(expected, shape.full_shard) * scheme.shards() as u64;
-            let mut room = self.room(room as usize).await?;
-            let next = body.next_run(expected as usize, &mut room);
-            let Some(payload) = self.until_received(next).await? else {
+            let stored = move |length: usize| {
+                scheme.last_shard(length as u64, shape.full_shard) as usize * scheme.shards()
+            };
+            let Some((payload, room)) = self.next_stripe(body, expected as usize, stored).await?
+            else {
                 break;
             };
             let id = self.known_id(payload.len(), body).await?;
             self.count_received(payload.len())?;
-            // The padding of the last shard and the parity follow the bytes.
-            let whole = scheme.last_shard(payload.len() as u64, shape.full_shard) as usize
-                * scheme.shards();
-            room.cover(whole).await;
-            let room = self.in_time(room.keep(whole)).await?;
             self.send_stripe(shape, payload, id, room)?;
             self.commit_extent_if_due().await?;
         }
@@ -224,7 +220,7 @@ impl Upload<'_> {
         }: Shape,
         payload: Gathered,
         id: Option<ChunkId>,
-        mut reservation: Reservation,
+        room: KeepAlive,
     ) -> Result<(), ObjectError> {
         let length = payload.len() as u64;
         let begins = self.received == length;
@@ -241,22 +237,18 @@ impl Upload<'_> {
                 }
                 _ => scheme.small_quorum(),
             };
-            self.replication = Replication {
-                copies: scheme.small_copies(),
-                quorum,
-            };
-            let bytes = payload.finish();
-            reservation.shrink_to(bytes.len());
-            return self.send_chunk(bytes, id, reservation);
+            self.replication = Replication::in_place_of(scheme, quorum);
+            return self.send_chunk(payload.finish(), id, room);
         }
 
         let shard_bytes = scheme.last_shard(length, full_shard) as u32;
-        let whole = shard_bytes as usize * scheme.shards();
-        reservation.shrink_to(whole);
         let class = self.class;
         let hold = self.new_floor()?;
-        let room = Arc::new(reservation);
-        let nodes = self.objects.inner.nodes.clone();
+        let nodes = if self.objects.uses_reserve {
+            self.objects.inner.nodes_with_reserve.clone()
+        } else {
+            self.objects.inner.nodes.clone()
+        };
         let late = self.late.sender();
         let fallback = self.fallback;
         self.spawn_write(async move {

@@ -29,6 +29,7 @@ use crate::full_buckets::FullBuckets;
 use crate::lease::{ChangeNumber, FloorGuard, LeaseKeeper};
 use crate::lookups::Lookups;
 use crate::memory::Memory;
+use crate::reserve::IntoReserve;
 use crate::unfinished::{MAX_UNFINISHED, Unfinished, abort_unfinished};
 
 /// Largest number of late responses and reports that wait.
@@ -115,11 +116,14 @@ impl Settings {
 #[derive(Clone)]
 pub struct Objects {
     pub(crate) inner: Arc<Inner>,
+    /// Whether the stripes that this clone writes may use the [reserve](crate::reserve).
+    pub(crate) uses_reserve: bool,
 }
 
 pub(crate) struct Inner {
     pub meta: Arc<dyn Metadata>,
     pub nodes: Nodes,
+    pub nodes_with_reserve: Nodes,
     pub memory: Memory,
     pub keeper: LeaseKeeper,
     pub lookups: Lookups,
@@ -172,6 +176,7 @@ impl Objects {
         background.spawn(essential("lease", async move {
             kept.keep(keeping_meta, holder).await
         }));
+        let nodes_with_reserve = Nodes::new(view.clone(), Arc::new(IntoReserve(connect.clone())));
         let nodes = Nodes::new(view.clone(), connect);
         background.spawn(essential(
             "reports on nodes",
@@ -183,6 +188,7 @@ impl Objects {
         let inner = Inner {
             meta,
             nodes,
+            nodes_with_reserve,
             memory,
             keeper,
             lookups,
@@ -203,6 +209,7 @@ impl Objects {
 
         Self {
             inner: Arc::new(inner),
+            uses_reserve: false,
         }
     }
 

@@ -1,19 +1,23 @@
 //! Estimates what small and large objects take on the disks.
-//!
-//! Ids are hashes, so the first records of a table are a random sample, and are on few pages.
+
+use std::cmp::Reverse;
 
 use api::endpoints::requests::Nothing;
-use api::space::Footprint;
+use api::space::{Footprint, StoredKind};
+use domain::record::{BodyKind, UnitRow};
 use domain::redundancy::COPIED_BYTES;
-use domain::stripe::Unit;
-use domain::{ClassId, StripeId};
-use meta::{Table, Tables, backups, query, totals};
+use domain::stripe::SMALL_BODY_BYTES;
+use meta::{backups, conversions, query, totals};
 
 use super::routing::Outcome;
+use crate::repair::sample;
 use crate::service::Coordinator;
 
 /// Records of each table. If a tenth of the chunks is large, the standard error is 5 %.
 const SAMPLE: usize = 4096;
+
+/// The copies of a backup in a store with enough disks.
+const BACKUP_COPIES: u8 = 3;
 
 pub(super) async fn estimate(
     coordinator: Coordinator,
@@ -21,21 +25,21 @@ pub(super) async fn estimate(
     _: Nothing,
 ) -> Outcome<Footprint> {
     let tables = coordinator.core.read().await?;
-    let first_stripe = Unit::Stripe(StripeId::from_bytes([0; 32]));
-    let stripes = query::unit_position((ClassId::default(), first_stripe));
     let mut found = Footprint::default();
-    for (table, after) in [(Table::Chunks, None), (Table::Stripes, Some(stripes))] {
-        let rows = query::unit_page(&tables, after.as_deref(), SAMPLE)?.rows;
-        let factor = tables.count(table)? as f64 / rows.len().max(1) as f64;
+    for (_, row, factor) in &sample::take(&tables, SAMPLE)? {
         let scaled = |bytes: u64| (bytes as f64 * factor) as u64;
-        for (_, row) in rows.iter().filter(|(_, row)| row.count > 0) {
-            if row.scheme.is_none() && row.data_bytes() <= COPIED_BYTES {
-                found.small_bytes += scaled(row.data_bytes());
-            } else {
-                found.large_bytes += scaled(row.data_bytes());
-            }
-            found.stored_bytes += scaled(u64::from(row.file_bytes) * u64::from(row.copies));
+        let stored = scaled(u64::from(row.file_bytes) * u64::from(row.copies));
+        if row.count == 0 {
+            found.garbage_bytes += stored;
+            continue;
         }
+        if row.scheme.is_none() && row.data_bytes() <= COPIED_BYTES {
+            found.small_bytes += scaled(row.data_bytes());
+        } else {
+            found.large_bytes += scaled(row.data_bytes());
+        }
+        found.stored_bytes += stored;
+        add(&mut found.kinds, row, scaled(row.data_bytes()));
     }
 
     let listed = backups::list(&tables)?;
@@ -43,8 +47,63 @@ pub(super) async fn estimate(
     if let Some(oldest) = listed.last() {
         found.backup_bytes += backups::log::bytes_after(&tables, &oldest.info)?;
     }
+
+    // The chunks of fallbacks and of backups look like all others.
+    if let Some(mark) = conversions::marks(&tables, None, 1)?.first()
+        && let Some(BodyKind::Stripes(scheme)) =
+            query::body(&tables, mark.body)?.map(|body| body.kind)
+    {
+        let bytes = conversions::unconverted(&tables)?.bytes;
+        found
+            .kinds
+            .sort_by_key(|kind| Reverse(kind.longest_bytes.unwrap_or(u64::MAX)));
+        subtract(&mut found.kinds, scheme.small_copies(), bytes);
+        found.kinds.push(StoredKind {
+            ec: Some(scheme.to_string()),
+            copies: Some(scheme.small_copies()),
+            longest_bytes: None,
+            bytes,
+        });
+    }
+    // Most pieces of the log are short.
+    found
+        .kinds
+        .sort_by_key(|kind| kind.longest_bytes.unwrap_or(u64::MAX));
+    subtract(&mut found.kinds, BACKUP_COPIES, found.backup_bytes);
+
     let totals = totals::totals(&tables)?;
     found.shared_bytes = totals.logical_bytes.saturating_sub(totals.unique_bytes);
     found.has_store_redundancy = query::store_redundancy(&tables)?.is_some();
     Ok(found)
+}
+
+/// Counts `bytes` that are stored like `row`.
+fn add(kinds: &mut Vec<StoredKind>, row: &UnitRow, bytes: u64) {
+    let ec = row.scheme.map(|scheme| scheme.to_string());
+    let copies = ec.is_none().then_some(row.copies);
+    let mut limits = [SMALL_BODY_BYTES, COPIED_BYTES].into_iter();
+    let longest_bytes = limits.find(|limit| ec.is_none() && row.data_bytes() <= *limit);
+    let is_alike = |kind: &&mut StoredKind| {
+        kind.ec == ec && kind.copies == copies && kind.longest_bytes == longest_bytes
+    };
+    match kinds.iter_mut().find(is_alike) {
+        Some(kind) => kind.bytes += bytes,
+        None => kinds.push(StoredKind {
+            ec,
+            copies,
+            longest_bytes,
+            bytes,
+        }),
+    }
+}
+
+/// Takes `bytes` from the first kinds of chunks with this number of copies.
+fn subtract(kinds: &mut [StoredKind], copies: u8, mut bytes: u64) {
+    for kind in kinds {
+        if kind.ec.is_none() && kind.copies == Some(copies) {
+            let part = bytes.min(kind.bytes);
+            kind.bytes -= part;
+            bytes -= part;
+        }
+    }
 }

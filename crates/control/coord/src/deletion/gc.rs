@@ -14,7 +14,7 @@ use std::sync::Arc;
 
 use api::MetaError;
 use meta::query::{self, TrashedBody};
-use meta::{Command, Reply, keys};
+use meta::{Command, Reply, Table, Tables, keys};
 use tokio::task::JoinSet;
 
 use crate::backups::{log_backups, node_backups};
@@ -72,7 +72,14 @@ async fn deletable_before(core: &Core, rewrites: &mut UnsavedRewrites) -> Result
 /// Collects all garbage of any age, and returns when it is deleted.
 pub(crate) async fn all(core: &Arc<Core>) -> Result<(), MetaError> {
     // Bodies that were removed before this call can be emptied once all floors have passed it.
-    pass_barrier(core).await?;
+    // That can put more into the trash: the uploads of a lease that has ended, and parts.
+    for _ in 0..2 {
+        pass_barrier(core).await?;
+        while empty_trash(core).await? {}
+        if core.read().await?.count(Table::Trash)? == 0 {
+            break;
+        }
+    }
     let mut until = END_OF_LOG;
     if !core.settings.node_backups.is_zero() {
         // Until the backup has a rewrite, a restore needs the old copies.

@@ -24,10 +24,12 @@ use crate::keys::{AccessKeyInfo, AccountInfo, AllKeys, NewAccessKey, Rotation, U
 use crate::kms::{KeyChange, KeyUsage, NamedKeys, WhichKeyVersion};
 use crate::meta_admin::{BackupHistory, HoldAudit, StateHash};
 use crate::recovery::{RecoveryRequest, RecoveryState};
-use crate::repair::{DataReport, GcReport, RepairChange, RepairPlan, RepairRun, WhatIf};
+use crate::repair::{
+    DataReport, DrainForecast, GcReport, Leaving, RepairChange, RepairPlan, RepairRun, WhatIf,
+};
 use crate::servers::{Check, LocalStatus, NewRedundancy, RedundancyReport, Without};
 use crate::sign_on::{Issuer, NewIssuer, WhichIssuer};
-use crate::space::Footprint;
+use crate::space::{Footprint, RewritePlan, WhichRewrite};
 use crate::summary::{BucketList, BucketPage, BucketSummary, WhichSummary};
 use crate::trace::{Explanation, Trace, TraceQuery, WhichRequest};
 use crate::traffic::{Scrape, TrafficReport};
@@ -176,6 +178,9 @@ endpoints! {
     PLAN_REPAIRS: POST "/v1/admin/repair/plan" (Nothing, Option<WhatIf>) -> RepairPlan,
         example: r#"{"drain": ["host:port"], "lose": [], "add": []}"#, timeout: LONG,
         needs: Operate;
+    /// Estimates whether the other nodes have room for a drain.
+    FORECAST_DRAIN: GET "/v1/admin/repair/forecast" (Leaving, Nothing) -> DrainForecast,
+        timeout: LONG, needs: Operate;
     /// Repairs chunks and stripes now.
     RUN_REPAIRS: POST "/v1/admin/repair/run" (Most, Nothing) -> RepairRun,
         timeout: LONG, needs: Operate;
@@ -210,6 +215,9 @@ endpoints! {
     /// Returns the progress of giving a bucket's existing objects the redundancy of its policy.
     REWRITE: GET "/v1/admin/bucket/rewrite" (WhichBucket, Nothing) -> RewriteReport,
         needs: Monitor;
+    /// Estimates what a rewrite would free, and whether it fits on the disks.
+    REWRITE_PLAN: GET "/v1/admin/rewrite-plan" (WhichRewrite, Nothing) -> RewritePlan,
+        by: Gateway, timeout: Duration::from_secs(60), needs: Monitor;
     /// Begins to give a bucket's existing objects the redundancy of its policy.
     START_REWRITE: POST "/v1/admin/bucket/rewrite" (WhichBucket, Nothing) -> RewriteReport,
         needs: Operate;

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use api::reads::BodyRedundancy;
 use api::{MetaError, Query};
 use datapath::{Spread, WriteError};
 use domain::LogPosition;
@@ -23,8 +24,8 @@ use crate::service::Objects;
 /// Attempts for one version.
 const ATTEMPTS: usize = 3;
 
-/// New stripes must be as safe as those of a put. No client waits, so slow disks get more time.
-const SPREAD: Spread = Spread::Required {
+/// A new body replaces a complete one. No client waits, so slow disks get more time.
+const SPREAD: Spread = Spread::Complete {
     within: Duration::from_secs(15),
 };
 
@@ -43,6 +44,8 @@ pub(super) struct Task<'a> {
     pub name: ObjectName,
     pub holder: Holder,
     pub policy: ResolvedPolicy,
+    /// Whether stripes that save space may use the reserve of the disks.
+    pub may_borrow: bool,
 }
 
 impl Task<'_> {
@@ -95,7 +98,14 @@ impl Task<'_> {
             let redundancy = || self.objects.query(Query::redundancy(part.body));
             let found = redundancy().await?.ok_or_else(unexpected)?;
             if !self.policy.is_met_by(&found) {
-                staged.push((index, self.stage(&version.reader, part).await?));
+                match self.stage(&version.reader, part, &found).await {
+                    // The parts that are done free the room for the next ones.
+                    Err(error @ ObjectError::Write(_)) if !staged.is_empty() => {
+                        self.swap(&mut of, staged).await?;
+                        return Err(error);
+                    }
+                    body => staged.push((index, body?)),
+                }
             } else if found.fewest_copies.is_some_and(|fewest| fewest > copies) {
                 self.lower(&of, (index, part.body), copies).await?;
                 has_changed |= redundancy().await? != Some(found);
@@ -103,13 +113,25 @@ impl Task<'_> {
 
             let is_last = usize::from(index) + 1 == bodies.len();
             if staged.len() == MAX_SWAPPED || is_last && !staged.is_empty() {
-                let (old, bodies) = (of.clone(), staged.clone());
-                of.body = body_of(self.step(RewriteStep::Swap { of: old, bodies }).await?)?;
-                staged.clear();
+                self.swap(&mut of, staged).await?;
                 has_changed = true;
             }
         }
         Ok(has_changed)
+    }
+
+    async fn swap(
+        &self,
+        of: &mut RewrittenVersion,
+        staged: &mut Vec<(u16, LogPosition)>,
+    ) -> Result<(), ObjectError> {
+        let swap = RewriteStep::Swap {
+            of: of.clone(),
+            bodies: staged.clone(),
+        };
+        of.body = body_of(self.step(swap).await?)?;
+        staged.clear();
+        Ok(())
     }
 
     /// Writes the stored bytes of a body again, and returns the new one.
@@ -117,6 +139,7 @@ impl Task<'_> {
         &self,
         reader: &ObjectReader,
         old: &PartRef,
+        found: &BodyRedundancy,
     ) -> Result<LogPosition, ObjectError> {
         let bytes = reader.read_stored(vec![old.clone()], 0..old.size).await?;
         let mut bytes = bytes.map_err(|error| error.to_string().into()).fuse();
@@ -144,10 +167,20 @@ impl Task<'_> {
             let (body, size) = (new.body.clone(), new.size);
             self.change(RewriteStep::Stage { body, size })
         };
-        let staged = self
-            .objects
-            .upload(request, Some(SPREAD), &mut bytes, Box::new(stage));
+        let mut objects = self.objects.clone();
+        objects.uses_reserve = self.may_borrow && self.saves_space(found);
+        let staged = objects.upload(request, Some(SPREAD), &mut bytes, Box::new(stage));
         body_of(staged.await?.0)
+    }
+
+    /// Returns whether the new stripes take less space than the old body.
+    fn saves_space(&self, old: &BodyRedundancy) -> bool {
+        let (files, data) = match old.schemes.first() {
+            Some(scheme) => (scheme.shards(), scheme.data()),
+            None => (usize::from(old.fewest_copies.unwrap_or(0)), 1),
+        };
+        let new = self.policy.scheme;
+        new.is_some_and(|new| new.shards() * data < files * new.data())
     }
 
     async fn lower(

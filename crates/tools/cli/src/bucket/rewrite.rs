@@ -7,7 +7,8 @@ use anyhow::{Result, bail, ensure};
 use api::AdminError;
 use api::bucket_policy::{RewriteReport, RewriteState};
 use api::endpoints::requests::WhichBucket;
-use api::endpoints::{REWRITE, START_REWRITE, STOP_REWRITE};
+use api::endpoints::{REWRITE, REWRITE_PLAN, START_REWRITE, STOP_REWRITE};
+use api::space::WhichRewrite;
 use clap::Args;
 use client::HttpAdmin;
 use domain::BucketName;
@@ -91,11 +92,15 @@ impl Rewrite {
             "more than {MAX_REWRITES} buckets are rewritten one after the other: add --wait"
         );
         let progress = Progress::of_text().only_on_terminal();
+        let mut is_checked = false;
         for nth in 0..buckets.len() {
             let (bucket, report) = &mut buckets[nth];
             let first = if self.stop { &STOP_REWRITE } else { &REWRITE };
             *report = self.or_removed(admin.query(first, bucket).await)?;
             if starts && !runs(report) {
+                if !std::mem::replace(&mut is_checked, true) {
+                    self.check_room(&admin).await?;
+                }
                 *report = self.or_removed(admin.query(&START_REWRITE, bucket).await)?;
             }
             if takes_turns {
@@ -128,6 +133,25 @@ impl Rewrite {
             bail!("the rewrite was stopped, or the policy has changed");
         }
         Ok(())
+    }
+
+    /// Fails if the rewrite cannot fit on the disks.
+    async fn check_room(&self, admin: &HttpAdmin) -> Result<()> {
+        let lacking = lacking_bytes(admin, self.bucket.clone()).await?;
+        if lacking == 0 {
+            return Ok(());
+        }
+        let remedy = if self.bucket.is_some() && lacking_bytes(admin, None).await? == 0 {
+            "Other buckets may share the old chunks. Give them the same redundancy, and run `kvfs \
+             bucket rewrite --all --wait`"
+        } else {
+            "Add or replace disks, delete objects, or choose a redundancy that needs less"
+        };
+        bail!(AdminError::Conflict(format!(
+            "with the new redundancy, the disks that are up lack room for about {} of objects, so \
+             the rewrite was not started. {remedy}",
+            human(lacking)
+        )))
     }
 
     /// Updates the reports until no rewrite runs.
@@ -167,6 +191,14 @@ impl Rewrite {
             }),
             other => other,
         }
+    }
+}
+
+async fn lacking_bytes(admin: &HttpAdmin, bucket: Option<String>) -> Result<u64, AdminError> {
+    match admin.query(&REWRITE_PLAN, &WhichRewrite { bucket }).await {
+        // Older servers and separate coordinators have no estimate.
+        Err(AdminError::NotFound(_)) => Ok(0),
+        plan => Ok(plan?.lacking_bytes),
     }
 }
 

@@ -2,14 +2,18 @@
 
 use anyhow::Result;
 use api::AdminError;
-use api::endpoints::{SET_STORE_REDUNDANCY, STORE_REDUNDANCY};
+use api::admin::NodeInfo;
+use api::endpoints::{FOOTPRINT, REWRITE_PLAN, SET_STORE_REDUNDANCY, STATUS, STORE_REDUNDANCY};
 use api::servers::NewRedundancy;
+use api::space::WhichRewrite;
 use clap::Args;
 use client::HttpAdmin;
 use domain::Scheme;
-use domain::redundancy::StoreRedundancy;
+use domain::redundancy::{StoreRedundancy, narrower};
 
 use super::of_other_role;
+use crate::output::human;
+use crate::output::terminal::OneLine;
 use crate::session::Session;
 
 /// The arguments.
@@ -19,7 +23,7 @@ With auto, the store chooses an erasure code from six disks on. It survives any 
 any one server of several. Three copies take twice that space, and can be recovered after the \
 loss of two servers of three. Existing objects change only with `kvfs bucket rewrite`.")]
 pub struct Redundancy {
-    /// The new setting: auto, copies, or EC:N for N parity shards.
+    /// The new setting: auto, copies, EC:N for N parity shards, or a scheme such as 3+2.
     setting: Option<StoreRedundancy>,
 }
 
@@ -56,7 +60,12 @@ impl Redundancy {
 
 /// Returns the steps with which `command` can succeed, although it leaves fewer `disks` than some
 /// stripes have shards.
-pub(super) async fn steps_to_shrink(admin: &HttpAdmin, disks: usize, command: &str) -> String {
+pub(super) async fn steps_to_shrink(
+    admin: &HttpAdmin,
+    leaving: &[NodeInfo],
+    disks: usize,
+    command: &str,
+) -> String {
     let report = match admin.fetch(&STORE_REDUNDANCY).await {
         Ok(report) => Some(report),
         // An older server has no such setting.
@@ -67,22 +76,68 @@ pub(super) async fn steps_to_shrink(admin: &HttpAdmin, disks: usize, command: &s
             );
         }
     };
-    let too_wide = report.filter(|report| {
-        let scheme = report
-            .ec
-            .as_ref()
-            .and_then(|text| text.parse::<Scheme>().ok());
-        !report.is_overridden && scheme.is_some_and(|scheme| scheme.shards() > disks)
+    let too_wide = report.and_then(|report| {
+        let scheme: Scheme = report.ec?.parse().ok()?;
+        (!report.is_overridden && scheme.shards() > disks).then_some((report.setting, scheme))
     });
-    let steps = format!("`kvfs bucket rewrite --all --wait`, `{command}`");
-    match too_wide {
-        Some(report) => format!(
-            "Or go back to copies, if the other disks have room for them. Run in this order: \
-             `kvfs cluster redundancy copies`, {steps}, `kvfs cluster redundancy {}`",
-            report.setting
+    let steps = format!("`kvfs bucket rewrite --all --wait`, `kvfs gc --apply`, `{command}`");
+    let uploads = blocking_uploads(admin).await;
+    let Some((current, scheme)) = too_wide else {
+        return format!(
+            "Or rewrite the objects. {uploads}Once no bucket and no setting asks for that many \
+             shards, run in this order: {steps}"
+        );
+    };
+    let (setting, last) = match fitting_setting(admin, leaving, scheme).await {
+        Ok(copies @ StoreRedundancy::Copies) => {
+            (copies, format!(", `kvfs cluster redundancy {current}`"))
+        }
+        // The current setting would give new objects copies, for which there is no room.
+        Ok(setting) => (setting, String::new()),
+        Err(bytes) => {
+            return format!(
+                "The other disks lack room for about {} of objects",
+                human(bytes)
+            );
+        }
+    };
+    format!(
+        "Or rewrite the objects. {uploads}Run in this order: `kvfs cluster redundancy {setting}`, \
+         {steps}{last}"
+    )
+}
+
+/// Returns a setting with which the stripes of `scheme` fit on the disks that stay, or else the
+/// bytes of objects that do not.
+async fn fitting_setting(
+    admin: &HttpAdmin,
+    leaving: &[NodeInfo],
+    scheme: Scheme,
+) -> Result<StoreRedundancy, u64> {
+    // Without these facts, the rewrite and the drain still check their room.
+    let Ok((mut status, footprint)) =
+        tokio::try_join!(admin.fetch(&STATUS), admin.fetch(&FOOTPRINT))
+    else {
+        return Ok(StoreRedundancy::Copies);
+    };
+    status
+        .nodes
+        .retain(|node| leaving.iter().all(|disk| disk.id != node.id));
+    let kinds = footprint.kinds.iter();
+    let stripes = kinds.filter(|kind| kind.copies.is_none() && kind.parse().scheme == Some(scheme));
+    narrower(&status.room(), scheme, stripes.map(|kind| kind.bytes).sum())
+}
+
+/// Returns a sentence about the unfinished uploads that keep their stripes in a rewrite, if any.
+async fn blocking_uploads(admin: &HttpAdmin) -> String {
+    match admin.query(&REWRITE_PLAN, &WhichRewrite::default()).await {
+        Ok(plan) if plan.striped_uploads.is_empty() => String::new(),
+        Ok(plan) => format!(
+            "Unfinished uploads keep their stripes, so first complete or abort these with an S3 \
+             client: {}. ",
+            OneLine(plan.striped_uploads.join(", "))
         ),
-        None => format!(
-            "Or, once no bucket and no setting asks for that many, run in this order: {steps}"
-        ),
+        // An older server cannot name them.
+        Err(_) => "First complete or abort any unfinished uploads. ".into(),
     }
 }

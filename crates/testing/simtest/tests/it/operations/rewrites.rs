@@ -1,6 +1,8 @@
 //! Rewrites of buckets on full disks, and the garbage that they leave.
 
 use api::disk::Disk;
+use api::endpoints::START_REWRITE;
+use api::endpoints::requests::WhichBucket;
 use client::s3::S3Path;
 use http::HeaderMap;
 use sim::cluster::on_one_thread;
@@ -10,6 +12,9 @@ use simtest::site::RESERVE_BYTES;
 use super::*;
 
 const REWRITE: &str = "kvfs bucket rewrite data --wait";
+
+/// A length that gets stripes only in a bucket with a scheme of its own.
+const LARGE: usize = 400 << 10;
 
 #[test]
 fn rewrite_waits_for_the_room_that_it_frees() {
@@ -45,7 +50,15 @@ fn rewrite_does_not_exchange_copies_for_five_shards() {
         site.files(2).mount("/mnt/d2".as_ref(), Some(1));
         expect(&site, 0, "kvfs bucket redundancy data --ec 4+2", 0, "").await;
         pass(3 * SECOND).await;
-        expect(&site, 0, "kvfs bucket rewrite data", 0, "").await;
+        expect(&site, 0, REWRITE, 4, "lack room").await;
+        let which = WhichBucket {
+            bucket: "data".into(),
+        };
+        site.clients[0]
+            .admin()
+            .query(&START_REWRITE, &which)
+            .await
+            .unwrap();
         pass(10 * SECOND).await;
         expect(&site, 0, "kvfs cluster check --without server2", 0, "").await;
         expect(&site, 0, "kvfs bucket rewrite data --status", 0, "waits").await;
@@ -88,12 +101,7 @@ fn rewrite_of_all_buckets_survives_restarts_at_90_percent() {
             send(&site, Method::PUT, &path(nth), content(nth, 160 << 10)).await;
         }
         let before = used(&site);
-        for (nth, machine) in &site.machines {
-            for disk in &machine.disks {
-                let size = used_bytes(site.files(*nth), disk) * 10 / 9 + RESERVE_BYTES;
-                site.mounts(*nth).fail(disk, MountFault::Small(size));
-            }
-        }
+        fill_to(&site, 90);
 
         set_redundancy(&site, "--ec 4+2").await;
         expect(&site, 0, "kvfs bucket rewrite --all", 0, "all buckets").await;
@@ -163,6 +171,158 @@ fn doctor_predicts_a_rewrite_and_copies_stay_shared() {
         until(&site, 0, |_| used(&site) + (9 << 20) < before).await;
         assert!(!advises().await);
     })
+}
+
+#[test]
+fn forks_and_copies_need_no_double_room_at_95_percent() {
+    on_one_thread(async {
+        let site = start(Shape::of(&[6])).await;
+        put_large(&site, 10..70).await;
+        for nth in 10..70 {
+            let key = format!("copy-{}", 99 - nth);
+            let copy = S3Path {
+                bucket: "data",
+                key: key.as_bytes(),
+                query: &[],
+            };
+            let mut headers = HeaderMap::new();
+            headers.insert("x-amz-copy-source", format!("/data/{nth}").parse().unwrap());
+            site.clients[0]
+                .s3()
+                .send_request(Method::PUT, copy, headers, "")
+                .await
+                .unwrap();
+        }
+        expect(&site, 0, "kvfs bucket fork data other", 0, "").await;
+        fill_to(&site, 95);
+        set_redundancy(&site, "--ec 4+2").await;
+
+        expect(&site, 0, REWRITE, 4, "rewrite --all").await;
+        expect(&site, 0, "kvfs doctor", 0, "would free").await;
+        expect(&site, 0, "kvfs bucket rewrite --all", 0, "").await;
+        pass(3 * SECOND).await;
+        let early = site.run(0, "kvfs bucket rewrite data --status").await.text;
+        assert!(
+            early.contains("runs") && !early.contains(" 0 rewritten"),
+            "{early}"
+        );
+
+        let wait = "kvfs bucket rewrite --all --status --wait";
+        expect(
+            &site,
+            0,
+            wait,
+            0,
+            "250 of 250 objects checked, 242 rewritten",
+        )
+        .await;
+        for nth in 10..70 {
+            let found = send(&site, Method::GET, &format!("other/{nth}"), Vec::new()).await;
+            assert!(found == content(nth, LARGE), "object {nth}");
+        }
+    })
+}
+
+#[test]
+fn rewrite_that_cannot_fit_is_refused() {
+    on_one_thread(async {
+        let site = start(Shape::of(&[6])).await;
+        send(&site, Method::PUT, "other/", Vec::new()).await;
+        set_redundancy(&site, "--ec 4+2").await;
+        put_large(&site, 10..40).await;
+        fill_to(&site, 60);
+        site.mounts(0).fail("/mnt/d6".as_ref(), MountFault::Dead);
+        until_warning(&site, 0, WarningCode::DiskFailed).await;
+
+        set_redundancy(&site, "--copies 3").await;
+        expect(&site, 0, REWRITE, 4, "lack room for about").await;
+        expect(
+            &site,
+            0,
+            "kvfs bucket rewrite data --status",
+            0,
+            "no rewrite",
+        )
+        .await;
+        set_redundancy(&site, "--ec 3+2").await;
+        expect(&site, 0, REWRITE, 0, "31 rewritten").await;
+    })
+}
+
+#[test]
+fn doctor_advises_no_rewrite_for_the_copies_of_a_fallback() {
+    on_one_thread(async {
+        let site = start(Shape::of(&[6])).await;
+        expect(&site, 0, "kvfs repair pause", 0, "").await;
+        for disk in ["/mnt/d5", "/mnt/d6"] {
+            site.mounts(0)
+                .fail(disk.as_ref(), MountFault::Full(RESERVE_BYTES));
+        }
+        pass(3 * SECOND).await;
+        send(&site, Method::PUT, "data/large", content(9, 8 << 20)).await;
+        site.mounts(0).mend();
+        pass(5 * SECOND).await;
+        until(&site, 0, |status| status.data.unconverted > 0).await;
+        let text = site.run(0, "kvfs doctor").await.text;
+        assert!(!text.contains("would free"), "{text}");
+    })
+}
+
+#[test]
+fn refused_removal_names_an_unfinished_upload() {
+    on_one_thread(async {
+        let site = start(Shape::of(&[6])).await;
+        let call = async |method, query: &[(&str, &str)], body: Vec<u8>| {
+            let path = S3Path {
+                bucket: "data",
+                key: b"left",
+                query,
+            };
+            let sent = site.clients[0]
+                .s3()
+                .send_request(method, path, HeaderMap::new(), body);
+            String::from_utf8(sent.await.unwrap().1.to_vec()).unwrap()
+        };
+        let begun = call(Method::POST, &[("uploads", "")], Vec::new()).await;
+        let id = begun
+            .split("UploadId>")
+            .nth(1)
+            .unwrap()
+            .trim_end_matches("</");
+        call(
+            Method::PUT,
+            &[("partNumber", "1"), ("uploadId", id)],
+            content(9, 2 << 20),
+        )
+        .await;
+
+        let remove = "kvfs cluster remove server1 --disk 6";
+        expect(&site, 0, remove, 4, "data/left (4+2)").await;
+        call(Method::DELETE, &[("uploadId", id)], Vec::new()).await;
+        expect(&site, 0, remove, 0, "removed").await;
+    })
+}
+
+async fn put_large(site: &Site, numbers: Range<u64>) {
+    for nth in numbers {
+        send(
+            site,
+            Method::PUT,
+            &format!("data/{nth}"),
+            content(nth, LARGE),
+        )
+        .await;
+    }
+}
+
+/// Shrinks each disk until its files take this part of the space above its reserve.
+fn fill_to(site: &Site, percent: u64) {
+    for (nth, machine) in &site.machines {
+        for disk in &machine.disks {
+            let size = used_bytes(site.files(*nth), disk) * 100 / percent + RESERVE_BYTES;
+            site.mounts(*nth).fail(disk, MountFault::Small(size));
+        }
+    }
 }
 
 async fn send(site: &Site, method: Method, path: &str, body: Vec<u8>) -> Vec<u8> {

@@ -1,0 +1,234 @@
+//! Estimates what a [rewrite](crate::change::rewrite) writes and frees, and whether that fits.
+//!
+//! A chunk does not know its bucket. So each bucket first gets the stored bytes that already have
+//! its redundancy, and then the costliest ones. A rewrite is thus refused only if it does not fit
+//! in the best case.
+//!
+//! Example: 100 GB are stored in three copies. One bucket has 60 GB and wants three copies, and
+//! another one has 40 GB and wants 4+2. A rewrite of both writes 60 GB to the disks, and frees 120.
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+
+use crate::Scheme;
+use crate::capacity::{Disk, Layout};
+use crate::redundancy::COPIED_BYTES;
+
+/// The chunks or stripes that are stored alike.
+#[derive(Clone, Copy, Debug)]
+pub struct Stored {
+    /// The scheme of their bodies. The copies of a fallback have one too.
+    pub scheme: Option<Scheme>,
+    /// The copies of each chunk. `None` for stripes.
+    pub copies: Option<u8>,
+    /// A limit for the length of each chunk. `None` for long ones.
+    pub longest_bytes: Option<u64>,
+    /// Their data, each counted once.
+    pub bytes: u64,
+}
+
+/// A bucket to rewrite.
+#[derive(Clone, Copy, Debug)]
+pub struct Bucket {
+    /// The length of its versions, with those in its history.
+    pub bytes: u64,
+    /// The scheme that it wants.
+    pub scheme: Option<Scheme>,
+    /// The copies that it wants for bodies without stripes.
+    pub copies: u8,
+    /// Bodies up to this length get no stripes.
+    pub small_bytes: u64,
+}
+
+/// The effect of a rewrite.
+#[derive(Clone, Debug, Default)]
+pub struct Estimate {
+    /// The bytes of objects to write, by their new redundancy.
+    written: BTreeMap<Form, u64>,
+    /// The bytes on the disks that are deleted.
+    freed_bytes: u64,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Form {
+    Copies(u8),
+    Stripes(Scheme),
+}
+
+impl Estimate {
+    /// Estimates the rewrite of `buckets`. All other buckets have `other_bytes` of objects, and the
+    /// whole store has `shared_bytes` that take no space of their own.
+    pub fn new(stored: &[Stored], buckets: &[Bucket], other_bytes: u64, shared_bytes: u64) -> Self {
+        let mut stored = stored.to_vec();
+        let mut buckets = buckets.to_vec();
+
+        // Short chunks come last, because they suit most buckets.
+        stored.sort_by_key(|kind| Reverse(kind.longest_bytes.unwrap_or(u64::MAX)));
+        for kind in &mut stored {
+            for bucket in &mut buckets {
+                if kind.scheme.map_or(kind.form(), Form::Stripes) == bucket.form_for(kind) {
+                    take(&mut kind.bytes, &mut bucket.bytes);
+                }
+            }
+        }
+
+        // The old chunks stay as far as other buckets have them too.
+        let left: u64 = stored.iter().map(|kind| kind.bytes).sum();
+        let sizes = buckets.iter().map(|bucket| bucket.bytes);
+        let changed = sizes.fold(0, u64::saturating_add).min(left);
+        let mut kept = other_bytes.saturating_sub(left - changed).min(shared_bytes);
+
+        let mut estimate = Self::default();
+        stored.sort_by(|a, b| b.form().cost().total_cmp(&a.form().cost()));
+        for kind in &mut stored {
+            for bucket in &mut buckets {
+                let bytes = take(&mut kind.bytes, &mut bucket.bytes);
+                let mut own = bytes;
+                take(&mut own, &mut kept);
+                match (kind.form(), bucket.form_for(kind)) {
+                    // The chunks are the same, so only the difference in copies counts.
+                    (Form::Copies(old), Form::Copies(new)) if new <= old => {
+                        estimate.freed_bytes += own * u64::from(old - new);
+                    }
+                    (Form::Copies(old), Form::Copies(new)) => {
+                        estimate.freed_bytes += bytes * u64::from(old);
+                        *estimate.written.entry(Form::Copies(new)).or_default() += bytes;
+                    }
+                    (old, new) => {
+                        estimate.freed_bytes += old.space(own);
+                        *estimate.written.entry(new).or_default() += bytes;
+                    }
+                }
+            }
+        }
+        estimate
+    }
+
+    /// Returns how much less the objects take on the disks afterwards.
+    pub fn gained_bytes(&self) -> u64 {
+        self.freed_bytes.saturating_sub(self.taken_bytes())
+    }
+
+    /// Returns the space that `shared_bytes` take if they get chunks or stripes of their own.
+    pub fn unshared_bytes(&self, shared_bytes: u64) -> u64 {
+        self.main_form().map_or(0, |form| form.space(shared_bytes))
+    }
+
+    /// Returns the bytes of objects for which these disks lack room, once their garbage is deleted.
+    pub fn lacking_bytes(&self, disks: &[Disk], garbage_bytes: u64) -> u64 {
+        let Some(form) = self.main_form() else {
+            return 0;
+        };
+        let (scheme, copies) = match form {
+            Form::Copies(copies) => (None, copies),
+            Form::Stripes(scheme) => (Some(scheme), scheme.small_copies()),
+        };
+        let layout = Layout {
+            disks,
+            scheme,
+            copies,
+            quorum: 1,
+        };
+        let bytes = (self.taken_bytes() as f64 / form.cost()) as u64;
+        // The first object is written before anything is freed.
+        let at_start = layout.lacking_bytes(bytes.min(COPIED_BYTES), garbage_bytes);
+        at_start.max(layout.lacking_bytes(bytes, garbage_bytes + self.freed_bytes))
+    }
+
+    fn taken_bytes(&self) -> u64 {
+        let all = self.written.iter();
+        all.map(|(form, bytes)| form.space(*bytes)).sum()
+    }
+
+    /// Returns the redundancy that most of the written bytes get.
+    fn main_form(&self) -> Option<Form> {
+        let used = self.written.iter().filter(|(_, bytes)| **bytes > 0);
+        used.max_by_key(|(_, bytes)| **bytes).map(|(form, _)| *form)
+    }
+}
+
+impl Stored {
+    fn form(&self) -> Form {
+        match (self.copies, self.scheme) {
+            (None, Some(scheme)) => Form::Stripes(scheme),
+            (copies, _) => Form::Copies(copies.unwrap_or(1)),
+        }
+    }
+}
+
+impl Bucket {
+    fn form_for(&self, kind: &Stored) -> Form {
+        let is_long = kind
+            .longest_bytes
+            .is_none_or(|longest| longest > self.small_bytes);
+        let scheme = self.scheme.filter(|_| is_long);
+        scheme.map_or(Form::Copies(self.copies), Form::Stripes)
+    }
+}
+
+impl Form {
+    /// Returns the bytes on the disks for each byte of an object.
+    fn cost(self) -> f64 {
+        match self {
+            Self::Copies(copies) => copies.into(),
+            Self::Stripes(scheme) => scheme.shards() as f64 / scheme.data() as f64,
+        }
+    }
+
+    fn space(self, bytes: u64) -> u64 {
+        (bytes as f64 * self.cost()) as u64
+    }
+}
+
+/// Subtracts the smaller number from both, and returns it.
+fn take(one: &mut u64, other: &mut u64) -> u64 {
+    let common = (*one).min(*other);
+    *one -= common;
+    *other -= common;
+    common
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn counts_only_what_a_rewrite_changes() {
+        let kind = |scheme: &str, copies, longest_bytes, bytes| Stored {
+            scheme: scheme.parse().ok(),
+            copies,
+            longest_bytes,
+            bytes,
+        };
+        let large = kind("", Some(3), None, 100);
+        let small = kind("", Some(3), Some(1), 10);
+        let stripes = kind("8+4", None, None, 100);
+        let fallback = kind("8+4", Some(5), None, 100);
+        #[rustfmt::skip]
+        let cases = [
+            // stored              in three copies, in 8+4; other, shared; taken, freed
+            (vec![large],          [0, 100],   [0, 0],     [150, 300]),
+            (vec![large, small],   [0, 110],   [0, 0],     [200, 330]),
+            (vec![large],          [60, 40],   [0, 0],     [60, 120]),
+            (vec![large],          [0, 40],    [60, 0],    [60, 120]),
+            (vec![large],          [0, 200],   [0, 100],   [150, 300]),
+            (vec![large],          [0, 100],   [100, 100], [150, 0]),
+            (vec![stripes],        [100, 0],   [0, 0],     [300, 150]),
+            (vec![large, stripes], [100, 100], [0, 0],     [0, 0]),
+            (vec![fallback],       [0, 100],   [0, 0],     [0, 0]),
+            (vec![fallback],       [100, 0],   [0, 0],     [0, 200]),
+        ];
+        for (stored, [copied, coded], [other, shared], expected) in cases {
+            let bucket = |bytes, scheme, copies| Bucket {
+                bytes,
+                scheme,
+                copies,
+                small_bytes: 1,
+            };
+            let buckets = [bucket(copied, None, 3), bucket(coded, stripes.scheme, 5)];
+            let estimate = Estimate::new(&stored, &buckets, other, shared);
+            let found = [estimate.taken_bytes(), estimate.freed_bytes];
+            assert_eq!(found, expected, "{stored:?}, {buckets:?}");
+        }
+    }
+}

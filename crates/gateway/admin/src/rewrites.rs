@@ -1,0 +1,152 @@
+//! Collects the facts for [the estimate of a rewrite](domain::rewrite_space). Only a gateway knows
+//! which redundancy a bucket gets.
+
+use api::endpoints::requests::Nothing;
+use api::endpoints::{FOOTPRINT, STATUS, USAGE};
+use api::space::{Footprint, RewritePlan, StoredKind, WhichRewrite};
+use api::usage::{BucketUsage, UsageQuery};
+use api::{AdminError, Query};
+use domain::capacity::Disk;
+use domain::policy::{Redundancy, StoragePolicy};
+use domain::redundancy::COPIED_BYTES;
+use domain::rewrite_space::{Bucket, Estimate};
+use domain::version::{Entry, ListRequest, Listed};
+use domain::{BucketName, Scheme};
+use objects::{ObjectError, Objects};
+
+use crate::context::{Call, Outcome};
+
+/// Maximum number of uploads that a plan names.
+const MAX_NAMED: usize = 10;
+
+/// Maximum number of uploads that a plan examines. Each takes two reads.
+const MAX_EXAMINED: usize = 200;
+
+/// The contents and the disks of the store.
+pub struct Contents {
+    pub footprint: Footprint,
+    buckets: Vec<(BucketName, BucketUsage)>,
+    disks: Vec<Disk>,
+}
+
+pub async fn plan(call: Call, which: WhichRewrite, _: Nothing) -> Outcome<RewritePlan> {
+    let objects = &call.named_keys.objects;
+    let contents = Contents::read(&call).await?;
+    let estimate = contents.estimate(objects, &which, None);
+    let uploads = contents.striped_uploads(objects, &which).await;
+    Ok(RewritePlan {
+        gained_bytes: estimate.gained_bytes(),
+        lacking_bytes: contents.lacking_bytes(&estimate),
+        striped_uploads: uploads.map_err(|error| AdminError::Unavailable(error.to_string()))?,
+    })
+}
+
+impl Contents {
+    pub async fn read(call: &Call) -> Result<Self, AdminError> {
+        let footprint = call.admin.fetch(&FOOTPRINT).await?;
+        let disks = call.admin.fetch(&STATUS).await?.room();
+        let mut buckets = Vec::new();
+        let mut query = UsageQuery::default();
+        loop {
+            let page = call.admin.query(&USAGE, &query).await?;
+            // A bucket with an invalid name cannot be rewritten.
+            let named = |usage: BucketUsage| Some((BucketName::parse(&usage.bucket).ok()?, usage));
+            buckets.extend(page.buckets.into_iter().filter_map(named));
+            query.after = page.next;
+            if query.after.is_none() {
+                return Ok(Self {
+                    footprint,
+                    buckets,
+                    disks,
+                });
+            }
+        }
+    }
+
+    /// Estimates a rewrite. Buckets without a policy get the `offered` scheme, if there is one.
+    pub fn estimate(
+        &self,
+        objects: &Objects,
+        which: &WhichRewrite,
+        offered: Option<Scheme>,
+    ) -> Estimate {
+        let mut chosen = Vec::new();
+        let mut other_bytes = 0_u64;
+        for (name, usage) in &self.buckets {
+            let versions = usage.bytes.saturating_sub(usage.upload_bytes);
+            let bytes = versions.saturating_add(usage.history_bytes.unwrap_or(0));
+            // A bucket with an invalid policy is not rewritten.
+            let policy = objects.resolve_policy(name, Redundancy::AsConfigured, None);
+            let Some(policy) = policy.ok().filter(|_| which.includes(name.as_str())) else {
+                other_bytes = other_bytes.saturating_add(bytes);
+                continue;
+            };
+            let offered = offered.filter(|_| objects.policy(name) == StoragePolicy::default());
+            let scheme = offered.or(policy.scheme);
+            chosen.push(Bucket {
+                bytes,
+                scheme,
+                copies: scheme.map_or(policy.copies, Scheme::small_copies),
+                small_bytes: offered.map_or(policy.small_bytes, |_| COPIED_BYTES),
+            });
+        }
+        let stored: Vec<_> = self.footprint.kinds.iter().map(StoredKind::parse).collect();
+        Estimate::new(&stored, &chosen, other_bytes, self.footprint.shared_bytes)
+    }
+
+    pub fn lacking_bytes(&self, estimate: &Estimate) -> u64 {
+        // A new leader may not have probed the disks yet.
+        if self.disks.iter().all(|disk| disk.room_bytes.is_none()) {
+            return 0;
+        }
+        estimate.lacking_bytes(&self.disks, self.footprint.garbage_bytes)
+    }
+
+    /// Names unfinished uploads whose oldest part has stripes.
+    async fn striped_uploads(
+        &self,
+        objects: &Objects,
+        which: &WhichRewrite,
+    ) -> Result<Vec<String>, ObjectError> {
+        let mut names = Vec::new();
+        let mut limit = MAX_EXAMINED;
+        for (bucket, usage) in &self.buckets {
+            if limit == 0 || usage.upload_bytes == 0 || !which.includes(bucket.as_str()) {
+                continue;
+            }
+            let list = ListRequest {
+                what: Listed::Uploads,
+                prefix: Vec::new(),
+                delimiter: Vec::new(),
+                after: Vec::new(),
+                after_place: None,
+                limit,
+            };
+            let page = objects.query(Query::browse(bucket.clone(), list)).await?;
+            limit = limit.saturating_sub(page.entries.len());
+            for entry in page.entries {
+                let Entry::Upload { key, id, .. } = entry else {
+                    continue;
+                };
+                let parts = objects.query(Query::parts(id)).await?;
+                // Only the last part of an upload may be too short for stripes.
+                let oldest = parts
+                    .iter()
+                    .map(|(_, part)| (part.size <= COPIED_BYTES, part.body));
+                if let Some((_, body)) = oldest.min()
+                    && let Some(found) = objects.query(Query::redundancy(body)).await?
+                    && let Some(scheme) = found.schemes.first()
+                {
+                    names.push(format!(
+                        "{bucket}/{} ({scheme})",
+                        String::from_utf8_lossy(&key)
+                    ));
+                }
+                if names.len() == MAX_NAMED {
+                    return Ok(names);
+                }
+            }
+        }
+        Ok(names)
+    }
+}

@@ -1,0 +1,99 @@
+//! Rewrites versions with equal contents together, before all others.
+//!
+//! A fork or a copy shares the chunks of its original. Both get the same new stripes, but the old
+//! chunks are freed only with the last of them. In the order of the keys, all shared data would
+//! thus need room twice.
+//!
+//! No table leads from a body to its versions. So each round lists the buckets, and takes the next
+//! versions in the order of their ETags. These are a random sample: if they share next to nothing,
+//! no further round follows. The rounds only change the order, so a restart can repeat them.
+
+use std::collections::BTreeMap;
+
+use domain::change::rewrite::RewriteProgress;
+use futures_util::{StreamExt, stream};
+
+use super::job::{AT_A_TIME, Found, Job};
+use crate::error::ObjectError;
+
+/// Versions in a round. With usual keys, they take about 10 MiB.
+const ROUND: usize = 1 << 16;
+
+/// Versions in a page of a list.
+const PAGE: usize = 1000;
+
+/// A version, and the rewrite of its bucket.
+struct Member<'a> {
+    job: &'a Job<'a>,
+    version: Found,
+}
+
+/// Rewrites the versions whose contents occur more than once in the buckets of `jobs`.
+pub(super) async fn rewrite(jobs: &[Job<'_>]) -> Result<(), ObjectError> {
+    let mut after = None;
+    loop {
+        let round = next_round(jobs, after).await?;
+        let mut shared = 0;
+        let mut groups = Vec::new();
+        for group in round.chunk_by(|a, b| a.version.content == b.version.content) {
+            if group.len() > 1 {
+                shared += bytes(group);
+                groups.push(group);
+            }
+        }
+        let mut results = stream::iter(0..groups.len())
+            .map(|nth| rewrite_group(groups[nth]))
+            .buffer_unordered(AT_A_TIME);
+        while let Some(result) = results.next().await {
+            result?;
+        }
+
+        if round.len() < ROUND || shared < bytes(&round) / 100 {
+            return Ok(());
+        }
+        after = round.last().map(|member| member.version.content);
+    }
+}
+
+/// Returns the next versions in the order of their contents.
+async fn next_round<'a>(
+    jobs: &'a [Job<'a>],
+    after: Option<u64>,
+) -> Result<Vec<Member<'a>>, ObjectError> {
+    let mut round = BTreeMap::new();
+    let mut number = 0_u64;
+    for job in jobs {
+        let mut place = RewriteProgress::default();
+        let mut last_change = None;
+        while !place.is_done {
+            for version in job.next_page(&mut place, &mut last_change, PAGE).await? {
+                let content = version.content;
+                // Small bodies keep their chunks.
+                if version.size > job.policy.small_bytes && Some(content) > after {
+                    number += 1;
+                    round.insert((content, number), Member { job, version });
+                }
+                if round.len() > ROUND {
+                    round.pop_last();
+                }
+            }
+        }
+    }
+    Ok(round.into_values().collect())
+}
+
+async fn rewrite_group(group: &[Member<'_>]) -> Result<(), ObjectError> {
+    for Member { job, version } in group {
+        match job.rewrite(version).await {
+            Err(error) if !error.is_about_object() => return Err(error),
+            // The pass over its bucket tries a version again, and counts its failure.
+            _ => {}
+        }
+    }
+    Ok(())
+}
+
+fn bytes(members: &[Member<'_>]) -> u128 {
+    let sizes = members.iter().map(|member| u128::from(member.version.size));
+    sizes.sum()
+}

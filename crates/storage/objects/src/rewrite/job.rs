@@ -1,0 +1,336 @@
+//! Goes through the versions of one bucket, and saves the progress of its rewrite.
+
+use std::hash::{DefaultHasher, Hash, Hasher};
+use std::time::Duration;
+
+use api::Query;
+use api::sync::Mutex;
+use domain::change::rewrite::{Rewrite, RewriteProgress, RewriteRow, RewriteStep};
+use domain::change::{Change, Refusal};
+use domain::feed::{Cursor, PageQuery, Start};
+use domain::level::HISTORY_LEVEL;
+use domain::record::ObjectName;
+use domain::version::{Entry, ListRequest, Listed};
+use domain::{BucketName, LogPosition, ObjectKey};
+use futures_util::{StreamExt, stream};
+use tokio::sync::Semaphore;
+use tokio::time::Instant;
+
+use super::version::{Holder, Task};
+use crate::error::ObjectError;
+use crate::policy::ResolvedPolicy;
+use crate::service::Objects;
+
+/// Versions that are checked again after an interruption, at most.
+const PAGE: usize = 64;
+/// Versions that are written at the same time. A guess: enough for the latency of small ones, and
+/// few enough to leave most of a gateway to its clients.
+pub(super) const AT_A_TIME: usize = 4;
+/// Interval between saves of the counts within a page.
+const SAVE_EVERY: Duration = Duration::from_secs(1);
+/// The first pause after a failed write.
+const FIRST_PAUSE: Duration = Duration::from_secs(2);
+/// The pause after a failed write doubles up to this, because each attempt can leave garbage.
+const LONGEST_PAUSE: Duration = Duration::from_secs(30);
+/// If no version could be written for this long, those that fail no longer hold up the others. It
+/// is twice the default time between two backups, for which deletes can wait.
+const WRITABLE_WITHIN: Duration = Duration::from_secs(600);
+
+/// The rewrite of one bucket.
+pub(super) struct Job<'a> {
+    objects: &'a Objects,
+    bucket: &'a BucketName,
+    row: &'a RewriteRow,
+    pub policy: ResolvedPolicy,
+    room: &'a Room,
+    /// The progress before the current page, with all versions that were rewritten since.
+    progress: Mutex<RewriteProgress>,
+    saved_at: Mutex<Instant>,
+}
+
+/// The wait for room, which the rewrites of all buckets share.
+pub(super) struct Room {
+    /// When the last version was written, or the pass over a bucket began.
+    written_at: Mutex<Instant>,
+    /// Versions that wait for room take turns, so that they do not take it from each other.
+    retries: Semaphore,
+}
+
+/// A version to check.
+pub(super) struct Found {
+    key: ObjectKey,
+    holder: Holder,
+    pub size: u64,
+    /// Equal for equal contents.
+    pub content: u64,
+}
+
+impl Room {
+    pub fn new() -> Self {
+        Self {
+            written_at: Mutex::new(Instant::now()),
+            retries: Semaphore::new(1),
+        }
+    }
+}
+
+impl<'a> Job<'a> {
+    /// Takes the rewrite for this gateway. This and all other steps fail with [`Refusal::Changed`]
+    /// if it was stopped, another gateway has it, or the store has chosen another scheme.
+    pub async fn claim(
+        objects: &'a Objects,
+        bucket: &'a BucketName,
+        row: &'a RewriteRow,
+        room: &'a Room,
+    ) -> Result<Self, ObjectError> {
+        let job = Self {
+            objects,
+            bucket,
+            row,
+            policy: objects.resolve_policy(bucket, row.keep, None)?,
+            room,
+            progress: Mutex::new(row.progress.clone()),
+            saved_at: Mutex::new(Instant::now()),
+        };
+        job.save(None).await?;
+        Ok(job)
+    }
+
+    /// Checks the remaining versions.
+    pub async fn run(&self) -> Result<(), ObjectError> {
+        *self.room.written_at.lock() = Instant::now();
+        let mut next = self.row.progress.clone();
+        let mut last_change = None;
+        while !next.is_done {
+            let page = self.next_page(&mut next, &mut last_change, PAGE).await?;
+            self.check(page, &mut next).await?;
+            {
+                let mut progress = self.progress.lock();
+                next.rewritten = progress.rewritten;
+                next.bytes = progress.bytes;
+                progress.clone_from(&next);
+            }
+            self.save(None).await?;
+        }
+        tracing::info!(
+            bucket = %self.bucket,
+            versions = next.rewritten,
+            failed = next.failed,
+            "rewrote the objects of a bucket"
+        );
+        Ok(())
+    }
+
+    /// Returns the versions behind `place`, and advances it.
+    pub async fn next_page(
+        &self,
+        place: &mut RewriteProgress,
+        last_change: &mut Option<u64>,
+        limit: usize,
+    ) -> Result<Vec<Found>, ObjectError> {
+        // The history comes last, because a delete moves an object there.
+        match place.after.clone() {
+            Some((key, after)) if key.is_empty() => {
+                self.next_changes(after.0, last_change, place, limit).await
+            }
+            _ => self.next_versions(place, limit).await,
+        }
+    }
+
+    /// Rewrites a version if it needs that, and counts it.
+    pub async fn rewrite(&self, version: &Found) -> Result<(), ObjectError> {
+        let task = Task {
+            objects: self.objects,
+            name: self.name_of(version),
+            holder: version.holder,
+            policy: self.policy,
+            may_borrow: false,
+        };
+        if !self.until_written(task).await? {
+            return Ok(());
+        }
+        *self.room.written_at.lock() = Instant::now();
+        {
+            let mut progress = self.progress.lock();
+            progress.rewritten += 1;
+            progress.bytes += version.size;
+        }
+        if self.saved_at.lock().elapsed() >= SAVE_EVERY {
+            self.save(None).await?;
+        }
+        Ok(())
+    }
+
+    /// Saves the progress, with the reason for which the rewrite `waits`.
+    async fn save(&self, waits: Option<String>) -> Result<(), ObjectError> {
+        *self.saved_at.lock() = Instant::now();
+        let mut progress = self.progress.lock().clone();
+        progress.last_error = waits.or(progress.last_error);
+        let current = self
+            .objects
+            .resolve_policy(self.bucket, self.row.keep, None)?;
+        if current.scheme != self.policy.scheme {
+            return Err(ObjectError::Refused(Refusal::Changed));
+        }
+        let save = Rewrite {
+            bucket: self.bucket.clone(),
+            id: self.row.id,
+            step: RewriteStep::Save(progress),
+        };
+        self.objects.commit(Change::Rewrite(save)).await.map(drop)
+    }
+
+    async fn next_versions(
+        &self,
+        progress: &mut RewriteProgress,
+        limit: usize,
+    ) -> Result<Vec<Found>, ObjectError> {
+        let (after, after_place) = progress.after.clone().unzip();
+        let browse = ListRequest {
+            what: Listed::Versions,
+            prefix: Vec::new(),
+            delimiter: Vec::new(),
+            after: after.unwrap_or_default(),
+            after_place,
+            limit,
+        };
+        let query = Query::browse(self.bucket.clone(), browse);
+        let page = self.objects.query(query).await?;
+
+        let mut found = Vec::new();
+        for entry in page.entries {
+            if let Entry::Version { key, at, row, .. } = entry {
+                let holder = Holder::Version(row.id(at), self.row.id);
+                let parsed = ObjectKey::parse(&key).ok().filter(|_| !row.info.is_marker);
+                found.extend(parsed.map(|key| Found {
+                    key,
+                    holder,
+                    size: row.object.size,
+                    content: content(&row.object.etag, row.object.size),
+                }));
+                progress.after = Some((key, at));
+            }
+        }
+        if !page.more {
+            progress.after = Some((Vec::new(), LogPosition(0)));
+            progress.is_done = !self.objects.has_level(HISTORY_LEVEL).await?;
+        }
+        Ok(found)
+    }
+
+    /// Returns the versions in the next changes. `last` is the newest change at the first call:
+    /// later ones keep versions that were checked already.
+    async fn next_changes(
+        &self,
+        after: u64,
+        last: &mut Option<u64>,
+        progress: &mut RewriteProgress,
+        limit: usize,
+    ) -> Result<Vec<Found>, ObjectError> {
+        let read = |start| {
+            let page = PageQuery {
+                start,
+                prefix: Vec::new(),
+                limit,
+                is_for_restore: true,
+            };
+            self.objects
+                .query(Query::changes(self.bucket.clone(), page))
+        };
+        // Only a bucket without a history refuses this.
+        let Ok(mut page) = read(Start::Last(u64::MAX)).await? else {
+            progress.is_done = true;
+            return Ok(Vec::new());
+        };
+        // If the place has expired, the work continues at the oldest change.
+        if after > page.start.after
+            && let Ok(later) = read(Start::After(Cursor {
+                after,
+                ..page.start
+            }))
+            .await?
+        {
+            page = later;
+        }
+
+        progress.after = Some((Vec::new(), LogPosition(page.end.after)));
+        progress.is_done = page.end.after >= page.newest.min(*last.get_or_insert(page.newest));
+        let kept = page.changes.into_iter().filter(|change| change.is_kept);
+        let found = kept.map(|change| {
+            let holder = Holder::Change(Cursor {
+                after: change.number,
+                ..page.start
+            });
+            let before = change.row.before.as_ref();
+            Found {
+                size: before.map_or(0, |before| before.size),
+                content: before.map_or(0, |before| content(&before.etag, before.size)),
+                key: change.row.key,
+                holder,
+            }
+        });
+        Ok(found.collect())
+    }
+
+    async fn check(
+        &self,
+        page: Vec<Found>,
+        progress: &mut RewriteProgress,
+    ) -> Result<(), ObjectError> {
+        let rewrite =
+            |version: Found| async move { (self.rewrite(&version).await, self.name_of(&version)) };
+        let mut results = stream::iter(page).map(rewrite).buffer_unordered(AT_A_TIME);
+        while let Some((result, name)) = results.next().await {
+            progress.checked += 1;
+            match result {
+                Ok(()) => {}
+                // Its page is repeated later.
+                Err(error) if !error.is_about_object() => return Err(error),
+                Err(error) => {
+                    let object = name.to_string();
+                    tracing::warn!(?object, %error, "an object was not rewritten");
+                    progress.failed += 1;
+                    progress.last_error = Some(format!("{name}: {error}"));
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Repeats a task while disks are full or missing. The room that earlier tasks have freed comes
+    /// back some seconds later.
+    async fn until_written(&self, mut task: Task<'_>) -> Result<bool, ObjectError> {
+        let mut pause = FIRST_PAUSE;
+        let mut outcome = task.run().await;
+        while let Err(ObjectError::Write(error)) = &outcome
+            && self.room.written_at.lock().elapsed() < WRITABLE_WITHIN
+        {
+            // This also fails if the rewrite was stopped meanwhile.
+            self.save(Some(format!("{} waits: {error}", task.name)))
+                .await?;
+            tokio::time::sleep(pause).await;
+            pause = LONGEST_PAUSE.min(2 * pause);
+
+            // By now, earlier tasks have freed their room. But a full disk may have had none of
+            // their chunks, and then only further tasks can free it.
+            task.may_borrow = pause == LONGEST_PAUSE;
+            let _turn = self.room.retries.acquire().await;
+            outcome = task.run().await;
+        }
+        outcome
+    }
+
+    fn name_of(&self, version: &Found) -> ObjectName {
+        ObjectName {
+            bucket: self.bucket.clone(),
+            key: version.key.clone(),
+        }
+    }
+}
+
+/// Returns a hash that is equal for equal contents. A collision only changes the order of the work.
+fn content(etag: &str, size: u64) -> u64 {
+    let mut hasher = DefaultHasher::new();
+    (etag, size).hash(&mut hasher);
+    hasher.finish()
+}

@@ -5,7 +5,7 @@
 //! which may be years later. So the leader goes through all records and lets the nodes compare each
 //! file with its id. Damage is reported to the metadata, like the result of a read, and repaired.
 //!
-//! About one file on each disk is verified at a time, at the speed at which all files take
+//! Each disk has a queue, and verifies one file at a time, at the speed at which all files take
 //! `Settings::scrub_period` (14 days). The progress is in the tables, so frequent elections leave
 //! nothing out. A check that an operator has started does not pause, and verifies several files on
 //! each disk at the same time.
@@ -16,19 +16,20 @@ use std::time::Duration;
 use api::MetaError;
 use domain::change::Change;
 use domain::record::{ScanRow, UnitRow};
-use futures_util::future::join_all;
 use meta::{Command, query, totals};
 
 use crate::core::Core;
 use crate::lease::change_under_lease;
-use crate::verify::verify;
+use crate::verify::verify_by_disk;
 
 /// Maximum number of times that the files of one record are read in a row.
 const LOOKS: usize = 10;
 
-/// Number of records that a check verifies at the same time. A node runs up to four background
-/// jobs, so this keeps four nodes busy.
-const CHECKED_TOGETHER: usize = 16;
+/// Maximum number of records in a step, for four disks. That is at least a dozen files for each.
+const STEP_RECORDS: usize = 16;
+
+/// Files that a check reads on each disk at the same time. A node runs up to four background jobs.
+const CHECK_DEPTH: usize = 4;
 
 /// Pause after an error, and between two looks at an empty store.
 const RETRY: Duration = Duration::from_secs(5);
@@ -115,7 +116,13 @@ async fn step(core: &Core, scan: &ScanRow, is_paced: bool) -> Result<ScanRow, Me
         scan = scan.restarted(last_bytes, core.clock.wall_ms());
     }
 
-    let records = core.width() * if is_paced { 1 } else { CHECKED_TOGETHER };
+    // A step ends with its longest queue. More disks need longer queues to end at similar times.
+    let width = core.width();
+    let (records, depth) = if is_paced {
+        (width * width.min(STEP_RECORDS), 1)
+    } else {
+        (width * STEP_RECORDS, CHECK_DEPTH)
+    };
     let begun = core.clock.monotonic();
     for _ in 0..LOOKS {
         let tables = core.read().await?;
@@ -129,8 +136,8 @@ async fn step(core: &Core, scan: &ScanRow, is_paced: bool) -> Result<ScanRow, Me
         let stored = |row: &UnitRow| u64::from(row.file_bytes) * row.replicas().count() as u64;
         let passed: u64 = page.rows.iter().map(|(_, row)| stored(row)).sum();
         page.rows.retain(|(_, row)| row.count > 0);
-        let rows = page.rows.iter().map(|(_, row)| row);
-        let results = join_all(rows.map(|row| verify(core, row, &layout, |_, _| true))).await;
+        let rows = Vec::from_iter(page.rows.iter().map(|(_, row)| row));
+        let results = verify_by_disk(core, &rows, &layout, depth).await;
 
         let mut reports = Vec::new();
         let mut unread = 0;

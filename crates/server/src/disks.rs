@@ -10,14 +10,20 @@ use anyhow::{Context, Result, ensure};
 use api::ChunkStore;
 use api::chunk_store::{HUNG_DISK, NodeIdentity};
 use api::endpoints::responses::DiskCondition;
+use api::frames::{Recipient, SERVER_PATH};
 use api::pass::Progress;
 use api::sync::Mutex;
 use axum::Router;
-use bootstrap::Secret;
+use axum::extract::Request;
+use axum::http::{StatusCode, header};
+use axum::response::IntoResponse;
+use axum::routing::get;
+use bootstrap::{Secret, peer_layer};
 use client::HttpChunkStore;
 use datapath::Connect;
 use dn::segments::Opening;
 use domain::view::NodeView;
+use membership::names;
 
 use crate::config::Config;
 use crate::platform::Platform;
@@ -124,6 +130,7 @@ impl Disks {
             directory.clone(),
             dn::Options {
                 opening: slot.opening.clone(),
+                open_segments: self.options.open_segments / self.own.len(),
                 ..self.options.clone()
             },
         );
@@ -160,6 +167,39 @@ impl Disks {
     /// Returns the routes of the disk with this address.
     pub fn router(&self, address: &str) -> Option<Router> {
         Some(self.own.get(address)?.router.router())
+    }
+
+    /// Returns the route that opens connections to all these disks. They serve the generations that
+    /// `admits` accepts.
+    pub fn shared_router(
+        self: Arc<Self>,
+        admits: impl Fn(u64) -> bool + Clone + Send + Sync + 'static,
+    ) -> Router {
+        let secret = self.secret.clone();
+        let clock = self.platform.clock.clone();
+        let open = move |request: Request| async move {
+            // Without TLS, only this check shows that the caller has reached another server.
+            let host = request.headers().get(header::HOST);
+            let server = host.and_then(|host| names::server(host.to_str().ok()?));
+            let own = self
+                .own
+                .keys()
+                .filter(|address| names::server(address) == server);
+            let addresses: BTreeMap<_, _> = own
+                .filter_map(|address| Some((names::slot(address)?, address.clone())))
+                .collect();
+            if addresses.is_empty() {
+                return StatusCode::MISDIRECTED_REQUEST.into_response();
+            }
+
+            let nonce = self.platform.entropy.u128();
+            let find = move |to: Recipient| {
+                let node = self.own.get(addresses.get(&to.slot)?)?.node.get()?;
+                admits(to.generation).then(|| node.for_caller(Some(to.generation), to.directory))
+            };
+            dn::frames::open_for_server(request, nonce, Box::new(find)).into_response()
+        };
+        peer_layer::guard(Router::new().route(SERVER_PATH, get(open)), secret, clock)
     }
 
     /// Returns the nodes that are open.

@@ -1,19 +1,23 @@
 //! All that a process needs from its machine. The simulator supplies its own of each.
 
+use std::collections::BTreeMap;
 use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
+use api::frames::Recipient;
+use api::sync::Mutex;
 use api::{ChunkStore, Clock, Disk, Entropy, Metadata};
 use async_trait::async_trait;
 use bootstrap::server::Server;
 use bootstrap::tls::ServerTls;
 use bootstrap::{RealDisk, Secret, SystemClock, SystemEntropy, system};
-use client::{Connector, Http, HttpChunkStore, TcpConnector, framed_metadata};
+use client::{Connector, Http, HttpChunkStore, ServerLink, TcpConnector, framed_metadata};
 use consensus::Transport;
 use coord::HttpTransport;
 use datapath::Connect;
 use domain::view::NodeView;
+use membership::names;
 
 /// The machine of a process.
 #[derive(Clone)]
@@ -77,7 +81,10 @@ impl Platform {
     pub(crate) fn nodes(&self, secret: Option<&Secret>) -> Arc<dyn Connect> {
         match &self.direct {
             Some(direct) => direct.nodes.clone(),
-            None => Arc::new(HttpNodes(self.http_to_nodes(secret))),
+            None => Arc::new(HttpNodes {
+                http: self.http_to_nodes(secret),
+                servers: Mutex::default(),
+            }),
         }
     }
 
@@ -130,12 +137,30 @@ impl Listen for Tcp {
 }
 
 /// Nodes behind HTTP, by address.
-struct HttpNodes(Http);
+struct HttpNodes {
+    http: Http,
+    /// By name.
+    servers: Mutex<BTreeMap<String, Arc<ServerLink>>>,
+}
 
 impl HttpNodes {
     fn store(&self, node: &NodeView) -> HttpChunkStore {
-        HttpChunkStore::new(self.0.clone(), node.addr.clone())
-            .for_caller(node.generation, node.directory())
+        let store = HttpChunkStore::new(self.http.clone(), node.addr.clone())
+            .for_caller(node.generation, node.directory());
+        let Some((server, slot)) = names::server(&node.addr).zip(names::slot(&node.addr)) else {
+            return store;
+        };
+
+        let recipient = Recipient {
+            slot,
+            generation: node.generation,
+            directory: node.directory(),
+        };
+        let mut servers = self.servers.lock();
+        let link = servers
+            .entry(server.into())
+            .or_insert_with(|| ServerLink::new(&self.http, names::of_server(server)));
+        store.in_server(link.clone(), recipient)
     }
 }
 

@@ -161,8 +161,7 @@ pub struct NodeStatus {
     /// Age of its oldest unfinished disk operation, in milliseconds; 0 if there is none. A large
     /// value means that the disk hangs.
     pub disk_wait_ms: u64,
-    /// Identifies the file system and the machine that it is mounted on. Nodes with the same value
-    /// fail together.
+    /// Identifies the [pool](domain::capacity::pool) of its file system, and its machine.
     pub device: u64,
     /// Its running pass over its files. A header carries it, because older callers would refuse a
     /// longer record.
@@ -185,6 +184,15 @@ impl NodeStatus {
     /// Returns `true` if no more than one of the reserves is free, so that puts are refused.
     pub fn is_full(&self) -> bool {
         self.free_bytes <= self.reserve_bytes || self.free_inodes <= self.reserve_inodes
+    }
+
+    /// Returns the bytes that it accepts from clients.
+    pub fn room_bytes(&self) -> u64 {
+        if self.is_full() {
+            0
+        } else {
+            self.free_bytes - self.reserve_bytes
+        }
     }
 
     /// Returns `true` if less than twice the reserve of inodes is free.
@@ -377,6 +385,11 @@ pub trait ChunkStore: Send + Sync + 'static {
     }
     /// Returns whether the node is in this process, so that reads need no connection.
     fn is_local(&self) -> bool {
+        false
+    }
+
+    /// Returns whether the last attempt to connect to the node's server has failed, for any disk.
+    fn is_cut_off(&self) -> bool {
         false
     }
     /// Reads or computes a file from other nodes, and stores it like [`Self::put`]. An error means

@@ -15,18 +15,26 @@
 //! The signature covers the operation, the id of the chunk and all checksums. As in HTTP, the bytes
 //! of the chunk are only protected by their checksum.
 //!
+//! The disks of a server share their connections, which are opened at [`SERVER_PATH`]. There, each
+//! request begins with a [`Recipient`].
+//!
 //! Long chunks use [`crate::bulk`]. All other requests use HTTP.
 
 use bytes::{Buf, Bytes, BytesMut};
 use domain::peer_auth::{Side, StreamKey};
+use domain::registry::Directory;
 use domain::{ChunkId, Crc32c, codec};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
+use crate::NodeStatus;
 use crate::chunk_store::{ChunkError, Stored};
 
 /// Path of the request that opens a connection to a node.
 pub const PATH: &str = "/frames";
+
+/// The same for all disks of a server. Releases before 0.6 refuse it.
+pub const SERVER_PATH: &str = "/disks/frames";
 
 /// Value of the header `Upgrade` in that request.
 pub const PROTOCOL: &str = "kvfs-frames-1";
@@ -110,6 +118,38 @@ pub enum Outcome {
     /// The bytes of a chunk.
     Bytes(Bytes),
 }
+
+/// The disk that a request to a server is meant for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Recipient {
+    /// Its number in the server.
+    pub slot: u32,
+    /// The generation of the caller's metadata.
+    pub generation: u64,
+    /// The directory that the caller expects.
+    pub directory: Option<Directory>,
+}
+
+/// The operation that follows a [`Recipient`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum DiskOperation {
+    /// A put, get or touch.
+    Chunk(Operation),
+    /// A probe.
+    Status,
+}
+
+/// The result of a [`DiskOperation`] that succeeded.
+#[derive(Debug, Serialize, Deserialize)]
+pub enum DiskOutcome {
+    /// Of a put, get or touch.
+    Chunk(Outcome),
+    /// The status, and its running pass in JSON.
+    Status(Box<NodeStatus>, String),
+}
+
+/// `None` if the disk does not serve this caller now. A request over HTTP gets the reason.
+pub type DiskResult = Option<Result<DiskOutcome, ChunkError>>;
 
 /// Why a connection cannot continue.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

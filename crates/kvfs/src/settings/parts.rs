@@ -127,6 +127,8 @@ fn keys(reader: &mut RoleReader) -> objects::encryption::KeySettings {
 
 pub fn nodes(reader: &mut RoleReader) -> dn::Options {
     dn::Options {
+        // Connections need most of the descriptors.
+        open_segments: usize::try_from(bootstrap::system::file_limit() / 8).unwrap_or(usize::MAX),
         reserve_bytes: reserve_bytes(reader),
         segments: reader.switch("SEGMENTS").then(dn::SegmentSizes::default),
         ..dn::Options::default()

@@ -4,13 +4,12 @@
 //! the request uses HTTP. All requests can be repeated.
 
 use std::io::{self, ErrorKind};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use api::bulk::{BulkResponse, Operation, Outcome, PROTOCOL, Request};
 use api::chunk_store::{CHUNK_TIMEOUT, ChunkError};
-use api::frames::PATH;
+use api::frames::Recipient;
 use api::pages::Incoming;
 use api::request_id;
 use api::sync::Mutex;
@@ -19,8 +18,9 @@ use domain::chunking::MAX_CHUNK_BYTES;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::{Instant, timeout};
 
-use crate::frames::{FrameConnection, RETRY_AFTER, open};
+use crate::frames::{FrameConnection, RETRY_AFTER, open, silent};
 use crate::http::Http;
+use crate::request::HttpError;
 
 /// Free memory for reading a response. What arrives together with it must be copied.
 const RESPONSE_BYTES: usize = 512;
@@ -28,22 +28,31 @@ const RESPONSE_BYTES: usize = 512;
 /// Nodes close a connection after 10 s without requests.
 const MAX_IDLE: Duration = Duration::from_secs(8);
 
-/// The connections to a node.
+/// The connections to a node, or to all disks of a server.
 pub(crate) struct BulkClient {
     http: Http,
     address: String,
     /// Path and query of the request that opens a connection.
     target: String,
-    /// Is increased whenever something arrives.
-    pieces: Arc<AtomicU64>,
     idle: Mutex<Idle>,
 }
+
+/// A request with the bytes that follow it.
+pub(crate) struct Transfer<'a> {
+    pub operation: Operation,
+    pub body: Bytes,
+    /// Is increased whenever something arrives.
+    pub pieces: &'a AtomicU64,
+}
+
+/// A response with the bytes that follow it.
+pub(crate) type Transferred = Result<(Outcome, Bytes), ChunkError>;
 
 #[derive(Default)]
 struct Idle {
     /// Unused connections, the last used one at the end.
     lines: Vec<Line>,
-    /// Set after a failed attempt to open one.
+    /// Set after a refused attempt to open one.
     retry_at: Option<Instant>,
 }
 
@@ -55,79 +64,79 @@ struct Line {
 }
 
 impl BulkClient {
-    /// Returns a client for the node at `address`. `caller` is the query that identifies the
-    /// caller.
-    pub fn new(http: Http, address: &str, caller: &str, pieces: Arc<AtomicU64>) -> Self {
+    /// Returns a client for `target` at `address`.
+    pub fn new(http: Http, address: &str, target: String) -> Self {
         Self {
             http,
             address: address.into(),
-            target: format!("{PATH}?{caller}"),
-            pieces,
+            target,
             idle: Mutex::default(),
         }
     }
 
-    /// Sends a request with `body`, and returns the response with the bytes that follow it. `None`
-    /// if HTTP should be used.
+    /// Sends a request, and returns its response. `None` if HTTP should be used. Fails if it cannot
+    /// connect. Only a server needs a `recipient`.
     pub async fn send_request(
         &self,
-        operation: Operation,
-        body: Bytes,
-    ) -> Option<Result<(Outcome, Bytes), ChunkError>> {
-        let mut line = self.line().await?;
-        match self.exchange(&mut line, operation, body).await {
+        recipient: Option<Recipient>,
+        transfer: &Transfer<'_>,
+    ) -> Result<Option<Transferred>, HttpError> {
+        let Some(mut line) = self.line().await? else {
+            return Ok(None);
+        };
+        Ok(match transfer.exchange(&mut line, recipient).await {
             Ok(response) => {
                 line.used = Instant::now();
                 self.idle.lock().lines.push(line);
                 Some(response)
             }
-            Err(error) if error.kind() == ErrorKind::TimedOut => {
-                let (address, waited) = (&self.address, CHUNK_TIMEOUT);
-                let reason = format!("no response from {address} for {waited:?}");
-                Some(Err(ChunkError::Unreachable { reason }))
-            }
+            Err(error) if error.kind() == ErrorKind::TimedOut => Some(Err(silent(&self.address))),
             Err(_) => None,
-        }
+        })
     }
 
     /// Returns an unused connection, or opens one.
-    async fn line(&self) -> Option<Line> {
+    async fn line(&self) -> Result<Option<Line>, HttpError> {
         {
             let mut idle = self.idle.lock();
             idle.lines.retain(|line| line.used.elapsed() < MAX_IDLE);
             if let Some(line) = idle.lines.pop() {
-                return Some(line);
+                return Ok(Some(line));
             }
             if idle.retry_at.is_some_and(|at| Instant::now() < at) {
-                return None;
+                return Ok(None);
             }
         }
 
-        let opened = open(&self.http, &self.address, &self.target, PROTOCOL).await;
+        let opened = open(&self.http, &self.address, &self.target, PROTOCOL).await?;
         self.idle.lock().retry_at = opened.is_none().then(|| Instant::now() + RETRY_AFTER);
-        Some(Line {
-            opened: opened?,
+        Ok(opened.map(|opened| Line {
+            opened,
             input: BytesMut::new(),
             used: Instant::now(),
-        })
+        }))
     }
+}
 
+impl Transfer<'_> {
     /// Sends a request and receives its response. Fails if nothing moves for [`CHUNK_TIMEOUT`].
     async fn exchange(
         &self,
         line: &mut Line,
-        operation: Operation,
-        body: Bytes,
-    ) -> io::Result<Result<(Outcome, Bytes), ChunkError>> {
+        recipient: Option<Recipient>,
+    ) -> io::Result<Transferred> {
         let Line { opened, input, .. } = line;
         let connection = &mut opened.connection;
         let request = Request {
             request_id: request_id::current().map(|id| id.to_string()),
-            operation,
+            operation: self.operation.clone(),
         };
         let mut frame = Vec::new();
-        opened.sent.encode(&request, &mut frame);
-        let mut all = Buf::chain(frame.as_slice(), body);
+        match recipient {
+            Some(recipient) => opened.sent.encode(&(recipient, request), &mut frame),
+            None => opened.sent.encode(&request, &mut frame),
+        }
+        let mut all = Buf::chain(frame.as_slice(), self.body.clone());
         while all.has_remaining() {
             if timeout(CHUNK_TIMEOUT, connection.write_buf(&mut all)).await?? == 0 {
                 return Err(ErrorKind::WriteZero.into());

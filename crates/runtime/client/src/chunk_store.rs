@@ -17,7 +17,7 @@ use api::chunk_store::{
     CHUNK_TIMEOUT, ChunkPart, Held, Listing, MerkleSummary, NodeIdentity, Restamp, Stored,
     check_backup_list, tokens_of,
 };
-use api::frames::{self, Operation, Outcome};
+use api::frames::{self, DiskOperation, DiskOutcome, DiskResult, Operation, Outcome, Recipient};
 use api::pass::{PassKind, Progress};
 use api::routes::{
     HEADER_CRC, HEADER_CRC_AROUND, HEADER_INCARNATION, HEADER_PASS, HEADER_TOKEN, MEDIA_RECORD,
@@ -32,10 +32,11 @@ use domain::registry::Directory;
 use domain::{ChunkId, Crc32c, NodeId, Token, codec};
 use serde::de::DeserializeOwned;
 
-use crate::bulk::BulkClient;
-use crate::frames::{FrameClient, NoResponse, Silence};
+use crate::bulk::{BulkClient, Transfer, Transferred};
+use crate::frames::{FrameClient, NoResponse, silent};
 use crate::http::Http;
 use crate::request::{HttpError, HttpRequest, Reply};
+use crate::server_link::{SILENCE, ServerLink};
 
 /// Time limit for a list of files, which a node reads from a disk that may be busy.
 const LIST_WITHIN: Duration = Duration::from_secs(60);
@@ -59,6 +60,8 @@ pub struct HttpChunkStore {
     frames: Option<Arc<FrameClient<Result<Outcome, ChunkError>>>>,
     /// The connections for longer chunks. `None` means HTTP.
     bulk: Option<Arc<BulkClient>>,
+    /// The connections of its server, which are tried first.
+    server: Option<(Arc<ServerLink>, Recipient)>,
 }
 
 impl HttpChunkStore {
@@ -71,6 +74,7 @@ impl HttpChunkStore {
             pieces: Arc::default(),
             frames: None,
             bulk: None,
+            server: None,
         }
     }
 
@@ -78,16 +82,17 @@ impl HttpChunkStore {
     /// and only for a store that is used often.
     pub fn with_frames(mut self) -> Self {
         let (http, pieces) = (self.http.clone(), self.pieces.clone());
-        let bulk = BulkClient::new(http.clone(), &self.address, &self.caller, pieces.clone());
-        self.bulk = Some(Arc::new(bulk));
-        // Reads and writes go to other nodes if this one is silent.
-        let silence = Silence {
-            avoid_after: Duration::MAX,
-            close_after: CHUNK_TIMEOUT,
-        };
         let target = format!("{}?{}", frames::PATH, self.caller);
-        let frames = FrameClient::new(http, (&self.address, target), silence, pieces);
+        let bulk = BulkClient::new(http.clone(), &self.address, target.clone());
+        self.bulk = Some(Arc::new(bulk));
+        let frames = FrameClient::new(http, (&self.address, target), SILENCE, pieces);
         self.frames = Some(frames);
+        self
+    }
+
+    /// Shares connections with the other disks of a server.
+    pub fn in_server(mut self, link: Arc<ServerLink>, recipient: Recipient) -> Self {
+        self.server = Some((link, recipient));
         self
     }
 
@@ -139,18 +144,42 @@ impl HttpChunkStore {
             });
             request.target += &self.caller;
         }
+        let mut address = &self.address;
+        if let Some((link, _)) = &self.server {
+            request = request.header("host", address);
+            address = &link.address;
+        }
         let request = request
             .header("accept", MEDIA_RECORD)
             .count_pieces(self.pieces.clone());
-        match self.http.send(&self.address, &request).await {
+        match self.http.send(address, &request).await {
             Ok(reply) if reply.status.is_success() => Ok(reply),
             Ok(reply) => Err(error_of(&self.address, &reply)),
             Err(error) => Err(unreachable(&error)),
         }
     }
 
+    /// Sends a small request on a connection of the server, if this store uses frames.
+    async fn ask_server(&self, operation: DiskOperation) -> DiskResult {
+        let (link, recipient) = self.frames.as_ref().and(self.server.as_ref())?;
+        let result = link.send(*recipient, operation).await?;
+        // Only the responses of this disk show that it works.
+        self.pieces
+            .fetch_add(result.is_ok().into(), Ordering::Relaxed);
+        Some(result)
+    }
+
     /// Sends a small request in a frame. `None` if HTTP should be used.
     async fn ask_in_frame(&self, operation: Operation) -> Option<Result<Outcome, ChunkError>> {
+        if let Some(result) = self
+            .ask_server(DiskOperation::Chunk(operation.clone()))
+            .await
+        {
+            return Some(result.and_then(|outcome| match outcome {
+                DiskOutcome::Chunk(outcome) => Ok(outcome),
+                DiskOutcome::Status(..) => Err(self.strange("it sent an unexpected response")),
+            }));
+        }
         match self
             .frames
             .as_ref()?
@@ -159,11 +188,25 @@ impl HttpChunkStore {
         {
             Ok(response) => Some(response),
             Err(NoResponse::NotSent | NoResponse::Lost) => None,
-            Err(NoResponse::Late) => {
-                let reason = format!("no response from {} for {CHUNK_TIMEOUT:?}", self.address);
-                Some(Err(ChunkError::Unreachable { reason }))
-            }
+            Err(NoResponse::Late) => Some(Err(silent(&self.address))),
         }
+    }
+
+    /// Sends a request for a long chunk. `None` if HTTP should be used.
+    async fn transfer(&self, operation: bulk::Operation, body: Bytes) -> Option<Transferred> {
+        let own = self.bulk.as_ref()?;
+        let transfer = Transfer {
+            operation,
+            body,
+            pieces: &self.pieces,
+        };
+        if let Some((link, recipient)) = &self.server
+            && let Some(response) = link.transfer(*recipient, &transfer).await
+        {
+            return Some(response);
+        }
+        let sent = own.send_request(None, &transfer).await;
+        sent.unwrap_or_else(|error| Some(Err(unreachable(&error))))
     }
 
     /// Reads a long chunk or a part of one. `None` if HTTP should be used.
@@ -174,11 +217,7 @@ impl HttpChunkStore {
         range: Option<Range<u32>>,
     ) -> Option<Result<ChunkPart, ChunkError>> {
         let operation = bulk::Operation::Get { id, crc, range };
-        let response = self
-            .bulk
-            .as_ref()?
-            .send_request(operation, Bytes::new())
-            .await?;
+        let response = self.transfer(operation, Bytes::new()).await?;
         Some(match response {
             Ok((bulk::Outcome::Part { before, after, .. }, bytes)) => Ok(ChunkPart {
                 bytes,
@@ -201,7 +240,7 @@ impl HttpChunkStore {
     ) -> Option<Result<Stored, ChunkError>> {
         let length = bytes.len() as u32;
         let operation = bulk::Operation::Put { id, crc, length };
-        let response = self.bulk.as_ref()?.send_request(operation, bytes).await?;
+        let response = self.transfer(operation, bytes).await?;
         Some(match response {
             Ok((bulk::Outcome::Stored(stored), _)) => Ok(stored),
             Ok((bulk::Outcome::Part { .. }, _)) => {
@@ -364,6 +403,12 @@ impl ChunkStore for HttpChunkStore {
         self.pieces.load(Ordering::Relaxed)
     }
 
+    fn is_cut_off(&self) -> bool {
+        self.server
+            .as_ref()
+            .is_some_and(|(link, _)| link.is_cut_off())
+    }
+
     async fn fetch(&self, order: &Fetch) -> Result<Fetched, ChunkError> {
         let request = HttpRequest::new(Method::POST, "/chunks/fetch").body(codec::encode(order));
         self.record(request.timeout(FETCH_WITHIN + CHUNK_TIMEOUT))
@@ -445,6 +490,12 @@ impl ChunkStore for HttpChunkStore {
     }
 
     async fn status(&self) -> Result<NodeStatus, ChunkError> {
+        let outcome = self.ask_server(DiskOperation::Status).await.transpose()?;
+        if let Some(DiskOutcome::Status(status, pass)) = outcome {
+            let pass = serde_json::from_str(&pass).ok();
+            return Ok(NodeStatus { pass, ..*status });
+        }
+
         let reply = self.send(HttpRequest::new(Method::GET, "/node")).await?;
         Ok(NodeStatus {
             pass: pass_of(&reply),

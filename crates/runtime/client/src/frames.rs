@@ -1,7 +1,7 @@
 //! Sends small requests in frames (see [`api::frames`]).
 //!
 //! The connection is opened in the background, at the first request. Until it is open, after it
-//! broke, and while too much waits, requests use HTTP.
+//! broke, and while too much waits, requests use HTTP. A caller can also wait for it.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -9,6 +9,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use ::http::Method;
+use api::chunk_store::{CHUNK_TIMEOUT, ChunkError};
 use api::frames::{FrameRequest, FrameResponse, Frames, HEADER_NONCE, PROTOCOL};
 use api::request_id;
 use api::sync::Mutex;
@@ -24,7 +25,7 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout};
 
 use crate::http::Http;
-use crate::request::HttpRequest;
+use crate::request::{HttpError, HttpRequest};
 
 /// Maximum number of requests that wait for responses. Further ones use HTTP.
 const MAX_WAITING: usize = 1024;
@@ -69,6 +70,10 @@ pub(crate) struct FrameClient<R> {
     /// Is increased whenever something arrives.
     pieces: Arc<AtomicU64>,
     state: Mutex<ConnectionState<R>>,
+    /// Is notified at the end of each attempt to connect.
+    attempted: Notify,
+    /// The error of the last attempt, if it got no response.
+    failure: Mutex<Option<String>>,
 }
 
 enum ConnectionState<R> {
@@ -101,6 +106,8 @@ impl<R: DeserializeOwned + Send + 'static> FrameClient<R> {
             silence,
             pieces,
             state: Mutex::new(closed),
+            attempted: Notify::new(),
+            failure: Mutex::default(),
         })
     }
 
@@ -116,6 +123,27 @@ impl<R: DeserializeOwned + Send + 'static> FrameClient<R> {
         response
             .map_err(|_| NoResponse::Late)?
             .map_err(|_| NoResponse::Lost)
+    }
+
+    /// Waits until the connection is open, or the other side has refused frames. All callers share
+    /// one attempt to connect, and its error.
+    pub async fn connect(self: &Arc<Self>) -> Result<(), String> {
+        if self.is_open() {
+            return Ok(());
+        }
+
+        let attempted = self.attempted.notified();
+        // A process that has restarted must be usable at once.
+        let has_failed = self.failure.lock().is_some();
+        if has_failed && let ConnectionState::Closed { retry_at } = &mut *self.state.lock() {
+            *retry_at = None;
+        }
+        let is_opening =
+            self.line().is_none() && matches!(*self.state.lock(), ConnectionState::Opening { .. });
+        if is_opening {
+            attempted.await;
+        }
+        self.failure.lock().clone().map_or(Ok(()), Err)
     }
 
     /// Returns whether the connection is open.
@@ -137,21 +165,23 @@ impl<R: DeserializeOwned + Send + 'static> FrameClient<R> {
             let Some(client) = client.upgrade() else {
                 return;
             };
-            let opened = client.open().await;
+            let opened = open(&client.http, &client.address, &client.target, PROTOCOL).await;
+            *client.failure.lock() = opened.as_ref().err().map(HttpError::to_string);
+            let opened = opened.ok().flatten().map(|opened| client.run(opened));
             let closed = || ConnectionState::Closed {
                 retry_at: Some(Instant::now() + RETRY_AFTER),
             };
             // This drops the set of this task, which ends here.
             let _opening =
                 std::mem::replace(&mut *client.state.lock(), opened.unwrap_or_else(closed));
+            client.attempted.notify_waiters();
         });
         *state = ConnectionState::Opening { _task: task };
         None
     }
 
-    /// Opens a connection. `None` if the other side does not support frames, or does not respond.
-    async fn open(&self) -> Option<ConnectionState<R>> {
-        let opened = open(&self.http, &self.address, &self.target, PROTOCOL).await?;
+    /// Starts the tasks of a new connection.
+    fn run(&self, opened: FrameConnection) -> ConnectionState<R> {
         let line = Arc::new(Line::new(opened.sent, self.silence));
 
         let (reader, writer) = tokio::io::split(opened.connection);
@@ -159,10 +189,10 @@ impl<R: DeserializeOwned + Send + 'static> FrameClient<R> {
         tasks.spawn(line.clone().write_to(writer));
         let (line_in, pieces) = (line.clone(), self.pieces.clone());
         tasks.spawn(line_in.read_from(reader, opened.received, pieces));
-        Some(ConnectionState::Open {
+        ConnectionState::Open {
             line,
             _tasks: tasks,
-        })
+        }
     }
 }
 
@@ -173,26 +203,34 @@ pub(crate) struct FrameConnection {
     pub received: Frames,
 }
 
-/// Opens a connection for `protocol`. `None` if the other side refuses it, or does not respond.
+/// Opens a connection for `protocol`. `None` if the other side refuses it.
 pub(crate) async fn open(
     http: &Http,
     address: &str,
     target: &str,
     protocol: &str,
-) -> Option<FrameConnection> {
+) -> Result<Option<FrameConnection>, HttpError> {
     let request = HttpRequest::new(Method::GET, target)
         .header("connection", "upgrade")
         .header("upgrade", protocol);
     let opened = http.upgrade(address, &request).await?;
-    let nonce = opened.headers.get(HEADER_NONCE)?.to_str().ok()?;
-    let secret = http.secret();
-    let frames = |side| Frames::new(secret.as_deref(), &opened.signature, nonce, side);
-    let (sent, received) = (frames(Side::Client), frames(Side::Server));
-    Some(FrameConnection {
-        connection: opened.connection,
-        sent,
-        received,
-    })
+    Ok(opened.and_then(|opened| {
+        let nonce = opened.headers.get(HEADER_NONCE)?.to_str().ok()?;
+        let secret = http.secret();
+        let frames = |side| Frames::new(secret.as_deref(), &opened.signature, nonce, side);
+        let (sent, received) = (frames(Side::Client), frames(Side::Server));
+        Some(FrameConnection {
+            connection: opened.connection,
+            sent,
+            received,
+        })
+    }))
+}
+
+/// Returns the error for a request that has timed out.
+pub(crate) fn silent(address: &str) -> ChunkError {
+    let reason = format!("no response from {address} for {CHUNK_TIMEOUT:?}");
+    ChunkError::Unreachable { reason }
 }
 
 /// An open connection.

@@ -99,17 +99,24 @@ impl Http {
 
     /// Sends `request`, which asks for another protocol on the same connection. `None` if the other
     /// side does not agree. Then a normal request shows the reason.
-    pub(crate) async fn upgrade(&self, address: &str, request: &HttpRequest) -> Option<Opened> {
+    pub(crate) async fn upgrade(
+        &self,
+        address: &str,
+        request: &HttpRequest,
+    ) -> Result<Option<Opened>, HttpError> {
         let signed = self.sign(address, request);
-        let response = self.0.transport.send_alone(address, &signed).await.ok()?;
-        if response.status() != StatusCode::SWITCHING_PROTOCOLS {
-            return None;
-        }
-        Some(Opened {
-            headers: response.headers().clone(),
+        let response = match self.0.transport.send_alone(address, &signed).await {
+            Ok(response) if response.status() == StatusCode::SWITCHING_PROTOCOLS => response,
+            Ok(_) | Err(HttpError::Broken { .. }) => return Ok(None),
+            Err(error) => return Err(error),
+        };
+        let headers = response.headers().clone();
+        let upgraded = hyper::upgrade::on(response).await.ok();
+        Ok(upgraded.map(|connection| Opened {
+            headers,
             signature: signature(&signed).into(),
-            connection: TokioIo::new(hyper::upgrade::on(response).await.ok()?),
-        })
+            connection: TokioIo::new(connection),
+        }))
     }
 
     pub(crate) fn wall_ms(&self) -> u64 {

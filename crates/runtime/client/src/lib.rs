@@ -27,6 +27,7 @@ mod names;
 pub mod native;
 pub mod request;
 pub mod s3;
+mod server_link;
 #[cfg(test)]
 mod tests;
 mod tls;
@@ -45,5 +46,6 @@ pub use metadata::{HttpMetadata, framed_metadata, http_metadata};
 pub use native::Native;
 pub use request::{HttpError, HttpRequest, Reply};
 pub use s3::S3;
+pub use server_link::ServerLink;
 pub use tls::TlsConnector;
 pub use transport::{Payload, Transport};

@@ -130,7 +130,12 @@ async fn by_credential(
 
 /// Returns the router of the cluster port. The host of a request chooses a disk, or else `rest`.
 pub fn cluster(disks: Arc<Disks>, report: Arc<Mutex<Report>>, rest: Router) -> Router {
+    let own = report.clone();
+    let shared = disks
+        .clone()
+        .shared_router(move |caller| admits(&own, caller));
     Router::new()
+        .route_service(api::frames::SERVER_PATH, shared)
         .fallback(by_host)
         .with_state(Arc::new(ClusterPort {
             disks,
@@ -146,18 +151,22 @@ struct ClusterPort {
 }
 
 impl ClusterPort {
-    /// A disk obeys each later generation that reaches it, so its server must accept that first.
     fn admits(&self, request: &Request) -> bool {
         let pairs = request.uri().query().unwrap_or_default().split('&');
         let mut pairs = pairs.filter_map(|pair| pair.split_once('='));
         let named = pairs.find(|(name, _)| *name == QUERY_GENERATION);
         let caller = named.and_then(|(_, value)| value.parse().ok()).unwrap_or(0);
-        self.report
-            .lock()
-            .lineage
-            .as_ref()
-            .is_some_and(|own| own.admits(caller))
+        admits(&self.report, caller)
     }
+}
+
+/// A disk obeys each later generation that reaches it, so its server must accept that first.
+fn admits(report: &Mutex<Report>, generation: u64) -> bool {
+    let report = report.lock();
+    report
+        .lineage
+        .as_ref()
+        .is_some_and(|own| own.admits(generation))
 }
 
 async fn by_host(port: State<Arc<ClusterPort>>, request: Request) -> Response {

@@ -9,6 +9,7 @@ use api::pages::Incoming;
 use bootstrap::access_log::{AccessLog, LoggedResponse};
 use bootstrap::frames::{IDLE_LIMIT, SEND_WITHIN, send};
 use bytes::{Buf, Bytes, BytesMut};
+use serde::de::DeserializeOwned;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite};
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
@@ -20,9 +21,10 @@ use crate::wire::situation;
 /// Free memory for reading a request. What arrives together with it must be copied.
 const REQUEST_BYTES: usize = 512;
 
-/// Handles one request after the other until the other side closes the connection.
-pub(crate) async fn serve(
-    node: &Node,
+/// Handles one request after the other until the other side closes the connection, or `route` finds
+/// no node for a record.
+pub(crate) async fn serve<R: DeserializeOwned>(
+    route: impl Fn(R) -> Option<(Node, Request)>,
     log: Option<&AccessLog>,
     mut connection: impl AsyncRead + AsyncWrite + Unpin,
     (mut received, mut sent): (Frames, Frames),
@@ -30,7 +32,7 @@ pub(crate) async fn serve(
 ) -> Result<(), FrameError> {
     let mut input = BytesMut::new();
     loop {
-        let Some(request) = received.decode::<Request>(&mut input)? else {
+        let Some(record) = received.decode::<R>(&mut input)? else {
             input.reserve(REQUEST_BYTES);
             let read = tokio::select! {
                 read = connection.read_buf(&mut input) => read,
@@ -43,6 +45,9 @@ pub(crate) async fn serve(
             }
         };
 
+        let Some((node, request)) = route(record) else {
+            return Ok(());
+        };
         let length = request.operation.body_bytes();
         let length = length.ok_or(FrameError::TooLong(usize::MAX))?;
         let body = Body {
@@ -51,7 +56,7 @@ pub(crate) async fn serve(
             length,
         };
         let (response, bytes): (BulkResponse, Bytes) =
-            match respond_to(node, log, request, body).await {
+            match respond_to(&node, log, request, body).await {
                 Ok((outcome, bytes)) => (Ok(outcome), bytes),
                 // The rest of the body may still arrive, and must not be read as a request.
                 Err(ChunkError::Unreachable { .. }) => return Ok(()),

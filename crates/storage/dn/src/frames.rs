@@ -4,8 +4,11 @@
 //! requests need no other thread.
 
 use api::bulk;
-use api::chunk_store::{ChunkError, ChunkStore};
-use api::frames::{MAX_CHUNK_BYTES, Operation, Outcome, PROTOCOL};
+use api::chunk_store::{CHUNK_TIMEOUT, ChunkError, ChunkStore};
+use api::frames::{
+    DiskOperation, DiskOutcome, DiskResult, MAX_CHUNK_BYTES, Operation, Outcome, PROTOCOL,
+    Recipient,
+};
 use axum::extract::Request;
 use axum::response::Response;
 use bootstrap::access_log::{AccessLog, LoggedResponse};
@@ -23,17 +26,15 @@ pub async fn open(
     NodeForCaller(node): NodeForCaller,
     request: Request,
 ) -> Result<Response, Failure> {
-    let wanted = request.headers().get(header::UPGRADE);
-    let is_bulk = wanted.is_some_and(|wanted| wanted == bulk::PROTOCOL);
-    let protocol = if is_bulk { bulk::PROTOCOL } else { PROTOCOL };
+    let protocol = protocol_of(&request);
     let accepted = accept(
         request,
         (protocol, node.draw()),
         move |opened, log| async move {
             let log = log.as_ref();
-            if is_bulk {
+            if protocol == bulk::PROTOCOL {
                 crate::bulk::serve(
-                    &node,
+                    |request| Some((node.clone(), request)),
                     log,
                     opened.connection,
                     opened.frames,
@@ -49,6 +50,70 @@ pub async fn open(
         },
     );
     accepted.map_err(|why| Failure::Request(StatusCode::UPGRADE_REQUIRED, why))
+}
+
+/// Does the same as [`open`] for all disks of a server. `find` returns the node of a disk that
+/// serves the caller. `nonce` must be random.
+pub fn open_for_server(
+    request: Request,
+    nonce: u128,
+    find: Box<dyn Fn(Recipient) -> Option<Node> + Send + Sync>,
+) -> Result<Response, Failure> {
+    let protocol = protocol_of(&request);
+    let accepted = accept(request, (protocol, nonce), move |opened, log| async move {
+        let log = log.as_ref();
+        if protocol == bulk::PROTOCOL {
+            let route = |(recipient, request)| Some((find(recipient)?, request));
+            crate::bulk::serve(
+                route,
+                log,
+                opened.connection,
+                opened.frames,
+                opened.shutdown,
+            )
+            .await
+        } else {
+            let respond =
+                |id, (recipient, operation)| respond_in_time(find(recipient), log, id, operation);
+            serve(opened, respond).await
+        }
+    });
+    accepted.map_err(|why| Failure::Request(StatusCode::UPGRADE_REQUIRED, why))
+}
+
+fn protocol_of(request: &Request) -> &'static str {
+    match request.headers().get(header::UPGRADE) {
+        Some(wanted) if wanted == bulk::PROTOCOL => bulk::PROTOCOL,
+        _ => PROTOCOL,
+    }
+}
+
+/// Handles a request until its caller has given up. Otherwise the requests to one hanging disk
+/// would fill the connection of all.
+async fn respond_in_time(
+    node: Option<Node>,
+    log: Option<&AccessLog>,
+    request_id: Option<String>,
+    operation: DiskOperation,
+) -> DiskResult {
+    let node = node?;
+    let work = async {
+        Ok(match operation {
+            DiskOperation::Chunk(operation) => {
+                DiskOutcome::Chunk(respond_to(&node, log, request_id, operation).await?)
+            }
+            DiskOperation::Status => {
+                let status = node.status().await?;
+                let pass = serde_json::json!(status.pass).to_string();
+                DiskOutcome::Status(Box::new(status), pass)
+            }
+        })
+    };
+    let result = tokio::time::timeout(CHUNK_TIMEOUT, work).await;
+    Some(result.unwrap_or_else(|_| {
+        let reason = format!("no response from its disk for {CHUNK_TIMEOUT:?}");
+        Err(ChunkError::Unreachable { reason })
+    }))
 }
 
 /// Handles one request.

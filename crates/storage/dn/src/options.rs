@@ -16,6 +16,8 @@ pub struct Options {
     /// Sizes of the files that new small chunks share (see [`crate::segments`]). `None` if each
     /// chunk gets its own file.
     pub segments: Option<SegmentSizes>,
+    /// Descriptors for segments that stay open for reads. The disks of a process divide them.
+    pub open_segments: usize,
     /// The failure domain that the node asks for.
     pub domain: Option<String>,
     /// Interval between two checks of a device that has shown no error.
@@ -34,6 +36,7 @@ impl Default for Options {
             write_budget_bytes: 64 << 20,
             read_budget_bytes: 256 << 20,
             segments: None,
+            open_segments: usize::MAX,
             domain: None,
             check_every: Duration::from_secs(1),
             small_files: 8192,

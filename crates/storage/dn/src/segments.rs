@@ -31,7 +31,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock, mpsc};
 
 use api::sync::{MappedMutexGuard, Mutex, MutexGuard};
@@ -98,6 +98,7 @@ pub struct Segments {
     index: Mutex<Option<Index>>,
     /// Open segments, for reads.
     files: Mutex<BTreeMap<u32, Arc<dyn DiskFile>>>,
+    max_open: AtomicUsize,
     queue: Queue,
     writer: Mutex<Writer>,
     /// Number of segments that were begun since the start.
@@ -159,6 +160,7 @@ impl Segments {
             sizes,
             index: Mutex::default(),
             files: Mutex::default(),
+            max_open: AtomicUsize::new(read::MAX_OPEN),
             queue: Queue::default(),
             writer: Mutex::new(Writer {
                 failure: Some("the segments are open for reading only".into()),

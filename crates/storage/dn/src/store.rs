@@ -164,6 +164,7 @@ impl FilesStore {
         let segments = store.layout.segments();
         segments.set_reserve(store.room.reserve(space));
         segments.report_to(options.opening.clone());
+        segments.limit_open_files(options.open_segments);
         match identity {
             Some(identity) => store.start(identity).map_err(failed)?,
             None => store.state.lock().unstamped = store.count_files().map_err(failed)?,

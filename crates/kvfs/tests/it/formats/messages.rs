@@ -51,6 +51,8 @@ fn records_keep_their_bytes() {
     list.check::<NodeIdentity>("node-identity");
     list.check::<(u128, u64, NodeId)>("node-format");
     list.check::<Restamp>("node-restamp");
+    list.check::<FrameRequest<(frames::Recipient, frames::DiskOperation)>>("disk-request");
+    list.check::<FrameResponse<frames::DiskResult>>("disk-response");
     assert_eq!(
         list.checked,
         list.recorded.lines().count(),

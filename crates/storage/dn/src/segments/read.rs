@@ -3,6 +3,7 @@
 use std::io::{self, ErrorKind};
 use std::ops::Range;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use api::{DiskFile, pages};
 use bytes::Bytes;
@@ -12,9 +13,14 @@ use super::format::{self, Batch};
 use super::{Segments, path};
 
 /// Maximum number of segments that are kept open for reads.
-const MAX_OPEN: usize = 256;
+pub(super) const MAX_OPEN: usize = 256;
 
 impl Segments {
+    /// Keeps at most `count` segments open, but always the last one that was read.
+    pub fn limit_open_files(&self, count: usize) {
+        self.max_open.store(count.min(MAX_OPEN), Ordering::Relaxed);
+    }
+
     /// Returns the unverified bytes of a chunk; `None` if there is none.
     pub fn read(&self, id: ChunkId) -> io::Result<Option<Bytes>> {
         self.read_range(id, 0..u32::MAX)
@@ -104,7 +110,7 @@ impl Segments {
             return Ok(file.clone());
         }
         let file: Arc<dyn DiskFile> = self.disk.open(&path(&self.dir, segment))?.into();
-        if files.len() >= MAX_OPEN {
+        if files.len() >= self.max_open.load(Ordering::Relaxed) {
             files.pop_first();
         }
         files.insert(segment, file.clone());

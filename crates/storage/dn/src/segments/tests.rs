@@ -645,3 +645,16 @@ fn only_short_batches_get_zeros_and_both_survive_a_crash() {
         }
     }
 }
+
+#[test]
+fn open_segments_stay_within_their_limit() {
+    let segments = start(&SimDisk::new(1), 1).unwrap();
+    segments.limit_open_files(2);
+    for (id, bytes) in (0..100).map(chunk) {
+        segments.put(id, &bytes).unwrap();
+    }
+    for (id, bytes) in (0..100).map(chunk) {
+        assert_eq!(segments.read(id).unwrap(), Some(bytes));
+    }
+    assert_eq!(segments.files.lock().len(), 2);
+}

@@ -16,6 +16,7 @@ mod admin;
 mod buckets;
 mod calls;
 mod check;
+mod device_domains;
 mod disk_labels;
 pub mod extension;
 mod generation;
@@ -47,5 +48,6 @@ mod store;
 mod unsaved;
 mod voting;
 
+pub use calls::announce_stop;
 pub use start::run;
 pub use unsaved::flush_backups;

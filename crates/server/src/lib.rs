@@ -89,7 +89,7 @@ async fn run(
 
     // After a failure or a recovery, this metadata must not become the newest backup.
     let member = member.get().filter(|_| matches!(end, Ok(Exit::Stopped)));
-    process
-        .close(end, member.map(|state| cluster::flush_backups(state)))
-        .await
+    let flush = member.map(|state| cluster::flush_backups(state));
+    let announce = member.map(|state| cluster::announce_stop(state));
+    process.close(end, flush, announce).await
 }

@@ -21,7 +21,7 @@ use consensus::Group;
 use coord::Coordinator;
 use coord::http::{admin_router, health_router, rpc_router};
 use domain::urlkey::UrlKey;
-use futures_util::future::join_all;
+use futures_util::future::{OptionFuture, join, join_all};
 use objects::Objects;
 use tokio::sync::SetOnce;
 use tokio_util::sync::CancellationToken;
@@ -274,11 +274,13 @@ impl Process {
         Exit::Failed
     }
 
-    /// Stops each part before those that it needs. `flush` backs up the last changes.
+    /// Stops each part before those that it needs. `flush` backs up the last changes, and
+    /// `announce` tells the leader that the disks are down.
     pub async fn close(
         &self,
         end: Result<Exit>,
         flush: Option<impl Future<Output = Result<()>>>,
+        announce: Option<impl Future<Output = ()>>,
     ) -> Result<Exit> {
         // This starts the deadline of the watchdog, also after a failure.
         self.stop.cancel();
@@ -313,7 +315,7 @@ impl Process {
         if matches!(self.config.peers, Peers::Gossip(_)) {
             self.hand_over().await;
         }
-        self.cluster_port.close().await;
+        join(self.cluster_port.close(), OptionFuture::from(announce)).await;
 
         // The coordinator writes to the nodes as long as its group runs.
         if let Some(mode) = self.mode.get() {

@@ -139,6 +139,14 @@ impl Coordinator {
         Box::pin(node_backups::flush(&self.core))
     }
 
+    /// Marks the disks of a server that stops as down. Only the leader can.
+    pub fn mark_stopped(
+        &self,
+        disks: Vec<api::chunk_store::NodeIdentity>,
+    ) -> BoxFuture<'_, Result<(), MetaError>> {
+        Box::pin(crate::nodes::heartbeat::mark_stopped(&self.core, disks))
+    }
+
     /// Returns why these nodes of one server do not hold their copies yet. Only the leader knows.
     pub fn backlog<'a>(
         &'a self,

@@ -177,6 +177,10 @@ async fn respond_to(recovery: &Arc<Recovery>, call: Call) -> Result<Value> {
             state.local.get().context("it is starting")?.respond(&topic)
         }
         calls::Request::Choose(chosen) => json!(generation::choose(state, chosen)?),
+        calls::Request::Stopping(disks) => match leader() {
+            Ok(leader) => json!(leader.mark_stopped(disks).await.is_ok()),
+            Err(_) => json!(false),
+        },
         calls::Request::TryStart => json!(next_start::try_here(state).await),
         calls::Request::Recover(request) => json!(recovery.step(request).await?),
     })

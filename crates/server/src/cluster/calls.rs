@@ -6,6 +6,7 @@ use std::time::Duration;
 use admin::{OtherServers, Topic};
 use anyhow::{Context, Result, anyhow, bail, ensure};
 use api::admin::CoordInfo;
+use api::chunk_store::NodeIdentity;
 use api::recovery::RecoveryRequest;
 use api::warning::Warning;
 use client::HttpRequest;
@@ -30,7 +31,10 @@ pub const SHORT_TIMEOUT: Duration = Duration::from_secs(6);
 /// Time for the last changes to reach the disks. Docker kills a container after ten seconds.
 const FLUSH_WITHIN: Duration = Duration::from_secs(7);
 
-/// Pause between two attempts of a flush.
+/// Time for the announcement of a stop. It includes the handover of a leader.
+const ANNOUNCE_WITHIN: Duration = Duration::from_secs(1);
+
+/// Pause between two attempts of a flush or an announcement.
 const RETRY: Duration = Duration::from_millis(100);
 
 /// A request. Its response is a `Result` with a text as the error, in JSON.
@@ -67,6 +71,8 @@ pub enum Request {
     Choose(u64),
     /// The server tries whether it could start again, and returns its warnings.
     TryStart,
+    /// These disks are down, because their server stops. The leader returns `true`.
+    Stopping(Vec<NodeIdentity>),
 }
 
 #[async_trait::async_trait]
@@ -157,6 +163,32 @@ async fn flush_once(state: &State) -> Result<()> {
         return Ok(());
     }
     send(state, leader, Request::Flush).await
+}
+
+/// Tells the leader that the disks of this server are down, so that no write waits for them. Asks
+/// all servers, because the leadership may be moving.
+pub async fn announce_stop(state: &State) {
+    if !state.process.ready.initialized() {
+        return;
+    }
+    let disks = Vec::from_iter(state.disks.nodes().iter().filter_map(dn::Node::identity));
+    let mut others = state.roster().up;
+    others.remove(&state.name);
+
+    let announce = async {
+        loop {
+            let calls = others
+                .keys()
+                .map(|name| send::<bool>(state, name, Request::Stopping(disks.clone())));
+            let leads = Vec::from_iter(join_all(calls).await.into_iter().flatten());
+            if leads.is_empty() || leads.contains(&true) {
+                return;
+            }
+            tokio::time::sleep(RETRY).await;
+        }
+    };
+    // Otherwise the probes notice the stop, as they do under a leader that does not know the call.
+    tokio::time::timeout(ANNOUNCE_WITHIN, announce).await.ok();
 }
 
 /// Returns the name of the leader, and its list of the members.
@@ -253,6 +285,7 @@ mod tests {
             Request::Recover(plan),
             Request::Choose(5),
             Request::TryStart,
+            Request::Stopping(Vec::new()),
             Request::Local(Topic::Traffic),
             Request::Check(StopQuery {
                 without: vec!["b".into()],
@@ -263,6 +296,7 @@ mod tests {
                 Request::Local(_) => json!({"Local": "Traffic"}),
                 Request::Flush => json!("Flush"),
                 Request::Choose(_) => json!({"Choose": 5}),
+                Request::Stopping(_) => json!({"Stopping": []}),
                 Request::TryStart => json!("TryStart"),
                 Request::Check(_) => json!({"Check": {"without": ["b"], "max_units": 9}}),
                 Request::Backlog(_) => json!({"Backlog": [3]}),

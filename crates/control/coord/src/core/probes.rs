@@ -52,6 +52,8 @@ pub(crate) struct Probe {
     pub domain_of: Option<(Incarnation, u64)>,
     /// The furthest that it has read its segments since its last good response, and when.
     pub opening: Option<(Progress, Duration)>,
+    /// The boot counter of the start that has announced its stop, and when it did.
+    pub stopped: Option<(u64, Duration)>,
 }
 
 impl Probe {
@@ -84,6 +86,13 @@ impl Probe {
         self.pass().and(self.status.as_ref()?.progress(kind))
     }
 
+    /// Records that the node's server stops. The node is down until it responds again.
+    pub fn record_stop(&mut self, boot: u64, now: Duration) {
+        self.stopped = Some((boot, now));
+        self.problem = Some("its server has stopped".into());
+        self.health = Some(Health::Down);
+    }
+
     /// Records a good response at `now` (monotonic) and `wall_ms`, which took `latency`.
     pub fn record_response(
         &mut self,
@@ -92,6 +101,13 @@ impl Probe {
         wall_ms: u64,
         latency: Duration,
     ) {
+        // The announcement of a stop can overtake the last response.
+        if let (Some((boot, at)), Some(stamp)) = (self.stopped, status.identity)
+            && stamp.boot == boot
+            && now < at + 2 * PROBE_TIMEOUT
+        {
+            return;
+        }
         *self = Self {
             probes: self.probes + 1,
             misses: 0,
@@ -111,6 +127,7 @@ impl Probe {
             domain: self.domain.take(),
             domain_of: self.domain_of,
             opening: None,
+            stopped: None,
         };
     }
 
@@ -122,6 +139,7 @@ impl Probe {
         self.directory = None;
         let silent = now.saturating_sub(*self.last_good.get_or_insert(now));
         let health = match self.misses {
+            _ if self.stopped.is_some() => Health::Down,
             _ if silent >= DOWN_AFTER && !reached => Health::Down,
             misses if misses >= SUSPECT_MISSES => Health::Suspect,
             _ => self.health.unwrap_or(Health::Suspect),

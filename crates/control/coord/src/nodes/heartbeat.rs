@@ -5,6 +5,7 @@
 //! After 15 minutes (a setting) it is lost, and repair creates its replicas again elsewhere.
 //! That time begins again as long as its start makes progress.
 //! A node whose disk has failed counts like one that does not respond, whoever reaches it.
+//! A server that stops says so, and its nodes are down at once.
 //! If another directory responds, the node is down at once, and the status says why: see
 //! [`crate::nodes::identity`].
 
@@ -12,6 +13,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use api::chunk_store::NodeIdentity;
 use api::{ChunkError, ChunkStore, MetaError, NodeStatus};
 use domain::NodeId;
 use domain::record::ClusterRow;
@@ -91,6 +93,25 @@ pub(crate) async fn round(core: &Arc<Core>) -> Result<(), MetaError> {
     let gone =
         |id: &NodeId| id.0 < cluster.next_node && !nodes.iter().any(|(known, _)| known == id);
     core.probes.lock().retain(|id, _| !gone(id));
+    core.refresh_view().await
+}
+
+/// Marks the nodes with these stamps as down, and publishes that.
+pub(crate) async fn mark_stopped(core: &Core, stamps: Vec<NodeIdentity>) -> Result<(), MetaError> {
+    core.term()?;
+    let view = core.view.get();
+    let now = core.clock.monotonic();
+    for stamp in stamps {
+        // A recovered copy of the store has the same names and numbers.
+        let is_current = view.node(stamp.node).is_some_and(|node| {
+            node.generation == stamp.generation
+                && node.incarnation == Some(stamp.incarnation)
+                && node.boot <= stamp.boot
+        });
+        if is_current && let Some(probe) = core.probes.lock().get_mut(&stamp.node) {
+            probe.record_stop(stamp.boot, now);
+        }
+    }
     core.refresh_view().await
 }
 

@@ -9,6 +9,7 @@
 mod bad_copies;
 mod budget;
 pub mod compute;
+mod extra_puts;
 mod fetch;
 mod hedges;
 mod nodes;

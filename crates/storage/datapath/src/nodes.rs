@@ -4,13 +4,15 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use api::ChunkStore;
 use api::metadata::{MAX_SEEN, REPORT_EVERY, Seen};
 use api::sync::{Mutex, watch};
+use api::{ChunkError, ChunkStore};
 use domain::NodeId;
 use domain::registry::Directory;
 use domain::view::{ClusterView, Health, NodeView};
+use tokio::sync::Semaphore;
 
+use crate::extra_puts::GATEWAY_LIMIT;
 use crate::hedges::Hedges;
 use crate::stats::NodeStats;
 use crate::stripe::Codecs;
@@ -43,6 +45,7 @@ pub struct Nodes {
     known: Arc<Mutex<BTreeMap<NodeId, Arc<Peer>>>>,
     connect: Arc<dyn Connect>,
     pub(crate) hedges: Arc<Hedges>,
+    pub(crate) extra_puts: Arc<Semaphore>,
     pub(crate) codecs: Codecs,
 }
 
@@ -56,6 +59,11 @@ pub(crate) struct Peer {
 }
 
 impl Peer {
+    /// Returns whether `error` of another disk applies to this one, because its server is cut off.
+    pub fn shares(&self, error: &ChunkError) -> bool {
+        matches!(error, ChunkError::Unreachable { .. }) && self.store.is_cut_off()
+    }
+
     /// Returns `true` if anything has arrived from the node since the last call or response.
     pub fn has_moved(&self) -> bool {
         self.stats.has_moved(self.store.pieces_received())
@@ -70,6 +78,7 @@ impl Nodes {
             known: Arc::default(),
             connect,
             hedges: Arc::default(),
+            extra_puts: Arc::new(Semaphore::new(GATEWAY_LIMIT)),
             codecs: Codecs::default(),
         }
     }
@@ -145,6 +154,11 @@ impl Nodes {
             }
         });
     }
+}
+
+/// Returns whether a node is down, or no longer in the view.
+pub(crate) fn is_down(view: &ClusterView, id: NodeId) -> bool {
+    view.node(id).is_none_or(|node| node.health == Health::Down)
 }
 
 /// Returns how much a node should be avoided. The measurements of this process count most, then the

@@ -86,7 +86,7 @@ impl Nodes {
                 let view = self.view();
                 let probes = view.nodes.iter().map(|node| async move {
                     let peer = self.peer(node);
-                    let responds = !peer.stats.is_slow()
+                    let responds = !(peer.stats.is_slow() || peer.store.is_cut_off())
                         || matches!(timeout(STATUS_WITHIN, peer.store.status()).await, Ok(Ok(_)));
                     (!responds).then_some(node.id)
                 });

@@ -14,9 +14,12 @@
 //! If they do not, [`Spread`] decides between a failure and a stripe that the loss of one domain
 //! destroys.
 //!
+//! A write has M [extra puts](crate::extra_puts) beside silent ones, and at least two.
+//!
 //! Each node is asked at most once for a stripe, so that all shards are on different nodes. Late
 //! responses go to the caller's channel.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -31,7 +34,8 @@ use futures_util::future::BoxFuture;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, timeout_at};
 
-use crate::nodes::{Nodes, Peer, doubt};
+use crate::extra_puts::{ExtraPuts, WRITE_LIMIT};
+use crate::nodes::{Nodes, Peer, doubt, is_down};
 use crate::put::{WriteInterest, put};
 use crate::stripe::{self, Stripe};
 use crate::stripe_places::{domain_limit, domain_sizes};
@@ -67,6 +71,11 @@ pub enum Spread {
     /// repair would find no room. With 4+2 in three domains, this takes all six.
     Required {
         /// Maximum wait for that, once K + ⌈M/2⌉ shards are durable.
+        within: Duration,
+    },
+    /// All shards are durable, with at most M in a domain.
+    Complete {
+        /// As for `Required`.
         within: Duration,
     },
 }
@@ -133,6 +142,7 @@ struct Writing<'a> {
     /// Maximum number of shards in one domain, whichever nodes fail.
     domain_limit: Option<usize>,
     waiting: WriteInterest,
+    extra: ExtraPuts,
 }
 
 /// A node that was not asked yet.
@@ -212,6 +222,10 @@ impl<'a> Writing<'a> {
             labelled,
             domain_limit,
             waiting: WriteInterest::default(),
+            extra: ExtraPuts::new(
+                nodes.extra_puts.clone(),
+                request.stripe.scheme.parity().max(WRITE_LIMIT),
+            ),
         }
     }
 
@@ -245,7 +259,9 @@ impl<'a> Writing<'a> {
     /// Returns whether the write may succeed without the shards that are not durable.
     fn has_enough(&self) -> bool {
         let scheme = self.request.stripe.scheme;
-        if self.durable() < scheme.min_ack() {
+        if self.durable() < scheme.min_ack()
+            || matches!(self.request.spread, Spread::Complete { .. })
+        {
             return false;
         }
 
@@ -299,6 +315,45 @@ impl<'a> Writing<'a> {
         topology::next(ranks, &taken).map(|nth| worth[nth])
     }
 
+    /// Sends a shard whose nodes have failed or are late to another one that is `worth` it.
+    fn replace(&mut self, index: usize, worth: impl Fn(&Spare) -> bool) {
+        let spare = if self.extra.is_expired() {
+            None
+        } else if self.places[index].pending.is_empty() {
+            self.next_spare(index, worth)
+        } else {
+            let view = self.nodes.view();
+            let silent = self.silent_domains();
+            let can_help = |spare: &Spare| {
+                !silent.contains(&spare.domain.as_str()) && !is_down(&view, spare.id)
+            };
+            let waits_in_vain =
+                |place: &&ShardNodes| place.pending.iter().any(|(id, ..)| is_down(&view, *id));
+            let down = self.places.iter().filter(waits_in_vain).count();
+            let spare = self.next_spare(index, |spare| worth(spare) && can_help(spare));
+            spare.filter(|_| self.extra.take(down))
+        };
+        if let Some(spare) = spare {
+            self.start(index, spare);
+        }
+    }
+
+    /// Returns the domains in which several nodes were asked, and none has responded. Nodes that
+    /// are down say nothing about the others.
+    fn silent_domains(&self) -> Vec<&str> {
+        let view = self.nodes.view();
+        let good = self.places.iter().flat_map(|place| &place.good);
+        let good = Vec::from_iter(good.map(|(id, _)| *id));
+        let mut asked = BTreeMap::<&str, Vec<NodeId>>::new();
+        for (id, domain) in &self.taken {
+            if !domain.is_empty() && !is_down(&view, *id) {
+                asked.entry(domain).or_default().push(*id);
+            }
+        }
+        asked.retain(|_, nodes| nodes.len() > 1 && !nodes.iter().any(|id| good.contains(id)));
+        asked.into_keys().collect()
+    }
+
     /// Sends shard `index` to a node that was not asked yet.
     fn start(&mut self, index: usize, spare: usize) {
         let Spare {
@@ -324,12 +379,25 @@ impl<'a> Writing<'a> {
 
     fn note(&mut self, (index, id, response): ShardAck) {
         let place = &mut self.places[usize::from(index)];
-        place.pending.retain(|(node, ..)| *node != id);
+        let ended = place
+            .pending
+            .extract_if(.., |(node, ..)| *node == id)
+            .next();
         match response {
             Ok(incarnation) => place.good.push((id, incarnation)),
             Err(error) => {
                 tracing::debug!(node = %id, shard = index, %error, "put failed");
-                self.taken.retain(|(node, _)| *node != id);
+                let taken = self.taken.extract_if(.., |(node, _)| *node == id).next();
+                // The other disks of a server that cannot be reached would fail in the same way.
+                if let (Some((_, peer, _)), Some((_, domain))) = (ended, taken)
+                    && peer.shares(&error)
+                {
+                    let shares =
+                        |spare: &mut Spare| spare.domain == domain && spare.peer.shares(&error);
+                    let others = self.spare.extract_if(.., shares);
+                    self.bad
+                        .extend(others.map(|spare| (spare.id, error.clone())));
+                }
                 self.bad.push((id, error));
             }
         }
@@ -352,9 +420,13 @@ impl<'a> Writing<'a> {
     async fn until_written(&mut self) -> Result<(), WriteError> {
         let mut deadline = None;
         loop {
+            // A shard whose response has arrived needs no other node.
+            while let Ok(response) = self.responses.try_recv() {
+                self.note(response);
+            }
             let (open, now) = (self.open(), Instant::now());
             let enough = self.has_enough();
-            if let Spread::Required { within } = self.request.spread
+            if let Spread::Required { within } | Spread::Complete { within } = self.request.spread
                 && self.durable() >= self.request.stripe.scheme.min_ack()
             {
                 deadline.get_or_insert(now + within);
@@ -368,18 +440,10 @@ impl<'a> Writing<'a> {
                 // not if there are enough shards already. If all nodes seem slow, this process may
                 // be the cause.
                 let any = !enough && self.places[index].is_overdue(now);
-                if let Some(spare) =
-                    self.next_spare(index, |spare| any || !spare.peer.stats.is_slow())
-                {
-                    self.start(index, spare);
-                }
+                self.replace(index, |spare| any || !spare.peer.stats.is_slow());
             }
             let waiting = open.iter().any(|index| !self.places[*index].is_late(now));
             if open.is_empty() || (enough && !waiting) {
-                // Responses that have arrived in the meantime count as well.
-                while let Ok(response) = self.responses.try_recv() {
-                    self.note(response);
-                }
                 return Ok(());
             }
             let is_over = !enough && deadline.is_some_and(|at| at <= now);

@@ -2,7 +2,8 @@
 //!
 //! With N = 3 and W = 2, one node may be slow or dead during the write, and one disk may fail right
 //! after it. A node that fails is replaced by the next one in the order of the placement. A node
-//! that does not respond is replaced as well, but its response still counts.
+//! that does not respond is replaced as well, [within limits](crate::extra_puts), but its response
+//! still counts.
 //!
 //! [`puts`] chooses the nodes, requires responses from several failure domains, and collects the
 //! responses that come after the quorum.
@@ -42,6 +43,8 @@ pub struct WriteRequest {
     pub copies: u8,
     /// Number of durable copies before the write succeeds: W.
     pub quorum: u8,
+    /// Number of failure domains that must have one of these, unless fewer are up.
+    pub domains: u8,
     /// Kept until the last put of this chunk has ended. It reserves the memory of the bytes.
     pub room: KeepAlive,
     /// Kept until each late response is confirmed. `objects` also takes the lease of the put from

@@ -70,6 +70,7 @@ impl Fallback {
                 bytes,
                 copies: scheme.small_copies(),
                 quorum,
+                domains: quorum,
                 room: room.clone(),
                 hold: hold.clone(),
             };

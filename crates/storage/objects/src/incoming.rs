@@ -1,15 +1,17 @@
 //! Receives a body: splits it into chunks, and checks the speed of the client.
 
+use std::pin::pin;
 use std::time::Duration;
 
 use api::pace::{self, Pace};
 use api::pages::Gathered;
-use bytes::{Bytes, BytesMut};
+use bytes::{Buf, Bytes, BytesMut};
 use domain::cdc::{Cutter, Profile};
 use futures_util::{Stream, StreamExt};
-use tokio::time::{Instant, timeout};
+use tokio::time::{Instant, timeout, timeout_at};
 
 use crate::error::{BodyError, ObjectError};
+use crate::growing::GrowingPiece;
 use crate::memory::{Memory, UploadRoom};
 use crate::service::SLOWEST_WHEN_SHORT;
 
@@ -99,6 +101,43 @@ impl<'a> Incoming<'a> {
         }
 
         Ok(run.filter(|run| !run.is_empty()))
+    }
+
+    /// Adds bytes to `piece` until it is complete, gets no more memory, or the body ends.
+    pub async fn fill(&mut self, piece: &mut GrowingPiece) -> Result<(), ObjectError> {
+        while !piece.is_complete() {
+            if self.spare.is_empty() {
+                let begun = Instant::now();
+                let Some(frame) = self.next_frame_for(piece).await? else {
+                    break;
+                };
+                piece.waited += begun.elapsed();
+                self.spare = frame;
+                continue;
+            }
+            match piece.add(&self.spare).await {
+                0 => break,
+                // An empty rest would still hold the buffer of the connection.
+                taken if taken == self.spare.len() => self.spare = Bytes::new(),
+                taken => self.spare.advance(taken),
+            }
+        }
+        Ok(())
+    }
+
+    /// Waits for the next frame, and shrinks `piece` if its time ends meanwhile.
+    async fn next_frame_for(
+        &mut self,
+        piece: &mut GrowingPiece,
+    ) -> Result<Option<Bytes>, ObjectError> {
+        let mut next = pin!(self.next_frame());
+        if let Some(deadline) = piece.shrinks_at() {
+            match timeout_at(deadline, &mut next).await {
+                Ok(frame) => return frame,
+                Err(_) => piece.shrink(),
+            }
+        }
+        next.await
     }
 
     async fn next_frame(&mut self) -> Result<Option<Bytes>, ObjectError> {

@@ -22,6 +22,9 @@
 //! It cannot do so with a piece that its connection refers to. So such pieces take at most a third
 //! of the share. Beyond that, connections get copies of 64 KiB, which are not part of the budget.
 //!
+//! **Uploads through S3** get [pieces that grow](crate::growing) with their bytes. The next two
+//! rules are for pieces whose lengths are fixed: by the native API, or by their content.
+//!
 //! **Uploads.** Memory for a chunk is reserved in quarters, as its bytes arrive. There must never
 //! be only incomplete uploads and no free memory. So each quarter must leave some memory for later
 //! ones: the first 4/8 of the share, the second 3/8, the third 2/8 and the last 1/8. An upload with
@@ -59,7 +62,7 @@ pub(crate) const SMALL_BYTES: u64 = 64 << 10;
 
 /// Uploads up to this size reserve all their memory at once. It is a quarter of a default chunk,
 /// which a large upload also reserves at once.
-const SHORT_UPLOAD_BYTES: u64 = 1 << 20;
+pub(crate) const SHORT_UPLOAD_BYTES: u64 = 1 << 20;
 
 /// Time that an upload waits for the memory of a fast one. If disks write 100 MiB/s, this is enough
 /// for the end of six others.
@@ -70,7 +73,7 @@ const FAST_UPLOAD_WITHIN: Duration = Duration::from_millis(250);
 const FAST_UPLOAD_WAITS: u32 = 4;
 
 /// An upload that needs longer than this for a chunk is slow.
-const SLOW_UPLOAD_AFTER: Duration = Duration::from_secs(1);
+pub(crate) const SLOW_UPLOAD_AFTER: Duration = Duration::from_secs(1);
 
 /// Size of the pieces in which chunks are read. A prototype with pieces of 1 MiB delivered as much
 /// as one with whole chunks of 4 MiB, and needed a third of the memory.
@@ -95,7 +98,11 @@ pub(crate) struct Memory {
     reads: ByteBudget,
     /// Counts the part of `reads` that connections refer to.
     lent: ByteBudget,
-    uploads: ByteBudget,
+    pub uploads: ByteBudget,
+    /// Counts the part of `uploads` that S3 uploads have reserved for whole pieces.
+    pub whole: ByteBudget,
+    /// Counts the part that they have reserved in steps.
+    pub steps: ByteBudget,
     /// Number of pieces that have got the memory of a fast upload.
     fast_pieces: Arc<AtomicU64>,
     /// Each read that has waited for [`STARVED_AFTER`] holds a receiver.
@@ -111,6 +118,8 @@ impl Memory {
             reads: ByteBudget::new(sixteenth * 6),
             lent: ByteBudget::new(sixteenth * 2),
             uploads: ByteBudget::new(sixteenth * 9),
+            whole: ByteBudget::new(sixteenth * 3),
+            steps: ByteBudget::new(sixteenth * 9 / 2),
             fast_pieces: Arc::default(),
             starved: watch::Sender::new(()),
         }
@@ -123,7 +132,7 @@ impl Memory {
 
     /// Returns the number of waiting requests.
     pub fn waiting(&self) -> usize {
-        self.shares().map(ByteBudget::waiting).sum()
+        self.shares().map(ByteBudget::waiting).sum::<usize>() + self.steps.waiting()
     }
 
     fn shares(&self) -> impl Iterator<Item = &ByteBudget> {
@@ -207,21 +216,36 @@ impl Memory {
         }
 
         let leave = self.leave_if_fast();
-        if bytes <= self.uploads.capacity() - leave {
-            let mut whole = pin!(self.uploads.reserve(bytes, leave));
-            for _ in 0..FAST_UPLOAD_WAITS {
-                let before = self.fast_pieces.load(Ordering::Relaxed);
-                match timeout(FAST_UPLOAD_WITHIN, &mut whole).await {
-                    Ok(reservation) => return self.fast_upload_room(bytes, reservation),
-                    Err(_) if self.fast_pieces.load(Ordering::Relaxed) == before => break,
-                    Err(_) => {}
-                }
-            }
+        if bytes <= self.uploads.capacity() - leave
+            && let Some(reservation) = self
+                .while_others_advance(self.uploads.reserve(bytes, leave))
+                .await
+        {
+            return self.fast_upload_room(bytes, reservation);
         }
         let leave = self::leave(&self.uploads, 0);
         let first = quarter(&self.uploads, bytes);
         let reservation = self.uploads.reserve(first, leave).await;
         self.upload_room(bytes, 1, reservation)
+    }
+
+    /// Waits a moment for the memory of a fast upload, and longer while others get theirs.
+    pub async fn while_others_advance<T>(&self, room: impl Future<Output = T>) -> Option<T> {
+        let mut room = pin!(room);
+        for _ in 0..FAST_UPLOAD_WAITS {
+            let before = self.fast_pieces.load(Ordering::Relaxed);
+            match timeout(FAST_UPLOAD_WITHIN, &mut room).await {
+                Ok(room) => return Some(room),
+                Err(_) if self.fast_pieces.load(Ordering::Relaxed) == before => break,
+                Err(_) => {}
+            }
+        }
+        None
+    }
+
+    /// Records that a piece has got the memory of a fast upload.
+    pub fn count_fast_piece(&self) {
+        self.fast_pieces.fetch_add(1, Ordering::Relaxed);
     }
 
     /// Returns the memory of an upload's next piece, if there is enough for fast uploads.
@@ -250,7 +274,7 @@ impl Memory {
     }
 
     fn fast_upload_room(&self, bytes: usize, reservation: Reservation) -> UploadRoom {
-        self.fast_pieces.fetch_add(1, Ordering::Relaxed);
+        self.count_fast_piece();
         UploadRoom {
             fast_since: Some(Instant::now()),
             ..self.upload_room(bytes, QUARTERS, reservation)

@@ -9,6 +9,8 @@
 //! references in several steps, as extents of an unpublished body. So commands stay small, and the
 //! floor of the lease advances. The last command makes the key refer to the body.
 
+mod room;
+
 use std::collections::VecDeque;
 use std::pin::pin;
 use std::sync::{Arc, OnceLock};
@@ -16,7 +18,7 @@ use std::time::Duration;
 
 use api::request_id;
 use bytes::Bytes;
-use datapath::{KeepAlive, Reservation, Spread, WriteError, WriteRequest, compute};
+use datapath::{KeepAlive, Spread, WriteError, WriteRequest, compute};
 use domain::cdc::{Cutter, Profile};
 use domain::change::{Change, NewBody, Outcome, Precondition, PutObject, WrittenUnits};
 use domain::chunking::{ChunkMode, MAX_CHUNK_BYTES};
@@ -33,7 +35,7 @@ use domain::{BucketName, ChunkId, ClassId, LogPosition, Scheme, packets};
 use futures_util::future::BoxFuture;
 use futures_util::{Stream, StreamExt};
 use tokio::task::JoinHandle;
-use tokio::time::{Instant, timeout, timeout_at};
+use tokio::time::{Instant, timeout_at};
 
 use crate::encryption::{BodyKey, encrypt};
 use crate::error::{BodyError, ObjectError};
@@ -41,21 +43,12 @@ use crate::fallback::{Fallback, WrittenUnit};
 use crate::incoming::{Frames, Incoming};
 use crate::late::LateResponses;
 use crate::lease::FloorGuard;
-use crate::memory::UploadRoom;
-use crate::policy::ResolvedPolicy;
 use crate::service::Objects;
 use crate::unfinished::Building;
 
 /// Longest time between two commits of a body's references, also while no bytes arrive. So a slow
 /// upload does not hold the floor for longer.
 const EXTENT_EVERY: Duration = Duration::from_secs(30);
-
-/// Number of chunks of a body that are written at the same time.
-const IN_FLIGHT: usize = 2;
-
-/// The same for the stripes of an S3 object. A stripe is received, encoded, written, and named with
-/// a second sync. With only two, the disks and the processor wait for each other.
-const STRIPES_IN_FLIGHT: usize = 4;
 
 /// A request to store an object.
 #[derive(Clone, Debug)]
@@ -134,7 +127,7 @@ pub struct BodyRequest {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Api {
     /// Uses [`Scheme::long_shard`], and the scheme that the store has chosen. So
-    /// [`StoredBody::etag`] depends on the gateway's memory and on the disks.
+    /// [`StoredBody::etag`] depends on the gateway's memory, the disks and the client's speed.
     S3,
     /// Its clients see [`StoredBody::etag`], so a body is cut only as the settings say.
     Native,
@@ -146,6 +139,20 @@ pub(crate) struct Replication {
     pub copies: u8,
     /// Number of copies that must be durable before the commit.
     pub quorum: u8,
+    /// Number of failure domains that must have one of these.
+    pub domains: u8,
+}
+
+impl Replication {
+    /// Returns the copies of a body that is too short for a stripe. Like an acknowledged stripe,
+    /// they survive the loss of one domain, for which two are enough.
+    pub fn in_place_of(scheme: Scheme, quorum: u8) -> Self {
+        Self {
+            copies: scheme.small_copies(),
+            quorum,
+            domains: quorum.min(2),
+        }
+    }
 }
 
 /// The SHA-256 of a whole body, which its stream sets before it ends. A body of one plain chunk
@@ -232,24 +239,35 @@ impl Objects {
 
     /// Returns the redundancy of one body. With the scheme of the store, a short one takes the
     /// path of copies from the start.
-    fn policy_of(&self, request: &BodyRequest) -> Result<ResolvedPolicy, ObjectError> {
-        if request.api == Api::Native {
-            return self.resolve_native_policy(&request.bucket, request.keep, request.write_quorum);
-        }
-        let policy = self.resolve_policy(&request.bucket, request.keep, request.write_quorum)?;
+    fn policy_of(
+        &self,
+        request: &BodyRequest,
+    ) -> Result<(Option<Scheme>, Replication), ObjectError> {
+        let BodyRequest {
+            bucket,
+            keep,
+            write_quorum,
+            ..
+        } = request;
+        let policy = match request.api {
+            Api::Native => self.resolve_native_policy(bucket, *keep, *write_quorum)?,
+            Api::S3 => self.resolve_policy(bucket, *keep, *write_quorum)?,
+        };
         let is_copied = policy.small_bytes == COPIED_BYTES
             && request.length.is_some_and(|length| length <= COPIED_BYTES);
-        Ok(match policy.scheme {
-            Some(scheme) if is_copied => ResolvedPolicy {
-                scheme: None,
-                copies: scheme.small_copies(),
-                quorum: self
-                    .settings()
-                    .possible(scheme.small_quorum(), &self.view().nodes),
-                ..policy
-            },
-            _ => policy,
-        })
+        if is_copied && let Some(scheme) = policy.scheme {
+            let quorum = self
+                .settings()
+                .possible(scheme.small_quorum(), &self.view().nodes);
+            return Ok((None, Replication::in_place_of(scheme, quorum)));
+        }
+
+        let replication = Replication {
+            copies: policy.copies,
+            quorum: policy.quorum,
+            domains: policy.quorum,
+        };
+        Ok((policy.scheme, replication))
     }
 
     /// Does the work of [`Self::put_body`]. It is not generic, so that it is compiled only once.
@@ -281,17 +299,26 @@ impl Objects {
             }
 
             // All that can refuse the put comes before the first byte is read.
-            let policy = self.policy_of(&request)?;
-            let mut fallback = match policy.scheme {
+            let (scheme, mut replication) = self.policy_of(&request)?;
+            let mut fallback = match scheme {
                 Some(scheme) => {
-                    self.prepare_stripes(&request, scheme, policy.quorum)
+                    self.prepare_stripes(&request, scheme, replication.quorum)
                         .await?
                 }
                 None => Fallback::default(),
             };
             fallback.spread = spread.unwrap_or(fallback.spread);
+            if let Spread::Complete { .. } = fallback.spread {
+                let copies = scheme.map_or(replication.copies, Scheme::small_copies);
+                let view = self.view();
+                let takers = view.nodes.iter().filter(|node| node.site().is_some());
+                let up = takers.filter(|node| node.health != domain::view::Health::Down);
+                let all = up.take(copies.into()).count() as u8;
+                replication.quorum = replication.quorum.max(all);
+                fallback.quorum = fallback.quorum.map(|quorum| quorum.max(all));
+            }
 
-            let mut upload = Upload::begin(self, &request, policy, fallback)?;
+            let mut upload = Upload::begin(self, &request, scheme, replication, fallback)?;
             match envelope {
                 None => upload.receive(body).await?,
                 Some((envelope, parent)) => {
@@ -325,6 +352,8 @@ pub(crate) struct Upload<'a> {
     pub fallback: Fallback,
     pub announced: Option<u64>,
     pub received: u64,
+    /// Whether the client was slow in the last piece.
+    is_slow: bool,
     etag: EtagHasher,
     hash: Option<BodyHash>,
     in_flight: VecDeque<JoinHandle<Result<WrittenUnit, WriteError>>>,
@@ -348,7 +377,8 @@ impl<'a> Upload<'a> {
     fn begin(
         objects: &'a Objects,
         request: &BodyRequest,
-        policy: ResolvedPolicy,
+        scheme: Option<Scheme>,
+        replication: Replication,
         fallback: Fallback,
     ) -> Result<Self, ObjectError> {
         let guard = Arc::new(objects.begin()?);
@@ -360,11 +390,9 @@ impl<'a> Upload<'a> {
             class: objects.class(),
             chunk_mode: request.chunk_mode.unwrap_or(objects.settings().chunk_mode),
             api: request.api,
-            replication: Replication {
-                copies: policy.copies,
-                quorum: policy.quorum,
-            },
-            scheme: policy.scheme,
+            replication,
+            scheme,
+            is_slow: false,
             fallback,
             announced: request.length,
             received: 0,
@@ -414,14 +442,11 @@ impl<'a> Upload<'a> {
         };
 
         while self.announced != Some(self.received) {
-            // The memory comes before the bytes, so that a full budget slows the client down.
-            let mut room = self.room(self.left().min(longest.into()) as usize).await?;
-            let next = body.next_chunk(&mut room);
-            let Some(bytes) = self.until_received(next).await? else {
+            let expected = self.left().min(longest.into()) as usize;
+            let Some((bytes, room)) = self.next_chunk(body, expected).await? else {
                 break;
             };
             let id = self.known_id(bytes.len(), body).await?;
-            let room = self.in_time(room.keep(bytes.len())).await?;
             self.count_received(bytes.len())?;
             self.send_chunk(bytes, id, room)?;
             self.commit_extent_if_due().await?;
@@ -497,47 +522,19 @@ impl<'a> Upload<'a> {
         }
     }
 
-    /// Reserves memory for the next piece, which has at most `bytes`. If a piece is being written,
-    /// uses free memory or waits for the end of that write.
-    pub async fn room(&mut self, bytes: usize) -> Result<UploadRoom, ObjectError> {
-        let memory = self.objects.inner.memory.clone();
-        let limit = if self.scheme.is_some() && self.api == Api::S3 {
-            STRIPES_IN_FLIGHT
-        } else {
-            IN_FLIGHT
-        };
-        while !self.in_flight.is_empty() {
-            if self.in_flight.len() < limit
-                && let Some(room) = memory.upload_now(bytes)
-            {
-                return Ok(room);
-            }
-            self.next_written().await?;
-        }
-
-        self.in_time(memory.upload(bytes, self.announced)).await
-    }
-
-    /// Waits for memory, with a time limit.
-    pub async fn in_time<T>(&self, room: impl Future<Output = T>) -> Result<T, ObjectError> {
-        let stall_timeout = self.objects.settings().stall_timeout;
-        timeout(stall_timeout, room)
-            .await
-            .map_err(|_| ObjectError::Busy {
-                waited_s: stall_timeout.as_secs(),
-            })
-    }
-
     /// Starts to write a chunk, and first hashes it if it has no `id`.
     pub fn send_chunk(
         &mut self,
         bytes: Bytes,
         id: Option<ChunkId>,
-        reservation: Reservation,
+        room: KeepAlive,
     ) -> Result<(), ObjectError> {
         let hold = self.new_floor()?;
-        let room = Arc::new(reservation);
-        let Replication { copies, quorum } = self.replication;
+        let Replication {
+            copies,
+            quorum,
+            domains,
+        } = self.replication;
         let class = self.class;
         let nodes = self.objects.inner.nodes.clone();
         let late = self.late.sender();
@@ -548,6 +545,7 @@ impl<'a> Upload<'a> {
                 bytes,
                 copies,
                 quorum,
+                domains,
                 room,
                 hold,
             };

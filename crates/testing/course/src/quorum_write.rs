@@ -125,12 +125,14 @@ fn is_quick(write: &Write) -> Checked {
 }
 
 fn silence_adds_one_node_each() -> Checked {
-    let write = simulate(&[&[Node::Slow; 2][..], &[Node::Fast; 4]].concat(), 2)?;
-    let asked = write.copies_at_last;
-    ensure!(
-        asked == COPIES + 2,
-        "In all, {asked} nodes were asked. Expected N, and 2 replacements."
-    );
+    for silent in [1, 2] {
+        let write = simulate(&[vec![Node::Slow; silent], vec![Node::Fast; 4]].concat(), 3)?;
+        let asked = write.copies_at_last;
+        ensure!(
+            asked == COPIES + silent,
+            "In all, {asked} nodes were asked. Expected N, and {silent} more."
+        );
+    }
     Ok(())
 }
 
@@ -171,6 +173,7 @@ impl Write {
             bytes: BYTES.into(),
             copies: COPIES as u8,
             quorum,
+            domains: quorum,
             room: Arc::new(()),
             hold: Arc::new(()),
         };

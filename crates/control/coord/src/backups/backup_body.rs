@@ -294,6 +294,7 @@ impl<'a> Upload<'a> {
             bytes,
             copies: self.copies,
             quorum: quorum::default_write(self.copies),
+            domains: quorum::default_write(self.copies),
             room: Arc::new(()),
             hold: Arc::new(()),
         };

@@ -7,9 +7,10 @@
 //! together.
 //!
 //! **The quorum counts failure domains.** Two disks of one machine must not acknowledge a write
-//! while another machine is only slow. So the responses must come from W domains, or from all that
-//! have a node which is not down, if these are fewer. Only the coordinator's view says what is
-//! down. So if a domain fails that a write needs, the write waits some seconds for that verdict.
+//! while another machine is only slow. So the responses must come from the requested number of
+//! domains, or from all that have a node which is not down, if these are fewer. Only the
+//! coordinator's view says what is down. So if a domain fails that a write needs, the write waits
+//! some seconds for that verdict.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -25,13 +26,14 @@ use tokio::sync::mpsc;
 use tokio::time::{Instant, timeout_at};
 
 use super::{Domain, LateAck, WriteError, WriteRequest, domain_of, failure, send_late};
-use crate::nodes::{Nodes, Peer, doubt};
+use crate::extra_puts::{ExtraPuts, WRITE_LIMIT};
+use crate::nodes::{Nodes, Peer, is_down};
 use crate::put::{WriteInterest, put};
 
 /// Maximum time that a successful write waits for more responses.
 const MAX_EXTRA_WAIT: Duration = Duration::from_millis(50);
 
-/// If a put takes this long without a quorum, one more node is asked for each pending put.
+/// If a put takes this long without a quorum, further nodes are asked.
 const ASK_MORE_AFTER: Duration = Duration::from_millis(500);
 
 /// Time for which a write waits until a failed domain returns or is down. That takes the
@@ -51,11 +53,11 @@ pub(super) enum Event {
 }
 
 /// A node that was not asked yet.
-#[derive(Clone)]
+#[derive(Clone, Copy)]
 struct Candidate<'a> {
     node: &'a NodeView,
-    peer: Arc<Peer>,
-    tier: u8,
+    /// Whether it is down, or was found to be slow.
+    is_avoided: bool,
     is_last_resort: bool,
 }
 
@@ -70,8 +72,9 @@ pub(super) struct Puts<'a> {
     sender: mpsc::Sender<ReplicaAck>,
     responses: mpsc::Receiver<ReplicaAck>,
     pending: Vec<(NodeId, Arc<Peer>)>,
-    /// Failure domains of the nodes that have the chunk or were asked.
-    taken: Vec<(NodeId, &'a str)>,
+    /// The nodes that have the chunk or a pending put.
+    taken: Vec<&'a NodeView>,
+    extra: ExtraPuts,
     good: Vec<(NodeId, Incarnation)>,
     bad: Vec<(NodeId, ChunkError)>,
     begun: Instant,
@@ -84,17 +87,10 @@ impl<'a> Puts<'a> {
         request: &'a Arc<WriteRequest>,
         order: Vec<(&'a NodeView, bool)>,
     ) -> Self {
-        // A node of another class that responds is better than a node of the right class that does
-        // not.
-        let candidate = |(node, last_resort)| {
-            let peer = nodes.peer(node);
-            let tier = 2 * u8::from(doubt(&peer, node) >= 2) + u8::from(last_resort);
-            Candidate {
-                node,
-                peer,
-                tier,
-                is_last_resort: last_resort,
-            }
+        let candidate = |(node, is_last_resort): (&'a NodeView, bool)| Candidate {
+            node,
+            is_avoided: node.health == Health::Down,
+            is_last_resort,
         };
 
         let candidates: Vec<_> = order.into_iter().map(candidate).collect();
@@ -116,6 +112,7 @@ impl<'a> Puts<'a> {
             responses,
             pending,
             taken,
+            extra: ExtraPuts::new(nodes.extra_puts.clone(), WRITE_LIMIT),
             good,
             bad,
             begun,
@@ -123,14 +120,17 @@ impl<'a> Puts<'a> {
         }
     }
 
-    /// Sends the chunk to the next candidate. Returns `false` if there is none.
+    /// Sends the chunk to the next candidate. Returns `false` if there is none, or if the write has
+    /// reached its limit.
     pub fn start_next(&mut self) -> bool {
-        let taken: Vec<_> = self.taken.iter().map(|(_, domain)| *domain).collect();
-        let candidates = self
-            .candidates
-            .iter()
-            .map(|one| (one.tier, one.node.domain.as_str()));
-        let Some(place) = topology::next(candidates, &taken) else {
+        let place = if self.extra.is_expired() {
+            None
+        } else if self.taken.len() < self.request.copies.into() {
+            self.best(|_| true)
+        } else {
+            self.take_extra()
+        };
+        let Some(place) = place else {
             return false;
         };
         let next = self.candidates.remove(place);
@@ -138,14 +138,60 @@ impl<'a> Puts<'a> {
         true
     }
 
-    fn start(&mut self, Candidate { node, peer, .. }: Candidate<'a>) {
+    /// Returns the best of the candidates that are `wanted`.
+    fn best(&mut self, wanted: impl Fn(&NodeView) -> bool) -> Option<usize> {
+        let taken = Vec::from_iter(self.taken.iter().map(|node| node.domain.as_str()));
+        loop {
+            // A node of another class that responds is better than a node of the right class that
+            // does not.
+            let ranks = self.candidates.iter().map(|one| {
+                let tier = 4 * u8::from(!wanted(one.node))
+                    + 2 * u8::from(one.is_avoided)
+                    + u8::from(one.is_last_resort);
+                (tier, one.node.domain.as_str())
+            });
+            let place = topology::next(ranks, &taken)?;
+
+            // Measurements are behind locks, so only those of the chosen nodes are read.
+            let best = &mut self.candidates[place];
+            if best.is_avoided || !self.nodes.peer(best.node).stats.is_slow() {
+                return wanted(best.node).then_some(place);
+            }
+            best.is_avoided = true;
+        }
+    }
+
+    /// Returns a candidate for a put beside the silent ones, if it can help and is allowed.
+    fn take_extra(&mut self) -> Option<usize> {
+        let view = self.nodes.view();
+        let is_up = |node: &NodeView| !is_down(&view, node.id);
+        let confirmed = self.confirmed_domains();
+        let missing_domains = self.needed_domains().saturating_sub(confirmed.len());
+        let missing_copies = usize::from(self.request.quorum).saturating_sub(self.good.len());
+
+        let place = if missing_domains >= missing_copies {
+            self.best(|node| !confirmed.contains(&domain_of(node)) && is_up(node))
+        } else {
+            // If no disk of a domain has responded, its next one will probably be silent, too.
+            let silent = &self.taken_domains() - &confirmed;
+            self.best(|node| !silent.contains(&domain_of(node)) && is_up(node))
+                .or_else(|| self.best(is_up))
+        };
+
+        let down = self.pending.iter().filter(|(id, _)| is_down(&view, *id));
+        let down = down.count().min(self.request.copies.into());
+        place.filter(|_| self.extra.take(down))
+    }
+
+    fn start(&mut self, Candidate { node, .. }: Candidate<'a>) {
+        let peer = self.nodes.peer(node);
         let (id, is_over) = (node.id, self.waiting.0.clone());
         debug_assert!(
-            self.taken.iter().all(|(other, _)| *other != id),
+            self.taken.iter().all(|other| other.id != id),
             "{id} has the chunk already, or a pending put"
         );
         self.pending.push((id, peer.clone()));
-        self.taken.push((id, &node.domain));
+        self.taken.push(node);
         let (request, sender, nodes) = (
             self.request.clone(),
             self.sender.clone(),
@@ -159,32 +205,40 @@ impl<'a> Puts<'a> {
         }));
     }
 
-    /// Returns the failure domains of these nodes.
-    fn domains(&self, of: impl Fn(&Candidate<'a>) -> bool) -> BTreeSet<Domain<'a>> {
-        let nodes = self.labelled.iter().filter(|one| of(one));
-        nodes.map(|one| domain_of(one.node)).collect()
-    }
-
     /// Returns the number of domains that must respond, by the current view.
     fn needed_domains(&self) -> usize {
-        if self.labelled.is_empty() {
-            return 0;
-        }
         let view = self.nodes.view();
-        let is_down = |id| view.node(id).is_none_or(|node| node.health == Health::Down);
-        let up = self.domains(|one| !one.is_last_resort && !is_down(one.node.id));
-        up.len().min(self.request.quorum.into())
+        let mut up = BTreeSet::new();
+        for one in self.labelled.iter().filter(|one| !one.is_last_resort) {
+            if up.len() == usize::from(self.request.domains) {
+                break;
+            }
+            if !up.contains(&domain_of(one.node)) && !is_down(&view, one.node.id) {
+                up.insert(domain_of(one.node));
+            }
+        }
+        up.len()
+    }
+
+    fn taken_domains(&self) -> BTreeSet<Domain<'a>> {
+        self.taken.iter().copied().map(domain_of).collect()
     }
 
     fn confirmed_domains(&self) -> BTreeSet<Domain<'a>> {
-        self.domains(|one| self.good.iter().any(|(id, _)| *id == one.node.id))
+        let is_good = |node: &&NodeView| self.good.iter().any(|(id, _)| *id == node.id);
+        self.taken
+            .iter()
+            .copied()
+            .filter(is_good)
+            .map(domain_of)
+            .collect()
     }
 
     /// Asks nodes of further domains until enough domains were asked. With `again`, also asks nodes
     /// that have failed, unless they are full.
     fn start_missing_domains(&mut self, again: bool) {
-        loop {
-            let taken = self.domains(|one| self.taken.iter().any(|(id, _)| *id == one.node.id));
+        while !self.labelled.is_empty() && !self.extra.is_expired() {
+            let taken = self.taken_domains();
             if taken.len() >= self.needed_domains() {
                 return;
             }
@@ -198,7 +252,7 @@ impl<'a> Puts<'a> {
                 let next = self.candidates.remove(place);
                 self.start(next);
             } else if let Some(next) = self.labelled.iter().find(|one| is_new(one) && failed(one)) {
-                let next = next.clone();
+                let next = *next;
                 self.bad.retain(|(id, _)| *id != next.node.id);
                 self.start(next);
             } else {
@@ -217,9 +271,23 @@ impl<'a> Puts<'a> {
             Ok(incarnation) => self.good.push((id, incarnation)),
             Err(error) => {
                 tracing::debug!(node = %id, %error, "put failed");
-                self.taken.retain(|(node, _)| *node != id);
+                if let Some(place) = self.taken.iter().position(|node| node.id == id) {
+                    let node = self.taken.remove(place);
+                    self.share_failure(node, &error);
+                }
                 self.bad.push((id, error));
             }
+        }
+    }
+
+    /// Gives up the other disks of a server that cannot be reached.
+    fn share_failure(&mut self, failed: &NodeView, error: &ChunkError) {
+        let shares =
+            |node: &NodeView| node.domain == failed.domain && self.nodes.peer(node).shares(error);
+        if shares(failed) {
+            let others = self.candidates.extract_if(.., |one| shares(one.node));
+            self.bad
+                .extend(others.map(|one| (one.node.id, error.clone())));
         }
     }
 

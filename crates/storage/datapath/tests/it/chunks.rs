@@ -100,6 +100,7 @@ impl Cluster {
             bytes,
             copies: 3,
             quorum,
+            domains: quorum,
             room,
             hold,
         };
@@ -586,6 +587,7 @@ async fn other_classes_replace_nodes_of_the_preferred_class() {
             bytes,
             copies: 3,
             quorum: 2,
+            domains: 2,
             room,
             hold,
         };
@@ -669,4 +671,41 @@ async fn copy_that_is_not_recorded_yet_can_be_read() {
         .nodes
         .read_unrecorded(&chunk, ClassId(0), &recorded, &Part::Whole);
     assert_eq!(read.await.as_deref(), Some(BYTES));
+}
+
+#[tokio::test(start_paused = true)]
+async fn extra_puts_are_limited_for_a_write_and_for_a_gateway() {
+    for (writes, extra) in [(1, 2), (100, 64)] {
+        let mut cluster = Cluster::new(60).await;
+        (cluster.late, cluster.late_responses) = mpsc::channel(10_000);
+        (0..60).for_each(|node| cluster.fault(node, Fault::Slow(Duration::from_millis(4200))));
+        let written = futures_util::future::join_all((0..writes).map(|_| cluster.write(2))).await;
+        // waits: the clock is paused; the extra puts end.
+        tokio::time::sleep(Duration::from_secs(10)).await;
+        let early: usize = written
+            .into_iter()
+            .map(|chunk| chunk.unwrap().responses.len())
+            .sum();
+        assert_eq!(early + cluster.late_responses.len(), 3 * writes + extra);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn write_at_its_limit_replaces_nodes_that_are_down() {
+    let cluster = Cluster::new(9).await;
+    (0..5).for_each(|node| cluster.fault(node, Fault::Hang));
+    let verdict = async {
+        // waits: the clock is paused; the coordinator needs this long.
+        tokio::time::sleep(Duration::from_secs(6)).await;
+        (0..5).for_each(|node| cluster.health(node, Health::Down));
+    };
+    let (written, ()) = tokio::join!(cluster.write(2), verdict);
+    assert_eq!(holders(&written.unwrap()), [5, 6, 7]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn write_that_lacks_a_domain_asks_no_disk_in_the_others() {
+    let cluster = three_machines().await;
+    (4..6).for_each(|node| cluster.fault(node, Fault::Slow(Duration::from_secs(4))));
+    assert_eq!(holders(&cluster.write(3).await.unwrap()), [0, 2, 4]);
 }

@@ -628,3 +628,15 @@ async fn required_spread_waits_a_bounded_time_for_the_last_shard() {
         );
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn slow_stripe_has_few_extra_shards_and_none_in_silent_domains() {
+    for (domains, files) in [([""; 3], 6 + 2), (["a", "b", "c"], 6)] {
+        let cluster = Cluster::new(&domains.repeat(20)).await;
+        (0..60).for_each(|node| cluster.fault(node, Fault::Slow(Duration::from_millis(4200))));
+        cluster.write().await.unwrap();
+        // waits: the clock is paused; the extra puts end.
+        tokio::time::sleep(Duration::from_secs(10)).await;
+        assert_eq!(cluster.copies().await, files, "{domains:?}");
+    }
+}

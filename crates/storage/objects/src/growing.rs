@@ -1,0 +1,241 @@
+//! A chunk or stripe of an S3 upload, whose memory grows as its bytes arrive.
+//!
+//! S3 does not show where a body is cut. So a slow upload never waits for memory while it holds
+//! some. If it cannot get another step, it writes a shorter piece, which frees its memory. A
+//! hundred slow uploads in 63 MiB write stripes of about 600 KiB, and a single one of 8 MiB.
+//!
+//! | Part of the uploads' share | For |
+//! |---|---|
+//! | 1/2 | steps of 128 KiB; an eighth of this is only for first steps |
+//! | 1/3 | whole pieces with their parity, of uploads whose first step has arrived fast |
+//! | the rest | short uploads, and the parity of pieces that are complete |
+//!
+//! So slow uploads cannot take the memory of fast ones. Fast ones wait for each other, because the
+//! disks are their limit, and shorter pieces would cost more seeks and more metadata.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use api::pages::Gathered;
+use datapath::{KeepAlive, Reservation};
+use domain::stripe::SMALL_BODY_BYTES;
+use tokio::time::{Instant, timeout};
+
+use crate::memory::{Memory, SLOW_UPLOAD_AFTER};
+
+/// Also the shortest piece before the last one. It must not be mistaken for a small body.
+const STEP_BYTES: usize = 2 * SMALL_BODY_BYTES as usize;
+
+/// Bytes per second below which a client is slow. The measurement includes the time for hashes on
+/// busy cores, so this is low.
+const SLOW_RATE: f64 = (1 << 20) as f64;
+
+/// Bytes per second at which a slow client counts as fast again: two default stripes.
+const FAST_RATE: f64 = (16 << 20) as f64;
+
+/// Longest wait of a fast upload before it writes a shorter piece. A third of the stall timeout.
+const WHOLE_WITHIN: Duration = Duration::from_secs(10);
+
+/// The sizes of a piece that is not cut short, in bytes.
+#[derive(Clone, Copy)]
+pub(crate) struct PieceSize {
+    pub payload: usize,
+    /// With padding and parity.
+    pub stored: usize,
+}
+
+/// A piece that is being received.
+pub(crate) struct GrowingPiece {
+    memory: Memory,
+    size: PieceSize,
+    bytes: Gathered,
+    room: Room,
+    state: State,
+    /// Whether the client was slow in an earlier piece, or with the memory of a fast one.
+    was_slow: bool,
+    has_asked_for_whole: bool,
+    /// The time spent waiting for the client.
+    pub waited: Duration,
+}
+
+#[derive(Clone, Copy, PartialEq)]
+enum State {
+    /// It has memory for this many bytes, and may get more.
+    Steps(usize),
+    /// It has all its memory until this moment.
+    Whole(Instant),
+    /// It ends at this length, because it holds memory that is meant for fast uploads.
+    Ending(usize),
+}
+
+/// The same bytes in the share of uploads, and in a part of that.
+struct Room {
+    part: Reservation,
+    share: Reservation,
+}
+
+impl GrowingPiece {
+    /// Waits for the first step of a piece.
+    pub async fn begin(memory: &Memory, size: PieceSize, was_slow: bool) -> Self {
+        let step = size.payload.min(STEP_BYTES);
+        let room = Room {
+            part: memory.steps.reserve(step, 0).await,
+            share: memory.uploads.reserve(step, last_eighth(memory)).await,
+        };
+        Self {
+            was_slow,
+            ..Self::new(memory, size, room, State::Steps(step))
+        }
+    }
+
+    /// Returns a piece with all its memory, if fast uploads have that much left.
+    pub fn whole_now(memory: &Memory, size: PieceSize) -> Option<Self> {
+        let bytes = size.stored.min(memory.whole.capacity());
+        let room = Room {
+            part: memory.whole.try_reserve(bytes, 0)?,
+            share: memory.uploads.try_reserve(bytes, last_eighth(memory))?,
+        };
+        let mut piece = Self::new(memory, size, room, State::Steps(0));
+        piece.become_whole();
+        Some(piece)
+    }
+
+    fn new(memory: &Memory, size: PieceSize, room: Room, state: State) -> Self {
+        Self {
+            memory: memory.clone(),
+            size,
+            bytes: Gathered::new(0),
+            room,
+            state,
+            was_slow: false,
+            has_asked_for_whole: false,
+            waited: Duration::ZERO,
+        }
+    }
+
+    /// Returns the number of bytes so far.
+    pub fn length(&self) -> usize {
+        self.bytes.len()
+    }
+
+    pub fn is_complete(&self) -> bool {
+        self.length() == self.size.payload
+    }
+
+    /// Adds the first of these bytes, and returns their number. 0 means that the piece ends here.
+    pub async fn add(&mut self, bytes: &[u8]) -> usize {
+        if self.state == State::Steps(self.length()) {
+            self.grow().await;
+        }
+        let covered = match self.state {
+            State::Steps(covered) | State::Ending(covered) => covered,
+            State::Whole(_) => self.size.payload,
+        };
+        let taken = bytes.len().min(covered - self.length());
+        self.bytes.push(&bytes[..taken]);
+        taken
+    }
+
+    /// Returns the moment for [`Self::shrink`], if the piece has all its memory.
+    pub fn shrinks_at(&self) -> Option<Instant> {
+        match self.state {
+            State::Whole(until) => Some(until),
+            State::Steps(_) | State::Ending(_) => None,
+        }
+    }
+
+    /// Gives back the memory that the client has not filled in time.
+    pub fn shrink(&mut self) {
+        let covered = self.length().max(STEP_BYTES).min(self.size.payload);
+        // All pages of a buffer from the pool may be resident.
+        self.move_to(Gathered::new(0));
+        self.was_slow = true;
+        self.room.share.shrink_to(covered);
+        if let Some(part) = self.memory.steps.try_reserve(covered, 0) {
+            self.room.part = part;
+            self.state = State::Steps(covered);
+        } else {
+            self.room.part.shrink_to(covered);
+            self.state = State::Ending(covered);
+        }
+    }
+
+    /// Returns whether the client is slow, by what it has sent so far.
+    pub fn is_slow(&self) -> bool {
+        // A few steps may have waited in the buffers of the socket.
+        let is_proven = self.is_complete() || self.length() >= 8 * STEP_BYTES;
+        let is_below = |rate| (self.length() as f64) < rate * self.waited.as_secs_f64();
+        is_below(SLOW_RATE) || self.was_slow && (!is_proven || is_below(FAST_RATE))
+    }
+
+    /// Returns the bytes in a buffer of `stored` bytes, and the reservation of that. It waits only
+    /// for memory whose holders need no more, so the wait ends.
+    pub async fn finish(mut self, stored: usize) -> (Gathered, KeepAlive) {
+        if let State::Steps(covered) | State::Ending(covered) = self.state {
+            let parity = stored
+                .saturating_sub(covered)
+                .min(last_eighth(&self.memory));
+            self.room
+                .share
+                .join(self.memory.uploads.reserve(parity, 0).await);
+            self.move_to(Gathered::new(stored));
+        }
+        self.room.share.shrink_to(stored);
+        self.room.part.shrink_to(stored);
+        (self.bytes, Arc::new(self.room))
+    }
+
+    async fn grow(&mut self) {
+        let memory = self.memory.clone();
+        let bytes = self.size.stored.min(memory.whole.capacity());
+        let reserve_whole = || async {
+            Room {
+                part: memory.whole.reserve(bytes, 0).await,
+                share: memory.uploads.reserve(bytes, last_eighth(&memory)).await,
+            }
+        };
+
+        let is_fast = !self.is_slow();
+        let mut whole = None;
+        if is_fast && !std::mem::replace(&mut self.has_asked_for_whole, true) {
+            whole = memory.while_others_advance(reserve_whole()).await;
+        }
+        if whole.is_none() && !self.take_step() && is_fast {
+            whole = timeout(WHOLE_WITHIN, reserve_whole()).await.ok();
+        }
+        if let Some(room) = whole {
+            self.room = room;
+            self.become_whole();
+        }
+    }
+
+    fn take_step(&mut self) -> bool {
+        let memory = &self.memory;
+        let step = STEP_BYTES.min(self.size.payload - self.length());
+        if let Some(part) = memory.steps.try_reserve(step, memory.steps.capacity() / 8)
+            && let Some(share) = memory.uploads.try_reserve(step, last_eighth(memory))
+        {
+            self.room.part.join(part);
+            self.room.share.join(share);
+            self.state = State::Steps(self.length() + step);
+            return true;
+        }
+        false
+    }
+
+    fn become_whole(&mut self) {
+        self.memory.count_fast_piece();
+        self.state = State::Whole(Instant::now() + SLOW_UPLOAD_AFTER);
+        self.move_to(Gathered::new(self.size.stored));
+    }
+
+    fn move_to(&mut self, mut buffer: Gathered) {
+        buffer.push(self.bytes.as_mut());
+        self.bytes = buffer;
+    }
+}
+
+/// Returns the bytes that incomplete pieces leave free.
+fn last_eighth(memory: &Memory) -> usize {
+    memory.uploads.capacity() / 8
+}

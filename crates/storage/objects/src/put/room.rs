@@ -1,0 +1,168 @@
+//! Receives the next piece of an upload into memory of the budget.
+//!
+//! The memory comes before the bytes, so that a full budget slows the client down.
+
+use std::sync::Arc;
+
+use api::pages::Gathered;
+use bytes::Bytes;
+use datapath::KeepAlive;
+use domain::chunking::ChunkMode;
+use tokio::time::timeout;
+
+use super::{Api, Upload};
+use crate::error::ObjectError;
+use crate::growing::{GrowingPiece, PieceSize};
+use crate::incoming::Incoming;
+use crate::memory::{SHORT_UPLOAD_BYTES, UploadRoom};
+
+/// Number of chunks of a body that are written at the same time.
+const IN_FLIGHT: usize = 2;
+
+/// The same for the stripes of an S3 object. A stripe is received, encoded, written, and named with
+/// a second sync. With only two, the disks and the processor wait for each other.
+const STRIPES_IN_FLIGHT: usize = 4;
+
+/// The bytes of a piece with their reservation. `None` at the end of the body.
+type Received<T> = Result<Option<(T, KeepAlive)>, ObjectError>;
+
+impl Upload<'_> {
+    /// Receives a chunk of at most `expected` bytes.
+    pub async fn next_chunk(
+        &mut self,
+        body: &mut Incoming<'_>,
+        expected: usize,
+    ) -> Received<Bytes> {
+        if self.may_cut_anywhere() {
+            // Boxed, so that the futures of small puts stay small.
+            let piece = Box::pin(self.next_growing(body, expected, |length| length)).await?;
+            return Ok(piece.map(|(bytes, room)| (bytes.finish(), room)));
+        }
+
+        let mut room = self.room(expected).await?;
+        let Some(bytes) = self.until_received(body.next_chunk(&mut room)).await? else {
+            return Ok(None);
+        };
+        let room = self.keep(body, room, bytes.len(), bytes.len()).await?;
+        Ok(Some((bytes, room)))
+    }
+
+    /// Receives at most `expected` bytes for a stripe. `stored` adds the parity to a length.
+    pub async fn next_stripe(
+        &mut self,
+        body: &mut Incoming<'_>,
+        expected: usize,
+        stored: impl Fn(usize) -> usize,
+    ) -> Received<Gathered> {
+        if self.may_cut_anywhere() {
+            return Box::pin(self.next_growing(body, expected, stored)).await;
+        }
+
+        let mut room = self.room(stored(expected)).await?;
+        let next = body.next_run(expected, &mut room);
+        let Some(payload) = self.until_received(next).await? else {
+            return Ok(None);
+        };
+        let whole = stored(payload.len());
+        room.cover(whole).await;
+        let room = self.keep(body, room, payload.len(), whole).await?;
+        Ok(Some((payload, room)))
+    }
+
+    fn may_cut_anywhere(&self) -> bool {
+        self.api == Api::S3
+            && self.chunk_mode == ChunkMode::Fixed
+            && self.announced.is_none_or(|all| all > SHORT_UPLOAD_BYTES)
+    }
+
+    async fn next_growing(
+        &mut self,
+        body: &mut Incoming<'_>,
+        payload: usize,
+        stored: impl Fn(usize) -> usize,
+    ) -> Received<Gathered> {
+        let memory = &self.objects.inner.memory;
+        let size = PieceSize {
+            payload,
+            stored: stored(payload),
+        };
+        let mut whole = None;
+        if self.is_slow {
+            // It needs only a free place among its writes.
+            self.beside_writes(|| Some(())).await?;
+        } else {
+            whole = self
+                .beside_writes(|| GrowingPiece::whole_now(memory, size))
+                .await?;
+        }
+        let mut piece = match whole {
+            Some(piece) => piece,
+            None => {
+                self.in_time(GrowingPiece::begin(memory, size, self.is_slow))
+                    .await?
+            }
+        };
+
+        self.until_received(body.fill(&mut piece)).await?;
+        self.is_slow = piece.is_slow();
+        match piece.length() {
+            0 => Ok(None),
+            length => self.in_time(piece.finish(stored(length))).await.map(Some),
+        }
+    }
+
+    /// Reserves the first memory for a piece of at most `bytes` that cannot be cut short.
+    async fn room(&mut self, bytes: usize) -> Result<UploadRoom, ObjectError> {
+        let memory = &self.objects.inner.memory;
+        match self.beside_writes(|| memory.upload_now(bytes)).await? {
+            Some(room) => Ok(room),
+            None => self.in_time(memory.upload(bytes, self.announced)).await,
+        }
+    }
+
+    /// Keeps `stored` bytes of `room` for a complete piece of `length` bytes.
+    async fn keep(
+        &self,
+        body: &mut Incoming<'_>,
+        room: UploadRoom,
+        length: usize,
+        stored: usize,
+    ) -> Result<KeepAlive, ObjectError> {
+        // A small upload must hold no memory while it waits for its client.
+        if self.hash.is_some() && self.announced == Some(length as u64) {
+            body.must_be_over().await?;
+        }
+        Ok(Arc::new(self.in_time(room.keep(stored)).await?))
+    }
+
+    /// Waits for the writes of this body until `reserve` succeeds. `None` if all have ended before.
+    async fn beside_writes<T>(
+        &mut self,
+        reserve: impl Fn() -> Option<T>,
+    ) -> Result<Option<T>, ObjectError> {
+        let limit = if self.scheme.is_some() && self.api == Api::S3 {
+            STRIPES_IN_FLIGHT
+        } else {
+            IN_FLIGHT
+        };
+        while !self.in_flight.is_empty() {
+            if self.in_flight.len() < limit
+                && let Some(room) = reserve()
+            {
+                return Ok(Some(room));
+            }
+            self.next_written().await?;
+        }
+        Ok(None)
+    }
+
+    /// Waits for memory, with a time limit.
+    async fn in_time<T>(&self, room: impl Future<Output = T>) -> Result<T, ObjectError> {
+        let stall_timeout = self.objects.settings().stall_timeout;
+        timeout(stall_timeout, room)
+            .await
+            .map_err(|_| ObjectError::Busy {
+                waited_s: stall_timeout.as_secs(),
+            })
+    }
+}

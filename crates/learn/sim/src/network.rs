@@ -140,6 +140,8 @@ pub struct Network {
     hold: Mutex<Option<Hold>>,
     /// Wakes the messages that wait for the end of a hold, and the streams.
     opened: Notify,
+    /// Attempts to connect, by their sender.
+    pub(crate) connections: Mutex<BTreeMap<ProcessId, usize>>,
 }
 
 impl Network {
@@ -155,11 +157,17 @@ impl Network {
             resumed: Notify::new(),
             hold: Mutex::default(),
             opened: Notify::new(),
+            connections: Mutex::default(),
             jitter_ms: AtomicU64::new(0),
             loss_per_mille: AtomicU64::new(0),
             cut: Mutex::default(),
             faults: Mutex::default(),
         })
+    }
+
+    /// Returns how often a machine has tried to connect to others.
+    pub fn connections_of(&self, who: ProcessId) -> usize {
+        self.connections.lock().get(&who).copied().unwrap_or(0)
     }
 
     /// Delays one message in four by up to `ms` milliseconds.

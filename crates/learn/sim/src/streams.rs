@@ -116,6 +116,12 @@ impl Connector for Streams {
             return Err(ErrorKind::ConnectionRefused.into());
         }
 
+        *self
+            .network
+            .connections
+            .lock()
+            .entry(self.from)
+            .or_default() += 1;
         let (far, to) = self.ports.open(address, self.from.ip())?;
         let (client_end, near) = duplex(PIPE_BYTES);
         let link = Link {

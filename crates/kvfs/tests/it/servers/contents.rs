@@ -168,7 +168,8 @@ async fn put_with(machine: &Machine, numbers: Range<usize>, mut headers: HeaderM
         .await
 }
 
-fn target(key: &str) -> S3Path<'_> {
+/// Returns the path of an object.
+pub fn target(key: &str) -> S3Path<'_> {
     S3Path {
         bucket: BUCKET,
         key: key.as_bytes(),

@@ -38,14 +38,20 @@ fn one_server_with_24_disks_survives_stress_soak() {
 }
 
 #[test]
-fn three_servers_survive_stress() {
-    scenario::run_isolated(NEEDS, stress(3, 2, Scale::Test));
+#[ignore = "soak test"]
+fn three_servers_survive_stress_soak() {
+    scenario::run_isolated(NEEDS, stress(3, 2, Scale::Soak));
 }
 
 #[test]
 #[ignore = "soak test"]
-fn three_servers_survive_stress_soak() {
-    scenario::run_isolated(NEEDS, stress(3, 2, Scale::Soak));
+fn three_servers_with_8_disks_survive_stress_soak() {
+    scenario::run_isolated(NEEDS, stress(3, 8, Scale::Soak));
+}
+
+#[test]
+fn three_servers_with_8_disks_survive_stress() {
+    scenario::run_isolated(NEEDS, stress(3, 8, Scale::Test));
 }
 
 #[test]
@@ -85,7 +91,11 @@ async fn stress(count: usize, disks: usize, scale: Scale) -> Result<()> {
     }
     servers.start().await?;
 
-    let duration = Duration::from_secs(if scale.is_small() { 60 } else { 20 * 60 });
+    let duration = Duration::from_secs(match scale {
+        Scale::Test => 60,
+        Scale::Soak if scale.is_small() => 2 * 60,
+        Scale::Soak => 20 * 60,
+    });
     let outcome = run(&servers, &mounts, duration).await;
     outcome.inspect_err(|_| stacks::print(&servers, &mounts))?;
 

@@ -208,7 +208,7 @@ groups:
           runbook_url: docs/operations/recover/warnings.md#coordinator-down
 
       - alert: KvfsServerNeedsAttention
-        expr: max by (code) (kvfs_warnings{code=~"server-down|server-unready|disk-failed|disk-unused|clock-skew|scheme-misfit|changes-lost|master-key-differs|server-conflict"}) > 0
+        expr: max by (code) (kvfs_warnings{code=~"server-down|server-unready|disk-failed|disk-unused|clock-skew|scheme-misfit|poor-spread|changes-lost|master-key-differs|server-conflict"}) > 0
         for: 10m
         labels:
           severity: warning

@@ -36,12 +36,6 @@ use crate::health::warnings;
 use crate::nodes::heartbeat;
 use crate::service::Coordinator;
 
-/// A status says what one failure does. It is polled, so it reads a few milliseconds of records.
-const OF_STATUS: Depth = Depth {
-    domains: 1,
-    max_units: 4096,
-};
-
 /// Returns the routes of all endpoints that a coordinator serves, without authentication.
 pub(crate) fn router(coordinator: Coordinator) -> AdminRouter {
     let parts = [
@@ -71,8 +65,12 @@ impl Coordinator {
             let Some(describe) = self.describe.get().filter(|_| self.core.term().is_ok()) else {
                 return Ok(status);
             };
+            let depth = Depth {
+                domains: 1,
+                max_units: self.core.settings.status_units,
+            };
             Ok(describe(
-                survey::take(&self.core, &tables, status, OF_STATUS).await?,
+                survey::take(&self.core, &tables, status, depth).await?,
             ))
         })
     }

@@ -27,6 +27,7 @@ use domain::layout::Layout;
 use domain::record::ClusterRow;
 use domain::redundancy::count_disks;
 use domain::registry::{Loss, LossCause, NodeRow};
+use domain::standing::Standing;
 use domain::urlkey::UrlKey;
 use domain::view::{ClusterView, Health, NodeView};
 use meta::{Command, Reply, StorageError, Tables, query};
@@ -93,6 +94,8 @@ pub struct Settings {
     pub backup_key: Option<BackupKey>,
     /// Whether the metrics show the name, the usage and the quota of each bucket.
     pub has_bucket_metrics: bool,
+    /// Up to this many chunks and stripes, a status reads their records, in a few milliseconds.
+    pub status_units: u64,
 }
 
 impl Settings {
@@ -129,6 +132,7 @@ impl Default for Settings {
             node_backups: Duration::ZERO,
             backup_key: None,
             has_bucket_metrics: false,
+            status_units: 4096,
         }
     }
 }
@@ -514,7 +518,7 @@ fn given_up(nodes: &[(NodeId, NodeRow)]) -> BTreeSet<NodeId> {
 pub(crate) struct QueueMargin {
     pub away: BTreeSet<NodeId>,
     pub epoch: u64,
-    pub margin: u8,
+    pub margins: BTreeSet<Standing>,
 }
 
 /// The state of the repair.

@@ -19,25 +19,25 @@
 //! damage since the last time that a file was read. So the report shows which share of all bytes
 //! was read.
 //!
-//! **How many disks may fail**: a chunk can be read until all failure domains with a replica have
-//! failed. The smallest such [`margin`] decides. Nodes on one device fail together, whatever their
-//! labels say.
+//! **How many disks may fail** follows from the [`margin`] of each chunk and stripe. Nodes on one
+//! device fail together, whatever their labels say.
 
 pub(crate) mod backlog;
 pub(crate) mod feeds;
 mod history_space;
-mod limits;
 pub(crate) mod margin;
 mod passes;
 pub(crate) mod survey;
 pub(crate) mod warnings;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use api::MetaError;
 use api::repair::{CheckReport, DataReport, DataState, Reason};
 use domain::NodeId;
+use domain::capacity::device_of;
+use domain::margins::Margins;
 use domain::record::{ClusterRow, Paused, RepairCause, ScanRow, TotalsRow, UnitCount};
 use domain::registry::NodeRow;
 use domain::repair::Rank;
@@ -58,8 +58,8 @@ struct Facts {
     unreachable: u64,
     /// Nodes with files that do not respond, and their failure domains.
     away: BTreeMap<NodeId, String>,
-    /// See [`margin::smallest`].
-    margin: Option<usize>,
+    /// See [`margin::collect`].
+    margins: Margins,
     /// Whether so many nodes are not responding that lost copies are not created again.
     too_many_away: bool,
     /// Nodes that were not compared since their last start.
@@ -215,7 +215,7 @@ fn facts(
         totals: totals::totals(tables)?,
         unreachable: 0,
         away: BTreeMap::new(),
-        margin: None,
+        margins: Margins::default(),
         too_many_away: core.too_many_nodes_are_away(nodes),
         unaudited: Vec::new(),
         audit_problems: Vec::new(),
@@ -237,7 +237,7 @@ fn facts(
         let Some(start) = present.get(id) else {
             if is_counted && files > 0 {
                 facts.unreachable += files;
-                facts.away.insert(*id, domain_of(*id, row));
+                facts.away.insert(*id, domain_of(row).into());
                 let last = probes.get(id).and_then(|probe| probe.silent_since());
                 let silent = last.map(|last| now.saturating_sub(last));
                 let left = silent.map(|silent| core.settings.repair_after.saturating_sub(silent));
@@ -269,24 +269,20 @@ fn facts(
         }
     }
 
-    facts.margin = margin::smallest(core, tables, &facts.totals, facts.domains_away().len())?;
+    let away = facts.away.values().cloned().collect();
+    facts.margins = margin::collect(core, tables, &facts.totals, away)?;
     Ok(facts)
 }
 
 impl Facts {
-    /// Returns the margin, or 0 if a unit cannot be read already.
-    fn margin_of_all(&self) -> Option<usize> {
-        let is_unreadable = self
-            .totals
-            .units
-            .keys()
-            .any(|standing| standing.rank == Some(Rank::Unreadable));
-        if is_unreadable { Some(0) } else { self.margin }
-    }
-
-    /// Returns the failure domains that are away.
-    fn domains_away(&self) -> BTreeSet<&String> {
-        self.away.values().collect()
+    /// Returns the margins, with those of the units that cannot be read already.
+    fn margins_of_all(&self) -> Margins {
+        let mut margins = self.margins.clone();
+        let all = self.totals.units.keys();
+        margins
+            .recorded
+            .extend(all.filter(|standing| standing.rank == Some(Rank::Unreadable)));
+        margins
     }
 }
 
@@ -295,7 +291,8 @@ pub(crate) fn has_copies_to_spare(core: &Core, tables: &dyn Tables) -> Result<bo
     let facts = facts(core, tables, &query::nodes(tables)?)?;
     let epoch = query::cluster(tables)?.map_or(0, |row| row.epoch);
 
-    Ok(facts.placement.is_complete(epoch) && facts.margin.is_none_or(|margin| margin > 1))
+    Ok(facts.placement.is_complete(epoch)
+        && facts.margins.without(&[]).is_none_or(|margin| margin > 1))
 }
 
 /// Returns the number of files on nodes that do not respond.
@@ -327,16 +324,22 @@ fn judge(report: &mut DataReport, facts: &Facts, cluster: &ClusterRow, is_planne
         format!("{} cannot be read right now", units(unreadable)),
     );
     found(
-        facts.margin == Some(0),
+        facts.margins.without(&[]) == Some(0),
         DataState::Unreadable,
         Reason::MayBeUnreadable,
         "so many disks are not responding that all copies of a chunk can be on them".into(),
     );
+    let mut standings = facts.totals.units.keys();
+    let failure = if standings.any(|standing| standing.disk_margin() == 1) {
+        "the next disk failure"
+    } else {
+        "the loss of a server or failure domain"
+    };
     found(
         critical > 0,
         DataState::Reduced,
         Reason::Critical,
-        format!("the next disk failure can destroy {}", units(critical)),
+        format!("{failure} can destroy {}", units(critical)),
     );
     found(
         reduced > 0,
@@ -432,42 +435,27 @@ fn units(count: u64) -> String {
 
 /// Returns how many disks may fail at the same time without loss. `None` if there is no data.
 fn disks_may_fail(core: &Core, facts: &Facts, nodes: &[(NodeId, NodeRow)]) -> Option<u32> {
-    let margin = facts.margin_of_all()?;
-
-    // The failure domains on each disk, those with most of them first.
     let probes = core.probes.lock();
-    let mut disks: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
+    let mut devices = BTreeMap::<_, Vec<_>>::new();
     for (id, row) in nodes {
-        let domain = domain_of(*id, row);
-        if row.incarnation.is_none() || facts.away.contains_key(id) {
-            continue;
+        if row.incarnation.is_some() && !facts.away.contains_key(id) {
+            let status = probes.get(id).and_then(|probe| probe.status.as_ref());
+            let device = status.map(|status| device_of(status.device)).ok_or(id);
+            devices.entry(device).or_default().push(domain_of(row));
         }
-        let device = probes.get(id).and_then(|probe| probe.status.as_ref());
-        let disk = device.map_or_else(|| id.to_string(), |status| status.device.to_string());
-        disks.entry(disk).or_default().insert(domain);
     }
-    let mut sizes: Vec<_> = disks.values().map(BTreeSet::len).collect();
-    sizes.sort_unstable_by(|a, b| b.cmp(a));
+    drop(probes);
 
-    // The data is lost when `margin` domains have failed.
-    let mut failed = 0;
-    let mut disks = 0;
-    for size in sizes {
-        failed += size;
-        if failed >= margin {
-            break;
-        }
-        disks += 1;
-    }
-    Some(disks)
+    let devices: Vec<_> = devices.into_values().collect();
+    Some(facts.margins_of_all().devices_may_fail(&devices)? as u32)
 }
 
 /// Returns the failure domain of a node. Without a label, it is its own.
-fn domain_of(id: NodeId, row: &NodeRow) -> String {
+fn domain_of(row: &NodeRow) -> &str {
     if row.domain.is_empty() {
-        id.to_string()
+        &row.addr
     } else {
-        row.domain.clone()
+        &row.domain
     }
 }
 

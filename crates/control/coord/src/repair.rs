@@ -7,6 +7,7 @@ pub(crate) mod copy;
 pub(crate) mod damaged_objects;
 pub(crate) mod queue_pass;
 pub(crate) mod reconcile;
+pub(crate) mod sample;
 pub(crate) mod scan;
 pub(crate) mod scrub;
 pub(crate) mod what_if;

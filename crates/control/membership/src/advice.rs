@@ -4,14 +4,14 @@
 //! harmless remedy first, and the condition for its command. It never names a command that would
 //! be refused.
 
-use std::collections::BTreeMap;
+mod stripes;
 
-use api::admin::{NodeInfo, WrongDirectory};
+use api::admin::{ClusterStatus, NodeInfo, WrongDirectory};
 use api::endpoints::responses::DiskCondition;
 use api::warning::{Step, Warning, WarningCode as Code};
+use domain::Scheme;
 use domain::registry::NodeState;
 use domain::view::Health;
-use domain::{Scheme, outlook};
 
 use crate::losses::Losses;
 use crate::{Report, Roster, names};
@@ -27,9 +27,17 @@ const MAX_SKEW_MS: u64 = 60_000;
 pub struct Advice<'a> {
     pub roster: &'a Roster,
     pub losses: &'a Losses,
+    /// The status of the leader, with its space.
+    pub status: &'a ClusterStatus,
     pub nodes: &'a [NodeInfo],
     /// The number of disks that the widest stripe needs.
     pub fewest_disks: usize,
+    /// The bytes of objects in those stripes.
+    pub widest_bytes: u64,
+    /// The complete units that need one failure domain, and have yet to move.
+    pub poorly_spread: u64,
+    /// The scheme of buckets without a policy.
+    pub scheme: Option<Scheme>,
     /// Maximum number of copies that a bucket wants.
     pub copies: usize,
     /// The schemes of the settings and of the buckets.
@@ -72,12 +80,7 @@ impl Advice<'_> {
             up().filter_map(|(name, report)| Some((report.wall_ms?, name)))
                 .collect(),
         ));
-        all.extend(
-            self.schemes
-                .iter()
-                .filter_map(|scheme| self.misfit(*scheme)),
-        );
-        all.extend(self.old_stripes());
+        all.extend(self.weak_protection());
         all
     }
 
@@ -93,7 +96,7 @@ impl Advice<'_> {
         } else {
             Step::by_hand(format!(
                 "start {name}. If it is dead, start a new machine with its name{}",
-                self.way_to_copies(leaves)
+                self.way_to_shrink(leaves)
             ))
         };
         let mut problem = format!("server {name} does not respond");
@@ -162,13 +165,18 @@ impl Advice<'_> {
             .nodes
             .iter()
             .any(|other| other.id != node.id && names::server(&other.addr) == Some(name));
-        let step = if has_another && self.may_remove(|other| other.id == node.id) {
+        let step = if node.copies > 0 && !self.losses.now().has_all_data {
+            Step::by_hand(format!(
+                "bring this disk back, because it may have the last copies: check its power, \
+                 cable and mount, and restart {name}"
+            ))
+        } else if has_another && self.may_remove(|other| other.id == node.id) {
             Step::run(
                 format!("{remedy}. To continue without it, run"),
                 format!("kvfs cluster remove {name} --disk {slot}"),
             )
         } else {
-            Step::by_hand(remedy + self.way_to_copies(|other| other.id == node.id))
+            Step::by_hand(remedy + &self.way_to_shrink(|other| other.id == node.id))
         };
         Some(
             Warning::new(
@@ -216,73 +224,6 @@ impl Advice<'_> {
         )))
     }
 
-    fn misfit(&self, scheme: Scheme) -> Option<Warning> {
-        let staying = self.nodes.iter().filter(|node| node.state == NodeState::In);
-        let mut domains = BTreeMap::<&str, usize>::new();
-        for node in staying.clone() {
-            *domains
-                .entry(if node.domain.is_empty() {
-                    &node.addr
-                } else {
-                    &node.domain
-                })
-                .or_default() += 1;
-        }
-
-        let overloaded = outlook::overloaded_domains(scheme, &domains).join(" or ");
-        let shards = scheme.shards();
-        let parity = scheme.parity().max(1);
-        let (problem, remedy) = if staying.count() < shards {
-            (
-                format!("{scheme} needs {shards} disks, so its objects are stored as copies"),
-                "add disks".into(),
-            )
-        } else if domains.len() > 1 && !overloaded.is_empty() {
-            (
-                format!("with {scheme}, the loss of {overloaded} makes large objects unreadable"),
-                format!(
-                    "use {} failure domains with {parity} disks each",
-                    shards.div_ceil(parity)
-                ),
-            )
-        } else {
-            return None;
-        };
-        let step = Step::by_hand(remedy + ", or choose another scheme");
-        Some(Warning::new(Code::SchemeMisfit, scheme, problem).then(step))
-    }
-
-    /// Warns of stripes that were written for other disks than the store has now.
-    fn old_stripes(&self) -> Option<Warning> {
-        let scheme = self
-            .stored
-            .filter(|scheme| !self.schemes.contains(scheme))?;
-        self.misfit(scheme)?;
-        let problem = format!(
-            "older stripes of {scheme} lack disks or failure domains, so one loss can make their \
-             objects unreadable"
-        );
-        let step = Step::run(
-            "add servers, or rewrite the objects. Unused stripes count until they are collected. \
-             To rewrite, run",
-            "kvfs bucket rewrite --all --wait",
-        );
-        Some(Warning::new(Code::SchemeMisfit, scheme, problem).then(step))
-    }
-
-    /// Returns a further sentence if the stripes of the store prevent the removal of these disks.
-    fn way_to_copies(&self, leaves: impl Fn(&NodeInfo) -> bool) -> &'static str {
-        let stays = |node: &&NodeInfo| !leaves(node) && node.state == NodeState::In;
-        let staying = self.nodes.iter().filter(stays).count();
-        let is_too_wide = self.stored.is_some_and(|scheme| scheme.shards() > staying);
-        if is_too_wide && self.losses.now().has_all_data {
-            ". To continue without it, first run `kvfs cluster redundancy copies`, `kvfs bucket \
-             rewrite --all --wait` and `kvfs gc --apply`"
-        } else {
-            ""
-        }
-    }
-
     /// Returns whether the removal of these disks, which are down, can come to an end.
     fn may_remove(&self, leaves: impl Fn(&NodeInfo) -> bool) -> bool {
         let staying = self
@@ -299,7 +240,9 @@ impl Advice<'_> {
             .count()
             .min(self.copies)
             .max(self.fewest_disks);
-        staying.filter(is_up).count() >= needed && self.losses.now().has_all_data
+        let mut warnings = self.status.warnings.iter();
+        let lacks_room = warnings.any(|warning| warning.code == Code::RepairWaits);
+        staying.filter(is_up).count() >= needed && !lacks_room && self.losses.now().has_all_data
     }
 }
 

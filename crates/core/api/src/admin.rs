@@ -1,8 +1,8 @@
 //! The state of the cluster, its nodes and its coordinators, as the admin API shows it.
 
-use domain::NodeId;
 use domain::registry::NodeState;
 use domain::view::Health;
+use domain::{NodeId, capacity};
 use serde::{Deserialize, Serialize};
 
 use crate::kms::NamedKeys;
@@ -60,6 +60,26 @@ pub struct NodeInfo {
     /// Files that its file system can still hold; the largest number if there is no limit.
     #[serde(default)]
     pub free_inodes: Option<u64>,
+    /// The free bytes above its reserve. `None` if the leader is older.
+    #[serde(default)]
+    pub room_bytes: Option<u64>,
+    /// Nodes with the same value share their free bytes.
+    #[serde(default)]
+    pub pool: Option<u64>,
+}
+
+impl NodeInfo {
+    /// Returns the node for predictions of the room.
+    pub fn capacity(&self) -> capacity::Disk {
+        let accepts = self.health != Health::Down && self.incarnation.is_some();
+        capacity::Disk {
+            domain: self.domain.clone(),
+            pool: self.pool,
+            weight: self.weight,
+            room_bytes: self.room_bytes.or(self.free_bytes).filter(|_| accepts),
+            used_bytes: self.copy_bytes,
+        }
+    }
 }
 
 /// A directory that is not the one that the registry expects.
@@ -144,6 +164,12 @@ pub struct ClusterStatus {
 }
 
 impl ClusterStatus {
+    /// Returns the disks that are not being drained.
+    pub fn room(&self) -> Vec<capacity::Disk> {
+        let staying = self.nodes.iter().filter(|node| node.state == NodeState::In);
+        staying.map(NodeInfo::capacity).collect()
+    }
+
     /// Adds the keys that a gateway cannot open. Coordinators have no master key, and cannot know.
     pub fn add_locked_keys(&mut self, keys: &NamedKeys) {
         for key in keys.keys.iter().filter(|key| key.is_enabled) {

@@ -156,7 +156,7 @@ pub struct Space {
     pub free_inodes: u64,
     /// All inodes; 0 if the file system has no limit.
     pub total_inodes: u64,
-    /// Identifies the device below the file system, and its machine.
+    /// Identifies the [pool](domain::capacity::pool) of the file system, and its machine.
     pub device: u64,
 }
 

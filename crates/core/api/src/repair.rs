@@ -179,6 +179,27 @@ pub struct WhatIf {
     pub add: Vec<String>,
 }
 
+/// The nodes that would be drained together.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
+#[serde(default)]
+pub struct Leaving {
+    /// Their addresses, separated by commas.
+    pub addrs: String,
+}
+
+/// The end of a drain, estimated from a sample of the records.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
+pub struct DrainForecast {
+    /// The bytes that find no room with their protection.
+    pub lacking_bytes: u64,
+    /// The addresses of the nodes that need more room.
+    pub full: Vec<String>,
+    /// Whether too few disks are left to survive each failure domain that objects survive now.
+    pub weakens: bool,
+}
+
 /// The work that repairs and moves would do.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]

@@ -58,22 +58,15 @@ impl VerdictCode {
 impl Verdict {
     /// Returns the verdict that follows from the state of the data alone.
     pub fn of_data(report: &DataReport) -> Self {
-        let stripes = match report.stripes {
-            0 => String::new(),
-            count => format!(" and {}", count_of(count, "stripe")),
-        };
-        let units = count_of(report.chunks, "chunk") + &stripes;
-        let are = if report.chunks + report.stripes == 1 {
-            "is"
-        } else {
-            "are"
-        };
         let disks = disks(report);
         let (code, headline) = match report.state {
-            DataState::Safe => (VerdictCode::Safe, format!("{units} {are} complete{disks}")),
+            DataState::Safe => (
+                VerdictCode::Safe,
+                format!("all objects are complete{disks}"),
+            ),
             DataState::Checking => (
                 VerdictCode::Checking,
-                format!("{units} {are} being compared with the disks"),
+                "the disks are being compared with the metadata".into(),
             ),
             DataState::Reduced => (
                 VerdictCode::Reduced,
@@ -97,19 +90,11 @@ impl Verdict {
     }
 }
 
-fn count_of(count: u64, noun: &str) -> String {
-    format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
-}
-
 fn disks(report: &DataReport) -> String {
-    let disks = match report.disks_may_fail {
-        None => return String::new(),
-        Some(0) => return ", but the failure of a single disk can destroy data".into(),
-        Some(1) => "; any disk may fail".into(),
-        Some(disks) => format!("; any {disks} disks may fail"),
-    };
-    match report.coordinators_may_fail {
-        Some(count) if Some(count) < report.disks_may_fail => disks + " among the data nodes",
-        _ => disks,
+    match report.disks_may_fail {
+        None => String::new(),
+        Some(0) => "; no disk may fail".into(),
+        Some(1) => "; any data disk may fail".into(),
+        Some(disks) => format!("; any {disks} data disks may fail"),
     }
 }

@@ -4,7 +4,7 @@ use std::fmt::Display;
 
 use serde::{Deserialize, Serialize};
 
-/// The text of [`WarningCode::SecretUnconfirmed`].
+/// What a start says in place of [`WarningCode::SecretUnconfirmed`].
 pub const KEEP_THE_SECRET: &str = "keep a copy of the cluster secret on another machine: a restore \
     needs it for access keys and encrypted objects. `kvfs cluster secret` prints it. Then run \
     `kvfs cluster secret --confirm`, which also encrypts the names of objects on the disks";
@@ -144,6 +144,8 @@ pub enum WarningCode {
     StartWouldFail,
     /// A server lacks the master key with which another one would encrypt new keys.
     MasterKeyDiffers,
+    /// Complete objects have too many files in one failure domain, and do not survive its loss.
+    PoorSpread,
     /// A kind that only a later version knows.
     #[serde(other)]
     Unknown,
@@ -151,7 +153,7 @@ pub enum WarningCode {
 
 impl WarningCode {
     /// All kinds that this version reports, with their names in JSON and metrics.
-    pub const ALL: [(Self, &str); 27] = [
+    pub const ALL: [(Self, &str); 28] = [
         (Self::CoordinatorDown, "coordinator-down"),
         (Self::CoordinatorFull, "coordinator-full"),
         (Self::CoordinatorDiffers, "coordinator-differs"),
@@ -179,5 +181,6 @@ impl WarningCode {
         (Self::ChangesLost, "changes-lost"),
         (Self::StartWouldFail, "start-would-fail"),
         (Self::MasterKeyDiffers, "master-key-differs"),
+        (Self::PoorSpread, "poor-spread"),
     ];
 }

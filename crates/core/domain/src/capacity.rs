@@ -18,17 +18,22 @@ use crate::registry::MAX_WEIGHT;
 /// A disk counts as full with this part of its room left, so that similar disks share a step.
 const NEGLIGIBLE: f64 = 0.002;
 
+/// The low bits of the id of a [`pool`] are that of its device.
+const DEVICE_BITS: u32 = 48;
+
 /// A disk that accepts chunks.
 #[derive(Clone, Debug, Default)]
 pub struct Disk {
     /// Empty if it is its own failure domain.
     pub domain: String,
-    /// Disks with the same value share their room, and fail together.
-    pub device: Option<u64>,
+    /// Disks with the same value share their room. See [`pool`].
+    pub pool: Option<u64>,
     /// Its weight in the placement.
     pub weight: u32,
     /// Free bytes above its reserve. `None` while it is down.
     pub room_bytes: Option<u64>,
+    /// The bytes of its chunks and shards.
+    pub used_bytes: u64,
 }
 
 /// Disks, and the redundancy of new objects.
@@ -51,6 +56,8 @@ pub struct Filled {
     pub usable_bytes: u64,
     /// Those that get the whole [`Layout::protection`].
     pub protected_bytes: u64,
+    /// Those that get the scheme, or without one, all copies that the disks which are up allow.
+    pub regular_bytes: u64,
     /// The bytes that each disk takes.
     pub taken_bytes: Vec<u64>,
 }
@@ -71,6 +78,17 @@ pub struct Protection {
 /// Returns the weight that a server gives a disk: its size in GiB.
 pub fn weight(size_bytes: u64) -> u32 {
     (size_bytes >> 30).clamp(1, MAX_WEIGHT.into()) as u32
+}
+
+/// Returns the id of a pool of free space: a partition, a logical volume, or all datasets of ZFS.
+/// The arguments are hashes. The status of a node has room for one number, so this has both.
+pub fn pool(device: u64, volume: u64) -> u64 {
+    volume << DEVICE_BITS | device_of(device)
+}
+
+/// Returns the id of the device below a [`pool`]. All pools on a device fail together.
+pub fn device_of(pool: u64) -> u64 {
+    pool % (1 << DEVICE_BITS)
 }
 
 impl Protection {
@@ -103,11 +121,30 @@ impl Layout<'_> {
 
     /// Fills the disks that are up.
     pub fn fill(&self) -> Filled {
+        self.fill_after_freeing(0.0)
+    }
+
+    /// Returns how many of `object_bytes` find no room with this redundancy, after `freed_bytes`
+    /// were deleted from the disks. Each disk frees the same share of what it has.
+    pub fn lacking_bytes(&self, object_bytes: u64, freed_bytes: u64) -> u64 {
+        let used: u64 = self.disks.iter().map(|disk| disk.used_bytes).sum();
+        let share = freed_bytes.min(used) as f64 / used.max(1) as f64;
+        object_bytes.saturating_sub(self.fill_after_freeing(share).regular_bytes)
+    }
+
+    /// Returns the number of disks in each failure domain, as [`crate::redundancy`] takes them.
+    pub fn disks_by_domain(&self) -> Vec<usize> {
+        self.domains(|_| true).iter().map(Vec::len).collect()
+    }
+
+    fn fill_after_freeing(&self, share: f64) -> Filled {
         let whole = self.protection();
-        let devices = self.sharing(0..self.disks.len());
+        let pools = count_each(self.disks.iter().filter_map(|disk| disk.pool));
         let room_of = |disk: &Disk| {
-            let sharing = disk.device.map_or(1, |device| devices[&device]);
-            disk.room_bytes.unwrap_or(0) as f64 / sharing as f64
+            let sharing = disk.pool.map_or(1, |pool| pools[&pool]);
+            let freed = disk.used_bytes as f64 * share;
+            disk.room_bytes
+                .map_or(0.0, |room| room as f64 / sharing as f64 + freed)
         };
         let room: Vec<_> = self.disks.iter().map(room_of).collect();
         let up = self.domains(|disk| self.disks[disk].room_bytes.is_some());
@@ -129,6 +166,9 @@ impl Layout<'_> {
             }
             let bytes = (step * now.needed() as f64).round() as u64;
             filled.usable_bytes = filled.usable_bytes.saturating_add(bytes);
+            if now.scheme == whole.scheme && now.files >= whole.files.min(places(&up, usize::MAX)) {
+                filled.regular_bytes = filled.regular_bytes.saturating_add(bytes);
+            }
             if now.covers(&whole) {
                 filled.protected_bytes = filled.protected_bytes.saturating_add(bytes);
             }
@@ -160,15 +200,6 @@ impl Layout<'_> {
         groups
     }
 
-    /// Counts these disks by their devices.
-    fn sharing(&self, disks: impl Iterator<Item = usize>) -> BTreeMap<u64, usize> {
-        let mut counts = BTreeMap::new();
-        for device in disks.filter_map(|disk| self.disks[disk].device) {
-            *counts.entry(device).or_default() += 1;
-        }
-        counts
-    }
-
     /// With `must_spread`, copies replace a stripe that would not survive a domain.
     fn protection_on(&self, domains: &[Vec<usize>], must_spread: bool) -> Protection {
         let scheme = self.scheme.filter(|scheme| {
@@ -189,7 +220,13 @@ impl Layout<'_> {
             .iter()
             .enumerate()
             .map(|(nth, domain)| domain.len().min(rounds + usize::from(nth < rest)));
-        let devices = self.sharing(domains.iter().flatten().copied());
+        let mut devices = BTreeMap::<u64, usize>::new();
+        for domain in domains {
+            let pools = domain.iter().filter_map(|disk| self.disks[*disk].pool);
+            for (device, disks) in count_each(pools.map(device_of)) {
+                *devices.entry(device).or_default() += disks.min(rounds + usize::from(rest > 0));
+            }
+        }
         let mut on_devices: Vec<_> = devices.into_values().collect();
         on_devices.sort_unstable();
         let on_devices = on_devices.into_iter().rev().chain(std::iter::repeat(1));
@@ -219,6 +256,14 @@ impl Layout<'_> {
         }
         rates
     }
+}
+
+fn count_each(ids: impl Iterator<Item = u64>) -> BTreeMap<u64, usize> {
+    let mut counts = BTreeMap::new();
+    for id in ids {
+        *counts.entry(id).or_default() += 1;
+    }
+    counts
 }
 
 /// Returns the number of files that fit with at most `most` in each domain.
@@ -280,7 +325,8 @@ mod tests {
     fn disks(text: &str) -> Vec<Disk> {
         let disk = |word: &str| Disk {
             domain: word[..1].replace('-', ""),
-            device: None,
+            pool: None,
+            used_bytes: 6_000_000_000,
             weight: word[1..].parse().unwrap_or(1),
             room_bytes: word[1..]
                 .parse::<u64>()
@@ -333,10 +379,28 @@ mod tests {
     }
 
     #[test]
+    fn partitions_fail_together_and_have_their_own_room() {
+        let mut disks = disks("a1 a1 a1 b1 b1 b1");
+        for (nth, disk) in (0..).zip(&mut disks) {
+            disk.pool = Some(pool(nth / 3, nth));
+        }
+        assert_eq!(layout(&disks, "4+2").fill().usable_bytes, 4_000_000_000);
+        assert_eq!(layout(&disks, "4+2").protection().disks, 0);
+        assert_eq!(layout(&disks, "").protection().disks, 1);
+    }
+
+    #[test]
+    fn stripes_of_six_disks_fit_on_five_only_as_stripes() {
+        let disks = disks("-4 -4 -4 -4 -4 -");
+        let lacking = |scheme| layout(&disks, scheme).lacking_bytes(24_000_000_000, 36_000_000_000);
+        assert_eq!([lacking("") / 1_000_000_000, lacking("3+2")], [7, 0]);
+    }
+
+    #[test]
     fn directories_on_one_device_count_once() {
         let mut disks = disks("-3 -3 -3");
         for disk in &mut disks {
-            disk.device = Some(7);
+            disk.pool = Some(7);
         }
         assert_eq!(layout(&disks, "").fill().usable_bytes, 1_000_000_000);
         assert_eq!(layout(&disks, "").protection().disks, 0);

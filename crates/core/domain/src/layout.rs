@@ -7,12 +7,15 @@
 
 use std::collections::BTreeSet;
 
+use crate::level::SPREAD_LEVEL;
 use crate::placement::topology::{self, PlacementRequest, Site};
 use crate::record::{Replica, ReplicaState, UnitRow};
 use crate::registry::{NodeRow, NodeState};
 use crate::stripe::Unit;
-use crate::view::ClusterView;
 use crate::{ClassId, Incarnation, NodeId};
+
+/// A failure domain: a label, or a node without one.
+pub type Domain<'a> = (&'a str, NodeId);
 
 /// A data node, without its address and health.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -50,12 +53,14 @@ impl LayoutNode {
 pub struct Layout {
     /// Number of the layout. It grows with every change that affects placement or replicas.
     pub epoch: u64,
+    /// Whether plans follow the rules of [`SPREAD_LEVEL`].
+    pub keeps_spread: bool,
     nodes: Vec<LayoutNode>,
 }
 
 impl Layout {
-    /// Creates the layout from the registry.
-    pub fn new(epoch: u64, rows: &[(NodeId, NodeRow)]) -> Self {
+    /// Creates the layout from the registry, and the level of the tables.
+    pub fn new(epoch: u64, level: u32, rows: &[(NodeId, NodeRow)]) -> Self {
         let node = |(id, row): &(NodeId, NodeRow)| LayoutNode {
             id: *id,
             name: row.name.clone(),
@@ -67,24 +72,9 @@ impl Layout {
             accepts: row.site().is_some(),
         };
         let nodes = rows.iter().map(node).collect();
-        Self { epoch, nodes }
-    }
-
-    /// Creates the layout from the view that gateways have.
-    pub fn of_view(view: &ClusterView) -> Self {
-        let nodes = view.nodes.iter().map(|node| LayoutNode {
-            id: node.id,
-            name: node.name.clone(),
-            domain: node.domain.clone(),
-            class: node.class,
-            weight: node.weight,
-            incarnation: node.incarnation,
-            draining: node.state == NodeState::Draining,
-            accepts: node.site().is_some(),
-        });
-        let nodes = nodes.collect();
         Self {
-            epoch: view.epoch,
+            epoch,
+            keeps_spread: level >= SPREAD_LEVEL,
             nodes,
         }
     }
@@ -105,6 +95,14 @@ impl Layout {
         place.ok().map(|place| &self.nodes[place])
     }
 
+    /// Returns the failure domain of a node.
+    pub fn domain(&self, id: NodeId) -> Domain<'_> {
+        match self.node(id).map_or("", |node| &node.domain) {
+            "" => ("", id),
+            label => (label, NodeId(0)),
+        }
+    }
+
     /// Returns the same layout, in which the nodes for which `refuses` is true take no new files.
     /// Their replicas still count.
     pub fn without(&self, refuses: impl Fn(NodeId) -> bool) -> Self {
@@ -119,8 +117,8 @@ impl Layout {
     pub fn only(&self, nodes: &BTreeSet<NodeId>) -> Self {
         let nodes = nodes.iter().filter_map(|id| self.node(*id)).cloned();
         Self {
-            epoch: self.epoch,
             nodes: nodes.collect(),
+            ..*self
         }
     }
 

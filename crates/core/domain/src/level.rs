@@ -13,7 +13,7 @@
 
 /// The highest level that this version knows. A new command raises it. So does a change of what an
 /// existing command does, and a feature that older gateways would ignore.
-pub const LEVEL: u32 = 15;
+pub const LEVEL: u32 = 16;
 
 /// The level that every version with this record format knows.
 pub const LOWEST_LEVEL: u32 = 1;
@@ -125,6 +125,10 @@ pub const FORK_LEVEL: u32 = 15;
 
 /// From this level on, a version can be looked up without its body.
 pub const HEAD_LEVEL: u32 = 15;
+
+/// From this level on, no [move](crate::repair) lowers the protection, records have their
+/// [margin in disks](crate::standing::Spread), and the redundancy of a store can be a scheme.
+pub const SPREAD_LEVEL: u32 = 16;
 
 /// The longest name of a lease's holder, in characters, including its level.
 pub const MAX_HOLDER_CHARS: usize = 128;

@@ -11,28 +11,28 @@
 //!
 //! Readiness, the status, `kvfs cluster check` and the choice of voters call [`Store::without`], so
 //! they cannot disagree. A "yes" is never a guess. A "no" for reads can be too careful, if only the
-//! margin of the data is known, because the loss of one disk then counts as that of its domain.
+//! [margins](crate::margins) of the data are known.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
+use crate::margins::Margins;
 use crate::view::{Health, NodeView};
 use crate::{NodeId, Scheme};
 
 /// The facts that a prediction needs.
 #[derive(Clone, Debug, Default)]
 pub struct Store {
-    /// The disks whose copies count, and that were up when `margin` was computed.
+    /// The disks whose copies count, and that were up when `margins` were computed.
     pub disks: Vec<Disk>,
     /// Empty if the caller knows that the metadata works.
     pub voters: Vec<Voter>,
     /// The number of copies that a put must make durable.
     pub write_quorum: u8,
-    /// The fewest failure domains of `disks` whose loss makes something unreadable. `None` if there
-    /// is no data.
-    pub margin: Option<usize>,
-    /// Where all chunks and stripes are, if their records were read. Then `margin` is not used.
+    /// The losses that all chunks and stripes survive.
+    pub margins: Margins,
+    /// Where all chunks and stripes are, if their records were read. Then `margins` is not used.
     pub placements: Option<BTreeSet<Placement>>,
 }
 
@@ -153,7 +153,8 @@ impl Store {
 
     fn read_problem(&self, left: &[&Disk], failed: &[&Disk]) -> Option<String> {
         let Some(placements) = &self.placements else {
-            return (self.margin? <= count_domains(failed))
+            let failed: Vec<_> = failed.iter().map(|disk| disk.domain.as_str()).collect();
+            return (self.margins.without(&failed)? == 0)
                 .then(|| "the remaining disks may lack some objects".into());
         };
 
@@ -213,9 +214,10 @@ fn count_domains(disks: &[&Disk]) -> usize {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::standing::Standing;
 
     /// A disk is its server, its domain, and `F` if it is full or `D` if it is drained.
-    fn store(disks: &str, voters: &str, margin: usize) -> Store {
+    fn store(disks: &str, voters: &str, margin: u8) -> Store {
         let disk = |(id, word): (_, &str)| Disk {
             id: NodeId(id),
             server: word[..1].into(),
@@ -235,7 +237,14 @@ mod tests {
                 })
                 .collect(),
             write_quorum: 2,
-            margin: Some(margin),
+            margins: Margins {
+                recorded: [Standing {
+                    margin,
+                    ..Standing::default()
+                }]
+                .into(),
+                ..Margins::default()
+            },
             placements: None,
         }
     }

@@ -14,8 +14,7 @@
 //! and storage classes. Chunks are placed by [`topology::place`], which gives this order as long as
 //! there are no labels.
 //!
-//! A lookup costs one hash for each node. `docs/operations/deploy/hardware-and-file-systems.md`
-//! says what that allows.
+//! A lookup costs one hash for each node. `docs/operations/deploy/sizing.md` says what that allows.
 //!
 //! Source: Thaler & Ravishankar, "Using Name-Based Mappings to Increase Hit Rates", IEEE/ACM ToN
 //! 6(1), 1998.

@@ -239,6 +239,14 @@ impl UnitRow {
         })
     }
 
+    /// Removes replicas, each given by the index of its file and its node.
+    pub fn remove_replicas(&mut self, replicas: &[(u8, NodeId)]) {
+        for (index, node) in replicas {
+            let file = &mut self.files[usize::from(*index)];
+            file.replicas.retain(|replica| replica.node != *node);
+        }
+    }
+
     /// Returns the row of a chunk, which has one file.
     pub fn into_chunk(mut self) -> ChunkRow {
         let file = self.files.pop();

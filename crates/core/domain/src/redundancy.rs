@@ -13,6 +13,7 @@ use std::fmt;
 use std::str::FromStr;
 
 use crate::Scheme;
+use crate::capacity::{Disk, Layout};
 use crate::registry::NodeState;
 use crate::view::NodeView;
 
@@ -44,6 +45,8 @@ pub enum StoreRedundancy {
     Auto,
     /// MinIO's `EC:N`: the widest scheme with N parity shards that fits, or else as `Auto`.
     Parity(u8),
+    /// This scheme if it fits, or else as `Auto`.
+    Scheme(Scheme),
 }
 
 /// Returns the scheme of `auto`, or `None` for copies. `domains` has the number of disks in each
@@ -100,12 +103,37 @@ pub fn count_disks(nodes: &[NodeView]) -> Vec<usize> {
     domains.into_values().collect()
 }
 
+/// Returns a setting with which `object_bytes` in stripes of `old` can be rewritten to fewer
+/// `disks`: copies if they fit, or else the widest scheme with the same parity. The error is the
+/// bytes of objects for which there is no room.
+pub fn narrower(disks: &[Disk], old: Scheme, object_bytes: u64) -> Result<StoreRedundancy, u64> {
+    let stored_bytes = object_bytes / old.data() as u64 * disks.len() as u64;
+    let mut layout = Layout {
+        disks,
+        scheme: None,
+        copies: 3,
+        quorum: 1,
+    };
+    if layout.lacking_bytes(object_bytes, stored_bytes) == 0 {
+        return Ok(StoreRedundancy::Copies);
+    }
+    layout.scheme = StoreRedundancy::Parity(old.parity() as u8).scheme(&layout.disks_by_domain());
+    match (
+        layout.scheme,
+        layout.lacking_bytes(object_bytes, stored_bytes),
+    ) {
+        (Some(scheme), 0) => Ok(StoreRedundancy::Scheme(scheme)),
+        (_, lacking) => Err(lacking),
+    }
+}
+
 impl StoreRedundancy {
     /// Returns the scheme for these numbers of disks in the failure domains, or `None` for copies.
     pub fn scheme(self, domains: &[usize]) -> Option<Scheme> {
         match self {
             Self::Copies => None,
-            Self::Auto => choose(domains),
+            Self::Scheme(scheme) if fits(scheme, domains) => Some(scheme),
+            Self::Auto | Self::Scheme(_) => choose(domains),
             Self::Parity(parity) => with_parity(parity)
                 .filter(|scheme| fits(*scheme, domains))
                 .max()
@@ -118,6 +146,7 @@ impl StoreRedundancy {
         let has_width = |scheme: &Scheme| scheme.shards() == shards;
         match self {
             Self::Parity(parity) => with_parity(parity).chain(steps()).find(has_width),
+            Self::Scheme(scheme) => [scheme].into_iter().chain(steps()).find(has_width),
             Self::Copies | Self::Auto => steps().find(has_width),
         }
     }
@@ -136,7 +165,8 @@ impl FromStr for StoreRedundancy {
                 .and_then(|parity| parity.parse::<u8>().ok())
                 .filter(|parity| (1..=MAX_SET / 2).contains(parity))
                 .map(Self::Parity)
-                .ok_or("expected auto, copies, or EC:1 to EC:8"),
+                .or(other.parse().ok().map(Self::Scheme))
+                .ok_or("expected auto, copies, EC:1 to EC:8, or a scheme such as 3+2"),
         }
     }
 }
@@ -147,6 +177,7 @@ impl fmt::Display for StoreRedundancy {
             Self::Copies => f.write_str("copies"),
             Self::Auto => f.write_str("auto"),
             Self::Parity(parity) => write!(f, "EC:{parity}"),
+            Self::Scheme(scheme) => write!(f, "{scheme}"),
         }
     }
 }
@@ -193,6 +224,8 @@ mod tests {
             ("EC:2",   &[4; 4],        "6+2"),
             ("EC:4",   &[8; 4],        "12+4"),
             ("EC:4",   &[2, 2, 2],     "4+2"),
+            ("3+2",    &[6],           "3+2"),
+            ("3+2",    &[4],           ""),
             ("EC:0",   &[1],           ""),
         ];
         for (setting, domains, expected) in cases {
@@ -201,7 +234,7 @@ mod tests {
             assert_eq!(setting.scheme(domains), expected, "{setting} {domains:?}");
             assert_eq!(setting.to_string().parse(), Ok(setting));
         }
-        for wrong in ["", "4+2", "EC:", "EC:9"] {
+        for wrong in ["", "4+", "EC:", "EC:9"] {
             assert!(wrong.parse::<StoreRedundancy>().is_err(), "{wrong}");
         }
     }

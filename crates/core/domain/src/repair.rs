@@ -15,18 +15,21 @@
 //! ```
 //!
 //! The invariant: the files that remain after a release are enough for all N replicas or shards, on
-//! different nodes that accept files. Files that were lost do not count, so nothing is released as
-//! long as one is missing.
+//! different nodes. Files that were lost do not count, so nothing is released as long as one is
+//! missing. [`spread`] keeps them in enough failure domains.
 
 mod changed_nodes;
+pub mod forecast;
+mod spread;
+pub mod step;
 
 use std::collections::BTreeMap;
 
 pub use self::changed_nodes::ChangedNodes;
-use crate::layout::Layout;
+use crate::layout::{Domain, Layout};
 use crate::placement::topology::PlacementRequest;
 use crate::record::UnitRow;
-pub use crate::standing::{Rank, Standing};
+pub use crate::standing::{Rank, Spread, Standing};
 use crate::stripe::{Unit, assign};
 use crate::{ClassId, NodeId};
 
@@ -41,6 +44,8 @@ pub struct Plan {
     pub missing: usize,
     /// See [`Standing::margin`].
     pub margin: u8,
+    /// See [`Standing::spread`].
+    pub spread: Option<Spread>,
 }
 
 impl Plan {
@@ -58,6 +63,7 @@ impl Plan {
         Standing {
             rank,
             margin: self.margin,
+            spread: self.spread,
         }
     }
 }
@@ -65,21 +71,27 @@ impl Plan {
 /// Returns what a chunk or stripe needs under `layout`.
 pub fn plan(class: ClassId, unit: &Unit, row: &UnitRow, layout: &Layout) -> Plan {
     let copies = row.copies();
-    let order = layout.order(unit, PlacementRequest { class, copies });
+    let order = order(class, unit, row, layout);
     let wanted = &order[..copies.min(order.len())];
     let shards = good_files(row, layout, &order);
     let assigned = assign(&shards);
     let missing = copies - assigned.len();
-    let margin = margin(row, &shards, &assigned, layout);
+    let (margin, spread) = margins(row, &shards, &assigned, layout);
 
     // Let as many shards as possible stay where they are. The others go to the remaining nodes.
     let placed = assign(&only_on(&shards, |node| wanted.contains(node)));
     let is_placed = |shard: &usize| placed.values().any(|other| other == shard);
-    let unplaced = (0..copies).filter(|shard| !is_placed(shard));
+    let mut unplaced: Vec<_> = (0..copies).filter(|shard| !is_placed(shard)).collect();
     let free = wanted.iter().filter(|node| !placed.contains_key(node));
-    let copy = unplaced
-        .zip(free)
-        .map(|(shard, node)| (row.index_of(shard), *node))
+    let mut free: Vec<_> = free.copied().collect();
+    let mut near = Vec::new();
+    if layout.keeps_spread && row.scheme.is_some() {
+        near = spread::pair_within_domains(&mut unplaced, &mut free, &shards, layout);
+    }
+    let copy = near
+        .into_iter()
+        .chain(unplaced.into_iter().zip(free))
+        .map(|(shard, node)| (row.index_of(shard), node))
         .collect();
 
     Plan {
@@ -87,12 +99,23 @@ pub fn plan(class: ClassId, unit: &Unit, row: &UnitRow, layout: &Layout) -> Plan
         release: surplus(row, &shards, &order, placed, layout),
         missing,
         margin,
+        spread,
     }
 }
 
 /// Returns whether there are enough replicas or shards that count, on different nodes.
 pub fn is_complete(row: &UnitRow, layout: &Layout) -> bool {
     assign(&good_files(row, layout, &[])).len() >= needed(row, layout)
+}
+
+/// Returns the nodes that can take files of a unit, best first.
+fn order(class: ClassId, unit: &Unit, row: &UnitRow, layout: &Layout) -> Vec<NodeId> {
+    let copies = row.copies();
+    let mut order = layout.order(unit, PlacementRequest { class, copies });
+    if layout.keeps_spread {
+        spread::defer_crowding_nodes(&mut order, row, layout);
+    }
+    order
 }
 
 /// Returns the number of files that must be left when another one leaves the record.
@@ -132,7 +155,7 @@ fn only_on(shards: &[Vec<NodeId>], keep: impl Fn(&NodeId) -> bool) -> Vec<Vec<No
 /// Returns the files that are not needed. `placed` are the shards on wanted nodes.
 ///
 /// If a wanted node has no file, because it is full or down, files on the next nodes in placement
-/// order are enough.
+/// order are enough, unless they would survive less.
 fn surplus(
     row: &UnitRow,
     shards: &[Vec<NodeId>],
@@ -141,12 +164,17 @@ fn surplus(
     layout: &Layout,
 ) -> Vec<(u8, NodeId)> {
     let needed = needed(row, layout);
-    let kept = if placed.len() >= needed {
-        placed
-    } else {
-        assign(&only_on(shards, |node| order.contains(node)))
-    };
-    if kept.len() < needed || needed == 0 {
+    let mut kept = placed;
+    if kept.len() < needed {
+        let with_others = assign(&only_on(shards, |node| order.contains(node)));
+        if with_others.len() < needed {
+            return Vec::new();
+        }
+        if !layout.keeps_spread {
+            kept = with_others;
+        }
+    }
+    if needed == 0 {
         return Vec::new();
     }
 
@@ -159,41 +187,51 @@ fn surplus(
         None => false,
     };
     debug_assert!(
-        files.clone().filter(is_kept).count() >= needed,
-        "a release must leave enough files"
+        files.clone().filter(is_kept).count() >= kept.len(),
+        "the files that stay must exist"
     );
     debug_assert!(
         kept.keys().all(|node| order.contains(node)),
         "the files that stay must be on nodes that accept files"
     );
-    files
+    let mut others: Vec<_> = files
         .filter(|file| !is_kept(file))
         .map(|(index, node)| (index as u8, node))
-        .collect()
+        .collect();
+    if kept.len() >= needed {
+        return others;
+    }
+
+    // Nodes that leave go first, and then the last ones in placement order.
+    others.sort_by_key(|(_, node)| order.iter().rev().position(|other| other == node));
+    spread::harmless_releases(row, shards, others, &order[..needed], layout)
 }
 
 /// Returns how many failure domains must fail before fewer shards are left than a read needs.
 ///
 /// This assumes that the domains with most shards fail first, and that each shard is only on its
 /// assigned node. So the result is a lower bound.
-fn margin(
+fn margins(
     row: &UnitRow,
     shards: &[Vec<NodeId>],
     assigned: &BTreeMap<NodeId, usize>,
     layout: &Layout,
-) -> u8 {
+) -> (u8, Option<Spread>) {
     let readable = shards.iter().filter(|nodes| !nodes.is_empty()).count();
     if readable < row.data() {
-        return 0;
+        return (0, None);
     }
 
-    let mut domains: BTreeMap<(&str, NodeId), usize> = BTreeMap::new();
+    let mut domains = BTreeMap::<Domain, usize>::new();
     for node in assigned.keys() {
-        let label = layout.node(*node).map_or("", |node| node.domain.as_str());
-        // A node without a label is its own domain.
-        let own = if label.is_empty() { *node } else { NodeId(0) };
-        *domains.entry((label, own)).or_default() += 1;
+        *domains.entry(layout.domain(*node)).or_default() += 1;
     }
+    let spread = if layout.keeps_spread {
+        spread::summarize(row, &domains)
+    } else {
+        None
+    };
+
     let mut lost: Vec<_> = domains.into_values().collect();
     lost.sort_unstable_by(|a, b| b.cmp(a));
 
@@ -206,7 +244,7 @@ fn margin(
         left -= shards;
         failures += 1;
     }
-    failures.max(1)
+    (failures.max(1), spread)
 }
 
 #[cfg(test)]

@@ -4,6 +4,8 @@
 //! objects. Each server has all of it, so more servers add no room for it. The lengths of rows are
 //! those of full backups with short names. Long names, tags and histories add to them.
 
+pub mod limits;
+
 use crate::Scheme;
 
 /// An object or version with its body, without its chunks.

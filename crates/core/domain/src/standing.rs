@@ -2,6 +2,8 @@
 
 use serde::{Deserialize, Serialize};
 
+use crate::Crc32c;
+
 /// How urgent the work on a chunk or stripe is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum Rank {
@@ -37,10 +39,86 @@ impl Rank {
 #[derive(
     Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
 )]
+#[serde(from = "StoredStanding", into = "StoredStanding")]
 pub struct Standing {
     /// Its place in the queue of repairs. `None` if there is nothing to do.
     pub rank: Option<Rank>,
     /// Number of failure domains that must fail before it cannot be read. A lower bound; 0 if it
     /// cannot be read now.
     pub margin: u8,
+    /// `None` if each domain has one file, and before
+    /// [`SPREAD_LEVEL`](crate::level::SPREAD_LEVEL). Then a disk counts like its domain.
+    pub spread: Option<Spread>,
+}
+
+/// How the files of a unit share their failure domains. Many units have the same value, so the
+/// state machine can count them by it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+pub struct Spread {
+    /// Number of disks that must fail before it cannot be read.
+    pub disks: u8,
+    /// Maximum number of files in a domain that is not crowded.
+    pub per_domain: u8,
+    /// A Bloom filter of the domains with more files than the complete unit may lose.
+    pub crowded: u64,
+}
+
+/// The first two variants have the bytes of an optional rank and a margin, as level 15 has them.
+#[derive(Serialize, Deserialize)]
+enum StoredStanding {
+    Settled(u8),
+    Queued(Rank, u8),
+    Spread(Option<Rank>, u8, Spread),
+}
+
+impl Standing {
+    /// Returns a lower bound of the number of disks that must fail before it cannot be read.
+    pub fn disk_margin(&self) -> usize {
+        self.spread
+            .map_or(self.margin, |spread| spread.disks)
+            .into()
+    }
+
+    /// Returns how much of that margin the loss of a domain can take.
+    pub fn max_files_in(&self, domain: &str) -> usize {
+        let Some(spread) = self.spread else { return 1 };
+        if Spread::bits(domain) & !spread.crowded == 0 {
+            usize::MAX
+        } else {
+            spread.per_domain.into()
+        }
+    }
+}
+
+impl Spread {
+    /// Returns the three bits of a domain in `crowded`. They are stored, so they never change.
+    pub fn bits(domain: &str) -> u64 {
+        let Crc32c(hash) = Crc32c::of(domain.as_bytes());
+        (0..3).fold(0, |bits, nth| bits | 1 << ((hash >> (8 * nth)) % 64))
+    }
+}
+
+impl From<Standing> for StoredStanding {
+    fn from(standing: Standing) -> Self {
+        match (standing.rank, standing.spread) {
+            (None, None) => Self::Settled(standing.margin),
+            (Some(rank), None) => Self::Queued(rank, standing.margin),
+            (rank, Some(spread)) => Self::Spread(rank, standing.margin, spread),
+        }
+    }
+}
+
+impl From<StoredStanding> for Standing {
+    fn from(stored: StoredStanding) -> Self {
+        let (rank, margin, spread) = match stored {
+            StoredStanding::Settled(margin) => (None, margin, None),
+            StoredStanding::Queued(rank, margin) => (Some(rank), margin, None),
+            StoredStanding::Spread(rank, margin, spread) => (rank, margin, Some(spread)),
+        };
+        Self {
+            rank,
+            margin,
+            spread,
+        }
+    }
 }

@@ -3,7 +3,7 @@
 //! Both only grow. A gateway reads and writes objects under a lease. So if no lease has a lower
 //! level, and none can be opened, no older gateway works on the store.
 
-use domain::level::{ENFORCING_LEVEL, LEVEL, LOWEST_LEVEL, split_holder};
+use domain::level::{ENFORCING_LEVEL, LEVEL, LOWEST_LEVEL, SPREAD_LEVEL, split_holder};
 
 use crate::command::Reply;
 use crate::machine::{self, CommandError, Machine};
@@ -39,6 +39,11 @@ impl Machine<'_> {
         }
         if before < ENFORCING_LEVEL && level >= ENFORCING_LEVEL {
             self.record_all_locks()?;
+        }
+        if before < SPREAD_LEVEL && level >= SPREAD_LEVEL && !self.nodes()?.is_empty() {
+            // The new rules can change any plan, so the placement scan must skip no record.
+            self.delete(Table::Cluster, keys::CHANGED_NODES)?;
+            self.layout_changed()?;
         }
         Ok(())
     }

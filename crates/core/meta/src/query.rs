@@ -131,7 +131,7 @@ pub fn stripe(
 /// Returns the nodes as plans see them.
 pub fn layout(tables: &dyn Tables) -> Result<Layout, StorageError> {
     let epoch = cluster(tables)?.map_or(0, |row| row.epoch);
-    Ok(Layout::new(epoch, &nodes(tables)?))
+    Ok(Layout::new(epoch, level(tables)?, &nodes(tables)?))
 }
 
 /// Returns the files that records place in a part of a directory.

@@ -286,7 +286,7 @@ impl Machine<'_> {
         self.layout_changed()
     }
 
-    fn layout_changed(&mut self) -> Result<(), CommandError> {
+    pub(crate) fn layout_changed(&mut self) -> Result<(), CommandError> {
         (self.nodes, self.layout) = (None, None);
         self.cluster.epoch += 1;
         self.cluster.laid_out_at = self.at.index();

@@ -109,10 +109,7 @@ impl Machine<'_> {
             return Ok(None);
         }
         let mut row = before.clone();
-        for (index, node) in surplus {
-            let replicas = &mut row.files[usize::from(index)].replicas;
-            replicas.retain(|replica| replica.node != node);
-        }
+        row.remove_replicas(&surplus);
         debug_assert!(
             self.layout()
                 .is_ok_and(|layout| repair::is_complete(&row, layout)),

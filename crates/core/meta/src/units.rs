@@ -333,7 +333,8 @@ impl Machine<'_> {
     pub fn layout(&mut self) -> Result<&Layout, CommandError> {
         if self.layout.is_none() {
             let epoch = self.cluster.epoch;
-            self.layout = Some(Layout::new(epoch, self.nodes()?));
+            let level = crate::query::level(&*self.tables)?;
+            self.layout = Some(Layout::new(epoch, level, self.nodes()?));
         }
         Ok(self.layout.get_or_insert_default())
     }

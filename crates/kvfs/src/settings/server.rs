@@ -160,7 +160,8 @@ fn ignore_invalid_storage_class(reader: &mut RoleReader) -> Option<String> {
     let value = reader.given("REDUNDANCY")?;
     text::trimmed(&value)
         .parse::<StoreRedundancy>()
-        .is_err()
+        .ok()
+        .is_none_or(|setting| matches!(setting, StoreRedundancy::Scheme(_)))
         .then(|| {
             reader.reader.ignore("KVFS_REDUNDANCY");
             format!(
@@ -181,11 +182,10 @@ fn redundancy(reader: &mut RoleReader, copies: u8) -> (Redundancy, StoreRedundan
     };
     let parse = |text: &str| match text.parse::<StoreRedundancy>() {
         Ok(StoreRedundancy::Copies) => Some((Redundancy::Copies(copies), StoreRedundancy::Copies)),
-        Ok(setting) => Some((own, setting)),
-        Err(_) => Some((
-            Redundancy::Stripes(text.parse().ok()?),
-            StoreRedundancy::Auto,
-        )),
+        Ok(StoreRedundancy::Scheme(scheme)) => {
+            Some((Redundancy::Stripes(scheme), StoreRedundancy::Auto))
+        }
+        setting => Some((own, setting.ok()?)),
     };
     let expected = "auto, copies, EC:1 to EC:8, or data and parity shards, such as 4+2";
     reader

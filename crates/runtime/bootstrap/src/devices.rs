@@ -15,14 +15,15 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
-use std::hash::{DefaultHasher, Hash, Hasher};
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use api::sync::Mutex;
+use domain::capacity;
 
-/// Returns a number for the device of `path` that no other device or machine has. `file_system` is
-/// the id from `statvfs`.
+/// Returns the [pool](capacity::pool) of `path`, which no other machine has. `file_system` is the
+/// id from `statvfs`.
 pub(crate) fn id(path: &Path, file_system: u64) -> u64 {
     /// By directory and file system. A process has a few data directories.
     static KNOWN: Mutex<BTreeMap<(PathBuf, u64), u64>> = Mutex::new(BTreeMap::new());
@@ -33,13 +34,15 @@ pub(crate) fn id(path: &Path, file_system: u64) -> u64 {
 
     // Clones of a disk image have the same file system id, and machines have the same devices.
     let boot = fs::read_to_string("/proc/sys/kernel/random/boot_id").unwrap_or_default();
-    let mut hasher = DefaultHasher::new();
-    (boot, devices(path).ok_or(file_system)).hash(&mut hasher);
-    *KNOWN.lock().entry(key).or_insert(hasher.finish())
+    let volume = volume(path).ok_or(file_system);
+    let hasher = BuildHasherDefault::<DefaultHasher>::default();
+    let device = hasher.hash_one((boot, volume.as_deref().map(disks)));
+    let pool = capacity::pool(device, hasher.hash_one(&volume));
+    *KNOWN.lock().entry(key).or_insert(pool)
 }
 
-/// Returns the names of the devices below `path`.
-fn devices(path: &Path) -> Option<BTreeSet<PathBuf>> {
+/// Returns the volume that has the room of `path`: a directory in `/sys`, or another name.
+fn volume(path: &Path) -> Option<PathBuf> {
     let in_sys = |device: u64| {
         let (major, minor) = (
             rustix::fs::major(device as _),
@@ -48,18 +51,18 @@ fn devices(path: &Path) -> Option<BTreeSet<PathBuf>> {
         fs::canonicalize(format!("/sys/dev/block/{major}:{minor}")).ok()
     };
     if let Some(device) = in_sys(fs::metadata(path).ok()?.dev()) {
-        return Some(disks(&device));
+        return Some(device);
     }
 
     let mounts = fs::read_to_string("/proc/self/mountinfo").ok()?;
     match mount_of(&mounts, &fs::canonicalize(path).ok()?)? {
-        ("zfs", dataset) => Some([dataset.split('/').next()?.into()].into()),
+        ("zfs", dataset) => Some(format!("zfs:{}", dataset.split('/').next()?).into()),
         (_, source) if source.starts_with("/dev/") => {
             // A container may lack the device's file. Its name is still that of the host.
             let device = fs::metadata(source)
                 .ok()
                 .and_then(|metadata| in_sys(metadata.rdev()));
-            Some(device.map_or_else(|| [source.into()].into(), |device| disks(&device)))
+            Some(device.unwrap_or_else(|| source.into()))
         }
         _ => None,
     }

@@ -9,7 +9,7 @@ use api::servers::{NewRedundancy, RedundancyReport};
 use api::{AdminError, Query};
 use domain::Scheme;
 use domain::config::REDUNDANCY;
-use domain::level::REDUNDANCY_LEVEL;
+use domain::level::{REDUNDANCY_LEVEL, SPREAD_LEVEL};
 use domain::redundancy::StoreRedundancy;
 
 use super::seed::Row;
@@ -33,7 +33,11 @@ pub async fn set(state: Arc<State>, _: Nothing, new: NewRedundancy) -> Outcome {
     if setting_of(&row) != setting.to_string() {
         // An older leader would propose the row. Older members would store it, and newer ones
         // refuse it, so their tables would differ.
-        if Query::cluster().send(&*state.meta()).await?.level < REDUNDANCY_LEVEL {
+        let level = match setting {
+            StoreRedundancy::Scheme(_) => SPREAD_LEVEL,
+            _ => REDUNDANCY_LEVEL,
+        };
+        if Query::cluster().send(&*state.meta()).await?.level < level {
             return Err(AdminError::Unavailable(
                 "this setting requires a newer version: upgrade all servers".into(),
             ));

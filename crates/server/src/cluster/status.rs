@@ -93,10 +93,26 @@ fn describe(state: &State, mut survey: Survey) -> ClusterStatus {
     }
     let losses = losses(state, &mut survey, &roster);
     let mut status = survey.status;
+    let objects = state.process.objects.get();
+    let objects =
+        objects.filter(|objects| objects.view().cluster_id != 0 && !survey.room.is_empty());
+    let policy = objects.and_then(|objects| objects.default_policy().ok());
+    status.space = policy.as_ref().map(|policy| {
+        SpaceReport::of(&Layout {
+            disks: &survey.room,
+            scheme: policy.scheme,
+            copies: policy.copies,
+            quorum: policy.quorum,
+        })
+    });
     let advice = Advice {
         roster: &roster,
         losses: &losses,
+        status: &status,
         nodes: &status.nodes,
+        widest_bytes: survey.widest_bytes,
+        poorly_spread: survey.poorly_spread,
+        scheme: policy.and_then(|policy| policy.scheme),
         fewest_disks: survey.fewest_disks,
         copies: policies(state)
             .iter()
@@ -116,18 +132,6 @@ fn describe(state: &State, mut survey: Survey) -> ClusterStatus {
             .retain(|warning| warning.code != WarningCode::ServerUnready);
     }
     status.notes = notices.notes;
-    let objects = state.process.objects.get();
-    let objects =
-        objects.filter(|objects| objects.view().cluster_id != 0 && !survey.room.is_empty());
-    let policy = objects.and_then(|objects| objects.default_policy().ok());
-    status.space = policy.map(|policy| {
-        SpaceReport::of(&Layout {
-            disks: &survey.room,
-            scheme: policy.scheme,
-            copies: policy.copies,
-            quorum: policy.quorum,
-        })
-    });
 
     let members = state
         .leader
@@ -153,7 +157,7 @@ fn describe(state: &State, mut survey: Survey) -> ClusterStatus {
         status.data.state = DataState::Checking;
         verdict.code = VerdictCode::Checking;
         verdict.headline =
-            format!("all chunks are complete, but the metadata has {voters} of {wanted} voters");
+            format!("all objects are complete, but the metadata has {voters} of {wanted} voters");
     }
     status.verdict = Some(verdict);
     status
@@ -208,7 +212,7 @@ fn verdict(status: &ClusterStatus, losses: &Losses) -> Verdict {
 fn urgency(code: WarningCode) -> u8 {
     match code {
         WarningCode::ServerConflict | WarningCode::ChangesLeftOut | WarningCode::ChangesLost => 0,
-        WarningCode::SchemeMisfit | WarningCode::SecretUnconfirmed => 2,
+        WarningCode::SchemeMisfit | WarningCode::PoorSpread | WarningCode::SecretUnconfirmed => 2,
         _ => 1,
     }
 }

@@ -7,6 +7,7 @@ mod choose;
 pub(crate) mod diagnostics;
 pub(crate) mod disk;
 mod disk_name;
+mod forecast;
 pub(crate) mod go_commands;
 pub(crate) mod members;
 pub(crate) mod node;

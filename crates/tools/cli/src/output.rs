@@ -44,6 +44,12 @@ impl Output {
 
 /// Writes how much fits, and what it survives. `label` begins the first line.
 pub fn space(out: &mut dyn Write, label: &str, space: &SpaceReport) -> io::Result<()> {
+    usable(out, label, space)?;
+    protection(out, "", space)
+}
+
+/// Writes the line that says how much fits.
+pub(crate) fn usable(out: &mut dyn Write, label: &str, space: &SpaceReport) -> io::Result<()> {
     let usable = human(space.usable_bytes);
     let redundancy = terminal::OneLine(&space.redundancy);
     write!(out, "{label:<10}{usable} usable with {redundancy}")?;
@@ -52,9 +58,24 @@ pub fn space(out: &mut dyn Write, label: &str, space: &SpaceReport) -> io::Resul
         let protected = human(space.protected_bytes);
         write!(out, ", but only {protected} with the full protection")?;
     }
-    writeln!(out)?;
-    let mut lines = space.protection.iter();
-    lines.try_for_each(|line| writeln!(out, "          {}", terminal::OneLine(line)))
+    writeln!(out)
+}
+
+/// Writes what new objects survive.
+pub(crate) fn protection(
+    out: &mut dyn Write,
+    mut label: &str,
+    space: &SpaceReport,
+) -> io::Result<()> {
+    for line in &space.protection {
+        writeln!(
+            out,
+            "{:<10}{}",
+            std::mem::take(&mut label),
+            terminal::OneLine(line)
+        )?;
+    }
+    Ok(())
 }
 
 /// Formats a time for people, such as `43 s`, `12 min` or `3 days`.

@@ -33,6 +33,12 @@ pub(super) fn add_to(routes: Routes) -> Routes {
                 coordinator.plan_repairs(&what_if.unwrap_or_default()).await
             },
         )
+        .serve(
+            &endpoints::FORECAST_DRAIN,
+            |coordinator, leaving, _| async move {
+                what_if::forecast(&coordinator.core, &leaving).await
+            },
+        )
         .serve(&endpoints::RUN_REPAIRS, |coordinator, most, _| async move {
             coordinator.run_repairs(most.max).await
         })

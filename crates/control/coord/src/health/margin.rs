@@ -1,8 +1,8 @@
-//! Finds how many more failure domains may fail, while some nodes do not respond.
+//! Collects the margins of all units, while some nodes do not respond.
 //!
-//! The state machine counts units by their margin, which includes copies on such nodes. A complete
-//! unit loses one for each domain that is away. A unit that was written meanwhile has no copy
-//! there, and loses nothing. All of those are in the queue of repairs, so their records are read.
+//! The state machine counts units by their margins, which include copies on such nodes. So
+//! `domain::margins` subtracts these. A unit that was written meanwhile has no copy there, and
+//! loses nothing. All of those are in the queue of repairs, so their records are read.
 //!
 //! A long queue is read in the background. Its result stays valid while the same nodes are away,
 //! because later puts do not reach them.
@@ -13,8 +13,9 @@ use std::time::Duration;
 
 use api::MetaError;
 use domain::NodeId;
+use domain::margins::Margins;
 use domain::record::TotalsRow;
-use domain::repair::{self, Rank};
+use domain::repair::{self, Rank, Standing};
 use meta::{Table, Tables, query};
 
 use crate::core::{Core, QueueMargin};
@@ -24,31 +25,31 @@ use crate::repair::queue_pass::{PAGE, QueuePass};
 /// Shortest pause between two passes.
 const LOOK_EVERY: Duration = Duration::from_millis(500);
 
-/// Returns the smallest margin of the readable units on the nodes that respond. `None` if there are
-/// no such units.
-pub(super) fn smallest(
+/// Returns the margins of the readable units. `away` has the failure domain of each silent node.
+pub(super) fn collect(
     core: &Core,
     tables: &dyn Tables,
     totals: &TotalsRow,
-    domains_away: usize,
-) -> Result<Option<usize>, MetaError> {
-    let of_queue = if domains_away == 0 {
-        None
-    } else {
-        of_queue(core, tables)?
+    away: Vec<String>,
+) -> Result<Margins, MetaError> {
+    let mut margins = Margins {
+        recorded: totals.units.keys().copied().collect(),
+        reachable: BTreeSet::new(),
+        away,
     };
-    let readable = totals
-        .units
-        .keys()
-        .filter(|standing| standing.rank != Some(Rank::Unreadable));
-    let margins = readable.map(|standing| {
-        let recorded = usize::from(standing.margin);
-        match of_queue.filter(|_| standing.rank.is_some()) {
-            Some(found) => recorded.min(found.into()),
-            None => recorded.saturating_sub(domains_away),
-        }
-    });
-    Ok(margins.min())
+    margins
+        .recorded
+        .retain(|standing| standing.rank != Some(Rank::Unreadable));
+    if !margins.away.is_empty()
+        && let Some(of_queue) = of_queue(core, tables)?
+    {
+        (margins.reachable, margins.recorded) = margins
+            .recorded
+            .iter()
+            .partition(|standing| standing.rank.is_some());
+        margins.reachable.extend(of_queue);
+    }
+    Ok(margins)
 }
 
 /// Reads the queue again and again while nodes are away, until it is dropped.
@@ -74,7 +75,7 @@ pub(crate) async fn run(core: Arc<Core>) {
     }
 }
 
-fn of_queue(core: &Core, tables: &dyn Tables) -> Result<Option<u8>, MetaError> {
+fn of_queue(core: &Core, tables: &dyn Tables) -> Result<Option<BTreeSet<Standing>>, MetaError> {
     let away = away(core);
     if tables.count(Table::Repair)? <= PAGE as u64 {
         let mut pass = QueuePass::through(Rank::Waiting);
@@ -84,34 +85,34 @@ fn of_queue(core: &Core, tables: &dyn Tables) -> Result<Option<u8>, MetaError> {
     let epoch = core.layout(tables)?.epoch;
     Ok(known
         .filter(|known| known.away == away && known.epoch == epoch)
-        .map(|known| known.margin))
+        .map(|known| known.margins))
 }
 
 async fn pass(core: &Core, away: &BTreeSet<NodeId>) -> Result<QueueMargin, MetaError> {
     let mut pass = QueuePass::through(Rank::Waiting);
     let tables = core.read().await?;
     let epoch = core.layout(&tables)?.epoch;
-    let mut margin = read_page(core, &tables, away, &mut pass)?;
+    let mut margins = read_page(core, &tables, away, &mut pass)?;
     drop(tables);
     while !pass.is_done {
         tokio::task::yield_now().await;
         let tables = core.read().await?;
-        margin = margin.min(read_page(core, &tables, away, &mut pass)?);
+        margins.extend(read_page(core, &tables, away, &mut pass)?);
     }
     Ok(QueueMargin {
         away: away.clone(),
         epoch,
-        margin,
+        margins,
     })
 }
 
-/// Returns the smallest margin in the next page of the queue.
+/// Returns the margins in the next page of the queue.
 fn read_page(
     core: &Core,
     tables: &dyn Tables,
     away: &BTreeSet<NodeId>,
     pass: &mut QueuePass,
-) -> Result<u8, MetaError> {
+) -> Result<BTreeSet<Standing>, MetaError> {
     // Without nodes that accept files, a plan computes no placement.
     let mut reachable = core.layout(tables)?.without(|_| true);
     for node in reachable.nodes_mut() {
@@ -119,14 +120,14 @@ fn read_page(
     }
 
     let page = pass.next_page(tables)?;
-    let mut margin = u8::MAX;
+    let mut margins = BTreeSet::new();
     for queued in page.iter().filter(|queued| queued.rank != Rank::Unreadable) {
         if let Some(row) = query::unit(tables, queued.at)? {
             let (class, unit) = queued.at;
-            margin = margin.min(repair::plan(class, &unit, &row, &reachable).margin);
+            margins.insert(repair::plan(class, &unit, &row, &reachable).standing());
         }
     }
-    Ok(margin)
+    Ok(margins)
 }
 
 /// Returns the nodes whose copies count, and that do not respond.

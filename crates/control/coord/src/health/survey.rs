@@ -3,20 +3,24 @@
 use std::collections::BTreeSet;
 
 use api::MetaError;
-use api::admin::ClusterStatus;
+use api::admin::{ClusterStatus, NodeInfo};
 use consensus::Snapshot;
 use domain::capacity;
 use domain::outlook::{Disk, Placement, Store, Voter};
 use domain::record::ShardRow;
-use domain::view::{Health, NodeView};
+use domain::repair::Rank;
+use domain::view::{ClusterView, Health, NodeView};
 use meta::{Table, Tables, query};
 
 use super::{facts, warnings};
 use crate::core::Core;
-use crate::repair::audit;
+use crate::repair::{audit, sample};
 
 /// Records that are read at once.
 const PAGE: usize = 1024;
+
+/// Records for an estimate. Most stripes have the same length, so a few are enough.
+const SAMPLE: usize = 256;
 
 /// Maximum number of different placements in a survey. They need about 20 MiB.
 const MAX_PLACEMENTS: usize = 1 << 15;
@@ -32,6 +36,10 @@ pub struct Survey {
     pub store: Store,
     /// The number of disks that the widest stripe needs, and at least 1.
     pub fewest_disks: usize,
+    /// An estimate of the bytes of objects in those stripes.
+    pub widest_bytes: u64,
+    /// The complete units that survive a disk but not a failure domain, and have yet to move.
+    pub poorly_spread: u64,
     /// The disks that accept chunks, with their room. Empty until all were probed.
     pub room: Vec<capacity::Disk>,
 }
@@ -76,8 +84,11 @@ pub(crate) async fn take(
         })
         .collect();
 
-    let margin = facts.margin_of_all();
-    let failed = depth.domains + disks.iter().filter(|disk| !disk.responds).count();
+    let margins = facts.margins_of_all();
+    let standings = margins.recorded.iter().chain(&margins.reachable);
+    let margin = standings.map(|standing| usize::from(standing.margin)).min();
+    let failed =
+        depth.domains + facts.away.len() + disks.iter().filter(|disk| !disk.responds).count();
     let units = tables.count(Table::Chunks)? + tables.count(Table::Stripes)?;
     let is_exact = margin.is_some_and(|margin| margin <= failed) && units <= depth.max_units;
     let placements = if is_exact {
@@ -104,48 +115,49 @@ pub(crate) async fn take(
             }
         });
 
+    let fewest_disks = usize::from(facts.totals.widths.keys().copied().max().unwrap_or(1));
+    let poorly_spread = facts.totals.units.iter().filter(|(standing, _)| {
+        standing.rank == Some(Rank::Misplaced) && standing.margin == 1 && standing.disk_margin() > 1
+    });
     Ok(Survey {
+        room: room(&status, &view).unwrap_or_default(),
         status,
-        room: room(core, &view.nodes).unwrap_or_default(),
         store: Store {
             disks,
             voters: voters.collect(),
             write_quorum: 0,
-            margin,
+            margins,
             placements,
         },
-        fewest_disks: facts
-            .totals
-            .widths
-            .keys()
-            .max()
-            .map_or(1, |width| usize::from(*width)),
+        fewest_disks,
+        widest_bytes: if fewest_disks > 1 {
+            striped_bytes(tables, fewest_disks)?
+        } else {
+            0
+        },
+        poorly_spread: poorly_spread
+            .map(|(_, count)| count.chunks + count.stripes)
+            .sum(),
     })
 }
 
-fn room(core: &Core, nodes: &[NodeView]) -> Option<Vec<capacity::Disk>> {
-    let probes = core.probes.lock();
-    let disk = |node: &NodeView| {
-        let status = probes.get(&node.id).and_then(|probe| probe.status.as_ref());
-        let room_bytes = if node.health == Health::Down || node.site().is_none() {
-            None
-        } else if status?.is_full() {
-            Some(0)
-        } else {
-            Some(status?.free_bytes - status?.reserve_bytes)
-        };
-        Some(capacity::Disk {
-            domain: node.domain.clone(),
-            device: status.map(|status| status.device),
-            weight: node.weight,
-            room_bytes,
-        })
-    };
-    nodes
-        .iter()
-        .filter(|node| node.counts_for_quorum())
-        .map(disk)
-        .collect()
+fn room(status: &ClusterStatus, view: &ClusterView) -> Option<Vec<capacity::Disk>> {
+    let counts = |node: &&NodeInfo| view.node(node.id).is_some_and(NodeView::counts_for_quorum);
+    let disks = status.nodes.iter().filter(counts).map(|node| {
+        let is_known = node.room_bytes.is_some() || node.health == Health::Down || node.lost;
+        is_known.then(|| node.capacity())
+    });
+    disks.collect()
+}
+
+/// Estimates the bytes of objects in stripes with this number of shards.
+fn striped_bytes(tables: &Snapshot, shards: usize) -> Result<u64, MetaError> {
+    let sample = sample::take(tables, SAMPLE)?.into_iter();
+    let stripes = sample
+        .filter(|(_, row, _)| row.count > 0 && row.scheme.is_some() && row.copies() == shards);
+    Ok(stripes
+        .map(|(_, row, factor)| (row.data_bytes() as f64 * factor) as u64)
+        .sum())
 }
 
 /// Returns where all units are, unless there are too many different placements.

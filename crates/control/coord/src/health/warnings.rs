@@ -10,10 +10,10 @@ use consensus::MemberStatus;
 use domain::NodeId;
 use domain::record::{ClusterRow, Paused};
 use domain::registry::{NodeRow, NodeState};
+use domain::sizing::limits::Size;
 use domain::view::Health;
 use meta::{Table, Tables, backups, query};
 
-use super::limits::Size;
 use crate::backups::dependencies::Dependencies;
 use crate::core::Core;
 use crate::core::probes::DOWN_AFTER;
@@ -207,13 +207,11 @@ fn of_restores(
     if dependencies.is_secret_unconfirmed {
         let step = Step::run(
             "save the secret on another machine before `kvfs cluster secret --confirm`; \
-             show it with",
+             to show it, run on a server, with its data directory,",
             "kvfs cluster secret",
         );
-        warnings.push(Warning {
-            next: Some(step),
-            ..Warning::new(Code::SecretUnconfirmed, "", api::warning::KEEP_THE_SECRET)
-        });
+        let problem = "a restore needs the cluster secret, and no copy of it is confirmed";
+        warnings.push(Warning::new(Code::SecretUnconfirmed, "", problem).then(step));
     }
     let rehearsal = core.backups.rehearsal.lock().clone();
     if let Some(problem) = rehearsal.problem {
@@ -279,7 +277,7 @@ fn awaited(core: &Core, nodes: &[(NodeId, NodeRow)]) -> Option<String> {
     let obstacles: Vec<_> = obstacles.collect::<Option<_>>()?;
     (!obstacles.is_empty()).then(|| {
         format!(
-            "{}, and no other disk can take the copies",
+            "{}, and no other disk can take the copies with the same protection",
             obstacles.join(", ")
         )
     })

@@ -5,7 +5,9 @@
 //! leaves work for a repair. The marks are the whole progress, and the next leader continues.
 //!
 //! Nothing is missing here. So conversions stop whenever moves do, and keep to the rate of repairs.
+//! They free room, so on full disks they borrow from the reserve, one extent at a time.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -18,8 +20,8 @@ use domain::change::{Change, Renewal, WrittenStripe};
 use domain::level::FALLBACK_LEVEL;
 use domain::located::{LocatedChunk, LocatedExtent};
 use domain::record::{BodyKind, Paused};
-use domain::view::NodeView;
-use domain::{ClassId, LogPosition, Scheme};
+use domain::view::{Health, NodeView};
+use domain::{ClassId, LogPosition, NodeId, Scheme};
 use futures_util::future::join_all;
 use meta::conversions::{self, Mark};
 use meta::{Command, Tables, query};
@@ -78,13 +80,11 @@ async fn step(core: &Core, after: &mut Option<Mark>) -> Result<Duration, MetaErr
         return Ok(LOOK_EVERY);
     };
 
-    let (_sender, view) = watch::channel(core.view.get());
-    let nodes = Nodes::new(view, Arc::new(InBackground(core.connect.clone())));
     let mut jobs = Vec::new();
     for mark in marks {
         *after = Some(mark);
-        jobs.extend(Job::plan(core, &nodes, &tables, mark)?);
-        if jobs.len() >= core.settings.rebalance_concurrency {
+        jobs.extend(Job::plan(core, &tables, mark)?);
+        if jobs.len() >= core.settings.rebalance_concurrency || jobs.iter().any(|job| job.borrows) {
             break;
         }
     }
@@ -100,6 +100,10 @@ async fn step(core: &Core, after: &mut Option<Mark>) -> Result<Duration, MetaErr
         result?;
     }
     paced.await;
+    if jobs.iter().any(|job| job.borrows) {
+        // The next job must know from the probes what this one has taken.
+        sleep(2 * core.settings.probe_every).await;
+    }
     Ok(Duration::ZERO)
 }
 
@@ -134,7 +138,9 @@ fn allowed_rate(core: &Core, tables: &dyn Tables) -> Result<Option<u64>, MetaErr
 /// The conversion of one extent. It has one chunk and its stripe in memory.
 struct Job<'a> {
     core: &'a Core,
-    nodes: &'a Nodes,
+    nodes: Nodes,
+    /// Whether it uses the reserve of a disk.
+    borrows: bool,
     mark: Mark,
     scheme: Scheme,
     class: ClassId,
@@ -143,30 +149,48 @@ struct Job<'a> {
 
 impl<'a> Job<'a> {
     /// Returns `None` if the body is not in use, or if too few nodes are up and have room.
-    fn plan(
-        core: &'a Core,
-        nodes: &'a Nodes,
-        tables: &dyn Tables,
-        mark: Mark,
-    ) -> Result<Option<Self>, MetaError> {
-        let can_take = |node: &NodeView| core.obstacle(node.id, false).is_none();
-        if let Some(body) = query::body(tables, mark.body)?
-            && let BodyKind::Stripes(scheme) = body.kind
-            && body.uses > 0
-            && nodes.stripe_places(scheme, body.class, can_take) >= scheme.shards()
-            && let Some(LocatedExtent::Chunks(chunks)) =
-                query::extent(tables, &*core.layout(tables)?, mark.body, mark.extent)?
-        {
-            return Ok(Some(Self {
-                core,
-                nodes,
-                mark,
-                scheme,
-                class: body.class,
-                chunks,
-            }));
+    fn plan(core: &'a Core, tables: &dyn Tables, mark: Mark) -> Result<Option<Self>, MetaError> {
+        let Some(body) = query::body(tables, mark.body)?.filter(|body| body.uses > 0) else {
+            return Ok(None);
+        };
+        let BodyKind::Stripes(scheme) = body.kind else {
+            return Ok(None);
+        };
+        let with_lenders = |lenders| {
+            let connect = core.connect.clone();
+            let (_, view) = watch::channel(core.view.get());
+            Nodes::new(view, Arc::new(InBackground { connect, lenders }))
+        };
+        let nodes = with_lenders(BTreeSet::new());
+        let fits = |takes: &dyn Fn(&NodeView) -> bool| {
+            nodes.stripe_places(scheme, body.class, takes) >= scheme.shards()
+        };
+        if !fits(&|node| node.health == Health::Up) {
+            return Ok(None);
         }
-        Ok(None)
+        let extent = query::extent(tables, &*core.layout(tables)?, mark.body, mark.extent)?;
+        let Some(LocatedExtent::Chunks(chunks)) = extent else {
+            return Ok(None);
+        };
+
+        let room = Room::for_stripes(core, &chunks, scheme);
+        let borrows = !fits(&|node| room.free.contains(&node.id));
+        if borrows && !fits(&|node| room.with_reserve.contains(&node.id)) {
+            return Ok(None);
+        }
+        Ok(Some(Self {
+            core,
+            nodes: if borrows {
+                with_lenders(room.with_reserve)
+            } else {
+                nodes
+            },
+            borrows,
+            mark,
+            scheme,
+            class: body.class,
+            chunks,
+        }))
     }
 
     async fn run(&self) -> Result<(), MetaError> {
@@ -252,12 +276,52 @@ impl<'a> Job<'a> {
     }
 }
 
+/// The nodes that can take a shard of each stripe of an extent.
+#[derive(Default)]
+struct Room {
+    free: BTreeSet<NodeId>,
+    with_reserve: BTreeSet<NodeId>,
+}
+
+impl Room {
+    /// A disk lends a quarter of its reserve, or half if the conversion frees more there than it
+    /// takes. The rest is for the backup, without which no copy is freed.
+    fn for_stripes(core: &Core, chunks: &[LocatedChunk], scheme: Scheme) -> Self {
+        let length = |placed: &LocatedChunk| u64::from(placed.chunk.length);
+        let taken = chunks.iter().map(length).sum::<u64>() / scheme.data() as u64;
+        let mut room = Self::default();
+        for (id, probe) in core.probes.lock().iter() {
+            let (Some(Health::Up), Some(status)) = (probe.health, &probe.status) else {
+                continue;
+            };
+            let held = chunks.iter().filter(|placed| placed.nodes.contains(id));
+            let is_repaid = held.map(length).sum::<u64>() > taken;
+            let lent = status.reserve_bytes / if is_repaid { 2 } else { 4 };
+            if status.room_bytes() > 2 * taken {
+                room.free.insert(*id);
+            }
+            if status.free_bytes.saturating_sub(taken) > status.reserve_bytes - lent {
+                room.with_reserve.insert(*id);
+            }
+        }
+        room
+    }
+}
+
 /// Gives the requests of clients priority on each node.
-struct InBackground(Arc<dyn Connect>);
+struct InBackground {
+    connect: Arc<dyn Connect>,
+    /// The nodes whose reserves may be used.
+    lenders: BTreeSet<NodeId>,
+}
 
 impl Connect for InBackground {
     fn connect(&self, node: &NodeView) -> Arc<dyn ChunkStore> {
-        self.0.connect_in_background(node)
+        if self.lenders.contains(&node.id) {
+            self.connect.connect_for_backups(node)
+        } else {
+            self.connect.connect_in_background(node)
+        }
     }
 }
 

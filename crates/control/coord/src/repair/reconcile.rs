@@ -12,9 +12,9 @@
 //! All state is in the queue. A new leader continues, and an interruption leaves at most an
 //! additional copy or a file without a record.
 //!
-//! If a node that should get a file is down or refuses it, for example because it is full, the next
-//! one in placement order gets it. A unit that cannot be repaired now is tried again later and does
-//! not hold up the others.
+//! If a node that should get a file is down or refuses it, for example because it is full,
+//! `domain::repair::step` looks for another one. A unit that cannot be repaired now is tried again
+//! later and does not hold up the others.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -23,8 +23,9 @@ use std::time::Duration;
 use api::MetaError;
 use domain::NodeId;
 use domain::layout::Layout;
-use domain::record::{ClusterRow, Paused, RepairCause, UnitRow};
-use domain::repair::{self, Rank};
+use domain::record::{ClusterRow, Paused, RepairCause};
+use domain::repair::Rank;
+use domain::repair::step::{Step, next_step};
 use domain::stripe::ClassUnit;
 use domain::view::Health;
 use meta::query::{self, QueuedRepair};
@@ -114,13 +115,6 @@ struct Postponed {
 
 /// Units that should be released, and those of them whose remaining files are good.
 type Released = (Vec<ClassUnit>, Result<Vec<ClassUnit>, MetaError>);
-
-/// The next step for a unit.
-enum Step {
-    Copy(Vec<(u8, NodeId)>),
-    Release,
-    Wait,
-}
 
 /// The state of the reconciler. All of it can be lost.
 pub(crate) struct Reconciler {
@@ -298,7 +292,8 @@ impl Reconciler {
                 let Some(row) = query::unit(&tables, entry.at)? else {
                     continue;
                 };
-                match next_step(&core, &layout, entry.at, &row) {
+                let can_take = |node, is_necessary| core.obstacle(node, is_necessary).is_none();
+                match next_step(entry.at, &row, &layout, can_take) {
                     Step::Copy(targets) => {
                         let at = entry.at;
                         let task = Task {
@@ -332,7 +327,7 @@ impl Reconciler {
                         surplus.push(entry.at);
                     }
                     Step::Release => {}
-                    Step::Wait => self.postpone(entry.at),
+                    Step::Wait(awaited) => self.wait(entry.at, awaited),
                 }
             }
             after = page.next;
@@ -417,6 +412,14 @@ impl Reconciler {
         self.present = present;
     }
 
+    /// Postpones a unit, and lets the status name the nodes that it waits for.
+    fn wait(&mut self, at: ClassUnit, awaited: BTreeSet<NodeId>) {
+        if !awaited.is_empty() {
+            self.core.repair.lock().awaited = awaited;
+        }
+        self.postpone(at);
+    }
+
     /// Lets a unit wait twice as long as the last time.
     fn postpone(&mut self, at: ClassUnit) {
         let last = self.postponed.get(&at).map(|postponed| postponed.delay);
@@ -482,60 +485,6 @@ pub(crate) fn arriving_for(core: &Core) -> Duration {
 /// Returns whether the next failure can destroy a unit of this rank, or it cannot be read already.
 fn is_urgent(rank: Option<Rank>) -> bool {
     rank.is_some_and(|rank| rank <= Rank::Critical)
-}
-
-/// Returns the next step for a unit, if one is possible now.
-fn next_step(core: &Core, layout: &Layout, at: ClassUnit, row: &UnitRow) -> Step {
-    let (class, unit) = at;
-    let first = repair::plan(class, &unit, row, layout);
-    if first.copy.is_empty() {
-        return if first.release.is_empty() {
-            Step::Wait
-        } else {
-            Step::Release
-        };
-    }
-    let is_repair = first.missing > 0;
-    let is_leaving = |node: NodeId| layout.node(node).is_some_and(|node| node.draining);
-    let must_move = row
-        .replicas()
-        .any(|(_, _, copy)| layout.counts(copy) && is_leaving(copy.node));
-    let can_take = |node: NodeId| core.obstacle(node, is_repair || must_move).is_none();
-    let possible = |copy: &[(u8, NodeId)]| -> Vec<(u8, NodeId)> {
-        let copy = copy.iter().filter(|(_, node)| can_take(*node));
-        copy.copied().collect()
-    };
-
-    // If nothing is missing and no node is leaving, it can wait for the wanted node.
-    if !is_repair && !must_move {
-        let copy = possible(&first.copy);
-        return if copy.is_empty() {
-            Step::Wait
-        } else {
-            Step::Copy(copy)
-        };
-    }
-
-    // Let the next nodes in placement order replace those that cannot take a file.
-    let (mut plan, mut excluded) = (first, BTreeSet::new());
-    loop {
-        let unable = plan.copy.iter().map(|(_, node)| *node);
-        let unable: Vec<_> = unable.filter(|node| !can_take(*node)).collect();
-        if unable.is_empty() {
-            break;
-        }
-        excluded.extend(unable);
-        let others = layout.without(|node| excluded.contains(&node));
-        plan = repair::plan(class, &unit, row, &others);
-    }
-    match (plan.copy.is_empty(), plan.release.is_empty()) {
-        (false, _) => Step::Copy(plan.copy),
-        (true, false) => Step::Release,
-        (true, true) => {
-            core.repair.lock().awaited = excluded;
-            Step::Wait
-        }
-    }
 }
 
 impl Core {

@@ -1,26 +1,34 @@
 //! Plans what repairs and moves would do, for the current nodes or for others, and changes nothing.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use api::AdminError;
-use api::repair::{MAX_STEPS, NodePlan, PlannedStep, RepairPlan, WhatIf};
+use api::repair::{DrainForecast, Leaving, MAX_STEPS, NodePlan, PlannedStep, RepairPlan, WhatIf};
 use domain::layout::{Layout, LayoutNode};
 use domain::record::UnitRow;
 use domain::repair;
+use domain::repair::forecast::Forecast;
 use domain::stripe::ClassUnit;
+use domain::view::Health;
 use domain::{ClassId, Incarnation, NodeId};
 use meta::query;
 
 use crate::core::Core;
-use crate::nodes::check_address;
+use crate::nodes::{check_address, heartbeat};
+use crate::repair::sample;
 
 /// Records that are read at once.
 const PAGE: usize = 1024;
 
+/// Records of each table for a forecast. Among 180 disks, each has about 270 of these chunks.
+const SAMPLE: usize = 16_384;
+
 /// Returns what would be done after these changes of the nodes. Reads all records.
 pub(crate) async fn plan(core: &Core, what_if: &WhatIf) -> Result<RepairPlan, AdminError> {
     let (cluster, nodes) = core.registered().await?;
-    let mut layout = Layout::new(cluster.epoch, &nodes);
+    let level = query::level(&core.read().await?)?;
+    let mut layout = Layout::new(cluster.epoch, level, &nodes);
     let mut addresses: BTreeMap<NodeId, String> = nodes
         .iter()
         .map(|(id, row)| (*id, row.addr.clone()))
@@ -72,6 +80,48 @@ pub(crate) async fn plan(core: &Core, what_if: &WhatIf) -> Result<RepairPlan, Ad
     }
 }
 
+/// Returns how a drain of these nodes would end. The files of those that are down count as lost.
+pub(crate) async fn forecast(
+    core: &Arc<Core>,
+    leaving: &Leaving,
+) -> Result<DrainForecast, AdminError> {
+    core.term()?;
+    // A collection of garbage may just have freed room.
+    heartbeat::round(core).await?;
+    let tables = core.read().await?;
+    let mut layout = query::layout(&tables)?;
+    let nodes = query::nodes(&tables)?.into_iter();
+    let addresses: BTreeMap<_, _> = nodes.map(|(id, row)| (id, row.addr)).collect();
+    let sample = sample::take(&tables, SAMPLE)?;
+    drop(tables);
+
+    let probes = core.probes.lock().clone();
+    for addr in leaving.addrs.split_terminator(',') {
+        let node = find(&mut layout, &addresses, addr)?;
+        node.draining = true;
+        node.accepts = false;
+        if probes.get(&node.id).and_then(|probe| probe.health) == Some(Health::Down) {
+            node.incarnation = None;
+        }
+    }
+    let mut forecast = Forecast::default();
+    for (id, probe) in probes {
+        forecast
+            .room
+            .extend(probe.status.map(|status| (id, status.room_bytes())));
+    }
+    for (at, row, factor) in sample.into_iter().filter(|(_, row, _)| row.count > 0) {
+        forecast.add(at, row, factor, &layout);
+        tokio::task::coop::consume_budget().await;
+    }
+    let full = forecast.full.iter().filter_map(|id| addresses.get(id));
+    Ok(DrainForecast {
+        lacking_bytes: forecast.lacking_bytes,
+        full: full.cloned().collect(),
+        weakens: forecast.weakens,
+    })
+}
+
 fn find<'a>(
     layout: &'a mut Layout,
     addresses: &BTreeMap<NodeId, String>,
@@ -110,8 +160,7 @@ impl Planner {
             self.plan.releases += 1;
             self.nodes.entry(node).or_default().releases += 1;
             self.step("release", &unit.to_string(), index, node, bytes);
-            let replicas = &mut row.files[usize::from(index)].replicas;
-            replicas.retain(|replica| replica.node != node);
+            row.remove_replicas(&[(index, node)]);
         }
         if first.margin == 0 {
             self.plan.unreadable += 1;

@@ -2,6 +2,7 @@
 
 use proptest::prelude::*;
 
+use super::step::{Step, next_step};
 use super::*;
 use crate::layout::LayoutNode;
 use crate::record::{Replica, ReplicaState, ShardRow};
@@ -29,7 +30,7 @@ fn layout(text: &str) -> Layout {
             accepts: !word.starts_with(['d', 'f']),
         }
     };
-    let mut layout = Layout::default();
+    let mut layout = Layout::new(0, crate::level::LEVEL, &[]);
     *layout.nodes_mut() = text.split_whitespace().map(node).collect();
     layout
 }
@@ -161,6 +162,48 @@ fn margin_counts_failure_domains() {
     );
 }
 
+/// Takes all possible steps, and returns the nodes of each shard. `domains` has a letter for each
+/// node, which is a capital one if the node is full.
+fn settle(nodes: &str, domains: &str, shards: &str, keeps_spread: bool) -> String {
+    let mut layout = layout(nodes);
+    layout.keeps_spread = keeps_spread;
+    for (node, domain) in layout.nodes_mut().iter_mut().zip(domains.chars()) {
+        node.domain = domain.to_lowercase().collect();
+    }
+    let has_room = |node: NodeId, _| domains.as_bytes()[node.0 as usize - 1].is_ascii_lowercase();
+    let mut row = row(Some("2+1"), 3, shards);
+    for _ in 0..9 {
+        match next_step((CLASS, unit()), &row, &layout, has_room) {
+            Step::Copy(copy) => execute(&mut row, &copy, &[]),
+            Step::Release => row.remove_replicas(&plan(CLASS, &unit(), &row, &layout).release),
+            Step::Wait(_) => {
+                let nodes = row.replicas().map(|(_, _, copy)| copy.node.0.to_string());
+                return nodes.collect::<Vec<_>>().join(" ");
+            }
+        }
+    }
+    panic!("the steps do not end for {shards} in {domains}");
+}
+
+#[test]
+fn only_a_repair_lowers_the_protection() {
+    #[rustfmt::skip]
+    let cases = [
+        // case                    nodes           domains   shards     result     older level
+        ("drain without room",     "1 2 3 4 d5",   "abCac",  "1 2 5",   "1 2 5",   "1 2 4"),
+        ("drain within a server",  "1 2 3 4 5 d6", "abCacc", "1 2 6",   "1 2 5",   "1 2 5"),
+        ("drain of a server",      "1 2 3 d4",     "abac",   "1 2 4",   "1 2 3",   "1 2 3"),
+        ("repair without room",    "1 2 3 4",      "abCa",   "1 2 -",   "1 2 4",   "1 2 4"),
+        ("second server",          "1 2 3 4 5",    "bbaaa",  "3 4 5",   "3 4 1",   "3 1 2"),
+        ("bad spread, other room", "1 2 3 4 5",    "abCac",  "1 2 4",   "1 2 5",   "1 2 4"),
+        ("surplus",                "1 2 3 4 5",    "abCac",  "1 2 4,5", "1 2 5",   "1 2 4"),
+    ];
+    for (case, nodes, domains, shards, result, older) in cases {
+        assert_eq!(settle(nodes, domains, shards, true), result, "{case}");
+        assert_eq!(settle(nodes, domains, shards, false), older, "{case}");
+    }
+}
+
 /// Applies a plan as the store does.
 fn execute(row: &mut UnitRow, copy: &[(u8, NodeId)], release: &[(u8, NodeId)]) {
     for (index, node) in copy {
@@ -223,6 +266,19 @@ fn any_row() -> impl Strategy<Value = UnitRow> {
 }
 
 proptest! {
+    /// With any full nodes, no step undoes an earlier one.
+    #[test]
+    fn steps_end(mut row in any_row(), layout in any_layout(), full in any::<[bool; 9]>()) {
+        for _ in 0..12 {
+            match next_step((CLASS, unit()), &row, &layout, |node, _| !full[node.0 as usize]) {
+                Step::Copy(copy) => execute(&mut row, &copy, &[]),
+                Step::Release => row.remove_replicas(&plan(CLASS, &unit(), &row, &layout).release),
+                Step::Wait(_) => return Ok(()),
+            }
+        }
+        prop_assert!(false, "{row:?}");
+    }
+
     /// Carrying out plans ends, and neither the number of missing files nor the margin gets worse
     /// on the way.
     #[test]
@@ -241,7 +297,7 @@ proptest! {
         prop_assert!(last.copy.is_empty() && last.release.is_empty(), "{last:?}");
     }
 
-    /// What remains after a release is complete by itself, on nodes that accept files.
+    /// What remains after a release is complete by itself.
     #[test]
     fn release_leaves_enough(row in any_row(), layout in any_layout()) {
         let plan = plan(CLASS, &unit(), &row, &layout);
@@ -252,8 +308,7 @@ proptest! {
         execute(&mut left, &[], &plan.release);
         let good = left.replicas().filter(|(_, _, copy)| layout.counts(copy));
         let nodes: std::collections::BTreeSet<_> = good.map(|(_, _, copy)| copy.node).collect();
-        let accepting = |node: &NodeId| layout.node(*node).is_some_and(|node| node.accepts);
-        prop_assert!(nodes.iter().all(accepting));
+        prop_assert!(is_complete(&left, &layout));
         let needed = match row.scheme {
             Some(_) => row.copies(),
             None => row.copies().min(layout.members()),

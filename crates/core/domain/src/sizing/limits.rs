@@ -1,5 +1,4 @@
-//! The largest store by our estimate. `docs/operations/deploy/hardware-and-file-systems.md` has the
-//! model.
+//! The largest store by our estimate. `docs/operations/deploy/sizing.md` has the model.
 //!
 //! Nothing is refused beyond them, but restores, joins and repairs take longer than it says.
 
@@ -8,11 +7,12 @@ const WARN_PERCENT: u64 = 80;
 
 /// The size of a store.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Size {
+pub struct Size {
     /// Objects, old versions and delete markers.
     pub versions: u64,
     /// Chunks and stripes.
     pub units: u64,
+    /// In all servers.
     pub disks: u64,
 }
 
@@ -24,7 +24,7 @@ const ESTIMATED: Size = Size {
 
 impl Size {
     /// Returns a sentence for each limit that is near.
-    pub(super) fn warnings(self) -> Vec<String> {
+    pub fn warnings(self) -> Vec<String> {
         let sizes = [
             (self.versions, ESTIMATED.versions, "objects and versions"),
             (self.units, ESTIMATED.units, "chunks and stripes"),

@@ -8,6 +8,7 @@ use clap::Subcommand;
 use domain::registry::NodeState;
 
 use super::disk_name::DiskName;
+use super::forecast::{check_room, warn};
 use super::replace::Replace;
 use super::servers::disk_name;
 use super::{list, named, node};
@@ -60,6 +61,9 @@ impl Disk {
             }
             Self::Drain { disk, wait, undo } => {
                 let address = disk.address(&named(listing, &disk.server)?)?;
+                if !undo {
+                    warn(&check_room(&session.admin()?, &[&address]).await?);
+                }
                 let node = node::drain(session, &address, wait, !undo).await?;
                 let DiskName { server, path } = disk;
                 session.show(&node, |out, node| match (node.state, node.copies) {
@@ -90,7 +94,8 @@ impl Disk {
     }
 }
 
-fn table(out: &mut dyn Write, disks: &[&NodeInfo]) -> io::Result<()> {
+/// Writes a row for each disk.
+pub(super) fn table(out: &mut dyn Write, disks: &[&NodeInfo]) -> io::Result<()> {
     let mut table = Table::new(&[
         Left("DISK"),
         Left("STATE"),
@@ -108,8 +113,13 @@ fn table(out: &mut dyn Write, disks: &[&NodeInfo]) -> io::Result<()> {
         };
         table.row_of([
             disk_name(disk).into(),
-            format!("{:?}", disk.state),
-            health,
+            if disk.state == NodeState::In {
+                "used"
+            } else {
+                "draining"
+            }
+            .into(),
+            health.to_lowercase(),
             human(disk.copy_bytes),
             size(disk.free_bytes),
             size(disk.total_bytes),

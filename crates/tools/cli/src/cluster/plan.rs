@@ -10,6 +10,7 @@ use dn::free_space::FreeSpace;
 use domain::capacity::{self, Disk, Layout};
 use domain::redundancy::{COPIED_BYTES, StoreRedundancy};
 use domain::sizing::Contents;
+use domain::sizing::limits::Size;
 use domain::{Scheme, quorum};
 use membership::votes;
 use serde::Serialize;
@@ -73,6 +74,8 @@ struct Report {
     memory_bytes: u64,
     /// `None` if a lost disk cannot be rebuilt.
     rebuild_seconds: Option<u64>,
+    /// What the layout wastes, and the limits that a full store would reach.
+    warnings: Vec<String>,
 }
 
 impl Plan {
@@ -131,18 +134,18 @@ impl Plan {
             ssd_bytes: contents.rows().ssd_bytes(),
             memory_bytes: contents.memory_bytes(largest_share),
             rebuild_seconds: (space.disks_may_fail > 0).then(|| rebuild_seconds(&layout, &taken)),
+            warnings: warnings(&layout, &contents),
             space,
         })
     }
 
     fn scheme(&self, counts: &[usize]) -> Result<Option<Scheme>> {
-        if let Ok(setting) = self.redundancy.parse::<StoreRedundancy>() {
-            return Ok(setting.scheme(counts));
-        }
-        let scheme = self
-            .redundancy
-            .parse::<Scheme>()
-            .context("--redundancy is not auto, copies, EC:1 to EC:8, or a scheme")?;
+        let setting = self.redundancy.parse::<StoreRedundancy>().ok();
+        let scheme =
+            match setting.context("--redundancy is not auto, copies, EC:1 to EC:8, or a scheme")? {
+                StoreRedundancy::Scheme(scheme) => scheme,
+                setting => return Ok(setting.scheme(counts)),
+            };
         let shards = scheme.shards();
         ensure!(
             shards <= counts.iter().sum::<usize>(),
@@ -180,10 +183,49 @@ fn empty_disk(server: usize, size: u64) -> Disk {
     });
     Disk {
         domain: server.to_string(),
-        device: None,
+        pool: None,
+        used_bytes: 0,
         weight: capacity::weight(size),
         room_bytes: Some(size - reserve),
     }
+}
+
+fn warnings(layout: &Layout<'_>, contents: &Contents) -> Vec<String> {
+    let rows = contents.rows();
+    let size = Size {
+        versions: rows.objects,
+        units: rows.chunks + rows.stripes,
+        disks: layout.disks.len() as u64,
+    };
+    let limits = size.warnings().into_iter();
+    let mut warnings: Vec<_> = limits.map(|text| format!("when full, {text}")).collect();
+
+    // The disks of any store fill up at slightly different times, so a twentieth is no news.
+    let filled = layout.fill();
+    let copied = filled.usable_bytes - filled.regular_bytes;
+    if let Some(scheme) = layout.scheme
+        && copied > filled.usable_bytes / 20
+    {
+        warnings.push(format!(
+            "only {} get {scheme}: then the smaller disks are full, and {} are stored as copies",
+            human(filled.regular_bytes),
+            human(copied)
+        ));
+    }
+    let room: u64 = layout.disks.iter().filter_map(|disk| disk.room_bytes).sum();
+    let unused = room.saturating_sub(filled.taken_bytes.iter().sum());
+    if unused > room / 20 {
+        let parts = if layout.disks_by_domain().len() > 1 {
+            "servers"
+        } else {
+            "disks"
+        };
+        warnings.push(format!(
+            "{} stay unused: each object needs several {parts}, and the smaller ones fill up first",
+            human(unused)
+        ));
+    }
+    warnings
 }
 
 /// Returns the time for the slowest rebuild of a disk, if only the repair rate limits it. `taken`
@@ -239,6 +281,9 @@ fn show(out: &mut dyn Write, report: &Report) -> io::Result<()> {
     if let Some(time) = report.rebuild_seconds.map(span) {
         writeln!(out, "rebuild   at least {time} for a full disk")?;
     }
+    for warning in &report.warnings {
+        writeln!(out, "warning   {warning}")?;
+    }
     Ok(())
 }
 
@@ -274,6 +319,9 @@ mod tests {
             ("2x10TiB --servers 3",      "any 1 of 3 may stop"),
             ("6x10TiB 6x10TiB",          "any 0 of 2 may stop"),
             ("8x10TiB --servers 3",      "157 TiB usable with 6+3"),
+            ("12x20TB --servers 12",     "chunks and stripes, and it is designed for"),
+            ("6x4TB 4TB 4TB",            "17.8 TiB stay unused: each object needs several servers"),
+            ("5x20TB,500GB",             "only 1.78 TiB get 4+2"),
             ("2000x1PiB",                "usable with 8+4"),
             ("5x1TB --redundancy 4+2",   "needs 6 disks"),
             ("5x1TB --redundancy raid",  "is not auto"),

@@ -16,6 +16,7 @@ use membership::names;
 use serde_json::json;
 
 use super::check::has_all_data;
+use super::forecast::{check_room, warn};
 use super::redundancy::steps_to_shrink;
 use super::servers::disk_name;
 use super::{list, named};
@@ -76,7 +77,10 @@ impl Remove {
             .as_ref()
             .map_or(String::new(), |disk| format!(" --disk {disk}"));
         let command = format!("kvfs cluster remove {}{disk}", self.name);
+        let addrs: Vec<_> = disks.iter().map(|disk| disk.addr.as_str()).collect();
+        let forecast = check_room(&admin, &addrs).await?;
         drain_or_advise(&admin, &disks, all - disks.len(), &command).await?;
+        warn(&forecast);
         self.wait(&admin, &disks).await?;
         until_votes_are_odd(&admin).await;
 
@@ -177,7 +181,7 @@ async fn drain_or_advise(
     admin.fetch(&COLLECT_GARBAGE).await?;
     match drain(admin, disks).await {
         Err(AdminError::Conflict(reason)) if reason.contains(TOO_WIDE) => {
-            let steps = steps_to_shrink(admin, left, command).await;
+            let steps = steps_to_shrink(admin, disks, left, command).await;
             Err(AdminError::Conflict(format!("{reason}. {steps}")))
         }
         drained => drained,

@@ -1,5 +1,6 @@
 //! `kvfs status`.
 
+use std::collections::BTreeSet;
 use std::fmt::Display;
 use std::io::{self, Write};
 
@@ -11,9 +12,11 @@ use api::repair::{DataReport, DataState};
 use api::verdict::{Verdict, VerdictCode};
 use api::warning::WarningCode;
 use clap::Args;
+use domain::capacity::device_of;
 use domain::record::Paused;
+use domain::view::Health;
 
-use super::servers;
+use super::{disk, servers};
 use crate::errors::NotSafe;
 use crate::output::Column::{Left, Right};
 use crate::output::terminal::OneLine;
@@ -22,6 +25,9 @@ use crate::session::Session;
 
 /// Maximum number of targets and mirrors in the text.
 const SHOWN_READERS: usize = 10;
+
+/// Maximum number of disks that the first lines name.
+const SHOWN_DISKS: usize = 3;
 
 /// Maximum number of lines for the passes of one kind.
 const SHOWN_PASSES: usize = 3;
@@ -64,15 +70,14 @@ impl Status {
             .get_or_insert_with(|| Verdict::of_data(&status.data))
             .clone();
         session.show(&status, |out, status| {
-            servers::headline(out, &verdict)?;
+            summary(out, status, &verdict)?;
+            writeln!(out)?;
+            warnings(out, status, &verdict)?;
             if verdict.code != VerdictCode::Unprotected {
                 details(out, &status.data)?;
             }
-            if status.servers.len() > 1 {
-                servers::summary(out, &status.servers, &status.losses)?;
-            }
             if let Some(space) = &status.space {
-                crate::output::space(out, "space", space)?;
+                crate::output::protection(out, "layout", space)?;
             }
             servers::sole_version(out, &status.servers)?;
             metadata(out, status)?;
@@ -90,13 +95,16 @@ impl Status {
             for note in &status.notes {
                 writeln!(out, "note      {}", OneLine(note))?;
             }
-            warnings(out, status, &verdict)?;
             if status.servers.len() > 1 {
                 writeln!(out)?;
                 servers::table(out, &status.servers)?;
             }
             writeln!(out)?;
-            node_table(out, &status.nodes)
+            if status.servers.is_empty() {
+                node_table(out, &status.nodes)
+            } else {
+                disk::table(out, &Vec::from_iter(&status.nodes))
+            }
         })?;
         let is_accepted = self.accept.as_deref() == Some(verdict.code.name());
         if self.check && status.data.state != DataState::Safe && !is_accepted {
@@ -112,7 +120,51 @@ pub(crate) fn data(out: &mut dyn Write, report: &DataReport) -> io::Result<()> {
     details(out, report)
 }
 
-/// Writes the warnings, and then the next step, which its warning does not repeat.
+/// Writes the first lines, at most five.
+fn summary(out: &mut dyn Write, status: &ClusterStatus, verdict: &Verdict) -> io::Result<()> {
+    servers::headline(out, verdict)?;
+    disks(out, &status.nodes)?;
+    if !status.servers.is_empty() {
+        servers::summary(out, &status.servers, &status.losses)?;
+    }
+    if let Some(space) = &status.space {
+        crate::output::usable(out, "space", space)?;
+    }
+    servers::next(out, verdict)
+}
+
+fn disks(out: &mut dyn Write, nodes: &[NodeInfo]) -> io::Result<()> {
+    let (up, down): (Vec<_>, Vec<_>) = nodes
+        .iter()
+        .partition(|node| node.health != Health::Down && !node.lost);
+    write!(out, "disks     {} of {} up", up.len(), nodes.len())?;
+    let devices = up
+        .iter()
+        .map(|node| node.pool.map(device_of).ok_or(node.id));
+    let devices = BTreeSet::from_iter(devices).len();
+    if devices < up.len() {
+        write!(
+            out,
+            ", on only {}",
+            count_of(devices as u64, "device", "devices")
+        )?;
+    }
+    let names: Vec<_> = down
+        .iter()
+        .copied()
+        .take(SHOWN_DISKS)
+        .map(servers::disk_name)
+        .collect();
+    if !names.is_empty() {
+        write!(out, "; down: {}", OneLine(names.join(", ")))?;
+    }
+    match down.len() - names.len() {
+        0 => writeln!(out),
+        more => writeln!(out, ", and {more} more"),
+    }
+}
+
+/// Writes the warnings, without the step that the first lines have.
 fn warnings(out: &mut dyn Write, status: &ClusterStatus, verdict: &Verdict) -> io::Result<()> {
     let next = verdict
         .next
@@ -138,10 +190,19 @@ fn warnings(out: &mut dyn Write, status: &ClusterStatus, verdict: &Verdict) -> i
             }
         }
     }
-    servers::next(out, verdict)
+    Ok(())
 }
 
 fn details(out: &mut dyn Write, report: &DataReport) -> io::Result<()> {
+    let chunks = count_of(report.chunks, "chunk", "chunks");
+    match report.stripes {
+        0 => writeln!(out, "stored    {chunks}")?,
+        count => writeln!(
+            out,
+            "stored    {chunks} and {}",
+            count_of(count, "stripe", "stripes")
+        )?,
+    }
     for reason in &report.reasons {
         writeln!(out, "          {reason}")?;
     }
@@ -288,16 +349,20 @@ fn metadata(out: &mut dyn Write, status: &ClusterStatus) -> io::Result<()> {
         Some(seconds) => format!("the last backup is {} old", span(seconds)),
         None => "no backup is known".into(),
     };
+    let voter = if status.servers.is_empty() {
+        "coordinator"
+    } else {
+        "server"
+    };
     match status.data.coordinators_may_fail {
-        None => writeln!(out, "metadata  {backup}")?,
-        Some(0) => writeln!(
+        Some(0) if status.servers.len() == 1 => writeln!(
             out,
-            "metadata  no coordinator or its disk may fail; {backup}"
+            "metadata  the store stops without its data directory; {backup}"
         )?,
-        Some(count) => {
-            let coordinators = count_of(count.into(), "coordinator", "coordinators");
-            writeln!(out, "metadata  {coordinators} may fail; {backup}")?;
-        }
+        None => writeln!(out, "metadata  {backup}")?,
+        Some(0) => writeln!(out, "metadata  no {voter} that votes may fail; {backup}")?,
+        Some(1) => writeln!(out, "metadata  1 {voter} may fail; {backup}")?,
+        Some(count) => writeln!(out, "metadata  {count} {voter}s may fail; {backup}")?,
     }
     if let Some(seconds) = status.rehearsal_age_seconds {
         writeln!(
@@ -429,7 +494,8 @@ mod tests {
         };
         assert_eq!(
             shown(safe.clone()),
-            "data      safe: 48310 chunks and 212 stripes are complete; any 2 disks may fail\n\
+            "data      safe: all objects are complete; any 2 data disks may fail\n\
+             stored    48310 chunks and 212 stripes\n\
              checked   files compared 12 min ago, 61 % of all bytes read in the last pass\n"
         );
 
@@ -443,10 +509,10 @@ mod tests {
             ..safe
         };
         assert_eq!(
-            shown(reduced).lines().take(3).collect::<Vec<_>>(),
+            shown(reduced).lines().take(4).collect::<Vec<_>>(),
             [
-                "data      reduced: everything can be read, but the failure of a single disk can \
-                destroy data",
+                "data      reduced: everything can be read; no disk may fail",
+                "stored    48310 chunks and 212 stripes",
                 "          the next disk failure can destroy 3 chunks",
                 "repair    9.00 GiB to copy, 212 MiB/s, about 43 s left",
             ]

@@ -55,7 +55,8 @@ impl Target {
             }
             disks.push(capacity::Disk {
                 domain: String::new(),
-                device: Some(space.device),
+                pool: Some(space.device),
+                used_bytes: 0,
                 weight: capacity::weight(space.total),
                 room_bytes: Some(space.free.saturating_sub(reserve)),
             });

@@ -1,0 +1,159 @@
+//! The advice for stripes that do not suit the disks. It names a rewrite only if that has room.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use api::admin::NodeInfo;
+use api::warning::{Step, Warning, WarningCode as Code};
+use bootstrap::sizes::human;
+use domain::capacity::{Layout, device_of};
+use domain::registry::NodeState;
+use domain::{Scheme, outlook, redundancy};
+
+use super::Advice;
+
+impl Advice<'_> {
+    /// Returns the warnings about objects that survive less than they should.
+    pub(super) fn weak_protection(&self) -> Vec<Warning> {
+        let misfits = self
+            .schemes
+            .iter()
+            .filter_map(|scheme| self.misfit(*scheme));
+        let mut all: Vec<_> = misfits.chain(self.old_stripes()).collect();
+        if all.is_empty() {
+            all.extend(self.poor_spread());
+        }
+        all.extend(self.shared_devices());
+        all
+    }
+
+    /// Returns a further sentence if the stripes of the store prevent the removal of these disks.
+    pub(super) fn way_to_shrink(&self, leaves: impl Fn(&NodeInfo) -> bool) -> String {
+        let stays = |node: &&NodeInfo| !leaves(node) && node.state == NodeState::In;
+        let mut disks: Vec<_> = self
+            .nodes
+            .iter()
+            .filter(stays)
+            .map(NodeInfo::capacity)
+            .collect();
+        disks.retain(|disk| disk.room_bytes.is_some());
+        let Some(scheme) = self.stored.filter(|scheme| scheme.shards() > disks.len()) else {
+            return String::new();
+        };
+        if !self.losses.now().has_all_data {
+            return String::new();
+        }
+        match redundancy::narrower(&disks, scheme, self.widest_bytes) {
+            Ok(setting) => format!(
+                ". To continue without it, first run `kvfs cluster redundancy {setting}`, `kvfs \
+                 bucket rewrite --all --wait` and `kvfs gc --apply`"
+            ),
+            Err(bytes) => format!(
+                ". Without it, there is no room for {} of objects",
+                human(bytes)
+            ),
+        }
+    }
+
+    fn misfit(&self, scheme: Scheme) -> Option<Warning> {
+        let staying = self.nodes.iter().filter(|node| node.state == NodeState::In);
+        let mut domains = BTreeMap::<&str, usize>::new();
+        for node in staying.clone() {
+            *domains
+                .entry(if node.domain.is_empty() {
+                    &node.addr
+                } else {
+                    &node.domain
+                })
+                .or_default() += 1;
+        }
+
+        let overloaded = outlook::overloaded_domains(scheme, &domains).join(" or ");
+        let shards = scheme.shards();
+        let parity = scheme.parity().max(1);
+        let (problem, remedy) = if staying.count() < shards {
+            (
+                format!("{scheme} needs {shards} disks, so its objects are stored as copies"),
+                "add disks".into(),
+            )
+        } else if domains.len() > 1 && !overloaded.is_empty() {
+            (
+                format!("with {scheme}, the loss of {overloaded} makes large objects unreadable"),
+                format!(
+                    "use {} failure domains with {parity} disks each",
+                    shards.div_ceil(parity)
+                ),
+            )
+        } else {
+            return None;
+        };
+        let step = Step::by_hand(remedy + ", or choose another scheme");
+        Some(Warning::new(Code::SchemeMisfit, scheme, problem).then(step))
+    }
+
+    /// Warns of stripes that were written for other disks than the store has now.
+    fn old_stripes(&self) -> Option<Warning> {
+        let scheme = self
+            .stored
+            .filter(|scheme| !self.schemes.contains(scheme))?;
+        self.misfit(scheme)?;
+        let problem = format!(
+            "older stripes of {scheme} lack disks or failure domains, so one loss can make their \
+             objects unreadable"
+        );
+        let layout = Layout {
+            disks: &self.status.room(),
+            scheme: self.scheme,
+            copies: self.copies as u8,
+            quorum: 1,
+        };
+        let stored_bytes = self.widest_bytes / scheme.data() as u64 * scheme.shards() as u64;
+        let step = match layout.lacking_bytes(self.widest_bytes, stored_bytes) {
+            0 => Step::run(
+                "add servers, or rewrite the objects. Unused stripes count until they are \
+                 collected. To rewrite, run",
+                "kvfs bucket rewrite --all --wait",
+            ),
+            bytes => Step::by_hand(format!(
+                "add servers or disks. A rewrite has no room for {} of objects",
+                human(bytes)
+            )),
+        };
+        Some(Warning::new(Code::SchemeMisfit, scheme, problem).then(step))
+    }
+
+    /// Warns of complete units that do not survive a failure domain, although new ones would.
+    fn poor_spread(&self) -> Option<Warning> {
+        if self.poorly_spread == 0 || self.status.space.as_ref()?.domains_may_fail == 0 {
+            return None;
+        }
+        let problem = format!(
+            "{} chunks or stripes would not survive the loss of one server, until they have moved",
+            self.poorly_spread
+        );
+        let step = Step::by_hand("wait for the moves, and add a disk to any server that is full");
+        Some(Warning::new(Code::PoorSpread, "", problem).then(step))
+    }
+
+    /// Warns of a store that has several devices, and would not survive one of them.
+    fn shared_devices(&self) -> Option<Warning> {
+        let space = self.status.space.as_ref()?;
+        let pools: Vec<_> = self
+            .status
+            .room()
+            .iter()
+            .filter_map(|disk| disk.pool)
+            .collect();
+        let devices: BTreeSet<_> = pools.iter().copied().map(device_of).collect();
+        if space.disks_may_fail > 0 || !(2..pools.len()).contains(&devices.len()) {
+            return None;
+        }
+        let problem = format!(
+            "{} disks are on {} devices, so with {}, the loss of one device can destroy objects",
+            pools.len(),
+            devices.len(),
+            space.redundancy
+        );
+        let step = Step::by_hand("give the disks on each device one failure domain");
+        Some(Warning::new(Code::SchemeMisfit, &space.redundancy, problem).then(step))
+    }
+}

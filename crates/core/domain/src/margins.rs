@@ -1,0 +1,136 @@
+//! Computes what may fail from the numbers that the state machine keeps, for a store of any size.
+//!
+//! Each unit has two margins: in disks, and in failure domains. A failed disk costs it at most one
+//! file, and the disks of one domain cost at most as many as it has there.
+//!
+//! Example: 4+2 on three servers is unreadable after three disks, or after two servers. One dead
+//! disk in each of two servers leaves a margin of one. Five dead disks in one server do too.
+//!
+//! The results are lower bounds: they assume that some unit has files on all of the failed disks.
+//! In a large store, one has.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::standing::Standing;
+
+/// The margins of all units. A disk is named by its failure domain, which must not be empty.
+#[derive(Clone, Debug, Default)]
+pub struct Margins {
+    /// The disks whose files count, and that do not respond.
+    pub away: Vec<String>,
+    /// Margins that can include files on these disks.
+    pub recorded: BTreeSet<Standing>,
+    /// Margins that do not.
+    pub reachable: BTreeSet<Standing>,
+}
+
+/// What a failure subtracts from the two margins of a unit.
+#[derive(Clone, Copy)]
+struct Cost {
+    disks: usize,
+    domains: usize,
+}
+
+impl Margins {
+    /// Returns how many further disks must fail, after `failed`, until something is unreadable.
+    /// `None` if there is no data.
+    pub fn without(&self, failed: &[&str]) -> Option<usize> {
+        let margins = self.each().map(|(unit, away)| {
+            let away = away.iter().map(String::as_str);
+            Cost::of(unit, away.chain(failed.iter().copied())).left(unit)
+        });
+        margins.min()
+    }
+
+    /// Returns how many of these devices may fail, whichever they are. Each has one or more disks.
+    pub fn devices_may_fail(&self, devices: &[Vec<&str>]) -> Option<usize> {
+        let counts = self.each().map(|(unit, away)| {
+            let costs = devices
+                .iter()
+                .map(|disks| Cost::of(unit, disks.iter().copied()));
+            let (mut disks, mut domains): (Vec<_>, Vec<_>) =
+                costs.map(|cost| (cost.disks, cost.domains)).unzip();
+            disks.sort_unstable();
+            domains.sort_unstable();
+
+            let mut sum = Cost::of(unit, away.iter().map(String::as_str));
+            let worst_first = disks.into_iter().zip(domains).rev();
+            let harmless = worst_first.take_while(|(disks, domains)| {
+                sum.disks += disks;
+                sum.domains += domains;
+                sum.left(unit) > 0
+            });
+            harmless.count()
+        });
+        counts.min()
+    }
+
+    fn each(&self) -> impl Iterator<Item = (&Standing, &[String])> {
+        let recorded = self.recorded.iter().map(|unit| (unit, &self.away[..]));
+        recorded.chain(self.reachable.iter().map(|unit| (unit, &[][..])))
+    }
+}
+
+impl Cost {
+    fn of<'a>(unit: &Standing, failed: impl Iterator<Item = &'a str>) -> Self {
+        let mut domains = BTreeMap::<&str, usize>::new();
+        for domain in failed {
+            *domains.entry(domain).or_default() += 1;
+        }
+        let files = domains
+            .iter()
+            .map(|(domain, disks)| unit.max_files_in(domain).min(*disks));
+        Self {
+            disks: files.sum(),
+            domains: domains.len(),
+        }
+    }
+
+    /// Both margins give a lower bound, so the larger one holds.
+    fn left(self, unit: &Standing) -> usize {
+        let by_domains = usize::from(unit.margin).saturating_sub(self.domains);
+        by_domains.max(unit.disk_margin().saturating_sub(self.disks))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::standing::Spread;
+
+    #[test]
+    fn failed_disk_costs_one_shard_and_not_its_server() {
+        #[rustfmt::skip]
+        let cases = [
+            // domains, crowded  away       failed   margin, devices that may fail
+            (2, None,            "",        "",      3, 2),
+            (2, None,            "b",       "",      2, 1),
+            (2, None,            "b c",     "",      1, 0),
+            (2, None,            "b b b b", "",      1, 0),
+            (2, None,            "b",       "b b b", 1, 1),
+            (2, None,            "b",       "c c",   0, 1),
+            (1, Some("a"),       "",        "b b b", 1, 2),
+            (1, Some("a"),       "",        "a a a", 0, 2),
+        ];
+        for (margin, crowded, away, failed, left, may_fail) in cases {
+            let unit = Standing {
+                rank: None,
+                margin,
+                spread: Some(Spread {
+                    disks: 3,
+                    per_domain: 2,
+                    crowded: crowded.map_or(0, Spread::bits),
+                }),
+            };
+            let margins = Margins {
+                away: away.split_whitespace().map(String::from).collect(),
+                recorded: [unit].into(),
+                reachable: BTreeSet::new(),
+            };
+            let failed: Vec<_> = failed.split_whitespace().collect();
+            assert_eq!(margins.without(&failed), Some(left), "{away}, {failed:?}");
+            let devices = ["a", "a", "b", "c"].map(|domain| vec![domain]);
+            assert_eq!(margins.devices_may_fail(&devices), Some(may_fail), "{away}");
+        }
+    }
+}

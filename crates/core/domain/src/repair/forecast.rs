@@ -1,0 +1,70 @@
+//! Tries the steps of a drain on records, to find out before it begins whether it has room.
+//!
+//! The sum of the free bytes cannot say that. With 4+2 on seven disks, each shard has one possible
+//! target. On three servers, it must stay in its own.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::plan;
+use super::step::{Step, gets_weaker, next_step};
+use crate::NodeId;
+use crate::layout::Layout;
+use crate::record::UnitRow;
+use crate::stripe::ClassUnit;
+
+/// The state after the drain of some units.
+#[derive(Debug, Default)]
+pub struct Forecast {
+    /// The bytes that each node can still take. One without an entry has no limit.
+    pub room: BTreeMap<NodeId, u64>,
+    /// The bytes of the files that have found no place.
+    pub lacking_bytes: u64,
+    /// The nodes that could have taken them with more room.
+    pub full: BTreeSet<NodeId>,
+    /// Whether the layout makes the loss of a further failure domain fatal.
+    pub weakens: bool,
+}
+
+impl Forecast {
+    /// Moves a unit away from the nodes that leave `layout`. It stands for `factor` such units.
+    pub fn add(&mut self, at: ClassUnit, mut row: UnitRow, factor: f64, layout: &Layout) {
+        let is_leaving = |node| layout.node(node).is_some_and(|node| node.draining);
+        let leaving = row.replicas().filter(|(_, _, copy)| is_leaving(copy.node));
+        let files = leaving.count() as u64;
+        if files == 0 {
+            return;
+        }
+        self.weakens |= gets_weaker(at, &row, layout);
+
+        let (class, unit) = at;
+        let bytes = (f64::from(row.file_bytes) * factor) as u64;
+        // Each file needs at most a copy and a release.
+        for _ in 0..=2 * row.copies() {
+            let can_take = |node, is_necessary: bool| {
+                is_necessary && self.room.get(&node).is_none_or(|room| *room > bytes)
+            };
+            match next_step(at, &row, layout, can_take) {
+                Step::Copy(copy) => {
+                    for (index, node) in copy {
+                        self.room.entry(node).and_modify(|room| *room -= bytes);
+                        layout.add_replica(&mut row, index, node);
+                    }
+                }
+                Step::Release => {
+                    let release = plan(class, &unit, &row, layout).release;
+                    for (_, node) in &release {
+                        self.room.entry(*node).and_modify(|room| *room += bytes);
+                    }
+                    row.remove_replicas(&release);
+                }
+                Step::Wait(awaited) => {
+                    if !awaited.is_empty() {
+                        self.lacking_bytes += files * bytes;
+                    }
+                    self.full.extend(awaited);
+                    return;
+                }
+            }
+        }
+    }
+}

@@ -1,0 +1,176 @@
+//! The rules that keep a move from lowering the protection of a unit.
+//!
+//! A domain is *fatal* for a unit if the unit is unreadable without it. A move makes no further
+//! domain fatal, and does not lower the number of domains that may fail. The exception is a layout
+//! that has no better place, as after an operator has drained a whole server.
+//!
+//! Example: 4+2 on server a, and b joins. An even spread would make both fatal. So b gets two.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::NodeId;
+use crate::layout::{Domain, Layout};
+use crate::record::UnitRow;
+use crate::standing::Spread;
+use crate::stripe::assign;
+
+/// One shard, in parts that up to 16 domains can share without a rest.
+const SHARD: usize = 720_720;
+
+/// The losses of failure domains that some files survive.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) struct Survival<'a> {
+    /// The fewest domains whose loss is fatal. A lower bound while a shard is in several.
+    margin: usize,
+    fatal: BTreeSet<Domain<'a>>,
+}
+
+impl<'a> Survival<'a> {
+    /// `shards` has the nodes of each shard, of which a read needs `data`.
+    pub fn of(shards: &[Vec<NodeId>], data: usize, layout: &'a Layout) -> Self {
+        let present = shards.iter().filter(|nodes| !nodes.is_empty());
+        let shards: Vec<BTreeSet<_>> = present
+            .map(|nodes| nodes.iter().map(|node| layout.domain(*node)).collect())
+            .collect();
+        let too_much = (shards.len() + 1).saturating_sub(data) * SHARD;
+
+        // A shard is lost with all of its domains, so each of them has an equal part in that.
+        let parts = |failures: usize| {
+            let mut parts = BTreeMap::<Domain, usize>::new();
+            for domains in shards.iter().filter(|domains| domains.len() <= failures) {
+                for domain in domains {
+                    *parts.entry(*domain).or_default() += SHARD.div_ceil(domains.len());
+                }
+            }
+            parts
+        };
+        let can_be_fatal = |failures: &usize| {
+            let mut parts: Vec<_> = parts(*failures).into_values().collect();
+            parts.sort_unstable();
+            parts.iter().rev().take(*failures).sum::<usize>() >= too_much
+        };
+        let fatal = parts(1).into_iter().filter(|(_, part)| *part >= too_much);
+        Self {
+            margin: (0..=layout.nodes().len()).find(can_be_fatal).unwrap_or(0),
+            fatal: fatal.map(|(domain, _)| domain).collect(),
+        }
+    }
+
+    /// Does the same for one shard on each node.
+    pub fn on(nodes: &[NodeId], data: usize, layout: &'a Layout) -> Self {
+        let shards: Vec<_> = nodes.iter().map(|node| vec![*node]).collect();
+        Self::of(&shards, data, layout)
+    }
+
+    /// Returns whether it is at least as good as `other`.
+    pub fn covers(&self, other: &Self) -> bool {
+        self.margin >= other.margin && !self.has_other_fatal(other)
+    }
+
+    /// Returns whether it needs a domain that `other` can do without.
+    pub fn has_other_fatal(&self, other: &Self) -> bool {
+        !self.fatal.is_subset(&other.fatal)
+    }
+}
+
+/// Moves those nodes to the end of `order` that would make a further domain fatal for a stripe,
+/// if the others are enough.
+pub(super) fn defer_crowding_nodes(order: &mut Vec<NodeId>, row: &UnitRow, layout: &Layout) {
+    let Some(scheme) = row.scheme else { return };
+
+    // Lost files count too, so that a repair puts their shards back into the same domain.
+    let mut owned = BTreeMap::<Domain, usize>::new();
+    for file in &row.files {
+        let mut domains = file.replicas.iter().map(|copy| layout.domain(copy.node));
+        if let Some(first) = domains.next()
+            && domains.all(|other| other == first)
+        {
+            *owned.entry(first).or_default() += 1;
+        }
+    }
+    owned.retain(|_, shards| *shards > scheme.parity());
+    if owned.is_empty() {
+        return;
+    }
+
+    let mut taken = BTreeMap::<Domain, usize>::new();
+    let (harmless, crowding): (Vec<NodeId>, Vec<NodeId>) = order.iter().partition(|node| {
+        let domain = layout.domain(**node);
+        let shards = taken.entry(domain).or_default();
+        *shards += 1;
+        *shards <= scheme.parity() || owned.contains_key(&domain)
+    });
+    if harmless.len() >= scheme.shards() {
+        *order = [harmless, crowding].concat();
+    }
+}
+
+/// Takes the shards that can move within their domain, each with one of the `free` nodes. Such a
+/// move is complete by itself, even if the node for another one is full.
+pub(super) fn pair_within_domains(
+    unplaced: &mut Vec<usize>,
+    free: &mut Vec<NodeId>,
+    shards: &[Vec<NodeId>],
+    layout: &Layout,
+) -> Vec<(usize, NodeId)> {
+    let mut pairs = Vec::new();
+    unplaced.retain(|shard| {
+        let is_near = |node: &NodeId| {
+            let mut holders = shards[*shard].iter();
+            holders.any(|holder| layout.domain(*holder) == layout.domain(*node))
+        };
+        let near = free.iter().position(is_near);
+        pairs.extend(near.map(|nth| (*shard, free.remove(nth))));
+        near.is_none()
+    });
+    pairs
+}
+
+/// Returns those `candidates` that can go, one after the other, while the unit stays complete.
+/// The rest survives what the unit survives now, or else what it would on `wanted`.
+pub(super) fn harmless_releases(
+    row: &UnitRow,
+    shards: &[Vec<NodeId>],
+    mut candidates: Vec<(u8, NodeId)>,
+    wanted: &[NodeId],
+    layout: &Layout,
+) -> Vec<(u8, NodeId)> {
+    let mut floor = Survival::of(shards, row.data(), layout);
+    let best = Survival::on(wanted, row.data(), layout);
+    floor.margin = floor.margin.min(best.margin);
+    floor.fatal.extend(best.fatal);
+
+    let mut left = shards.to_vec();
+    candidates.retain(|(index, node)| {
+        let mut rest = left.clone();
+        for (shard, nodes) in rest.iter_mut().enumerate() {
+            nodes.retain(|holder| (row.index_of(shard), holder) != (*index, node));
+        }
+        // A single copy has no protection to lose.
+        let is_harmless = assign(&rest).len() >= wanted.len()
+            && (wanted.len() == 1 || Survival::of(&rest, row.data(), layout).covers(&floor));
+        if is_harmless {
+            left = rest;
+        }
+        is_harmless
+    });
+    candidates
+}
+
+/// Describes a unit with these numbers of files in its domains. `None` if each has one.
+pub(super) fn summarize(row: &UnitRow, files: &BTreeMap<Domain, usize>) -> Option<Spread> {
+    let all: usize = files.values().sum();
+    let mut spread = Spread {
+        disks: all.saturating_sub(row.data()).min(254) as u8 + 1,
+        per_domain: 0,
+        crowded: 0,
+    };
+    for ((label, _), count) in files {
+        if *count > row.copies().saturating_sub(row.data()) {
+            spread.crowded |= Spread::bits(label);
+        } else {
+            spread.per_domain = spread.per_domain.max(*count as u8);
+        }
+    }
+    (all > files.len()).then_some(spread)
+}

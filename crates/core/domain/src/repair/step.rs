@@ -1,0 +1,128 @@
+//! Chooses the next step of a plan, while some nodes are full or down.
+//!
+//! The next nodes in placement order stand in for those. A missing file takes any of them. A move
+//! begins only if [`plan`] would then release the old file, so it never lowers the protection.
+//! The reconciler takes these steps, and the forecast of a drain tries the same ones.
+
+use std::collections::BTreeSet;
+
+use super::spread::Survival;
+use super::{good_files, order, plan};
+use crate::NodeId;
+use crate::layout::Layout;
+use crate::record::UnitRow;
+use crate::stripe::ClassUnit;
+
+/// The next step for a unit.
+#[derive(Debug, PartialEq, Eq)]
+pub enum Step {
+    /// Create these files.
+    Copy(Vec<(u8, NodeId)>),
+    /// Release the files that the plan does not need.
+    Release,
+    /// Nothing is possible. A repair or a drain names the nodes that it waits for.
+    Wait(BTreeSet<NodeId>),
+}
+
+/// Returns the next step. `can_take` gets a node, and whether the file is for a repair or a drain.
+pub fn next_step(
+    at: ClassUnit,
+    row: &UnitRow,
+    layout: &Layout,
+    can_take: impl Fn(NodeId, bool) -> bool,
+) -> Step {
+    let (class, unit) = at;
+    let first = plan(class, &unit, row, layout);
+    let leaving = leaving_files(row, layout);
+    let is_necessary = first.missing > 0 || leaving > 0;
+    let can_take = |node: NodeId| can_take(node, is_necessary);
+    let mut possible = first.copy.clone();
+    possible.retain(|(_, node)| can_take(*node));
+
+    let mut awaited = BTreeSet::new();
+    if possible.len() < first.copy.len() {
+        let now = survival(row, layout);
+        if is_necessary || !now.covers(&best_survival(at, row, layout)) {
+            let copy = stand_ins(at, row, layout, can_take, &mut awaited);
+            let helps = |after: UnitRow| {
+                let then = survival(&after, layout);
+                leaving_files(&after, layout) < leaving || then.covers(&now) && then != now
+            };
+            if !copy.is_empty()
+                && (first.missing > 0 || moved(at, row, &copy, layout).is_some_and(helps))
+            {
+                return Step::Copy(copy);
+            }
+        }
+        if !possible.is_empty() && moved(at, row, &possible, layout).is_none() {
+            possible.clear();
+        }
+    }
+
+    if !possible.is_empty() {
+        Step::Copy(possible)
+    } else if !first.release.is_empty() {
+        Step::Release
+    } else if is_necessary {
+        Step::Wait(awaited)
+    } else {
+        Step::Wait(BTreeSet::new())
+    }
+}
+
+/// Returns whether a unit will not survive a domain of `layout` that it survives now.
+pub fn gets_weaker(at: ClassUnit, row: &UnitRow, layout: &Layout) -> bool {
+    row.copies() > 1 && best_survival(at, row, layout).has_other_fatal(&survival(row, layout))
+}
+
+/// Returns the copies of a plan that does without the nodes that are `unable`, and collects these.
+fn stand_ins(
+    (class, unit): ClassUnit,
+    row: &UnitRow,
+    layout: &Layout,
+    can_take: impl Fn(NodeId) -> bool,
+    unable: &mut BTreeSet<NodeId>,
+) -> Vec<(u8, NodeId)> {
+    loop {
+        let others = layout.without(|node| unable.contains(&node));
+        let copy = plan(class, &unit, row, &others).copy;
+        let known = unable.len();
+        let targets = copy.iter().map(|(_, node)| *node);
+        unable.extend(targets.filter(|node| !can_take(*node)));
+        if unable.len() == known {
+            return copy;
+        }
+    }
+}
+
+/// Returns the record after these copies and their release. `None` if it would have more files.
+fn moved(
+    (class, unit): ClassUnit,
+    row: &UnitRow,
+    copy: &[(u8, NodeId)],
+    layout: &Layout,
+) -> Option<UnitRow> {
+    let mut after = row.clone();
+    for (index, node) in copy {
+        layout.add_replica(&mut after, *index, *node);
+    }
+    let release = plan(class, &unit, &after, layout).release;
+    after.remove_replicas(&release);
+    (release.len() >= copy.len()).then_some(after)
+}
+
+fn leaving_files(row: &UnitRow, layout: &Layout) -> usize {
+    let is_leaving = |node| layout.node(node).is_some_and(|node| node.draining);
+    let counted = row.replicas().filter(|(_, _, copy)| layout.counts(copy));
+    counted.filter(|(_, _, copy)| is_leaving(copy.node)).count()
+}
+
+fn survival<'a>(row: &UnitRow, layout: &'a Layout) -> Survival<'a> {
+    Survival::of(&good_files(row, layout, &[]), row.data(), layout)
+}
+
+fn best_survival<'a>((class, unit): ClassUnit, row: &UnitRow, layout: &'a Layout) -> Survival<'a> {
+    let mut wanted = order(class, &unit, row, layout);
+    wanted.truncate(row.copies());
+    Survival::on(&wanted, row.data(), layout)
+}

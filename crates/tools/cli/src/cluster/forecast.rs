@@ -1,0 +1,51 @@
+//! The check before a drain.
+
+use api::AdminError;
+use api::endpoints::{COLLECT_GARBAGE, FORECAST_DRAIN, STATUS};
+use api::repair::{DrainForecast, Leaving};
+use client::HttpAdmin;
+
+use super::servers::disk_name;
+use crate::output::human;
+
+/// Refuses a drain of the disks with these addresses if it could not end for lack of room.
+pub(super) async fn check_room(
+    admin: &HttpAdmin,
+    addrs: &[&str],
+) -> Result<DrainForecast, AdminError> {
+    let leaving = Leaving {
+        addrs: addrs.join(","),
+    };
+    let mut forecast = match admin.query(&FORECAST_DRAIN, &leaving).await {
+        // An older leader has no forecast, and the drain itself reports an unknown disk.
+        Err(AdminError::NotFound(_)) => return Ok(DrainForecast::default()),
+        forecast => forecast?,
+    };
+    if forecast.lacking_bytes > 0 {
+        admin.fetch(&COLLECT_GARBAGE).await?;
+        forecast = admin.query(&FORECAST_DRAIN, &leaving).await?;
+    }
+
+    if forecast.lacking_bytes > 0 {
+        let mut full = admin.fetch(&STATUS).await?.nodes;
+        full.retain(|node| forecast.full.contains(&node.addr));
+        let full: Vec<_> = full.iter().map(disk_name).collect();
+        return Err(AdminError::Conflict(format!(
+            "about {} would find no room with the same protection, so no drain was started: add a \
+             disk beside {}, or delete objects",
+            human(forecast.lacking_bytes),
+            full.join(", ")
+        )));
+    }
+    Ok(forecast)
+}
+
+/// Says what a drain that has begun costs.
+pub(super) fn warn(forecast: &DrainForecast) {
+    if forecast.weakens {
+        eprintln!(
+            "warning: with the remaining disks, some objects no longer survive the loss of a \
+             server; `kvfs status` says what to do"
+        );
+    }
+}

@@ -54,7 +54,11 @@ impl Segments {
             }
         }
         let can_shrink = self.is_oversized() || self.shorter_ballast().is_some();
-        if missing > 0 || can_shrink || self.is_full.load(Ordering::Relaxed) {
+        let can_free = self.is_short(free)
+            && self
+                .index()
+                .is_ok_and(|index| index.emptiest(free).is_some());
+        if missing > 0 || can_shrink || can_free || self.is_full.load(Ordering::Relaxed) {
             self.begin_maintenance();
         } else {
             // The last delete may have come while a job was ending.
@@ -202,14 +206,20 @@ impl Segments {
         self.disk.len(&self.dir.join(BALLAST)).unwrap_or(0)
     }
 
-    /// Returns the bytes that a compaction may write, if the disk is full.
+    /// Returns the bytes that a compaction may write, if the disk is full or short of room.
     pub(super) fn room_while_full(&self) -> io::Result<Option<u64>> {
-        if !self.is_full.load(Ordering::Relaxed) {
+        let free = self.disk.space(&self.dir)?.free;
+        if !self.is_full.load(Ordering::Relaxed) && !self.is_short(free) {
             return Ok(None);
         }
         // Deletes must be possible meanwhile.
-        let room = self.disk.space(&self.dir)?.free + self.ballast();
+        let room = free + self.ballast();
         Ok(Some(room.saturating_sub(self.size_while_full())))
+    }
+
+    /// With so little room, a rewrite cannot wait until a sixth of the whole disk is unneeded.
+    fn is_short(&self, free_bytes: u64) -> bool {
+        free_bytes / 2 < self.reserve_bytes.load(Ordering::Relaxed)
     }
 
     /// Returns the size of a segment while the disk is full: 1 MiB by default.

@@ -431,6 +431,25 @@ fn compaction_does_not_make_a_wrong_read_permanent() {
     }
 }
 
+#[test]
+fn disk_that_is_short_of_room_frees_a_few_deleted_chunks() {
+    let disk = SimDisk::new(1);
+    let segments = start(&disk, 1).unwrap();
+    let chunk = |nth: u32| Bytes::from(nth.to_le_bytes().repeat(7000));
+    for bytes in (0..100).map(chunk) {
+        segments.put(ChunkId::of(&bytes), &bytes).unwrap();
+    }
+    for bytes in (10..16).map(chunk) {
+        segments.remove(ChunkId::of(&bytes)).unwrap();
+    }
+    segments.watch_space();
+    let before = used_bytes(&disk);
+
+    segments.set_reserve(u64::MAX / 4);
+    segments.watch_space();
+    assert!(used_bytes(&disk) < before - 100_000);
+}
+
 fn force_compactions(disk: &SimDisk, segments: &Arc<Segments>) {
     // Half of these chunks stay, so that the first segment is the emptiest.
     let mut live_bytes = 0;

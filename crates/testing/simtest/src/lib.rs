@@ -8,6 +8,7 @@
 //! |---|---|
 //! | [`run_seed`] | Runs one simulation: of servers with S3 clients, or of the separate roles |
 //! | [`operator`], [`site`] | An operator who changes machines and runs the real commands |
+//! | [`layouts`] | The status, its advice and moves, on random layouts with full disks |
 //! | [`model`] | The correct responses |
 //! | [`contents`], [`requests`], [`faults`] | Random objects, requests and faults |
 //! | [`checks`] | Checks of the disks and tables |
@@ -21,6 +22,7 @@ pub mod disk_run;
 mod disks;
 pub mod faults;
 pub mod key_service;
+pub mod layouts;
 pub mod metadata_restore;
 pub mod model;
 pub mod notes;

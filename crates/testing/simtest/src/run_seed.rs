@@ -3,6 +3,7 @@
 use sim::cluster::on_one_thread;
 use sim::injected_bug::InjectedBug;
 
+use crate::layouts::{self, Script};
 use crate::notes::{Counts, Notes};
 use crate::operator::{self, SwitchedOff, Task};
 use crate::panics;
@@ -94,6 +95,13 @@ pub fn run_growth(
 ) -> Result<RunSummary, Box<Finding>> {
     report(seed, async |notes| {
         Box::pin(operator::grow(seed, layouts, faults, notes)).await
+    })
+}
+
+/// Checks the properties of [`layouts`] during a script.
+pub fn run_layout(seed: u64, script: &Script) -> Result<RunSummary, Box<Finding>> {
+    report(seed, async |notes| {
+        Box::pin(layouts::run(seed, script, notes)).await
     })
 }
 

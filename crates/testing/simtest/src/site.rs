@@ -33,6 +33,9 @@ pub const REPAIR_AFTER: Duration = Duration::from_secs(50);
 /// The bytes that puts leave free on each disk.
 pub const RESERVE_BYTES: u64 = 4 << 20;
 
+/// The same with [`Shape::is_scaled`].
+pub const SCALED_RESERVE_BYTES: u64 = 3 << 19;
+
 /// With this, an aged disk needs five seconds for its 256 directories.
 const SEEK_TIME: Duration = Duration::from_millis(20);
 
@@ -52,6 +55,8 @@ pub struct Shape {
     pub has_vault: bool,
     /// Whether the disks are hard disks that list their files in the background, like full ones.
     pub is_aged: bool,
+    /// Whether a few MiB stand for full disks. The thresholds for large stores shrink with them.
+    pub is_scaled: bool,
     /// A protection that is switched off.
     pub flaw: Option<Flaw>,
 }
@@ -105,6 +110,7 @@ impl Shape {
             scheme: None,
             has_vault: false,
             is_aged: false,
+            is_scaled: false,
             flaw: None,
         }
     }
@@ -135,6 +141,11 @@ impl Site {
         let mut options = Options::servers(seed, MACHINES);
         options.coord.repair_after = REPAIR_AFTER;
         options.coord.rebalance_after = Duration::from_secs(5);
+        if shape.is_scaled {
+            options.coord.status_units = 0;
+            // Short shards stand for long ones, which are files.
+            options.segments = false;
+        }
         if let Some(scheme) = shape.scheme {
             options.objects.keep = Redundancy::Stripes(scheme.parse().map_err(|_| scheme)?);
         }
@@ -152,7 +163,11 @@ impl Site {
         for nth in 0..MACHINES {
             site.configure(nth, |config| config.flaw = shape.flaw);
             site.cluster.configure(Server(nth), |config| {
-                config.nodes.reserve_bytes = Some(RESERVE_BYTES);
+                config.nodes.reserve_bytes = Some(if shape.is_scaled {
+                    SCALED_RESERVE_BYTES
+                } else {
+                    RESERVE_BYTES
+                });
                 key_settings(config).encrypts_new_buckets = shape.has_vault;
             });
             if shape.is_aged {

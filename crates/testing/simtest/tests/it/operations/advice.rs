@@ -50,7 +50,7 @@ fn server_that_was_given_up_returns_no_old_object() {
 fn two_disks_are_safe_and_can_become_one() {
     on_one_thread(async {
         let mut site = start(Shape::of(&[2])).await;
-        expect(&site, 0, "kvfs status --check", 0, "any disk may fail").await;
+        expect(&site, 0, "kvfs status --check", 0, "any data disk may fail").await;
 
         let dead = site.machines.get_mut(&0).unwrap().disks.remove(0);
         site.take_away(0, &dead);

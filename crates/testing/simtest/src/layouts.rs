@@ -1,0 +1,331 @@
+//! Changes the disks of a store with any layout, and compares what it says with an [`oracle`].
+//!
+//! 1. The status never promises more than the data survives, and once settled, not less.
+//! 2. No drain, join or rewrite lets fewer disks fail, or makes a further server fatal, unless the
+//!    operator has removed a disk that this needs.
+//! 3. An advised command succeeds, or names the missing room. The advice does not run in a circle.
+
+mod oracle;
+mod properties;
+mod script;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use api::admin::ClusterStatus;
+use api::endpoints::LABEL_NODE;
+use api::endpoints::requests::WhichNode;
+use api::repair::DataState;
+use domain::redundancy::COPIED_BYTES;
+use domain::registry::NodeLabels;
+use http::Method;
+use sim::mounts::MountFault;
+use sim::process_id::ProcessId::Server;
+use sim::random::Random;
+use tokio::time::sleep;
+
+use self::oracle::{Truth, path};
+pub use self::script::{Event, Place, Script};
+use crate::notes::Notes;
+use crate::site::{Machine, REPAIR_AFTER, SCALED_RESERVE_BYTES, Shape, Site};
+
+/// The lengths of the objects, by which they differ from backups. The large one gets a stripe.
+const SMALL: usize = 3001;
+const LARGE: usize = COPIED_BYTES as usize + 1;
+
+/// Time after which the leader knows that a disk is down.
+const NOTICED_AFTER: Duration = Duration::from_secs(15);
+
+type Outcome<T = ()> = Result<T, String>;
+
+struct Run<'a> {
+    site: Site,
+    notes: &'a mut Notes,
+    /// The room of the working disks, in MiB.
+    disks: BTreeMap<Place, u64>,
+    /// The length of each acknowledged object, by its number.
+    objects: BTreeMap<u64, usize>,
+    /// What the objects must go on surviving.
+    floor: Option<Truth>,
+}
+
+pub(crate) async fn run(seed: u64, script: &Script, notes: &mut Notes) -> Outcome {
+    notes.add(format!("{script:?}"));
+    let counts: Vec<_> = script.servers.iter().map(Vec::len).collect();
+    let shape = Shape {
+        is_scaled: true,
+        ..Shape::of(counts.leak())
+    };
+    let mut run = Run {
+        site: Site::start(seed, shape).await?,
+        notes,
+        disks: BTreeMap::new(),
+        objects: BTreeMap::new(),
+        floor: None,
+    };
+    for (server, disks) in script.servers.iter().enumerate() {
+        run.set_sizes(server, disks);
+        run.set_weights(server).await?;
+    }
+    sleep(Duration::from_secs(3)).await;
+    let space = run.status().await?.space.ok_or("the status has no space")?;
+    run.put(SMALL, 12).await;
+    run.put(
+        LARGE,
+        space.usable_bytes / 100 * script.full_percent / LARGE as u64,
+    )
+    .await;
+    run.settle().await?;
+
+    for event in &script.events {
+        run.notes.add(format!("{event:?}"));
+        run.notes.counts.faults += 1;
+        run.floor = None;
+        Box::pin(run.apply(event)).await?;
+    }
+    run.read_all().await
+}
+
+impl Run<'_> {
+    async fn apply(&mut self, event: &Event) -> Outcome {
+        let may_fail = Truth::of(&self.units(), &self.site)
+            .disks_may_fail
+            .unwrap_or(0) as u32;
+        match event {
+            Event::Grow => self.grow().await,
+            Event::Join(disks) => self.join(disks).await,
+            Event::Unplug(places) => self.unplug(places, may_fail).await,
+            Event::Remove(place) | Event::Lose(place) | Event::Replace(place)
+                if may_fail == 0 || !self.disks.contains_key(place) =>
+            {
+                Ok(())
+            }
+            Event::Remove(place) => self.remove(*place).await,
+            Event::Lose(place) => {
+                self.kill(*place);
+                sleep(NOTICED_AFTER + REPAIR_AFTER).await;
+                self.follow_advice().await
+            }
+            Event::Replace(place) => self.replace(*place).await,
+        }
+    }
+
+    async fn join(&mut self, disks: &[u64]) -> Outcome {
+        let server = self.site.machines.len();
+        self.floor = Some(self.truth());
+        self.site
+            .machines
+            .insert(server, Machine::new(disks.len(), None));
+        self.site.switch_on(server);
+        self.set_sizes(server, disks);
+        self.set_weights(server).await?;
+        self.follow_advice().await
+    }
+
+    async fn grow(&mut self) -> Outcome {
+        self.floor = Some(self.truth());
+        for (place, room) in self.disks.clone() {
+            self.plug_in(place, room + 1000);
+        }
+        match self.settle().await?.data.misplaced {
+            0 => Ok(()),
+            count => Err(self.with_status(format!("{count} units do not move")).await),
+        }
+    }
+
+    async fn unplug(&mut self, places: &[Place], may_fail: u32) -> Outcome {
+        let before = self.disks.clone();
+        for place in places {
+            self.kill(*place);
+        }
+        sleep(NOTICED_AFTER).await;
+        let status = self.observe().await?;
+        let failed = (before.len() - self.disks.len()) as u32;
+        if let Some(left) = may_fail.checked_sub(failed)
+            && (status.data.state == DataState::Unreadable
+                || status.data.disks_may_fail < Some(left))
+        {
+            return Err(format!(
+                "the status promises too little: {:?}",
+                status.verdict
+            ));
+        }
+
+        for (place, room) in before {
+            self.plug_in(place, room);
+        }
+        sleep(NOTICED_AFTER).await;
+        self.settle().await.map(drop)
+    }
+
+    async fn remove(&mut self, place: Place) -> Outcome {
+        if self.can_spread_without(place) {
+            self.floor = Some(self.truth());
+        }
+        let line = format!(
+            "kvfs cluster remove {} --disk {}",
+            Server(place.0),
+            path(place).display()
+        );
+        if self.command(&line).await?.is_ok() {
+            self.disks.remove(&place);
+        }
+        self.settle().await.map(drop)
+    }
+
+    async fn replace(&mut self, place @ (server, _): Place) -> Outcome {
+        let room = self.disks[&place];
+        self.kill(place);
+        sleep(NOTICED_AFTER).await;
+        self.put(LARGE, u64::MAX).await;
+
+        self.site.cluster.stop(Server(server)).await;
+        self.site.take_away(server, &path(place));
+        self.plug_in(place, room);
+        self.site.switch_on(server);
+        sleep(NOTICED_AFTER).await;
+        self.command(&format!("kvfs disk replace {}", name(place)))
+            .await??;
+        sleep(Duration::from_secs(3)).await;
+        self.set_weights(server).await?;
+        let status = self.settle().await?;
+        self.check_conversions(&status)
+    }
+
+    /// Runs the commands in the next step, until it has none.
+    async fn follow_advice(&mut self) -> Outcome {
+        let mut followed = BTreeSet::new();
+        loop {
+            let step = self
+                .settle()
+                .await?
+                .verdict
+                .and_then(|verdict| verdict.next);
+            let Some(text) = step.map(|step| step.text).filter(|text| text.contains('`')) else {
+                return Ok(());
+            };
+            if !followed.insert(text.clone()) {
+                return Err(format!("the advice runs in a circle: {text}"));
+            }
+            self.floor = Some(self.truth());
+            for line in text.split('`').skip(1).step_by(2) {
+                match self.command(line).await? {
+                    Ok(()) => {}
+                    Err(refusal) if refusal.contains("room") => return Ok(()),
+                    Err(refusal) => return Err(format!("the advice is refused: {refusal}")),
+                }
+            }
+        }
+    }
+
+    /// Runs a command, which must end. Returns its refusal.
+    async fn command(&mut self, line: &str) -> Outcome<Outcome> {
+        let output = self.site.run(0, line).await;
+        self.notes
+            .add(format!("$ {line}: {} {}", output.code, output.error));
+        match output.code {
+            0 => Ok(Ok(())),
+            4 => Ok(Err(output.error)),
+            _ => Err(self
+                .with_status(format!("`{line}` fails: {}", output.error))
+                .await),
+        }
+    }
+
+    async fn status(&self) -> Outcome<ClusterStatus> {
+        // A join can move the leadership.
+        for _ in 0..10 {
+            if let Ok(status) = self.site.status(0).await {
+                return Ok(status);
+            }
+            sleep(Duration::from_secs(1)).await;
+        }
+        self.site.status(0).await
+    }
+
+    async fn with_status(&self, problem: String) -> String {
+        problem + "\n" + &self.site.run(0, "kvfs status").await.text
+    }
+
+    /// Puts this many objects, or as many as fit.
+    async fn put(&mut self, length: usize, count: u64) {
+        for _ in 0..count {
+            self.notes.counts.operations += 1;
+            let number = self.notes.counts.operations;
+            let key = number.to_string();
+            let put = self.site.clients[0].send(Method::PUT, key.as_bytes(), body(number, length));
+            if let Err(error) = put.await {
+                self.notes
+                    .add(format!("put {number}: {:.80}", error.to_string()));
+                return;
+            }
+            self.objects.insert(number, length);
+        }
+    }
+
+    async fn read_all(&self) -> Outcome {
+        for (number, length) in &self.objects {
+            let key = number.to_string();
+            let found = self.site.clients[0].send(Method::GET, key.as_bytes(), "".into());
+            if found.await.map_err(|error| format!("get {key}: {error}"))? != body(*number, *length)
+            {
+                return Err(format!("object {key} has other bytes"));
+            }
+        }
+        Ok(())
+    }
+
+    fn kill(&mut self, place: Place) {
+        self.disks.remove(&place);
+        self.site
+            .mounts(place.0)
+            .fail(&path(place), MountFault::Dead);
+    }
+
+    fn plug_in(&mut self, place: Place, room: u64) {
+        self.disks.insert(place, room);
+        let size = MountFault::Small(SCALED_RESERVE_BYTES + (room << 20));
+        self.site.mounts(place.0).fail(&path(place), size);
+    }
+
+    fn set_sizes(&mut self, server: usize, disks: &[u64]) {
+        for (nth, room) in disks.iter().enumerate() {
+            self.plug_in((server, nth), *room);
+        }
+    }
+
+    /// A server would round the weights of such small disks to 1.
+    async fn set_weights(&self, server: usize) -> Outcome {
+        let admin = self.site.clients[0].admin();
+        for ((_, nth), room) in self.disks.range((server, 0)..(server + 1, 0)) {
+            let address = membership::names::of_disk(&Server(server).to_string(), *nth as u32 + 1);
+            let labels = NodeLabels {
+                weight: Some(*room as u32),
+                ..NodeLabels::default()
+            };
+            let mut attempts = 0..30;
+            while let Err(error) = admin
+                .call(&LABEL_NODE, &WhichNode::new(&address), &labels)
+                .await
+            {
+                attempts.next().ok_or(error.to_string())?;
+                sleep(Duration::from_secs(2)).await;
+            }
+        }
+        Ok(())
+    }
+}
+
+fn name(place: Place) -> String {
+    format!("{}:{}", Server(place.0), path(place).display())
+}
+
+/// Each shard differs from all others. Random bytes throughout would take most of the time.
+fn body(number: u64, length: usize) -> bytes::Bytes {
+    let mut random = Random::new(number);
+    let mut bytes = vec![0; length];
+    for block in bytes.chunks_exact_mut(2048) {
+        block[..8].copy_from_slice(&random.number().to_le_bytes());
+    }
+    bytes.into()
+}

@@ -1,0 +1,183 @@
+//! Compares the status with the oracle.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use api::admin::ClusterStatus;
+use api::repair::DataState;
+use api::warning::WarningCode;
+use sim::mounts::used_bytes;
+use sim::process_id::ProcessId::Server;
+
+use super::oracle::{self, Truth, Unit, path};
+use super::{LARGE, Outcome, Place, Run, SMALL};
+
+const LOOK_EVERY: Duration = Duration::from_secs(7);
+
+/// Looks without progress after which work counts as blocked. Repairs retry within a minute.
+const QUIET_LOOKS: usize = 10;
+
+impl Run<'_> {
+    /// Returns what the objects survive.
+    pub(super) fn truth(&self) -> Truth {
+        Truth::of(&self.object_units(), &self.site)
+    }
+
+    /// Returns the status, after the checks that hold at any time.
+    pub(super) async fn observe(&self) -> Outcome<ClusterStatus> {
+        let status = self.status().await?;
+        let truth = self.truth();
+        let said = self.promise(&status);
+        let offers_new_disk = |text: &str| text.contains("mount a new disk");
+        let problem = if said.disks_may_fail > truth.disks_may_fail
+            || !said.fatal_servers.is_superset(&truth.fatal_servers)
+        {
+            format!("the status promises too much: {said:?}")
+        } else if let Some(floor) = &self.floor
+            && (truth.disks_may_fail < floor.disks_may_fail
+                || !truth.fatal_servers.is_subset(&floor.fatal_servers))
+        {
+            format!("a move has lowered the protection from {floor:?}")
+        } else if truth.disks_may_fail.is_none()
+            && status
+                .verdict
+                .iter()
+                .flat_map(|verdict| &verdict.next)
+                .any(|step| offers_new_disk(&step.text))
+        {
+            "the advice gives up the last shards".into()
+        } else {
+            return Ok(status);
+        };
+        Err(self
+            .with_status(format!("{problem}; it is {truth:?}"))
+            .await)
+    }
+
+    /// Waits until all work is done or blocked, and the status promises what the data survives.
+    pub(super) async fn settle(&self) -> Outcome<ClusterStatus> {
+        let mut last = Vec::new();
+        let mut quiet = 0;
+        for _ in 0..30 * QUIET_LOOKS {
+            tokio::time::sleep(LOOK_EVERY).await;
+            let status = self.observe().await?;
+            let files: Vec<_> = self
+                .object_units()
+                .into_iter()
+                .map(|unit| unit.files)
+                .collect();
+            quiet = if files == last { quiet + 1 } else { 0 };
+            last = files;
+
+            let data = &status.data;
+            let is_done = data.state == DataState::Safe && data.misplaced + data.unconverted == 0;
+            if !is_done && quiet < QUIET_LOOKS {
+                continue;
+            }
+            if self.hides_poor_spread(&status) {
+                return Err(self
+                    .with_status("a fatal server has no warning".into())
+                    .await);
+            }
+            let said = self.promise(&status);
+            let truth = Truth::of(&self.units(), &self.site);
+            if said.disks_may_fail >= truth.disks_may_fail
+                && said.fatal_servers.is_subset(&truth.fatal_servers)
+            {
+                return Ok(status);
+            }
+            if quiet > QUIET_LOOKS + 2 {
+                let problem = format!("the status promises too little: {said:?}; it is {truth:?}");
+                return Err(self.with_status(problem).await);
+            }
+        }
+        Err(self.with_status("the moves do not end".into()).await)
+    }
+
+    /// Fails if the copies of a fallback stay, although each disk has room or would gain some.
+    pub(super) fn check_conversions(&self, status: &ClusterStatus) -> Outcome {
+        let units = self.object_units();
+        let has_way = |(place, room): (&Place, &u64)| {
+            let copies = units
+                .iter()
+                .filter(|unit| unit.file_bytes == LARGE && unit.files[0].contains(place));
+            let used = used_bytes(self.site.files(place.0), &path(*place));
+            copies.count() > 1 || used + LARGE as u64 <= room << 20
+        };
+        let left = status.data.unconverted;
+        if left > 0 && status.nodes.len() == self.disks.len() && self.disks.iter().all(has_way) {
+            return Err(format!(
+                "{left} objects stay copies, although stripes would free room"
+            ));
+        }
+        Ok(())
+    }
+
+    /// Returns whether the other disks are enough for each unit to survive as much as now.
+    pub(super) fn can_spread_without(&self, gone: Place) -> bool {
+        let mut servers = BTreeMap::<usize, usize>::new();
+        for (server, _) in self.disks.keys().filter(|place| **place != gone) {
+            *servers.entry(*server).or_default() += 1;
+        }
+        self.object_units().iter().all(|unit| {
+            let most = if servers.len() > 1 {
+                unit.width - unit.needed
+            } else {
+                unit.width
+            };
+            servers
+                .values()
+                .map(|disks| most.min(*disks))
+                .sum::<usize>()
+                >= unit.width
+        })
+    }
+
+    fn hides_poor_spread(&self, status: &ClusterStatus) -> bool {
+        let codes = [
+            WarningCode::PoorSpread,
+            WarningCode::SchemeMisfit,
+            WarningCode::DiskFailed,
+        ];
+        status.data.state == DataState::Safe
+            && status
+                .space
+                .as_ref()
+                .is_some_and(|space| space.domains_may_fail > 0)
+            && !status
+                .warnings
+                .iter()
+                .any(|warning| codes.contains(&warning.code))
+            && !self.truth().fatal_servers.is_empty()
+    }
+
+    fn promise(&self, status: &ClusterStatus) -> Truth {
+        let is_fatal = |server: &usize| {
+            let name = Server(*server).to_string();
+            let mut losses = status.losses.iter();
+            !losses.any(|loss| loss.name == name && loss.outlook.has_all_data)
+        };
+        let is_readable = status.data.state != DataState::Unreadable;
+        Truth {
+            disks_may_fail: is_readable.then(|| status.data.disks_may_fail.unwrap_or(0) as usize),
+            fatal_servers: self
+                .site
+                .machines
+                .keys()
+                .copied()
+                .filter(is_fatal)
+                .collect(),
+        }
+    }
+
+    pub(super) fn units(&self) -> Vec<Unit> {
+        oracle::units(&self.site, self.disks.keys().copied())
+    }
+
+    /// Leaves out the backups of the metadata, which are written all the time.
+    fn object_units(&self) -> Vec<Unit> {
+        let mut units = self.units();
+        units.retain(|unit| unit.needed > 1 || [SMALL, LARGE].contains(&unit.file_bytes));
+        units
+    }
+}

@@ -1,0 +1,81 @@
+//! The status, its advice and moves, on unequal and full disks.
+
+use simio::entropy::first_seed;
+use simtest::layouts::{Event, Script};
+use simtest::run_seed::run_layout;
+
+#[test]
+fn drain_keeps_shards_in_their_server() {
+    passes(&[&[14; 3], &[14; 3], &[3; 3]], 50, Event::Remove((2, 2)));
+}
+
+#[test]
+fn poor_spread_after_a_repair_is_named_and_corrected() {
+    let script = Script {
+        servers: vec![vec![14; 3], vec![14; 3], vec![3; 3]],
+        full_percent: 50,
+        events: vec![Event::Lose((2, 2)), Event::Grow],
+    };
+    run_layout(1, &script).unwrap_or_else(|finding| panic!("{finding}"));
+}
+
+#[test]
+fn second_server_does_not_become_fatal() {
+    passes(&[&[4; 6]], 60, Event::Join(vec![6; 3]));
+}
+
+#[test]
+fn dead_disks_in_two_servers_cost_two_shards() {
+    passes(&[&[4; 2][..]; 3], 20, Event::Unplug(vec![(1, 0), (2, 1)]));
+}
+
+#[test]
+fn disks_with_the_last_shards_are_not_given_up() {
+    passes(&[&[3; 8]], 60, Event::Unplug(vec![(0, 1), (0, 2), (0, 5)]));
+}
+
+#[test]
+fn advice_for_a_dead_disk_fits() {
+    for percent in [60, 95] {
+        passes(&[&[8; 6]], percent, Event::Lose((0, 3)));
+    }
+}
+
+#[test]
+fn copies_that_have_filled_the_store_become_stripes() {
+    passes(&[&[8; 2][..]; 3], 50, Event::Replace((1, 1)));
+}
+
+#[test]
+fn drawn_layouts_keep_their_promises() {
+    draw(1);
+}
+
+#[test]
+#[ignore = "soak test"]
+fn drawn_layouts_keep_their_promises_soak() {
+    draw(200);
+}
+
+fn draw(count: usize) {
+    let mut failed = Vec::new();
+    for seed in (first_seed()..).take(count) {
+        match run_layout(seed, &Script::draw(seed)) {
+            Ok(_) => println!("seed {seed} passes"),
+            Err(finding) => {
+                println!("{finding}");
+                failed.push(seed);
+            }
+        }
+    }
+    assert_eq!(failed, [0_u64; 0]);
+}
+
+fn passes(servers: &[&[u64]], full_percent: u64, event: Event) {
+    let script = Script {
+        servers: servers.iter().map(|disks| disks.to_vec()).collect(),
+        full_percent,
+        events: vec![event],
+    };
+    run_layout(1, &script).unwrap_or_else(|finding| panic!("{finding}"));
+}

@@ -96,7 +96,9 @@ pub fn read_master_keys(path: &Path) -> Result<MasterKeys> {
 
 /// Reads a small file. Text is returned as UTF-8, and a raw key of 32 bytes as it is.
 pub(crate) fn read_key_file(path: &Path) -> Result<Vec<u8>> {
-    let bytes = key_files::read(path).with_context(|| format!("reading {}", path.display()))?;
+    // A recovery and the renewal of a token call this on a worker.
+    let bytes = api::workers::blocking(|| key_files::read(path))
+        .with_context(|| format!("reading {}", path.display()))?;
     anyhow::ensure!(
         bytes.len() as u64 <= MAX_KEY_FILE_BYTES,
         "{} has more than 64 KiB, so it is not a file with keys",

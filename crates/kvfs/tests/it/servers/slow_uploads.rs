@@ -35,6 +35,37 @@ fn slow_uploads_succeed_beside_fast_ones_timed_soak() {
     scenario::run(&[], run(Scale::Soak));
 }
 
+#[tokio::test]
+async fn rewrite_with_little_memory_keeps_a_fork_shared() -> Result<()> {
+    let mut servers = Servers::new(1, 6)?;
+    servers.set("KVFS_MEMORY", "64MiB");
+    servers.start().await?;
+    let server = &servers[0];
+    put(server, 0..1).await?;
+    for seed in 0..4 {
+        let key = format!("large-{seed}");
+        let body = noise(12_000_000, seed);
+        server
+            .s3()
+            .send_request(Method::PUT, target(&key), HeaderMap::new(), body)
+            .await?;
+    }
+    server
+        .kvfs(&["bucket", "fork", target("").bucket, "fork"])
+        .await?;
+    server.kvfs(&["cluster", "redundancy", "3+2"]).await?;
+    server
+        .kvfs(&["bucket", "rewrite", "--all", "--wait"])
+        .await?;
+    server.kvfs(&["gc", "--apply"]).await?;
+    server
+        .until("each body has two stripes", |status| {
+            status.data.stripes == 8
+        })
+        .await?;
+    Ok(())
+}
+
 async fn run(scale: Scale) -> Result<()> {
     let (length, fast_puts) = if scale.is_small() {
         (2 << 20, 1)

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use api::pages::Gathered;
 use bytes::Bytes;
-use datapath::KeepAlive;
+use datapath::{KeepAlive, Spread};
 use domain::chunking::ChunkMode;
 use tokio::time::timeout;
 
@@ -70,7 +70,10 @@ impl Upload<'_> {
     }
 
     fn may_cut_anywhere(&self) -> bool {
+        // A fork keeps sharing its data only if a rewrite cuts equal bodies alike.
+        let is_rewrite = matches!(self.fallback.spread, Spread::Complete { .. });
         self.api == Api::S3
+            && !is_rewrite
             && self.chunk_mode == ChunkMode::Fixed
             && self.announced.is_none_or(|all| all > SHORT_UPLOAD_BYTES)
     }

@@ -243,6 +243,11 @@ async fn each_key_has_only_its_own_right() -> Result<()> {
                 route.name
             );
         }
+        // It has the names of objects.
+        let plan = admin
+            .query(&endpoints::REWRITE_PLAN, &Default::default())
+            .await;
+        assert_eq!(plan.is_ok(), right == AdminRight::Operate, "{plan:?}");
         Laptop::new(server, &key).says("user key mon", 4, "");
         root.says(
             &format!("keys disable {}", key["id"].as_str().unwrap()),

@@ -217,7 +217,7 @@ endpoints! {
         needs: Monitor;
     /// Estimates what a rewrite would free, and whether it fits on the disks.
     REWRITE_PLAN: GET "/v1/admin/rewrite-plan" (WhichRewrite, Nothing) -> RewritePlan,
-        by: Gateway, timeout: Duration::from_secs(60), needs: Monitor;
+        by: Gateway, timeout: Duration::from_secs(60), needs: Operate;
     /// Begins to give a bucket's existing objects the redundancy of its policy.
     START_REWRITE: POST "/v1/admin/bucket/rewrite" (WhichBucket, Nothing) -> RewriteReport,
         needs: Operate;

@@ -66,8 +66,7 @@ fn each_kind_of_damage_is_found() {
         }
         assert!(deadline.pause(), "{found:?}");
     };
-    let backup = store.run(&["meta", "backup", "--out", "backup"]);
-    assert!(backup.status.success(), "{backup:?}");
+    support::back_up(&store, "backup");
     let running = run(&store.dir, "fsck", &[]);
     let text = String::from_utf8_lossy(&running.stderr).into_owned();
     assert!(text.contains("stop its node first"), "{text}");
@@ -156,8 +155,7 @@ fn damage_to_the_newest_chunk_is_found() {
             .status,
         201
     );
-    let backup = store.run(&["meta", "backup", "--out", "backup"]);
-    assert!(backup.status.success(), "{backup:?}");
+    support::back_up(&store, "backup");
     let (dir, up) = support::take_apart(store);
     stop(up);
 
@@ -192,8 +190,7 @@ fn chunks_of_removed_objects_are_not_missing() {
             .status,
         204
     );
-    let backup = store.run(&["meta", "backup", "--out", "backup"]);
-    assert!(backup.status.success(), "{backup:?}");
+    support::back_up(&store, "backup");
 
     let (dir, up) = support::take_apart(store);
     stop(up);

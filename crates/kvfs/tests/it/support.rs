@@ -307,3 +307,12 @@ pub fn noise(bytes: usize, seed: u64) -> Vec<u8> {
         .take(bytes)
         .collect()
 }
+
+/// Writes a backup of the metadata, once the last copy of each put has its record.
+pub fn back_up(store: &LegacyCluster, file: &str) {
+    until("all copies are recorded", || {
+        wait(async { Ok(store.admin().fetch(&api::endpoints::STATUS).await?) }).degraded == 0
+    });
+    let backup = store.run(&["meta", "backup", "--out", file]);
+    assert!(backup.status.success(), "{backup:?}");
+}

@@ -41,7 +41,7 @@ pub fn store(to: &Path) {
         requests.push(command(&format!("meta replay {AUDIT_LOG}")));
         requests.push(command("meta hash kvfs-data/backup"));
     }
-    run(&store.dir, &["meta", "backup", "--out", "kvfs-data/backup"]);
+    support::back_up(&store, "kvfs-data/backup");
 
     let (dir, up) = support::take_apart(store);
     stop(up);

@@ -177,6 +177,7 @@ impl Run<'_> {
         let room = self.disks[&place];
         self.kill(place);
         sleep(NOTICED_AFTER).await;
+        let first = self.notes.counts.operations + 1;
         self.put(LARGE, u64::MAX).await;
 
         self.site.cluster.stop(Server(server)).await;
@@ -189,7 +190,7 @@ impl Run<'_> {
         sleep(Duration::from_secs(3)).await;
         self.set_weights(server).await?;
         let status = self.settle().await?;
-        self.check_conversions(&status)
+        self.check_conversions(&status, first)
     }
 
     /// Runs the commands in the next step, until it has none.

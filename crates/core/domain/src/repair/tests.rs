@@ -338,8 +338,9 @@ proptest! {
             &row(Some("1+2"), 3, &shards.join(" ")),
             &layout,
         );
-        let nodes =
-            |files: &[(u8, NodeId)]| files.iter().map(|(_, node)| *node).collect::<Vec<_>>();
+        let nodes = |files: &[(u8, NodeId)]| -> std::collections::BTreeSet<_> {
+            files.iter().map(|(_, node)| *node).collect()
+        };
         prop_assert_eq!(nodes(&chunk.copy), nodes(&stripe.copy));
         prop_assert_eq!(nodes(&chunk.release), nodes(&stripe.release));
         prop_assert_eq!(

@@ -13,6 +13,8 @@ use crate::site::Site;
 
 /// A chunk or stripe.
 pub(super) struct Unit {
+    /// The id of its first file.
+    pub id: ChunkId,
     /// The disks with each of its files.
     pub files: Vec<BTreeSet<Place>>,
     /// The number of files that a read needs.
@@ -64,6 +66,7 @@ pub(super) fn units(site: &Site, disks: impl Iterator<Item = Place>) -> Vec<Unit
         for (_, row) in page.rows.iter().filter(|(_, row)| row.count > 0) {
             let files = row.files.iter().map(|file| holders.get(&file.id));
             units.push(Unit {
+                id: row.files[0].id,
                 files: files
                     .map(|disks| disks.cloned().unwrap_or_default())
                     .collect(),

@@ -6,11 +6,12 @@ use std::time::Duration;
 use api::admin::ClusterStatus;
 use api::repair::DataState;
 use api::warning::WarningCode;
+use domain::ChunkId;
 use sim::mounts::used_bytes;
 use sim::process_id::ProcessId::Server;
 
 use super::oracle::{self, Truth, Unit, path};
-use super::{LARGE, Outcome, Place, Run, SMALL};
+use super::{LARGE, Outcome, Place, Run, SMALL, body};
 
 const LOOK_EVERY: Duration = Duration::from_secs(7);
 
@@ -95,12 +96,17 @@ impl Run<'_> {
     }
 
     /// Fails if the copies of a fallback stay, although each disk has room or would gain some.
-    pub(super) fn check_conversions(&self, status: &ClusterStatus) -> Outcome {
+    /// They belong to the objects from `first` on. Older ones can be copies by their policy.
+    pub(super) fn check_conversions(&self, status: &ClusterStatus, first: u64) -> Outcome {
+        let new = self.objects.range(first..);
+        let new: Vec<_> = new
+            .map(|(number, length)| ChunkId::of(&body(*number, *length)))
+            .collect();
         let units = self.object_units();
         let has_way = |(place, room): (&Place, &u64)| {
             let copies = units
                 .iter()
-                .filter(|unit| unit.file_bytes == LARGE && unit.files[0].contains(place));
+                .filter(|unit| new.contains(&unit.id) && unit.files[0].contains(place));
             let used = used_bytes(self.site.files(place.0), &path(*place));
             copies.count() > 1 || used + LARGE as u64 <= room << 20
         };

@@ -81,6 +81,7 @@ pub(crate) async fn plan(core: &Core, what_if: &WhatIf) -> Result<RepairPlan, Ad
 }
 
 /// Returns how a drain of these nodes would end. The files of those that are down count as lost.
+/// Other nodes that are down count with their last room, because a drain waits for them.
 pub(crate) async fn forecast(
     core: &Arc<Core>,
     leaving: &Leaving,
@@ -105,10 +106,17 @@ pub(crate) async fn forecast(
         }
     }
     let mut forecast = Forecast::default();
-    for (id, probe) in probes {
+    let takers = layout.nodes().iter().filter(|node| node.accepts);
+    let takers: Vec<_> = takers
+        .filter_map(|node| Some((node.id, probes.get(&node.id)?.status.as_ref()?)))
+        .collect();
+    for (id, status) in &takers {
+        let pool = takers
+            .iter()
+            .filter(|(_, other)| other.device == status.device);
         forecast
             .room
-            .extend(probe.status.map(|status| (id, status.room_bytes())));
+            .insert(*id, status.room_bytes() / pool.count() as u64);
     }
     for (at, row, factor) in sample.into_iter().filter(|(_, row, _)| row.count > 0) {
         forecast.add(at, row, factor, &layout);

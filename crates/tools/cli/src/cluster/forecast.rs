@@ -1,7 +1,7 @@
 //! The check before a drain.
 
 use api::AdminError;
-use api::endpoints::{COLLECT_GARBAGE, FORECAST_DRAIN, STATUS};
+use api::endpoints::{FORECAST_DRAIN, STATUS};
 use api::repair::{DrainForecast, Leaving};
 use client::HttpAdmin;
 
@@ -16,15 +16,11 @@ pub(super) async fn check_room(
     let leaving = Leaving {
         addrs: addrs.join(","),
     };
-    let mut forecast = match admin.query(&FORECAST_DRAIN, &leaving).await {
+    let forecast = match admin.query(&FORECAST_DRAIN, &leaving).await {
         // An older leader has no forecast, and the drain itself reports an unknown disk.
         Err(AdminError::NotFound(_)) => return Ok(DrainForecast::default()),
         forecast => forecast?,
     };
-    if forecast.lacking_bytes > 0 {
-        admin.fetch(&COLLECT_GARBAGE).await?;
-        forecast = admin.query(&FORECAST_DRAIN, &leaving).await?;
-    }
 
     if forecast.lacking_bytes > 0 {
         let mut full = admin.fetch(&STATUS).await?.nodes;
@@ -32,7 +28,7 @@ pub(super) async fn check_room(
         let full: Vec<_> = full.iter().map(disk_name).collect();
         return Err(AdminError::Conflict(format!(
             "about {} would find no room with the same protection, so no drain was started: add a \
-             disk beside {}, or delete objects",
+             disk beside {}, or delete objects and run `kvfs gc --apply`",
             human(forecast.lacking_bytes),
             full.join(", ")
         )));

@@ -10,6 +10,7 @@ use domain::registry::NodeState;
 use domain::{Scheme, outlook, redundancy};
 
 use super::Advice;
+use crate::names;
 
 impl Advice<'_> {
     /// Returns the warnings about objects that survive less than they should.
@@ -23,6 +24,7 @@ impl Advice<'_> {
             all.extend(self.poor_spread());
         }
         all.extend(self.shared_devices());
+        all.extend(self.split_servers());
         all
     }
 
@@ -134,6 +136,32 @@ impl Advice<'_> {
         Some(Warning::new(Code::PoorSpread, "", problem).then(step))
     }
 
+    /// Warns of servers whose disks are in several failure domains, so that placement may put too
+    /// much on them. A single server has nothing to gain.
+    fn split_servers(&self) -> Vec<Warning> {
+        let warning = |name: &String| {
+            let mut own = self
+                .nodes
+                .iter()
+                .filter(|node| names::server(&node.addr) == Some(name) && !node.domain.is_empty());
+            let domain = &own.next()?.domain;
+            let other = own.find(|node| node.domain != *domain)?;
+            let problem = format!(
+                "the disks of {name} are in several failure domains, so its loss can destroy \
+                 objects"
+            );
+            let step = Step::run(
+                "give them one domain, as with",
+                format!("kvfs node relabel {} --domain {domain}", other.addr),
+            );
+            Some(Warning::new(Code::SharedHost, name, problem).then(step))
+        };
+        match self.losses.servers.len() {
+            1 => Vec::new(),
+            _ => self.losses.servers.iter().filter_map(warning).collect(),
+        }
+    }
+
     /// Warns of a store that has several devices, and would not survive one of them.
     fn shared_devices(&self) -> Option<Warning> {
         let space = self.status.space.as_ref()?;
@@ -153,7 +181,10 @@ impl Advice<'_> {
             devices.len(),
             space.redundancy
         );
-        let step = Step::by_hand("give the disks on each device one failure domain");
+        let step = Step::by_hand(
+            "number the devices, and give each disk its number: `kvfs node relabel DISK --domain \
+             device_1`",
+        );
         Some(Warning::new(Code::SchemeMisfit, &space.redundancy, problem).then(step))
     }
 }

@@ -1,19 +1,14 @@
 //! `kvfs disk`: the disks of servers, by names such as `a:/mnt/d2`.
 
-use std::io::{self, Write};
-
 use anyhow::Result;
-use api::admin::NodeInfo;
 use clap::Subcommand;
 use domain::registry::NodeState;
 
 use super::disk_name::DiskName;
 use super::forecast::{check_room, warn};
 use super::replace::Replace;
-use super::servers::disk_name;
+use super::servers::disk_table;
 use super::{list, named, node};
-use crate::output::Column::{Left, Right};
-use crate::output::{Table, human};
 use crate::session::Session;
 
 /// Disks: list, drain, replace.
@@ -57,7 +52,7 @@ impl Disk {
                     .iter()
                     .flat_map(|server| &server.disks)
                     .collect();
-                session.show(&disks, |out, disks| table(out, disks))
+                session.show(&disks, |out, disks| disk_table(out, disks))
             }
             Self::Drain { disk, wait, undo } => {
                 let address = disk.address(&named(listing, &disk.server)?)?;
@@ -92,41 +87,4 @@ impl Disk {
             }
         }
     }
-}
-
-/// Writes a row for each disk.
-pub(super) fn table(out: &mut dyn Write, disks: &[&NodeInfo]) -> io::Result<()> {
-    let mut table = Table::new(&[
-        Left("DISK"),
-        Left("STATE"),
-        Left("HEALTH"),
-        Right("STORED"),
-        Right("FREE"),
-        Right("SIZE"),
-    ]);
-    let size = |bytes: Option<u64>| bytes.map_or("?".into(), human);
-    for disk in disks {
-        let health = if disk.lost {
-            "Lost".into()
-        } else {
-            format!("{:?}", disk.health)
-        };
-        table.row_of([
-            disk_name(disk).into(),
-            if disk.state == NodeState::In {
-                "used"
-            } else {
-                "draining"
-            }
-            .into(),
-            health.to_lowercase(),
-            human(disk.copy_bytes),
-            size(disk.free_bytes),
-            size(disk.total_bytes),
-        ]);
-        if let Some(problem) = &disk.problem {
-            table.note(problem);
-        }
-    }
-    table.write(out)
 }

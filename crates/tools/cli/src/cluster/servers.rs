@@ -1,4 +1,4 @@
-//! The lines about servers in `kvfs status`, and the status of a server without a leader.
+//! The lines about servers and disks in `kvfs status`, and the status of a server without a leader.
 
 use std::io::{self, Write};
 
@@ -8,10 +8,11 @@ use api::admin::NodeInfo;
 use api::endpoints::LOCAL_STATUS;
 use api::servers::{Loss, ServerRole, ServerState};
 use api::verdict::Verdict;
+use domain::registry::NodeState;
 
-use crate::output::Column::Left;
-use crate::output::Table;
+use crate::output::Column::{Left, Right};
 use crate::output::terminal::OneLine;
+use crate::output::{Table, human};
 use crate::session::Session;
 
 /// Returns the response of the leader. If there is none, shows what the server knows, and fails.
@@ -118,6 +119,43 @@ pub(super) fn table(out: &mut dyn Write, servers: &[ServerState]) -> io::Result<
         ]);
         if let Some(reason) = &server.waits_for {
             table.note(format!("not ready: {reason}"));
+        }
+    }
+    table.write(out)
+}
+
+/// Writes a row for each disk.
+pub(super) fn disk_table(out: &mut dyn Write, disks: &[&NodeInfo]) -> io::Result<()> {
+    let mut table = Table::new(&[
+        Left("DISK"),
+        Left("STATE"),
+        Left("HEALTH"),
+        Right("STORED"),
+        Right("FREE"),
+        Right("SIZE"),
+    ]);
+    let size = |bytes: Option<u64>| bytes.map_or("?".into(), human);
+    for disk in disks {
+        let health = if disk.lost {
+            "Lost".into()
+        } else {
+            format!("{:?}", disk.health)
+        };
+        table.row_of([
+            disk_name(disk).into(),
+            if disk.state == NodeState::In {
+                "used"
+            } else {
+                "draining"
+            }
+            .into(),
+            health.to_lowercase(),
+            human(disk.copy_bytes),
+            size(disk.free_bytes),
+            size(disk.total_bytes),
+        ]);
+        if let Some(problem) = &disk.problem {
+            table.note(problem);
         }
     }
     table.write(out)

@@ -16,7 +16,7 @@ use domain::capacity::device_of;
 use domain::record::Paused;
 use domain::view::Health;
 
-use super::{disk, servers};
+use super::servers;
 use crate::errors::NotSafe;
 use crate::output::Column::{Left, Right};
 use crate::output::terminal::OneLine;
@@ -76,7 +76,11 @@ impl Status {
             if verdict.code != VerdictCode::Unprotected {
                 details(out, &status.data)?;
             }
-            if let Some(space) = &status.space {
+            // These lines describe objects that are where they should be.
+            let mut codes = status.warnings.iter().map(|warning| warning.code);
+            if let Some(space) = &status.space
+                && !codes.any(|code| code == WarningCode::PoorSpread)
+            {
                 crate::output::protection(out, "layout", space)?;
             }
             servers::sole_version(out, &status.servers)?;
@@ -103,7 +107,7 @@ impl Status {
             if status.servers.is_empty() {
                 node_table(out, &status.nodes)
             } else {
-                disk::table(out, &Vec::from_iter(&status.nodes))
+                servers::disk_table(out, &Vec::from_iter(&status.nodes))
             }
         })?;
         let is_accepted = self.accept.as_deref() == Some(verdict.code.name());

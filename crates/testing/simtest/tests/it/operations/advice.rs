@@ -329,3 +329,20 @@ async fn recover(site: &Site, server: usize) {
     let command = local.verdict.unwrap().next.unwrap().command.unwrap();
     expect(site, server, &command, 0, "recovered").await;
 }
+
+#[test]
+fn server_in_two_failure_domains_gets_a_warning() {
+    on_one_thread(async {
+        let site = start(Shape::of(&[2, 1])).await;
+        expect(
+            &site,
+            0,
+            "kvfs node relabel server1:/mnt/d2 --domain shelf",
+            0,
+            "",
+        )
+        .await;
+        follow(&site, 0, WarningCode::SharedHost).await;
+        until(&site, 0, |status| status.warnings.is_empty()).await;
+    })
+}

@@ -4,7 +4,7 @@ use std::fmt::Display;
 
 use serde::{Deserialize, Serialize};
 
-/// What a start says in place of [`WarningCode::SecretUnconfirmed`].
+/// The text that a start prints in place of [`WarningCode::SecretUnconfirmed`].
 pub const KEEP_THE_SECRET: &str = "keep a copy of the cluster secret on another machine: a restore \
     needs it for access keys and encrypted objects. `kvfs cluster secret` prints it. Then run \
     `kvfs cluster secret --confirm`, which also encrypts the names of objects on the disks";

@@ -24,7 +24,7 @@ pub struct Margins {
     pub reachable: BTreeSet<Standing>,
 }
 
-/// What a failure subtracts from the two margins of a unit.
+/// The amounts that a failure subtracts from the two margins of a unit.
 #[derive(Clone, Copy)]
 struct Cost {
     disks: usize,

@@ -51,7 +51,7 @@ pub struct Standing {
     pub spread: Option<Spread>,
 }
 
-/// How the files of a unit share their failure domains. Many units have the same value, so the
+/// The spread of a unit's files over failure domains. Many units have the same value, so the
 /// state machine can count them by it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Spread {

@@ -139,7 +139,7 @@ fn allowed_rate(core: &Core, tables: &dyn Tables) -> Result<Option<u64>, MetaErr
 struct Job<'a> {
     core: &'a Core,
     nodes: Nodes,
-    /// Whether it uses the reserve of a disk.
+    /// Whether the conversion uses the reserve of a disk.
     borrows: bool,
     mark: Mark,
     scheme: Scheme,

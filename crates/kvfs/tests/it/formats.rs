@@ -24,6 +24,9 @@ use super::support::{self, Requests, kvfs, noise};
 
 const STORES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/formats");
 
+/// The directory with the archives that `tails.py` writes and recovers.
+const TAILS: &str = "tails";
+
 /// The store of the first release, which needs `kvfs migrate`.
 const FIRST: &str = "1-d6a45aa";
 
@@ -56,7 +59,7 @@ fn opens_what_each_format_has_written() {
 
     for stored in fs::read_dir(STORES).unwrap() {
         let name = stored.unwrap().file_name().into_string().unwrap();
-        if name == servers::DIRECTORY {
+        if name == servers::DIRECTORY || name == TAILS {
             continue;
         }
         println!("the store {name}");

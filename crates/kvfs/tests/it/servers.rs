@@ -19,6 +19,7 @@ mod slow_uploads;
 mod starts;
 mod stress;
 mod table;
+mod tails;
 mod upgrade;
 mod vault;
 mod websites;

@@ -23,7 +23,7 @@ use harness::{LegacyCluster, Shape};
 use needs::Need;
 
 use self::bare_server::BareServer;
-use self::peers::{Setup, counts, full_disks, limits, millions, six_disks, sizes};
+use self::peers::{Setup, counts, full_disks, limits, millions, six_disks, sizes, tails};
 use crate::benchmark::Benchmark;
 
 pub use bare_server::serve;
@@ -134,6 +134,15 @@ pub fn on_hard_disks() -> Vec<Benchmark> {
             peers::with_own_network("hard_peers", || block_on(six_disks::compare()))
         })
         .needs(NEEDS),
+        Benchmark::new("speed::hard_tails", "the cost of the log's tails", || {
+            peers::with_own_network("hard_tails", || block_on(tails::compare()))
+        })
+        .needs(&[
+            Need::Namespaces,
+            Need::Mounts,
+            Need::HardDisks,
+            Need::Program("minio"),
+        ]),
     ]
 }
 

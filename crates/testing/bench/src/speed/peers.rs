@@ -21,6 +21,7 @@ mod rows;
 pub mod six_disks;
 pub mod sizes;
 mod stores;
+pub mod tails;
 
 use std::collections::BTreeMap;
 use std::process::Command;

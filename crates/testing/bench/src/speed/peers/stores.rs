@@ -4,7 +4,7 @@
 //! neither.
 
 use std::fs::File;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -148,9 +148,19 @@ impl Store {
 
     /// Starts kvfs or MinIO on six modelled hard disks, which are not slow yet.
     pub async fn on_hard_disks(program: Program, setup: Setup) -> Result<Self> {
+        Self::on_six_disks(program, setup, HardDisk::modelled, &[]).await
+    }
+
+    /// Starts MinIO, or kvfs with these settings, on six devices.
+    pub async fn on_six_disks(
+        program: Program,
+        setup: Setup,
+        mount: fn(&Path) -> Result<HardDisk>,
+        settings: &'static [(&'static str, &'static str)],
+    ) -> Result<Self> {
         let mut store = Self::new(setup)?;
         for nth in 0..6 {
-            let disk = HardDisk::modelled(&store.path(&format!("disk{nth}")))?;
+            let disk = mount(&store.path(&format!("disk{nth}")))?;
             store.hard_disks.push(disk);
         }
         if program == Program::Minio {
@@ -161,6 +171,7 @@ impl Store {
                 .kvfs(Shape {
                     servers,
                     disks: 6 / servers,
+                    settings,
                     ..Shape::default()
                 })
                 .await?;
@@ -269,6 +280,15 @@ impl Store {
             ensure!(found == objects, "{drive:?} has only {found} objects");
         }
         Ok(())
+    }
+
+    /// Returns the status of kvfs.
+    pub async fn status(&self) -> Result<serde_json::Value> {
+        let arguments = "--client s0/client.toml status --output json";
+        let text = self
+            .call(std::path::absolute(binary()?)?, arguments)
+            .await?;
+        Ok(serde_json::from_str(&text)?)
     }
 
     /// Returns the last lines that the processes have written.

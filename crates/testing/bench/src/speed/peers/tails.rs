@@ -1,0 +1,152 @@
+//! The cost of the tails of the log, for one server with six disks.
+//!
+//! Tails need other devices, so each disk is a loop device. The data directory is on the machine's
+//! own disk.
+
+use anyhow::{Context, Result, ensure};
+use harness::measure::median;
+use harness::report::{goal, number};
+
+use super::hard_disk::HardDisk;
+use super::limits::load;
+use super::load::Operation::{self, Delete, Put};
+use super::options::{chosen, count, length};
+use super::rows::{SMALL, until_ready};
+use super::stores::{Program, Setup, Store};
+
+/// The operation and the connections. The goals are for the first row.
+const ROWS: [(Operation, usize); 4] = [(Put, 16), (Put, 1), (Delete, 1), (Delete, 16)];
+
+#[derive(Clone, Copy, Debug, PartialEq)]
+enum Medium {
+    Ssd,
+    Hard,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq)]
+enum Variant {
+    Tails,
+    NoTails,
+    Minio,
+}
+
+pub async fn compare() -> Result<()> {
+    for medium in chosen("BENCH_PHASES", &[Medium::Ssd, Medium::Hard])? {
+        // The model of a hard disk varies little between runs.
+        let (runs, rival, required) = match medium {
+            Medium::Ssd => (3, Variant::NoTails, 0.8),
+            Medium::Hard => (1, Variant::Minio, 2.0),
+        };
+        let mut variants = vec![Variant::Tails, Variant::NoTails];
+        variants.extend((rival == Variant::Minio).then_some(rival));
+        let mut results = Vec::new();
+        for _ in 0..count("BENCH_RUNS", runs)? {
+            for variant in &variants {
+                results.push((*variant, measure(medium, *variant).await?));
+            }
+            variants.reverse();
+        }
+
+        variants.retain(|variant| *variant != Variant::Tails);
+        for (row, (operation, connections)) in ROWS.into_iter().enumerate() {
+            let rate = |wanted| {
+                let runs = results.iter().filter(|(variant, _)| *variant == wanted);
+                median(&mut Vec::from_iter(runs.map(|(_, rates)| rates[row])))
+            };
+            let own = rate(Variant::Tails);
+            for other in &variants {
+                let name = format!("{medium:?}: {operation:?} × {connections}, against {other:?}");
+                let ratio = own / rate(*other);
+                let value = format!("{own:.0} and {:.0} a second: {ratio:.2}", rate(*other));
+                if row == 0 && *other == rival {
+                    goal(
+                        &name,
+                        value,
+                        format!("at least {required}"),
+                        ratio >= required,
+                    );
+                } else {
+                    number(&name, value);
+                }
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Starts a store, and returns the rate of each row.
+async fn measure(medium: Medium, variant: Variant) -> Result<Vec<f64>> {
+    let (program, settings): (_, &[_]) = match variant {
+        Variant::Tails => (Program::Kvfs, &[]),
+        Variant::NoTails => (Program::Kvfs, &[("KVFS_LOG_TAILS", "false")]),
+        Variant::Minio => (Program::Minio, &[]),
+    };
+    let mount = match medium {
+        Medium::Ssd => HardDisk::plain,
+        Medium::Hard => HardDisk::modelled,
+    };
+    let store = Store::on_six_disks(program, Setup::One, mount, settings).await?;
+    until_ready(&store, false)
+        .await
+        .with_context(|| store.log())?;
+    let mut records =
+        harness::eventually("the tails exist", || count_records(&store, variant)).await?;
+    for disk in &store.hard_disks {
+        disk.set_slow(medium == Medium::Hard)?;
+    }
+
+    // The objects of `until_ready` have lower numbers.
+    let mut stored = 1000..1000;
+    let mut rates = Vec::new();
+    for (operation, connections) in ROWS {
+        let mut load = load(operation, SMALL, connections);
+        load.length = length(if medium == Medium::Hard { 4 } else { 2 })?;
+        if operation == Put {
+            load.objects.start = stored.end;
+        } else {
+            // A single connection leaves half of the objects for the next row.
+            let share = if connections == 1 { 2 } else { 1 };
+            load.objects = stored.clone();
+            load.count = (1, (stored.end - stored.start) / share);
+        }
+        let measured = load
+            .run(&store.endpoint)
+            .await
+            .with_context(|| store.log())?;
+        if operation == Put {
+            stored.end += measured.count;
+        } else {
+            stored.start += measured.count;
+        }
+        rates.push(measured.per_second);
+
+        // A record has at most one request of each connection, unless responses do not wait.
+        let before = std::mem::replace(&mut records, count_records(&store, variant).await?);
+        ensure!(
+            variant != Variant::Tails || (records - before) * connections as u64 >= measured.count,
+            "the tails got only {} records for {} requests",
+            records - before,
+            measured.count
+        );
+    }
+    number(
+        &format!("{medium:?}: {variant:?}"),
+        format!("{rates:.0?}, {records} records"),
+    );
+    store.stop().await?;
+    Ok(rates)
+}
+
+/// Returns the records that the tails have got. Fails unless their state fits the variant.
+async fn count_records(store: &Store, variant: Variant) -> Result<u64> {
+    let expected = match variant {
+        Variant::Tails => "other-device",
+        Variant::NoTails => "off",
+        Variant::Minio => return Ok(0),
+    };
+    let tails = &store.status().await?["tails"];
+    ensure!(tails["state"] == expected, "the tails are {tails}");
+    tails["records"]
+        .as_u64()
+        .context("the status has no records")
+}

@@ -247,6 +247,16 @@ groups:
           description: No majority agrees, so it is unknown which of them is right.
           runbook_url: docs/operations/recover/warnings.md#coordinator-differs
 
+      - alert: KvfsTailLapsed
+        expr: max(kvfs_warnings{code="tail-lapsed"}) > 0
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: The newest changes of the metadata are on only one disk or server
+          description: Its loss would lose acknowledged writes. `kvfs status` shows the cause.
+          runbook_url: docs/operations/recover/warnings.md#tail-lapsed
+
       - alert: KvfsBackupFails
         expr: max(kvfs_warnings{code="backup-fails"}) > 0
         for: 30m

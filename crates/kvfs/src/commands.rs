@@ -3,6 +3,7 @@
 pub mod config_show;
 pub mod demo;
 pub mod lab;
+mod lost_drive;
 pub mod manual;
 pub mod minio;
 pub mod owner;

@@ -39,6 +39,7 @@ mod redundancy;
 mod registration;
 mod report;
 mod rollback;
+mod secret_copies;
 mod seed;
 mod serving;
 mod start;

@@ -1,5 +1,7 @@
 //! The directory of `kvfs up` and `kvfs server`: nodes, metadata, secrets, and the client file.
 
+mod former;
+
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 

@@ -138,6 +138,7 @@ impl Coordinator {
             warnings,
             notes: Vec::new(),
             readers,
+            tails: self.core.tails.current_report(),
             backup_age_seconds: backup_age.map(|age| age.as_secs()),
             rehearsal_age_seconds: rehearsal::age(&self.core).map(|age| age.as_secs()),
             consensus: ConsensusInfo {

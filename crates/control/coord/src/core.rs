@@ -6,6 +6,7 @@ pub(crate) mod audits;
 mod backup_state;
 pub(crate) mod gateway_reports;
 pub(crate) mod probes;
+pub(crate) mod tail_gate;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::path::PathBuf;
@@ -90,6 +91,8 @@ pub struct Settings {
     /// Shortest interval between two full backups of the metadata to the data nodes. 0 switches all
     /// backups to them off.
     pub node_backups: Duration,
+    /// Whether the only voter writes tails (ADR 174). `None` for the roles that never do.
+    pub tails: Option<bool>,
     /// Encrypts the backups on the data nodes. `None` without a cluster secret.
     pub backup_key: Option<BackupKey>,
     /// Whether the metrics show the name, the usage and the quota of each bucket.
@@ -130,6 +133,7 @@ impl Default for Settings {
             reserve_bytes: 128 << 20,
             backups: None,
             node_backups: Duration::ZERO,
+            tails: None,
             backup_key: None,
             has_bucket_metrics: false,
             status_units: 4096,
@@ -206,6 +210,7 @@ pub(crate) struct Core {
     /// The nodes as plans see them, as of the last time that somebody needed them.
     pub known_layout: Mutex<Arc<Layout>>,
     pub backups: Backups,
+    pub tails: tail_gate::TailGate,
     /// Whether the disk is nearly full. Then changes that add rows are refused.
     pub full: AtomicBool,
     /// Whether a server has a backup with changes that a rollback has lost.
@@ -297,8 +302,29 @@ impl Core {
         {
             *self.changed_at.lock() = self.clock.monotonic();
         }
+        // Heartbeats, leases and repairs promise nothing to users, and must not wait for a disk.
+        let is_promise = commands.iter().any(Command::is_user_change) && self.has_begun_term();
         let proposed = self.group.propose_in(expected_term, commands).await;
-        proposed.map_err(|error| self.to_meta_error(error))
+        let proposed = proposed.map_err(|error| self.to_meta_error(error))?;
+        if is_promise {
+            self.tails.pass(proposed.index).await?;
+        }
+        Ok(proposed)
+    }
+
+    /// Returns `false` on a follower, and during the changes with which a leader prepares its term.
+    pub fn has_begun_term(&self) -> bool {
+        self.leader_term.get().is_some()
+    }
+
+    /// Returns whether one coordinator commits alone.
+    pub fn is_sole_voter(&self) -> bool {
+        self.group
+            .members()
+            .iter()
+            .filter(|member| member.voter)
+            .count()
+            == 1
     }
 
     async fn one(
@@ -481,7 +507,12 @@ impl Core {
 
     /// Proposes a command about the registry. A refusal becomes an error for the operator.
     pub async fn decide(&self, command: Command) -> Result<Reply, AdminError> {
-        match self.propose(command).await?.1 {
+        let is_promise = self.has_begun_term();
+        let (index, reply) = self.propose(command).await?;
+        if is_promise {
+            self.tails.pass(index).await?;
+        }
+        match reply {
             Reply::Refused(reason) => Err(AdminError::Conflict(reason)),
             Reply::NoSuch(reason) => Err(AdminError::NotFound(reason)),
             reply => Ok(reply),

@@ -175,13 +175,16 @@ impl Metadata for Coordinator {
 
     async fn read(&self, read: &Read) -> Result<ReadResponse, MetaError> {
         let tables = self.core.read().await?;
-        self.respond(&tables, read)
+        self.respond_safely(tables, read).await
     }
 
     async fn keyed_read(&self, read: &Read) -> Result<(KeysVersion, ReadResponse), MetaError> {
         let tables = self.core.read().await?;
         let keys = tables.cluster()?.map(KeysVersion::from);
-        Ok((keys.unwrap_or_default(), self.respond(&tables, read)?))
+        Ok((
+            keys.unwrap_or_default(),
+            self.respond_safely(tables, read).await?,
+        ))
     }
 }
 
@@ -210,6 +213,28 @@ impl Coordinator {
             (_, Reply::Refused(reason)) => Err(MetaError::Outdated { reason }),
             (_, other) => Err(unexpected(&other)),
         }
+    }
+
+    /// A repeated completion or revocation succeeds when it reads that its work is done. So these
+    /// responses wait for the tails, like that of the first request.
+    async fn respond_safely(
+        &self,
+        tables: Snapshot,
+        read: &Read,
+    ) -> Result<ReadResponse, MetaError> {
+        let response = self.respond(&tables, read)?;
+        let may_acknowledge = match response {
+            ReadResponse::Upload(None) => true,
+            // Each start reads them, and that alone must not end in a lapse.
+            ReadResponse::Identities(Some(_)) => self.core.tails.has_waiters(),
+            _ => false,
+        };
+        let index = tables.index();
+        drop(tables);
+        if may_acknowledge && self.core.has_begun_term() {
+            self.core.tails.pass(index).await?;
+        }
+        Ok(response)
     }
 
     fn respond(&self, tables: &Snapshot, read: &Read) -> Result<ReadResponse, MetaError> {

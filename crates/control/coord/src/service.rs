@@ -7,6 +7,7 @@ use api::admin::ClusterStatus;
 use api::background::essential;
 use api::repair::GcReport;
 use api::sync::{Mutex, watch};
+use api::tail::{TailReport, TailState};
 use api::{Clock, Entropy, MetaError};
 use consensus::Group;
 use datapath::Connect;
@@ -81,6 +82,7 @@ impl Coordinator {
                 fork_now: Notify::new(),
                 known_layout: Mutex::default(),
                 backups: Backups::default(),
+                tails: Default::default(),
                 full: AtomicBool::new(false),
                 has_lost_changes: AtomicBool::new(false),
                 changed_at: Mutex::default(),
@@ -137,6 +139,19 @@ impl Coordinator {
     /// Writes all changes to the backups on the data nodes now. Only the leader can.
     pub fn flush_backups(&self) -> BoxFuture<'_, Result<(), MetaError>> {
         Box::pin(node_backups::flush(&self.core))
+    }
+
+    /// Waits while this coordinator is the only voter, and could have a tail but has none.
+    pub fn until_tail_exists(&self) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            let is_lapsed = |report: &TailReport| report.state == TailState::Lapsed;
+            let mut reports = self.core.tails.report.subscribe();
+            // The core owns the sender.
+            reports
+                .wait_for(|report| !report.as_ref().is_some_and(is_lapsed))
+                .await
+                .ok();
+        })
     }
 
     /// Marks the disks of a server that stops as down. Only the leader can.

@@ -2,13 +2,15 @@
 //!
 //! Each node has a list of the newest backups (`domain::backup`). Their pieces are chunks, each on
 //! some of the nodes. So this needs no metadata, but most of the nodes. The newest backup is used,
-//! with the log that continues it. If a piece of it cannot be read, the older one is used.
+//! with the log and the tails that continue it. If a piece of it cannot be read, the older one is.
 
 mod log;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use api::chunk_store::NodeIdentity;
+use api::tail::{MarkerId, TailContents, TailRequest};
 use api::{AdminError, ChunkError, ChunkStore, NodeDirectory};
 use bootstrap::BackupKey;
 use bootstrap::backup_key::PieceId;
@@ -20,6 +22,7 @@ use futures_util::future::{BoxFuture, join_all};
 use meta::Tables;
 
 use crate::candidate::{Candidate, Workspace};
+use crate::tails::Tails;
 use crate::{RecoveryError, Result, about};
 
 /// A data node that may have backups.
@@ -50,6 +53,21 @@ impl DataNode<'_> {
         match list {
             Some(list) => decode_list(&list).map_err(about("its list of backups")),
             None => Ok(Vec::new()),
+        }
+    }
+
+    /// Returns its whole tail. `None` if that cannot be read, and then the disk proves nothing.
+    async fn tail(&self) -> Option<(NodeIdentity, TailContents)> {
+        match self {
+            Self::Running(store, _) => {
+                let mut contents = store.tail(TailRequest::Describe).await.ok()?;
+                for file in &contents.files {
+                    let read = store.tail(TailRequest::Read(*file)).await.ok()?;
+                    contents.records.extend(read.records);
+                }
+                Some((store.status().await.ok()?.identity?, contents))
+            }
+            Self::Directory(directory, _) => directory.identity().zip(directory.tail().ok()),
         }
     }
 
@@ -88,6 +106,8 @@ pub struct LoadedBackup {
     pub responses: usize,
     /// Whether the nodes list later changes, which could not be read.
     pub lacks_changes: bool,
+    /// The marker which proves that no acknowledged change is missing, or those that may be.
+    pub proof: Result<MarkerId, String>,
     /// The metadata.
     pub candidate: Candidate,
 }
@@ -102,6 +122,7 @@ pub struct Backups<'a> {
     found: Vec<(BackupRef, usize)>,
     /// The errors of the other nodes.
     problems: Vec<String>,
+    pub(crate) tails: Tails,
 }
 
 impl<'a> Backups<'a> {
@@ -109,6 +130,13 @@ impl<'a> Backups<'a> {
     pub async fn find(nodes: Vec<DataNode<'a>>) -> Result<Self> {
         let (mut known, mut found, mut problems) = (Vec::new(), Vec::new(), Vec::new());
         let mut unlisted = Vec::new();
+        // The tails come first: a running node cuts from them only what its list then has.
+        let mut tails = Tails::default();
+        let read = join_all(nodes.iter().map(DataNode::tail).collect::<Vec<_>>()).await;
+        for (stamp, contents) in read.into_iter().flatten() {
+            tails.add(stamp.cluster_id, stamp.incarnation, contents);
+        }
+
         let lists = join_all(nodes.iter().map(DataNode::list).collect::<Vec<_>>()).await;
         for (node, list) in nodes.into_iter().zip(lists) {
             match list {
@@ -136,6 +164,7 @@ impl<'a> Backups<'a> {
             unlisted,
             found,
             problems,
+            tails,
         })
     }
 
@@ -175,9 +204,18 @@ impl<'a> Backups<'a> {
         Ok(others)
     }
 
-    /// Forgets all backups but those that end at this log entry, with their log or without it.
+    /// Forgets all backups but those that end at this entry, with or without log and tail.
     pub fn choose(&mut self, entry: u64) -> Result<()> {
         let all: Vec<_> = self.list().map(describe).collect();
+        if let Some(generation) = self.tails.generation_ending_at(entry) {
+            self.found.retain(|(backup, _)| {
+                backup.info.generation == generation && backup.newest().index <= entry
+            });
+            if !self.found.is_empty() {
+                return Ok(());
+            }
+        }
+        self.tails = Tails::default();
         for (backup, _) in &mut self.found {
             if backup.info.index == entry {
                 backup.log.clear();
@@ -216,13 +254,21 @@ impl<'a> Backups<'a> {
                     .read_with_log(backup, keys, workspace, &mut skipped)
                     .await
                 {
-                    Ok((candidate, info)) => {
+                    Ok((candidate, mut info)) => {
+                        let mut tail = self.tails.entries(info.age(), keys);
+                        let (entries, written_ms) = tail.take_after(info.index);
+                        info.index += entries.len() as u64;
+                        info.written_ms = written_ms.unwrap_or(info.written_ms);
+                        let candidate = candidate.apply(entries).await?;
+
+                        // An older backup with its log can replace a damaged one without any loss.
+                        let left = tail.left_after(info.index);
+                        let lacks_changes = left.is_some()
+                            || self.list().any(|backup| backup.newest().age() > info.age());
+                        skipped.extend(left);
                         return Ok(LoadedBackup {
-                            // An older backup with its log can replace a damaged one without any
-                            // loss.
-                            lacks_changes: self
-                                .list()
-                                .any(|backup| backup.newest().age() > info.age()),
+                            proof: self.tails.prove(info.age(), lacks_changes),
+                            lacks_changes,
                             info,
                             nodes: *nodes,
                             skipped,

@@ -11,6 +11,8 @@ use consensus::snapshot::{Stream, Writer};
 use consensus::{Group, Merge, Snapshot};
 use domain::backup::LoggedEntry;
 
+use crate::tails::Entries;
+
 /// Shows progress, or slows the work down.
 #[async_trait]
 pub trait Progress: Send + Sync {
@@ -36,8 +38,13 @@ pub struct Candidate {
 
 impl Candidate {
     /// Copies the tables of a member that has lost its majority, and applies the rest of its log.
-    /// The lost leader may have acknowledged entries that this member never saw committed.
-    pub async fn of_survivor(group: &Group, workspace: &Workspace<'_>) -> io::Result<Self> {
+    /// The lost leader may have acknowledged entries that this member never saw committed. The
+    /// committed entries of the `tail` follow, and replace any that differ.
+    pub(crate) async fn of_survivor(
+        group: &Group,
+        tail: &mut Entries,
+        workspace: &Workspace<'_>,
+    ) -> io::Result<Self> {
         let _hold = group.hold_log();
         let mut stream = Stream::new(group.local_backup(0)?, workspace.disk.clone());
         let mut candidate = Self::begin(workspace).await?;
@@ -49,12 +56,13 @@ impl Candidate {
         let mut next = stream.header().index() + 1;
         loop {
             let entries = group.entries(next..=group.status().last_log).await?;
-            let count = entries.len() as u64;
-            candidate = candidate.apply(entries).await?;
-            if count == 0 {
-                return Ok(candidate);
+            let entries = entries.into_iter().take_while(|own| !tail.contradict(own));
+            let entries = Vec::from_iter(entries);
+            if entries.is_empty() {
+                return candidate.apply(tail.take_after(next - 1).0).await;
             }
-            next += count;
+            next += entries.len() as u64;
+            candidate = candidate.apply(entries).await?;
         }
     }
 

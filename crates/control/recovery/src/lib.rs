@@ -16,6 +16,7 @@ pub mod lost_keys;
 pub mod plan;
 mod source;
 mod survey;
+mod tails;
 
 pub use backups::{Backups, DataNode, LoadedBackup, describe};
 pub use candidate::{Candidate, Progress, Workspace};

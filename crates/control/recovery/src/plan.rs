@@ -85,6 +85,8 @@ pub async fn make(
         source: source.kind,
         time: source.written_ms.map(domain::timestamp::rfc3339),
         entry: tables.index(),
+        is_complete: matches!(source.proof, Some(Ok(_))),
+        may_lack: source.proof.clone().and_then(Result::err),
         objects: tables.count(Table::Objects)?,
         disks: survey.disks.keys().cloned().collect(),
         faulty_disks: faulty_disks(survey),
@@ -104,7 +106,9 @@ pub async fn make(
             "{unreadable_objects} objects lack chunks: mount all disks, and start all servers"
         ));
     }
-    obstacles.extend(of_disks(survey));
+    if !plan.is_complete || unreadable_objects > 0 {
+        obstacles.extend(of_disks(survey));
+    }
     if options.entry.is_none() && source.kind != RecoverySource::Restored {
         obstacles.extend(of_later_changes(planner, survey, source).await?);
     }
@@ -130,7 +134,10 @@ pub async fn make(
         || (source.kind == RecoverySource::Restored && !is_own_hold(tables)?);
     if let Some(replaced) = replaced {
         obstacles.extend(of_older_backup(source, &replaced).await?);
-    } else if unknown_chunks > 0 && (is_unchecked || is_far_behind(planner, survey, &nodes)) {
+    } else if unknown_chunks > 0
+        && !plan.is_complete
+        && (is_unchecked || is_far_behind(planner, survey, &nodes))
+    {
         obstacles.push(format!(
             "the store went on after this metadata, and {unknown_chunks} chunks of later objects \
             would be deleted: look for a newer data directory or backup"
@@ -344,8 +351,7 @@ fn of_absent_disks(
         .filter(|node| node.incarnation.is_some() && !survey.disks.contains_key(&node.addr));
     // A backup needs two disks, and a put can be set to need one.
     let quorum = planner.write_quorum.min(2);
-    let may_have_writes =
-        source.kind != RecoverySource::Restored && absent.clone().count() >= quorum;
+    let may_have_writes = matches!(source.proof, Some(Err(_))) && absent.clone().count() >= quorum;
     let mut servers: BTreeSet<_> = absent
         .filter_map(|node| names::server(&node.addr))
         .collect();

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use api::recovery::RecoverySource;
+use api::tail::MarkerId;
 use consensus::{Group, Snapshot};
 
 use crate::survey::Survey;
@@ -43,6 +44,9 @@ pub struct Source {
     pub written_ms: Option<u64>,
     /// Why later changes on the disks could not be read.
     pub dropped: Option<String>,
+    /// The marker which proves that no acknowledged change is missing, or those that may be.
+    /// `None` if the current metadata stays.
+    pub proof: Option<Result<MarkerId, String>>,
     candidate: Option<Candidate>,
 }
 
@@ -58,7 +62,9 @@ impl Source {
         let mut backups = survey.backups().await?;
         if let Some(entry) = entry {
             backups.choose(entry)?;
-            return Self::of_backup(backups.read(&survey.keys, workspace).await?);
+            let mut loaded = backups.read(&survey.keys, workspace).await?;
+            loaded.proof = Err(format!("all changes after entry {entry}"));
+            return Self::of_backup(loaded);
         }
         if let Some(tables) = working {
             return Ok(Self {
@@ -66,6 +72,7 @@ impl Source {
                 tables,
                 written_ms: None,
                 dropped: None,
+                proof: None,
                 candidate: None,
             });
         }
@@ -99,12 +106,24 @@ impl Source {
                 Err(error) => problem = Some(error.to_string()),
             }
         }
-        let mut candidate = Candidate::of_survivor(group, workspace).await?;
+        let mut tail = backups
+            .tails
+            .entries((generation, group.status().applied), &survey.keys);
+        // An old copy of a data directory has gone its own way, which no tail continues.
+        if is_outdated {
+            tail = Default::default();
+        }
+        let mut candidate = Candidate::of_survivor(group, &mut tail, workspace).await?;
+        let tables = candidate.tables()?;
+        let reached = (generation, tables.index());
+        let dropped = problem.filter(|_| is_outdated || newest > Some(reached));
+        let dropped = dropped.or(tail.left_after(tables.index()));
         Ok(Self {
             kind: RecoverySource::Survivor,
-            tables: candidate.tables()?,
+            proof: Some(backups.tails.prove(reached, dropped.is_some())),
+            tables,
             written_ms: None,
-            dropped: problem.filter(|_| is_outdated || newest > Some((generation, index))),
+            dropped,
             candidate: Some(candidate),
         })
     }
@@ -120,6 +139,7 @@ impl Source {
             tables: loaded.candidate.tables()?,
             written_ms: Some(loaded.info.written_ms),
             dropped: loaded.lacks_changes.then(|| loaded.skipped.join("; ")),
+            proof: Some(loaded.proof),
             candidate: Some(loaded.candidate),
         })
     }

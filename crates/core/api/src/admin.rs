@@ -158,6 +158,9 @@ pub struct ClusterStatus {
     /// has with the current version and secrets.
     #[serde(default)]
     pub rehearsal_age_seconds: Option<u64>,
+    /// The protection of the newest changes. `None` unless one server is the only voter.
+    #[serde(default)]
+    pub tails: Option<crate::tail::TailReport>,
     /// The 100 targets and mirrors of buckets that are furthest behind.
     #[serde(default)]
     pub readers: Vec<crate::history::CursorInfo>,

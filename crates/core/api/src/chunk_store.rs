@@ -16,6 +16,7 @@ use serde::{Deserialize, Serialize};
 
 use self::fetch::{Fetch, Fetched};
 use crate::pass::{PassKind, Progress};
+use crate::tail::{TailContents, TailRequest};
 
 /// The response of a node that has made a chunk durable, or that has the chunk already.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -464,6 +465,11 @@ pub trait ChunkStore: Send + Sync + 'static {
     async fn set_backups(&self, list: Bytes) -> Result<(), ChunkError>;
     /// Returns that list, unverified; `None` if there is none.
     async fn backups(&self) -> Result<Option<Bytes>, ChunkError>;
+    /// Reads or changes the node's [tail](crate::tail) of the log. Older nodes fail.
+    async fn tail(&self, _request: TailRequest) -> Result<TailContents, ChunkError> {
+        let reason = "it keeps no tail".into();
+        Err(ChunkError::Unreachable { reason })
+    }
 }
 
 /// Returns the id and the token of each chunk.

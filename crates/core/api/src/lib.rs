@@ -47,6 +47,7 @@ pub mod sign_on;
 pub mod space;
 pub mod summary;
 pub mod sync;
+pub mod tail;
 pub mod trace;
 pub mod traffic;
 pub mod usage;

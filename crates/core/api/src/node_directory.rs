@@ -24,4 +24,6 @@ pub trait NodeDirectory: Send + Sync {
     /// Returns the list of the backups of the metadata; `None` if there is none. See
     /// `domain::backup`.
     fn backups(&self) -> io::Result<Option<Vec<u8>>>;
+    /// Returns the marker and all records of its tail.
+    fn tail(&self) -> io::Result<crate::tail::TailContents>;
 }

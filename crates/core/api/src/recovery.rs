@@ -73,6 +73,10 @@ pub struct RecoveryPlan {
     pub time: Option<String>,
     /// Their last log entry.
     pub entry: u64,
+    /// Whether the disks prove that the metadata has each acknowledged change.
+    pub is_complete: bool,
+    /// Otherwise the changes that it may lack, for people.
+    pub may_lack: Option<String>,
     /// The log index at which the recovered store begins. 0 if nothing will be replaced.
     pub first_index: u64,
     /// Number of objects in them.

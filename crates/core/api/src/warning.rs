@@ -146,6 +146,8 @@ pub enum WarningCode {
     MasterKeyDiffers,
     /// Complete objects have too many files in one failure domain, and do not survive its loss.
     PoorSpread,
+    /// New changes are acknowledged before a second device or the second server has them.
+    TailLapsed,
     /// A kind that only a later version knows.
     #[serde(other)]
     Unknown,
@@ -153,7 +155,7 @@ pub enum WarningCode {
 
 impl WarningCode {
     /// All kinds that this version reports, with their names in JSON and metrics.
-    pub const ALL: [(Self, &str); 28] = [
+    pub const ALL: [(Self, &str); 29] = [
         (Self::CoordinatorDown, "coordinator-down"),
         (Self::CoordinatorFull, "coordinator-full"),
         (Self::CoordinatorDiffers, "coordinator-differs"),
@@ -182,5 +184,6 @@ impl WarningCode {
         (Self::StartWouldFail, "start-would-fail"),
         (Self::MasterKeyDiffers, "master-key-differs"),
         (Self::PoorSpread, "poor-spread"),
+        (Self::TailLapsed, "tail-lapsed"),
     ];
 }

@@ -177,7 +177,7 @@ function checkProgress({ state: step, read_bytes: read, all_bytes: all, failure 
 }
 
 /** Returns how old and how complete the knowledge behind the answer is. */
-export function evidence({ data }, known) {
+export function evidence({ data, tails }, known) {
   const { audit_age_seconds: compared, verified_percent: verified } = data;
   const isChecking = ['comparing', 'reading', 'repairing'].includes(data.check.state);
   const progress = control.problem ?? checkProgress(data.check);
@@ -188,6 +188,7 @@ export function evidence({ data }, known) {
   const rows = [
     known.coordinators && ['Metadata servers', voters.length > 1 ? `${voters.length}, ${leader} leads` : 'one',
       spare > 0 ? `any ${spare} may fail` : 'none may fail'],
+    tails && ['Newest changes', tails.disks.length ? `also on ${tails.disks.join(' and ')}` : 'only in the data directory'],
     ['File lists', compared === null ? 'not compared yet' : `compared ${span(compared)} ago`],
     ['Contents', verified ? `${verified} % read again` : 'not read again yet'],
     known.backups && ['Metadata backup', backup ? moment(backup) : 'none', backup ? '' : 'see kvfs meta backup'],

@@ -15,7 +15,7 @@ use domain::view::Health;
 use server::data_dir::DataDir;
 use server::{Exit, Handle, Peers};
 
-use super::{owner, serve};
+use super::{lost_drive, owner, serve};
 use crate::runtime;
 use crate::settings::start_check::Content;
 use crate::settings::{self, Read, Settings};
@@ -50,6 +50,9 @@ pub fn run(prepared: Read) -> Result<ExitCode> {
         warn_about_folders(&settings);
     }
     serve::log_quietly(&resolved);
+
+    lost_drive::retire_former(&settings);
+    lost_drive::recover(&settings);
 
     let stop = shutdown::on_signals()?;
     loop {

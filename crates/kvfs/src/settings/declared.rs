@@ -272,6 +272,9 @@ pub const SERVER: Role = Role {
         setting("GC_DELAY", "", "1h", GC_DELAY),
         setting("REPAIR_AFTER", "", "15m", REPAIR_AFTER),
         setting("NODE_BACKUPS", "", "5m", NODE_BACKUPS),
+        setting("LOG_TAILS", "", "true",
+            "Whether one or two servers copy each change of the metadata to a data disk before \
+            they acknowledge it. One server with a mirrored data directory can do without"),
     ], OBJECTS, S3, COORDINATOR, ELECTION],
 };
 

@@ -224,6 +224,12 @@ impl Given {
         candidates.dedup();
         candidates.insert(0, self.usual.clone());
 
+        let all = Vec::from_iter(candidates.iter().map(DataDir::real));
+        candidates.retain(|path| {
+            !all.iter()
+                .any(|other| DataDir::real(path).is_replaced_by(other))
+        });
+
         let most = candidates.iter().map(|path| Contents::of(path)).max();
         let most = most.filter(|contents| *contents != Contents::Nothing);
         candidates.retain(|path| Some(Contents::of(path)) == most);
@@ -242,6 +248,16 @@ impl Given {
 
     /// Returns the data directory of a new server, or of one that has lost it.
     fn new_data_dir(&self, disks: &[PathBuf]) -> PathBuf {
+        // Each drive of a store that began under the name `minio` has this directory.
+        let labelled = disks
+            .iter()
+            .filter(|disk| has_label(disk) || has_label(&disk.join(ON_DRIVE)));
+        if let Some(prepared) = labelled
+            .map(|disk| disk.join(ON_DISK))
+            .find(|path| path.exists())
+        {
+            return prepared;
+        }
         let Some(mounts) = &self.mounts else {
             return self.usual.clone();
         };
@@ -273,7 +289,10 @@ impl Given {
                     "the disk {} holds the keys and the metadata, in {path}",
                     disk.display()
                 ));
-            } else if !hanging.contains(disk) && Contents::of(&own) == Contents::Metadata {
+            } else if !hanging.contains(disk)
+                && Contents::of(&own) == Contents::Metadata
+                && !DataDir::real(&own).is_replaced_by(&DataDir::real(data_dir))
+            {
                 notices.push(format!(
                     "the metadata in {} is not used, because {DATA_DIR} is {path}",
                     own.display()

@@ -23,6 +23,7 @@ use api::routes::{
     HEADER_CRC, HEADER_CRC_AROUND, HEADER_INCARNATION, HEADER_PASS, HEADER_TOKEN, MEDIA_RECORD,
     QUERY_BACKGROUND, QUERY_BACKUP, QUERY_BOOT, QUERY_GENERATION, QUERY_INCARNATION,
 };
+use api::tail::{TailContents, TailRequest};
 use api::{ChunkError, ChunkStore, NodeStatus};
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -540,6 +541,11 @@ impl ChunkStore for HttpChunkStore {
         check_backup_list(&list)?;
         let request = HttpRequest::new(Method::POST, "/node/backups").body(list);
         self.send(request.timeout(SYNCS_WITHIN)).await.map(drop)
+    }
+
+    async fn tail(&self, request: TailRequest) -> Result<TailContents, ChunkError> {
+        let request = HttpRequest::new(Method::POST, "/node/tail").body(codec::encode(&request));
+        self.record(request.timeout(SYNCS_WITHIN)).await
     }
 
     async fn backups(&self) -> Result<Option<Bytes>, ChunkError> {

@@ -157,7 +157,8 @@ pub async fn flush_backups(state: &State) -> Result<bool> {
     }
 }
 
-async fn flush_once(state: &State) -> Result<()> {
+/// Asks the leader once to write the last changes to the disks.
+pub async fn flush_once(state: &State) -> Result<()> {
     let (leader, _) = &find_leader(state).await?;
     if is_older(state, leader) {
         return Ok(());

@@ -5,6 +5,7 @@
 //! | `kvfs.label` | the server and the slot |
 //! | `kvfs.fingerprint` | identifies the cluster secret, and whether it is stretched |
 //! | `kvfs.removed` | exists if an operator has removed the disk, so that a restore leaves it out |
+//! | `kvfs.secret` | a generated cluster secret, only if the data directory is on a disk too |
 //! | `kvfs/stamp` | the cluster; written by the node |
 //! | `kvfs/unsaved-N` | exists if the backup has failed for the change in log entry N |
 
@@ -12,7 +13,7 @@ use std::io;
 use std::path::Path;
 
 use api::chunk_store::NodeIdentity;
-
+use bootstrap::Secret;
 use domain::backup::{BackupInfo, decode_list};
 
 use crate::data_dir::DataDir;
@@ -22,6 +23,7 @@ pub const LABEL: &str = "kvfs.label";
 
 const UNSAVED: &str = "unsaved-";
 const FINGERPRINT: &str = "fingerprint";
+const SECRET: &str = "secret";
 const REMOVED: &str = "removed";
 
 /// The labels of a stamped disk.
@@ -30,6 +32,7 @@ pub struct DiskLabels {
     pub unsaved: Option<u64>,
     pub stamp: NodeIdentity,
     pub fingerprint: Option<String>,
+    pub secret: Option<Secret>,
     pub is_removed: bool,
     /// The newest backup of the metadata that it lists.
     pub backup: Option<BackupInfo>,
@@ -47,7 +50,9 @@ impl DiskLabels {
             .and_then(|bytes| decode_list(&bytes).ok())
             .unwrap_or_default();
         let fingerprint = files.read(&path.with_extension(FINGERPRINT)).ok();
+        let secret = files.read(&path.with_extension(SECRET)).ok();
         Ok(Some(Self {
+            secret: secret.and_then(|text| Secret::new(&text).ok()),
             unsaved: unsaved(files, path)?.into_iter().max(),
             stamp,
             fingerprint: fingerprint.map(|text| text.trim().into()),
@@ -95,6 +100,19 @@ pub fn write(files: &DataDir, label: &str, fingerprint: &str, is_removed: bool) 
         update(files, &removed, "")?;
     } else if files.disk.exists(&removed) {
         files.disk.remove(&removed)?;
+    }
+    Ok(())
+}
+
+/// Stores a copy of the secret beside the directory of a node, or removes it. Blocks.
+pub fn write_secret(files: &DataDir, secret: Option<&Secret>) -> io::Result<()> {
+    files.disk.len(&files.path.join(dn::stamp::NAME))?;
+    let path = files.path.with_extension(SECRET);
+    if let Some(secret) = secret {
+        update(files, &path, &secret.expose_text())?;
+        files.disk.make_private(&path);
+    } else if files.disk.exists(&path) {
+        files.disk.remove(&path)?;
     }
     Ok(())
 }

@@ -270,7 +270,7 @@ impl Layout {
             let disk = &found[&path];
             let is_bare = disk.is_on_system_disk
                 && disk.disk_labels.is_none()
-                && !settings.allows_shared_disk;
+                && (!settings.allows_shared_disk || expects_mounts || unmounted.contains(&path));
             let had_disk = former.is_some() || unmounted.contains(&path);
             let is_gone = disk.file_system.is_none();
             match (known, disk.fault) {

@@ -16,7 +16,7 @@ use bootstrap::seal::Sealer;
 use consensus::Identity;
 use domain::secret::Sealed;
 use membership::gossip::{Gossiper, Responses};
-use membership::secret::fingerprint;
+use membership::secret::{fingerprint, forms};
 use membership::{Profile, conflicts};
 
 use tokio::time::Instant;
@@ -77,7 +77,26 @@ pub async fn check(
         disk_labels.extend(of_disk.map(|of_disk| (disk.slot, of_disk)));
     }
     let profile = profile(platform, data_dir, &layout, &disk_labels)?;
-    let given = Given::read(data_dir, settings, &config.secrets, &*platform.entropy)?;
+    // A copy can be damaged, or from before a change of the secret.
+    let on_disks = disk_labels.values().find_map(|labels| {
+        let is_recorded = |form: &Secret| {
+            labels
+                .fingerprint
+                .as_ref()
+                .is_none_or(|known| *known == fingerprint(form))
+        };
+        labels
+            .secret
+            .as_ref()
+            .filter(|secret| forms(secret).iter().any(is_recorded))
+    });
+    let given = Given::read(
+        data_dir,
+        settings,
+        &config.secrets,
+        on_disks,
+        &*platform.entropy,
+    )?;
 
     // With a supplied secret, this may be the new machine for a first server, which has no --join.
     let wait = if given.origin == Origin::Settings {

@@ -194,9 +194,16 @@ impl Recovery {
         let planner = planner(state, &source).await?;
         let mut plan = plan::make(&planner, &survey, &source, replaced, options).await?;
         let may_apply = !options.dry_run && (options.force || plan.obstacles.is_empty());
+        let proof = source.proof.clone().and_then(Result::ok);
         if let Some(candidate) = source.into_candidate().filter(|_| may_apply) {
             self.say("writing the metadata");
             plan.first_index = self.stage(candidate, succession).await?;
+            if let Some(marker) = proof {
+                let path = self.scratch().join("meta").join(api::tail::PROVEN_MARKER);
+                state
+                    .data_dir
+                    .write(&path, &domain::codec::encode(&marker))?;
+            }
         }
         Ok(plan)
     }

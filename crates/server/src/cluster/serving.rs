@@ -26,6 +26,7 @@ use super::keys::Origin;
 use super::layout::Disk;
 use super::ports::{CAN_READ, Routers};
 use super::readiness::Readiness;
+use super::secret_copies::SecretCopies;
 use super::state::State;
 use super::store::Store;
 use super::{admin, buckets, master_keys, next_start, report, seed};
@@ -115,6 +116,8 @@ impl Serving {
         }
 
         self.until_disks_are_probed(objects, false).await;
+        let mut copies = SecretCopies::default();
+        copies.update(state, &objects.view()).await;
 
         if let Some(added) = &self.added {
             added.extension.fill(&store).await?;
@@ -125,6 +128,7 @@ impl Serving {
         gateway.serve();
         self.routers.websites.set(gateway.websites());
         self.until_disks_are_probed(objects, true).await;
+        self.protect_metadata(objects, copies).await;
         let readiness = Arc::new(Readiness::new(state.clone()));
         loops.spawn("readiness", readiness.clone().follow());
         loops.spawn("growth", super::growth::follow(state.clone()));
@@ -177,6 +181,19 @@ impl Serving {
         // A check that follows the first "ready" must count this server.
         report::refresh(state);
         Ok(())
+    }
+
+    /// Waits for a moment until the first change of a client would survive the data directory.
+    async fn protect_metadata(&self, objects: &Objects, mut copies: SecretCopies) {
+        let state = &self.state;
+        if let Some(own) = state.leader.own() {
+            tokio::time::timeout(2 * STEP_TIMEOUT, own.until_tail_exists())
+                .await
+                .ok();
+        }
+        copies.update(state, &objects.view()).await;
+        let follow = copies.follow(state.clone(), objects.clone());
+        state.process.loops.spawn("copies of the secret", follow);
     }
 
     /// Waits for a moment until the leader has seen one disk open, or `all`. Otherwise a ready

@@ -7,6 +7,7 @@ use api::admin::ClusterStatus;
 use api::repair::{DataState, Reason};
 use api::servers::LocalStatus;
 use api::space::SpaceReport;
+use api::tail::TailState;
 use api::verdict::{Verdict, VerdictCode};
 use api::warning::{Step, WarningCode};
 use coord::{Coordinator, Survey};
@@ -198,6 +199,12 @@ fn verdict(status: &ClusterStatus, losses: &Losses) -> Verdict {
         verdict.code = VerdictCode::Unprotected;
         verdict.headline = "one disk. Add a disk or a server".into();
     }
+    if verdict.code != VerdictCode::Unprotected
+        && let Some(tails) = &status.tails
+        && matches!(tails.state, TailState::Lapsed | TailState::Off)
+    {
+        verdict.headline += "; the newest changes are only in the data directory";
+    }
     if let Some(reason) = now
         .reasons
         .last()
@@ -270,6 +277,11 @@ fn rename(status: &mut ClusterStatus, roster: &Roster) {
         });
         words.collect::<Vec<_>>().join(" ")
     };
+    if let Some(tails) = &mut status.tails {
+        for text in tails.disks.iter_mut().chain(&mut tails.problem) {
+            *text = renamed(text);
+        }
+    }
     for pass in &mut status.data.passes {
         pass.subject = renamed(&pass.subject);
     }

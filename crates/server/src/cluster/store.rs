@@ -14,8 +14,8 @@ use http::Extensions;
 use objects::Objects;
 use s3::cluster::Cluster;
 
-use super::seed;
 use super::state::State;
+use super::{calls, seed};
 use crate::config::GatewayConfig;
 use crate::routing::in_memory::InMemory;
 use crate::routing::metrics_route;
@@ -102,6 +102,14 @@ impl Store {
         while let Some(reason) = self.objects.not_ready() {
             self.wait_for(reason);
             tokio::time::sleep(LOOK_EVERY).await;
+        }
+    }
+
+    /// Waits until the backup on the disks has all changes so far.
+    pub async fn until_backed_up(&self) {
+        while let Err(error) = calls::flush_once(&self.state).await {
+            self.wait_for(format!("backing up the metadata: {error:#}"));
+            tokio::time::sleep(10 * LOOK_EVERY).await;
         }
     }
 

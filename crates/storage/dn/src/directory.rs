@@ -5,22 +5,29 @@ use std::path::Path;
 use std::sync::Arc;
 
 use api::chunk_store::NodeIdentity;
+use api::tail::TailContents;
 use api::{Disk, NodeDirectory};
 use domain::ChunkId;
 
 use crate::error::{DiskError, OpenError};
 use crate::layout::{ChunkRead, Layout};
 use crate::stamp::StampFile;
+use crate::tail::Tail;
 
 /// Opens the directory of a node. The node may be running.
 pub fn open(disk: Arc<dyn Disk>, root: &Path) -> Result<Box<dyn NodeDirectory>, OpenError> {
     let (_, identity) = StampFile::open(&*disk, root)?;
-    let layout = Layout::new(disk, root.into(), 0, None);
-    Ok(Box::new(Files { layout, identity }))
+    let layout = Layout::new(disk.clone(), root.into(), 0, None);
+    Ok(Box::new(Files {
+        disk,
+        layout,
+        identity,
+    }))
 }
 
 /// A directory with one file for each chunk.
 struct Files {
+    disk: Arc<dyn Disk>,
     layout: Layout,
     identity: Option<NodeIdentity>,
 }
@@ -58,6 +65,15 @@ impl NodeDirectory for Files {
 
     fn backups(&self) -> io::Result<Option<Vec<u8>>> {
         self.layout.read_backups()
+    }
+
+    fn tail(&self) -> io::Result<TailContents> {
+        let tail = Tail::load(self.disk.clone(), self.layout.root())?;
+        let mut contents = tail.describe();
+        for file in &contents.files {
+            contents.records.extend(tail.records(*file)?);
+        }
+        Ok(contents)
     }
 }
 

@@ -35,6 +35,9 @@ const MAX_PAGE: usize = 10_000;
 /// The largest body of a request without a chunk. 4,096 ids as JSON fit.
 const MAX_REQUEST_BYTES: u64 = 512 << 10;
 
+/// The largest request about the tail. The longest entry of the log has 4 MiB.
+const MAX_TAIL_REQUEST_BYTES: usize = 5 << 20;
+
 /// An endpoint of the node.
 pub struct Endpoint {
     /// Request method.
@@ -46,7 +49,7 @@ pub struct Endpoint {
 
 /// All endpoints that need the cluster secret.
 #[rustfmt::skip]
-pub const ENDPOINTS: [Endpoint; 20] = [
+pub const ENDPOINTS: [Endpoint; 21] = [
     Endpoint { method: "PUT", path: "/chunk/{id}", serve: || put(put_chunk) },
     Endpoint { method: "GET", path: "/chunk/{id}", serve: || get(get_chunk) },
     Endpoint { method: "HEAD", path: "/chunk/{id}", serve: || head(head_chunk) },
@@ -67,6 +70,7 @@ pub const ENDPOINTS: [Endpoint; 20] = [
     Endpoint { method: "POST", path: "/node/restamp", serve: || post(restamp) },
     Endpoint { method: "POST", path: "/node/backups", serve: || post(set_backups) },
     Endpoint { method: "GET", path: "/node/backups", serve: || get(backups) },
+    Endpoint { method: "POST", path: "/node/tail", serve: || post(tail) },
 ];
 
 /// Returns the router of a node: [`ENDPOINTS`], which need `secret`, and `/healthz`.
@@ -475,6 +479,16 @@ async fn backups(NodeForCaller(node): NodeForCaller) -> Result<Response, Failure
     };
     let plain = [(header::CONTENT_TYPE, "application/octet-stream")];
     Ok((plain, list).into_response())
+}
+
+/// `POST /node/tail`: reads or changes the tail. The body is a record of a `TailRequest`.
+async fn tail(NodeForCaller(node): NodeForCaller, request: Request) -> Result<Response, Failure> {
+    // Only the leader sends these, one at a time. Puts that use up the budget must not stop them.
+    let body = axum::body::to_bytes(request.into_body(), MAX_TAIL_REQUEST_BYTES).await;
+    let body = body.map_err(|error| Failure::bad(format!("reading the body: {error}")))?;
+    let request = codec::decode(&body)
+        .map_err(|error| Failure::bad(format!("expected a request about the tail: {error}")))?;
+    Ok(Form::Record.reply(&node.tail(request).await?, || ()))
 }
 
 fn name(node: &Node) -> String {

@@ -25,6 +25,7 @@ use api::chunk_store::{
     ChunkPart, Held, Listed, Listing, MerkleSummary, NodeIdentity, Restamp, Stored,
     check_backup_list, tokens_of,
 };
+use api::tail::{TailContents, TailRequest};
 use api::{ChunkError, ChunkStore, Clock, Disk, Entropy, NodeStatus, disk};
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -703,6 +704,14 @@ impl ChunkStore for Node {
         let generation = self.generation;
         self.job(move |store| store.set_backups(generation, &list))
             .await
+    }
+
+    async fn tail(&self, request: TailRequest) -> Result<TailContents, ChunkError> {
+        self.check_directory()?;
+        let generation = self.generation;
+        let work = move |store: &FilesStore| store.tail(generation, request);
+        self.unless_hung(pin!(self.shared.job(Queue::Tail, work)))
+            .await?
     }
 
     async fn domain(&self) -> Result<Option<String>, ChunkError> {

@@ -18,6 +18,7 @@
 //! Each chunk needs about 100 bytes of memory, with its token. Small ones are in the index of the
 //! segments, and the others are listed here.
 
+mod backups;
 mod identity;
 mod inventory;
 mod tokens;
@@ -65,6 +66,8 @@ pub struct FilesStore {
     /// See [`Options::small_files`].
     small_files: usize,
     formatting: Mutex<()>,
+    /// `None` until it is needed.
+    tail: Mutex<Option<crate::tail::Tail>>,
     state: Mutex<StoreState>,
     _lock: Box<dyn Send + Sync>,
 }
@@ -156,6 +159,7 @@ impl FilesStore {
             room: FreeSpace::new(options.reserve_bytes),
             small_files: options.small_files,
             formatting: Mutex::new(()),
+            tail: Mutex::default(),
             state: Mutex::default(),
             _lock: lock,
         };
@@ -238,25 +242,6 @@ impl FilesStore {
     pub fn chunks(&self) -> usize {
         let in_segments = self.layout.segments().count().unwrap_or(0);
         self.state.lock().files.len() + in_segments
-    }
-
-    /// Replaces the list of backups, if the caller's generation of the metadata is not outdated.
-    pub fn set_backups(&self, generation: Option<u64>, list: &[u8]) -> Result<(), ChunkError> {
-        // A new generation is stored under this lock, too. So no older list can follow.
-        let _one_at_a_time = self.formatting.lock();
-        self.obey(generation)?;
-        self.poison.check()?;
-        self.layout
-            .write_backups(list)
-            .map_err(|trouble| self.poison_if_sync_failed(trouble))
-    }
-
-    /// Returns the list of backups.
-    pub fn backups(&self) -> Result<Option<Vec<u8>>, ChunkError> {
-        self.identity()?;
-        self.layout
-            .read_backups()
-            .map_err(|error| self.failed(error))
     }
 
     /// Stores `bytes` durably under `id`. The caller has compared them with their CRC-32C.

@@ -15,7 +15,7 @@ pub(crate) mod placement_sim;
 mod plan;
 mod pre_stop;
 pub(crate) mod ready;
-mod recover;
+pub(crate) mod recover;
 mod redundancy;
 mod remove;
 pub(crate) mod repair;

@@ -154,11 +154,14 @@ impl FirstStart {
         }
         store.set_mark(GUARDED, "").await?;
         store.set_mark(COMPLETE, &written.to_string()).await?;
+        // After the next line, the user may remove the only other copy.
+        store.until_backed_up().await;
         self.watch(written);
         tracing::info!(
             versions = contents.versions,
             directories = [&[SYSTEM.into()], &buckets[..]].concat().join(" "),
             "MinIO's volume is copied, with new version ids; when you no longer need to roll back, \
+             save the output of `kvfs cluster secret` on another machine, and then \
              remove only these directories in {root}"
         );
         Ok(())
@@ -335,8 +338,9 @@ impl FirstStart {
 pub(crate) async fn check_none_is_open(store: &Store) -> Result<()> {
     ensure!(
         store.mark(BEGUN).await?.is_none() || store.mark(COMPLETE).await?.is_some(),
-        "the copy of MinIO's volume is not complete, and its {SYSTEM} is gone; put that back, or \
-         {START_AGAIN}"
+        "the copy of MinIO's volume is not complete, and its {SYSTEM} is gone; put that back. \
+         Keep each .kvfs, which may have the only copy: `kvfs server` with the same drives serves \
+         what it has"
     );
     Ok(())
 }

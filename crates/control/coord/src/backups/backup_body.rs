@@ -390,7 +390,7 @@ impl<'a> Upload<'a> {
     }
 }
 
-pub(super) fn failed(error: impl ToString) -> MetaError {
+pub(crate) fn failed(error: impl ToString) -> MetaError {
     MetaError::Failed {
         reason: error.to_string(),
     }

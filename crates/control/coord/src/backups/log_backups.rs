@@ -135,7 +135,7 @@ pub(crate) async fn find(
 }
 
 /// Returns at least one applied entry, from `first` on.
-async fn entries(core: &Core, first: u64) -> Result<Vec<LoggedEntry>, MetaError> {
+pub(crate) async fn entries(core: &Core, first: u64) -> Result<Vec<LoggedEntry>, MetaError> {
     let entries = core.group.applied_entries(first).await.map_err(failed)?;
     if entries.is_empty() {
         return Err(failed(format!("entry {first} is not applied")));

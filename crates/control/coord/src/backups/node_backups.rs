@@ -33,8 +33,9 @@
 //! **Damage:** a restore cannot get past a lost piece. So when all copies of one are gone, new
 //! backups replace both listed ones.
 //!
-//! **Limits:** changes since the last piece of the log are lost. If fewer than half of the copies
-//! can be written, there is no new backup, and garbage accumulates until a node is full.
+//! **Limits:** only `crate::tails` keeps the changes since the last piece of the log. If fewer than
+//! half of the copies can be written, there is no new backup, and garbage accumulates until a node
+//! is full.
 //!
 //! **After a restore**, the nodes may list backups with later changes than the restored one. They
 //! stay in the lists while deletes are on hold, so that the operator can still choose them.
@@ -195,7 +196,14 @@ fn interval(core: &Core, tables: &dyn Tables, last: &BackupInfo) -> Result<Durat
 
 /// Returns whether a listed backup or its log has fewer copies than a new one would get.
 fn is_outgrown(tables: &dyn Tables) -> Result<bool, MetaError> {
-    let possible = copies(&query::nodes(tables)?).map_or(0, usize::from);
+    lacks_copies(tables, usize::MAX)
+}
+
+/// Does the same as [`is_outgrown`], if this many copies are `enough`.
+pub(crate) fn lacks_copies(tables: &dyn Tables, enough: usize) -> Result<bool, MetaError> {
+    let possible = copies(&query::nodes(tables)?)
+        .map_or(0, usize::from)
+        .min(enough);
     let listed = backups::list(tables)?;
     let oldest = listed.last().map_or(u64::MAX, |backup| backup.info.index);
     // Nodes can be lost and replaced between two full backups, so the newest log counts too.

@@ -28,7 +28,7 @@ use recovery::{Backups, DataNode, Progress, RecoveryError, Workspace};
 
 use super::backup_body::PROGRAM;
 use super::dependencies::Dependencies;
-use crate::core::{Core, Rehearsal};
+use crate::core::{Core, Rehearsal, tail_gate};
 
 /// Interval between rehearsals if nothing changes.
 const EVERY: Duration = Duration::from_secs(24 * 3600);
@@ -201,6 +201,7 @@ async fn rehearse(core: &Core) -> Result<(), String> {
         .map(|state| state.age());
     let sealer = core.settings.sealer.without_old_keys();
     let locked_anyway = locked_secrets(&tables, &core.settings.sealer).map_err(text)?;
+    let in_tails = Some(core.tails.safe.get()).filter(|index| *index != tail_gate::OPEN);
     let begun_at = tables.index();
     let bytes = match backups::newest_confirmed(&tables).map_err(text)? {
         Some(full) => {
@@ -229,7 +230,8 @@ async fn rehearse(core: &Core) -> Result<(), String> {
         core.backups.rehearsal.lock().left_out = backups.left_out(&restored)?;
 
         let mut problems = loaded.skipped;
-        if Some(loaded.info.age()) < promised {
+        let lacks_tail = loaded.proof.is_ok() && Some(loaded.info.index) < in_tails;
+        if Some(loaded.info.age()) < promised || lacks_tail {
             problems.push("the newest changes are missing".into());
         }
         let locked = locked_secrets(&restored, &sealer)?;

@@ -40,6 +40,7 @@ pub(crate) fn all(
     if let Some(problem) = of_backups(core, tables)? {
         warnings.push(Warning::new(Code::BackupFails, "", problem));
     }
+    warnings.extend(of_tails(core));
     warnings.extend(of_restores(core, tables, cluster)?);
     warnings.extend(super::history_space::warnings(core, tables)?);
 
@@ -189,6 +190,17 @@ fn of_backups(core: &Core, tables: &dyn Tables) -> Result<Option<String>, MetaEr
         let hours = age.as_secs() / 3600;
         format!("the metadata was not backed up for {hours} hours")
     }))
+}
+
+fn of_tails(core: &Core) -> Option<Warning> {
+    let report = core.tails.report.get()?;
+    let place = if report.disks.is_empty() {
+        "in the data directory"
+    } else {
+        "on one server"
+    };
+    let text = format!("the newest changes are only {place}: {}", report.problem?);
+    Some(Warning::new(Code::TailLapsed, "", text))
 }
 
 /// Warns of all that a restore would lack, or has left out.

@@ -18,8 +18,8 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use super::{Node, Shared};
 use crate::store::FilesStore;
 
-/// Maximum number of jobs at the same time, apart from a probe. Each has a thread, also while the
-/// disk hangs.
+/// Maximum number of jobs at the same time, apart from a probe and the tail. Each has a thread,
+/// also while the disk hangs.
 const MAX_JOBS: usize = 16;
 
 /// Maximum number of these jobs for background requests.
@@ -47,6 +47,8 @@ pub(super) enum Queue {
     Background,
     /// A busy node must not look silent.
     Probes,
+    /// All changes of the store may wait for this job.
+    Tail,
 }
 
 /// The disk jobs that have not ended.
@@ -55,6 +57,7 @@ pub(super) struct Jobs {
     slots: Arc<Semaphore>,
     background_slots: Arc<Semaphore>,
     probe_slot: Arc<Semaphore>,
+    tail_slot: Arc<Semaphore>,
     state: Mutex<JobsState>,
 }
 
@@ -83,6 +86,7 @@ impl Jobs {
             slots: Arc::new(Semaphore::new(MAX_JOBS)),
             background_slots: Arc::new(Semaphore::new(BACKGROUND_JOBS as usize)),
             probe_slot: Arc::new(Semaphore::new(1)),
+            tail_slot: Arc::new(Semaphore::new(1)),
             state: Mutex::default(),
         })
     }
@@ -140,6 +144,7 @@ impl Jobs {
         let (background, slots) = match queue {
             Queue::Clients => (None, &self.slots),
             Queue::Probes => (None, &self.probe_slot),
+            Queue::Tail => (None, &self.tail_slot),
             Queue::Background => {
                 let is_used = self.state.lock().of_clients > 0;
                 let share = if is_used { BACKGROUND_JOBS } else { 1 };

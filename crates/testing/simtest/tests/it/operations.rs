@@ -15,6 +15,7 @@ mod redundancy;
 mod repairs;
 mod rewrites;
 mod status;
+mod tails;
 mod votes;
 
 use std::ops::Range;
@@ -47,6 +48,14 @@ async fn store_chunks_as_files(site: &Site) {
         site.restart(nth).await;
         until_verdict(site, 0, VerdictCode::Safe).await;
     }
+}
+
+async fn switch_tails_off(site: &Site) {
+    site.cluster.configure(Server(0), |config| {
+        config.coordinator.as_mut().unwrap().loops.tails = Some(false);
+    });
+    site.restart(0).await;
+    site.clients[0].until_serving().await.unwrap();
 }
 
 async fn put(site: &Site, server: usize, numbers: Range<u64>) {

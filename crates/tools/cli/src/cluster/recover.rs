@@ -2,6 +2,7 @@
 //! deletes.
 
 use std::io::{self, Write};
+use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
@@ -9,7 +10,8 @@ use api::AdminError;
 use api::admin::NodeInfo;
 use api::endpoints::requests::{Force, NodeLoss, Nothing, WhichNode};
 use api::endpoints::{
-    AUDIT_HOLD, CHANGE_NAMED_KEYS, HOLD, LOSE_NODE, RECOVER, RELEASE_HOLD, REPLACE_NODE, STATUS,
+    AUDIT_HOLD, CHANGE_NAMED_KEYS, HOLD, LOCAL_STATUS, LOSE_NODE, RECOVER, RELEASE_HOLD,
+    REPLACE_NODE, STATUS,
 };
 use api::kms::KeyChange;
 use api::meta_admin::AuditState;
@@ -25,7 +27,7 @@ use serde_json::json;
 use crate::output::human;
 use crate::output::progress::Progress;
 use crate::output::terminal::OneLine;
-use crate::session::Session;
+use crate::session::{ClientOptions, Session};
 
 /// Interval between requests for the progress.
 const LOOK_EVERY: Duration = Duration::from_millis(250);
@@ -76,6 +78,7 @@ impl Recover {
                 entry,
                 lost,
             },
+            Progress::of_text(),
         )
         .await?;
         let is_refused = !plan.obstacles.is_empty() && !force;
@@ -84,7 +87,7 @@ impl Recover {
             if plan.first_index > 0 {
                 call(session, RecoveryRequest::Apply(job.clone())).await?;
             }
-            let completed = complete(session, &plan, force).await;
+            let completed = complete(session, &plan, force, Progress::of_text()).await;
             completed.context(
                 "the metadata is restored, and deletes are still on hold; run this command again",
             )?;
@@ -102,11 +105,33 @@ impl Recover {
     }
 }
 
+/// Recovers the store of a server that is starting, if the disks prove that nothing is lost.
+pub async fn recover_if_complete(client_file: PathBuf) -> Result<()> {
+    let store = ClientOptions {
+        client: Some(client_file),
+        ..ClientOptions::default()
+    };
+    let session = &Session {
+        store: &store,
+        output: store.output(),
+        out: &mut io::sink(),
+    };
+    retry(async || Ok(session.admin()?.fetch(&LOCAL_STATUS).await?)).await?;
+    let (job, plan) = plan(session, RecoveryOptions::default(), Progress::quiet()).await?;
+    if let Some(changes) = &plan.may_lack {
+        bail!("it may lack {changes}");
+    }
+    ensure!(plan.obstacles.is_empty(), "{}", plan.obstacles.join("; "));
+    ensure!(plan.is_complete, "another recovery has begun");
+    call(session, RecoveryRequest::Apply(job)).await?;
+    complete(session, &plan, false, Progress::quiet()).await
+}
+
 async fn plan(
     session: &Session<'_>,
     options: RecoveryOptions,
+    progress: Progress,
 ) -> Result<(RecoveryJob, RecoveryPlan)> {
-    let progress = Progress::of_text();
     progress.announce("asking the servers");
     let state = call(session, RecoveryRequest::Plan(options)).await;
     if let Err(error) = &state
@@ -142,8 +167,12 @@ pub(super) async fn call(session: &Session<'_>, request: RecoveryRequest) -> Res
 }
 
 /// Brings the disks into the restored cluster, and releases the hold.
-async fn complete(session: &Session<'_>, plan: &RecoveryPlan, force: bool) -> Result<()> {
-    let progress = Progress::of_text();
+async fn complete(
+    session: &Session<'_>,
+    plan: &RecoveryPlan,
+    force: bool,
+    progress: Progress,
+) -> Result<()> {
     progress.announce("waiting for the servers to start again");
     let accept = async || {
         let accepted = accept_disks(session, plan).await;
@@ -298,6 +327,11 @@ fn show(out: &mut dyn Write, plan: &RecoveryPlan, server: &str, is_done: bool) -
         ),
     };
     writeln!(out, "metadata  {source} (entry {})", plan.entry)?;
+    match &plan.may_lack {
+        Some(changes) => writeln!(out, "may lack  {}", OneLine(changes))?,
+        None if plan.is_complete => writeln!(out, "complete  it has every acknowledged change")?,
+        None => {}
+    }
     writeln!(
         out,
         "found     {} objects on {} disks",
@@ -325,7 +359,7 @@ fn show(out: &mut dyn Write, plan: &RecoveryPlan, server: &str, is_done: bool) -
         &format!("lost      {} keys:", plan.lost_keys.len()),
         &plan.lost_keys,
     )?;
-    if plan.unknown_chunks > 0 {
+    if plan.unknown_chunks > 0 && !plan.is_complete {
         writeln!(
             out,
             "lost      {} chunks of no object: later writes, interrupted uploads or old backups",
@@ -336,7 +370,7 @@ fn show(out: &mut dyn Write, plan: &RecoveryPlan, server: &str, is_done: bool) -
         writeln!(out, "obstacle  {}", OneLine(obstacle))?;
     }
     if is_done {
-        if plan.source == RecoverySource::Backup {
+        if !plan.is_complete && plan.source != RecoverySource::Restored {
             writeln!(
                 out,
                 "note      if you revoked a key or a permission since then, repeat that"

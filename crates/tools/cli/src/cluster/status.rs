@@ -9,6 +9,8 @@ use api::admin::{ClusterStatus, NodeInfo};
 use api::endpoints::STATUS;
 use api::pass::{Pass, PassKind};
 use api::repair::{DataReport, DataState};
+use api::servers::{ServerRole, ServerState};
+use api::tail::TailState;
 use api::verdict::{Verdict, VerdictCode};
 use api::warning::WarningCode;
 use clap::Args;
@@ -124,17 +126,40 @@ pub(crate) fn data(out: &mut dyn Write, report: &DataReport) -> io::Result<()> {
     details(out, report)
 }
 
-/// Writes the first lines, at most five.
+/// Writes the first lines: at most five, or six for two servers.
 fn summary(out: &mut dyn Write, status: &ClusterStatus, verdict: &Verdict) -> io::Result<()> {
     servers::headline(out, verdict)?;
+    if let Some(tails) = &status.tails {
+        sole_voter(out, status, tails.state)?;
+    }
     disks(out, &status.nodes)?;
-    if !status.servers.is_empty() {
+    // The line about the metadata has said all about a single server.
+    if status.servers.len() > usize::from(status.tails.is_some()) {
         servers::summary(out, &status.servers, &status.losses)?;
     }
     if let Some(space) = &status.space {
         crate::output::usable(out, "space", space)?;
     }
     servers::next(out, verdict)
+}
+
+/// Writes what stops a store with one voter, and what a recovery would lose.
+fn sole_voter(out: &mut dyn Write, status: &ClusterStatus, tails: TailState) -> io::Result<()> {
+    let leads = |server: &&ServerState| server.role == ServerRole::Leader;
+    let needed = match status.servers.iter().find(leads) {
+        Some(voter) if tails == TailState::OtherServer => format!("the server {}", voter.name),
+        Some(voter) if status.servers.len() > 1 => format!("the data directory of {}", voter.name),
+        _ => "its data directory".into(),
+    };
+    let loss = match tails {
+        TailState::OtherServer | TailState::OtherDevice => {
+            "with the cluster secret, a recovery loses no change"
+        }
+        TailState::OneDevice => "all disks are on the same device",
+        _ if status.backup_age_seconds.is_none() => "there is no backup to recover from",
+        TailState::Off | TailState::Lapsed => "a recovery loses the changes since the last backup",
+    };
+    writeln!(out, "metadata  the store stops without {needed}; {loss}")
 }
 
 fn disks(out: &mut dyn Write, nodes: &[NodeInfo]) -> io::Result<()> {
@@ -359,10 +384,14 @@ fn metadata(out: &mut dyn Write, status: &ClusterStatus) -> io::Result<()> {
         "server"
     };
     match status.data.coordinators_may_fail {
-        Some(0) if status.servers.len() == 1 => writeln!(
-            out,
-            "metadata  the store stops without its data directory; {backup}"
-        )?,
+        _ if let Some(tails) = &status.tails => match tails.disks.join(" and ").as_str() {
+            "" => writeln!(out, "backup    {backup}")?,
+            disks => writeln!(
+                out,
+                "backup    {backup}; later changes are on {}",
+                OneLine(disks)
+            )?,
+        },
         None => writeln!(out, "metadata  {backup}")?,
         Some(0) => writeln!(out, "metadata  no {voter} that votes may fail; {backup}")?,
         Some(1) => writeln!(out, "metadata  1 {voter} may fail; {backup}")?,

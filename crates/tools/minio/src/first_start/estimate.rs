@@ -101,8 +101,8 @@ impl Target {
         }
         if self.disks.len() > 1 {
             warnings.push(format!(
-                "the metadata is only in {}. If that drive fails, a recovery from the other disks \
-                 loses the changes since the last backup",
+                "the metadata is in {}. If that drive fails, the store stops until it is recovered \
+                 from the other drives",
                 self.data_dir.display()
             ));
         }

@@ -9,6 +9,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, ensure};
 use rustix::fs::{Access, access};
+use server::data_dir::DataDir;
 
 use crate::folders::has_plain_store;
 use crate::volume::Volume;
@@ -72,7 +73,10 @@ impl Disks {
         let is_begun = |disk: &PathBuf| {
             has_plain_store(&disk.join(ON_DISK)) || disk.join(ON_DISK).join("meta").exists()
         };
-        let begun = named.iter().find(|disk| is_begun(disk));
+        let begun = with_metadata(&named).next();
+        let begun = begun.or(named
+            .iter()
+            .find(|disk| is_begun(disk) && !is_replaced(disk, &named)));
         let has_drives = named.iter().any(|disk| disk.join(ON_DRIVE).exists());
         let has_minio = named.len() > 1 && named.iter().any(|disk| Volume::is_in(disk));
         if !is_plain && (has_drives || has_minio) {
@@ -117,6 +121,11 @@ impl Disks {
         Self {
             named: named.into(),
             data_dir: begun
+                // An empty drive may be a new one that is not accepted yet.
+                .or(drives
+                    .iter()
+                    .copied()
+                    .find(|drive| has_plain_store(&drive.join(ON_DRIVE))))
                 .or(drives.first().copied())
                 .map(|drive| drive.join(ON_DISK)),
             is_new: begun.is_none() && !disks.iter().any(|disk| has_plain_store(disk)),
@@ -124,13 +133,11 @@ impl Disks {
         }
     }
 
-    /// Fails if several drives have metadata, as when a lost one returns after a recovery.
+    /// Fails if a lost drive returns after a recovery, and may have changes that this lacks.
     pub fn check_one_data_dir(&self) -> Result<()> {
-        let of_drives = self.disks.iter().filter(|disk| disk.ends_with(ON_DRIVE));
-        let found: Vec<_> = of_drives
-            .filter_map(|disk| disk.parent())
-            .filter(|directory| directory.join("meta").exists())
-            .map(Path::to_string_lossy)
+        let found: Vec<_> = with_metadata(&self.named)
+            .filter(|drive| self.disks.contains(&drive.join(ON_DRIVE)))
+            .map(|drive| drive.join(ON_DISK).display().to_string())
             .collect();
         ensure!(
             found.len() < 2,
@@ -180,21 +187,47 @@ impl Disks {
                 )
             })?;
         }
-        // With several drives of MinIO, this outlasts the one with the metadata.
-        let of_drives = self.disks.iter().filter(|disk| disk.ends_with(ON_DRIVE));
-        let directories = of_drives
-            .filter_map(|disk| disk.parent())
-            .chain(self.data_dir.as_deref());
-        for directory in directories.filter(|_| self.is_new) {
+        // Each drive gets the file, so that it outlasts the one with the metadata.
+        let has_new_defaults = self.has_new_defaults();
+        for drive in self.named.iter().filter(|_| has_new_defaults) {
+            let directory = &drive.join(ON_DISK);
+            let is_used = self
+                .disks
+                .iter()
+                .any(|disk| disk.starts_with(drive) && (self.is_new || has_plain_store(disk)));
+            if !is_used || directory.join(DEFAULTS).exists() {
+                continue;
+            }
             let record = || {
                 fs::create_dir_all(directory)?;
                 fs::File::create(directory.join(DEFAULTS))?.sync_all()?;
                 fs::File::open(directory)?.sync_all()
             };
-            record().with_context(|| format!("writing to {}", directory.display()))?;
+            // A full or read-only drive must not stop a store that exists.
+            if let Err(error) = record()
+                && self.is_new
+            {
+                return Err(error).with_context(|| format!("writing to {}", directory.display()));
+            }
         }
         Ok(())
     }
+}
+
+/// Returns the drives whose metadata may be the newest.
+fn with_metadata(drives: &[PathBuf]) -> impl Iterator<Item = &PathBuf> {
+    let has_metadata = |drive: &&PathBuf| drive.join(ON_DISK).join("meta").exists();
+    drives
+        .iter()
+        .filter(has_metadata)
+        .filter(|drive| !is_replaced(drive, drives))
+}
+
+fn is_replaced(drive: &Path, drives: &[PathBuf]) -> bool {
+    let data_dir = |drive: &Path| DataDir::real(drive.join(ON_DISK));
+    drives
+        .iter()
+        .any(|other| data_dir(drive).is_replaced_by(&data_dir(other)))
 }
 
 fn owner(path: &Path) -> Option<String> {

@@ -1,0 +1,139 @@
+//! Appends the log to the tail of one disk. Entries that arrive during a sync share the next one.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::SeqCst};
+
+use api::MetaError;
+use api::sync::Mutex;
+use api::tail::{TailEnd, TailRecord, TailRequest};
+use bootstrap::BackupKey;
+use bootstrap::backup_key::PieceId;
+use domain::backup::LogContent;
+use domain::codec;
+use tokio::task::AbortHandle;
+
+use super::disks::{Failure, Target};
+use crate::backups::backup_body::failed;
+use crate::backups::dependencies::Dependencies;
+use crate::backups::log_backups;
+use crate::core::Core;
+use crate::core::tail_gate::raise;
+
+/// A task that writes until this is dropped, or until its first error.
+pub(super) struct Writer {
+    shared: Arc<Shared>,
+    task: AbortHandle,
+}
+
+#[derive(Default)]
+struct Shared {
+    /// The last entry in the tail. 0 until the writer has caught up.
+    synced: AtomicU64,
+    is_counted: AtomicBool,
+    failure: Mutex<Option<Failure>>,
+}
+
+impl Writer {
+    /// Starts after entry `saved`, with which the backup on the disks ends.
+    pub fn start(core: Arc<Core>, target: Target, saved: Arc<AtomicU64>) -> Self {
+        let shared = Arc::new(Shared::default());
+        let own = shared.clone();
+        let task = tokio::spawn(async move {
+            let failure = own.follow(&core, &target, &saved).await.err();
+            *own.failure.lock() = failure;
+            core.tails.writer_changed.notify_one();
+        });
+        let task = task.abort_handle();
+        Self { shared, task }
+    }
+
+    pub fn has_caught_up(&self) -> bool {
+        self.shared.synced.load(SeqCst) > 0
+    }
+
+    pub fn failure(&self) -> Option<Failure> {
+        self.shared.failure.lock().clone()
+    }
+
+    /// Lets its syncs release responses from now on.
+    pub fn count(&self, core: &Core) {
+        self.shared.is_counted.store(true, SeqCst);
+        self.shared.release(core);
+    }
+}
+
+impl Drop for Writer {
+    fn drop(&mut self) {
+        self.shared.is_counted.store(false, SeqCst);
+        self.task.abort();
+    }
+}
+
+impl Shared {
+    async fn follow(&self, core: &Core, target: &Target, saved: &AtomicU64) -> Result<(), Failure> {
+        let mut wanted = core.tails.wanted.subscribe();
+        let mut sealer = Sealer::default();
+        let mut goal = core.group.status().applied;
+        let mut last = 0;
+        loop {
+            // An idle store writes no tail, and its routine entries reach the backup meanwhile.
+            last = last.max(saved.load(SeqCst).min(goal - 1));
+            while last < goal {
+                let record = sealer.record(core, last + 1).await?;
+                last = record.end.index;
+                target.send(TailRequest::Append(record)).await?;
+                core.tails.records.fetch_add(1, SeqCst);
+            }
+            if self.synced.swap(last, SeqCst) == 0 {
+                core.tails.writer_changed.notify_one();
+            }
+            self.release(core);
+
+            match wanted.wait_for(|wanted| *wanted > last).await {
+                Ok(index) => goal = index,
+                Err(_) => return Ok(()),
+            }
+        }
+    }
+
+    fn release(&self, core: &Core) {
+        // Under the lock of the gate, so that a dropped writer cannot move it after the next read.
+        core.tails.safe.send_if_modified(|safe| {
+            self.is_counted.load(SeqCst) && raise(safe, self.synced.load(SeqCst))
+        });
+    }
+}
+
+/// The key of the backups, as of a revision of the keys.
+#[derive(Default)]
+struct Sealer {
+    revision: Option<u64>,
+    key: Option<BackupKey>,
+}
+
+impl Sealer {
+    /// Returns a record with applied entries from `first` on.
+    async fn record(&mut self, core: &Core, first: u64) -> Result<TailRecord, MetaError> {
+        let entries = log_backups::entries(core, first).await?;
+        // After the entries, so that none that follows a confirmation is written in clear.
+        let tables = core.group.stale_read().map_err(failed)?;
+        let cluster = tables.cluster()?.ok_or(MetaError::NotFound)?;
+        if self.revision.replace(cluster.keys_revision) != self.revision {
+            self.key = Dependencies::read(core, &tables)?.key;
+        }
+
+        let end = TailEnd::of(cluster.generation, &entries[entries.len() - 1]);
+        let earlier = Vec::new();
+        let mut content = codec::encode(&LogContent { earlier, entries });
+        if let Some(key) = &self.key {
+            let place = PieceId::of_log(cluster.cluster_id, end.generation, end.index);
+            content = key.seal(&*core.entropy, place, &content);
+        }
+        Ok(TailRecord {
+            end,
+            written_ms: core.clock.wall_ms(),
+            is_encrypted: self.key.is_some(),
+            content: content.into(),
+        })
+    }
+}

@@ -1,0 +1,148 @@
+//! Tails: the newest entries of the log on data disks, in a store with one voter.
+//!
+//! ```text
+//! log index   100           900         1400     1437
+//! backup      full ---------- pieces ----->|              on the disks after ten seconds
+//! tail                             |-------------->|      on two disks before the response
+//! ```
+//!
+//! `coord::tails` writes them, `dn::tail` stores them, and `recovery::tails` reads them. Records
+//! and markers are stored, so ADR 121 applies to them.
+
+use bytes::Bytes;
+use domain::backup::LoggedEntry;
+use domain::{Crc32c, Incarnation};
+use serde::{Deserialize, Serialize};
+
+/// Maximum size of the tail on one disk: about 300,000 small puts.
+pub const MAX_TAIL_BYTES: u64 = 128 << 20;
+
+/// The file beside the log with the [`MarkerId`] in force. It is absent during a lapse.
+pub const OWN_MARKER: &str = "tail-marker";
+
+/// The file beside a recovered log with the [`MarkerId`] that has proven it complete.
+pub const PROVEN_MARKER: &str = "recovered-marker";
+
+/// Consecutive committed entries.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TailRecord {
+    /// The last of them.
+    pub end: TailEnd,
+    /// Wall clock of the leader, in milliseconds.
+    pub written_ms: u64,
+    /// Whether `content` is encrypted like a piece of the log's backup.
+    pub is_encrypted: bool,
+    /// A `domain::backup::LogContent`.
+    pub content: Bytes,
+}
+
+/// Identifies an entry. Two copies of a data directory can reach the same term and index.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[expect(missing_docs)]
+pub struct TailEnd {
+    pub generation: u64,
+    pub term: u64,
+    pub index: u64,
+    /// The checksum of its commands.
+    pub crc: Crc32c,
+}
+
+impl TailEnd {
+    /// Identifies an entry of this generation.
+    pub fn of(generation: u64, entry: &LoggedEntry) -> Self {
+        Self {
+            generation,
+            term: entry.term,
+            index: entry.index,
+            crc: Crc32c::of(&entry.commands),
+        }
+    }
+
+    /// Returns its place in the order of `BackupInfo::age`.
+    pub fn age(&self) -> (u64, u64) {
+        (self.generation, self.index)
+    }
+}
+
+/// Says where the tails are, from now until the next marker.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Marker {
+    /// Later markers have greater ids.
+    pub id: MarkerId,
+    /// The entries up to this one may have been acknowledged before.
+    pub acknowledged: u64,
+    /// One of these disks has each later acknowledged entry. Empty for a lapse.
+    pub holders: Vec<Incarnation>,
+    /// All disks that get this marker, with their addresses. The next one goes to them too.
+    pub recipients: Vec<(Incarnation, String)>,
+}
+
+/// The place of a marker among all of a store.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[expect(missing_docs)]
+pub struct MarkerId {
+    pub generation: u64,
+    pub term: u64,
+    /// Counts the markers of one term.
+    pub number: u64,
+}
+
+/// A request about the tail of a node. Changes are durable before the response.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub enum TailRequest {
+    /// Returns the marker, the end and the files.
+    Describe,
+    /// Returns the records in the file with this number. There are none once it was cut.
+    Read(u64),
+    /// Adds a record.
+    Append(TailRecord),
+    /// Stores a marker, unless the node has a later one.
+    Mark(Marker),
+}
+
+/// The parts of a tail that a request has asked for.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct TailContents {
+    /// `None` also if it is damaged, or a later one could not be stored.
+    pub marker: Option<Marker>,
+    /// The newest entry.
+    pub end: Option<TailEnd>,
+    /// The numbers of the files.
+    pub files: Vec<u64>,
+    /// The intact records.
+    pub records: Vec<TailRecord>,
+}
+
+/// The protection of the newest changes, in a store with one voter.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
+#[serde(default)]
+pub struct TailReport {
+    /// Where an acknowledged change is, apart from the data directory.
+    pub state: TailState,
+    /// The disks with a tail.
+    pub disks: Vec<String>,
+    /// The records that this process has written to them.
+    pub records: u64,
+    /// Why changes have less protection than the hardware allows.
+    pub problem: Option<String>,
+}
+
+/// The kind of a [`TailReport`].
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
+#[serde(rename_all = "kebab-case")]
+pub enum TailState {
+    /// On a disk of another server.
+    OtherServer,
+    /// On another device of the same server.
+    OtherDevice,
+    /// Nowhere, because the store has no other device.
+    OneDevice,
+    /// Nowhere, because of a setting.
+    Off,
+    /// Nowhere for now.
+    #[default]
+    #[serde(other)]
+    Lapsed,
+}

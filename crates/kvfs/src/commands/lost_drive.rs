@@ -1,0 +1,68 @@
+//! The start after the loss of the drive with the data directory, and after its return.
+
+use api::Clock;
+use minio::launch::ON_DISK;
+use server::Peers;
+use server::data_dir::DataDir;
+
+use crate::runtime;
+use crate::settings::Settings;
+use crate::settings::places::has_label;
+
+/// Runs `kvfs cluster recover` beside a server in MinIO's place, if that loses nothing. Its users
+/// expect no drive to be special.
+pub fn recover(settings: &Settings) {
+    let config = &settings.config;
+    let data_dir = DataDir::real(&config.data_dir);
+    let is_alone = matches!(&config.peers, Peers::Gossip(cluster) if cluster.join.is_empty());
+    // Any other directory may be an empty mount point, or vanish with the container.
+    let is_on_drive = settings
+        .responding_disks
+        .iter()
+        .any(|disk| has_label(disk) && places_on(disk).any(|place| place.path == data_dir.path));
+    // A first start that was interrupted has labels too, but no backup.
+    let mut disks = settings.responding_disks.iter();
+    let is_lost = !data_dir.meta().exists() && disks.any(|disk| disk.join("kvfs/backups").exists());
+    if !(settings.is_minio && is_alone && is_on_drive && is_lost) {
+        return;
+    }
+
+    tracing::warn!("no drive has the metadata; recovering it, if nothing would be lost");
+    // The server starts again in the middle, with a new runtime.
+    std::thread::spawn(move || {
+        match runtime::block_on(cli::recover_if_complete(data_dir.client_file())) {
+            Ok(()) => tracing::info!("recovered the metadata, with every acknowledged change"),
+            Err(error) => tracing::error!(
+                "the store does not recover by itself: {error:#}. Mount all drives and start \
+                 again, or run `kvfs cluster recover`"
+            ),
+        }
+    });
+}
+
+/// Puts aside the data directories on the disks that a complete recovery has replaced.
+pub fn retire_former(settings: &Settings) {
+    let current = DataDir::real(&settings.config.data_dir);
+    let places = settings
+        .responding_disks
+        .iter()
+        .flat_map(|disk| places_on(disk));
+    for former in places.filter(|place| place.is_replaced_by(&current)) {
+        match former.retire(bootstrap::SystemClock::default().wall_ms()) {
+            Ok(kept) => tracing::info!(
+                path = %kept.display(),
+                "a drive is back with the metadata from before the recovery, which is not needed"
+            ),
+            Err(error) => tracing::warn!("failed to put former metadata aside: {error:#}"),
+        }
+    }
+}
+
+/// A data directory is inside its disk, or around it on a drive of MinIO.
+fn places_on(disk: &std::path::Path) -> impl Iterator<Item = DataDir> {
+    let around = disk.parent().filter(|parent| parent.ends_with(ON_DISK));
+    let paths = [disk.join(ON_DISK)]
+        .into_iter()
+        .chain(around.map(Into::into));
+    paths.map(DataDir::real)
+}

@@ -1,0 +1,334 @@
+//! The files of a tail (`api::tail`). All functions block.
+//!
+//! ```text
+//! <directory>/tail/marker   one frame
+//!                 /17       frames with records, and then zeros
+//!
+//! frame: length (4 bytes, little endian), CRC-32C of the body (4), body
+//! ```
+//!
+//! A file is filled with zeros when it is created, so an append needs no space and only one sync.
+//! Reading stops at the first invalid frame, which a crash may have torn. So each start and each
+//! error begins a new file. A file is removed when the node lists a backup with its entries.
+
+use std::collections::BTreeMap;
+use std::io::{self, ErrorKind};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use api::disk::{self, durable};
+use api::tail::{MAX_TAIL_BYTES, Marker, TailContents, TailEnd, TailRecord};
+use api::{Disk, DiskFile};
+use domain::backup::BackupRef;
+use domain::{Crc32c, Incarnation, codec};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use crate::error::DiskError;
+
+const MARKER: &str = "marker";
+const TEMPORARY: &str = "new";
+
+/// The unit of direct writes.
+const BLOCK: usize = 4096;
+
+/// A new file is as long as all others, within these limits. Requests wait while it is filled.
+const MIN_FILE_BYTES: u64 = 32 << 10;
+const MAX_FILE_BYTES: u64 = 1 << 20;
+
+/// The tail in the directory of a node.
+pub(crate) struct Tail {
+    disk: Arc<dyn Disk>,
+    path: PathBuf,
+    marker: Option<Marker>,
+    files: BTreeMap<u64, FileInfo>,
+    open: Option<OpenFile>,
+}
+
+struct FileInfo {
+    bytes: u64,
+    end: Option<TailEnd>,
+}
+
+struct OpenFile {
+    number: u64,
+    file: Box<dyn DiskFile>,
+    /// The offset and the used bytes of the block with which the next write begins.
+    offset: u64,
+    block: Vec<u8>,
+    last: (TailEnd, bool),
+}
+
+impl Tail {
+    /// Reads the tail below `root`, and changes nothing.
+    pub fn load(disk: Arc<dyn Disk>, root: &Path) -> io::Result<Self> {
+        let mut tail = Self {
+            disk,
+            path: root.join("tail"),
+            marker: None,
+            files: BTreeMap::new(),
+            open: None,
+        };
+        for name in or_empty(tail.disk.list(&tail.path))? {
+            if name == MARKER {
+                tail.marker = unframe(&tail.read(MARKER)?).pop();
+            } else if let Ok(number) = name.parse() {
+                let content = tail.read(&name)?;
+                let end = unframe(&content).pop().map(|last: TailRecord| last.end);
+                let bytes = content.len() as u64;
+                tail.files.insert(number, FileInfo { bytes, end });
+            }
+        }
+        Ok(tail)
+    }
+
+    pub fn describe(&self) -> TailContents {
+        TailContents {
+            marker: self.marker.clone(),
+            end: self.end(),
+            files: self.files.keys().copied().collect(),
+            records: Vec::new(),
+        }
+    }
+
+    pub fn records(&self, file: u64) -> io::Result<Vec<TailRecord>> {
+        Ok(unframe(&self.read(&file.to_string())?))
+    }
+
+    /// Adds a record durably. `has_room` says whether the disk takes a file of this length.
+    pub fn append(
+        &mut self,
+        record: &TailRecord,
+        has_room: impl Fn(u64) -> bool,
+    ) -> Result<(), DiskError> {
+        let frame = frame(record);
+        let continues = |open: &OpenFile| {
+            let (end, is_encrypted) = open.last;
+            let used = open.offset + (open.block.len() + frame.len()) as u64;
+            used <= self.files[&open.number].bytes
+                && end.generation == record.end.generation
+                && end.index < record.end.index
+                // Names in clear must not stay on the disk until the file is full.
+                && is_encrypted == record.is_encrypted
+        };
+        let mut open = match self.open.take().filter(continues) {
+            Some(open) => open,
+            None => self.create(record, frame.len(), has_room)?,
+        };
+
+        open.block.extend(frame);
+        let used = open.block.len();
+        open.block.resize(used.next_multiple_of(BLOCK), 0);
+        let written = open.file.write_at(&open.block, open.offset);
+        written.map_err(DiskError::Io)?;
+        open.file.sync_data().map_err(DiskError::Sync)?;
+
+        let complete = used - used % BLOCK;
+        open.block = open.block[complete..used].to_vec();
+        open.offset += complete as u64;
+        open.last.0 = record.end;
+        let info = self.files.entry(open.number);
+        info.and_modify(|info| info.end = Some(record.end));
+        self.open = Some(open);
+        Ok(())
+    }
+
+    /// Stores a marker durably. A full disk removes the earlier one, which is no longer true.
+    pub fn mark(&mut self, marker: Marker) -> Result<(), DiskError> {
+        if self.marker.as_ref().is_some_and(|own| own.id > marker.id) {
+            return Ok(());
+        }
+        let written = self.write(MARKER, &frame(&marker));
+        self.marker = written.is_ok().then_some(marker);
+        if written.is_err() && self.disk.remove(&self.path.join(MARKER)).is_ok() {
+            self.disk.sync_dir(&self.path).map_err(DiskError::Sync)?;
+        }
+        written
+    }
+
+    /// Removes the files that a restore of these backups would not read. A holder keeps its newest
+    /// entry, by which a leader notices that its data directory is an old copy.
+    pub fn cut(&mut self, backups: &[BackupRef], own: Incarnation) -> io::Result<()> {
+        let saved: Vec<_> = backups.iter().map(|backup| backup.newest().age()).collect();
+        let is_saved = |end: &TailEnd| {
+            let same = saved.iter().filter(|age| age.0 == end.generation).max();
+            same.or(saved.iter().min()) >= Some(&end.age())
+        };
+        let holds = |marker: &Marker| marker.holders.contains(&own);
+        let is_holder = self.marker.as_ref().is_some_and(holds);
+        let newest = self.end();
+        let needless = self.files.iter().filter(|(_, file)| {
+            file.end.as_ref().is_none_or(is_saved) && !(is_holder && file.end == newest)
+        });
+
+        for number in Vec::from_iter(needless.map(|(number, _)| *number)) {
+            self.open.take_if(|open| open.number == number);
+            or_empty(self.disk.remove(&self.path.join(number.to_string())))?;
+            self.files.remove(&number);
+        }
+        Ok(())
+    }
+
+    fn create(
+        &mut self,
+        first: &TailRecord,
+        needed: usize,
+        has_room: impl Fn(u64) -> bool,
+    ) -> Result<OpenFile, DiskError> {
+        let all: u64 = self.files.values().map(|file| file.bytes).sum();
+        let bytes = all.clamp(MIN_FILE_BYTES, MAX_FILE_BYTES).max(needed as u64);
+        let bytes = bytes.next_multiple_of(BLOCK as u64);
+        if all + bytes > MAX_TAIL_BYTES {
+            return Err(DiskError::Io(io::Error::other(format!(
+                "its tail has reached {} MiB, because the backups of the metadata are behind",
+                MAX_TAIL_BYTES >> 20
+            ))));
+        }
+        if !has_room(bytes) {
+            return Err(DiskError::Io(ErrorKind::StorageFull.into()));
+        }
+
+        let number = self.files.keys().next_back().map_or(1, |last| last + 1);
+        let name = number.to_string();
+        self.write(&name, &vec![0; bytes as usize])?;
+        self.files.insert(number, FileInfo { bytes, end: None });
+        let file = self.disk.open_for_blocks(&self.path.join(name));
+        Ok(OpenFile {
+            number,
+            file: file.map_err(DiskError::Io)?,
+            offset: 0,
+            block: Vec::new(),
+            last: (first.end, first.is_encrypted),
+        })
+    }
+
+    fn end(&self) -> Option<TailEnd> {
+        let ends = self.files.values().filter_map(|file| file.end);
+        ends.max_by_key(TailEnd::age)
+    }
+
+    fn read(&self, name: &str) -> io::Result<Vec<u8>> {
+        or_empty(disk::read(&*self.disk, &self.path.join(name)))
+    }
+
+    fn write(&self, name: &str, bytes: &[u8]) -> Result<(), DiskError> {
+        if self.marker.is_none() && self.files.is_empty() {
+            // This fails on an empty mount point, in which nothing must be created.
+            let root = self.disk.open_dir(self.path.parent().unwrap_or(&self.path));
+            let root = root.map_err(DiskError::Io)?;
+            let created = self.disk.create_dir_all(&self.path);
+            created.map_err(DiskError::Io)?;
+            root.sync().map_err(DiskError::Sync)?;
+        }
+        let temporary = self.path.join(TEMPORARY);
+        or_empty(self.disk.remove(&temporary)).map_err(DiskError::Io)?;
+        durable::write(&*self.disk, &temporary, &self.path.join(name), bytes)
+    }
+}
+
+fn frame(value: &impl Serialize) -> Vec<u8> {
+    let body = codec::encode(value);
+    let head = [body.len() as u32, Crc32c::of(&body).0].map(u32::to_le_bytes);
+    [head.as_flattened(), &body].concat()
+}
+
+fn unframe<T: DeserializeOwned>(mut bytes: &[u8]) -> Vec<T> {
+    let next = || {
+        let (length, rest) = bytes.split_first_chunk()?;
+        let (crc, rest) = rest.split_first_chunk()?;
+        let (body, rest) = rest.split_at_checked(u32::from_le_bytes(*length) as usize)?;
+        bytes = rest;
+        (Crc32c::of(body).0 == u32::from_le_bytes(*crc)).then(|| codec::decode(body).ok())?
+    };
+    std::iter::from_fn(next).collect()
+}
+
+fn or_empty<T: Default>(result: io::Result<T>) -> io::Result<T> {
+    match result {
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(T::default()),
+        result => result,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use domain::backup::BackupInfo;
+    use simio::sim_disk::SimDisk;
+
+    use super::*;
+
+    fn load(disk: &Arc<SimDisk>) -> Tail {
+        disk::make_dir(&**disk, "/node".as_ref()).unwrap();
+        Tail::load(disk.clone(), "/node".as_ref()).unwrap()
+    }
+
+    fn record(index: u64, bytes: usize) -> TailRecord {
+        TailRecord {
+            end: TailEnd {
+                generation: 5,
+                term: 1,
+                index,
+                crc: Crc32c(0),
+            },
+            written_ms: 0,
+            is_encrypted: false,
+            content: vec![index as u8; bytes].into(),
+        }
+    }
+
+    fn stored(tail: &Tail) -> Vec<TailRecord> {
+        let files = tail.files.keys();
+        Vec::from_iter(files.flat_map(|file| tail.records(*file).unwrap()))
+    }
+
+    #[test]
+    fn power_cut_keeps_all_synced_records() {
+        let all = Vec::from_iter((1..40).map(|index| record(index, 1500)));
+        for change in 1..80 {
+            let disk = Arc::new(SimDisk::new(change));
+            let mut tail = load(&disk);
+            disk.crash_at(change);
+            let appends = |record: &&TailRecord| tail.append(record, |_| true).is_ok();
+            let synced = all.iter().take_while(appends).count();
+            disk.restart();
+            let found = stored(&load(&disk));
+            assert!(found.len() >= synced && all.starts_with(&found), "{change}");
+        }
+    }
+
+    #[test]
+    fn tail_is_bounded_until_a_backup_cuts_it() {
+        let mut tail = load(&Arc::new(SimDisk::new(1)));
+        let appends = |index: &u64| tail.append(&record(*index, 4 << 20), |_| true).is_ok();
+        assert_eq!((1..40).take_while(appends).count(), 31);
+
+        let backup = |&(generation, index): &(u64, u64)| BackupRef {
+            cluster_id: 1,
+            info: BackupInfo {
+                generation,
+                index,
+                written_ms: 0,
+                took_ms: 0,
+                program: String::new(),
+                bytes: 1,
+                encrypted: false,
+            },
+            chunks: Vec::new(),
+            log: Vec::new(),
+        };
+        #[rustfmt::skip]
+        let table: [(_, &[_], _); 5] = [
+            // case                     listed               files left
+            ("no backup",               &[],                 31),
+            ("an earlier generation",   &[(4, 99)],          31),
+            ("two backups",             &[(5, 10), (5, 2)],  21),
+            ("a restore on hold",       &[(6, 99), (5, 10)], 21),
+            ("a later generation",      &[(6, 1)],           0),
+        ];
+        for (case, listed, left) in table {
+            let listed = Vec::from_iter(listed.iter().map(backup));
+            tail.cut(&listed, Incarnation(1)).unwrap();
+            assert_eq!(tail.files.len(), left, "{case}");
+        }
+    }
+}

@@ -306,7 +306,7 @@ impl Core {
         let is_promise = commands.iter().any(Command::is_user_change) && self.has_begun_term();
         let proposed = self.group.propose_in(expected_term, commands).await;
         let proposed = proposed.map_err(|error| self.to_meta_error(error))?;
-        if is_promise {
+        if is_promise && !matches!(proposed.replies[..], [Reply::Refused(_)]) {
             self.tails.pass(proposed.index).await?;
         }
         Ok(proposed)
@@ -509,7 +509,7 @@ impl Core {
     pub async fn decide(&self, command: Command) -> Result<Reply, AdminError> {
         let is_promise = self.has_begun_term();
         let (index, reply) = self.propose(command).await?;
-        if is_promise {
+        if is_promise && !matches!(reply, Reply::Refused(_)) {
             self.tails.pass(index).await?;
         }
         match reply {

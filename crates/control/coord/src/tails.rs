@@ -39,7 +39,7 @@ use self::writer::Writer;
 use crate::backups::backup_body::failed;
 use crate::backups::node_backups;
 use crate::core::Core;
-use crate::core::tail_gate::{MAX_WAIT, OPEN};
+use crate::core::tail_gate::OPEN;
 
 /// Time for which responses wait for a new tail, when there is none.
 const LAPSE_AFTER: Duration = Duration::from_secs(2);
@@ -111,11 +111,12 @@ pub(crate) async fn run(core: Arc<Core>, term: u64) {
         }
     }
 
-    // Outdated metadata refuses further changes. Those that still wait must not be acknowledged.
-    drop(tails);
+    // Outdated metadata must not write to the disks, but can still revoke a key.
+    tails.writers.clear();
+    tails.hold.keep_from(u64::MAX);
     core.tails.report.send_replace(None);
-    if core.tails.has_waiters() {
-        sleep(MAX_WAIT + LOOK_EVERY).await;
+    while !core.tails.has_waiters() || tails.note_in_data_dir(None).await.is_err() {
+        sleep(LOOK_EVERY).await;
     }
     core.tails.safe.send_replace(OPEN);
     std::future::pending().await

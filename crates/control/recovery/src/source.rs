@@ -3,8 +3,10 @@
 use std::time::Duration;
 
 use api::recovery::RecoverySource;
-use api::tail::MarkerId;
+use api::tail::{MarkerId, OWN_MARKER};
+use api::workers::blocking;
 use consensus::{Group, Snapshot};
+use membership::names;
 
 use crate::survey::Survey;
 use crate::{Candidate, LoadedBackup, Result, Workspace, about};
@@ -53,6 +55,50 @@ pub struct Source {
 impl Source {
     /// Reads the backup that ends at `entry`, or else the newest metadata.
     pub async fn choose(
+        survivor: Option<Survivor<'_>>,
+        survey: &Survey,
+        workspace: &Workspace<'_>,
+        working: Option<Snapshot>,
+        entry: Option<u64>,
+    ) -> Result<Self> {
+        let mut source = Self::read(survivor, survey, workspace, working, entry).await?;
+        if let Some(Ok(_)) = source.proof
+            && let Some(changes) = source.unrecorded_changes(survivor, survey)?
+        {
+            source.proof = Some(Err(changes));
+        }
+        Ok(source)
+    }
+
+    /// Describes the changes of which no marker on these disks could tell.
+    fn unrecorded_changes(
+        &self,
+        survivor: Option<Survivor<'_>>,
+        survey: &Survey,
+    ) -> Result<Option<String>> {
+        if let Some(Survivor { group, is_outdated }) = survivor
+            && is_outdated
+            && !blocking(|| group.disk().exists(&group.dir().join(OWN_MARKER)))
+        {
+            return Ok(Some(
+                "the changes that the outdated data directory has accepted".into(),
+            ));
+        }
+        let nodes = meta::query::nodes(&self.tables)?;
+        let used = nodes.iter().filter(|(_, row)| row.incarnation.is_some());
+        let mut servers = used.filter_map(|(_, row)| names::server(&row.addr));
+        let has_disk = |name| {
+            survey
+                .disks
+                .keys()
+                .any(|disk| names::server(disk) == Some(name))
+        };
+        Ok(servers.find(|name| !has_disk(*name)).map(|name| {
+            format!("only changes that {name} accepted while the disks that are left were down")
+        }))
+    }
+
+    async fn read(
         survivor: Option<Survivor<'_>>,
         survey: &Survey,
         workspace: &Workspace<'_>,

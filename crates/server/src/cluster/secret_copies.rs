@@ -2,11 +2,12 @@
 //!
 //! One disk then opens everything anyway, and its loss would lock all users out (ADR 150).
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
 use domain::capacity::device_of;
+use domain::registry::NodeState;
 use domain::view::{ClusterView, Health};
 use membership::names;
 use objects::Objects;
@@ -15,25 +16,31 @@ use super::keys::Origin;
 use super::state::State;
 use super::{disk_labels, inspection};
 
-/// A disk that fails is noticed after this long, too.
+/// Interval between attempts if a disk has refused a change.
 const LOOK_EVERY: Duration = Duration::from_secs(5);
 
-/// The disks that this start has updated, by slot: the device, and whether it has a copy.
+/// The disks that this start has brought up to date.
 #[derive(Default)]
-pub struct SecretCopies(BTreeMap<u32, (u64, bool)>);
+pub struct SecretCopies {
+    /// For each slot, its device and whether it has a copy.
+    known: BTreeMap<u32, (u64, bool)>,
+    /// The slots that are drained or removed. Such a disk may be sold.
+    leaving: Vec<u32>,
+}
 
 impl SecretCopies {
     /// Replaces the copies on disks that fail, until it is dropped.
     pub async fn follow(mut self, state: Arc<State>, objects: Objects) {
+        let mut views = objects.views();
         loop {
-            tokio::time::sleep(LOOK_EVERY).await;
-            self.update(&state, &objects.view()).await;
+            self.update(&state, &views.get_and_update()).await;
+            tokio::time::timeout(LOOK_EVERY, views.changed()).await.ok();
         }
     }
 
     /// Gives a copy to as many further devices as may fail, and removes all others.
     pub async fn update(&mut self, state: &State, view: &ClusterView) {
-        if view.outdated.is_some() {
+        if view.outdated.is_some() || view.cluster_id == 0 {
             return;
         }
         let data_dir = &state.data_dir.path;
@@ -50,25 +57,32 @@ impl SecretCopies {
             let labels = state.disk_labels.get(&slot);
             labels.is_some_and(|labels| labels.secret.is_some())
         };
+        let mut leaving = Vec::new();
         disks.retain(|disk| {
             let address = names::of_disk(&state.name, disk.slot);
             let node = view.nodes.iter().find(|node| node.addr == address);
-            let is_up = node.is_some_and(|node| node.health == Health::Up);
+            if node.is_none_or(|node| node.state == NodeState::Draining) {
+                leaving.push(disk.slot);
+            }
+            let is_open =
+                state.disks.stamp(&address).is_some() && state.disks.fault(&address).is_none();
+            let is_up = node.map_or(is_open, |node| node.health == Health::Up);
             is_up && disk.path.is_some() && (is_needed || had_copy(disk.slot))
         });
         disks.sort_by_key(|disk| !had_copy(disk.slot));
-        let slots = Vec::from_iter(disks.iter().map(|disk| disk.slot));
-        if self.0.len() == slots.len() && slots.iter().all(|slot| self.0.contains_key(slot)) {
+        let slots = BTreeSet::from_iter(disks.iter().map(|disk| disk.slot));
+        if self.known.keys().eq(&slots) && self.leaving == leaving {
             return;
         }
 
-        self.0.clear();
+        self.known.clear();
+        self.leaving = leaving;
         let space = inspection::on_disk(&state.machine, data_dir, |at| at.disk.space(&at.path));
         let Ok(own) = space.await else { return };
         for disk in disks {
-            let holders = self.0.values().filter(|(_, has_copy)| *has_copy);
+            let holders = self.known.values().filter(|(_, has_copy)| *has_copy);
             let mut taken = Vec::from_iter(holders.map(|(device, _)| *device));
-            let is_open = is_needed && taken.len() < wanted;
+            let is_open = is_needed && taken.len() < wanted && !self.leaving.contains(&disk.slot);
             taken.push(device_of(own.device));
             let secret = state.keys.given.text.clone();
             let directory = disk.directory(&state.data_dir);
@@ -79,7 +93,7 @@ impl SecretCopies {
                 Ok((device, gets_copy))
             });
             match written.await {
-                Ok(result) => drop(self.0.insert(disk.slot, result)),
+                Ok(result) => drop(self.known.insert(disk.slot, result)),
                 Err(error) => {
                     tracing::warn!(slot = disk.slot, %error, "failed to update kvfs.secret");
                 }

@@ -128,9 +128,11 @@ fn describe(state: &State, mut survey: Survey) -> ClusterStatus {
     status.warnings = [advice.warnings(), notices.warnings, status.warnings].concat();
     status.warnings.sort_by_key(|warning| urgency(warning.code));
     if status.outdated.is_some() {
+        // The disks of a later generation look failed, and have what a recovery needs.
+        let misleading = [WarningCode::ServerUnready, WarningCode::DiskFailed];
         status
             .warnings
-            .retain(|warning| warning.code != WarningCode::ServerUnready);
+            .retain(|warning| !misleading.contains(&warning.code));
     }
     status.notes = notices.notes;
 

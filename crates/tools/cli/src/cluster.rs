@@ -110,7 +110,7 @@ impl Cluster {
                     .await
                     .map_err(of_other_role)?;
                 eprintln!(
-                    "note: without a copy, the loss of the data directory now loses the store. \
+                    "note: a recovery of the data directory now fails without the secret. \
                      `kvfs cluster secret` still prints it"
                 );
                 session.show(&confirmed, |out, _| {

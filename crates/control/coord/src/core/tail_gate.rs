@@ -12,7 +12,7 @@ use tokio::sync::Notify;
 pub(crate) const OPEN: u64 = u64::MAX;
 
 /// Time after which a waiting request fails. The tails move or lapse before that.
-pub(crate) const MAX_WAIT: Duration = Duration::from_secs(15);
+const MAX_WAIT: Duration = Duration::from_secs(15);
 
 /// The state that requests share with the writers of the tails.
 pub(crate) struct TailGate {

@@ -118,6 +118,9 @@ def unmounted():
         assert status(server.store.s3.head_object, Bucket="docs", Key="later") == 200
         assert list(ROOT.glob("d1/.kvfs/meta.before-*/tables.redb"))
         until_four_disks_are_safe()
+        leaving = copies()[0]
+        kvfs("cluster", "remove", kvfs("status")["servers"][0]["name"], "--disk", leaving[1:])
+        until(lambda: leaving not in copies() and len(copies()) == 2)
 
 
 def replaced():

@@ -132,7 +132,7 @@ def lose_voter(voter, other, load):
     plan = recover(other, "--lost", voter.name)
     load.check(other)
     assert refusal(other.store(*removed).s3.list_buckets) == "InvalidAccessKeyId"
-    assert plan["is_complete"], plan
+    assert plan["may_lack"].startswith("only changes that"), plan
     other.kill()
     print(f"{len(load.exists)} keys survive {voter.name}")
 

@@ -130,7 +130,9 @@ fn old_data_directory_replaces_no_tail() {
         site.switch_on(0);
 
         until(&site, 0, |status| status.outdated.is_some()).await;
-        expect(&site, 0, RECOVER, 0, COMPLETE).await;
+        expect(&site, 0, &format!("{RECOVER} --dry-run"), 0, COMPLETE).await;
+        assert!(change(&site.clients[0], 5, true).await);
+        expect(&site, 0, RECOVER, 0, "outdated data directory has accepted").await;
         site.clients[0].until_serving().await.unwrap();
         read(&site, 0, 0..9).await;
     })
@@ -237,7 +239,14 @@ async fn lose_a_device(seed: u64, has_tails: bool) -> Vec<u64> {
                 site.switch_on(1);
             }
             pass(10 * SECOND).await;
-            expect(&site, 1, &format!("{RECOVER} --lost {}", Server(0)), 0, "").await;
+            expect(
+                &site,
+                1,
+                &format!("{RECOVER} --lost {}", Server(0)),
+                0,
+                "may lack",
+            )
+            .await;
         }
         _ => {
             lose_data_dir(&site).await;

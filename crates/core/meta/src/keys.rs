@@ -219,6 +219,11 @@ pub fn fork(target: &BucketName) -> Vec<u8> {
     [FORKS, target.as_str().as_bytes()].concat()
 }
 
+/// Returns the key of the time at which the feed of a bucket was last switched off.
+pub fn feed_end(bucket: &BucketName) -> Vec<u8> {
+    format!("feed-end/{bucket}").into_bytes()
+}
+
 /// The numbers of delete markers and uploads in a bucket with a quota.
 pub fn unsized_rows(name: &BucketName) -> Vec<u8> {
     [b"unsized/", name.as_str().as_bytes()].concat()

@@ -141,6 +141,7 @@ impl Machine<'_> {
         self.remove_usage(bucket)?;
         self.delete(Table::Cluster, &keys::rewrite(bucket))?;
         self.delete(Table::Cluster, &keys::fork(bucket))?;
+        self.delete(Table::Cluster, &keys::feed_end(bucket))?;
         self.delete(Table::Buckets, &keys::bucket(bucket))?;
         self.record_bucket(EventKind::BucketRemoved, bucket)
     }

@@ -3,7 +3,7 @@
 use domain::change::Refusal;
 use domain::feed::{
     ChangeRow, Cursor, CursorRow, FeedRow, KeptChange, Listed, MAX_CHANGES, Now, Page, PageQuery,
-    Problem, Reader, Start, Waiting,
+    Problem, Reader, Start, Time, Waiting,
 };
 use domain::record::ClusterRow;
 use domain::timestamp::rfc3339;
@@ -67,6 +67,11 @@ pub fn began_ms(
         .flatten()
         .map(|time| time.shown_ms(Now { wall_ms, ticks_ms }));
     Ok(shown.min().unwrap_or(wall_ms))
+}
+
+/// Returns when the last earlier feed of a bucket was switched off.
+fn ended(tables: &dyn Tables, bucket: &BucketName) -> Result<Option<Time>, StorageError> {
+    machine::get(tables, Table::Cluster, &keys::feed_end(bucket))
 }
 
 /// Returns all feeds, with those that are switched off and still have rows.
@@ -249,7 +254,10 @@ fn read_page(
                         && earliest_ms.is_none_or(|earliest_ms| *ms < earliest_ms)
                 }
             };
-            if is_too_early {
+            let is_in_earlier_feed = after == 0
+                && earliest.is_none()
+                && ended(tables, bucket)?.is_some_and(|end| *ms < end.shown_ms(now));
+            if is_too_early || is_in_earlier_feed {
                 return Err(too_early(bucket, earliest_ms).into());
             }
             after

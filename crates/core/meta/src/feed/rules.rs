@@ -17,6 +17,9 @@ use crate::limits::within;
 use crate::machine::{self, CommandError, Machine};
 use crate::tables::Table;
 
+/// From this level on, the time at which a feed is switched off is recorded.
+const FEED_END_LEVEL: u32 = 16;
+
 /// Returns the detail of the event for an action.
 pub(crate) fn describe(action: &Action) -> String {
     match action {
@@ -219,6 +222,11 @@ impl Machine<'_> {
     fn end_history(&mut self, bucket: &BucketName, feed: FeedRow) -> Result<(), CommandError> {
         let all = cursors(&*self.tables, Some(bucket))?;
         if all.iter().all(|cursor| cursor.reader == Reader::Snapshot) {
+            // A later feed must not pass for a continuation of this one.
+            if feed.rule != Rule::TEMPORARY && self.has_level(FEED_END_LEVEL)? {
+                let time = self.time_in(&mut feed.clone());
+                self.put(Table::Cluster, &keys::feed_end(bucket), &time)?;
+            }
             return self.close_feed(bucket, feed);
         }
         for snapshot in all

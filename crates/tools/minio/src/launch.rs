@@ -22,7 +22,7 @@ use crate::compatibility::{Compatibility, DEFAULT_KEY, InPlace};
 use crate::first_start::{FirstStart, KEEP, SKIP, Target};
 use crate::folders::Folders;
 use crate::obstacle::Skips;
-use crate::variables::{ALIASES, is_on};
+use crate::variables::{ALIASES, is_on, surprise_in};
 use crate::volume::Volume;
 use crate::webhooks::{self, Webhook};
 
@@ -85,13 +85,14 @@ pub fn translate(words: &[String], variables: BTreeMap<String, String>) -> Resul
     }
     let mut variables = Variables(variables);
     variables.drop_missing_defaults();
-    let variables_file = variables.read_file()?;
+    let mut warnings = Vec::new();
+    let variables_file = variables.read_file(&mut warnings)?;
 
     let disks = variables.disks(&arguments)?;
     let first_start = variables.first_start(&disks)?;
     variables.root_key(&disks, first_start.is_some())?;
     variables.listeners(&arguments);
-    let mut warnings = variables.certificates(&arguments);
+    warnings.extend(variables.certificates(&arguments));
     warnings.extend(variables.check_distributed_mode(&disks)?);
     let master_key_file = variables.master_key_file();
     let (named_key, master_key) = variables.encryption(master_key_file.as_deref())?.unzip();
@@ -171,13 +172,19 @@ impl Variables {
 
     /// Adds the lines `NAME=VALUE` of `MINIO_CONFIG_ENV_FILE`. They replace other variables.
     /// Returns its path.
-    fn read_file(&mut self) -> Result<Option<PathBuf>> {
+    fn read_file(&mut self, warnings: &mut Vec<String>) -> Result<Option<PathBuf>> {
         let Some(path) = self.take("MINIO_CONFIG_ENV_FILE") else {
             return Ok(None);
         };
         let about = || format!("MINIO_CONFIG_ENV_FILE: reading {path}");
         let content = text::read(Path::new(&path)).with_context(about)?;
         for (line, number) in content.lines().map(str::trim).zip(1..) {
+            if let Some(surprise) = surprise_in(line) {
+                let warning = format!("{path}, line {number}: as in MinIO, {surprise}");
+                // The log has not begun, and the value may keep the server from starting.
+                eprintln!("warning: {warning}");
+                warnings.push(warning);
+            }
             if !line.is_empty() && !line.starts_with('#') {
                 let pair = line.trim_start_matches("export ").split_once('=');
                 let (name, value) =

@@ -77,3 +77,23 @@ pub fn support(name: &str, is_off: bool) -> Support {
 pub(crate) fn is_on(value: &str) -> bool {
     ["on", "true", "yes", "1", "enabled"].contains(&value.to_ascii_lowercase().as_str())
 }
+
+/// Explains how MinIO reads a line of its file, if people expect something else. The explanation
+/// never quotes the line, which can have a secret.
+pub(crate) fn surprise_in(line: &str) -> Option<&'static str> {
+    if line.contains('\r') {
+        return Some("a CR alone does not end a line; save the file with LF or CRLF");
+    }
+    let (_, value) = line.split_once('=').filter(|_| !line.starts_with('#'))?;
+    let quoted = ['"', '\'']
+        .into_iter()
+        .find_map(|quote| value.trim().strip_prefix(quote)?.split_once(quote));
+    let has_comment = match quoted {
+        Some((_, rest)) => rest.trim_start().starts_with('#'),
+        None => value.contains(" #") || value.contains("\t#"),
+    };
+    has_comment.then_some(
+        "the text from # on is part of the value; put a comment on its own line, or the whole \
+         value in quotes",
+    )
+}

@@ -143,9 +143,19 @@ pub fn coordinator(reader: &mut RoleReader, dir: &Path) -> CoordinatorConfig {
     }
 }
 
+/// Returns a warning if the rate of repairs is spelled as bits.
+pub fn rate_warning(reader: &mut RoleReader) -> Option<String> {
+    let warning = bootstrap::sizes::bits_warning(&reader.given("REPAIR_RATE")?)?;
+    Some(format!("the repair rate {warning}"))
+}
+
 fn coord_loops(reader: &mut RoleReader) -> coord::Settings {
     let defaults = coord::Settings::default();
     let backups = backups(reader);
+    // A server has no log yet, and reports this with its other warnings.
+    if let Some(warning) = rate_warning(reader) {
+        tracing::warn!("{warning}");
+    }
     coord::Settings {
         repair_after: reader.duration("REPAIR_AFTER"),
         rebalance_after: reader.duration("REBALANCE_AFTER"),

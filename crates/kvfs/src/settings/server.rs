@@ -46,7 +46,7 @@ pub fn read(sources: Sources) -> Read {
     let names = read_aliases(&mut reader, &mut notices);
     notices.extend(move_cluster_port(&mut reader));
     let places = places::read(&mut reader, is_file_only);
-    let mut warnings = Vec::new();
+    let mut warnings = Vec::from_iter(parts::rate_warning(&mut reader));
     if !has_own_redundancy && reader.given("REDUNDANCY").is_some() && places.has_store() {
         warnings.extend(ignore_invalid_storage_class(&mut reader));
     }

@@ -1,13 +1,13 @@
 //! Durations in flags, settings and files: `500ms`, `1h30m`, `1.5s`, `14d`, `2 weeks`, `PT36H`.
 //!
-//! A day has 24 hours. Months and years are refused, because their length varies.
+//! A day has 24 hours, and a year 365 days. Months are refused, because their length varies more.
 
 use std::time::Duration;
 
 use jiff::{Span, SpanRelativeTo};
 
 /// Units and their length in nanoseconds. `ms` comes before `m`, because the first match is used.
-const UNITS: [(&str, u64); 9] = [
+const UNITS: [(&str, u64); 10] = [
     ("ns", 1),
     ("us", 1_000),
     ("µs", 1_000),
@@ -17,6 +17,7 @@ const UNITS: [(&str, u64); 9] = [
     ("h", 3_600_000_000_000),
     ("d", 86_400_000_000_000),
     ("w", 604_800_000_000_000),
+    ("y", 365 * 86_400_000_000_000),
 ];
 
 /// About 20,000 years, the limit of `jiff`. Adding it to a point in time cannot overflow.
@@ -34,8 +35,8 @@ pub fn parse(text: &str) -> Result<Duration, String> {
         .ok_or_else(|| format!("{text:?} is not {EXPECTATION}"))
 }
 
-/// Reads the format of Go, with days and weeks. Unlike `jiff`, it allows units in any order, each
-/// with a fraction.
+/// Reads the format of Go, with days, weeks and years. Unlike `jiff`, it allows units in any order,
+/// each with a fraction.
 fn compact(text: &str) -> Option<Duration> {
     if text == "0" {
         return Some(Duration::ZERO);
@@ -58,6 +59,8 @@ fn compact(text: &str) -> Option<Duration> {
 /// Reads units in words, `HH:MM:SS` and ISO 8601.
 fn spelled_out(text: &str) -> Option<Duration> {
     let span: Span = text.parse().ok()?;
+    let days = i64::from(span.get_years()) * 365 + i64::from(span.get_days());
+    let span = span.years(0).try_days(days).ok()?;
     let signed = span.to_duration(SpanRelativeTo::days_are_24_hours()).ok()?;
     signed.try_into().ok()
 }
@@ -110,6 +113,8 @@ mod tests {
         for (text, seconds) in [
             ("14d", 1_209_600),
             ("2w", 1_209_600),
+            ("1y", 31_536_000),
+            ("2 years 1 day", 63_158_400),
             ("2 weeks", 1_209_600),
             ("1.5d", 129_600),
             ("1d12h", 129_600),
@@ -151,7 +156,7 @@ mod tests {
             "-1s",
             "1 month",
             "1M",
-            "1y",
+            "-1 year",
             "2h ago",
             "1x",
             "1..5s",

@@ -25,6 +25,18 @@ pub fn parse_rate(text: &str) -> Result<u64, InvalidSize> {
     parse(trimmed(text).strip_suffix("/s").unwrap_or(text))
 }
 
+/// Returns a warning if a rate is spelled as bits, such as `100Mb/s`. It is read as bytes.
+pub fn bits_warning(text: &str) -> Option<String> {
+    let rate = parse_rate(text).ok()?;
+    let text = trimmed(text);
+    let before = text.trim_end_matches("/s").strip_suffix('b')?;
+    // `100mb` is usually a size in lower case.
+    (text.ends_with("/s") || before.contains(char::is_uppercase)).then(|| {
+        let (read, eighth) = (human(rate), human(rate / 8).replace(' ', ""));
+        format!("{text} is read as bytes, not bits: {read}/s. If you mean bits, write {eighth}/s")
+    })
+}
+
 /// Formats a size with three digits and a binary unit, such as `15.0 MiB`.
 pub fn human(bytes: u64) -> String {
     const UNITS: [&str; 6] = ["B", "KiB", "MiB", "GiB", "TiB", "PiB"];
@@ -139,6 +151,15 @@ mod tests {
             "99999999999TiB",
         ] {
             assert!(parse::<u64>(wrong).is_err(), "{wrong:?}");
+        }
+    }
+
+    #[test]
+    fn rates_that_look_like_bits_get_a_warning() {
+        assert!(bits_warning("100Mb/s").unwrap().ends_with("11.9MiB/s"));
+        assert!(bits_warning("1 Gib").unwrap().ends_with("128MiB/s"));
+        for text in ["100MB/s", "100mb", "5M", "7", "Mb/s"] {
+            assert_eq!(bits_warning(text), None, "{text}");
         }
     }
 

@@ -89,6 +89,9 @@ impl Repair {
             }
             Repair::Resume => change(session, Some(Paused::Nothing), None).await,
             Repair::Limit { rate } => {
+                if let Some(warning) = sizes::bits_warning(&rate) {
+                    eprintln!("warning: {warning}");
+                }
                 let rate = match rate.as_str() {
                     "default" => 0,
                     rate => sizes::parse_rate(rate)?,

@@ -94,8 +94,8 @@ pub(crate) fn said(error: &io::Error) -> String {
     match cause {
         None => error.to_string(),
         Some(Error::InvalidMessage(InvalidMessage::InvalidContentType)) => {
-            "it does not speak TLS: give it a certificate (…_TLS_CERT, …_TLS_KEY), \
-                 or unset the CA for this link"
+            "it does not speak TLS: use http:// and no CA for this link, or give the server a \
+             certificate (KVFS_TLS_DIR)"
                 .into()
         }
         Some(Error::InvalidCertificate(why)) => format!(

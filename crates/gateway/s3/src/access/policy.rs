@@ -33,6 +33,7 @@ pub use self::actions::{
 };
 pub use self::binding::{Binding, Names};
 use self::condition::Condition;
+pub use self::condition::level_of_dates;
 use self::document::{Document, Effect};
 pub use self::keys::{CLIENT_ALGORITHM, ENCRYPTION, KMS_KEY, SESSION_CLAIMS, has_value, is_key};
 use self::principal::Principal;

@@ -40,6 +40,11 @@ impl Parameters {
         Ok(Self(all))
     }
 
+    /// Returns all values, and notes none as read.
+    pub fn values(&self) -> impl Iterator<Item = &str> {
+        self.0.values().map(|(value, _)| value.as_str())
+    }
+
     /// Returns a value, which may be empty.
     pub fn raw(&self, name: &str) -> Option<&str> {
         let (value, is_read) = self.0.get(name)?;

@@ -304,6 +304,32 @@ fn number(text: &str) -> Option<f64> {
 
 /// Parses a time as Unix seconds, a day, or a day with a time.
 fn seconds(text: &str) -> Option<f64> {
-    let day = || parse_rfc3339(&format!("{text}T00:00:00Z"));
-    number(text).or_else(|| Some(parse_rfc3339(text).or_else(day)? as f64))
+    number(text).or_else(|| Some(parse_rfc3339(text).or_else(|| spaced_date(text))? as f64))
+}
+
+/// Reads `2030-01-01 12:00`, with optional seconds and zone. Without a zone, it is in UTC.
+fn spaced_date(text: &str) -> Option<i64> {
+    let (day, rest) = text.split_once(' ')?;
+    let zone = rest.trim_start_matches(|ch: char| ch.is_ascii_digit() || ":.".contains(ch));
+    let time = rest.strip_suffix(zone)?;
+    let seconds = if time.matches(':').count() == 1 {
+        ":00"
+    } else {
+        ""
+    };
+    let zone = match zone.trim_start() {
+        "" | "UTC" | "GMT" => "Z",
+        zone => zone,
+    };
+    parse_rfc3339(&format!("{day}T{time}{seconds}{zone}"))
+}
+
+/// Returns the level that gateways need for the dates in a policy, if any. Older ones cannot read a
+/// date with a space, and would deny everything.
+pub fn level_of_dates(policy: &str) -> Option<u32> {
+    const SPACED_DATE_LEVEL: u32 = 16;
+    let mut strings = policy.split('"').skip_while(|text| !text.contains("Date"));
+    strings
+        .any(|text| spaced_date(text).is_some())
+        .then_some(SPACED_DATE_LEVEL)
 }

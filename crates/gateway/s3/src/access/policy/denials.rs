@@ -39,6 +39,18 @@ impl Policy {
                 let found = problem_with_action(statement, pattern, others);
                 warnings.extend(found.map(|warning| format!("{}: {warning}", self.describe(at))));
             }
+            if statement.effect == Effect::Deny && !statement.resources.is_negated {
+                let resources = || statement.resources.patterns.iter().map(Template::text);
+                for folder in resources().filter(|resource| resource.ends_with('/')) {
+                    let all = format!("{folder}*");
+                    if !resources().any(|resource| *resource == *all) {
+                        warnings.push(format!(
+                            "{}: the Deny of {folder} covers no key below it; write {all}",
+                            self.describe(at)
+                        ));
+                    }
+                }
+            }
             if self.lists_in_vain(statement) {
                 warnings.push(format!(
                     "{}: lists need the resource arn:aws:s3:::BUCKET, and not only BUCKET/*",

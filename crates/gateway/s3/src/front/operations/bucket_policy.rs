@@ -9,7 +9,7 @@ use crate::access::policy::{self, Policy};
 use crate::access::{Caller, MemberKind};
 use crate::front::context::RequestContext;
 use crate::front::{document, empty, set};
-use crate::iam::Identities;
+use crate::iam::{Identities, require_level};
 use crate::store::Setting;
 use crate::wire::error::{Code, Result, S3Error};
 use crate::wire::operation::Operation;
@@ -74,6 +74,9 @@ pub(in crate::front) async fn policy(call: &RequestContext<'_>) -> Result<Respon
             // A change would make the puts that are in progress fail.
             if bucket.policy.as_ref() == Some(&policy) {
                 return Ok(empty(StatusCode::NO_CONTENT));
+            }
+            if let Some(level) = policy::level_of_dates(policy.text()) {
+                require_level(call.store(), level).await?;
             }
             change(call, &bucket, Setting::Policy(Some(policy))).await
         }

@@ -14,6 +14,7 @@ use domain::id::hex;
 use sha2::{Digest, Sha256};
 
 use crate::access::arn::Arn;
+use crate::access::policy::level_of_dates;
 use crate::access::survey::permission_in_acl;
 use crate::access::{AccessRequest, Caller, Scope, authorize};
 use crate::front::audit::AuditContext;
@@ -137,6 +138,11 @@ pub(in crate::front) async fn respond_to(
         }
         Ok((rows, response))
     };
+    let level = parameters.values().find_map(level_of_dates);
+    if let Some(level) = level {
+        plan(&*front.store.fresh_directory().await?)?;
+        iam::require_level(&*front.store, level).await?;
+    }
     if iam::claims::saves_trust(action.name, &parameters) {
         // Only a request that would succeed can keep older gateways out.
         plan(&*front.store.fresh_directory().await?)?;

@@ -92,3 +92,13 @@ fn websites_and_expiring_keys_keep_older_gateways_out() {
                 </IndexDocument></WebsiteConfiguration>";
     only_the_second_requires(WEBSITE_LEVEL, create, site);
 }
+
+#[test]
+fn dates_with_a_space_keep_older_gateways_out() {
+    let request = concat!(
+        "POST / | Action=PutUserPolicy&UserName=ann&PolicyName=p&PolicyDocument=",
+        r#"{"Statement":{"Effect":"Allow","Action":"s3:*","Resource":"*","#,
+        r#""Condition":{"DateLessThan":{"aws:CurrentTime":"2030-01-01T00:00:00Z"}}}}"#
+    );
+    only_the_second_requires(16, request, &request.replace("01T", "01%20"));
+}

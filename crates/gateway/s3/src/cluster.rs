@@ -184,10 +184,14 @@ fn refused(error: ObjectError) -> S3Error {
         },
     };
     match code {
-        // The default text of these is better than that of the native API.
-        Code::NoSuchKey | Code::PreconditionFailed | Code::BucketNotEmpty | Code::AccessDenied => {
-            code.into()
-        }
+        // Programs compare the default texts of these.
+        Code::NoSuchKey
+        | Code::NoSuchBucket
+        | Code::NoSuchUpload
+        | Code::BucketAlreadyExists
+        | Code::PreconditionFailed
+        | Code::BucketNotEmpty
+        | Code::AccessDenied => code.into(),
         _ => S3Error::new(code, error.to_string()),
     }
 }

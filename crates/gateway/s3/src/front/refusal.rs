@@ -158,7 +158,7 @@ fn failed_condition(parts: &Parts) -> Option<&'static str> {
 fn document(error: &S3Error, resource: &str, request_id: &str) -> String {
     XmlWriter::document("Error", "", |xml| {
         xml.text("Code", error.code.name());
-        xml.text("Message", readable(&error.message));
+        xml.text("Message", readable(&error.full_message()));
         xml.text("Resource", resource);
         xml.text("RequestId", request_id);
         xml.text("HostId", request_id);

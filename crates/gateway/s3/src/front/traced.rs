@@ -211,7 +211,7 @@ fn add_error(
             let resource = resource.replace(char::is_control, "\u{fffd}");
             let id = &request.id;
             error.message =
-                format!("{usual} {who} lacks {action} on {resource}. See `kvfs why {id}`.").into();
+                format!("{usual}. {who} lacks {action} on {resource}. See `kvfs why {id}`.").into();
         }
         reason = lack.reason;
         request.denial = Some(lack.denial);

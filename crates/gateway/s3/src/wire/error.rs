@@ -1,4 +1,6 @@
 //! The errors of S3, with the HTTP status and the default message of each.
+//!
+//! Programs compare messages. So the common errors have those of AWS, letter for letter.
 
 use std::borrow::Cow;
 use std::fmt;
@@ -44,75 +46,94 @@ macro_rules! codes {
 }
 
 codes! {
-    AccessControlListNotSupported BAD_REQUEST "The bucket does not allow ACLs.",
-    AccessDenied FORBIDDEN "Access denied.",
+    AccessControlListNotSupported BAD_REQUEST "The bucket does not allow ACLs",
+    AccessDenied FORBIDDEN "Access Denied",
     AuthorizationHeaderMalformed BAD_REQUEST "The authorization header is malformed.",
     AuthorizationQueryParametersError BAD_REQUEST "The parameters of the signature are malformed.",
     BadDigest BAD_REQUEST "The body does not match its checksum.",
-    BucketAlreadyExists CONFLICT "A bucket with this name exists, and belongs to another user.",
-    BucketAlreadyOwnedByYou CONFLICT "You already own a bucket with this name.",
-    BucketNotEmpty CONFLICT "The bucket contains objects. Delete all their versions first.",
-    EntityTooLarge BAD_REQUEST "The body is longer than allowed.",
-    EntityTooSmall BAD_REQUEST "Each part but the last must have at least 5 MiB.",
+    BucketAlreadyExists CONFLICT "The requested bucket name is not available. The bucket \
+        namespace is shared by all users of the system. Please select a different name and try \
+        again.",
+    BucketAlreadyOwnedByYou CONFLICT "Your previous request to create the named bucket succeeded \
+        and you already own it.",
+    BucketNotEmpty CONFLICT "The bucket you tried to delete is not empty",
+    EntityTooLarge BAD_REQUEST "Your proposed upload exceeds the maximum allowed size",
+    EntityTooSmall BAD_REQUEST "Your proposed upload is smaller than the minimum allowed size",
     IllegalVersioningConfigurationException BAD_REQUEST "Expected the status Enabled or Suspended.",
     IncompleteBody BAD_REQUEST "The body is shorter than announced.",
     InsufficientStorage INSUFFICIENT_STORAGE "Too little space is free.",
-    InternalError INTERNAL_SERVER_ERROR "An internal error occurred. Try again.",
+    InternalError INTERNAL_SERVER_ERROR "We encountered an internal error. Please try again.",
     InvalidBucketAclWithObjectOwnership BAD_REQUEST "Make the ACL of the bucket private first.",
-    InvalidStorageClass BAD_REQUEST "There is no such storage class.",
-    InvalidAccessKeyId FORBIDDEN "There is no such access key.",
+    InvalidStorageClass BAD_REQUEST "The storage class you specified is not valid",
+    InvalidAccessKeyId FORBIDDEN "The AWS Access Key Id you provided does not exist in our \
+        records.",
     InvalidArgument BAD_REQUEST "An argument is invalid.",
-    InvalidBucketName BAD_REQUEST "The name of the bucket is invalid.",
+    InvalidBucketName BAD_REQUEST "The specified bucket is not valid.",
     InvalidBucketState CONFLICT "The state of the bucket does not allow this request.",
-    InvalidDigest BAD_REQUEST "Content-MD5 is not the base64 form of 16 bytes.",
+    InvalidDigest BAD_REQUEST "The Content-MD5 you specified was invalid.",
     InvalidLocationConstraint BAD_REQUEST "The location is not the region of this store.",
-    InvalidPart BAD_REQUEST "A part was not uploaded, or has another ETag.",
-    InvalidPartOrder BAD_REQUEST "The parts are not in ascending order.",
-    InvalidRange RANGE_NOT_SATISFIABLE "No byte of the object is in the range.",
+    InvalidPart BAD_REQUEST "One or more of the specified parts could not be found.  The part may \
+        not have been uploaded, or the specified entity tag may not match the part's entity tag.",
+    InvalidPartOrder BAD_REQUEST "The list of parts was not in ascending order. Parts must be \
+        ordered by part number.",
+    InvalidRange RANGE_NOT_SATISFIABLE "The requested range is not satisfiable",
     InvalidRequest BAD_REQUEST "The request is invalid.",
     InvalidRetentionPeriod BAD_REQUEST "The retention period is invalid.",
     InvalidTag BAD_REQUEST "A tag is invalid.",
     InvalidURI BAD_REQUEST "The path is not valid UTF-8.",
-    KeyTooLongError BAD_REQUEST "The key is longer than 1,024 bytes.",
+    KeyTooLongError BAD_REQUEST "Your key is too long",
     MalformedACLError BAD_REQUEST "The ACL is malformed.",
     MalformedPolicy BAD_REQUEST "The policy is malformed, or uses something that is not supported.",
     MalformedTrailerError BAD_REQUEST "The trailer of the body is malformed.",
-    MalformedXML BAD_REQUEST "The document is malformed.",
+    MalformedXML BAD_REQUEST "The XML you provided was not well-formed or did not validate \
+        against our published schema",
     MaxMessageLengthExceeded BAD_REQUEST "The document is too long.",
     MetadataTooLarge BAD_REQUEST "The metadata of the object is longer than 2 KiB.",
-    MethodNotAllowed METHOD_NOT_ALLOWED "This resource does not allow this method.",
-    MissingContentLength LENGTH_REQUIRED "The length of the body is missing.",
+    MethodNotAllowed METHOD_NOT_ALLOWED "The specified method is not allowed against this \
+        resource.",
+    MissingContentLength LENGTH_REQUIRED "You must provide the Content-Length HTTP header.",
     MissingRequestBodyError BAD_REQUEST "The body is missing.",
-    NoSuchBucket NOT_FOUND "There is no such bucket.",
-    NoSuchBucketPolicy NOT_FOUND "The bucket has no policy.",
-    NoSuchWebsiteConfiguration NOT_FOUND "The bucket has no website configuration.",
-    NoSuchCORSConfiguration NOT_FOUND "The bucket has no CORS configuration.",
-    NoSuchKey NOT_FOUND "There is no such object.",
-    NoSuchLifecycleConfiguration NOT_FOUND "The bucket has no lifecycle configuration.",
-    NoSuchObjectLockConfiguration NOT_FOUND "The object has no retention or legal hold.",
-    NoSuchPublicAccessBlockConfiguration NOT_FOUND "The bucket has no public access block.",
-    NoSuchTagSet NOT_FOUND "The bucket has no tags.",
-    NoSuchUpload NOT_FOUND "There is no such upload. It was completed or aborted.",
-    NoSuchVersion NOT_FOUND "There is no such version.",
+    NoSuchBucket NOT_FOUND "The specified bucket does not exist",
+    NoSuchBucketPolicy NOT_FOUND "The bucket policy does not exist",
+    NoSuchWebsiteConfiguration NOT_FOUND "The specified bucket does not have a website \
+        configuration",
+    NoSuchCORSConfiguration NOT_FOUND "The CORS configuration does not exist",
+    NoSuchKey NOT_FOUND "The specified key does not exist.",
+    NoSuchLifecycleConfiguration NOT_FOUND "The lifecycle configuration does not exist",
+    NoSuchObjectLockConfiguration NOT_FOUND "The specified object does not have a ObjectLock \
+        configuration",
+    NoSuchPublicAccessBlockConfiguration NOT_FOUND "The public access block configuration was not \
+        found",
+    NoSuchTagSet NOT_FOUND "The TagSet does not exist",
+    NoSuchUpload NOT_FOUND "The specified upload does not exist. The upload ID may be invalid, or \
+        the upload may have been aborted or completed.",
+    NoSuchVersion NOT_FOUND "The specified version does not exist.",
     NotImplemented NOT_IMPLEMENTED "This store does not support this feature.",
     NotModified NOT_MODIFIED "The object has not changed.",
-    ObjectLockConfigurationNotFoundError NOT_FOUND "The bucket has no object lock.",
-    OperationAborted CONFLICT "Another change of the same resource is in progress. Try again.",
-    OwnershipControlsNotFoundError NOT_FOUND "The bucket has no ownership controls.",
-    PreconditionFailed PRECONDITION_FAILED "A condition of the request does not hold.",
+    ObjectLockConfigurationNotFoundError NOT_FOUND "Object Lock configuration does not exist for \
+        this bucket",
+    OperationAborted CONFLICT "A conflicting conditional operation is currently in progress \
+        against this resource. Please try again.",
+    OwnershipControlsNotFoundError NOT_FOUND "The bucket ownership controls were not found",
+    PreconditionFailed PRECONDITION_FAILED "At least one of the pre-conditions you specified did \
+        not hold",
     QuotaExceeded FORBIDDEN "The write would exceed the quota of the bucket.",
     RequestHeaderSectionTooLarge BAD_REQUEST "The headers and the query are longer than 16 KiB.",
-    RequestTimeTooSkewed FORBIDDEN "The time of the request differs too much from the server's \
-    clock.",
-    RequestTimeout BAD_REQUEST "The body arrived too slowly.",
-    ServerSideEncryptionConfigurationNotFoundError NOT_FOUND "The bucket has no encryption.",
+    RequestTimeTooSkewed FORBIDDEN "The difference between the request time and the current time \
+        is too large.",
+    RequestTimeout BAD_REQUEST "Your socket connection to the server was not read from or written \
+        to within the timeout period. Idle connections will be closed.",
+    ServerSideEncryptionConfigurationNotFoundError NOT_FOUND "The server side encryption \
+        configuration was not found",
     ServiceUnavailable SERVICE_UNAVAILABLE "The store is not ready. Try again.",
-    SignatureDoesNotMatch FORBIDDEN "The signature is wrong. Check the secret key.",
-    SlowDown SERVICE_UNAVAILABLE "There are too many requests. Try again later.",
+    SignatureDoesNotMatch FORBIDDEN "The request signature we calculated does not match the \
+        signature you provided. Check your key and signing method.",
+    SlowDown SERVICE_UNAVAILABLE "Please reduce your request rate.",
     TooManyBuckets BAD_REQUEST "The account may have no more buckets.",
     UnresolvableGrantByEmailAddress BAD_REQUEST "There is no user with this address.",
     UserKeyMustBeSpecified BAD_REQUEST "The form must contain the field key.",
-    XAmzContentSHA256Mismatch BAD_REQUEST "The body does not match x-amz-content-sha256.",
+    XAmzContentSHA256Mismatch BAD_REQUEST "The provided 'x-amz-content-sha256' header does not \
+        match what was computed.",
 
     // The change feed.
     ChangesGone GONE "The feed no longer has these changes.",
@@ -122,7 +143,7 @@ codes! {
     ConcurrentModification CONFLICT "The policy was changed in the meantime. Try again.",
     DeleteConflict CONFLICT "Something still depends on it.",
     EntityAlreadyExists CONFLICT "The name is taken.",
-    ExpiredToken BAD_REQUEST "The temporary credentials have expired.",
+    ExpiredToken BAD_REQUEST "The provided token has expired.",
     ExpiredTokenException BAD_REQUEST "The token of the provider has expired.",
     IDPCommunicationError BAD_REQUEST "The provider does not respond.",
     InvalidAction BAD_REQUEST "There is no such action.",
@@ -163,6 +184,23 @@ impl S3Error {
             headers: Vec::new(),
             details: Vec::new(),
         }
+    }
+
+    /// Returns the message for a client of S3. Where programs search for the text of AWS, it comes
+    /// before our explanation.
+    pub fn full_message(&self) -> Cow<'_, str> {
+        use Code::*;
+        #[rustfmt::skip]
+        const SEARCHED: &[Code] = &[
+            BucketNotEmpty, EntityTooLarge, ExpiredToken, InvalidAccessKeyId, InvalidBucketName,
+            InvalidPart, InvalidRange, MalformedXML, OperationAborted, RequestTimeTooSkewed,
+            RequestTimeout, SignatureDoesNotMatch, SlowDown,
+        ];
+        let usual = self.code.message();
+        if self.message == usual || !SEARCHED.contains(&self.code) {
+            return Cow::Borrowed(&self.message);
+        }
+        format!("{usual} ({})", self.message).into()
     }
 
     /// Adds a header to the response.
@@ -216,7 +254,6 @@ mod tests {
             let status = code.status();
             let fails = status.is_client_error() || status.is_server_error();
             assert!(fails || *code == Code::NotModified, "{code:?}");
-            assert!(code.message().ends_with('.'), "{code:?}");
         }
     }
 }

@@ -66,6 +66,7 @@ const FROZEN: &[&str] = &[
     "early-answers",
     "EarlyAnswers",
     // Error messages.
+    "entity tag may not match the part's entity tag",
     "found an answer,",
     "it did not answer",
     "needs an expected answer",

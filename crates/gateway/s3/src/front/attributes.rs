@@ -29,7 +29,7 @@ pub(super) fn attributes(call: &RequestContext<'_>, bucket: &Bucket) -> Result<A
         acl: new_acl(call, bucket)?,
         lock: new_lock(call, bucket, source.is_some())?,
         source,
-        original_ms: source_marks::original_ms(call)?,
+        original_ms: source_marks::original_ms(call, bucket)?,
         request: request
             .filter(|id| id.len() <= MAX_REQUEST_ID)
             .map(str::to_string),

@@ -5,7 +5,7 @@
 //! copies from the work of clients without a clock. Lists show the marks with `?metadata=true`.
 
 use super::context::RequestContext;
-use crate::store::{Attribute, Bucket, Object, SourceMark};
+use crate::store::{Attribute, Bucket, Object, SourceMark, Versioning};
 use crate::wire::error::{Code, Result, S3Error};
 use crate::wire::xml::XmlWriter;
 
@@ -35,17 +35,31 @@ pub(super) fn sent(call: &RequestContext<'_>, bucket: &Bucket) -> Result<Option<
     Ok(Some(SourceMark::new(id)))
 }
 
-/// Returns the time that a new version keeps. It needs a mark, whose permission [`sent`] checks:
-/// with an early time, a writer could have lifecycle rules delete the older versions.
-pub(super) fn original_ms(call: &RequestContext<'_>) -> Result<Option<u64>> {
+/// Returns the time that a new version keeps. It needs a mark, whose permission [`sent`] checks.
+///
+/// With an early time, lifecycle rules delete the older versions. So where a key can have some, the
+/// time is ignored unless the caller may delete them. A refusal would stop such a caller's imports.
+pub(super) fn original_ms(call: &RequestContext<'_>, bucket: &Bucket) -> Result<Option<u64>> {
     let Some(text) = call.header(TIME) else {
         return Ok(None);
     };
     let time = text.parse().ok().filter(|_| call.header(HEADER).is_some());
-    time.map(Some).ok_or_else(|| {
+    let time = time.ok_or_else(|| {
         let message = format!("{TIME} needs {HEADER}, and a time in Unix milliseconds.");
         S3Error::argument(TIME, text, message)
-    })
+    })?;
+    if !matches!(
+        bucket.versioning,
+        Versioning::Enabled | Versioning::Suspended
+    ) {
+        return Ok(Some(time));
+    }
+
+    // A request for several keys names only the bucket, which a Deny for its keys does not match.
+    let target = call.target()?;
+    let may_delete = target.key.is_some()
+        && call.is_authorized_with_any_tags(bucket, "s3:DeleteObjectVersion", None, target);
+    Ok(may_delete.then_some(time))
 }
 
 /// Returns the change that a request makes to `object`. That of an import only applies to an

@@ -159,7 +159,7 @@ pub(in crate::front) fn marker(call: &RequestContext<'_>, bucket: &Bucket) -> Re
     Ok(NewMarker {
         owner: call.caller.account().unwrap_or_default().into(),
         source: crate::front::source_marks::sent(call, bucket)?,
-        original_ms: crate::front::source_marks::original_ms(call)?,
+        original_ms: crate::front::source_marks::original_ms(call, bucket)?,
     })
 }
 

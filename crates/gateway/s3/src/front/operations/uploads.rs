@@ -249,7 +249,7 @@ pub(in crate::front) async fn complete(call: &RequestContext<'_>) -> Result<Resp
                     .collect(),
                 summary,
                 source: crate::front::source_marks::sent(call, &bucket)?,
-                original_ms: crate::front::source_marks::original_ms(call)?,
+                original_ms: crate::front::source_marks::original_ms(call, &bucket)?,
                 when: call.precondition().await?,
                 decided_at: bucket.changed_at,
             };
@@ -259,9 +259,11 @@ pub(in crate::front) async fn complete(call: &RequestContext<'_>) -> Result<Resp
                 upload.envelope,
             )
         }
-        // The client repeats the request if it did not get the response.
+        // The client repeats the request if it did not get the response. It names the same parts.
         Err(error) => {
-            let stored = store.completed(&name, &id).await?.ok_or(error)?;
+            let etag = joined_etag(named.iter().map(|part| &part.etag));
+            let stored = store.completed(&name, &id).await?;
+            let stored = stored.filter(|stored| stored.etag == etag).ok_or(error)?;
             let ObjectLookup::Object(opened) = store.find(&name, Some(stored.version)).await?.1
             else {
                 return Err(Code::NoSuchUpload.into());
@@ -337,18 +339,24 @@ fn choose<'p>(named: &[NamedPart], parts: &'p [Part], shortest: u64) -> Result<V
     Ok(chosen)
 }
 
-/// Returns the ETag and the checksum of the object, from those of its parts.
-fn summary(call: &RequestContext<'_>, upload: &Upload, parts: &[&Part]) -> Result<Summary> {
+/// Returns the ETag of an object whose parts have these ETags.
+fn joined_etag<'e>(etags: impl ExactSizeIterator<Item = &'e String>) -> String {
+    let count = etags.len();
     let mut tags = Md5::new();
-    for part in parts {
+    for etag in etags {
         let mut tag = [0; 16];
-        if unhex(&part.etag, &mut tag) {
+        if unhex(etag, &mut tag) {
             tags.update(tag);
         } else {
-            tags.update(&part.etag);
+            tags.update(etag);
         }
     }
-    let etag = format!("{}-{}", hex(&tags.finalize()), parts.len());
+    format!("{}-{count}", hex(&tags.finalize()))
+}
+
+/// Returns the ETag and the checksum of the object, from those of its parts.
+fn summary(call: &RequestContext<'_>, upload: &Upload, parts: &[&Part]) -> Result<Summary> {
+    let etag = joined_etag(parts.iter().map(|part| &part.etag));
     let checksum = upload.checksum.and_then(|wanted| checksum(wanted, parts));
     compare(call, parts, checksum.as_ref())?;
     Ok(Summary { etag, checksum })

@@ -13,4 +13,5 @@ mod imports;
 mod lists;
 mod minio;
 mod mirrors;
+mod responses;
 mod upgrade;

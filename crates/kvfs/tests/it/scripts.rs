@@ -44,6 +44,7 @@ const WITHOUT_SERVER: &[&str] = &[
     "container_users.py",
     "container_volumes.py",
     "ended_access.py",
+    "expected_responses.py",
     "helm.py",
     "identity_speed.py",
     "installed_wheel.py",
@@ -81,6 +82,7 @@ const WITH_ONE_SERVER: &[&str] = &[
     "mirror_round_trip.py",
     "providers.py",
     "restores.py",
+    "surprises.py",
     "user_check.py",
 ];
 

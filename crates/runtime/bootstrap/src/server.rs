@@ -499,7 +499,9 @@ async fn respond_to(router: &dyn Respond, request: Request<Body>) -> Response<Bo
     match responding.catch_unwind().await {
         Ok(mut response) if is_head => {
             let body = std::mem::take(response.body_mut());
-            if let Some(length) = http_body::Body::size_hint(&body).exact() {
+            // The same response to a GET has no length either (RFC 9110, section 8.6).
+            let has_body = !matches!(response.status().as_u16(), ..200 | 204 | 304);
+            if has_body && let Some(length) = http_body::Body::size_hint(&body).exact() {
                 let entry = response.headers_mut().entry(header::CONTENT_LENGTH);
                 entry.or_insert_with(|| length.into());
             }

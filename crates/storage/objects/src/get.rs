@@ -38,6 +38,7 @@ use crate::encryption::{BodyKey, decrypt, plan};
 use crate::error::ObjectError;
 use crate::key_check::KeyCheck;
 use crate::lease::FloorGuard;
+use crate::part_lists::{ListId, PartList};
 use crate::service::Objects;
 
 /// A request to read an object.
@@ -292,26 +293,41 @@ impl ObjectReader {
         else {
             return Ok(false);
         };
-        let mut envelopes = Vec::from_iter(self.envelope().cloned());
-        if self.has_parts() {
-            let query = Query::encrypted_parts(self.found.row.body);
-            let parts = self.objects.query(query).await?.into_iter().flatten();
-            envelopes.extend(parts.map(|(_, envelope)| envelope));
-        }
-        let mut parents = envelopes.iter().map(|envelope| &envelope.parent);
+        let list = self.part_list().await?;
+        let envelopes = self.envelope().into_iter().chain(&list.envelopes);
+        let mut parents = envelopes.map(|envelope| &envelope.parent);
         Ok(parents
             .any(|parent| matches!(parent, Parent::Named { version, .. } if version < newest)))
     }
 
     /// Returns the bodies that the object consists of, if it was uploaded in parts.
-    pub fn parts(&self) -> BoxFuture<'_, Result<Vec<PartRef>, ObjectError>> {
+    pub fn part_list(&self) -> BoxFuture<'_, Result<Arc<PartList>, ObjectError>> {
         Box::pin(async move {
             if !self.has_parts() {
-                return Ok(Vec::new());
+                return Ok(Arc::default());
             }
-            self.objects
-                .query(Query::parts_of_body(self.found.row.body))
-                .await
+            let objects = &self.objects;
+            let id = ListId {
+                body: self.found.row.body,
+                lease: self.guard.lease(),
+                created_ms: self.found.row.created_ms,
+            };
+            if let Some(list) = objects.inner.part_lists.get(id) {
+                return Ok(list);
+            }
+
+            let (parts, envelopes) = if self.envelope().is_some() {
+                let parts = objects.query(Query::encrypted_parts(id.body)).await?;
+                parts.ok_or(ObjectError::Forged)?.into_iter().unzip()
+            } else {
+                (
+                    objects.query(Query::parts_of_body(id.body)).await?,
+                    Vec::new(),
+                )
+            };
+            let list = Arc::new(PartList::new(parts, envelopes));
+            objects.inner.part_lists.put(id, &list);
+            Ok(list)
         })
     }
 
@@ -319,7 +335,13 @@ impl ObjectReader {
     pub fn read(&self, range: Range<u64>) -> BoxFuture<'_, Result<ObjectBody, ObjectError>> {
         Box::pin(async move {
             match self.envelope() {
-                None => self.read_stored(self.parts().await?, range).await,
+                None if self.has_parts() => {
+                    let list = self.part_list().await?;
+                    let (touched, range) = list.touched(&range);
+                    self.read_stored(list.parts()[touched].to_vec(), range)
+                        .await
+                }
+                None => self.read_stored(Vec::new(), range).await,
                 Some(envelope) => self.read_encrypted(envelope, range).await,
             }
         })
@@ -327,7 +349,7 @@ impl ObjectReader {
 
     /// Returns its parts, or else its one body, with the lengths that the nodes have.
     pub(crate) async fn stored_bodies(&self) -> Result<Vec<PartRef>, ObjectError> {
-        let mut bodies = self.parts().await?;
+        let mut bodies = self.part_list().await?.parts().to_vec();
         if bodies.is_empty() {
             bodies.push(PartRef {
                 body: self.found.row.body,
@@ -354,12 +376,13 @@ impl ObjectReader {
         let (objects, client) = (&self.objects, self.client_key.as_ref());
         // An empty range needs the key, too.
         objects.parent_key(envelope, client).await?;
-        let (mut parts, envelopes): (Vec<PartRef>, Vec<Envelope>) = if self.has_parts() {
-            let query = Query::encrypted_parts(self.found.row.body);
-            let parts = objects.query(query).await?.ok_or(ObjectError::Forged)?;
-            parts.into_iter().unzip()
+        let list = self.part_list().await?;
+        let (touched, range) = list.touched(&range);
+        let mut parts = list.parts()[touched.clone()].to_vec();
+        let envelopes = if self.has_parts() {
+            &list.envelopes[touched]
         } else {
-            (Vec::new(), vec![envelope.clone()])
+            std::slice::from_ref(envelope)
         };
         let (stored, runs) = plan(
             envelopes.iter().map(|envelope| envelope.plain_bytes),
@@ -374,9 +397,7 @@ impl ObjectReader {
             );
         }
         if runs.is_empty() {
-            return Ok(ObjectBody {
-                inner: Box::pin(stream::empty()),
-            });
+            return Ok(ObjectBody::empty());
         }
         for part in &mut parts {
             part.size = packets::stored_length(part.size);
@@ -400,6 +421,14 @@ impl ObjectReader {
 /// The verified bytes of an object.
 pub struct ObjectBody {
     inner: std::pin::Pin<Box<dyn Stream<Item = Result<Bytes, ObjectError>> + Send>>,
+}
+
+impl ObjectBody {
+    fn empty() -> Self {
+        Self {
+            inner: Box::pin(stream::empty()),
+        }
+    }
 }
 
 impl Stream for ObjectBody {

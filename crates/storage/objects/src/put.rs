@@ -178,7 +178,9 @@ impl Objects {
         S: Stream<Item = Result<Bytes, E>> + Send + Unpin,
         E: Into<BodyError>,
     {
-        // This only spares the upload of a body that cannot fit. The commit decides.
+        // This only spares the upload of a body that cannot be stored. The commit decides.
+        self.check_condition(&request.name, &request.when, request.length)
+            .await?;
         let to = Destination::Version(request.name.clone(), request.when.clone());
         self.check_quota(to, request.length).await?;
 

@@ -1,4 +1,4 @@
-//! Refuses a write that exceeds a quota before its body is received.
+//! Refuses a write that exceeds a quota, or whose condition fails, before its body is received.
 //!
 //! The commit decides, so this only saves the transfer, and chunks that would become garbage. The
 //! gateway asks a coordinator before a long body, and before each body for a bucket that has
@@ -7,10 +7,14 @@
 use std::time::Duration;
 
 use api::Query;
+use api::reads::NO_SETTINGS;
+use domain::change::{Precondition, Refusal};
+use domain::record::ObjectName;
 use domain::usage::Destination;
 use futures_util::future::BoxFuture;
 
 use crate::error::ObjectError;
+use crate::get::Opened;
 use crate::service::Objects;
 
 /// A longer body takes far more time than one read of the metadata.
@@ -20,6 +24,33 @@ const LONG_BODY_BYTES: u64 = 1 << 20;
 const ASK_WITHIN: Duration = Duration::from_secs(1);
 
 impl Objects {
+    /// Fails if the body is long, and the condition of its write does not hold now.
+    pub async fn check_condition(
+        &self,
+        name: &ObjectName,
+        when: &Precondition,
+        length: Option<u64>,
+    ) -> Result<(), ObjectError> {
+        if length.unwrap_or(0) <= LONG_BODY_BYTES || *when == Precondition::default() {
+            return Ok(());
+        }
+        let lookup = self.open_head(name, None, Some(NO_SETTINGS));
+        // The commit reports a missing bucket, and checks the condition in any case.
+        let Ok(Ok(Opened {
+            bucket: Some(_),
+            version,
+        })) = tokio::time::timeout(ASK_WITHIN, lookup).await
+        else {
+            return Ok(());
+        };
+        let current = version.filter(|version| !version.row.info.is_marker);
+        let etag = current.map(|version| version.row.object.etag);
+        if when.holds(etag.as_deref()) {
+            return Ok(());
+        }
+        Err(Refusal::Precondition { etag }.into())
+    }
+
     /// Fails if a body with the announced `length` would exceed the quota of its bucket now.
     pub fn check_quota(
         &self,

@@ -29,6 +29,7 @@ use crate::full_buckets::FullBuckets;
 use crate::lease::{ChangeNumber, FloorGuard, LeaseKeeper};
 use crate::lookups::Lookups;
 use crate::memory::Memory;
+use crate::part_lists::PartLists;
 use crate::reserve::IntoReserve;
 use crate::unfinished::{MAX_UNFINISHED, Unfinished, abort_unfinished};
 
@@ -127,6 +128,7 @@ pub(crate) struct Inner {
     pub memory: Memory,
     pub keeper: LeaseKeeper,
     pub lookups: Lookups,
+    pub part_lists: PartLists,
     pub full_buckets: FullBuckets,
     pub settings: Settings,
     pub late: mpsc::Sender<LateAck>,
@@ -192,6 +194,7 @@ impl Objects {
             memory,
             keeper,
             lookups,
+            part_lists: PartLists::default(),
             full_buckets: FullBuckets::default(),
             settings,
             late,

@@ -305,7 +305,7 @@ pub(super) fn part((number, row): (u16, PartRow)) -> Result<Part> {
 }
 
 /// Returns a part of an object. A checksum that cannot be read is left out.
-pub(super) fn object_part(part: PartRef) -> ObjectPart {
+pub(super) fn object_part(part: &PartRef) -> ObjectPart {
     ObjectPart {
         size: part.size,
         checksum: decode(&part.attributes).unwrap_or_default(),

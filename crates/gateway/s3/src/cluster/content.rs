@@ -1,8 +1,9 @@
 //! The bytes of versions: those that were found, and those that are to be written.
 
 use std::ops::Range;
+use std::sync::Arc;
 
-use ::objects::ObjectReader;
+use ::objects::{ObjectReader, PartList};
 use domain::encryption::{ClientKey, Encryption, Envelope};
 use domain::{BucketName, LogPosition};
 use futures_util::StreamExt;
@@ -62,8 +63,19 @@ impl Reader {
 
     /// Returns its parts, if it was uploaded in parts.
     pub async fn parts(&self) -> Result<Vec<ObjectPart>> {
-        let parts = self.0.parts().await.map_err(refused)?;
-        Ok(parts.into_iter().map(attributes::object_part).collect())
+        let list = self.part_list().await?;
+        Ok(list.parts().iter().map(attributes::object_part).collect())
+    }
+
+    /// Returns the positions of these parts.
+    pub async fn part_list(&self) -> Result<Arc<PartList>> {
+        self.0.part_list().await.map_err(refused)
+    }
+
+    /// Returns the part at this index.
+    pub async fn part(&self, index: usize) -> Result<Option<ObjectPart>> {
+        let list = self.part_list().await?;
+        Ok(list.parts().get(index).map(attributes::object_part))
     }
 
     /// Returns the body, if an object in `bucket` with this encryption can have the same one.

@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use ::objects::{ObjectError, StoredBody};
 use api::Query;
+use api::reads::NO_SETTINGS;
 use api::sync::Mutex;
-use domain::BucketName;
 use domain::change::dated::DatedChange;
 use domain::change::guarded::BucketChange;
 use domain::change::{
@@ -17,6 +17,7 @@ use domain::id::hex;
 use domain::level::FEED_LEVEL;
 use domain::record::ObjectName;
 use domain::usage::Destination;
+use domain::{BucketName, LogPosition, ObjectKey};
 use futures_util::StreamExt;
 use md5::{Digest, Md5};
 
@@ -30,7 +31,7 @@ use crate::store::{
     Object, Page, Stored, Summary, VersionId,
 };
 use crate::wire::checksum::Algorithm;
-use crate::wire::error::{Code, Result};
+use crate::wire::error::{Code, Result, S3Error};
 
 impl Cluster {
     /// Writes a new version of an object. Without a retention of its own, it gets the default of
@@ -45,6 +46,14 @@ impl Cluster {
         self.add_default_retention(&name.bucket, &mut attributes)
             .await?;
         let when = with_stored_tags(when);
+        if when != Precondition::default() {
+            let length = match &content {
+                Content::New(incoming) => incoming.length,
+                Content::Copy { source, .. } => Some(source.object.size),
+            };
+            // Boxed, so that the future of each put stays small.
+            Box::pin(self.check_condition(name, &attributes, &when, length)).await?;
+        }
         let condition = when.clone();
         // The state machine cannot tell these from a put.
         let kind = match content {
@@ -72,10 +81,59 @@ impl Cluster {
         stored(outcome, size, summary)
     }
 
+    /// Refuses a long write before its body, if its condition does not hold now.
+    async fn check_condition(
+        &self,
+        name: &ObjectName,
+        attributes: &Attributes,
+        when: &Precondition,
+        length: Option<u64>,
+    ) -> Result<()> {
+        let Err(error) = self.objects.check_condition(name, when, length).await else {
+            return Ok(());
+        };
+        // A repeated request succeeds, and clients expect a success only after their body. With
+        // other settings, the caller may have lost the permission to learn about the key.
+        let (bucket, found) = self.find_with(name, None, false).await?;
+        let is_repeated = attributes.request.is_some()
+            && matches!(found, ObjectLookup::Object(opened)
+                if opened.object.attributes.request == attributes.request);
+        if is_repeated || bucket.changed_at != attributes.decided_at {
+            return Ok(());
+        }
+        Err(refused_condition(error, when))
+    }
+
     /// Returns a page of a list.
     pub async fn browse(&self, bucket: &BucketName, query: &ListRequest) -> Result<Page> {
         let query = Query::browse(bucket.clone(), query.clone());
         attributes::page(self.query(query).await?)
+    }
+
+    /// Returns the place of the version `null` of a key in a list.
+    ///
+    /// If that version is gone, its place is unknown. The list then continues with the next key,
+    /// because `null` is the oldest version unless versioning was suspended.
+    pub async fn place_of_null(
+        &self,
+        bucket: &BucketName,
+        key: &[u8],
+    ) -> Result<Option<LogPosition>> {
+        let key = ObjectKey::parse(key).map_err(|_| {
+            S3Error::new(
+                Code::InvalidArgument,
+                "A version-id-marker needs a key-marker.",
+            )
+        })?;
+        let name = ObjectName {
+            bucket: bucket.clone(),
+            key,
+        };
+        let opened = self
+            .objects
+            .open_head(&name, Some(VersionId::Null), Some(NO_SETTINGS));
+        let found = opened.await.map_err(refused)?.version;
+        Ok(found.map(|version| version.at))
     }
 
     /// Stores content, and makes the change that refers to it. Returns its length and summary, too.

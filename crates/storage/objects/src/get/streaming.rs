@@ -30,6 +30,9 @@ impl ObjectReader {
         parts: Vec<PartRef>,
         range: Range<u64>,
     ) -> Result<ObjectBody, ObjectError> {
+        if range.is_empty() {
+            return Ok(ObjectBody::empty());
+        }
         let is_small = range.end - range.start <= SMALL_BYTES;
         let found = &self.found;
         let spans = spans_of(parts, 0, &range).collect();

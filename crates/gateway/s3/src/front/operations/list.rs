@@ -65,7 +65,7 @@ pub(in crate::front) async fn list(call: &RequestContext<'_>) -> Result<Response
         }
     };
     let encoding = Encoding { is_url };
-    let query = query(call, what)?;
+    let query = query(call, what).await?;
     let page = call.store().browse(call.bucket_name()?, &query).await?;
     Ok(document(match call.operation {
         Operation::ListObjectVersions => versions(call, &bucket, encoding, &query, &page)?,
@@ -74,9 +74,9 @@ pub(in crate::front) async fn list(call: &RequestContext<'_>) -> Result<Response
     }))
 }
 
-fn query(call: &RequestContext<'_>, what: Listed) -> Result<ListRequest> {
+async fn query(call: &RequestContext<'_>, what: Listed) -> Result<ListRequest> {
     let text = |name: &str| call.parameter(name).unwrap_or_default();
-    let (after, after_place) = match call.operation {
+    let (after, after_place): (Vec<u8>, _) = match call.operation {
         Operation::ListObjects => (text("marker").into(), None),
         Operation::ListObjectsV2 => match text("continuation-token") {
             "" => (text("start-after").into(), None),
@@ -104,12 +104,20 @@ fn query(call: &RequestContext<'_>, what: Listed) -> Result<ListRequest> {
         };
         place.ok_or_else(|| S3Error::new(Code::InvalidArgument, message))
     });
+    let after_place = match (what, after_place) {
+        (Listed::Versions, Some("null")) => {
+            call.store()
+                .place_of_null(call.bucket_name()?, &after)
+                .await?
+        }
+        _ => place.transpose()?,
+    };
     Ok(ListRequest {
         what,
         prefix: text("prefix").into(),
         delimiter: text("delimiter").into(),
         after,
-        after_place: place.transpose()?,
+        after_place,
         limit: call.number(limit)?.unwrap_or(MAX_PAGE).min(MAX_PAGE),
     })
 }

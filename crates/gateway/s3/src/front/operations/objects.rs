@@ -11,7 +11,7 @@ use domain::record::ObjectName;
 use futures_util::StreamExt;
 
 use crate::access::acl::Permission;
-use crate::cluster::{Content, ObjectLookup, Opened};
+use crate::cluster::{Content, ObjectLookup, Opened, Reader};
 use crate::front::attributes::attributes as new_attributes;
 use crate::front::body::CheckedBody;
 use crate::front::context::{EXPECTED_OWNER, RequestContext, Resource};
@@ -131,8 +131,9 @@ pub(in crate::front) async fn find(
 ) -> Result<(Arc<Bucket>, Opened)> {
     let version = call.version()?;
     let name = call.object_name()?;
-    let with_content =
-        call.operation != Operation::HeadObject || call.parameter("partNumber").is_some();
+    let with_content = call.operation != Operation::HeadObject
+        || call.parameter("partNumber").is_some()
+        || call.header("range").is_some();
     let (bucket, found) = call.store().find_with(&name, version, with_content).await?;
     call.check_owner(&bucket, EXPECTED_OWNER)?;
     if let ObjectLookup::Object(opened) = found {
@@ -200,14 +201,8 @@ pub(in crate::front) async fn get(call: &RequestContext<'_>) -> Result<Response>
         }
     }
 
-    let parts = if call.parameter("partNumber").is_some() {
-        content.parts().await?
-    } else {
-        Vec::new()
-    };
-    let (range, part) = wanted(call, &object, &parts)?;
-    let is_partial = range.is_some();
-    let range = range.unwrap_or(0..object.size);
+    let wanted = wanted(call, &object, &content).await?;
+    let range = wanted.range.clone().unwrap_or(0..object.size);
     let mut response = if call.operation == Operation::HeadObject {
         empty(StatusCode::OK)
     } else {
@@ -232,27 +227,23 @@ pub(in crate::front) async fn get(call: &RequestContext<'_>) -> Result<Response>
     response
         .headers_mut()
         .insert(header::CONTENT_LENGTH, (range.end - range.start).into());
-    if is_partial {
+    // No Content-Range can describe an empty part.
+    if wanted.range.is_some() && !range.is_empty() {
         *response.status_mut() = StatusCode::PARTIAL_CONTENT;
-        let value = format!(
-            "bytes {}-{}/{}",
-            range.start,
-            range.end.max(1) - 1,
-            object.size
-        );
+        let value = format!("bytes {}-{}/{}", range.start, range.end - 1, object.size);
         set(&mut response, "content-range", &value);
     }
-    if !parts.is_empty() {
-        let count = parts.len().to_string();
-        set(&mut response, "x-amz-mp-parts-count", &count);
+    if let Some(count) = wanted.part_count {
+        set(&mut response, "x-amz-mp-parts-count", &count.to_string());
     }
-    let mode = call.header("x-amz-checksum-mode");
-    if mode.is_some_and(|mode| mode.eq_ignore_ascii_case("ENABLED")) {
-        // Readers compare the checksum with what they get. So that of the object must not be sent
-        // with a range.
-        let checksum = match part {
+    if wants_checksum(call) {
+        // Readers compare the checksum with what they get, so it must cover exactly these bytes.
+        let checksum = match &wanted.part {
             Some(part) => part.checksum.as_ref(),
-            None => object.checksum.as_ref().filter(|_| !is_partial),
+            None => object
+                .checksum
+                .as_ref()
+                .filter(|_| range == (0..object.size)),
         };
         describe_checksum(&mut response, checksum);
         if let (Some(_), Some(whole)) = (checksum, &object.checksum) {
@@ -312,35 +303,66 @@ pub(in crate::front) fn within(part: ReadPart, size: u64) -> Result<Range<u64>> 
     })
 }
 
-/// Returns the bytes that the request wants, or `None` for all, and the part that they are.
-fn wanted<'p>(
-    call: &RequestContext<'_>,
-    object: &Object,
-    parts: &'p [ObjectPart],
-) -> Result<(Option<Range<u64>>, Option<&'p ObjectPart>)> {
+fn wants_checksum(call: &RequestContext<'_>) -> bool {
+    let mode = call.header("x-amz-checksum-mode");
+    mode.is_some_and(|mode| mode.eq_ignore_ascii_case("ENABLED"))
+}
+
+/// The bytes that a request wants.
+#[derive(Default)]
+struct Wanted {
+    /// `None` if it names neither a range nor a part.
+    range: Option<Range<u64>>,
+    /// The part that has exactly these bytes.
+    part: Option<ObjectPart>,
+    /// The number of parts of the object, if the request names one of them.
+    part_count: Option<usize>,
+}
+
+async fn wanted(call: &RequestContext<'_>, object: &Object, content: &Reader) -> Result<Wanted> {
     let Some(number) = call.number("partNumber")? else {
-        let part = ReadPart::wanted(call.headers, &object.etag, object.modified_ms);
-        let part = part.fitted(object.size);
-        let range = within(part, object.size)?;
-        return Ok(((part != ReadPart::Whole).then_some(range), None));
+        let asked = ReadPart::wanted(call.headers, &object.etag, object.modified_ms);
+        let asked = asked.fitted(object.size);
+        if asked == ReadPart::Whole {
+            return Ok(Wanted::default());
+        }
+        let range = within(asked, object.size)?;
+        let mut part = None;
+        if wants_checksum(call)
+            && let Some(index) = content.part_list().await?.index_of(&range)
+        {
+            part = content.part(index).await?;
+        }
+        return Ok(Wanted {
+            range: Some(range),
+            part,
+            part_count: None,
+        });
     };
     if call.header("range").is_some() {
         let message = "A request can have a Range or a partNumber, but not both.";
         return Err(S3Error::new(Code::InvalidRequest, message));
     }
-    if parts.is_empty() && number == 1 {
-        return Ok((None, None));
+    let list = content.part_list().await?;
+    let count = list.parts().len();
+    if count == 0 && number == 1 {
+        return Ok(Wanted {
+            range: Some(0..object.size),
+            ..Wanted::default()
+        });
     }
-    let at = number.checked_sub(1).filter(|at| *at < parts.len());
+    let at = number.checked_sub(1).filter(|at| *at < count);
     let at = at.ok_or_else(|| {
         let message = format!("The object has no part {number}.");
         S3Error::new(Code::InvalidPart, message)
             .detail("PartNumberRequested", number)
-            .detail("ActualPartCount", parts.len().max(1))
+            .detail("ActualPartCount", count.max(1))
     })?;
-    let start = parts[..at].iter().map(|part| part.size).sum();
-    let part = &parts[at];
-    Ok((Some(start..start + part.size), Some(part)))
+    Ok(Wanted {
+        range: list.range_of(at),
+        part: content.part(at).await?,
+        part_count: Some(count),
+    })
 }
 
 pub(in crate::front) async fn attributes(call: &RequestContext<'_>) -> Result<Response> {

@@ -445,7 +445,7 @@ impl World {
         Ok(())
     }
 
-    /// Reads a version whole and by a range.
+    /// Reads a version whole, by a range and by its parts.
     async fn read(&mut self, bucket: Name, key: Name, version: &Version) -> Checked {
         let bytes = &self.contents[&Owner::Version(version.at)];
         let user = draw::owner(&self.state[bucket]);
@@ -471,6 +471,35 @@ impl World {
                     found.status
                 ));
             }
+        }
+        self.read_parts(&get, bytes).await
+    }
+
+    /// Checks that the parts are consecutive ranges, however the version was written.
+    async fn read_parts(&self, get: &str, bytes: &[u8]) -> Checked {
+        let front = &self.gateways[0].front;
+        let mut joined = Vec::new();
+        for number in 1.. {
+            let head = format!("{get}&partNumber={number}");
+            let request = front.request(&head, Bytes::new());
+            let response = front.router.clone().oneshot(request).await.unwrap();
+            let (found, body) = response.into_parts();
+            let header = |name: &str| found.headers.get(name)?.to_str().ok();
+
+            let start = joined.len();
+            joined.extend(to_bytes(body, usize::MAX).await.unwrap_or_default());
+            let range = (joined.len() > start)
+                .then(|| format!("bytes {start}-{}/{}", joined.len() - 1, bytes.len()));
+            let status: u16 = if range.is_some() { 206 } else { 200 };
+            if found.status != status || header("content-range") != range.as_deref() {
+                return Err(format!("{head}: expected {range:?}, found {found:?}"));
+            }
+            if header("x-amz-mp-parts-count").is_none_or(|count| count.parse() == Ok(number)) {
+                break;
+            }
+        }
+        if joined != bytes {
+            return Err(format!("{get}: its parts have other bytes"));
         }
         Ok(())
     }

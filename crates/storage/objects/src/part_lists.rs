@@ -1,0 +1,154 @@
+//! A cache of the lists of parts of objects that were read recently.
+//!
+//! A reader of Parquet asks for many short ranges of one object, which can have 10,000 parts. Only
+//! the first read fetches their list. Later ones find their parts in it by binary search.
+//!
+//! A list is never outdated: each read still looks its version up, and the parts of a body never
+//! change. A rewrite makes a new body. The places of chunks are not in the list.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::ops::Range;
+use std::sync::Arc;
+
+use api::sync::Mutex;
+use domain::LogPosition;
+use domain::encryption::Envelope;
+use domain::version::PartRef;
+
+/// Maximum number of parts in the cache. Each takes about 100 bytes, or twice that if encrypted.
+const MAX_PARTS: usize = 50_000;
+
+/// Maximum number of lists, which limits the overhead of short ones.
+const MAX_LISTS: usize = 1000;
+
+/// The parts of an object, in order. An object from a single put has none.
+#[derive(Debug, Default)]
+pub struct PartList {
+    parts: Vec<PartRef>,
+    /// The position behind the last byte of each part.
+    ends: Vec<u64>,
+    /// One for each part, if the object is encrypted.
+    pub(crate) envelopes: Vec<Envelope>,
+}
+
+impl PartList {
+    pub(crate) fn new(parts: Vec<PartRef>, envelopes: Vec<Envelope>) -> Self {
+        let ends = parts.iter().scan(0, |end, part| {
+            *end += part.size;
+            Some(*end)
+        });
+        Self {
+            ends: ends.collect(),
+            parts,
+            envelopes,
+        }
+    }
+
+    /// Returns all parts.
+    pub fn parts(&self) -> &[PartRef] {
+        &self.parts
+    }
+
+    /// Returns the bytes of the object that the part at this index has.
+    pub fn range_of(&self, index: usize) -> Option<Range<u64>> {
+        let end = *self.ends.get(index)?;
+        Some(end - self.parts[index].size..end)
+    }
+
+    /// Returns the index of the part that has exactly these bytes, which are at least one.
+    pub fn index_of(&self, range: &Range<u64>) -> Option<usize> {
+        let index = self.touched(range).0.start;
+        (self.range_of(index)? == *range).then_some(index)
+    }
+
+    /// Returns the indexes of the parts that `range` touches, and the same range counted from the
+    /// first of them.
+    pub(crate) fn touched(&self, range: &Range<u64>) -> (Range<usize>, Range<u64>) {
+        let first = self.ends.partition_point(|end| *end <= range.start);
+        let last = self.ends.partition_point(|end| *end < range.end);
+        let offset = self.ends[..first].last().copied().unwrap_or(0);
+        let indexes = first..(last + 1).clamp(first, self.ends.len());
+        (indexes, range.start - offset..range.end - offset)
+    }
+}
+
+/// Names a body. A restore of the metadata can reuse its position, but also ends the lease.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct ListId {
+    pub body: LogPosition,
+    pub lease: LogPosition,
+    /// The time of the version, because the position of the lease can be reused as well.
+    pub created_ms: u64,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct PartLists(Mutex<Cached>);
+
+#[derive(Debug, Default)]
+struct Cached {
+    lists: BTreeMap<ListId, Arc<PartList>>,
+    oldest_first: VecDeque<ListId>,
+    parts: usize,
+}
+
+impl PartLists {
+    pub fn get(&self, id: ListId) -> Option<Arc<PartList>> {
+        self.0.lock().lists.get(&id).cloned()
+    }
+
+    pub fn put(&self, id: ListId, list: &Arc<PartList>) {
+        let mut cached = self.0.lock();
+        if cached.lists.insert(id, list.clone()).is_none() {
+            cached.oldest_first.push_back(id);
+            cached.parts += list.parts.len();
+        }
+        while (cached.parts > MAX_PARTS || cached.lists.len() > MAX_LISTS)
+            && let Some(oldest) = cached.oldest_first.pop_front()
+            && let Some(removed) = cached.lists.remove(&oldest)
+        {
+            cached.parts -= removed.parts.len();
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn list(sizes: &[u64]) -> Arc<PartList> {
+        let parts = sizes.iter().map(|size| PartRef {
+            body: LogPosition(1),
+            class: Default::default(),
+            size: *size,
+            attributes: Vec::new(),
+        });
+        Arc::new(PartList::new(parts.collect(), Vec::new()))
+    }
+
+    #[test]
+    fn a_range_touches_only_its_parts() {
+        let list = list(&[5, 0, 5, 2, 0]);
+        assert_eq!(list.touched(&(0..5)), (0..1, 0..5));
+        assert_eq!(list.touched(&(4..6)), (0..3, 4..6));
+        assert_eq!(list.touched(&(6..12)), (2..4, 1..7));
+        assert_eq!(list.touched(&(12..12)), (5..5, 0..0));
+        assert_eq!(list.index_of(&(5..10)), Some(2));
+        assert_eq!(list.index_of(&(5..11)), None);
+    }
+
+    #[test]
+    fn the_oldest_list_leaves_a_full_cache() {
+        let id = |body| ListId {
+            body: LogPosition(body),
+            lease: LogPosition(1),
+            created_ms: 0,
+        };
+        let cache = PartLists::default();
+        let half = list(&vec![1; MAX_PARTS / 2]);
+        for body in [1, 2, 2, 3] {
+            cache.put(id(body), &half);
+        }
+        let cached = [1, 2, 3].map(|body| cache.get(id(body)).is_some());
+        assert_eq!(cached, [false, true, true]);
+    }
+}

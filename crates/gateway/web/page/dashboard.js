@@ -128,7 +128,8 @@ function figures({ nodes, space }, usage, traffic) {
     ['Failed requests', samples.length && share('server_errors_per_s'), `${share('client_errors_per_s')} refused or not found`],
   ];
   return html`<dl class="tiles">${tiles.map(([name, value, note]) => html`<div><dt>${name}</dt>
-    <dd><strong>${value || '–'}</strong>${value ? note : 'not known yet'}</dd></div>`)}</dl>`;
+    <dd><strong>${value || '–'}</strong>${value ? note : 'not known yet'}</dd></div>`)}</dl>
+    <section aria-labelledby="address"><h2 id="address">S3 address</h2>${copyable(endpoint(), 'the S3 address')}</section>`;
 }
 
 /** @param {Admin.BucketUsage[]} buckets */

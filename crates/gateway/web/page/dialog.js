@@ -32,8 +32,9 @@ function showCommand() {
   if (!open?.command || !form) return;
   const fields = Object.fromEntries(new FormData(form));
   const lines = [typeof open.command === 'function' ? open.command(fields) : open.command].flat().filter(Boolean);
-  if (lines.length > MOST_LINES) lines.splice(MOST_LINES, Infinity, `# and ${lines.length - MOST_LINES} more`);
-  render(html`<p class="soft small">On the command line</p>${copyable(lines.join('\n'))}`, form.querySelector('.same'));
+  const all = lines.join('\n');
+  if (lines.length > MOST_LINES) lines.splice(MOST_LINES, Infinity, `# and ${lines.length - MOST_LINES} more, which the button also copies`);
+  render(html`<p class="soft small">On the command line</p>${copyable(all, 'the command', lines.join('\n'))}`, form.querySelector('.same'));
 }
 
 export function close() {

@@ -3,6 +3,7 @@ import { html, nothing } from './view.js';
 import { checkForm } from './check.js';
 import { address, askToChange, button, linkTo, progress, row, section, showMore, suggesting } from './controls.js';
 import { ask } from './dialog.js';
+import { effectiveView, readAccess } from './effective.js';
 import { all, attached, call, documentIn, firstPage, ifAllowed, inlineNames, keysOf, named, setInline, statusOf } from './iam.js';
 import { command, iamCommand } from './names.js';
 import { bucketsView, indented, policiesView } from './policies.js';
@@ -20,13 +21,14 @@ import { keysView } from './user-keys.js';
  */
 export async function load(holder) {
   const { kind, name } = holder;
-  const [described, rights, policies, names, memberships, keys] = await Promise.all([
+  const [described, rights, policies, names, memberships, keys, access] = await Promise.all([
     ifAllowed(call(`Get${kind}`, named(holder))),
     ifAllowed(rightsOf(holder)),
     ifAllowed(attached(holder)),
     ifAllowed(inlineNames(holder)),
     kind === 'Role' ? undefined : ifAllowed(firstPage(...membershipList(holder))),
     kind === 'User' ? ifAllowed(keysOf(name)) : undefined,
+    readAccess(),
   ]);
   if (!(described || policies || names || memberships || keys)) {
     throw new Error(`No policy allows you to see the ${kind.toLowerCase()} ${name}.`);
@@ -34,14 +36,21 @@ export async function load(holder) {
 
   const own = described?.querySelector(`:scope > ${kind}`);
   const check = kind !== 'Group' && (policies || names) ? checkForm(holder) : undefined;
+  /** The commands without which IAM refuses to remove a group. */
+  const emptying = () => [
+    ...memberships?.items.map(it => command('kvfs user detach', text(it, 'UserName'), '--group', name)) ?? [],
+    ...names?.map(PolicyName => iamCommand('DeleteGroupPolicy', { ...named(holder), PolicyName })) ?? [],
+    ...policies?.map(it => iamCommand('DetachGroupPolicy', { ...named(holder), PolicyArn: text(it, 'PolicyArn') })) ?? [],
+  ];
   return () => html`<header class="head holder">
       <div><h2>${name}</h2>${own ? html`<code class="soft">${text(own, 'Arn')}</code>` : nothing}</div>
       <p class="several">
         ${kind === 'Group' ? nothing : html`<button @click=${() => revoke(holder)}>Revoke sessions</button>`}
-        ${kind === 'Role' ? nothing : html`<button class="risk" @click=${() => askToRemove(holder)}>Remove ${name}</button>`}</p>
+        ${kind === 'Role' ? nothing : html`<button class="risk" @click=${() => askToRemove(holder, emptying())}>Remove ${name}</button>`}</p>
     </header>
     <div class="browser">
-      <div>${bucketsView(holder, rights)}${membershipsView(holder, memberships)}${policiesView(holder, policies, names)}
+      <div>${bucketsView(holder, access, rights)}${effectiveView(access, holder)}
+        ${membershipsView(holder, memberships)}${policiesView(holder, policies, names)}
         ${keysView(name, keys)}${kind === 'Role' && own ? trustView(own) : nothing}</div>
       ${check ? html`<aside>${check()}</aside>` : nothing}
     </div>`;
@@ -118,14 +127,14 @@ const revoke = holder => askToChange({
   run: () => call(`Revoke${holder.kind}Sessions`, named(holder)),
 });
 
-/** @param {Holder} holder */
-const askToRemove = holder => ask({
+/** @type {(holder: Holder, emptying: string[]) => void} */
+const askToRemove = (holder, emptying) => ask({
   title: `Remove ${holder.name}?`,
   body: holder.kind === 'User'
     ? html`<p>Its keys and inline policies are removed too. Its files belong to the account, and stay.</p>`
     : html`<p>Its inline policies are removed too. Its members stay, without the policies of this group.</p>`,
   action: `Remove the ${holder.kind.toLowerCase()}`,
-  command: holder.kind === 'User' ? command('kvfs user remove', holder.name) : iamCommand('DeleteGroup', named(holder)),
+  command: holder.kind === 'User' ? command('kvfs user remove', holder.name) : [...emptying, iamCommand('DeleteGroup', named(holder))],
   run: async () => {
     await remove(holder);
     location.assign(address(holder.kind));

@@ -5,6 +5,7 @@ import { get } from './api.js';
 import { caller, may } from './caller.js';
 import { address, area, linesOf, linkTo, progress, showMore, submitted } from './controls.js';
 import { ask, field } from './dialog.js';
+import { grantsOf, readAccess, remarkOn } from './effective.js';
 import * as holders from './holder.js';
 import { all, attached, call, firstPage, inlineNames, named } from './iam.js';
 import * as keys from './keys.js';
@@ -73,6 +74,7 @@ async function fetchPart(visit, part = '', name = '') {
   // Each row needs several requests, so they are filled in one after the other.
   /** @type {Map<string, string>} */
   const known = new Map();
+  const access = readAccess();
   let loading = Promise.resolve();
   /** @param {string} name */
   function permissions(name) {
@@ -80,7 +82,7 @@ async function fetchPart(visit, part = '', name = '') {
     known.set(name, '…');
     loading = loading.then(async () => {
       if (visit.signal.aborted) return;
-      known.set(name, await describe({ kind, name }).catch(() => 'not known'));
+      known.set(name, await describe({ kind, name }, await access).catch(() => 'not known'));
       visit.draw();
     });
     return '…';
@@ -88,12 +90,18 @@ async function fetchPart(visit, part = '', name = '') {
   return { tab: address(kind), view: () => list(kind, listing, permissions, uses) };
 }
 
-/** @param {import('./iam.js').Holder} holder Returns its buckets, policies and groups in one line. */
-async function describe(holder) {
+/**
+ * Returns its buckets, policies and groups in one line.
+ * @param {import('./iam.js').Holder} holder
+ * @param {import('./effective.js').Access} access
+ */
+async function describe(holder, access) {
   const [rights, names, policies, groups] = await Promise.all([rightsOf(holder), inlineNames(holder), attached(holder),
     holder.kind === 'User' ? all('ListGroupsForUser', named(holder), 'Groups') : []]);
   return visible([
-    ...[...rights].map(([place, right]) => `${right}s ${place}`),
+    ...[...rights].map(([place, right]) => `${right}s ${place}${remarkOn(access, holder, place, right)}`),
+    ...grantsOf(access, holder).filter(it => it.because.some(why => why.endsWith('the bucket policy')))
+      .map(it => `bucket policy of ${it.bucket} (${it.text})`),
     ...[...names.filter(it => it !== BUCKETS || !rights.size), ...policies.map(it => text(it, 'PolicyName'))].map(it => `policy ${it}`),
     ...groups.map(it => `group ${text(it, 'GroupName')}`),
   ].join(', ')) || 'only what buckets grant';

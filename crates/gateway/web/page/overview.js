@@ -177,7 +177,8 @@ function checkProgress({ state: step, read_bytes: read, all_bytes: all, failure 
 }
 
 /** Returns how old and how complete the knowledge behind the answer is. */
-export function evidence({ data, tails }, known) {
+export function evidence(status, known) {
+  const { data, tails } = status;
   const { audit_age_seconds: compared, verified_percent: verified } = data;
   const isChecking = ['comparing', 'reading', 'repairing'].includes(data.check.state);
   const progress = control.problem ?? checkProgress(data.check);

@@ -2,10 +2,11 @@
 import { html } from './view.js';
 import { area, askToChange, button, progress, row, section } from './controls.js';
 import { ask, field } from './dialog.js';
+import { remarkOn } from './effective.js';
 import { all, call, documentIn, inline, inlineNames, named, setInline } from './iam.js';
 import { command, iamCommand, visible } from './names.js';
 import { text } from './requests.js';
-import { BUCKETS, changeRights, placeOf } from './rights.js';
+import { BUCKETS, changeRights, placeOf, spelled } from './rights.js';
 import { attempt } from './state.js';
 
 /** @typedef {import('./iam.js').Holder} Holder */
@@ -20,9 +21,10 @@ const EXAMPLE = JSON.stringify({
 
 /**
  * @param {Holder} holder
+ * @param {import('./effective.js').Access} access
  * @param {import('./rights.js').Rights} [rights]
  */
-export function bucketsView(holder, rights) {
+export function bucketsView(holder, access, rights) {
   /** @param {string} place */
   const remove = place => askToChange({
     title: `Take ${place} away from ${holder.name}?`,
@@ -33,11 +35,11 @@ export function bucketsView(holder, rights) {
   });
   return section({
     title: 'Buckets and folders',
-    buttons: [button('Add a permission', '', () => setRight(holder))],
+    buttons: [button('Add a permission', '', () => setRight(holder, rights))],
     rows: rights && [...rights].map(([place, right]) => row(
       html`<strong>${visible(place)}</strong>`,
-      RIGHTS[right],
-      button('Change', place, () => setRight(holder, place, right)),
+      RIGHTS[right] + remarkOn(access, holder, place, right),
+      button('Change', place, () => setRight(holder, rights, place, right)),
       button('Remove', place, () => remove(place)),
     )),
     empty: 'It has no permissions of its own for a bucket.',
@@ -92,18 +94,24 @@ export const inlineCommand = (holder, PolicyName) =>
 /**
  * Asks for a right. Without `place`, also asks where it applies.
  * @param {Holder} holder
+ * @param {import('./rights.js').Rights} [present]
  * @param {string} [place]
  * @param {Right} [right]
  */
-const setRight = (holder, place, right = 'read') => askToChange({
+const setRight = (holder, present, place, right = 'read') => askToChange({
   title: place ? `Change the permission for ${place}` : `Add a permission for ${holder.name}`,
   body: html`${place ? '' : field('place', 'Bucket or folder', { example: 'logs, or home/ann/' })}
     <label class="field"><span>Right</span><select name="right">${Object.entries(RIGHTS).map(([value, words]) =>
       html`<option value=${value} ?selected=${value === right}>${words}</option>`)}</select></label>`,
   action: 'Save',
-  command: fields => (holder.kind === 'User'
-    ? command('kvfs user add', holder.name, `--${fields.right}`, place ?? (fields.place || 'BUCKET'))
-    : inlineCommand(holder, BUCKETS)),
+  command: fields => {
+    if (holder.kind !== 'User') return inlineCommand(holder, BUCKETS);
+    const chosen = place ?? (spelled(fields.place) || 'BUCKET');
+    // `user add` never lowers a permission.
+    const lowers = fields.right === 'read' && present?.get(chosen) === 'write';
+    return [lowers && command('kvfs user detach', holder.name, '--bucket', chosen),
+      command('kvfs user add', holder.name, `--${fields.right}`, chosen)];
+  },
   run: fields => changeRights(holder, rights => {
     rights.set(place ?? placeOf(fields.place), /** @type {Right} */ (fields.right));
   }),

@@ -29,10 +29,16 @@ export const WRITE = [
  * @param {string} text
  */
 export function placeOf(text) {
-  const [bucket, rest] = split(text.trim().replace(/^s3:\/\//, ''));
+  const [bucket] = split(spelled(text));
   if (!/^(?!\.\.?$)[\w.-]{1,63}$/.test(bucket)) {
     throw new Error(`“${bucket}” is not the name of a bucket. Enter one such as logs, or a folder such as home/ann/.`);
   }
+  return spelled(text);
+}
+
+/** @param {string} text Like `placeOf`, without the check. */
+export function spelled(text) {
+  const [bucket, rest] = split(text.trim().replace(/^s3:\/\//, ''));
   // Without the slash, `logs/app` would also open `logs/app2`.
   const folder = rest.replace(/\*+$/, '').replace(/\/+$/, '');
   return folder ? `${bucket}/${folder}/` : bucket;

@@ -16,8 +16,8 @@ export const alert = problem => (problem ? html`<p class="risk notice" role="ale
 export const exactly = time => `${day(time)}, ${clockTime(time)}`;
 
 /** @param {string} text Lines for a terminal, or a link. */
-export const copyable = (text, what = 'the command') => html`<div class="copyable"><pre class="command">${text}</pre>
-  <button type="button" class="quiet" aria-label=${`Copy ${what}`} @click=${copy}>Copy</button></div>`;
+export const copyable = (text, what = 'the command', shown = text) => html`<div class="copyable"><pre class="command">${shown}</pre>
+  <button type="button" class="quiet" aria-label=${`Copy ${what}`} @click=${(/** @type {Event} */ event) => copy(event, text)}>Copy</button></div>`;
 
 /** @param {Admin.Step | null | undefined} next */
 export function step(next) {
@@ -70,12 +70,20 @@ export function whole(text) {
   return Number(text);
 }
 
-/** @param {Event} event */
-function copy(event) {
+/** @type {(event: Event, text: string) => void} */
+function copy(event, text) {
   const button = inputOf(event);
   // `navigator.clipboard` does not exist without TLS.
   getSelection()?.selectAllChildren(/** @type {Element} */ (button.previousElementSibling));
-  if (!document.execCommand('copy')) return;
+  /** @param {ClipboardEvent} copying The page may show only the first lines. */
+  const fill = copying => {
+    copying.clipboardData?.setData('text/plain', text);
+    copying.preventDefault();
+  };
+  document.addEventListener('copy', fill);
+  const isCopied = document.execCommand('copy');
+  document.removeEventListener('copy', fill);
+  if (!isCopied) return;
   button.textContent = 'Copied';
   setTimeout(() => { button.textContent = 'Copy'; }, 2000);
 }

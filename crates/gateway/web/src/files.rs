@@ -55,6 +55,7 @@ const CONSOLE: &[PageFile] = files![
     "controls.js": "text/javascript; charset=utf-8",
     "dashboard.js": "text/javascript; charset=utf-8",
     "dialog.js": "text/javascript; charset=utf-8",
+    "effective.js": "text/javascript; charset=utf-8",
     "event-rows.js": "text/javascript; charset=utf-8",
     "holder.js": "text/javascript; charset=utf-8",
     "iam.js": "text/javascript; charset=utf-8",

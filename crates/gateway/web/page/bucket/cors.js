@@ -24,24 +24,33 @@ export async function load(place) {
       title: `Remove the rule for ${names}?`,
       body: html`<p>Browsers then block the requests of these pages, unless another rule allows them.</p>`,
       action: 'Remove the rule',
-      command: command('kvfs bucket cors', bucket, ...origins.map(it => flag('--remove', it))),
+      command: commandFor(bucket, origins, [...rule.parentElement?.children ?? []].filter(it => it !== rule),
+        origins.flatMap(it => flag('--remove', it))),
       run: () => changeRules(bucket, 'cors', { remove: rule }),
     });
     return html`<li><strong>${names}</strong><p class="small">${textsOf(rule, 'AllowedMethod').join(', ')}</p>
       ${when(mayChange, () => quiet('Remove', remove, `Remove ${names}`))}</li>`;
   }
   return setting('CORS', rules.length ? html`<ul class="rules">${rules.map(item)}</ul>` : html`<p>The bucket has no rule for other sites.</p>`,
-    when(mayChange, () => quiet('Allow a site', () => add(bucket))));
+    when(mayChange, () => quiet('Allow a site', () => add(bucket, rules))));
 }
 
-/** @param {string} bucket */
-const add = bucket => askToChange({
+/**
+ * Returns the command for one rule. That of `kvfs` would also take its origins out of the other rules.
+ * @type {(bucket: string, origins: string[], others: Element[], flags: string[]) => string}
+ */
+const commandFor = (bucket, origins, others, flags) => (others.some(rule => textsOf(rule, 'AllowedOrigin').some(it => origins.includes(it)))
+  ? command('aws s3api put-bucket-cors --bucket', bucket, '--cors-configuration', 'file://all-rules.json')
+  : command('kvfs bucket cors', bucket, flags));
+
+/** @type {(bucket: string, rules: Element[]) => void} */
+const add = (bucket, rules) => askToChange({
   title: 'Allow requests from another site',
   body: html`<p>This grants no permission. Each request still needs a signature, or a public bucket.</p>
     ${field('origin', 'Origin', { example: 'https://app.example.org' })}
     ${select('methods', 'Requests', { 'GET,HEAD': 'Reads', 'GET,HEAD,PUT,POST,DELETE': 'Reads and writes' })}`,
   action: 'Allow',
-  command: ({ origin, methods }) => command('kvfs bucket cors', bucket, '--allow', origin || 'ORIGIN', '--methods', methods),
+  command: ({ origin, methods }) => commandFor(bucket, [origin], rules, ['--allow', origin || 'ORIGIN', '--methods', methods]),
   run: async ({ origin, methods }) => {
     if (!/^(\*|[a-z][a-z\d+.-]*:\/\/[^/\s]+)$/.test(origin)) throw new Error('Enter an origin without a path, such as https://app.example.org, or *.');
     const allowed = methods.split(',').map(it => tag('AllowedMethod', it));

@@ -27,11 +27,11 @@ export async function load(place) {
   const item = rule => html`<li>
     <strong>${named(idOf(rule))}</strong>${valuesOf(rule).isEnabled ? nothing : html` <span class="badge">disabled</span>`}
     <p class="small">${named(describe(rule))}</p>
-    ${when(mayChange, () => html`${quiet('Edit', () => edit(bucket, rule), `Edit the rule ${idOf(rule)}`)}
+    ${when(mayChange, () => html`${quiet('Edit', () => edit(bucket, rule, rules), `Edit the rule ${idOf(rule)}`)}
       ${quiet('Remove', () => remove(bucket, rule), `Remove the rule ${idOf(rule)}`)}`)}
   </li>`;
   return setting('Lifecycle', rules.length ? html`<ul class="rules">${rules.map(item)}</ul>` : html`<p>No rule deletes files.</p>`,
-    when(mayChange, () => quiet('Add a rule', () => add(bucket))));
+    when(mayChange, () => quiet('Add a rule', () => add(bucket, rules))));
 }
 
 /** @param {Element} rule */
@@ -41,13 +41,19 @@ const idOf = rule => textAt(rule, 'ID');
 const read = async bucket => await readSetting(bucket, '', 'lifecycle') ?? parseXml('<LifecycleConfiguration/>');
 
 /**
- * Returns the command for the fields of a rule. `kvfs` has no flags for some of them, and cannot remove one rule.
- * @type {(bucket: string, fields?: Record<string, string>) => string}
+ * Returns the command that adds a rule with these fields, in place of the `edited` one. `kvfs` has no flags for some
+ * fields, and would also change other rules for the same prefix.
+ * @type {(bucket: string, fields: Record<string, string>, rules: Element[], edited?: Element) => string}
  */
-const commandFor = (bucket, it) => (it?.isEnabled && !it.oldKept && 'prefix' in it && 'days' in it
-  ? command('kvfs bucket lifecycle', bucket, flag('--prefix', it.prefix), flag('--expire', it.days),
-    flag('--old-versions', it.oldDays), flag('--uploads', it.uploadDays))
-  : command('aws s3api put-bucket-lifecycle-configuration --bucket', bucket, '--lifecycle-configuration', 'file://rules.json'));
+function commandFor(bucket, it, rules, edited) {
+  const isShared = rules.some(rule => rule !== edited
+    && ((rule.querySelector('Prefix')?.textContent ?? '') === it.prefix || idOf(rule) === `kvfs:${it.prefix}`));
+  if (it.isEnabled && !it.oldKept && 'prefix' in it && 'days' in it && !isShared) {
+    return command('kvfs bucket lifecycle', bucket, flag('--remove', edited && idOf(edited)), flag('--prefix', it.prefix),
+      flag('--expire', it.days), flag('--old-versions', it.oldDays), flag('--uploads', it.uploadDays));
+  }
+  return command('aws s3api put-bucket-lifecycle-configuration --bucket', bucket, '--lifecycle-configuration', 'file://all-rules.json');
+}
 
 /**
  * Lets `work` change the current configuration, and stores the result.
@@ -72,13 +78,13 @@ function find(configuration, seen) {
   return rule;
 }
 
-/** @param {string} bucket */
-const add = bucket => askToChange({
+/** @type {(bucket: string, rules: Element[]) => void} */
+const add = (bucket, rules) => askToChange({
   title: 'Add a lifecycle rule',
   body: html`${field('id', 'Name', { example: 'old-logs' })}
     ${form({ isEnabled: true, prefix: '', days: '', oldDays: '', oldKept: '', uploadDays: '' })}`,
   action: 'Add the rule',
-  command: fields => commandFor(bucket, fields),
+  command: fields => commandFor(bucket, fields, rules),
   /** @param {Record<string, string>} fields */
   run: fields => update(bucket, configuration => {
     if ([...configuration.children].some(rule => idOf(rule) === fields.id)) {
@@ -91,8 +97,9 @@ const add = bucket => askToChange({
 /**
  * @param {string} bucket
  * @param {Element} rule
+ * @param {Element[]} rules
  */
-function edit(bucket, rule) {
+function edit(bucket, rule, rules) {
   const values = valuesOf(rule);
   askToChange({
     title: `Edit the rule ${idOf(rule)}`,
@@ -100,7 +107,7 @@ function edit(bucket, rule) {
       ${values.days === undefined ? html`<p>Its expiration has no number of days, and stays as it is.</p>` : nothing}
       ${form(values)}`,
     action: 'Save',
-    command: fields => commandFor(bucket, fields),
+    command: fields => commandFor(bucket, fields, rules, rule),
     /** @param {Record<string, string>} fields */
     run: fields => update(bucket, configuration => change(find(configuration, rule), parse(fields))),
   });
@@ -114,7 +121,7 @@ const remove = (bucket, rule) => askToChange({
   title: `Remove the rule ${idOf(rule)}?`,
   body: html`<p>${named(describe(rule))}</p><p>Without the rule, these files stay, unless another rule deletes them.</p>`,
   action: 'Remove the rule',
-  command: rule.parentElement?.children.length === 1 ? command('kvfs bucket lifecycle', bucket, '--reset') : commandFor(bucket),
+  command: command('kvfs bucket lifecycle', bucket, flag('--remove', idOf(rule))),
   run: () => update(bucket, configuration => find(configuration, rule).remove()),
 });
 

@@ -27,7 +27,7 @@ export async function load(place) {
 
   /** @param {Element} rule */
   function item(rule) {
-    const target = text(rule, 'Queue').split(':').filter(Boolean).findLast((/** @type {string} */ it) => it !== 'webhook');
+    const target = targetOf(rule);
     const filters = [...rule.querySelectorAll('FilterRule')].map(it => `${text(it, 'Name')} “${text(it, 'Value')}”`);
     const remove = () => askToChange({
       title: `Stop sending these events to ${target}?`,
@@ -40,11 +40,26 @@ export async function load(place) {
       ${when(mayChange, () => quiet('Remove', remove, `Remove the webhook ${target}`))}</li>`;
   }
   return setting('Webhooks', rules.length ? html`<ul class="rules">${rules.map(item)}</ul>` : html`<p>No events are sent.</p>`,
-    when(mayChange, () => quiet('Add a webhook', () => add(place, targets))));
+    when(mayChange, () => quiet('Add a webhook', () => add(place, targets, rules))));
 }
 
-/** @type {(place: Place, targets: string[]) => void} */
-const add = ({ bucket, summary }, targets) => askToChange({
+/** @param {Element} rule */
+const targetOf = rule => text(rule, 'Queue').split(':').filter(Boolean).findLast((/** @type {string} */ it) => it !== 'webhook');
+
+/**
+ * Returns the events for the command, which replaces a rule with the same target and filters.
+ * @type {(rules: Element[], fields: import('../controls.js').Fields) => string}
+ */
+function eventsFor(rules, fields) {
+  const same = rules.find(rule => targetOf(rule) === fields.target && ['prefix', 'suffix'].every(name => {
+    const filter = [...rule.querySelectorAll('FilterRule')].find(it => text(it, 'Name').toLowerCase() === name);
+    return (filter ? text(filter, 'Value') : '') === fields[name];
+  }));
+  return [...textsOf(same, 'Event'), fields.events].join(',');
+}
+
+/** @type {(place: Place, targets: string[], rules: Element[]) => void} */
+const add = ({ bucket, summary }, targets, rules) => askToChange({
   title: 'Send events to a webhook',
   body: html`${suggesting('target', 'Name of the webhook', targets)}
     ${may('root') ? field('url', 'Its address, if it is new', { example: 'https://app.example.org/hook', isOptional: true })
@@ -55,7 +70,7 @@ const add = ({ bucket, summary }, targets) => askToChange({
   action: 'Add',
   command: it => [
     it.url && command('kvfs target add', it.target || 'NAME', it.url, '--account', summary.owner),
-    command('kvfs bucket notify', bucket, '--target', it.target || 'NAME', '--events', it.events,
+    command('kvfs bucket notify', bucket, '--target', it.target || 'NAME', '--events', eventsFor(rules, it),
       flag('--prefix', it.prefix), flag('--suffix', it.suffix)),
   ],
   run: async it => {

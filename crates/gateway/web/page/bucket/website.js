@@ -28,7 +28,7 @@ export async function load(place) {
     run: async it => {
       const routing = (await readSetting(bucket, '', 'website'))?.querySelector('RoutingRules');
       await writeSetting(bucket, '', 'website', tag('WebsiteConfiguration', [tag('IndexDocument', [tag('Suffix', it.index)]),
-        it.error && tag('ErrorDocument', [tag('Key', it.error)]), routing ? sourceOf(routing) : '']));
+        it.error && tag('ErrorDocument', [tag('Key', it.error.replace(/^\//, ''))]), routing ? sourceOf(routing) : '']));
     },
   });
   const end = () => askToChange({

@@ -12,6 +12,7 @@ use needs::Need;
 
 /// The requirements of all scenarios.
 const NEEDS: &[Need] = &[
+    Need::Program("aws"),
     Need::Program("node"),
     Need::Program("chromium"),
     Need::Namespaces,

@@ -146,8 +146,9 @@ export class Store {
   /** Runs a command line as on another machine, which has only the profile of `kvfs login`. */
   shell(line) {
     const env = { PATH: `${this.home}/bin:${process.env.PATH}`, HOME: this.home };
+    const aws = `aws() (eval "$(kvfs keys env)"; AWS_EC2_METADATA_DISABLED=true command aws --endpoint-url ${this.url} "$@")\n`;
     return new Promise((done, failed) => {
-      execFile('bash', ['--norc', '-ec', line], { env }, (error, output) => (error ? failed(error) : done(output))).stdin.end();
+      execFile('bash', ['--norc', '-ec', aws + line], { env }, (error, output) => (error ? failed(error) : done(output))).stdin.end();
     });
   }
 

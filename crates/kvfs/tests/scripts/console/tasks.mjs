@@ -6,7 +6,7 @@ import assert from 'node:assert/strict';
 import { readFileSync, rmSync } from 'node:fs';
 import { eventually, keyIn, ROOT, writeFiles } from './store.mjs';
 
-export async function tasks({ tab, store, step }, servers) {
+export async function tasks({ tab, store, step, isLong }, servers) {
   for (let nth = 0; nth < servers; nth += 1) await store.start(nth);
   await store.reaches(servers === 1 ? 'unprotected' : 'safe');
   writeFiles({ 'a.txt': 'one', 'site/index.html': 'home', 'site/css/main.css': 'style' });
@@ -15,6 +15,8 @@ export async function tasks({ tab, store, step }, servers) {
   for (const way of ['command', 'browser']) {
     rmSync('downloads', { recursive: true, force: true });
     for (const row of table(tab, store, `by-${way}`, servers)) {
+      // Each start of `aws` takes a second.
+      if (!isLong && row.isLong) continue;
       await step(`${way}: ${row.task}`, async () => {
         await row.before?.();
         const output = await (way === 'command' ? store.shell(row.command) : browse(tab, row));
@@ -42,12 +44,20 @@ function table(tab, store, b, servers) {
   const says = pattern => output => assert.match(output, pattern);
   const stored = (path, pattern) => async () => assert.match(await store.ok('GET', path), pattern);
   const gets = async (status, session, method, key) => assert.equal((await store.send(method, `/${b}/${key}`, { session })).status, status);
+  const page = `/access/users/${user}`;
+  const group = `/access/groups/${b}`;
+  const policy = 'arn:aws:iam::aws:policy/AmazonS3ReadOnlyAccess';
+  const may = (verdict, action, place) => async () => assert.match(await store.shell(`kvfs user check ${user} s3:${action} ${place} || true`), verdict);
+  const object = `--bucket ${b} --key a.txt`;
+  const setRules = prefixes => store.ok('PUT', `/${b}?lifecycle`, `<LifecycleConfiguration>${Object.entries(prefixes).map(([id, prefix]) =>
+    `<Rule><ID>${id}</ID><Filter><Prefix>${prefix}</Prefix></Filter><Status>Enabled</Status><Expiration><Days>30</Days></Expiration></Rule>`,
+  ).join('')}</LifecycleConfiguration>`);
   let app;
 
   return [
     { task: 'see whether the data is safe', command: 'kvfs status',
-      at: '/', browser: () => tab.shows('.verdict', /one disk|may fail|complete/),
-      check: says(servers === 1 ? /one disk/ : /complete/) },
+      at: '/', browser: () => tab.shows('.verdict', /one disk|may fail|complete/i),
+      check: says(servers === 1 ? /one disk/i : /complete/) },
     { task: 'list the disks', command: 'kvfs disk list',
       at: '/', browser: () => tab.press('Servers').then(() => tab.shows('.list', /Drain/)),
       check: output => assert.equal(new Set(output.match(/(alpha|beta|gamma):\S*d1/g)).size, servers) },
@@ -60,8 +70,11 @@ function table(tab, store, b, servers) {
     { task: 'upload a file', command: `kvfs cp a.txt s3://${b}/a.txt`,
       at: files, browser: () => tab.choose('files', 'a.txt'),
       check: has({ 'a.txt': 'one' }) },
+    { task: 'find the S3 address', command: 'kvfs whoami',
+      at: '/', browser: () => tab.shows('[aria-labelledby=address]', /http/),
+      check: says(new RegExp(store.url)) },
     { task: 'upload a folder', command: `kvfs sync site s3://${b}/site`,
-      browser: () => tab.choose('folder', 'site'),
+      at: files, browser: () => tab.choose('folder', 'site'),
       check: has({ 'a.txt': 'one', ...site('site') }) },
     { task: 'find a file', command: `kvfs ls -l ${b} | grep ain`,
       at: files, browser: () => tab.fill({ find: 'ain' }).then(() => tab.key('Enter')).then(() => tab.shows('.objects tbody', /css/)),
@@ -90,6 +103,9 @@ function table(tab, store, b, servers) {
     { task: 'restore the bucket', command: `kvfs restore ${b} --snapshot good --delete-new`,
       at: history, browser: () => tab.dialog(['good', 'deletesNew', 'Restore 4 files']),
       check: has({ 'a.txt': 'one', ...site('site') }) },
+    { task: 'remove a snapshot', command: `kvfs snapshot remove ${b} good`,
+      at: history, browser: () => tab.dialog(['good', 'Remove the snapshot']),
+      check: stored(`/v1/admin/bucket/history?bucket=${b}`, /^(?!.*"good")/) },
     { task: 'copy a file', command: `kvfs cp --no-clobber s3://${b}/a.txt s3://${b}/site/b.txt`,
       at: `${files}a.txt`, browser: () => tab.dialog('Copy', { to: `${b}/site/b.txt` }),
       check: has({ 'a.txt': 'one', 'site/b.txt': 'one', ...site('site') }) },
@@ -139,9 +155,63 @@ function table(tab, store, b, servers) {
     { task: 'allow another site', command: `kvfs bucket cors ${b} --allow https://app.example.org --methods GET,HEAD`,
       browser: () => tab.dialog('Allow a site', { origin: 'https://app.example.org' }),
       check: stored(`/${b}?cors`, /<AllowedOrigin>https:\/\/app.example.org</) },
-    { task: 'remove a user', command: `kvfs user remove ${user}`,
-      at: `/access/users/${user}`, browser: () => tab.dialog(`Remove ${user}`),
+    { task: 'refuse that site', command: `kvfs bucket cors ${b} --remove https://app.example.org`,
+      browser: () => tab.dialog('Remove https://app.example.org'),
+      check: () => gets(404, store.session, 'GET', '?cors') },
+    { task: 'see what buckets grant', command: 'kvfs user list',
+      at: page, browser: () => tab.shows('[aria-label="Permissions in force"]', /bucket policy/).then(() => tab.open('/access'))
+        .then(() => tab.shows('.holders', /bucket policy/)),
+      check: says(new RegExp(`bucket policy of ${b} .*read`)) },
+    { task: 'see that a fork refuses a writer', command: `kvfs user check ${user} s3:PutObject ${b}-fork/x || true`,
+      before: () => store.shell(`kvfs bucket fork ${b} ${b}-fork; kvfs user add ${user} --write ${b}-fork`),
+      at: page, browser: () => tab.shows('main', /-fork read and write \(not in force/),
+      check: says(/refuse/) },
+    { task: 'lower a permission', command: `kvfs user detach ${user} --bucket ${b}/in/\nkvfs user add ${user} --read ${b}/in/`,
+      browser: () => tab.dialog(`Change ${b}/in/`, { right: 'read' }),
+      check: () => gets(403, app, 'PUT', 'in/x') },
+    { task: 'raise a permission', command: `kvfs user add ${user} --write ${b}/in/`,
+      browser: () => tab.dialog('Add a permission', { place: `${b}/in`, right: 'write' }),
+      check: () => gets(200, app, 'PUT', 'in/x') },
+    { task: 'remove a permission', command: `kvfs user detach ${user} --bucket ${b}/in/`,
+      browser: () => tab.dialog(`Remove ${b}/in/`),
+      check: () => gets(403, app, 'PUT', 'in/x') },
+    { task: 'take a bucket away', command: `kvfs bucket access ${b} --remove user/${user}`,
+      at: access, browser: () => tab.dialog(`Remove ${user}`),
+      check: () => gets(403, app, 'GET', 'a.txt') },
+    { task: 'remove a key of a user', command: `kvfs user key ${user} --remove ${b}-key`,
+      before: () => store.shell(`SECRET=${ROOT.secret} kvfs user add ${user} --id ${b}-key --secret-env SECRET --group ${b}-team`),
+      at: page, browser: () => tab.dialog(`Remove ${b}-key`),
+      check: stored('/v1/admin/keys/all', new RegExp(`^(?!.*${b}-key)`)) },
+    { task: 'leave a group', command: `kvfs user detach ${user} --group ${b}-team`,
+      browser: () => tab.dialog(`Remove ${b}-team`),
+      check: () => store.shell('kvfs user list').then(says(/^(?!.*-team)/s)) },
+    { task: 'add a group', isLong: true, command: `aws iam create-group --group-name ${b}`,
+      at: '/access/groups', browser: () => tab.dialog('Add a group', { name: b }),
+      check: () => store.shell(`aws iam get-group --group-name ${b}`) },
+    { task: 'add a member', isLong: true, command: `aws iam add-user-to-group --group-name ${b} --user-name ${user}`,
+      at: group, browser: () => tab.dialog('Add a member', { name: user }),
+      check: () => store.shell('kvfs user list').then(says(new RegExp(`group ${b}`))) },
+    { task: 'attach a policy', isLong: true, command: `aws iam attach-group-policy --group-name ${b} --policy-arn ${policy}`,
+      browser: () => tab.dialog('Attach a policy', { policy }),
+      check: may(/^allowed/, 'GetObject', `${b}/a.txt`) },
+    { task: 'remove a group with its members', isLong: true,
+      command: [`kvfs user detach ${user} --group ${b}`, `aws iam detach-group-policy --group-name ${b} --policy-arn ${policy}`,
+        `aws iam delete-group --group-name ${b}`].join('\n'),
+      at: group, browser: () => tab.dialog(`Remove ${b}`),
+      check: may(/^refused/, 'GetObject', `${b}/a.txt`) },
+    { task: 'revoke sessions', command: `kvfs user revoke ${user}`,
+      at: page, browser: () => tab.dialog('Revoke sessions'),
       check: () => gets(401, app, 'GET', 'a.txt') },
+    { task: 'create a key of an account', command: `kvfs keys create ${b}`,
+      at: '/access/keys', browser: () => tab.dialog('Create an access key', { user: b }, { result: /SECRET/ }),
+      check: output => store.signIn(keyIn(output)) },
+    { task: 'remove a key of an account', command: `kvfs keys remove ${b}-old`,
+      before: () => store.shell(`SECRET=${ROOT.secret} kvfs keys create ${b} --id ${b}-old --secret-env SECRET`),
+      at: '/access/keys', browser: () => tab.dialog(`Remove ${b}-old`),
+      check: stored('/v1/admin/keys/all', new RegExp(`^(?!.*${b}-old)`)) },
+    { task: 'remove a user', command: `kvfs user remove ${user}`,
+      at: page, browser: () => tab.dialog(`Remove ${user}`),
+      check: stored('/v1/admin/keys/all', new RegExp(`^(?!.*${user})`)) },
     { task: 'see who changed what', command: 'kvfs events',
       at: '/activity', browser: () => tab.text('.events'),
       check: says(new RegExp(user)) },
@@ -154,6 +224,14 @@ function table(tab, store, b, servers) {
     { task: 'expire files', command: `kvfs bucket lifecycle ${b} --prefix tmp/ --expire 30`,
       at: settings, browser: () => tab.dialog('Add a rule', { id: 'tmp', prefix: 'tmp/', days: '30' }),
       check: stored(`/${b}?lifecycle`, /tmp\/.*<Days>30</) },
+    { task: 'keep files longer', command: `kvfs bucket lifecycle ${b} --remove short --prefix tmp/ --expire 365`,
+      before: () => setRules({ short: 'tmp/' }),
+      at: settings, browser: () => tab.dialog('Edit the rule short', { days: '365' }),
+      check: stored(`/${b}?lifecycle`, /^(?!.*>30<).*>365</s) },
+    { task: 'remove one of two rules', command: `kvfs bucket lifecycle ${b} --remove one`,
+      before: () => setRules({ one: 'a/', two: 'b/' }),
+      at: settings, browser: () => tab.dialog('Remove the rule one'),
+      check: stored(`/${b}?lifecycle`, /^(?!.*>one<).*>two</s) },
     { task: 'set a quota', command: `kvfs bucket quota ${b} --size 1GiB --objects none`,
       browser: () => tab.dialog('Change the quota', { size: '1GiB' }),
       check: stored(`/v1/admin/usage?bucket=${b}`, /"bytes":1073741824/) },
@@ -167,14 +245,34 @@ function table(tab, store, b, servers) {
       command: `kvfs target add ${b} http://127.0.0.1:9/ --account admin\nkvfs bucket notify ${b} --target ${b} --events put --suffix .jpg`,
       browser: () => tab.dialog('Add a webhook', { target: b, url: 'http://127.0.0.1:9/', events: 'put', suffix: '.jpg' }),
       check: stored(`/${b}?notification`, /ObjectCreated.*\.jpg/) },
-    { task: 'serve a website', command: `kvfs bucket website ${b} --index index.html --error 404.html`,
-      browser: () => tab.dialog('Change the website', { error: '404.html' }),
+    { task: 'send further events', command: `kvfs bucket notify ${b} --target ${b} --events 's3:ObjectCreated:*,delete' --suffix .jpg`,
+      at: settings, browser: () => tab.dialog('Add a webhook', { target: b, events: 'delete', suffix: '.jpg' }),
+      check: stored(`/${b}?notification`, /ObjectCreated.*ObjectRemoved/) },
+    { task: 'stop the events', command: `kvfs bucket notify ${b} --remove ${b}-1`,
+      before: () => store.shell(`kvfs bucket notify ${b} --remove ${b} --target ${b}`),
+      at: settings, browser: () => tab.dialog(`Remove the webhook ${b}`),
+      check: stored(`/${b}?notification`, /^(?!.*Queue)/s) },
+    { task: 'serve a website', command: `kvfs bucket website ${b} --index index.html --error /404.html`,
+      browser: () => tab.dialog('Change the website', { error: '/404.html' }),
       check: stored(`/${b}?website`, /<Key>404\.html</) },
+    { task: 'end the website', command: `kvfs bucket website ${b} --off`,
+      browser: () => tab.dialog('End the website'),
+      check: () => gets(404, store.session, 'GET', '?website') },
     { task: 'choose the redundancy', command: `kvfs bucket redundancy ${b} --copies ${servers}`,
       browser: () => tab.dialog('Change the redundancy', { kind: 'copies', copies: String(servers) }),
       check: stored(`/v1/admin/bucket/policy?bucket=${b}`, new RegExp(`"copies":${servers}`)) },
+    { task: 'set a tag', isLong: true, command: `aws s3api put-object-tagging ${object} --tagging '{"TagSet":[{"Key":"k","Value":"v"}]}'`,
+      at: `${files}a.txt`, browser: () => tab.dialog('Set a tag', { name: 'k', value: 'v' }),
+      check: stored(`/${b}/a.txt?tagging`, />k<.*>v</) },
+    ...[['Set a legal hold', 'ON'], ['Lift the legal hold', 'OFF']].map(([task, status]) => ({
+      task, isLong: true, command: `aws s3api put-object-legal-hold ${object} --legal-hold Status=${status}`,
+      browser: () => tab.dialog(task),
+      check: stored(`/${b}/a.txt?legal-hold`, new RegExp(`>${status}<`)) })),
+    { task: 'create a folder', isLong: true, command: `aws s3api put-object --bucket ${b}-fork --key new/`,
+      at: `/buckets/${b}-fork/`, browser: () => tab.dialog('New folder', { name: 'new' }),
+      check: stored(`/${b}-fork/new/`, /^$/) },
     { task: 'empty and remove a bucket', command: `kvfs bucket history ${b} --off\nkvfs rb --force ${b} --yes`,
-      browser: () => tab.dialog('Empty and remove', { name: b }),
+      at: settings, browser: () => tab.dialog('Empty and remove', { name: b }),
       check: () => gets(404, store.session, 'HEAD', '') },
   ];
 }

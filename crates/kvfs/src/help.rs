@@ -2,6 +2,7 @@
 //! commands share.
 
 use clap::builder::{StringValueParser, TypedValueParser, ValueParser};
+use clap::error::{ContextKind, ContextValue};
 use clap::{Arg, Command, CommandFactory};
 
 use crate::args::Cli;
@@ -14,7 +15,7 @@ const COMMON: &Groups = &[
     ("Run a store", &["server", "login", "ui", "cluster", "disk"]),
     ("Find a problem", &["status", "doctor", "trace", "why"]),
     ("Objects", &["ls", "put", "get", "cp", "sync", "mv", "rm", "undo", "share"]),
-    ("Buckets and users", &["bucket", "user", "restore", "import"]),
+    ("Buckets and users", &["bucket", "user", "snapshot", "restore", "import", "mirror"]),
 ];
 
 #[rustfmt::skip]
@@ -33,6 +34,30 @@ const GROUPS: &Groups = &[
     ("Learn and measure", &["up", "demo", "lab", "placement-sim", "bench"]),
     ("Shell", &["completions", "man"]),
 ];
+
+/// Words that people try as commands, and what they mean.
+#[rustfmt::skip]
+const HABITS: &Groups = &[
+    ("get", &["cat", "download"]), ("put", &["upload", "pipe"]), ("cp", &["copy"]),
+    ("ls", &["list", "find", "tree"]), ("rm", &["delete", "del", "remove"]),
+    ("mv", &["move", "rename"]), ("mb", &["mkdir"]), ("share", &["presign"]),
+    ("bucket fork", &["fork", "clone"]), ("cluster plan", &["plan"]),
+];
+
+/// Makes the error for an unknown first word suggest the command with that meaning, and not one
+/// with similar letters.
+pub fn with_suggestion(mut error: clap::Error, words: &[String]) -> clap::Error {
+    if let Some(ContextValue::String(word)) = error.get(ContextKind::InvalidSubcommand)
+        && words.first() == Some(word)
+        && let Some((meant, _)) = HABITS.iter().find(|habit| habit.1.contains(&word.as_str()))
+    {
+        error.insert(
+            ContextKind::SuggestedSubcommand,
+            ContextValue::String((*meant).into()),
+        );
+    }
+    error
+}
 
 /// Returns the command line with its short help. Only that shows the global options.
 pub fn command() -> Command {

@@ -16,12 +16,12 @@ mod systemd;
 mod variables;
 
 use std::collections::BTreeMap;
-use std::io::Write;
+use std::io::{IsTerminal, Write};
 use std::path::Path;
 use std::process::ExitCode;
 
 use bootstrap::log_queue;
-use clap::FromArgMatches;
+use clap::{ArgMatches, FromArgMatches};
 use cli::terminal::Filter;
 
 use crate::args::{CertsVerb, Cli, ConfigVerb, LogFormat, Verb};
@@ -34,6 +34,9 @@ use crate::variables::ignored;
 /// the system's allocator fragments it.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
+/// The log filter of a server on a terminal. The steps of a start would bury its banner.
+const ON_TERMINAL: &str = "info,consensus=warn,coord=warn";
 
 fn main() -> ExitCode {
     let code = start().unwrap_or_else(|error| report(&error));
@@ -72,7 +75,9 @@ fn start() -> anyhow::Result<ExitCode> {
     let matches = if is_minio {
         help::command().get_matches_from(["kvfs", "server"])
     } else {
-        help::command().get_matches()
+        help::command()
+            .try_get_matches()
+            .unwrap_or_else(|error| help::with_suggestion(error, &words).exit())
     };
     let mut cli = Cli::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
     bootstrap::system::raise_file_limit();
@@ -83,6 +88,12 @@ fn start() -> anyhow::Result<ExitCode> {
         owner::follow_server();
     }
 
+    if matches!(cli.verb, Verb::Client(_)) {
+        variables::warn_client(&words);
+    }
+    if role(&cli.verb).is_none() {
+        return runtime::block_on(command(cli, &matches));
+    }
     if !is_minio {
         let server = prepare_server(&cli);
         return runtime::block_on(run(cli, server, variables::of_process()));
@@ -127,15 +138,14 @@ async fn run(
     variables: BTreeMap<String, String>,
 ) -> anyhow::Result<ExitCode> {
     let config = cli.config.as_deref();
-    let Some(role) = role(&cli.verb) else {
-        return command(cli).await;
-    };
+    let role = role(&cli.verb).expect("only servers get here");
 
     if role != "coord" {
         bootstrap::system::avoid_huge_pages();
     }
     let json = cli.log_format == LogFormat::Json;
-    let filter = log_filter(cli.log.as_deref(), role);
+    let is_watched = role == "server" && !json && std::io::stderr().is_terminal();
+    let filter = log_filter(cli.log.as_deref(), role).or(is_watched.then_some(ON_TERMINAL));
     let logging = bootstrap::logging::start(filter, json, role, client::ExternalClient::shared)
         .map_err(anyhow::Error::msg)?;
     if role != "server" {
@@ -178,13 +188,15 @@ async fn run(
 }
 
 /// Runs a command that is not a server.
-async fn command(cli: Cli) -> anyhow::Result<ExitCode> {
+async fn command(cli: Cli, matches: &ArgMatches) -> anyhow::Result<ExitCode> {
     let mut out = Filter(std::io::BufWriter::new(std::io::stdout()));
     let session = &mut cli::Session {
         store: &cli.client,
         output: cli.client.output(),
         out: &mut out,
     };
+
+    cli::gate::commands::pass(session, matches)?;
 
     // These two stop their processes and servers themselves.
     if !matches!(cli.verb, Verb::Demo { .. } | Verb::Lab { .. }) {

@@ -52,6 +52,33 @@ pub fn warn_about_unknown() {
     }
 }
 
+/// Warns the user of a command about half a key, and about unknown `KVFS_` variables. With either,
+/// the command may act as somebody else. Its `words` can name further variables.
+pub fn warn_client(words: &[String]) {
+    let names: BTreeSet<_> = present(of_process()).map(|(name, _)| name).collect();
+    if names.contains("KVFS_ACCESS_KEY_ID") && !names.contains("KVFS_SECRET_ACCESS_KEY") {
+        eprintln!(
+            "warning: KVFS_ACCESS_KEY_ID is set without KVFS_SECRET_ACCESS_KEY; `kvfs whoami` \
+             shows which key is used"
+        );
+    }
+
+    // Most commands have only the usual variables, and need not read the settings of all roles.
+    let known = std::cell::LazyCell::new(known);
+    for name in names.iter().filter(|name| name.starts_with("KVFS_")) {
+        let is_used = OTHERS.contains(&name.as_str())
+            || name == "KVFS_ENDPOINT"
+            || words.iter().any(|word| word.ends_with(name));
+        if !is_used
+            && !known.contains(name)
+            && let Some(nearest) = nearest(name, &known)
+        {
+            let name = name.escape_debug();
+            eprintln!("warning: {name} is no setting; the nearest name is {nearest}");
+        }
+    }
+}
+
 /// Returns the variables of this process.
 pub fn of_process() -> BTreeMap<String, String> {
     let text = |value: OsString| value.to_string_lossy().into_owned();

@@ -101,8 +101,9 @@ fn errors_explain_mistakes() {
     ];
     for (arguments, code, message) in table {
         let (found, text) = failed(&store.run(arguments));
+        let first = text.lines().find(|line| !line.starts_with("about to "));
         assert!(
-            text.starts_with("error: ") && text.contains(message),
+            first.unwrap().starts_with("error: ") && text.contains(message),
             "{arguments:?}: {text}"
         );
         assert_eq!(found, code, "{arguments:?}: {text}");

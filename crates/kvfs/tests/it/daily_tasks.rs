@@ -5,6 +5,7 @@ mod buckets;
 mod careful_copies;
 mod copies;
 mod folders;
+mod gate;
 mod generated_copies;
 mod interrupts;
 mod objects;

@@ -25,9 +25,10 @@ use clap::{Args, Subcommand};
 use domain::BucketName;
 
 pub use self::create::{Mb, Rb};
+use crate::output::Output;
 use crate::session::Session;
 
-/// Create buckets, and show or change their access and settings.
+/// Create and fork buckets, and show or change their access and settings.
 #[derive(Subcommand)]
 pub enum Bucket {
     /// Create a bucket.
@@ -157,6 +158,9 @@ impl Policy {
             .query(&BUCKET_POLICY, &WhichBucket::new(&name))
             .await?;
 
+        if !reset && new == PolicyJson::default() && session.output == Output::Text {
+            eprintln!("note: for who may use the bucket, see `kvfs bucket access {bucket}`");
+        }
         session.show(&policy, |out, policy| {
             let part =
                 |what: &str, number: Option<u8>| number.map(|number| format!("{what} {number}"));
@@ -172,7 +176,10 @@ impl Policy {
             ];
             let parts: Vec<_> = parts.into_iter().flatten().collect();
             if parts.is_empty() {
-                writeln!(out, "{bucket}: no policy, the gateways' defaults apply")
+                writeln!(
+                    out,
+                    "{bucket}: no policy for its redundancy, so the store's default applies"
+                )
             } else {
                 writeln!(out, "{bucket}: {}", parts.join(", "))
             }

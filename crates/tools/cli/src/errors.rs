@@ -142,6 +142,17 @@ pub(crate) enum MustNotStop {
     Unknown = 12,
 }
 
+/// Corrects the refusal of a read that prepares a change, so that it names who may do both.
+pub(crate) fn needing_operator(error: impl Into<anyhow::Error>) -> anyhow::Error {
+    match error.into().downcast() {
+        Ok(AdminError::Refused(why)) => {
+            AdminError::Refused(why.replace("KvfsMonitor", "KvfsOperator")).into()
+        }
+        Ok(other) => other.into(),
+        Err(other) => other,
+    }
+}
+
 /// Returns advice for an error, if there is any.
 pub fn hint(error: &anyhow::Error) -> Option<String> {
     if error.is::<NoStore>() {
@@ -156,6 +167,13 @@ pub fn hint(error: &anyhow::Error) -> Option<String> {
     // The clients pass on only the text of a failed handshake.
     if format!("{error:#}").contains("another CA has signed it") {
         return Some("name a private CA with `kvfs login --ca FILE`, or in KVFS_TLS_CA".into());
+    }
+
+    if format!("{error:#}").contains("it does not speak TLS") {
+        return Some("if the store has no certificate, write http:// in its address".into());
+    }
+    if is_missing_bucket(error) {
+        return Some("`kvfs ls` lists the buckets, and `kvfs mb NAME` creates one".into());
     }
 
     let start = "is the store running? `kvfs server` starts one in this directory";
@@ -250,7 +268,19 @@ pub fn exit_code(error: &anyhow::Error) -> u8 {
 
 /// Returns whether S3 has refused a session token. Its status, 400, does not show that.
 fn is_token_refused(error: &anyhow::Error) -> bool {
-    let code = match error.downcast_ref::<TransferError>() {
+    matches!(
+        code_of(error),
+        Some(ErrorCode::InvalidToken | ErrorCode::ExpiredToken)
+    )
+}
+
+pub(crate) fn is_missing_bucket(error: &anyhow::Error) -> bool {
+    code_of(error) == Some(&ErrorCode::NoSuchBucket)
+}
+
+/// Returns the code of a final refusal.
+fn code_of(error: &anyhow::Error) -> Option<&ErrorCode> {
+    match error.downcast_ref::<TransferError>() {
         // A transfer renews expired credentials, so another attempt may succeed.
         Some(failed) if failed.is_transient() => None,
         Some(TransferError::Refused { code, .. }) => Some(code),
@@ -258,11 +288,7 @@ fn is_token_refused(error: &anyhow::Error) -> bool {
         _ => error
             .downcast_ref::<NativeError>()
             .and_then(NativeError::code),
-    };
-    matches!(
-        code,
-        Some(ErrorCode::InvalidToken | ErrorCode::ExpiredToken)
-    )
+    }
 }
 
 fn of_status(status: StatusCode) -> u8 {

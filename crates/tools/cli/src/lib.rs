@@ -12,6 +12,7 @@ mod cluster;
 pub mod container;
 mod diagnosis;
 mod errors;
+pub mod gate;
 mod history;
 mod identities;
 mod legacy;
@@ -86,7 +87,7 @@ pub enum Command {
     Rb(bucket::Rb),
     /// Sign a URL: prints `path?query`, which permits METHOD on PATH without other credentials.
     Sign(objects::sign::Sign),
-    /// Servers: list, check, token, replace, remove, recover.
+    /// Servers: plan, list, check, token, replace, remove, recover.
     #[command(subcommand)]
     Cluster(cluster::Cluster),
     /// Disks: list, drain, replace.
@@ -100,7 +101,7 @@ pub enum Command {
     /// Data nodes: list, add, remove, class, domain.
     #[command(subcommand)]
     Dns(cluster::node::Dns),
-    /// Create buckets, and show or change their access and settings.
+    /// Create and fork buckets, and show or change their access and settings.
     #[command(subcommand)]
     Bucket(bucket::Bucket),
     /// Show what each bucket contains, and its quota.

@@ -11,7 +11,8 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow};
 use api::caller::CallerInfo;
-use api::endpoints::CALLER;
+use api::endpoints::{CALLER, SUMMARY};
+use api::summary::{BucketSummary, WhichSummary};
 use bootstrap::client_file::FIRST_KID;
 use bootstrap::settings::{Problem, Reader, SettingsError, Sources};
 use bootstrap::text::variable;
@@ -165,6 +166,23 @@ impl Session<'_> {
         Found::read(self.store)
     }
 
+    /// Returns the URL of the store with its source, and the signs that another one is meant.
+    pub(crate) fn describe_store(&self) -> Result<(String, Vec<String>)> {
+        let found = self.found()?;
+        if let Some(coord) = self
+            .store
+            .coord
+            .as_ref()
+            .filter(|_| self.store.profile.is_none())
+        {
+            let gateway = found.endpoint.map(|address| format!("{address} and "));
+            return Ok((gateway.unwrap_or_default() + coord, Vec::new()));
+        }
+        let url = format!("{}://{}", self.scheme(), self.gateway()?.0);
+        let doubts = found.other_stores(self.store, &url);
+        Ok((format!("{url} (from {})", found.endpoint_from), doubts))
+    }
+
     /// Returns the access key.
     pub fn access_key(&self) -> Result<AccessKey> {
         self.found()?.key.ok_or_else(|| anyhow!(NoAccessKey))
@@ -311,6 +329,15 @@ impl Session<'_> {
             admin: None,
             ..found
         })
+    }
+
+    /// Returns what the caller may know about a bucket.
+    pub(crate) async fn summary(&self, bucket: &str) -> Result<BucketSummary> {
+        let which = WhichSummary {
+            bucket: bucket.into(),
+            prefix: String::new(),
+        };
+        Ok(self.as_caller()?.query(&SUMMARY, &which).await?)
     }
 
     /// Returns a client for the metadata, which only processes of the cluster normally use.

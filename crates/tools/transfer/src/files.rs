@@ -11,6 +11,7 @@
 //! Cost: both lists are in memory, and each file that has the size of its object is read.
 
 mod directory;
+mod doubts;
 mod etag;
 mod filter;
 mod new_file;

@@ -11,9 +11,11 @@ use domain::encryption::BucketEncryption;
 use http::{HeaderMap, HeaderValue, Method, StatusCode};
 use s3::wire::lifecycle::{Expire, Rule};
 
-use super::file::Bucket;
+use super::file::{Bucket, Limit};
+use crate::bucket::lifecycle::describe;
 use crate::bucket::quota::usage_of;
 use crate::bucket_settings::{Change, Settings, rule_id};
+use crate::errors::needing_operator;
 use crate::identities::iam::Iam;
 use crate::session::Session;
 
@@ -70,7 +72,68 @@ pub(super) async fn apply(
         }
         iam.changes.push(what);
     }
+    if exists {
+        warn_about_rest(session, &settings, name, wanted).await;
+    }
     set_quota(session, iam, name, wanted, exists).await
+}
+
+/// Names what deletes, limits or publishes objects without the file, if the caller may see it.
+async fn warn_about_rest(
+    session: &Session<'_>,
+    settings: &Settings<'_>,
+    name: &str,
+    wanted: &Bucket,
+) {
+    let Ok(summary) = session.summary(name).await else {
+        return;
+    };
+    let mut rules = Vec::new();
+    if summary.lifecycle_rules > Some(0) {
+        rules = settings.lifecycle().await.unwrap_or_default();
+    }
+    let mut own = Rule::default();
+    for rule in rules.into_iter().filter(|rule| rule.is_enabled) {
+        if rule.id == rule_id("") {
+            own = rule;
+        } else if rule.deletes_versions() {
+            eprintln!("warning: also in force: {}", describe(name, &rule));
+        }
+    }
+
+    let quota = summary.quota.unwrap_or_default();
+    for (field, is_set, is_named) in [
+        (
+            "expire_days",
+            own.expire.is_some(),
+            wanted.expire_days.is_named(),
+        ),
+        (
+            "old_versions_days",
+            own.old_versions.is_some(),
+            wanted.old_versions_days.is_named(),
+        ),
+        (
+            "quota",
+            quota.bytes.is_some(),
+            wanted.quota_bytes.is_named(),
+        ),
+        (
+            "max_objects",
+            quota.objects.is_some(),
+            wanted.max_objects.is_named(),
+        ),
+    ] {
+        if is_set && !is_named {
+            eprintln!(
+                "warning: the bucket {name} keeps its {field}, which the file lacks; to end that, \
+                 write {field} = \"none\""
+            );
+        }
+    }
+    if summary.brief.is_public && wanted.policy.is_none() {
+        eprintln!("warning: the bucket {name} stays public; see `kvfs bucket access {name}`");
+    }
 }
 
 /// Returns whether a policy has an ARN that ends with the name of a user.
@@ -87,20 +150,24 @@ async fn set_quota(
     wanted: &Bucket,
     existed: bool,
 ) -> Result<()> {
-    if wanted.quota_bytes.is_none() && wanted.max_objects.is_none() {
+    if !wanted.quota_bytes.is_named() && !wanted.max_objects.is_named() {
         return Ok(());
     }
     let admin = session.admin()?;
     let bucket = BucketName::parse(name)?;
     let what = format!("set the quota of the bucket {name}");
     let old = if existed {
-        usage_of(&admin, &bucket).await.context(what.clone())?.quota
+        usage_of(&admin, &bucket)
+            .await
+            .map_err(needing_operator)
+            .context(what.clone())?
+            .quota
     } else {
         QuotaJson::default()
     };
     let new = QuotaJson {
-        bytes: wanted.quota_bytes.or(old.bytes),
-        objects: wanted.max_objects.or(old.objects),
+        bytes: wanted.quota_bytes.after(old.bytes),
+        objects: wanted.max_objects.after(old.objects),
     };
     if new != old {
         if !iam.is_dry_run {
@@ -150,7 +217,7 @@ async fn differences(settings: &Settings<'_>, wanted: &Bucket) -> Result<Vec<Cha
         let new = Some(pages.applied_to(old.clone())?);
         changes.extend((new != old).then_some(Change::Website(new)));
     }
-    if wanted.expire_days.or(wanted.old_versions_days).is_some() {
+    if wanted.expire_days.is_named() || wanted.old_versions_days.is_named() {
         changes.extend(with_rule(settings.lifecycle().await?, wanted));
     }
     Ok(changes)
@@ -165,12 +232,23 @@ fn with_rule(mut rules: Vec<Rule>, wanted: &Bucket) -> Option<Change> {
         .map(|at| rules.remove(at));
     let mut rule = old.clone().unwrap_or_default();
     rule.id = id;
-    rule.is_enabled = true;
-    rule.expire = wanted.expire_days.map(Expire::Days).or(rule.expire);
-    rule.old_versions = wanted.old_versions_days.or(rule.old_versions);
-    if old.as_ref() == Some(&rule) {
+    // To remove one time must not enable the other.
+    rule.is_enabled |= [wanted.expire_days, wanted.old_versions_days]
+        .iter()
+        .any(|days| matches!(days, Limit::Set(_)));
+    if wanted.expire_days.is_named() {
+        rule.expire = wanted.expire_days.after(None).map(Expire::Days);
+        rule.all_versions &= rule.expire.is_some();
+    }
+    rule.old_versions = wanted.old_versions_days.after(rule.old_versions);
+    if wanted.old_versions_days == Limit::Removed {
+        // Without days, this number would delete all further versions at once.
+        rule.keep_versions = 0;
+    }
+    let new = Some(rule).filter(|rule| rule.deletes_versions() || rule.uploads.is_some());
+    if old == new {
         return None;
     }
-    rules.push(rule);
+    rules.extend(new);
     Some(Change::Lifecycle(rules))
 }

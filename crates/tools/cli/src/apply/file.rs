@@ -8,7 +8,7 @@ use bootstrap::{sizes, text};
 use s3::iam::parameters::is_in_names;
 use serde::{Deserialize, Deserializer};
 
-use crate::bucket::lifecycle;
+use crate::bucket::{lifecycle, quota};
 use crate::identities::iam::rights;
 use crate::identities::user::check_key;
 use crate::secrets::read_given_secret;
@@ -22,6 +22,39 @@ pub(super) struct File {
     pub users: BTreeMap<String, Entity>,
 }
 
+/// A number in the file, or its absence.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) enum Limit<T> {
+    #[default]
+    Unnamed,
+    /// The file says `"none"`.
+    Removed,
+    Set(T),
+}
+
+impl<T> Limit<T> {
+    /// Returns the value that follows `old`.
+    pub fn after(self, old: Option<T>) -> Option<T> {
+        match self {
+            Self::Unnamed => old,
+            Self::Removed => None,
+            Self::Set(new) => Some(new),
+        }
+    }
+
+    pub fn is_named(&self) -> bool {
+        !matches!(self, Self::Unnamed)
+    }
+
+    fn read<E>(value: &toml::Value, parse: fn(&str) -> Result<T, E>) -> Result<Self, E> {
+        match value.as_str() {
+            Some("none") => Ok(Self::Removed),
+            Some(text) => parse(text).map(Self::Set),
+            None => parse(&value.to_string()).map(Self::Set),
+        }
+    }
+}
+
 /// A setting that the file does not name stays as it is.
 #[derive(Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
@@ -29,14 +62,15 @@ pub(super) struct Bucket {
     pub versions: Option<bool>,
     pub encrypt: Option<bool>,
     #[serde(deserialize_with = "days")]
-    pub expire_days: Option<u32>,
+    pub expire_days: Limit<u32>,
     #[serde(deserialize_with = "days")]
-    pub old_versions_days: Option<u32>,
+    pub old_versions_days: Limit<u32>,
     /// A size such as `"500GiB"`, or a number of bytes.
     quota: Option<toml::Value>,
     #[serde(skip)]
-    pub quota_bytes: Option<u64>,
-    pub max_objects: Option<u64>,
+    pub quota_bytes: Limit<u64>,
+    #[serde(deserialize_with = "count")]
+    pub max_objects: Limit<u64>,
     pub website: Option<crate::bucket::website::Pages>,
     pub policy: Option<Policy>,
 }
@@ -128,12 +162,14 @@ impl File {
 }
 
 /// Reads days as the flags of `kvfs bucket lifecycle` do: `30`, `"30d"` or `"2w"`.
-fn days<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<u32>, D::Error> {
-    let days = match toml::Value::deserialize(deserializer)? {
-        toml::Value::String(text) => lifecycle::days(&text),
-        other => lifecycle::days(&other.to_string()),
-    };
-    days.map(Some).map_err(serde::de::Error::custom)
+fn days<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Limit<u32>, D::Error> {
+    let value = toml::Value::deserialize(deserializer)?;
+    Limit::read(&value, lifecycle::days).map_err(serde::de::Error::custom)
+}
+
+fn count<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Limit<u64>, D::Error> {
+    let value = toml::Value::deserialize(deserializer)?;
+    Limit::read(&value, quota::count).map_err(serde::de::Error::custom)
 }
 
 /// Rewords a message of the parser about a line. It quotes no value, which can be a misplaced
@@ -147,7 +183,6 @@ fn explain(message: &str, line: &str) -> String {
     if is_about_value && let Some((_, expected)) = message.rsplit_once(", expected ") {
         let expected = match expected {
             "a boolean" => "true or false, without quotes",
-            "u64" => "a whole number of 0 or more, without quotes",
             "a string" | "path string" => "a quoted string",
             "a sequence" => "a list such as [\"a\", \"b\"]",
             "struct Key" => "a table such as { id = \"app\", secret_env = \"SECRET\" }",
@@ -210,11 +245,9 @@ impl Bucket {
         if let Some(pages) = &self.website {
             pages.applied_to(None)?;
         }
-        self.quota_bytes = match &self.quota {
-            Some(toml::Value::String(text)) => Some(sizes::parse(text)?),
-            Some(other) => Some(sizes::parse(&other.to_string())?),
-            None => None,
-        };
+        if let Some(value) = &self.quota {
+            self.quota_bytes = Limit::read(value, sizes::parse)?;
+        }
         if let Some(policy) = &mut self.policy {
             policy.read(dir)?;
             let parsed =
@@ -297,7 +330,7 @@ mod tests {
         let bucket = &file.buckets["logs"];
         assert_eq!(
             [bucket.expire_days, bucket.old_versions_days],
-            [Some(30), Some(14)]
+            [30, 14].map(Limit::Set)
         );
     }
 }

@@ -109,11 +109,12 @@ impl Access {
         let settings = Settings::of(&s3, &bucket);
         let mut statements = statements(&settings).await?;
         let before = statements.clone();
-        let owner = owner_of(info::summary(session, &bucket).await)?;
+        let owner = owner_of(session.summary(&bucket).await)?;
         if owner.is_some() {
             self.find_users(session, &s3, &statements).await;
         }
         self.edit(&mut statements, owner.as_deref().unwrap_or_default())?;
+        self.warn_about_spellings(&before);
 
         // The block refuses a public policy, so the policy changes while there is no block.
         if self.unblock_public {
@@ -136,7 +137,7 @@ impl Access {
 
         let acl_grants = acl_grants(&settings).await?;
         let mut rights = Rights::of(bucket.clone(), &statements, acl_grants);
-        match info::summary(session, &bucket).await {
+        match session.summary(&bucket).await {
             Ok(summary) => {
                 self.check_goals(&summary)?;
                 rights.access = summary.access;
@@ -299,6 +300,34 @@ impl Access {
             }
         }
         Ok(())
+    }
+
+    /// Warns about arguments that are valid, and do not have the effect that they suggest.
+    fn warn_about_spellings(&self, before: &[Value]) {
+        if let Some(folder) = &self.folder {
+            let plain = folder
+                .trim_start_matches("s3://")
+                .trim_start_matches("./")
+                .trim_start_matches('/');
+            let plain = plain
+                .strip_prefix(&format!("{}/", self.bucket))
+                .unwrap_or(plain);
+            if plain != folder && !plain.is_empty() {
+                eprintln!(
+                    "warning: this publishes only keys that begin with {folder:?}; you may mean \
+                     --folder {plain:?}"
+                );
+            }
+        }
+        for name in self.remove.iter().filter(|name| *name != PUBLIC) {
+            let sid = format!("{SID}{name}");
+            if before.iter().all(|statement| statement["Sid"] != *sid) {
+                eprintln!(
+                    "warning: --remove {name} changes nothing, because the policy has no such \
+                     name; everybody is `{PUBLIC}`, in lower case"
+                );
+            }
+        }
     }
 
     /// Warns if a new right is not for the user whom the caller probably means.

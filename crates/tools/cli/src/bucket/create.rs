@@ -11,9 +11,10 @@ use serde_json::json;
 
 use crate::bucket_settings::{Change, Settings};
 use crate::errors::WrongUsage;
+use crate::gate::{Ask, Consent, Loss};
 use crate::history::Keys;
 use crate::objects::api::client;
-use crate::objects::removal::{Consent, Removal, RemovalReport};
+use crate::objects::removal::{Removal, RemovalReport};
 use crate::session::Session;
 
 /// Make a bucket.
@@ -85,6 +86,10 @@ impl Rb {
     pub async fn run(self, session: &mut Session<'_>) -> Result<()> {
         let bucket = &self.bucket;
         check_bucket(bucket)?;
+        if !self.consent.dry_run {
+            Loss::of(format!("remove the bucket {bucket}"))
+                .pass(session, Ask::InDoubt.unless(self.consent.yes))?;
+        }
         if self.force {
             return self.with_objects(session).await;
         }
@@ -108,7 +113,7 @@ impl Rb {
         let s3 = session.s3()?;
         if self.consent.dry_run {
             self.check_history(&s3).await?;
-            let report = removal.run(&self.consent, session.output).await?;
+            let report = removal.run(session, &self.consent).await?;
             return removal.show(session, report);
         }
 
@@ -119,7 +124,7 @@ impl Rb {
         let code = removed.as_ref().err().and_then(NativeError::code);
         if code.is_some_and(|code| code.to_string() == "BucketNotEmpty") {
             self.check_history(&s3).await?;
-            report = removal.run(&self.consent, session.output).await?;
+            report = removal.run(session, &self.consent).await?;
             removed = remove().await;
         } else if removed.is_err() {
             return Ok(removed?);

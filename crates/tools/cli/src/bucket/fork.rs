@@ -15,6 +15,7 @@ use tokio::time::Instant;
 
 use super::rewrite::BACK_WITHIN;
 use crate::history::moment::Moment;
+use crate::objects::target::without_scheme;
 use crate::output::progress::Progress;
 use crate::output::{Output, human};
 use crate::session::Session;
@@ -35,8 +36,10 @@ Examples:
   kvfs bucket fork photos test-17 --snapshot fixtures")]
 pub struct Fork {
     /// The bucket to fork.
+    #[arg(value_parser = bucket_name)]
     source: String,
     /// Name of the new bucket.
+    #[arg(value_parser = bucket_name)]
     target: String,
     /// The state at this time, such as "2026-12-24 14:00", "yesterday 14:00" or "2h ago".
     #[arg(long, value_name = "TIME", conflicts_with_all = ["snapshot", "cursor"])]
@@ -53,7 +56,7 @@ pub struct Fork {
 #[derive(Args)]
 pub struct Forks {
     /// Cancel the running fork with this target, and wait until its name is free.
-    #[arg(long, value_name = "TARGET")]
+    #[arg(long, value_name = "TARGET", value_parser = bucket_name)]
     cancel: Option<String>,
 }
 
@@ -62,7 +65,14 @@ impl Fork {
     pub async fn run(self, session: &mut Session<'_>) -> Result<()> {
         let target = WhichBucket::new(&BucketName::parse(&self.target)?);
         let admin = session.admin()?;
-        let now = list(&admin).await?.now;
+        let now = match list(&admin).await {
+            // The store names the permission for the list, which is not enough for a fork.
+            Err(AdminError::Refused(why)) if why.contains("KvfsMonitor") => {
+                let why = "a fork needs the root key or the admin token";
+                bail!(AdminError::Refused(why.into()))
+            }
+            listed => listed?.now,
+        };
         let moment = self.at.map(|text| Moment::parse(&text, &now)).transpose()?;
         if let Some(moment) = &moment
             && session.output == Output::Text
@@ -103,6 +113,11 @@ impl Forks {
             found.forks.iter().try_for_each(|fork| show(out, fork))
         })
     }
+}
+
+fn bucket_name(text: &str) -> Result<String> {
+    let name = without_scheme(text).trim_end_matches('/');
+    Ok(BucketName::parse(name)?.to_string())
 }
 
 async fn list(admin: &HttpAdmin) -> Result<ForkList, AdminError> {

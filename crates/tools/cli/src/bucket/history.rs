@@ -10,7 +10,9 @@ use bootstrap::durations;
 use clap::Args;
 use domain::BucketName;
 
-use super::quota::NewLimit;
+use super::quota::{NewLimit, count};
+use crate::errors::needing_operator;
+use crate::gate::{Ask, Loss, amount, counted};
 use crate::history::describe;
 use crate::output::{human, span};
 use crate::session::Session;
@@ -41,7 +43,7 @@ pub struct History {
     #[arg(long, value_name = "DURATION", value_parser = seconds)]
     keep: Option<u64>,
     /// Keep at most this many changes. Default: ten million.
-    #[arg(long, value_name = "NUMBER")]
+    #[arg(long, value_name = "NUMBER", value_parser = count)]
     max_changes: Option<u64>,
     /// At that limit, refuse writes and deletes, so that a flood cannot shorten the history. Only
     /// the admin token can undo this.
@@ -67,6 +69,9 @@ pub struct History {
     /// Remove the cursor of a mirror that no longer runs.
     #[arg(long, value_name = "NAME", group = "other", conflicts_with_all = RULE)]
     remove_mirror: Option<String>,
+    /// Do not ask. The prompt only appears on a terminal.
+    #[arg(short, long)]
+    yes: bool,
 }
 
 impl History {
@@ -95,11 +100,57 @@ impl History {
         let change = changes.into_iter().flatten().next();
         let admin = session.admin()?;
         let bucket = WhichBucket::new(&name);
+        if let Some(change) = &change {
+            let before = admin
+                .query(&HISTORY, &bucket)
+                .await
+                .map_err(needing_operator)?;
+            if let Some((what, ask)) = loss(&self.bucket, change, &before) {
+                Loss::of(what).pass(session, ask.unless(self.yes))?;
+            }
+        }
         let report = match &change {
             Some(change) => admin.call(&CHANGE_HISTORY, &bucket.into(), change).await?,
             None => admin.query(&HISTORY, &bucket).await?,
         };
         session.show(&report, |out, report| show(out, &self.bucket, report))
+    }
+}
+
+/// Returns what a change gives up, if anything.
+fn loss(bucket: &str, change: &HistoryChange, before: &HistoryReport) -> Option<(String, Ask)> {
+    let snapshots = before
+        .cursors
+        .iter()
+        .filter(|cursor| cursor.kind == "snapshot")
+        .count() as u64;
+    if before.kept_objects + snapshots == 0 {
+        return None;
+    }
+    let history = format!(
+        "the history of {bucket}, which has {} and {}",
+        amount(before.kept_objects, "object", before.kept_bytes),
+        counted(snapshots, "snapshot")
+    );
+    match change {
+        HistoryChange::Off => Some((format!("delete {history}"), Ask::IfSeen)),
+        HistoryChange::Forget { key } => {
+            Some((format!("delete {key} from {history}"), Ask::InDoubt))
+        }
+        HistoryChange::Keep {
+            seconds,
+            max_changes,
+            now,
+            ..
+        } => {
+            let is_shorter = seconds.is_some_and(|new| new < before.keep_seconds)
+                || max_changes.is_some_and(|new| new < before.changes)
+                || *now && before.giving_up.is_some();
+            // Without `--now`, the report says for how long this can be taken back.
+            let ask = if *now { Ask::IfSeen } else { Ask::InDoubt };
+            is_shorter.then(|| (format!("shorten {history}"), ask))
+        }
+        _ => None,
     }
 }
 

@@ -3,8 +3,8 @@
 use std::io::{self, Write};
 
 use anyhow::Result;
-use api::endpoints::{BUCKETS, SUMMARY};
-use api::summary::{BucketBrief, BucketPage, BucketSummary, Holder, HolderKind, WhichSummary};
+use api::endpoints::BUCKETS;
+use api::summary::{BucketBrief, BucketPage, BucketSummary, Holder, HolderKind};
 use clap::Args;
 
 use crate::output::Column::Left;
@@ -22,7 +22,7 @@ pub struct Info {
 impl Info {
     /// Runs the command.
     pub async fn run(self, session: &mut Session<'_>) -> Result<()> {
-        let summary = summary(session, &self.bucket).await?;
+        let summary = session.summary(&self.bucket).await?;
         session.show(&summary, |out, summary| {
             for (name, value) in facts(summary) {
                 if let Some(value) = value.filter(|value| !value.is_empty()) {
@@ -57,14 +57,6 @@ pub(super) async fn list(session: &mut Session<'_>) -> Result<()> {
         }
         table.write(out)
     })
-}
-
-pub(super) async fn summary(session: &Session<'_>, bucket: &str) -> Result<BucketSummary> {
-    let which = WhichSummary {
-        bucket: bucket.into(),
-        prefix: String::new(),
-    };
-    Ok(session.as_caller()?.query(&SUMMARY, &which).await?)
 }
 
 /// Writes who has access, and why.

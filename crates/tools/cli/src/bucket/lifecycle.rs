@@ -1,22 +1,28 @@
 //! `kvfs bucket lifecycle`: rules that delete objects after some time.
 
-use std::io::Write;
 use std::time::Duration;
 
-use anyhow::{Result, bail};
-use bootstrap::durations;
+use anyhow::{Result, bail, ensure};
+use api::Clock;
+use bootstrap::{SystemClock, durations};
 use clap::Args;
-use s3::wire::lifecycle::{Expire, Filter, Rule};
+use s3::wire::lifecycle::{DAY_MS, Expire, Filter, Rule};
 use serde::Serialize;
+use transfer::files::Objects;
 
 use crate::bucket_settings::{Change, Settings, rule_id};
+use crate::errors::NotFound;
+use crate::gate::{Ask, Loss, amount, counted};
 use crate::output::terminal::OneLine;
+use crate::remotes::own_store;
 use crate::session::Session;
 
 /// Show the rules that delete objects of a bucket. With options, add or replace a rule.
 #[derive(Args)]
 #[command(after_help = "\
-Each prefix has one rule. Servers apply the rules once an hour.
+This command keeps one rule for each prefix, so name all of its days. They also replace the same \
+days in other rules for just that prefix. Where rules overlap, the shortest time wins. \
+Servers apply the rules once an hour.
 Examples:
   kvfs bucket lifecycle logs                            show the rules
   kvfs bucket lifecycle logs --expire 30                delete objects after 30 days
@@ -39,9 +45,15 @@ pub struct Lifecycle {
     /// Abort uploads this many days after they began.
     #[arg(long, value_name = "DAYS", value_parser = days)]
     uploads: Option<u32>,
+    /// Remove the rule with this id.
+    #[arg(long, value_name = "ID", conflicts_with = "reset")]
+    remove: Option<String>,
     /// Remove all rules.
     #[arg(long, conflicts_with_all = ["prefix", "expire", "old_versions", "uploads"])]
     reset: bool,
+    /// Do not ask. The prompt only appears on a terminal.
+    #[arg(short, long)]
+    yes: bool,
 }
 
 impl Lifecycle {
@@ -55,14 +67,84 @@ impl Lifecycle {
         if self.reset {
             settings.set(Change::Lifecycle(Vec::new())).await?;
         }
-        let mut rules = settings.lifecycle().await?;
-        if let Some(rule) = self.rule() {
-            rules.retain(|known| known.id != rule.id);
-            rules.push(rule);
+        let bucket = &self.bucket;
+        let before = settings.lifecycle().await?;
+        let mut rules = before.clone();
+        if let Some(id) = &self.remove {
+            rules.retain(|rule| rule.id != *id);
+            ensure!(
+                rules.len() < before.len(),
+                NotFound(format!("no rule has the id {id:?}"))
+            );
+        }
+        if let Some(new) = self.rule() {
+            rules.retain_mut(|known| give_way(known, &new));
+            warn_about_earlier(bucket, &new, &rules);
+            if new.deletes_versions() && !before.contains(&new) {
+                self.pass_gate(session, &new).await?;
+            }
+            rules.push(new);
+        }
+        if self.remove.is_some() || self.rule().is_some() {
             settings.set(Change::Lifecycle(rules.clone())).await?;
         }
-        let rules: Vec<Shown> = rules.into_iter().map(Shown::from).collect();
-        session.show(&rules, |out, rules| show(out, &self.bucket, rules))
+        for old in before.iter().filter(|old| !rules.contains(old)) {
+            eprintln!("note: no longer in force: {}", describe(bucket, old));
+        }
+
+        let shown: Vec<_> = rules.iter().cloned().map(Shown::from).collect();
+        session.show(&shown, |out, _| {
+            if rules.is_empty() {
+                return writeln!(out, "{bucket}: no rules, nothing is deleted");
+            }
+            rules
+                .iter()
+                .try_for_each(|rule| writeln!(out, "{}", describe(bucket, rule)))
+        })
+    }
+
+    async fn pass_gate(&self, session: &Session<'_>, new: &Rule) -> Result<()> {
+        let ask = Ask::IfSeen.unless(self.yes);
+        let mut what = format!(
+            "let a rule delete {} in {}/{}",
+            Shown::from(new.clone()).actions(),
+            self.bucket,
+            self.prefix
+        );
+        // Without the permission to list, the prompt has no numbers.
+        if ask.prompts()
+            && let Ok(counts) = self.count(session).await
+        {
+            what += &counts;
+        }
+        Loss::of(what).pass(session, ask)
+    }
+
+    /// Says how many versions the new rule covers, and how many of them are old enough already.
+    async fn count(&self, session: &Session<'_>) -> Result<String> {
+        let mut versions = Objects::versions(&own_store(session)?, &self.bucket, &self.prefix);
+        let now_ms = SystemClock::new().wall_ms();
+        let mut covered = 0;
+        let mut bytes = 0;
+        let mut due = 0;
+        let mut replaced_ms = 0;
+        while let Some(version) = versions.read().await? {
+            let (days, since_ms) = if version.is_latest {
+                (self.expire, version.modified_ms)
+            } else {
+                (self.old_versions, replaced_ms)
+            };
+            replaced_ms = version.modified_ms;
+            if let Some(days) = days.filter(|_| !version.is_marker) {
+                covered += 1;
+                bytes += version.bytes;
+                due += u64::from(since_ms + u64::from(days) * DAY_MS <= now_ms);
+            }
+        }
+        Ok(format!(
+            ": {}, {due} of them that old already",
+            amount(covered, "object version", bytes)
+        ))
     }
 
     /// Returns the rule in the options, if there is one.
@@ -83,6 +165,53 @@ impl Lifecycle {
     }
 }
 
+/// Removes the actions of `new` from a rule for the same objects. Returns whether that rule stays.
+fn give_way(known: &mut Rule, new: &Rule) -> bool {
+    if known.id == new.id {
+        return false;
+    }
+    if !known.is_enabled || known.filter != new.filter {
+        return true;
+    }
+    if new.expire.is_some() && known.expire != Some(Expire::OnlyMarkers) {
+        known.expire = None;
+        known.all_versions = false;
+    }
+    if new.old_versions.is_some() {
+        known.old_versions = None;
+        known.keep_versions = 0;
+    }
+    known.uploads.take_if(|_| new.uploads.is_some());
+    known.deletes_versions() || known.uploads.is_some()
+}
+
+/// Names the rules that delete some objects of `new` earlier than it does.
+fn warn_about_earlier(bucket: &str, new: &Rule, rules: &[Rule]) {
+    let is_less = |other: Option<u32>, own: Option<u32>| other.is_some() && other < own;
+    let expiry = |rule: &Rule| match rule.expire? {
+        Expire::Days(days) => Some(days),
+        // From its date on, it deletes objects of any age.
+        Expire::Date(_) => Some(0),
+        Expire::OnlyMarkers => None,
+    };
+    for rule in rules
+        .iter()
+        .filter(|rule| rule.is_enabled && rule.id != new.id)
+    {
+        let [own, other] = [new, rule].map(|rule| &rule.filter.prefix);
+        let old_versions = rule.old_versions.or((rule.keep_versions > 0).then_some(0));
+        let is_earlier = is_less(expiry(rule), expiry(new))
+            || is_less(old_versions, new.old_versions)
+            || is_less(rule.uploads, new.uploads);
+        if is_earlier && (own.starts_with(other) || other.starts_with(own)) {
+            eprintln!(
+                "warning: this rule wins where both apply: {}",
+                describe(bucket, rule)
+            );
+        }
+    }
+}
+
 /// Parses a number of days, or a duration of whole days.
 pub(crate) fn days(text: &str) -> Result<u32, &'static str> {
     const DAY: Duration = Duration::from_hours(24);
@@ -99,6 +228,9 @@ pub(crate) fn days(text: &str) -> Result<u32, &'static str> {
 /// A rule, as it is shown.
 #[derive(Serialize)]
 struct Shown {
+    id: String,
+    /// What the objects must have apart from the prefix, in words.
+    conditions: Vec<String>,
     prefix: String,
     is_enabled: bool,
     /// Days after which objects are deleted.
@@ -123,6 +255,8 @@ impl From<Rule> for Shown {
             Some(Expire::OnlyMarkers) | None => (None, None),
         };
         Self {
+            id: rule.id,
+            conditions: conditions(&rule.filter),
             prefix: rule.filter.prefix,
             is_enabled: rule.is_enabled,
             expire,
@@ -135,47 +269,73 @@ impl From<Rule> for Shown {
     }
 }
 
-fn show(out: &mut dyn Write, bucket: &str, rules: &[Shown]) -> std::io::Result<()> {
-    if rules.is_empty() {
-        return writeln!(out, "{bucket}: no rules, nothing is deleted");
-    }
-    for rule in rules {
-        let after =
-            |what: &str, days: Option<u32>| days.map(|days| format!("{what} after {days} days"));
-        let objects = if rule.all_versions {
+impl Shown {
+    /// Returns what it deletes, such as `objects after 30 days`.
+    fn actions(&self) -> String {
+        let after = |what: &str, days: Option<u32>| {
+            days.map(|days| format!("{what} after {}", counted(days.into(), "day")))
+        };
+        let objects = if self.all_versions {
             "objects with all their versions"
         } else {
             "objects"
         };
-        let old = match rule.keep_versions {
-            0 => after("old versions", rule.old_versions),
+        let old = match self.keep_versions {
+            0 => after("old versions", self.old_versions),
             count => {
                 let old = format!("all but the newest {count} old versions");
-                after(&old, rule.old_versions).or(Some(old))
+                after(&old, self.old_versions).or(Some(old))
             }
         };
         let parts = [
-            after(objects, rule.expire),
-            rule.expire_date
+            after(objects, self.expire),
+            self.expire_date
                 .as_ref()
                 .map(|date| format!("objects from {date}")),
             old,
-            after("unfinished uploads", rule.uploads),
+            after("unfinished uploads", self.uploads),
         ];
         let parts: Vec<String> = parts.into_iter().flatten().collect();
-        let parts = if parts.is_empty() {
+        if parts.is_empty() {
             "delete markers without versions".to_string()
         } else {
             parts.join(", ")
-        };
-        let state = if rule.is_enabled { "" } else { " (disabled)" };
-        writeln!(
-            out,
-            "{bucket}/{}: deletes {parts}{state}",
-            OneLine(&rule.prefix)
-        )?;
+        }
     }
-    Ok(())
+}
+
+/// Returns a rule in one line.
+pub(crate) fn describe(bucket: &str, rule: &Rule) -> String {
+    let rule = Shown::from(rule.clone());
+    let mut line = format!("{bucket}/{}: deletes {}", rule.prefix, rule.actions());
+    if !rule.conditions.is_empty() {
+        line += &format!(", only with {}", rule.conditions.join(" and "));
+    }
+    if !rule.is_enabled {
+        line += " (disabled)";
+    }
+    if !rule.id.is_empty() {
+        line += &format!(" (id {:?})", rule.id);
+    }
+    OneLine(line).to_string()
+}
+
+fn conditions(filter: &Filter) -> Vec<String> {
+    let tags = filter
+        .tags
+        .iter()
+        .map(|(key, value)| format!("the tag {key}={value}"));
+    tags.chain(
+        filter
+            .larger_than
+            .map(|bytes| format!("more than {bytes} bytes")),
+    )
+    .chain(
+        filter
+            .smaller_than
+            .map(|bytes| format!("fewer than {bytes} bytes")),
+    )
+    .collect()
 }
 
 #[cfg(test)]
@@ -203,10 +363,8 @@ mod tests {
                 ..Rule::default()
             },
         ];
-        let mut out = Vec::new();
-        show(&mut out, "b", &rules.map(Shown::from)).unwrap();
         assert_eq!(
-            String::from_utf8(out).unwrap(),
+            rules.map(|rule| describe("b", &rule) + "\n").concat(),
             "b/: deletes all but the newest 2 old versions (disabled)\n\
              b/: deletes objects with all their versions after 3 days (disabled)\n"
         );

@@ -6,6 +6,7 @@ use s3::access::lock::{BucketLock, DefaultRetention, Mode};
 use serde_json::json;
 
 use crate::bucket_settings::{Change, Settings};
+use crate::gate::{Ask, Loss, counted};
 use crate::session::Session;
 
 /// Show how long new versions cannot be deleted. With options, change it.
@@ -21,7 +22,7 @@ pub struct Lock {
     /// Name of the bucket.
     bucket: String,
     /// Protect each new version for this number of days.
-    #[arg(long, value_parser = clap::value_parser!(u32).range(1..=36_500))]
+    #[arg(long, value_parser = days)]
     days: Option<u32>,
     /// Choose who can end a retention early. Default: the current mode, or governance.
     #[arg(long, requires = "days", ignore_case = true)]
@@ -29,6 +30,9 @@ pub struct Lock {
     /// Remove the default retention.
     #[arg(long, conflicts_with_all = ["days", "mode"])]
     reset: bool,
+    /// Do not ask. The prompt only appears on a terminal.
+    #[arg(short, long)]
+    yes: bool,
 }
 
 #[derive(Clone, Copy, ValueEnum)]
@@ -60,6 +64,17 @@ impl Lock {
                 days,
                 in_years: false,
             });
+            if let Some(days) = self.days
+                && (mode == Mode::Compliance || lock.is_none())
+            {
+                let days = counted(days.into(), "day");
+                let what = if mode == Mode::Compliance {
+                    format!("let nobody delete new versions in {bucket} for {days}, not even root")
+                } else {
+                    format!("enable object lock in {bucket} for good")
+                };
+                Loss::of(what).pass(session, Ask::IfSeen.unless(self.yes))?;
+            }
             settings.set(Change::Lock(BucketLock { default })).await?;
             lock = settings.lock().await?;
         }
@@ -79,4 +94,11 @@ impl Lock {
             None => writeln!(out, "{bucket}: no object lock"),
         })
     }
+}
+
+fn days(text: &str) -> Result<u32, &'static str> {
+    let days = super::lifecycle::days(text)?;
+    (days <= 36_500)
+        .then_some(days)
+        .ok_or("expected at most 36500 days")
 }

@@ -10,6 +10,7 @@ use client::HttpAdmin;
 use domain::BucketName;
 
 use crate::bucket::usage::table;
+use crate::errors::needing_operator;
 use crate::session::Session;
 
 /// Show how much a bucket may contain. With options, change it.
@@ -28,9 +29,9 @@ pub struct Quota {
     /// Limit the size, as in `500GiB`, or `none`.
     #[arg(long, value_parser = |text: &str| NewLimit::parse(text, |size| Ok(sizes::parse(size)?)))]
     size: Option<NewLimit>,
-    /// Limit the number of objects, or `none`.
+    /// Limit the number of objects, as in `20M`, or `none`.
     #[arg(long, value_name = "NUMBER")]
-    #[arg(value_parser = |text: &str| NewLimit::parse(text, |count| Ok(count.parse()?)))]
+    #[arg(value_parser = |text: &str| NewLimit::parse(text, count))]
     objects: Option<NewLimit>,
     /// Remove the quota.
     #[arg(long, conflicts_with_all = ["size", "objects"])]
@@ -52,12 +53,14 @@ impl Quota {
     pub async fn run(self, session: &mut Session<'_>) -> Result<()> {
         let name = BucketName::parse(&self.bucket)?;
         let admin = session.admin()?;
-        let mut usage = usage_of(&admin, &name).await?;
         if self.reset || self.size.is_some() || self.objects.is_some() {
             let kept = if self.reset {
                 QuotaJson::default()
             } else {
-                usage.quota
+                usage_of(&admin, &name)
+                    .await
+                    .map_err(needing_operator)?
+                    .quota
             };
             let quota = QuotaJson {
                 bytes: self.size.map_or(kept.bytes, |new| new.0),
@@ -66,10 +69,24 @@ impl Quota {
             admin
                 .call(&SET_QUOTA, &WhichBucket::new(&name), &quota)
                 .await?;
-            usage = usage_of(&admin, &name).await?;
         }
+        let usage = usage_of(&admin, &name).await?;
         session.show(&usage, |out, usage| table(out, std::slice::from_ref(usage)))
     }
+}
+
+/// Parses a number of things, such as `1500`, `1.5k` or `20M`.
+pub(crate) fn count(text: &str) -> Result<u64> {
+    let lower = text.trim().replace('_', "").to_lowercase();
+    let (number, zeros) = [('k', 3), ('m', 6), ('g', 9)]
+        .into_iter()
+        .find_map(|(unit, zeros)| Some((lower.strip_suffix(unit)?.trim_end(), zeros)))
+        .unwrap_or((&lower, 0));
+    let (whole, fraction) = number.split_once('.').unwrap_or((number, ""));
+    let count = format!("{whole}{fraction:0<zeros$}").parse().ok();
+    count
+        .filter(|_| !whole.is_empty() && fraction.len() <= zeros)
+        .context("expected a whole number, such as 1500, 500k or 20M")
 }
 
 pub(crate) async fn usage_of(admin: &HttpAdmin, bucket: &BucketName) -> Result<BucketUsage> {

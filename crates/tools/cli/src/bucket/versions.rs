@@ -4,6 +4,7 @@ use anyhow::Result;
 use clap::{Args, ValueEnum};
 use serde_json::json;
 
+use super::lifecycle::describe;
 use crate::bucket_settings::{Change, Settings};
 use crate::session::Session;
 
@@ -40,6 +41,18 @@ impl Versions {
         }
 
         let status = settings.versioning().await?;
+        if self.switch.is_some() {
+            // The caller may lack the permission to read the rules.
+            for rule in settings.lifecycle().await.unwrap_or_default() {
+                let ends_versions =
+                    rule.old_versions.is_some() || rule.keep_versions > 0 || rule.all_versions;
+                if rule.is_enabled
+                    && (ends_versions || status != "Enabled" && rule.expire.is_some())
+                {
+                    eprintln!("note: also in force: {}", describe(&self.bucket, &rule));
+                }
+            }
+        }
         let bucket = self.bucket;
         session.show(
             &json!({ "bucket": bucket, "versioning": status }),

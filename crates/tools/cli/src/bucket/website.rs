@@ -7,7 +7,6 @@ use s3::wire::website::Website;
 use serde::Deserialize;
 use serde_json::json;
 
-use super::info;
 use crate::bucket_settings::{Change, Settings};
 use crate::session::Session;
 
@@ -80,7 +79,7 @@ impl Serve {
             settings.set(Change::Website(site.clone())).await?;
         }
 
-        let summary = info::summary(session, bucket).await?;
+        let summary = session.summary(bucket).await?;
         let is_public = summary.access.map_or(summary.brief.is_public, |all| {
             all.iter()
                 .any(|holder| holder.kind == HolderKind::Public && holder.rights.read > Reach::None)

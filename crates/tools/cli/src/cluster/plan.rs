@@ -52,8 +52,14 @@ pub struct Plan {
     object_size: u64,
     /// Add the metadata of this many small objects.
     #[arg(long, value_name = "NUMBER", default_value_t = 0)]
-    #[arg(value_parser = clap::value_parser!(u64).range(..=MAX_OBJECTS))]
+    #[arg(value_parser = objects)]
     small_objects: u64,
+}
+
+fn objects(text: &str) -> Result<u64> {
+    let count = crate::bucket::quota::count(text)?;
+    anyhow::ensure!(count <= MAX_OBJECTS, "expected at most {MAX_OBJECTS}");
+    Ok(count)
 }
 
 /// The sizes of the disks in a server.

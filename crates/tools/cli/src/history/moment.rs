@@ -60,6 +60,23 @@ impl Moment {
     }
 }
 
+/// Reads a duration from now, or a time in the future. Returns it in Unix milliseconds.
+pub(crate) fn end_ms(text: &str) -> anyhow::Result<u64> {
+    let now = Timestamp::now();
+    if let Ok(duration) = bootstrap::durations::parse(text) {
+        return Ok(now.as_millisecond().cast_unsigned() + duration.as_millis() as u64);
+    }
+    let local = now.to_zoned_datetime(local_zone(TimeZone::try_system().ok(), variable("TZ"))?);
+    match read(text.trim(), &local)
+        .ok()
+        .or_else(|| printed(text, &local))
+    {
+        Some(end) if end.timestamp() > now => Ok(end.timestamp().as_millisecond().cast_unsigned()),
+        Some(_) => anyhow::bail!("that time has passed"),
+        None => anyhow::bail!("expected a duration such as 90d, or a date such as 2030-12-24"),
+    }
+}
+
 /// Returns the zone that the system has `found`. A machine without one uses UTC, unless `TZ` has
 /// `named` one.
 fn local_zone(found: Option<TimeZone>, named: Option<String>) -> Result<TimeZone, WrongTime> {
@@ -113,6 +130,8 @@ fn civil(text: &str, now: &ZonedDateTime) -> Option<DateTime> {
         .filter(|word| *word != "at")
         .collect();
     let (day, time) = match words[..] {
+        ["yesterday"] => (now.date().yesterday().ok()?, "00:00"),
+        ["today"] => (now.date(), "00:00"),
         ["yesterday", time] => (now.date().yesterday().ok()?, time),
         [day, time] if day != "today" => (day.parse().ok()?, time),
         [day] if day.contains('-') => return day.parse().ok().filter(|_| !day.contains('+')),
@@ -225,7 +244,7 @@ mod tests {
             ("08:15 +05:00",              Err("expected a time")),
             ("2026-12-24 14:00 XYZ",      Err("expected a time")),
             ("12/24/2026",                Err("expected a time")),
-            ("yesterday",                 Err("expected a time")),
+            ("yesterday",                 Ok("2026-12-23T23:00:00.000Z")),
             ("2h",                        Err("expected a time")),
             ("8",                         Err("expected a time")),
         ];

@@ -16,6 +16,7 @@ use self::report::{Report, show_plan};
 use super::Keys;
 use super::moment::Moment;
 use crate::errors::NotRestored;
+use crate::gate::{Ask, Loss, counted};
 use crate::output::Output;
 use crate::output::progress::Progress;
 use crate::session::Session;
@@ -110,6 +111,8 @@ impl Restore {
         }
 
         let attempted = plan.allowed().count();
+        self.loss(&plan)
+            .pass(session, Ask::InDoubt.or_dry_run(self.dry_run))?;
         if !self.dry_run {
             report.undo_cursor = self.keys.page(&s3, &[]).await?.end;
             let done = self.execute(&s3, &mut plan, progress()).await;
@@ -137,6 +140,32 @@ impl Restore {
         let failed = plan.keys.len() - plan.allowed().count();
         ensure!(failed == 0, NotRestored(failed));
         Ok(())
+    }
+
+    fn loss(&self, plan: &RestorePlan) -> Loss {
+        let Keys { bucket, prefix } = &self.keys;
+        let count = plan.allowed().count() as u64;
+        let mut loss = Loss {
+            what: (count > 0).then(|| format!("revert {} in {bucket}", counted(count, "object"))),
+            ..Loss::default()
+        };
+
+        // For `rm -r` and `undo -r`, the same argument is a folder.
+        let folder = format!("{}/", prefix.trim_end_matches('/'));
+        let mut outside = plan
+            .allowed()
+            .map(|planned| &planned.key)
+            .filter(|key| *key != prefix && !key.starts_with(&folder));
+        if !prefix.is_empty()
+            && let Some(first) = outside.next()
+        {
+            loss.doubts.push(format!(
+                "{prefix} is a prefix, and also covers {} outside of the folder, such as {first}; \
+                 for the folder alone, write {bucket}/{folder}",
+                counted(outside.count() as u64 + 1, "key")
+            ));
+        }
+        loss
     }
 
     /// Sends all keys as a dry run.

@@ -38,7 +38,7 @@ pub struct Undo {
     /// Bring back the objects of a folder from their versions. New objects stay.
     #[arg(short, long, requires = "since")]
     recursive: bool,
-    /// With -r: undo the deletes and replacements from this time on, such as "2h ago".
+    /// With -r: bring back the objects that existed at this time, such as "2h ago".
     #[arg(long, value_name = "TIME", requires = "recursive")]
     since: Option<String>,
     /// Show what would come back, and change nothing.
@@ -161,10 +161,16 @@ impl Undo {
         let key = target.key_text();
         let mut versions = Objects::versions(&store, &target.bucket, &key);
         let mut changed_ms = 0;
+        let mut is_unversioned = false;
         while let Some(version) = versions.read().await?.filter(|version| version.key == key) {
             if version.is_latest || version.is_marker {
                 changed_ms = version.modified_ms;
+                is_unversioned |=
+                    !version.is_marker && version.version_id.as_deref() == Some("null");
                 continue;
+            }
+            if is_unversioned {
+                folder::refuse_suspended(session, &target.bucket).await?;
             }
             // A copy needs no permission to delete versions, and works with object lock.
             if !self.dry_run {

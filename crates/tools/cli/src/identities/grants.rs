@@ -1,12 +1,15 @@
-//! The permissions that users have from the policies of buckets, which IAM does not list.
+//! The permissions that users really have in buckets, which IAM does not list.
 
 use std::collections::BTreeMap;
 
 use anyhow::Result;
 use api::endpoints::{BUCKETS, CALLER, SUMMARY};
-use api::summary::{BucketPage, Holder, HolderKind, WhichSummary};
+use api::summary::{
+    BucketPage, Holder, HolderKind, MAX_HOLDERS, ObjectRights, Reach, WhichSummary,
+};
 use serde::Serialize;
 
+use super::iam::rights::{self, BucketRights, Right};
 use crate::output::terminal::OneLine;
 use crate::session::Session;
 
@@ -64,6 +67,94 @@ pub(super) async fn by_user(session: &Session<'_>) -> Result<BTreeMap<String, Ve
         eprintln!("warning: cannot read which permissions these buckets give: {names}");
     }
     Ok(grants)
+}
+
+/// Describes what a user may still do in the bucket of `place`. Returns `None` also if the caller
+/// may not know that.
+pub(super) async fn remaining(session: &Session<'_>, user: &str, place: &str) -> Option<String> {
+    let place = rights::place(place).ok()?;
+    let bucket = place.split('/').next()?;
+    let holder = holder_in(session, user, bucket)
+        .await
+        .filter(|holder| !holder.text.is_empty())?;
+    Some(format!(
+        "{user} still has permissions in {bucket}: {}",
+        explain(&holder, bucket)
+    ))
+}
+
+/// Warns where a user has more or less than the permissions that it was just given.
+pub(super) async fn compare(session: &Session<'_>, user: &str, given: &BucketRights) {
+    for (place, right) in given {
+        let (bucket, prefix) = place.split_once('/').unwrap_or((place, ""));
+        let Some(holder) = holder_in(session, user, bucket).await else {
+            continue;
+        };
+        let reach = |of: fn(&ObjectRights) -> Reach| {
+            let above = holder
+                .folders
+                .iter()
+                .filter(|folder| prefix.starts_with(&folder.prefix));
+            above
+                .map(|folder| of(&folder.rights))
+                .fold(of(&holder.rights), Reach::max)
+        };
+        let warning = match (
+            right,
+            reach(|rights| rights.read),
+            reach(|rights| rights.write),
+        ) {
+            (Right::Read, _, Reach::All) => format!(
+                "{user} still writes {place}, because only `kvfs user detach` takes permissions \
+                 away. In force: {}",
+                explain(&holder, bucket)
+            ),
+            (Right::Read, Reach::None, _) | (Right::Write, _, Reach::None) => format!(
+                "another rule overrides the permission for {place}; `kvfs user check {user}` \
+                 names it"
+            ),
+            _ => continue,
+        };
+        eprintln!("warning: {}", OneLine(warning));
+    }
+}
+
+/// Returns the permissions of a user in a bucket, if the caller may know them.
+async fn holder_in(session: &Session<'_>, user: &str, bucket: &str) -> Option<Holder> {
+    let summary = session.summary(bucket).await.ok()?;
+    let mut holders = summary.access?;
+    // Another account stands for its users.
+    let is_complete = holders.len() < MAX_HOLDERS
+        && summary
+            .access_notes
+            .iter()
+            .all(|note| !note.starts_with("Users and roles"))
+        && holders
+            .iter()
+            .all(|holder| holder.kind != HolderKind::Account || holder.name == summary.brief.owner);
+
+    // The public comes first, and a user is only listed if it has more permissions.
+    holders.retain(|holder| match holder.kind {
+        HolderKind::User => holder.name.eq_ignore_ascii_case(user),
+        HolderKind::Public => is_complete,
+        HolderKind::Account | HolderKind::Role => false,
+    });
+    holders.pop().or(is_complete.then(|| Holder {
+        kind: HolderKind::User,
+        name: user.into(),
+        rights: ObjectRights::default(),
+        folders: Vec::new(),
+        text: String::new(),
+        because: Vec::new(),
+    }))
+}
+
+fn explain(holder: &Holder, bucket: &str) -> String {
+    format!(
+        "{}. They come from {}; see `kvfs bucket access {bucket}`",
+        holder.text,
+        holder.because.join(", ")
+    )
 }
 
 fn is_granted(holder: &Holder) -> bool {

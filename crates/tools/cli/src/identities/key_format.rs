@@ -1,17 +1,19 @@
 //! Creates a key for a user, and prints a key as the settings of an application.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
 
 use anyhow::Result;
 use api::Clock;
-use bootstrap::{SystemClock, durations};
+use bootstrap::SystemClock;
 use clap::{Args, ValueEnum};
 use domain::sigv4::AccessKey;
+use domain::timestamp::rfc3339;
 use serde_json::json;
 
 use super::iam::Iam;
+use crate::history::moment::end_ms;
 use crate::output::terminal::quoted;
+use crate::output::{Output, span};
 use crate::session::Session;
 
 /// The options of a new key.
@@ -21,9 +23,9 @@ pub struct NewKey {
     /// Print the key as the settings of a program.
     #[arg(long)]
     format: Option<Format>,
-    /// Make the key expire after this duration, such as 90d.
-    #[arg(long, value_name = "TIME", value_parser = durations::parse)]
-    expires: Option<Duration>,
+    /// Make the key expire after a duration such as 90d, or at a time such as 2030-12-24.
+    #[arg(long, value_name = "TIME", value_parser = end_ms)]
+    expires: Option<u64>,
     /// Note the purpose of the key.
     #[arg(long, value_name = "TEXT")]
     description: Option<String>,
@@ -48,9 +50,7 @@ impl NewKey {
         iam: &Iam,
         user: &str,
     ) -> Result<()> {
-        let end = self.expires.map(|duration| {
-            domain::timestamp::rfc3339(SystemClock::new().wall_ms() + duration.as_millis() as u64)
-        });
+        let end = self.expires.map(rfc3339);
         let mut pairs = vec![("UserName", user)];
         pairs.extend(end.as_deref().map(|end| ("KvfsExpires", end)));
         pairs.extend(
@@ -61,6 +61,17 @@ impl NewKey {
         let result = iam.call("CreateAccessKey", &pairs).await?;
         let [id, secret] =
             ["AccessKeyId", "SecretAccessKey"].map(|field| result.child("AccessKey").get(field));
+        if let Some(end_ms) = self.expires.filter(|_| session.output == Output::Text) {
+            let left = span(
+                end_ms
+                    .saturating_sub(SystemClock::new().wall_ms())
+                    .div_ceil(1000),
+            );
+            eprintln!(
+                "note: the key expires at {}, in about {left}",
+                rfc3339(end_ms)
+            );
+        }
 
         if let Some(format) = self.format {
             let key = AccessKey {

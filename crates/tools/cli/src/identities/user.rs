@@ -5,9 +5,7 @@ use std::io::{self, Write};
 use std::path::Path;
 
 use anyhow::{Context, Result, bail, ensure};
-use api::endpoints::SUMMARY;
 use api::keys::NewAccessKey;
-use api::summary::{HolderKind, WhichSummary};
 use clap::{Args, Subcommand};
 use s3::access::Verdict;
 use s3::iam::credentials::TEMPORARY;
@@ -170,7 +168,7 @@ impl User {
             } => {
                 let done = detach(&mut iam, Holder::user(&name), &bucket, &group, &policy).await;
                 for place in &bucket {
-                    if let Some(rights) = remaining_rights(session, &name, place).await {
+                    if let Some(rights) = grants::remaining(session, &name, place).await {
                         eprintln!("warning: {}", OneLine(&rights));
                     }
                 }
@@ -266,6 +264,7 @@ impl Add {
 
         warn_about_buckets(&iam, &new_rights).await;
         warn_about_forks(&iam, &self.name, &new_rights).await;
+        grants::compare(session, &self.name, &new_rights).await;
         if wants_key || given.is_none() && key_ids(&iam, &self.name).await?.is_empty() {
             return match self.key.create(session, &iam, &self.name).await {
                 Err(error) => Err(undo(&mut iam, &created, error).await),
@@ -568,38 +567,6 @@ async fn detach(
         }
     }
     Ok(())
-}
-
-/// Describes what a user may still do in the bucket of `place`. Returns `None` also if the caller
-/// may not know that.
-async fn remaining_rights(session: &Session<'_>, user: &str, place: &str) -> Option<String> {
-    let place = rights::place(place).ok()?;
-    let bucket = place.split('/').next()?;
-    let which = WhichSummary {
-        bucket: bucket.into(),
-        prefix: String::new(),
-    };
-    let summary = session
-        .as_caller()
-        .ok()?
-        .query(&SUMMARY, &which)
-        .await
-        .ok()?;
-    // The public comes first, and a user is only listed if it has more permissions.
-    let holder = summary
-        .access?
-        .into_iter()
-        .rfind(|holder| match holder.kind {
-            HolderKind::User => holder.name.eq_ignore_ascii_case(user),
-            HolderKind::Public => !holder.text.is_empty(),
-            HolderKind::Account | HolderKind::Role => false,
-        })?;
-    Some(format!(
-        "{user} still has permissions in {bucket}: {}. They come from {}; see \
-         `kvfs bucket access {bucket}`",
-        holder.text,
-        holder.because.join(", ")
-    ))
 }
 
 async fn remove(iam: &mut Iam, user: Holder<'_>) -> Result<()> {

@@ -104,7 +104,12 @@ pub(crate) fn explain(error: TransferError) -> anyhow::Error {
 }
 
 fn note_ignored_key(session: &Session<'_>, uses_s3: bool) {
-    let is_other = |id: String| !session.access_key().is_ok_and(|key| key.id == id);
+    let secret = variable("AWS_SECRET_ACCESS_KEY").map(String::into_bytes);
+    let is_other = |id: String| {
+        !session
+            .access_key()
+            .is_ok_and(|key| key.id == id && secret.is_none_or(|secret| secret == key.secret))
+    };
     if !uses_s3 && variable("KVFS_SECRET_ACCESS_KEY").is_some() {
         eprintln!(
             "note: KVFS_SECRET_ACCESS_KEY is ignored, because the URL key of the client file or \

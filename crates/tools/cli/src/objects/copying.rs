@@ -11,6 +11,7 @@ use transfer::files::{CopyOptions, CopyReport, Plan, Rules, Step, Store};
 use super::api;
 use super::files::media_type;
 use super::sides::{Scope, Sides};
+use crate::gate::{Loss, amount};
 use crate::output::progress::Progress;
 use crate::output::terminal::OneLine;
 use crate::output::{Output, human};
@@ -71,9 +72,6 @@ impl Copying {
                 summary.store
             );
         }
-        for warning in &plan.warnings {
-            eprintln!("warning: {}", OneLine(warning));
-        }
         let bucket = sides.destination.remote().map(|path| path.bucket.clone());
         Ok(Self {
             plan,
@@ -82,6 +80,19 @@ impl Copying {
             moves,
             summary,
         })
+    }
+
+    /// Returns what the plan deletes, and its doubts. `which` describes those files.
+    pub fn loss(&self, which: &str) -> Loss {
+        let plan = &self.plan;
+        let count = plan.deleted_sizes().count() as u64;
+        let amount = amount(count, "file", plan.deleted_sizes().sum());
+        Loss {
+            what: (count > 0).then(|| format!("delete {amount} {which}")),
+            store: None,
+            doubts: plan.warnings.iter().cloned().collect(),
+            misreadings: plan.misreadings.iter().cloned().collect(),
+        }
     }
 
     /// Runs the plan, and prints the result.

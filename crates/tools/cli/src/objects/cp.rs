@@ -10,8 +10,8 @@ use super::copying::{Caution, Copying, options};
 use super::filters::Filters;
 use super::get::Get;
 use super::put::Put;
-use super::removal::Consent;
 use super::sides::{STREAM, Scope, Sides};
+use crate::gate::{Ask, Consent};
 use crate::session::Session;
 
 /// Copy files and folders into the store, out of it, or within it.
@@ -29,6 +29,9 @@ repeat it. Symbolic links, devices, empty directories and the directories of a s
 and left out. A key that is not a file name (.., //) is reported and not fetched.")]
 #[command(override_usage = "kvfs cp [OPTIONS] <SOURCE>... <DESTINATION>")]
 pub struct Cp {
+    // It reads the paths too, so it comes before the fields that take them away.
+    #[command(flatten)]
+    filters: Filters,
     /// Files or directories here, or s3://BUCKET/KEY; `-` is standard input.
     source: String,
     /// s3://BUCKET/KEY, or a file or directory here; `-` is standard output.
@@ -46,8 +49,6 @@ pub struct Cp {
     /// Follow symbolic links when uploading.
     #[arg(short = 'L', long)]
     follow_links: bool,
-    #[command(flatten)]
-    filters: Filters,
     #[command(flatten)]
     attributes: Attributes,
     #[command(flatten)]
@@ -100,6 +101,9 @@ Examples:
 Each original is deleted when its copy is durable. Repeat the command after an interruption.")]
 #[command(override_usage = "kvfs mv [OPTIONS] <SOURCE>... <DESTINATION>")]
 pub struct Mv {
+    // It reads the paths too, so it comes before the fields that take them away.
+    #[command(flatten)]
+    filters: Filters,
     /// s3://BUCKET/KEY, or files or directories here.
     source: String,
     /// s3://BUCKET/KEY, or a file or directory here.
@@ -112,8 +116,6 @@ pub struct Mv {
     #[arg(short, long, default_value_t = 8, value_parser = value_parser!(u16).range(1..=256))]
     jobs: u16,
     #[command(flatten)]
-    filters: Filters,
-    #[command(flatten)]
     caution: Caution,
 }
 
@@ -124,7 +126,7 @@ impl Cp {
         if let [source] = &sources[..]
             && !self.recursive
             && !self.caution.is_set()
-            && self.filters.0.is_empty()
+            && self.filters.filter.is_empty()
         {
             if destination == STREAM && !self.attributes.is_set() {
                 return Get::to_stdout(source.clone()).run(session).await;
@@ -144,11 +146,14 @@ impl Cp {
             api::store(session)?
         };
         let rules = Rules {
-            filter: self.filters.0,
+            filter: self.filters.filter,
             keeps_existing: self.caution.no_clobber,
             ..Rules::default()
         };
         let copying = Copying::plan(session, store, &sides, scope(self.recursive), rules).await?;
+        let mut loss = copying.loss("in the way");
+        loss.doubts.extend(self.filters.expansion);
+        loss.pass(session, Ask::Never.or_dry_run(self.caution.dry_run))?;
         let options = CopyOptions {
             copies_equal: self.force,
             headers: self.attributes.headers()?,
@@ -166,16 +171,14 @@ impl SyncFolder {
         self.attributes.check(&sides)?;
         let store = Store::S3(api::s3(session)?);
         let rules = Rules {
-            filter: self.filters.0,
+            filter: self.filters.filter,
             keeps_existing: self.no_clobber,
             deletes: self.delete,
             moves: false,
         };
         let copying = Copying::plan(session, store, &sides, Scope::Sync, rules).await?;
-        let count = copying.plan.surplus_sizes().count() as u64;
         let place = format!("that only {} has", self.destination);
-        self.consent
-            .ask(count, "file", copying.plan.surplus_sizes().sum(), &place)?;
+        copying.loss(&place).pass(session, self.consent.ask())?;
         let options = CopyOptions {
             headers: self.attributes.headers()?,
             ..options(self.jobs, self.consent.dry_run)
@@ -191,12 +194,15 @@ impl Mv {
         let sides = Sides::parse(&sources, &destination, true)?;
         let store = Store::S3(api::s3(session)?);
         let rules = Rules {
-            filter: self.filters.0,
+            filter: self.filters.filter,
             keeps_existing: self.caution.no_clobber,
             deletes: false,
             moves: true,
         };
         let copying = Copying::plan(session, store, &sides, scope(self.recursive), rules).await?;
+        let mut loss = copying.loss(&format!("after the copy to {destination}"));
+        loss.misreadings.extend(self.filters.expansion);
+        loss.pass(session, Ask::InDoubt.or_dry_run(self.caution.dry_run))?;
         let options = CopyOptions {
             // An object with the same bytes can have other tags and metadata.
             copies_equal: true,

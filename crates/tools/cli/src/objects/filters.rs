@@ -1,10 +1,16 @@
 //! The flags `--exclude` and `--include`. Their order matters, which derived arguments would lose.
 
+use std::path::Path;
+
 use clap::error::ErrorKind;
 use clap::{Arg, ArgAction, ArgMatches, Args, Command, Error, FromArgMatches};
 use transfer::files::Filter;
 
-pub(super) struct Filters(pub Filter);
+pub(super) struct Filters {
+    pub filter: Filter,
+    /// The advice if the shell has expanded a pattern, whose further names became paths to copy.
+    pub expansion: Option<String>,
+}
 
 impl Args for Filters {
     fn augment_args(command: Command) -> Command {
@@ -32,28 +38,52 @@ impl FromArgMatches for Filters {
         let invalid = |why: &str| Error::raw(ErrorKind::InvalidValue, format!("{why}\n"));
         let mut patterns = Vec::new();
         for name in ["exclude", "include"] {
-            let positions = matches.indices_of(name).into_iter().flatten();
-            let values = matches.get_many::<String>(name).into_iter().flatten();
-            patterns.extend(
-                positions
-                    .zip(values)
-                    .map(|(at, text)| (at, text, name == "include")),
-            );
+            patterns.extend(values(matches, name).map(|(at, text)| (at, text, name == "include")));
         }
         patterns.sort();
-        if let Some((_, text, true)) = patterns.first() {
-            eprintln!("warning: --include {text:?} needs an earlier --exclude, such as '*'");
-        }
+        let paths: Vec<_> = values(matches, "source")
+            .chain(values(matches, "destination"))
+            .collect();
+        let expansion = patterns
+            .iter()
+            .find_map(|(at, text, _)| find_expansion(*at, text, &paths));
 
         let mut filter = Filter::default();
         for (_, text, includes) in patterns {
             filter.push(text, includes).map_err(|why| invalid(&why))?;
         }
-        Ok(Self(filter))
+        Ok(Self { filter, expansion })
     }
 
     fn update_from_arg_matches(&mut self, matches: &ArgMatches) -> Result<(), Error> {
         *self = Self::from_arg_matches(matches)?;
         Ok(())
     }
+}
+
+/// Returns the values of an argument, with their positions in the command line.
+fn values<'a>(matches: &'a ArgMatches, name: &str) -> impl Iterator<Item = (usize, &'a String)> {
+    let positions = matches.indices_of(name).into_iter().flatten();
+    positions.zip(matches.get_many::<String>(name).into_iter().flatten())
+}
+
+/// An expanded pattern is a local name, and a similar one follows it as a surplus path.
+fn find_expansion(at: usize, pattern: &str, paths: &[(usize, &String)]) -> Option<String> {
+    let nth = paths.iter().position(|path| path.0 == at + 1)?;
+    let next = paths[nth].1;
+    let [one, other] = [pattern, next.as_str()].map(Path::new);
+    let are_alike = pattern.contains('/') && one.parent() == other.parent()
+        || one.extension().is_some() && one.extension() == other.extension();
+    let is_expanded = paths.len() > 2
+        && (nth >= 2 || are_alike)
+        && [one, other]
+            .iter()
+            .all(|path| path.symlink_metadata().is_ok())
+        && paths.iter().all(|path| path.1 != pattern);
+    is_expanded.then(|| {
+        format!(
+            "the shell has expanded a pattern to `{pattern} {next}`, so {next} is taken for a \
+             source or the destination; put the pattern in quotes"
+        )
+    })
 }

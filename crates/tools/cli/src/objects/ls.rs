@@ -14,6 +14,7 @@ use transfer::files::{Listed, Objects, Store};
 use transfer::remote::Remote;
 
 use super::api;
+use crate::errors::is_missing_bucket;
 use crate::objects::target::RemotePath;
 use crate::output::terminal::OneLine;
 use crate::output::{Output, human};
@@ -65,9 +66,15 @@ impl Ls {
             is_long: self.long || self.versions || std::io::stdout().is_terminal(),
             has_begun: false,
         };
-        match &store {
-            Store::Native(native) => native_objects(native, &target, &mut rows).await?,
-            Store::S3(store) => self.s3_objects(store, &target, &mut rows).await?,
+        let listed = match &store {
+            Store::Native(native) => native_objects(native, &target, &mut rows).await,
+            Store::S3(store) => self.s3_objects(store, &target, &mut rows).await,
+        };
+        match listed {
+            Err(error) if is_missing_bucket(&error) => {
+                return Err(error.context(format!("there is no bucket {}", target.bucket)));
+            }
+            other => other?,
         }
         if rows.output == Output::Json {
             writeln!(rows.out, "{}\n]", if rows.has_begun { "" } else { "[" })?;

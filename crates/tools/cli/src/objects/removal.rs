@@ -3,19 +3,19 @@
 //! After a question, it deletes only what was counted. That takes 8 bytes for each object.
 
 use std::hash::{DefaultHasher, Hash, Hasher};
-use std::io::{self, IsTerminal, Write};
+use std::io::{self, Write};
 
-use anyhow::{Result, anyhow, bail, ensure};
-use clap::Args;
+use anyhow::{Result, anyhow, bail};
 use futures_util::{TryStreamExt, stream};
 use serde::Serialize;
 use transfer::TransferError;
 use transfer::files::{Listed, Objects};
 use transfer::remote::Remote;
 
+use crate::gate::{Consent, Loss, amount};
+use crate::output::Output;
 use crate::output::progress::Progress;
 use crate::output::terminal::OneLine;
-use crate::output::{Output, human};
 use crate::session::Session;
 
 /// Deletes that are sent at the same time, so that they share a commit.
@@ -26,17 +26,6 @@ const MAX_PROBLEMS: usize = 20;
 
 /// Maximum number of keys that a dry run names.
 const MAX_KEYS: usize = 1000;
-
-// The flags of a command that deletes many objects.
-#[derive(Args)]
-pub(crate) struct Consent {
-    /// Show what would happen, and change nothing.
-    #[arg(long)]
-    pub dry_run: bool,
-    /// Delete without asking. The prompt only appears on a terminal.
-    #[arg(short, long)]
-    yes: bool,
-}
 
 /// The objects to delete.
 pub(crate) struct Removal<'a> {
@@ -66,40 +55,19 @@ pub(crate) struct RemovalReport {
     failure: Option<TransferError>,
 }
 
-impl Consent {
-    fn asks(&self) -> bool {
-        !self.yes && !self.dry_run && io::stdin().is_terminal()
-    }
-
-    /// Asks on a terminal whether `count` of `noun` may be deleted. Fails unless they may.
-    pub fn ask(&self, count: u64, noun: &str, bytes: u64, place: &str) -> Result<()> {
-        if count == 0 || !self.asks() {
-            return Ok(());
-        }
-        eprint!(
-            "Delete {} {}? [y/N] ",
-            amount(count, noun, bytes),
-            OneLine(place)
-        );
-        let mut reply = String::new();
-        io::stdin().read_line(&mut reply)?;
-        ensure!(
-            matches!(&*reply.trim().to_lowercase(), "y" | "yes"),
-            "cancelled; nothing was changed"
-        );
-        Ok(())
-    }
-}
-
 impl Removal<'_> {
     /// Deletes the objects. One that the store refuses does not stop the others.
-    pub async fn run(&self, consent: &Consent, output: Output) -> Result<RemovalReport> {
+    pub async fn run(&self, session: &Session<'_>, consent: &Consent) -> Result<RemovalReport> {
+        let output = session.output;
         let forecast = self.count(consent, output).await?;
+        if forecast.deleted > 0 {
+            let amount = amount(forecast.deleted, self.noun(), forecast.bytes);
+            let what = format!("delete {amount} in {}/{}", self.bucket, self.prefix);
+            Loss::of(what).pass(session, consent.ask())?;
+        }
         if consent.dry_run {
             return Ok(forecast);
         }
-        let place = format!("in {}/{}", self.bucket, self.prefix);
-        consent.ask(forecast.deleted, self.noun(), forecast.bytes, &place)?;
 
         let mut report = RemovalReport {
             failed: forecast.failed,
@@ -163,7 +131,7 @@ impl Removal<'_> {
         let progress = Progress::of_text().delayed().unless_json(output);
         let mut report = RemovalReport {
             is_dry_run: true,
-            counted: consent.asks().then(Vec::new),
+            counted: consent.ask().prompts().then(Vec::new),
             ..RemovalReport::default()
         };
         let mut objects = self.list();
@@ -245,9 +213,4 @@ fn fingerprint(object: &Listed) -> u64 {
     )
         .hash(&mut hasher);
     hasher.finish()
-}
-
-fn amount(count: u64, noun: &str, bytes: u64) -> String {
-    let plural = if count == 1 { "" } else { "s" };
-    format!("{count} {noun}{plural} ({})", human(bytes))
 }

@@ -8,8 +8,9 @@ use serde_json::json;
 use transfer::files::Listed;
 
 use super::api;
-use super::removal::{Consent, Removal};
+use super::removal::Removal;
 use crate::errors::{NotFound, WrongUsage};
+use crate::gate::{Ask, Consent, Loss};
 use crate::objects::target::RemotePath;
 use crate::output::terminal::OneLine;
 use crate::session::Session;
@@ -46,6 +47,11 @@ impl Rm {
             WrongUsage("--dry-run needs -r".into())
         );
         let target = RemotePath::object(&self.object)?;
+        let what = match &self.version {
+            Some(id) => format!("delete version {id} of {target}"),
+            None => format!("delete {target}"),
+        };
+        Loss::of(what).pass(session, Ask::InDoubt.unless(self.consent.yes))?;
         if let Some(id) = self.version {
             return version(session, &target, id).await;
         }
@@ -60,9 +66,11 @@ impl Rm {
                 },
             ) = client.head(&target.bucket, &target.key).await
         {
-            bail!(error);
+            return Err(explain(session, &target, error).await);
         }
-        client.delete(&target.bucket, &target.key).await?;
+        if let Err(error) = client.delete(&target.bucket, &target.key).await {
+            return Err(explain(session, &target, error).await);
+        }
         session.show(&json!({ "removed": target.to_string() }), |out, _| {
             writeln!(out, "removed {}", OneLine(&target))
         })
@@ -76,7 +84,7 @@ impl Rm {
             prefix: &target.folder(),
             has_versions: false,
         };
-        let mut report = removal.run(&self.consent, session.output).await?;
+        let mut report = removal.run(session, &self.consent).await?;
         ensure!(
             report.deleted + report.failed > 0 || target.key.is_empty(),
             NotFound(format!("found no objects below {}", OneLine(&target)))
@@ -84,6 +92,20 @@ impl Rm {
         report.removed = (report.failed == 0 && !self.consent.dry_run).then(|| target.to_string());
         removal.show(session, report)
     }
+}
+
+/// Names the object in an error, and says so if it is a folder.
+async fn explain(session: &Session<'_>, target: &RemotePath, error: NativeError) -> anyhow::Error {
+    let name = OneLine(target);
+    let is_missing = matches!(error, NativeError::Refused { status, .. } if status == 404);
+    let error = anyhow::Error::from(error);
+    if is_missing
+        && let Ok(store) = api::store(session)
+        && let Ok(true) = store.has_prefix(&target.bucket, &target.folder()).await
+    {
+        return error.context(format!("{name} is a folder; remove it with -r"));
+    }
+    error.context(format!("cannot remove {name}"))
 }
 
 async fn version(session: &mut Session<'_>, target: &RemotePath, id: String) -> Result<()> {

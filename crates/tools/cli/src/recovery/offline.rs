@@ -16,6 +16,7 @@ use domain::timestamp;
 use objects::encryption::MasterKeys;
 use serde_json::json;
 
+use crate::gate::{Ask, Loss};
 use crate::output::human;
 use crate::output::progress::Progress;
 use crate::recovery::encrypted_backup::{Decrypted, Writer};
@@ -180,6 +181,9 @@ pub fn recover(
             those after damage in its log";
         return Err(AdminError::Invalid(format!("{price}; pass --accept-loss to confirm")).into());
     }
+    let mut loss = Loss::of("give up the changes that this coordinator lacks".into());
+    loss.store = Some(dir.display().to_string());
+    loss.pass(session, Ask::Never)?;
 
     keep_private();
     let disk: Arc<dyn Disk> = Arc::new(RealDisk);

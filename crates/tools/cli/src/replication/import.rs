@@ -21,6 +21,7 @@ use transfer::remote::Remote;
 use transfer::{Options, Report, Skipped, Transfer};
 
 use crate::errors::DifferentCopies;
+use crate::gate::{Ask, Loss};
 use crate::output::progress::Progress;
 use crate::output::terminal::OneLine;
 use crate::output::{Output, human};
@@ -120,6 +121,13 @@ impl Import {
             tally: Arc::default(),
         };
         let buckets = self.buckets(&transfer.source).await?;
+        if self.delete || self.overwrite {
+            let sources = self.sources.join(", ");
+            let mut loss = Loss::of(format!("delete or replace what differs in {sources}"));
+            // Here, the variables of AWS belong to the other store, and raise no doubt.
+            loss.store = Some(session.describe_store()?.0);
+            loss.pass(session, Ask::InDoubt)?;
+        }
 
         let is_text = session.output == Output::Text;
         let is_whole = self.sources.iter().any(|url| url == "s3://");

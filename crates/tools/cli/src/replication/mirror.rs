@@ -14,6 +14,7 @@ use transfer::remote::Remote;
 use transfer::{MirrorOptions, Round};
 
 use crate::errors::DifferentCopies;
+use crate::gate::{Ask, Loss};
 use crate::history::Keys;
 use crate::output::progress::Progress;
 use crate::output::terminal::OneLine;
@@ -148,6 +149,12 @@ impl Mirror {
             from != to || keys.bucket != bucket.bucket,
             "--from and --to are the same bucket"
         );
+
+        if self.delete || self.prune || self.overwrite {
+            let mut loss = Loss::of(format!("delete or replace objects in {}", bucket.bucket));
+            loss.store = Some(to.url());
+            loss.pass(session, Ask::InDoubt)?;
+        }
 
         let name = cursor_name(self.name.as_deref(), &to, &bucket.bucket, &keys.prefix);
         let options = MirrorOptions {

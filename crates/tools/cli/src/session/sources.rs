@@ -79,6 +79,44 @@ impl Found {
         }
     }
 
+    /// Names the stores that the surroundings suggest, unless the options have chosen `url`.
+    pub fn other_stores(&self, options: &ClientOptions, url: &str) -> Vec<String> {
+        let mut doubts = Vec::new();
+        if options.profile.is_some() || options.endpoint.is_some() || options.client.is_some() {
+            return doubts;
+        }
+        let address = |text: &str| {
+            let address = Endpoint::parse(text).map_or(text.into(), |endpoint| endpoint.address());
+            address.replace("localhost:", "127.0.0.1:")
+        };
+
+        // `kvfs keys env` prints the key of the client file with the public address.
+        let secret = variable("AWS_SECRET_ACCESS_KEY").map(String::into_bytes);
+        let is_own = self.is_local && self.key.as_ref().map(|key| &key.secret) == secret.as_ref();
+        for name in ["AWS_ENDPOINT_URL", "AWS_ENDPOINT_URL_S3"] {
+            if let Some(other) = variable(name).filter(|other| address(other) != address(url))
+                && !is_own
+            {
+                doubts.push(format!(
+                    "{name} names {other}, but kvfs uses {url}; choose with --store or --endpoint"
+                ));
+            }
+        }
+
+        let here = std::env::current_dir().unwrap_or_default();
+        for above in here.ancestors().filter(|_| !self.is_local) {
+            let path = above.join("kvfs-data/client.toml");
+            if ClientFile::read(&path).is_ok_and(|file| address(&file.endpoint) != address(url)) {
+                doubts.push(format!(
+                    "this uses the login at {url}; for the server above this directory, add \
+                     --client {}",
+                    path.display()
+                ));
+            }
+        }
+        doubts
+    }
+
     fn of_surroundings(options: &ClientOptions) -> Result<Self> {
         let mut found = Self::default();
         let mut region = DEFAULT_REGION.to_string();

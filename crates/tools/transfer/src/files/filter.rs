@@ -47,14 +47,39 @@ impl Filter {
         last.any(|(pattern, _)| pattern.as_str().ends_with('*') && pattern.matches(&folder))
     }
 
-    /// Returns an excluding pattern that is the name of this folder, and so misses its contents.
-    pub(super) fn names_folder(&self, folder: &[u8]) -> Option<&str> {
-        let mut excluding = self
-            .0
+    pub(super) fn patterns(&self) -> impl Iterator<Item = (&str, bool)> {
+        self.0
             .iter()
-            .filter(|(_, includes)| !includes)
-            .map(|(pattern, _)| pattern.as_str());
-        excluding.find(|text| text.as_bytes() == folder)
+            .map(|(pattern, includes)| (pattern.as_str(), *includes))
+    }
+
+    pub(super) fn matching(&self, name: &[u8]) -> impl Iterator<Item = &str> {
+        let name = String::from_utf8_lossy(name);
+        let all = self.0.iter().map(|(pattern, _)| pattern);
+        all.filter(move |pattern| pattern.matches(&name))
+            .map(Pattern::as_str)
+    }
+
+    /// Returns an excluding pattern that is the name of this folder, and so misses its contents.
+    pub(super) fn names_folder(&self, folder: &str) -> Option<&str> {
+        let is_name = |text: &str| {
+            let above = folder.strip_suffix(text.trim_start_matches("*/"));
+            above.is_some_and(|above| above.is_empty() || above.ends_with('/'))
+        };
+        let has_contents = |text| {
+            self.patterns()
+                .any(|(other, _)| other.strip_suffix("/*") == Some(text))
+        };
+        self.patterns()
+            .find(|&(text, includes)| !includes && is_name(text) && !has_contents(text))
+            .map(|(text, _)| text)
+    }
+
+    /// Returns a first pattern that includes, and so seems to mean "only these". In the order of
+    /// rsync, it is an exception from a later pattern instead.
+    pub(super) fn lone_include(&self) -> Option<&str> {
+        let (text, includes) = self.patterns().next()?;
+        (includes && self.admits(text.as_bytes())).then_some(text)
     }
 }
 

@@ -39,6 +39,10 @@ pub struct Plan {
     pub(super) report: CopyReport,
     /// Doubts about the arguments, to show before the run.
     pub warnings: BTreeSet<String>,
+    /// Those of them for which a run would delete what the filter was meant to keep.
+    pub misreadings: BTreeSet<String>,
+    /// The patterns that have matched a name.
+    pub(super) matched: BTreeSet<String>,
 }
 
 /// A file or an object to work on. For a delete, both locations are the same.
@@ -71,6 +75,8 @@ impl Plan {
             markers: Vec::new(),
             report: CopyReport::default(),
             warnings: BTreeSet::new(),
+            misreadings: BTreeSet::new(),
+            matched: BTreeSet::new(),
         }
     }
 
@@ -79,7 +85,10 @@ impl Plan {
         Box::pin(async move {
             let entry = from.entry(&self.store).await?;
             let last = from.name.rsplit(|byte| *byte == b'/').next();
-            if !self.rules.filter.admits(last.unwrap_or_default()) {
+            let last = last.unwrap_or_default();
+            self.note_matches(last);
+            self.review(last, self.rules.moves);
+            if !self.rules.filter.admits(last) {
                 self.report.excluded += 1;
                 return Ok(());
             }
@@ -116,7 +125,17 @@ impl Plan {
             };
             let before = found(self);
 
-            self.note_omissions(&from, &source, &present);
+            for side in [&source, &present] {
+                for name in side
+                    .entries
+                    .keys()
+                    .chain(side.skipped.keys())
+                    .chain(&side.empty)
+                {
+                    self.note_matches(name);
+                }
+            }
+            self.note_omissions(&from, &source);
             if self.rules.deletes {
                 if to.directory().is_some() {
                     present
@@ -134,6 +153,7 @@ impl Plan {
                     entry: entry.clone(),
                     present: present.entries.remove(name),
                 };
+                self.review(name, self.rules.moves && !is_folder_marker(name, entry));
                 self.admit(item, &source);
             }
             Ok(found(self) > before)
@@ -156,6 +176,7 @@ impl Plan {
                 self.settle(item, place);
             }
             self.settle_markers();
+            self.review_patterns();
             Ok(self)
         }))
     }
@@ -196,7 +217,7 @@ impl Plan {
         }
     }
 
-    fn note_omissions(&mut self, from: &Arc<Side>, source: &Contents, present: &Contents) {
+    fn note_omissions(&mut self, from: &Arc<Side>, source: &Contents) {
         let filter = &self.rules.filter;
         for problem in &source.problems {
             self.report.problem(problem.clone());
@@ -212,17 +233,6 @@ impl Plan {
             self.report
                 .leave_out(&from.at(name), "it is an empty directory");
         }
-
-        let names = source.entries.keys().chain(present.entries.keys());
-        let folders = names
-            .filter(|name| filter.admits(name))
-            .flat_map(|name| ancestors(name));
-        let missed: BTreeSet<_> = folders
-            .filter_map(|folder| filter.names_folder(folder))
-            .collect();
-        self.warnings.extend(missed.iter().map(|folder| {
-            format!("--exclude {folder} does not exclude the files below it; write '{folder}/*'")
-        }));
     }
 
     /// Adds an entry of the source, or notes why it is not copied.
@@ -272,6 +282,7 @@ impl Plan {
             {
                 continue;
             }
+            self.review(name, !is_folder_marker(name, entry));
             let is_in_the_way = source.files_below(&as_folder(name)).next().is_some()
                 || ancestors(name).any(|above| source.entries.contains_key(above));
             let list = if is_local && is_in_the_way {
@@ -285,12 +296,17 @@ impl Plan {
 
     /// A typing error or a disk that is not mounted must not empty the destination.
     fn refuse_empty_source(&self, from: &Arc<Side>, source: &Contents) -> Result<()> {
-        if source.files_below(b"").next().is_none()
-            && !self.surplus.is_empty()
+        let filter = &self.rules.filter;
+        let apart = source
+            .files_below(b"")
+            .next()
+            .map_or("", |_| " apart from excluded files");
+        if !source.files_below(b"").any(|name| filter.admits(name))
+            && self.surplus_sizes().next().is_some()
             && source.problems.is_empty()
         {
             return Err(TransferError::Invalid(format!(
-                "{} is empty, so nothing was deleted; to empty a folder, use `kvfs rm -r`",
+                "{} is empty{apart}, so nothing was deleted; to empty a folder, use `kvfs rm -r`",
                 from.at(b"")
             )));
         }

@@ -2,8 +2,6 @@
 
 use anyhow::{Context, Result, ensure};
 use api::AdminError;
-use api::endpoints::SUMMARY;
-use api::summary::WhichSummary;
 use jiff::Timestamp;
 use serde_json::json;
 use transfer::files::Objects;
@@ -11,7 +9,7 @@ use transfer::files::Objects;
 use crate::errors::NotFound;
 use crate::history::moment::Moment;
 use crate::objects::target::RemotePath;
-use crate::output::terminal::OneLine;
+use crate::output::terminal::{OneLine, quoted};
 use crate::output::{Output, human};
 use crate::session::Session;
 
@@ -33,13 +31,7 @@ pub(super) async fn undo(
         "restored"
     };
 
-    ensure!(
-        !is_suspended(session, bucket).await,
-        AdminError::Conflict(format!(
-            "{bucket} keeps no new versions, so this could destroy its current objects; run \
-             `kvfs bucket versions {bucket} on` first"
-        ))
-    );
+    refuse_suspended(session, bucket).await?;
 
     let store = crate::objects::api::s3(session)?;
     let mut versions = Objects::versions(&store, bucket, &target.folder());
@@ -47,9 +39,17 @@ pub(super) async fn undo(
     let mut bytes = 0;
     // The current ETag of a key, until its version of that time is found.
     let mut current = None;
+    let mut is_deleted = false;
+    // A deleted key that has had content since that time, until its older content is found.
+    let mut younger = None;
     while let Some(version) = versions.read().await? {
         if version.is_latest {
             current = Some(version.etag.clone());
+            is_deleted = version.is_marker;
+            note_younger(bucket, younger.take());
+        }
+        if is_deleted && !version.is_marker && current.is_some() {
+            younger = (version.modified_ms >= since_ms).then(|| version.key.clone());
         }
         let etag = current.take_if(|_| version.modified_ms < since_ms);
         if version.is_marker || etag.is_none_or(|etag| etag == version.etag) {
@@ -67,14 +67,15 @@ pub(super) async fn undo(
         objects += 1;
         bytes += version.bytes;
     }
+    note_younger(bucket, younger);
     crate::objects::ls::note_left_out(&versions);
 
     let time = &moment.shown;
     ensure!(
         objects > 0,
         NotFound(format!(
-            "the versions below {} show no delete or replacement since {time}; with a history, \
-             use `kvfs restore`",
+            "the versions below {} show no delete or replacement of what existed at {time}; \
+             with a history, use `kvfs restore`",
             OneLine(&target)
         ))
     );
@@ -87,15 +88,29 @@ pub(super) async fn undo(
     })
 }
 
+/// Fails if a write to the bucket would keep no version of what it replaces.
+pub(super) async fn refuse_suspended(session: &Session<'_>, bucket: &str) -> Result<()> {
+    ensure!(
+        !is_suspended(session, bucket).await,
+        AdminError::Conflict(format!(
+            "{bucket} keeps no new versions, so this could destroy its current objects; run \
+             `kvfs bucket versions {bucket} on` first"
+        ))
+    );
+    Ok(())
+}
+
+fn note_younger(bucket: &str, key: Option<String>) {
+    if let Some(key) = key {
+        eprintln!(
+            "warning: an object that was created after that time stays deleted; run `kvfs undo {}`",
+            OneLine(quoted(&format!("{bucket}/{key}")))
+        );
+    }
+}
+
 /// Reads the summary, because most users lack `s3:GetBucketVersioning`. Other stores have none.
 async fn is_suspended(session: &Session<'_>, bucket: &str) -> bool {
-    let Ok(admin) = session.as_caller() else {
-        return false;
-    };
-    let which = WhichSummary {
-        bucket: bucket.into(),
-        prefix: String::new(),
-    };
-    let summary = admin.query(&SUMMARY, &which).await;
+    let summary = session.summary(bucket).await;
     summary.is_ok_and(|summary| summary.brief.versioning == "suspended")
 }

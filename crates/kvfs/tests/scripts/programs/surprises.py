@@ -1,0 +1,309 @@
+"""Commands destroy only what was meant, and say what is in force. All checks run, also after one has failed."""
+import contextlib
+import json
+import os
+import pty
+import shlex
+import subprocess
+import traceback
+from pathlib import Path
+
+from stores import KVFS, Store, free_address
+
+STORE = Store(os.environ["AWS_ENDPOINT_URL"], "root", "the root password")
+S3 = STORE.s3
+HOME = Path("../laptop").resolve()
+BELOW_SERVER = Path("below").resolve()
+PLAIN = {"HOME": str(HOME), "TZ": "UTC"}
+CHECKS = []
+
+
+def check(function):
+    CHECKS.append(function)
+
+
+def run(line, *parts, code=0, reply=None, cwd=None, **variables):
+    """Runs a command, with a `reply` on a terminal. Checks its exit code and parts of its output, and returns that."""
+    words, options = [KVFS, *shlex.split(line)], dict(env=PLAIN | variables, cwd=cwd)
+    if reply is None:
+        done = subprocess.run(words, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, check=False, **options)
+        text = done.stdout
+    else:
+        done, text = on_terminal(words, reply, **options)
+    assert done.returncode == code and all(part in text for part in parts), f"{line}: exit code {done.returncode}\n{text}"
+    return text
+
+
+def on_terminal(words, reply, until=None, **options):
+    ours, theirs = pty.openpty()
+    text = ""
+    with subprocess.Popen(words, stdin=theirs, stdout=theirs, stderr=theirs, **options) as process:
+        os.close(theirs)
+        os.write(ours, f"{reply}\n".encode())
+        # A terminal reports its end as an error.
+        with contextlib.suppress(OSError):
+            while piece := os.read(ours, 4096):
+                text += piece.decode(errors="replace")
+                if until and until in text:
+                    process.kill()
+    os.close(ours)
+    return process, text
+
+
+def put(bucket, *names, body="x"):
+    for name in names:
+        S3.put_object(Bucket=bucket, Key=name, Body=body)
+
+
+def write(*names):
+    for name in map(Path, names):
+        name.parent.mkdir(parents=True, exist_ok=True)
+        name.write_text("x")
+
+
+def keys(bucket):
+    return [it["Key"] for it in S3.list_objects_v2(Bucket=bucket).get("Contents", [])]
+
+
+def set_rules(bucket, **filters):
+    rules = [{"ID": name, "Status": "Enabled", "Filter": it, "Expiration": {"Days": 30}} for name, it in filters.items()]
+    S3.put_bucket_lifecycle_configuration(Bucket=bucket, LifecycleConfiguration={"Rules": rules})
+
+
+@check
+def misread_filters(b):
+    put(b, "a.log", "b.txt")
+    write("w/.git/HEAD", "w/app/node_modules/m")
+    for flag, fix in [("--exclude .git", "'.git/*'"), ("--exclude node_modules", "'*/node_modules/*'"), ("--include *.log", "earlier --exclude")]:
+        run(f"sync s3://{b} w --delete --yes {flag}", fix, code=2)
+        run(f"mv -r w s3://{b} {flag}", fix, code=2)
+    run(f"sync s3://{b} w --delete --exclude .git --dry-run", "is refused")
+    run(f"sync s3://{b} w --delete --exclude .git/* --exclude */node_modules/*")
+    assert Path("w/.git/HEAD").exists() and keys(b) == ["a.log", "b.txt"]
+    # Where nothing is lost, the same patterns keep their effect.
+    run(f"sync w s3://{b} --delete --exclude .git", "warning", "copied 2")
+
+
+@check
+def filtered_source_is_empty(b):
+    put(b, "a")
+    for name, pattern in [("one/.DS_Store", ".DS_Store"), ("two/lost+found/1", "lost+found/*")]:
+        write(name)
+        run(f"sync {name[:3]} s3://{b} --delete --exclude {pattern}", "is empty", code=1)
+    assert keys(b) == ["a"]
+
+
+@check
+def expanded_patterns(b):
+    put(b, "a/1", "b/1")
+    write("tmp/x/1", "tmp/y/1", "a.log", "b.log")
+    run(f"mv -r s3://{b}/a s3://{b}/b --exclude tmp/x tmp/y", "quotes", code=2)
+    run(f"mv -r --exclude a.log b.log tmp s3://{b}", "quotes", code=2)
+    assert keys(b) == ["a/1", "b/1"]
+    run(f"mv --exclude a.log a.log b.log s3://{b}", "moved 1")
+
+
+@check
+def unmatched_patterns(b):
+    put(b, "a")
+    write("site/uploads/1.jpg")
+    run(f"mv -r site s3://{b} --exclude *.JPG", "'*.JPG' matches nothing", "[y/N]", reply="n", code=1)
+    run(f"sync s3://{b} site --delete --exclude site/uploads/*", "'site/uploads/*' matches nothing", "1 deleted")
+
+
+@check
+def deletes_name_the_store(b):
+    put(b, "a", "b", "c/1")
+    other = dict(AWS_ENDPOINT_URL=f"http://{free_address()}", AWS_ACCESS_KEY_ID=STORE.key, AWS_SECRET_ACCESS_KEY="other")
+    run("user add leaving")
+    for line in [f"rm {b}/a", f"rm -r {b}/c", "user remove leaving"]:
+        run(line, f"{STORE.url} (from the profile default). Continue?", reply="n", code=1, **other)
+        run(line, STORE.url, "AWS_ENDPOINT_URL names", **other)
+    assert "warning" not in run(f"rm {b}/b", STORE.url, reply="n", cwd=BELOW_SERVER)
+
+    client = (BELOW_SERVER.parent / "kvfs-data/client.toml").read_text()
+    write("kvfs-data/client.toml", "below/file")
+    Path("kvfs-data/client.toml").write_text(client.replace(STORE.url.removeprefix("http://"), free_address()))
+    run(f"rb {b}", "the server above this directory", cwd="below")
+
+
+@check
+def misspelled_variables(_):
+    text = run("ls", "without KVFS_SECRET_ACCESS_KEY", "KVFS_SECRET_KEY is no", KVFS_ACCESS_KEY_ID="ann", KVFS_SECRET_KEY="sesame")
+    assert "sesame" not in text
+    run("ls", "nearest name is KVFS_STORE", KVFS_STOER="test")
+    assert "warning" not in run("ls", KVFS_STORE="default", KVFS_ROOT_USER="root", KVFS_ADMIN_TOKEN="token")
+
+
+@check
+def undo_names_younger_objects(b):
+    run(f"bucket versions {b} on")
+    put(b, "d/new", "d/new", "d/z z")
+    run(f"rm -r {b}/d")
+    put(b, "d/stays")
+    assert "d/stays" not in run(f"undo -r {b}/d --since '2h ago'", f"kvfs undo {b}/d/new", f"kvfs undo '{b}/d/z z'", code=3)
+
+
+@check
+def undo_keeps_the_only_copy(b):
+    run(f"bucket versions {b} on")
+    put(b, "a", "b", "c")
+    run(f"rm {b}/b")
+    run(f"bucket versions {b} off")
+    put(b, "a", "b", body="only")
+    for key in "ab":
+        run(f"undo {b}/{key}", "keeps no new versions", code=4)
+        run(f"get {b}/{key}", "only")
+    run(f"rm {b}/c")
+    run(f"undo {b}/c", "restored")
+
+
+@check
+def restore_names_other_keys(b):
+    run(f"bucket history {b} --keep 1d")
+    run(f"snapshot create {b} empty")
+    put(b, "app/1", "app.db", "web/1", "web2/1")
+    restore = f"restore --snapshot empty --delete-new {b}"
+    run(f"{restore}/app", "such as app.db", reply="n", code=1)
+    run(f"{restore}/web", "such as web2/1")
+    assert "warning" not in run(f"{restore}/app/") and keys(b) == ["app.db"]
+
+
+@check
+def final_settings_ask(b):
+    run(f"bucket history {b} --keep 1d")
+    put(b, "a", "a")
+    run(f"snapshot create {b} good")
+    run(f"bucket versions {b} on")
+    for verb, flags, loss, state in [
+        ("history", "--off", "1 snapshot", "keeps changes"),
+        ("lifecycle", "--expire 1", "1 object version (1 B), 0 of them", "no rules"),
+        ("lock", "--days 1 --mode compliance", "not even root", "no object lock"),
+    ]:
+        run(f"bucket {verb} {b} {flags}", loss, STORE.url, reply="n", code=1)
+        run(f"bucket {verb} {b}", state)
+        assert state not in run(f"bucket {verb} {b} {flags}", reply="y")
+    run(f"bucket lifecycle {b} --expire 2 --yes", reply="n")
+
+
+@check
+def longer_expiry_is_in_force(b):
+    set_rules(b, whole={}, logs={"Prefix": "logs/"})
+    run(f"bucket lifecycle {b} --expire 365", f"wins where both apply: {b}/logs/")
+    run(f"bucket lifecycle {b} --prefix logs/ --expire 90", "no longer in force")
+    assert [it["Expiration"]["Days"] for it in S3.get_bucket_lifecycle_configuration(Bucket=b)["Rules"]] == [365, 90]
+
+
+@check
+def rules_are_shown_in_full(b):
+    set_rules(b, tagged={"Tag": {"Key": "tmp", "Value": "yes"}}, large={"ObjectSizeGreaterThan": 9}, whole={})
+    run(f"bucket lifecycle {b} --old-versions 30", "the tag tmp=yes", "more than 9 bytes")
+    run(f"bucket versions {b} on", "old versions after 30 days")
+    run(f"bucket lifecycle {b} --uploads 7", f"no longer in force: {b}/: deletes old versions")
+    run(f"bucket lifecycle {b} --remove tagged")
+    run(f"bucket lifecycle {b} --remove tagged", code=3)
+    assert [it["id"] for it in json.loads(run(f"bucket lifecycle {b} --json"))] == ["large", "whole", "kvfs:"]
+
+
+@check
+def apply_names_what_stays(b):
+    def applied(line, *parts):
+        Path("store.toml").write_text(f"[buckets.{b}]\n{line}")
+        return run("apply store.toml", *parts)
+
+    for field in ["expire_days", "old_versions_days", "quota", "max_objects"]:
+        applied(f"{field} = 30")
+        applied("", f"keeps its {field}")
+        applied(f'{field} = "none"', "done")
+    assert "warning" not in applied('expire_days = "none"', "nothing to change")
+
+
+@check
+def reader_who_still_writes(b):
+    assert "warning" not in run(f"user add ann --write {b}") + run(f"user add bob --read {b} --write {b}/in/")
+    run(f"user add ann --read {b}", f"ann still writes {b}")
+    run(f"user add bob --read {b}/in/x", f"bob still writes {b}/in/x/")
+
+
+@check
+def policy_means_redundancy(b):
+    run(f"bucket policy {b}", "redundancy", f"kvfs bucket access {b}")
+    run(f"bucket policy {b} --copies 1")
+    run(f"bucket policy {b}", f"kvfs bucket access {b}")
+
+
+@check
+def arguments_without_effect(b):
+    for folder in ["/site", "./site"]:
+        run(f"bucket access {b} --read public --folder {folder}", '--folder "site"')
+    for name in ["Public", "anonymous"]:
+        run(f"bucket access {b} --remove {name}", "changes nothing")
+    denial = {"Effect": "Deny", "Action": "s3:*", "Resource": f"arn:aws:s3:::{b}/hr/"}
+    Path("deny.json").write_text(json.dumps({"Version": "2012-10-17", "Statement": [denial]}))
+    run("user add denied --policy deny.json", "hr/*")
+
+
+@check
+def values_as_people_type_them(b):
+    for text, read in [("3m", " min"), ("2099-12-24", "2099-12-24T00:00:00"), ("'2099-12-24 14:00 +01:00'", "T13:00:00")]:
+        run(f"user add guest{len(text)} --expires {text}", "expires at", read)
+    run("user add late --expires 2020-01-01", "has passed", code=2)
+    for text, count in [("20M", 20_000_000), ("1.5k", 1500)]:
+        assert json.loads(run(f"bucket quota {b} --objects {text} --json"))["quota"]["objects"] == count
+    run(f"bucket quota {b} --objects 1.5", code=2)
+    run("cluster plan 6x4TB --small-objects 20M")
+    run(f"bucket lifecycle {b} --expire 1y", "365 days")
+    for day in ["yesterday", "Today"]:
+        run(f"undo -r {b} --since {day}", "00:00:00", code=3)
+
+
+@check
+def forks(b):
+    run(f"bucket fork s3://{b} s3://{b}-2/", "forked")
+    run(f"user add tester --write {b}-2", "another rule overrides")
+    for name, rights in [("plain", f"--write {b}"), ("watcher", "--policy monitor")]:
+        key = json.loads(run(f"user add {name} {rights} --json"))
+        for line in [f"fork {b} {b}-3", f"history {b} --off", f"quota {b} --size 1G"]:
+            text = run(f"bucket {line}", "root key", code=4, KVFS_ACCESS_KEY_ID=key["id"], KVFS_SECRET_ACCESS_KEY=key["secret"])
+            assert "KvfsMonitor" not in text
+
+
+@check
+def errors_name_the_next_step(b):
+    put(b, "folder/a")
+    for cwd in [None, BELOW_SERVER.parent]:
+        run(f"rm {b}/folder", f"{b}/folder is a folder", code=3, cwd=cwd)
+        run("ls absent --folders", "there is no bucket absent", "kvfs mb", code=3, cwd=cwd)
+    run(f"login {STORE.url.replace('http', 'https')} --id {STORE.key} --secret-env SECRET", "write http://", code=5, SECRET=STORE.secret)
+    run("cat", "'get'", code=2)
+    run("fork", "'bucket fork'", code=2)
+
+
+@check
+def help_names_the_features(_):
+    run("--help", "fork", "snapshot", "mirror", "plan")
+
+
+@check
+def banner_stands_alone(_):
+    words = [KVFS, "server", "--addr", free_address(), "--cluster-addr", free_address()]
+    for _start in range(2):
+        _, text = on_terminal(words, "", until="console:", env=PLAIN)
+        assert "kvfs is ready" in text and "INFO" not in text, text
+
+
+BELOW_SERVER.mkdir()
+HOME.mkdir()
+run(f"login {STORE.url} --id {STORE.key} --secret-env SECRET", SECRET=STORE.secret, cwd=HOME)
+failed = []
+for function in CHECKS:
+    bucket = function.__name__.replace("_", "-")
+    S3.create_bucket(Bucket=bucket)
+    (HOME / bucket).mkdir()
+    os.chdir(HOME / bucket)
+    try:
+        function(bucket)
+    except AssertionError:
+        traceback.print_exc()
+        failed.append(bucket)
+assert not failed, f"{len(failed)} of {len(CHECKS)} have failed: {failed}"

@@ -1,0 +1,137 @@
+//! The gate that each command passes before it destroys something.
+//!
+//! The command says what will go, and what it doubts. The gate names the store, asks on a terminal,
+//! and refuses arguments that are known to be misread. A doubt alone never changes the effect or
+//! the exit code of a script. [`commands`] declares for each command whether it destroys.
+
+pub mod commands;
+
+use std::io::{self, IsTerminal};
+
+use anyhow::{Result, bail, ensure};
+use clap::Args;
+
+use crate::errors::WrongUsage;
+use crate::output::terminal::OneLine;
+use crate::output::{Output, human};
+use crate::session::Session;
+
+/// What a command is about to destroy.
+#[derive(Default)]
+pub(crate) struct Loss {
+    /// Begins with a verb, as in `delete 3 objects in photos/`. `None` if nothing will go.
+    pub what: Option<String>,
+    /// The store, if the arguments name it. By default, it is that of the session.
+    pub store: Option<String>,
+    /// Signs that the user may mean something else.
+    pub doubts: Vec<String>,
+    /// Arguments that would destroy what they were meant to keep, each with its correction.
+    pub misreadings: Vec<String>,
+}
+
+/// When the gate asks. It never does unless standard input is a terminal.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Ask {
+    Always,
+    /// Only if standard error is a terminal too. Earlier releases did not ask here, so a program
+    /// that captures the output must not wait at a hidden prompt.
+    IfSeen,
+    /// Like [`Self::IfSeen`], but only with a doubt: the user has named exactly what goes.
+    InDoubt,
+    Never,
+    /// Nothing will be changed, so the gate only warns.
+    DryRun,
+}
+
+// The flags of a command that deletes many objects.
+#[derive(Args)]
+pub(crate) struct Consent {
+    /// Show what would happen, and change nothing.
+    #[arg(long)]
+    pub dry_run: bool,
+    /// Delete without asking. The prompt only appears on a terminal.
+    #[arg(short, long)]
+    pub yes: bool,
+}
+
+impl Consent {
+    pub fn ask(&self) -> Ask {
+        Ask::Always.unless(self.yes).or_dry_run(self.dry_run)
+    }
+}
+
+impl Ask {
+    pub fn unless(self, has_agreed: bool) -> Self {
+        if has_agreed { Self::Never } else { self }
+    }
+
+    pub fn or_dry_run(self, is_dry_run: bool) -> Self {
+        if is_dry_run { Self::DryRun } else { self }
+    }
+
+    /// Returns whether there will be a prompt, even without a doubt.
+    pub fn prompts(self) -> bool {
+        let is_wanted = self == Self::Always || self == Self::IfSeen && io::stderr().is_terminal();
+        is_wanted && io::stdin().is_terminal()
+    }
+}
+
+impl Loss {
+    pub fn of(what: String) -> Self {
+        Self {
+            what: Some(what),
+            ..Self::default()
+        }
+    }
+
+    /// Fails unless the command may go on.
+    pub fn pass(mut self, session: &Session<'_>, ask: Ask) -> Result<()> {
+        if self.what.is_some() && self.store.is_none() {
+            // Without a store, the command fails with an error of its own.
+            if let Ok((store, doubts)) = session.describe_store() {
+                self.store = Some(store);
+                self.doubts.extend(doubts);
+            }
+        }
+        for doubt in &self.doubts {
+            if !self.misreadings.contains(doubt) {
+                eprintln!("warning: {}", OneLine(doubt));
+            }
+        }
+        if !self.misreadings.is_empty() {
+            let why = OneLine(self.misreadings.join(". "));
+            if ask != Ask::DryRun {
+                bail!(WrongUsage(format!("{why}. Nothing was changed")));
+            }
+            eprintln!("warning: without --dry-run, this is refused: {why}");
+        }
+
+        let Some((what, store)) = self.what.zip(self.store) else {
+            return Ok(());
+        };
+        let notice = OneLine(format!("about to {what}, with the store at {store}"));
+        let has_doubt = ask == Ask::InDoubt && !self.doubts.is_empty();
+        if ask.prompts() || has_doubt && Ask::IfSeen.prompts() {
+            eprint!("{notice}. Continue? [y/N] ");
+            let mut reply = String::new();
+            io::stdin().read_line(&mut reply)?;
+            ensure!(
+                matches!(&*reply.trim().to_lowercase(), "y" | "yes"),
+                "cancelled; nothing was changed"
+            );
+        } else if ask != Ask::DryRun && session.output == Output::Text {
+            eprintln!("{notice}");
+        }
+        Ok(())
+    }
+}
+
+/// Returns a text such as `3 objects (12 B)`.
+pub(crate) fn amount(count: u64, noun: &str, bytes: u64) -> String {
+    format!("{} ({})", counted(count, noun), human(bytes))
+}
+
+/// Returns a text such as `1 day` or `2 days`.
+pub(crate) fn counted(count: u64, noun: &str) -> String {
+    format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
+}

@@ -1,0 +1,90 @@
+//! Declares for each command whether it destroys. A test fails for one that is in no list.
+
+use anyhow::Result;
+use clap::ArgMatches;
+use clap::parser::ValueSource;
+
+use super::{Ask, Loss};
+use crate::session::Session;
+
+/// Commands that find out what will go, and then call the gate themselves.
+#[rustfmt::skip]
+pub const PLANNED: &[&str] = &[
+    "bucket history", "bucket lifecycle", "bucket lock", "bucket remove", "coord members recover",
+    "import", "mirror", "mv", "rb", "restore", "rm", "sync",
+];
+
+/// Commands whose arguments say what will go: the command, the argument without which it destroys
+/// nothing, and the loss. `{}` stands for the value of that argument.
+#[rustfmt::skip]
+pub const NAMED: &[(&str, Option<&str>, &str)] = &[
+    ("account remove",        Some("name"),       "remove the account {} with its keys and users"),
+    ("bucket forks",          Some("cancel"),     "remove the unfinished fork {}"),
+    ("cluster choose",        Some("generation"), "give up all but generation {} of the metadata"),
+    ("cluster recover",       Some("force"),      "give up what the recovery lacks"),
+    ("cluster remove",        Some("name"),       "remove the server {}, or the named disk of it"),
+    ("cluster replace",       Some("name"),       "give up the former disks of {}"),
+    ("coord members remove",  None,               "remove a coordinator"),
+    ("coord members replace", None,               "replace a coordinator"),
+    ("disk replace",          Some("disk"),       "give up the former disk at {}"),
+    ("gc",                    Some("apply"),      "delete the chunks of removed objects"),
+    ("keys remove",           Some("id"),         "remove the key {}"),
+    ("kms give-up",           None,               "give up a lost master key"),
+    ("meta release-hold",     None,               "allow the delete of copies without a record"),
+    ("node lose",             Some("addr"),       "give up the node {}"),
+    ("node replace",          Some("addr"),       "give up the former directory of {}"),
+    ("oidc remove",           Some("url"),        "remove the provider {}"),
+    ("snapshot remove",       Some("name"),       "remove the snapshot {}"),
+    ("target remove",         Some("name"),       "remove the webhook {}"),
+    ("target skip",           Some("name"),       "give up events for the webhook {}"),
+    ("urlkey remove",         None,               "remove a URL key"),
+    ("user key",              Some("remove"),     "remove the key {}"),
+    ("user remove",           Some("name"),       "remove the user {} with its keys"),
+];
+
+/// Commands that read, add, write to a named destination, or make a change that can be taken back.
+#[rustfmt::skip]
+pub const HARMLESS: &[&str] = &[
+    "account list", "anti-entropy repair", "anti-entropy run", "apply", "auto", "bench chunking",
+    "bench erasure", "bench hash", "bench meta", "bench native", "bench placement", "bench s3",
+    "bench s3-front", "bench urlkey", "bucket access", "bucket cors", "bucket create",
+    "bucket encrypt", "bucket fork", "bucket info", "bucket limit", "bucket list", "bucket notify",
+    "bucket quota", "bucket redundancy", "bucket rewrite", "bucket versions", "bucket website",
+    "certs", "certs dev", "cluster check", "cluster list", "cluster plan", "cluster pre-stop",
+    "cluster redundancy", "cluster secret", "cluster token", "completions", "config", "config show",
+    "coord init", "coord members add", "coord members list", "coord members promote", "cp", "demo",
+    "disk drain", "disk list", "dn", "dns add", "dns class", "dns domain", "dns list", "dns remove",
+    "doctor", "du", "edge", "events", "fsck", "get", "heartbeat", "inspect", "keys create",
+    "keys disable", "keys enable", "keys env", "keys list", "keys rotate", "kms create",
+    "kms disable", "kms enable", "kms list", "kms rewrap", "kms rotate", "kms usage", "kms wrap",
+    "lab", "lab record", "login", "logout", "ls", "man", "mb", "meta backup", "meta decrypt",
+    "meta hash", "meta history", "meta info", "meta replay", "meta restore", "meta verify",
+    "metrics config", "migrate", "node add", "node drain", "node list", "node move", "node relabel",
+    "node remove", "oidc add", "oidc list", "placement-sim", "put", "ready", "rebalance", "recover",
+    "repair check", "repair limit", "repair pause", "repair plan", "repair resume", "repair run",
+    "role", "server", "share", "sign", "snapshot create", "snapshot list", "stat", "status",
+    "target add", "target list", "trace", "ui", "undo", "up", "urlkey list", "urlkey rotate",
+    "usage", "user add", "user check", "user detach", "user list", "user revoke", "version",
+    "watch", "whoami", "why",
+];
+
+/// Takes a command of [`NAMED`] through the gate. Fails unless it may go on.
+pub fn pass(session: &Session<'_>, mut matches: &ArgMatches) -> Result<()> {
+    let mut words = Vec::new();
+    while let Some((word, below)) = matches.subcommand() {
+        words.push(word);
+        matches = below;
+    }
+    let command = words.join(" ");
+    let Some((_, argument, what)) = NAMED.iter().find(|row| row.0 == command) else {
+        return Ok(());
+    };
+    if argument.is_some_and(|id| matches.value_source(id) != Some(ValueSource::CommandLine)) {
+        return Ok(());
+    }
+
+    let value = argument.and_then(|id| matches.get_raw(id)?.next());
+    let what = what.replace("{}", &value.unwrap_or_default().to_string_lossy());
+    let is_dry_run = matches!(matches.try_get_one::<bool>("dry_run"), Ok(Some(true)));
+    Loss::of(what).pass(session, Ask::InDoubt.or_dry_run(is_dry_run))
+}

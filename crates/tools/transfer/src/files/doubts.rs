@@ -1,0 +1,73 @@
+//! Finds the patterns of a filter that do not do what their author expects.
+
+use std::collections::BTreeSet;
+
+use super::directory::ancestors;
+use super::plan::Plan;
+
+impl Plan {
+    /// Returns the sizes of the files that a run deletes: surplus ones, or the originals of a move.
+    pub fn deleted_sizes(&self) -> impl Iterator<Item = u64> {
+        let moved = self.sizes().filter(|_| self.rules.moves);
+        self.surplus_sizes().chain(moved)
+    }
+
+    /// Notes a doubt if the filter admits a name that it was meant to leave alone. It is a
+    /// misreading if the run `deletes` that name.
+    pub(super) fn review(&mut self, name: &[u8], deletes: bool) {
+        let filter = &self.rules.filter;
+        if filter.is_empty() || filter.matching(name).next().is_some() {
+            return;
+        }
+        let mut found = BTreeSet::new();
+        for folder in ancestors(name).map(String::from_utf8_lossy) {
+            let Some(text) = filter.names_folder(&folder) else {
+                continue;
+            };
+            // At another depth, the pattern can be meant for a file with the same name.
+            let start = if text == folder || text.starts_with("*/") {
+                ""
+            } else if self.matched.contains(text) {
+                continue;
+            } else {
+                "*/"
+            };
+            found.insert(format!(
+                "--exclude {text} does not exclude the files below it; write '{start}{text}/*'"
+            ));
+        }
+        found.extend(filter.lone_include().map(needs_exclude));
+        if deletes {
+            self.misreadings.extend(found.clone());
+        }
+        self.warnings.append(&mut found);
+    }
+
+    /// Notes which patterns match a name of either side.
+    pub(super) fn note_matches(&mut self, name: &[u8]) {
+        for text in self.rules.filter.matching(name) {
+            if !self.matched.contains(text) {
+                self.matched.insert(text.into());
+            }
+        }
+    }
+
+    /// Names the patterns without an effect, after all names were seen.
+    pub(super) fn review_patterns(&mut self) {
+        let deletes = self.deleted_sizes().next().is_some();
+        for (nth, (text, includes)) in self.rules.filter.patterns().enumerate() {
+            if nth == 0 && includes {
+                self.warnings.insert(needs_exclude(text));
+            } else if deletes && !self.matched.contains(text) {
+                self.warnings.insert(format!(
+                    "the pattern '{text}' matches nothing; it is compared with whole names below \
+                     the source and the destination"
+                ));
+            }
+        }
+    }
+}
+
+fn needs_exclude(text: &str) -> String {
+    format!("--include {text:?} needs an earlier --exclude, such as '*'")
+}

@@ -121,7 +121,8 @@ pub struct AccessRequest<'c, 'a> {
 pub enum Case {
     /// Only itself.
     Exact,
-    /// It must be allowed with any tags that the object might have.
+    /// It must be allowed with any tags that the object might have. A delete of versions that names
+    /// none must be allowed for each.
     AnyTags,
     /// Its key is a prefix, and only the caller is known. A refusal holds for all such requests.
     Best,

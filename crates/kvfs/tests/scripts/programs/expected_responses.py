@@ -91,6 +91,10 @@ def a_sent_time_destroys_no_protected_version(bucket):
     lost = [key for key in keys if refusal(s3.head_object, Bucket=bucket, Key=key, VersionId=good[key])]
     assert lost == ["open"], lost
 
+    deny(bucket, "s3:DeleteObjectVersion", "*", Condition={"StringLike": {"s3:VersionId": "*"}})
+    writer.put_object(Bucket=bucket, Key="by-id")
+    assert s3.head_object(Bucket=bucket, Key="by-id")["LastModified"].year > 2001
+
 
 def errors_have_the_messages_of_aws(bucket):
     s3.put_object(Bucket=bucket, Key="a", Body=b"x")

@@ -160,7 +160,13 @@ impl Statement {
         };
         let has_resource = self.resources.patterns.iter().any(hits) != self.resources.is_negated;
         let holds = |condition: &Condition| {
-            if access.case == Case::AnyTags && condition.key.starts_with("s3:existingobjecttag/") {
+            let is_unknown = |key: &str| {
+                key.starts_with("s3:existingobjecttag/")
+                    || key == "s3:versionid"
+                        && access.action == "s3:DeleteObjectVersion"
+                        && values(key, false).is_none()
+            };
+            if access.case == Case::AnyTags && is_unknown(&condition.key) {
                 return self.effect == Effect::Deny;
             }
             condition.holds(values, self.effect, budget)

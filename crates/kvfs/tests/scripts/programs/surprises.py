@@ -77,6 +77,10 @@ def misread_filters(b):
     for flag, fix in [("--exclude .git", "'.git/*'"), ("--exclude node_modules", "'*/node_modules/*'"), ("--include *.log", "earlier --exclude")]:
         run(f"sync s3://{b} w --delete --yes {flag}", fix, code=2)
         run(f"mv -r w s3://{b} {flag}", fix, code=2)
+    for pattern, fix in [("*.git", "'*.git/*'"), ("**/.git", "'.git/*' and")]:
+        run(f"sync s3://{b} w --delete --exclude {pattern}", fix, code=2)
+    run(f"sync s3://{b} w --delete --exclude **/.git/* --dry-run", "add '.git/*'")
+    run(f"mv -r s3://{b} w --exclude *.tmp --include *.log --dry-run", "earlier --exclude")
     run(f"sync s3://{b} w --delete --exclude .git --dry-run", "is refused")
     run(f"sync s3://{b} w --delete --exclude .git/* --exclude */node_modules/*")
     assert Path("w/.git/HEAD").exists() and keys(b) == ["a.log", "b.txt"]
@@ -99,6 +103,10 @@ def expanded_patterns(b):
     write("tmp/x/1", "tmp/y/1", "a.log", "b.log")
     run(f"mv -r s3://{b}/a s3://{b}/b --exclude tmp/x tmp/y", "quotes", code=2)
     run(f"mv -r --exclude a.log b.log tmp s3://{b}", "quotes", code=2)
+    write("tmp1/a", "tmp2/a", "skip.log")
+    run(f"mv -r --exclude tmp1 tmp2 tmp s3://{b}", "quotes", code=2)
+    run(f"mv -r s3://{b} --exclude tmp/x tmp/y", "quotes", reply="n", code=1)
+    assert "quotes" not in run(f"mv --dry-run --exclude skip.log a.log b.log s3://{b}")
     assert keys(b) == ["a/1", "b/1"]
     run(f"mv --exclude a.log a.log b.log s3://{b}", "moved 1")
 
@@ -212,7 +220,7 @@ def apply_names_what_stays(b):
         return run("apply store.toml", *parts)
 
     for field in ["expire_days", "old_versions_days", "quota", "max_objects"]:
-        applied(f"{field} = 30")
+        applied(f"{field} = 30", *([STORE.url, "30 days"] if field.endswith("days") else []))
         applied("", f"keeps its {field}")
         applied(f'{field} = "none"', "done")
     assert "warning" not in applied('expire_days = "none"', "nothing to change")

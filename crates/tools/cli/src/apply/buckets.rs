@@ -16,6 +16,7 @@ use crate::bucket::lifecycle::describe;
 use crate::bucket::quota::usage_of;
 use crate::bucket_settings::{Change, Settings, rule_id};
 use crate::errors::needing_operator;
+use crate::gate::{Ask, Loss};
 use crate::identities::iam::Iam;
 use crate::session::Session;
 
@@ -55,6 +56,14 @@ pub(super) async fn apply(
         changes.push(Change::Policy(Some(policy.text.clone())));
     }
     for change in changes {
+        if let Change::Lifecycle(rules) = &change
+            && let Some(rule) = rules.iter().find(|rule| rule.id == rule_id(""))
+            && exists
+            && rule.deletes_versions()
+        {
+            let loss = Loss::of(format!("set a rule for {}", describe(name, rule)));
+            loss.pass(session, Ask::InDoubt.or_dry_run(iam.is_dry_run))?;
+        }
         let setting = match change {
             Change::Versioning { .. } => "versioning",
             Change::Encryption(_) => "encryption",

@@ -10,8 +10,8 @@ use crate::session::Session;
 /// Commands that find out what will go, and then call the gate themselves.
 #[rustfmt::skip]
 pub const PLANNED: &[&str] = &[
-    "bucket history", "bucket lifecycle", "bucket lock", "bucket remove", "coord members recover",
-    "import", "mirror", "mv", "rb", "restore", "rm", "sync",
+    "apply", "bucket history", "bucket lifecycle", "bucket lock", "bucket remove",
+    "coord members recover", "import", "mirror", "mv", "rb", "restore", "rm", "sync",
 ];
 
 /// Commands whose arguments say what will go: the command, the argument without which it destroys
@@ -45,7 +45,7 @@ pub const NAMED: &[(&str, Option<&str>, &str)] = &[
 /// Commands that read, add, write to a named destination, or make a change that can be taken back.
 #[rustfmt::skip]
 pub const HARMLESS: &[&str] = &[
-    "account list", "anti-entropy repair", "anti-entropy run", "apply", "auto", "bench chunking",
+    "account list", "anti-entropy repair", "anti-entropy run", "auto", "bench chunking",
     "bench erasure", "bench hash", "bench meta", "bench native", "bench placement", "bench s3",
     "bench s3-front", "bench urlkey", "bucket access", "bucket cors", "bucket create",
     "bucket encrypt", "bucket fork", "bucket info", "bucket limit", "bucket list", "bucket notify",

@@ -201,7 +201,11 @@ impl Mv {
         };
         let copying = Copying::plan(session, store, &sides, scope(self.recursive), rules).await?;
         let mut loss = copying.loss(&format!("after the copy to {destination}"));
-        loss.misreadings.extend(self.filters.expansion);
+        if self.filters.has_surplus_path {
+            loss.misreadings.extend(self.filters.expansion);
+        } else {
+            loss.doubts.extend(self.filters.expansion);
+        }
         loss.pass(session, Ask::InDoubt.or_dry_run(self.caution.dry_run))?;
         let options = CopyOptions {
             // An object with the same bytes can have other tags and metadata.

@@ -10,6 +10,8 @@ pub(super) struct Filters {
     pub filter: Filter,
     /// The advice if the shell has expanded a pattern, whose further names became paths to copy.
     pub expansion: Option<String>,
+    /// Whether there are more than two paths. Otherwise the expansion is only a suspicion.
+    pub has_surplus_path: bool,
 }
 
 impl Args for Filters {
@@ -52,7 +54,11 @@ impl FromArgMatches for Filters {
         for (_, text, includes) in patterns {
             filter.push(text, includes).map_err(|why| invalid(&why))?;
         }
-        Ok(Self { filter, expansion })
+        Ok(Self {
+            filter,
+            expansion,
+            has_surplus_path: paths.len() > 2,
+        })
     }
 
     fn update_from_arg_matches(&mut self, matches: &ArgMatches) -> Result<(), Error> {
@@ -67,14 +73,23 @@ fn values<'a>(matches: &'a ArgMatches, name: &str) -> impl Iterator<Item = (usiz
     positions.zip(matches.get_many::<String>(name).into_iter().flatten())
 }
 
-/// An expanded pattern is a local name, and a similar one follows it as a surplus path.
+/// An expanded pattern is a local name, and a similar one follows it as a path.
 fn find_expansion(at: usize, pattern: &str, paths: &[(usize, &String)]) -> Option<String> {
     let nth = paths.iter().position(|path| path.0 == at + 1)?;
     let next = paths[nth].1;
     let [one, other] = [pattern, next.as_str()].map(Path::new);
-    let are_alike = pattern.contains('/') && one.parent() == other.parent()
+    let has_same_start = pattern
+        .get(..3)
+        .is_some_and(|start| next.starts_with(start));
+    let are_alike = (pattern.contains('/') || has_same_start) && one.parent() == other.parent()
         || one.extension().is_some() && one.extension() == other.extension();
-    let is_expanded = paths.len() > 2
+    // A shell sorts the names, and most locales look at letters and digits first.
+    let letters = |name: &str| {
+        name.to_lowercase()
+            .replace(|ch: char| !ch.is_alphanumeric(), "")
+    };
+    let is_sorted = pattern < next.as_str() || letters(pattern) <= letters(next);
+    let is_expanded = is_sorted
         && (nth >= 2 || are_alike)
         && [one, other]
             .iter()
@@ -82,8 +97,8 @@ fn find_expansion(at: usize, pattern: &str, paths: &[(usize, &String)]) -> Optio
         && paths.iter().all(|path| path.1 != pattern);
     is_expanded.then(|| {
         format!(
-            "the shell has expanded a pattern to `{pattern} {next}`, so {next} is taken for a \
-             source or the destination; put the pattern in quotes"
+            "the shell seems to have expanded a pattern to `{pattern} {next}`, so {next} is taken \
+             for a source or the destination; put the pattern in quotes, and after the paths"
         )
     })
 }

@@ -123,7 +123,9 @@ impl Import {
         let buckets = self.buckets(&transfer.source).await?;
         if self.delete || self.overwrite {
             let sources = self.sources.join(", ");
-            let mut loss = Loss::of(format!("delete or replace what differs in {sources}"));
+            let mut loss = Loss::of(format!(
+                "delete or replace copies that differ from {sources}"
+            ));
             // Here, the variables of AWS belong to the other store, and raise no doubt.
             loss.store = Some(session.describe_store()?.0);
             loss.pass(session, Ask::InDoubt)?;

@@ -24,17 +24,26 @@ impl Plan {
             let Some(text) = filter.names_folder(&folder) else {
                 continue;
             };
-            // At another depth, the pattern can be meant for a file with the same name.
-            let start = if text == folder || text.starts_with("*/") {
-                ""
-            } else if self.matched.contains(text) {
-                continue;
+            let bare = text.trim_start_matches("*/");
+            let advice = if text == folder || bare.starts_with('*') {
+                format!("'{bare}/*'")
             } else {
-                "*/"
+                format!("'{bare}/*' and '*/{bare}/*'")
             };
-            found.insert(format!(
-                "--exclude {text} does not exclude the files below it; write '{start}{text}/*'"
-            ));
+            let doubt =
+                format!("--exclude {text} does not exclude the files below it; write {advice}");
+            // The pattern can be meant for the files that it matches elsewhere.
+            if text == folder || !self.matched.contains(text) {
+                found.insert(doubt);
+            } else if deletes {
+                self.warnings.insert(doubt);
+            }
+        }
+        for text in filter.matching(&[b"/", name].concat()) {
+            if deletes && let Some(bare) = text.strip_prefix("*/") {
+                let doubt = format!("'{text}' does not match at the top; add '{bare}'");
+                self.warnings.insert(doubt);
+            }
         }
         found.extend(filter.lone_include().map(needs_exclude));
         if deletes {
@@ -56,7 +65,8 @@ impl Plan {
     pub(super) fn review_patterns(&mut self) {
         let deletes = self.deleted_sizes().next().is_some();
         for (nth, (text, includes)) in self.rules.filter.patterns().enumerate() {
-            if nth == 0 && includes {
+            let is_idle = nth == 0 || deletes && self.rules.filter.is_other_extension(nth);
+            if includes && is_idle {
                 self.warnings.insert(needs_exclude(text));
             } else if deletes && !self.matched.contains(text) {
                 self.warnings.insert(format!(

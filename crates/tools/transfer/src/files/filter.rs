@@ -70,9 +70,25 @@ impl Filter {
             self.patterns()
                 .any(|(other, _)| other.strip_suffix("/*") == Some(text))
         };
-        self.patterns()
-            .find(|&(text, includes)| !includes && is_name(text) && !has_contents(text))
+        let excluding = self.0.iter().filter(|(_, includes)| !includes);
+        excluding
+            .map(|(pattern, _)| (pattern.as_str(), pattern.matches(folder)))
+            .find(|&(text, matches)| (matches || is_name(text)) && !has_contents(text))
             .map(|(text, _)| text)
+    }
+
+    /// Returns whether no name can match both this pattern and an earlier `--exclude`, because of
+    /// their endings, as with `*.tmp` and `*.log`.
+    pub(super) fn is_other_extension(&self, nth: usize) -> bool {
+        let ending = |pattern: &Pattern| {
+            let literal = pattern.as_str().rsplit(['*', '?', ']']).next();
+            literal.unwrap_or_default().to_string()
+        };
+        let own = ending(&self.0[nth].0);
+        let earlier = self.0[..nth].iter().filter(|(_, includes)| !includes);
+        earlier
+            .map(|(pattern, _)| ending(pattern))
+            .all(|other| !other.ends_with(&own) && !own.ends_with(&other))
     }
 
     /// Returns a first pattern that includes, and so seems to mean "only these". In the order of

@@ -305,8 +305,14 @@ impl Plan {
             && self.surplus_sizes().next().is_some()
             && source.problems.is_empty()
         {
+            // `rm -r` has no filters, and would delete the excluded objects too.
+            let advice = if filter.is_empty() {
+                "to empty a folder, use `kvfs rm -r`"
+            } else {
+                "if that is right, delete the last files by name"
+            };
             return Err(TransferError::Invalid(format!(
-                "{} is empty{apart}, so nothing was deleted; to empty a folder, use `kvfs rm -r`",
+                "{} is empty{apart}, so nothing was deleted; {advice}",
                 from.at(b"")
             )));
         }

@@ -253,7 +253,7 @@ fn or_empty<T: Default>(result: io::Result<T>) -> io::Result<T> {
 #[cfg(test)]
 mod tests {
     use domain::backup::BackupInfo;
-    use simio::sim_disk::SimDisk;
+    use testkit::sim_disk::SimDisk;
 
     use super::*;
 

@@ -12,7 +12,7 @@ use transfer::Skipped;
 /// The kind of an item.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Kind {
-    /// The damaged versions of a key. Its name is `BUCKET/KEY`.
+    /// The damaged versions of `BUCKET/KEY` or `BUCKET`.
     Damaged,
     /// The versions that only MinIO can read, such as encrypted ones, of `BUCKET/KEY` or `BUCKET`.
     Object,
@@ -53,6 +53,8 @@ pub struct Obstacle {
     pub name: String,
     /// Why it cannot be taken over.
     pub reason: String,
+    /// Whether missing drives could repair it. Then only its name skips it.
+    pub lacks_drives: bool,
 }
 
 /// The value of `KVFS_IMPORT_SKIP`.
@@ -100,7 +102,18 @@ impl Obstacle {
             kind,
             name: name.into(),
             reason: format!("{reason:#}"),
+            lacks_drives: false,
         }
+    }
+
+    /// Returns the obstacle for a damaged `BUCKET/KEY`.
+    pub(crate) fn damaged(name: &str, reason: impl fmt::Display, lacks_drives: bool) -> Self {
+        let mut obstacle = Self::new(Kind::Damaged, name, reason);
+        if lacks_drives {
+            obstacle.lacks_drives = true;
+            obstacle.reason += "; missing drives may have the rest, so mount them";
+        }
+        obstacle
     }
 
     /// Returns the entry of the list that skips it.
@@ -155,6 +168,15 @@ impl Skips {
             None => self.words.contains(&Skipped::Users),
         };
         has_kind || self.items.contains(&(kind, name.to_string()))
+    }
+
+    /// Returns whether versions are left out: by their key, their bucket or their kind.
+    pub(crate) fn covers(&self, obstacle: &Obstacle) -> bool {
+        let Obstacle { kind, name, .. } = obstacle;
+        let is_named = |name: &str| self.items.contains(&(*kind, name.to_string()));
+        is_named(name)
+            || name.split('/').next().is_some_and(is_named)
+            || !obstacle.lacks_drives && self.has(*kind, name)
     }
 
     /// Returns what the transfer of a bucket leaves out.

@@ -3,11 +3,13 @@
 //! With one directory, the whole store is in its `.kvfs`. So no name of a bucket is taken, and
 //! MinIO's files can stay beside it. With several drives of MinIO, each has a disk in [`ON_DRIVE`].
 
+mod mounts;
+
 use std::fs;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result, bail, ensure};
 use rustix::fs::{Access, access};
 use server::data_dir::DataDir;
 
@@ -52,12 +54,6 @@ impl Disks {
         let mut named = Vec::new();
         for pattern in patterns {
             ensure!(
-                !pattern.contains("://"),
-                "{pattern}: kvfs forms a cluster in another way. Give each server its own \
-                 directories, and set KVFS_JOIN: see \
-                 docs/operations/start/import-from-another-store.md#move-a-minio-cluster"
-            );
-            ensure!(
                 !pattern.contains(','),
                 "{pattern}: the name of a disk cannot contain a comma"
             );
@@ -82,7 +78,7 @@ impl Disks {
         if !is_plain && (has_drives || has_minio) {
             ensure!(
                 has_drives || begun.is_none(),
-                "this store has one directory; remove MinIO's files before you add more"
+                "this store has one directory, and can get more only when none has files of MinIO"
             );
             return Ok(Self::on_drives(&named, begun));
         }
@@ -100,7 +96,6 @@ impl Disks {
 
     /// Uses the drives that are mounted and writable. `begun` has the data directory.
     fn on_drives(named: &[PathBuf], begun: Option<&PathBuf>) -> Self {
-        let device = |path: &Path| path.metadata().ok().map(|found| found.dev());
         let mut ancestors = named[0].ancestors();
         let common = ancestors.find(|above| named.iter().all(|drive| drive.starts_with(above)));
         let is_mounted = |drive: &&PathBuf| {
@@ -146,6 +141,35 @@ impl Disks {
             found.join(", ")
         );
         Ok(())
+    }
+
+    /// Fails if a new store would hide one whose drives are not mounted. Without evidence of that,
+    /// it returns a warning for several drives on the root file system, which MinIO refuses.
+    pub fn check_mounts(&self) -> Result<Option<String>> {
+        if !self.is_new || self.named.iter().any(|drive| Volume::is_in(drive)) {
+            return Ok(None);
+        }
+        if let Some(point) = self
+            .named
+            .iter()
+            .find_map(|drive| mounts::missing_for(drive))
+        {
+            bail!(
+                "{} is in /etc/fstab, but is not mounted. Mount the drives. To create a new, empty \
+                 store without them, set KVFS_ALLOW_SHARED_DISK=true",
+                point.display()
+            );
+        }
+        let root = device(Path::new("/"));
+        let mut drives = self.named.iter();
+        let on_root = drives.find(|drive| drive.ancestors().find_map(device) == root);
+        Ok(on_root.filter(|_| self.named.len() > 1).map(|drive| {
+            format!(
+                "this store is new and empty, and {} is on the root file system. If your drives \
+                 are not mounted, stop the server, and mount them",
+                drive.display()
+            )
+        }))
     }
 
     /// Names the directories that get no disk.
@@ -228,6 +252,10 @@ fn is_replaced(drive: &Path, drives: &[PathBuf]) -> bool {
     drives
         .iter()
         .any(|other| data_dir(drive).is_replaced_by(&data_dir(other)))
+}
+
+fn device(path: &Path) -> Option<u64> {
+    path.metadata().ok().map(|found| found.dev())
 }
 
 fn owner(path: &Path) -> Option<String> {

@@ -27,7 +27,7 @@ pub(crate) struct Contents {
     pub bytes: u64,
     /// The part of `bytes` in objects that are too short for stripes.
     pub small_bytes: u64,
-    /// The fewest parity shards of any object.
+    /// The fewest parity shards of any object of the standard class.
     pub parity: Option<u8>,
 }
 
@@ -37,6 +37,8 @@ pub struct Scan {
     pub(crate) contents: Contents,
     /// The number of obstacles that the user skips.
     pub(crate) skipped: u64,
+    /// The skipped versions and the plain files.
+    pub(crate) left_behind: Vec<String>,
     named: String,
     problems: usize,
 }
@@ -52,7 +54,8 @@ impl Scan {
             self.problems == 0,
             "MinIO's volume cannot be copied whole:{}{more}\nTo leave items behind, list their \
              KIND:NAME in {setting}, with commas. `damaged` stands for all damaged \
-             versions.\n{OTHER_WAY}",
+             versions that no missing drive could complete, and damaged:BUCKET for all in a \
+             bucket.\n{OTHER_WAY}",
             self.named
         );
         Ok(())
@@ -75,7 +78,9 @@ impl Contents {
             if object.size <= COPIED_BYTES {
                 self.small_bytes += object.size;
             }
-            self.parity = Some(object.parity_shards.min(self.parity.unwrap_or(u8::MAX)));
+            if object.text("x-amz-storage-class") != "REDUCED_REDUNDANCY" {
+                self.parity = Some(object.parity_shards.min(self.parity.unwrap_or(u8::MAX)));
+            }
         }
     }
 }
@@ -127,11 +132,18 @@ impl Volume {
                         Err(obstacle) if self.is_skipped(&obstacle) => {
                             tracing::warn!("skipping {obstacle}");
                             scan.skipped += 1;
+                            if scan.left_behind.len() < MAX_NAMED {
+                                scan.left_behind.push(obstacle.to_string());
+                            }
                         }
                         Err(obstacle) => scan.add_problem(obstacle),
                     }
                 }
                 seen.store(scan.contents.versions, Ordering::Relaxed);
+            }
+            for file in &keys.plain {
+                scan.left_behind
+                    .push(format!("{file:?} is not an object of MinIO"));
             }
             // Without its settings, a bucket would also lose its policy and its lock.
             if has_ids && !has_versions {
@@ -155,7 +167,7 @@ impl Volume {
         };
         match self.versions(bucket, key) {
             Ok(all) => all.into_iter().map(checked).collect(),
-            Err(error) => vec![Err(Obstacle::new(Kind::Damaged, &name, error))],
+            Err(error) => vec![Err(self.unreadable(&name, &error))],
         }
     }
 }

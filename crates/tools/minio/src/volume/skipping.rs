@@ -90,11 +90,12 @@ impl Volume {
     /// Returns the versions of a key that a list with this prefix shows.
     pub(super) fn listed(&self, bucket: &str, prefix: &str, key: &str) -> Result<Vec<Version>> {
         let name = format!("{bucket}/{key}");
-        let skips_damage = self.skips.has(Kind::Damaged, &name);
+        let skips_damage =
+            self.skips.has(Kind::Damaged, &name) || self.skips.has(Kind::Damaged, bucket);
         let note = |obstacle: Obstacle| self.note(bucket, prefix, obstacle.to_string());
         let all = match self.versions(bucket, key) {
-            Err(error) if skips_damage => {
-                note(Obstacle::new(Kind::Damaged, &name, error));
+            Err(error) if self.is_skipped(&self.unreadable(&name, &error)) => {
+                note(self.unreadable(&name, &error));
                 return Ok(Vec::new());
             }
             found => found?,
@@ -115,6 +116,7 @@ impl Volume {
                             modified_ns: version.modified_ns,
                             object: None,
                             damage: None,
+                            lacks_drives: false,
                         });
                     }
                 }
@@ -126,9 +128,17 @@ impl Volume {
         Ok(kept)
     }
 
-    pub(super) fn is_skipped(&self, Obstacle { kind, name, .. }: &Obstacle) -> bool {
-        let bucket = name.split('/').next().unwrap_or_default();
-        self.skips.has(*kind, name) || *kind == Kind::Object && self.skips.has(*kind, bucket)
+    pub(super) fn is_skipped(&self, obstacle: &Obstacle) -> bool {
+        self.skips.covers(obstacle)
+    }
+
+    /// Returns the obstacle for a `BUCKET/KEY` whose versions are unknown.
+    pub(super) fn unreadable(&self, name: &str, error: &anyhow::Error) -> Obstacle {
+        Obstacle::damaged(
+            name,
+            error,
+            self.drives.roots().count() < self.drives.size(),
+        )
     }
 }
 
@@ -145,14 +155,14 @@ impl Version {
 
     /// Returns why this version of `BUCKET/KEY` is known not to be readable.
     pub(super) fn obstacle(&self, name: &str) -> Option<Obstacle> {
-        let (kind, state) = match &self.damage {
-            Some(damage) => (Kind::Damaged, format!("damaged: {damage}")),
-            None => (Kind::Object, self.object.as_ref()?.obstacle?.to_string()),
-        };
-        Some(Obstacle::new(
-            kind,
-            name,
-            format!("it is {state} (version {})", self.id),
-        ))
+        let reason = |state: &str| format!("it is {state} (version {})", self.id);
+        Some(match &self.damage {
+            Some(damage) => Obstacle::damaged(
+                name,
+                reason(&format!("damaged: {damage}")),
+                self.lacks_drives,
+            ),
+            None => Obstacle::new(Kind::Object, name, reason(self.object.as_ref()?.obstacle?)),
+        })
     }
 }

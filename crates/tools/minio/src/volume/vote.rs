@@ -149,6 +149,8 @@ fn join(set: &Set, mut copies: Vec<Version>, lacking: usize) -> Version {
         }
         object.shards.sort_by_key(|shard| shard.index);
     }
+    let missing = set.size - set.drives.len();
+    version.lacks_drives = missing > 0 && having + missing >= needed;
     version.damage = if having < needed {
         Some(format!(
             "only {having} drives have it, and it needs {needed}"
@@ -195,6 +197,7 @@ mod tests {
                     modified_ns: time.into(),
                     object: None,
                     damage: None,
+                    lacks_drives: false,
                 })),
                 is_healing: state == 'h',
             };

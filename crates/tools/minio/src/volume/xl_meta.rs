@@ -43,6 +43,8 @@ pub(crate) struct Version {
     pub object: Option<Object>,
     /// Why it cannot be read, or may be deleted. One file does not show that.
     pub damage: Option<String>,
+    /// Whether drives are missing that could repair its damage.
+    pub lacks_drives: bool,
 }
 
 /// The content and the metadata of a version.
@@ -175,6 +177,7 @@ fn version(
         modified_ns: number(map, "MTime")?,
         object,
         damage: None,
+        lacks_drives: false,
     }))
 }
 

@@ -3,7 +3,9 @@
 //! As with the settings of a bucket, what is missing here is added. What differs is reported, and
 //! replaced only on request.
 
+mod config;
 mod plan;
+mod proxies;
 pub(crate) mod quota;
 mod users;
 
@@ -16,29 +18,27 @@ use client::s3::S3Path;
 use client::{HttpAdmin, S3};
 use http::{HeaderMap, Method, StatusCode};
 use s3::access::policy::Policy;
-use serde_json::Value;
 use transfer::remote::Remote;
 use transfer::{Options, Report, Skipped, TransferError};
 
+use self::config::Config;
 use self::plan::Plan;
+pub use self::proxies::problem_with_proxies;
 use crate::identities::Identities;
 use crate::obstacle::{Kind, Obstacle, Skips};
 use crate::volume::Volume;
-use crate::webhooks::{self, Webhook};
+use crate::webhooks::Webhook;
 use crate::{lifecycle, policy};
 
 /// The name of the report about all that belongs to no bucket.
 pub const USERS: &str = "(users)";
 
+/// The permissions that each move adds. They are those of anonymous requests.
+pub const FOR_EVERYONE: &str =
+    "unlike in MinIO, users may also do what a bucket allows to everyone";
+
 /// The name of the lifecycle rules among the settings of a bucket.
 const LIFECYCLE: &str = "LifecycleConfigXML";
-
-/// The settings of MinIO that name another service. One with a value is in use.
-#[rustfmt::skip]
-const ADDRESSES: [&str; 9] = [
-    "endpoint", "url", "config_url", "server_addr", "brokers", "broker", "address",
-    "connection_string", "dsn_string",
-];
 
 /// A MinIO.
 pub enum Source {
@@ -91,6 +91,41 @@ pub fn obstacles(volume: &Volume, skips: &Skips) -> Result<Vec<Obstacle>> {
     Ok(found)
 }
 
+/// Returns what a copy would name as left behind, as far as that needs no store. It blocks.
+/// [`obstacles`] reports what cannot be read.
+pub(crate) fn left_behind(volume: &Volume, skips: &Skips) -> Vec<String> {
+    let mut lines = Vec::new();
+    if !skips.words.contains(&Skipped::Users)
+        && let Ok(all) = Identities::in_volume(volume)
+    {
+        let root = bootstrap::text::variable("MINIO_ROOT_USER");
+        lines = Plan::new(&all, skips, root.as_deref()).left_behind;
+    }
+    if !skips.words.contains(&Skipped::Settings) {
+        match Config::read(volume) {
+            Ok(config) => lines.extend(config.left_behind),
+            Err(error) => lines.push(format!("the settings of the server: {error:#}")),
+        }
+        for bucket in volume.buckets().unwrap_or_default() {
+            lines.extend(lost_actions(volume, &bucket));
+        }
+    }
+    lines
+}
+
+/// Names the lifecycle actions that do not exist here. The transfer reports unreadable rules.
+fn lost_actions(volume: &Volume, bucket: &str) -> Vec<String> {
+    let text = volume
+        .settings(bucket)
+        .unwrap_or_default()
+        .remove(LIFECYCLE);
+    let rules = text.and_then(|text| lifecycle::translate(&text).ok());
+    let actions = rules.into_iter().flat_map(|rules| rules.left_behind);
+    actions
+        .map(|action| format!("{bucket}: {action}"))
+        .collect()
+}
+
 /// Fails if a store would refuse the translation of a bucket's setting.
 fn check_setting(kind: Kind, bucket: &str, text: &[u8]) -> Result<()> {
     if kind == Kind::BucketPolicy {
@@ -106,9 +141,10 @@ fn check_setting(kind: Kind, bucket: &str, text: &[u8]) -> Result<()> {
 
 impl Source {
     /// Returns a store if it is a MinIO. Others take this signed request for one about an object.
+    /// Transfers from `remote` then translate its permissions.
     pub async fn detect(remote: &Remote) -> Option<Self> {
         let is_minio = !remote.is_aws() && remote.get("minio", "health/live", &[]).await.is_ok();
-        is_minio.then(|| Self::Running(remote.clone()))
+        is_minio.then(|| Self::Running(remote.clone().with_dialect(policy::DIALECT)))
     }
 }
 
@@ -116,6 +152,10 @@ impl Extras {
     /// Copies the users and the webhooks. Returns `None` if there is nothing to say.
     pub async fn of_server(&self) -> Option<Report> {
         let mut report = Report::new(USERS);
+        // A command prints this itself.
+        if self.options.is_alone {
+            tracing::info!("{FOR_EVERYONE}");
+        }
         if !self.skips(Skipped::Users) {
             match self.identities().await {
                 Ok(all) if all.is_empty() && !self.options.deletes => {}
@@ -137,6 +177,35 @@ impl Extras {
         (counts > 0 || !report.not_carried.is_empty()).then_some(report)
     }
 
+    /// Runs the copy of a whole bucket while the quota that follows MinIO's is off. MinIO lets a
+    /// bucket exceed its quota. After a kill, the next [`Self::of_bucket`] sets it again.
+    pub async fn without_quota(&self, bucket: &str, copy: impl Future<Output = Report>) -> Report {
+        let lifted = self.lift_quota(bucket).await;
+        let mut report = copy.await;
+        if let Some(bytes) = lifted
+            && let Err(error) = quota::set(&self.admin, bucket, Some(bytes)).await
+        {
+            report.differ(format!(
+                "{bucket}: its quota is off; repeat the import: {error}"
+            ));
+        }
+        report
+    }
+
+    /// Returns the limit that it has removed. [`Self::of_bucket`] reports the errors.
+    async fn lift_quota(&self, bucket: &str) -> Option<u64> {
+        if self.options.only_compares || self.skips.has(Kind::Quota, bucket) {
+            return None;
+        }
+        let ours = quota::of(&self.admin, bucket).await.ok()?.bytes?;
+        let theirs = self.quota(bucket).await.ok()?;
+        if theirs != Some(ours) && !self.options.overwrites {
+            return None;
+        }
+        quota::set(&self.admin, bucket, None).await.ok()?;
+        Some(ours)
+    }
+
     /// Copies the quota and the notification rules of a whole bucket. Call it after the objects,
     /// which would send events, and can exceed the quota.
     pub async fn of_bucket(&self, report: &mut Report) {
@@ -155,13 +224,9 @@ impl Extras {
                 )),
             }
         }
-        // The transfer has reported rules that cannot be read.
-        if let Source::Volume(volume) = &self.source
-            && let Some(text) = volume.settings(&bucket).unwrap_or_default().get(LIFECYCLE)
-            && let Ok(rules) = lifecycle::translate(text)
-        {
-            for action in rules.left_behind {
-                report.leave_behind(format!("{bucket}: {action}"));
+        if let Source::Volume(volume) = &self.source {
+            for line in lost_actions(volume, &bucket) {
+                report.leave_behind(line);
             }
         }
         if let Source::Volume(volume) = &self.source
@@ -187,7 +252,7 @@ impl Extras {
         }
     }
 
-    async fn carry_quota(&self, bucket: &str, report: &mut Report) -> Result<()> {
+    async fn quota(&self, bucket: &str) -> Result<Option<u64>> {
         let document = match &self.source {
             Source::Running(remote) => {
                 let asked = remote
@@ -201,20 +266,26 @@ impl Extras {
             Source::Volume(volume) => volume.settings(bucket)?.remove("QuotaConfigJSON"),
         };
         let document = serde_json::from_slice(document.as_deref().unwrap_or(b"null"))?;
-        // A quota that only exists here stays.
-        let Some(theirs) = quota::in_document(&document)? else {
-            return Ok(());
-        };
+        Ok(quota::in_document(&document)?)
+    }
 
-        let ours = quota::of(&self.admin, bucket).await?.bytes;
-        if ours == Some(theirs) {
+    async fn carry_quota(&self, bucket: &str, report: &mut Report) -> Result<()> {
+        let theirs = self.quota(bucket).await?;
+        let ours = quota::of(&self.admin, bucket).await;
+        // A quota that only exists here is no difference, and needs no key that may read it.
+        if theirs.is_none() && (!self.options.overwrites || ours.is_err()) {
+            return Ok(());
+        }
+
+        let ours = ours?.bytes;
+        if ours == theirs {
             return Ok(());
         }
         anyhow::ensure!(
             !self.options.only_compares && (ours.is_none() || self.options.overwrites),
             "not the same here, and --overwrite replaces it"
         );
-        quota::set(&self.admin, bucket, Some(theirs)).await?;
+        quota::set(&self.admin, bucket, theirs).await?;
         if ours.is_some() {
             report.replaced.push(format!("{bucket}: its quota"));
         }
@@ -249,29 +320,13 @@ impl Extras {
 
     /// Adds the webhooks of `mc admin config set`, and names the other services in there.
     async fn carry_config(&self, volume: &Volume, report: &mut Report) -> Result<()> {
-        let config = volume.own_json("config/config.json")?.unwrap_or_default();
-        for (subsystem, entries) in config.as_object().into_iter().flatten() {
-            for (id, pairs) in entries.as_object().into_iter().flatten() {
-                let text = |value: &Value| value.as_str().unwrap_or_default().to_string();
-                let pairs = pairs.as_array().into_iter().flatten();
-                let settings: BTreeMap<_, _> = pairs
-                    .map(|pair| (text(&pair["key"]), text(&pair["value"])))
-                    .collect();
-                let value = |name: &str| settings.get(name).map_or("", String::as_str);
-                if value("root_access") == "off" {
-                    report.leave_behind("the setting api root_access=off: the root key works here");
-                }
-                if !["", "*"].contains(&value("cors_allow_origin")) {
-                    report.leave_behind("the setting api cors_allow_origin: set KVFS_CORS_ORIGINS");
-                }
-                if value("enable") == "off" || ADDRESSES.iter().all(|key| value(key).is_empty()) {
-                    continue;
-                }
-                if subsystem != webhooks::SUBSYSTEM {
-                    report.leave_behind(format!("the setting {subsystem}:{id}"));
-                } else if let Err(error) = self.add_webhook(id, settings).await {
-                    report.leave_behind(format!("the webhook {id}: {error:#}"));
-                }
+        let config = Config::read(volume)?;
+        for line in config.left_behind {
+            report.leave_behind(line);
+        }
+        for (id, settings) in config.webhooks {
+            if let Err(error) = self.add_webhook(&id, settings).await {
+                report.leave_behind(format!("the webhook {id}: {error:#}"));
             }
         }
         Ok(())

@@ -4,6 +4,13 @@ pub(crate) mod parts;
 
 use s3::access::policy::names_action;
 use serde_json::{Value, json};
+use transfer::remote::Dialect;
+
+/// Applies to each copy of a bucket, from MinIO's files and from a running one.
+pub(crate) const DIALECT: Dialect = Dialect {
+    translate_policy: of_bucket,
+    ignores_acls: true,
+};
 
 /// MinIO's own policies: their names, their actions of S3, and the built-in policy for each.
 #[rustfmt::skip]
@@ -60,19 +67,36 @@ fn add_implied(policy: Value) -> Value {
 }
 
 /// Translates the policy of a bucket. MinIO applies it only to anonymous requests.
+///
+/// A policy that gives users no more than strangers gets no condition, so `mc anonymous` knows it.
 pub(crate) fn of_bucket(policy: Value) -> Value {
     let mut policy = add_implied(policy);
+    if statements(&policy).iter().all(allows_everyone_alike) {
+        return policy;
+    }
     let can_have_fields = |value: &Value| value.is_object() || value.is_null();
     for statement in statements_mut(&mut policy) {
-        // The store refuses a malformed condition later.
-        if statement["Effect"] == "Deny"
+        // The store refuses a malformed statement later.
+        if statement.is_object()
             && can_have_fields(&statement["Condition"])
             && can_have_fields(&statement["Condition"]["StringEquals"])
         {
-            statement["Condition"]["StringEquals"]["aws:PrincipalType"] = "Anonymous".into();
+            let wanted = &mut statement["Condition"]["StringEquals"]["aws:PrincipalType"];
+            let can_match = wanted.is_null() || texts(wanted).contains(&"Anonymous");
+            *wanted = if can_match { "Anonymous" } else { "Nobody" }.into();
         }
     }
     policy
+}
+
+/// Returns whether a statement is an `Allow` that does not depend on who signs a request.
+fn allows_everyone_alike(statement: &Value) -> bool {
+    const OF_CALLER: [&str; 4] = ["aws:user", "aws:principal", "s3:authtype", "s3:signature"];
+    let principal = &statement["Principal"];
+    let text = statement.to_string().to_ascii_lowercase();
+    statement["Effect"] == "Allow"
+        && texts(principal.get("AWS").unwrap_or(principal)) == ["*"]
+        && !OF_CALLER.iter().any(|key| text.contains(key))
 }
 
 fn statements_mut(policy: &mut Value) -> Vec<&mut Value> {
@@ -383,7 +407,10 @@ mod tests {
         let condition = |statement: Value| {
             of_bucket(json!({"Statement": statement}))["Statement"]["Condition"].clone()
         };
-        assert_eq!(condition(json!({"Effect": "Allow"})), Value::Null);
+        assert_eq!(
+            condition(json!({"Effect": "Allow", "Principal": "*"})),
+            Value::Null
+        );
         assert_eq!(
             condition(json!({"Effect": "Deny"})),
             json!({"StringEquals": {"aws:PrincipalType": "Anonymous"}})

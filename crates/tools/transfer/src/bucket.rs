@@ -18,9 +18,6 @@ use crate::settings;
 /// Rounds that change something. If clients of the source still write, one more only compares.
 const MAX_ROUNDS: usize = 3;
 
-/// The keys of a bucket in which a source mark is looked for.
-const KEYS_TO_RECOGNIZE: usize = 500;
-
 /// Returns the names of all buckets in a store.
 pub async fn buckets(store: &Remote) -> Result<Vec<String>> {
     let all = dated_buckets(store).await?;
@@ -84,34 +81,6 @@ pub async fn count(transfer: &Transfer, bucket: &str, prefix: &str) -> Result<Am
     Ok(amount)
 }
 
-/// Returns a report for each bucket here that was imported from the source, and is not in
-/// `present`.
-pub async fn surplus_buckets(transfer: &Transfer, present: &[&str]) -> Result<Vec<Report>> {
-    let (origin, mut reports) = (transfer.source.origin(), Vec::new());
-    let ours = buckets(&transfer.target).await?;
-    for bucket in ours
-        .into_iter()
-        .filter(|bucket| !present.contains(&bucket.as_str()))
-    {
-        let mut listing = Listing::new(&transfer.target, &bucket, "", false);
-        for _ in 0..KEYS_TO_RECOGNIZE {
-            let Some((_, versions)) = listing.next().await? else {
-                break;
-            };
-            if versions.iter().any(|version| version.origin == origin) {
-                let mut report = Report::new(&bucket);
-                report.differ(format!(
-                    "{bucket}: the source no longer lists this bucket; \
-                    keep it, or delete it yourself"
-                ));
-                reports.push(report);
-                break;
-            }
-        }
-    }
-    Ok(reports)
-}
-
 /// Makes the keys below `prefix`, and the settings of their bucket, equal to those in the source.
 pub async fn transfer(transfer: &Transfer, bucket: &str, prefix: &str) -> Report {
     let mut report = Report::new(bucket);
@@ -154,6 +123,13 @@ async fn rounds(
             ended?;
             break;
         }
+    }
+    if report.with_other_time > 0 {
+        report.leave_behind(format!(
+            "{bucket}: the times of {} versions: --keep-times changes no earlier copy, and with \
+             versioning it needs s3:DeleteObjectVersion here",
+            report.with_other_time
+        ));
     }
     job.finish(&versioning, report).await
 }

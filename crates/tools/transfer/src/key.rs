@@ -91,6 +91,11 @@ impl KeyWork<'_> {
             }
         }
         for (version, copy) in pairs.iter().filter(|pair| !pair.0.is_marker) {
+            // Some lists have only whole seconds.
+            let has_other_time = version.modified_ms.abs_diff(copy.modified_ms) >= 1000;
+            if has_other_time && self.job.transfer.options.keeps_times {
+                self.report.with_other_time += 1;
+            }
             self.compare(version, copy).await?;
         }
         // Without versions, the copy of the old object is replaced and not deleted.

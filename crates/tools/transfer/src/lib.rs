@@ -34,11 +34,13 @@ pub mod remote;
 mod report;
 mod settings;
 mod stamp;
+mod surplus;
 mod unfinished;
 
-pub use bucket::{buckets, count, dated_buckets, surplus_buckets, transfer};
+pub use bucket::{buckets, count, dated_buckets, transfer};
 pub use error::TransferError;
 pub use job::{Options, Skipped, Transfer};
 pub use mirror::{Mirror, MirrorOptions, Round};
 pub use parts::Written;
 pub use report::{Amount, Report, Tally};
+pub use surplus::surplus_buckets;

@@ -49,6 +49,15 @@ pub trait Shortcut: Send + Sync {
     fn read(&self, bucket: &str, key: &str, id: &str) -> BoxFuture<'_, Option<(HeaderMap, Bytes)>>;
 }
 
+/// How the permissions of a store differ from those of S3.
+#[derive(Clone, Copy)]
+pub struct Dialect {
+    /// Returns a bucket policy that means here what the given one means there.
+    pub translate_policy: fn(serde_json::Value) -> serde_json::Value,
+    /// Whether it accepts ACL headers without any effect, so that its clients may send public ones.
+    pub ignores_acls: bool,
+}
+
 /// The address of a store, and how to use it.
 pub struct Settings {
     /// The store in messages, such as `the source`.
@@ -81,6 +90,7 @@ struct Shared {
     clock: Arc<SystemClock>,
     is_unordered: AtomicBool,
     shortcut: OnceLock<Arc<dyn Shortcut>>,
+    dialect: OnceLock<Dialect>,
 }
 
 impl Remote {
@@ -92,6 +102,7 @@ impl Remote {
             places: Mutex::default(),
             is_unordered: AtomicBool::new(false),
             shortcut: OnceLock::new(),
+            dialect: OnceLock::new(),
             clock: Arc::new(SystemClock::new()),
         }))
     }
@@ -104,6 +115,16 @@ impl Remote {
 
     pub(crate) fn shortcut(&self) -> Option<&Arc<dyn Shortcut>> {
         self.0.shortcut.get()
+    }
+
+    /// Sets the dialect for this client and its clones.
+    pub fn with_dialect(self, dialect: Dialect) -> Self {
+        self.0.dialect.get_or_init(|| dialect);
+        self
+    }
+
+    pub(crate) fn dialect(&self) -> Option<&Dialect> {
+        self.0.dialect.get()
     }
 
     /// Returns whether the store is Amazon S3.

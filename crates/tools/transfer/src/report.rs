@@ -49,6 +49,9 @@ pub struct Report {
     /// Whether a client was faster, so that another round can do more.
     #[serde(skip)]
     pub(crate) has_raced: bool,
+    /// Copies that should have the time of their original, and do not.
+    #[serde(skip)]
+    pub(crate) with_other_time: u64,
 }
 
 impl Report {
@@ -106,6 +109,7 @@ impl Report {
         self.surplus += other.surplus;
         self.different += other.different;
         self.skipped += other.skipped;
+        self.with_other_time += other.with_other_time;
         self.has_raced |= other.has_raced;
         other
             .problems

@@ -167,6 +167,25 @@ impl Job {
         }
     }
 
+    /// Returns whether the policy here allows something to everyone.
+    pub async fn is_public_here(&self) -> Result<bool> {
+        Ok(is_public(&self.setting_here(POLICY.subresource).await?))
+    }
+
+    /// Returns a setting of the source, as it must be written here.
+    async fn translated(&self, setting: &Setting) -> Result<Option<Bytes>> {
+        let source = &self.transfer.source;
+        let request = self.request(Method::GET, "").with(setting.subresource, "");
+        match (document(source.fetch(&request).await)?, source.dialect()) {
+            (Some(text), Some(dialect)) if setting.subresource == POLICY.subresource => {
+                let policy = serde_json::from_slice(&text)
+                    .map_err(|error| TransferError::Invalid(error.to_string()))?;
+                Ok(Some((dialect.translate_policy)(policy).to_string().into()))
+            }
+            (found, _) => Ok(found),
+        }
+    }
+
     fn keeps_settings(&self) -> bool {
         self.scope == Scope::Shared || self.skips(Skipped::Settings)
     }
@@ -198,12 +217,11 @@ impl Job {
         if self.transfer.options.only_compares
             || self.skips(Skipped::Policy)
             || self.skips(Skipped::Settings)
-            || !is_public(&self.setting_here(POLICY.subresource).await?)
+            || !self.is_public_here().await?
         {
             return Ok(false);
         }
-        let request = self.request(Method::GET, "").with(POLICY.subresource, "");
-        let theirs = match document(self.transfer.source.fetch(&request).await) {
+        let theirs = match self.translated(&POLICY).await {
             Err(error) if error.is_transient() => return Err(error),
             Ok(theirs) if !theirs.as_deref().is_some_and(is_public) => theirs,
             // `finish` reports a policy that cannot be read or set.
@@ -315,8 +333,7 @@ impl Job {
         if self.skips(skipped) {
             return Ok(false);
         }
-        let request = self.request(Method::GET, "").with(setting.subresource, "");
-        let (has_it, problem) = match document(self.transfer.source.fetch(&request).await) {
+        let (has_it, problem) = match self.translated(setting).await {
             Err(error) if error.is_unsupported() => return Ok(false),
             // An object lock cannot be removed.
             Ok(None) if setting.subresource == LOCK.subresource => return Ok(false),

@@ -13,7 +13,7 @@ use bootstrap::text::variable;
 use clap::Args;
 use clap::builder::{PossibleValuesParser, TypedValueParser};
 use client::Endpoint;
-use minio::extras::{Extras, Source, USERS};
+use minio::extras::{Extras, FOR_EVERYONE, Source, USERS};
 use minio::obstacle::Skips;
 use minio::volume::{Scan, Volume};
 use tokio::task::JoinSet;
@@ -30,7 +30,12 @@ use crate::session::Session;
 
 /// No list shows such a key, not even one with the prefix `k/`, so an import cannot look for it.
 const UNLISTED: &str = "MinIO with several drives does not list a key such as k/below while an \
-    object k exists. If you have such keys, copy them by name with an S3 client";
+    object k exists. To find such keys, see \
+    docs/operations/start/import-from-another-store.md#keys-that-minio-does-not-list";
+
+/// The permissions that no setting of an imported bucket can take away.
+const ACLS: &str = "They can give permissions with ACLs, as in new buckets, unless the servers \
+    have KVFS_IGNORE_ACL_HEADERS=true and KVFS_ACL_GRANTS=false";
 
 /// Copy buckets from another S3 store, such as MinIO, AWS, Garage or Ceph.
 #[derive(Args)]
@@ -138,7 +143,11 @@ impl Import {
             let only = (!is_whole).then(|| buckets.clone());
             scan(volume, only, is_text.then_some(&progress)).await?;
         }
-        let extras = extras(session, &transfer, volume.clone(), &skips).await?;
+        let extras = extras(session, &transfer, volume, &skips).await?;
+        let present: Vec<&str> = buckets.iter().map(|bucket| bucket.0.as_str()).collect();
+        if let Some(extras) = &extras {
+            warn(extras, &transfer.source, &present, is_whole).await;
+        }
         let mut reports = Vec::new();
         // The rules of buckets need their webhooks.
         let of_server = match &extras {
@@ -158,13 +167,7 @@ impl Import {
         for (bucket, prefix) in &buckets {
             let mut transfer = transfer.clone();
             transfer.options.skipped = skips.of_bucket(bucket);
-            let mut report = match &volume {
-                Some(volume) => volume.transfer(&transfer, bucket, prefix).await,
-                None => transfer::transfer(&transfer, bucket, prefix).await,
-            };
-            if let Some(extras) = extras.as_ref().filter(|_| prefix.is_empty()) {
-                extras.of_bucket(&mut report).await;
-            }
+            let report = copy(&transfer, extras.as_ref(), bucket, prefix).await;
             if is_text {
                 progress.suspend(|| show(session.out, &report))?;
             }
@@ -173,7 +176,6 @@ impl Import {
         estimating.shutdown().await;
         drop(progress);
         if is_whole {
-            let present: Vec<&str> = buckets.iter().map(|bucket| bucket.0.as_str()).collect();
             let surplus = transfer::surplus_buckets(&transfer, &present).await?;
             for report in surplus.into_iter().chain(of_server) {
                 if is_text {
@@ -285,9 +287,6 @@ async fn extras(
     let Some(source) = source else {
         return Ok(None);
     };
-    if matches!(source, Source::Running(_)) {
-        eprintln!("note: {UNLISTED}");
-    }
     Ok(Some(Extras {
         source,
         root,
@@ -296,6 +295,38 @@ async fn extras(
         options: transfer.options.clone(),
         skips: skips.clone(),
     }))
+}
+
+/// Names what an import from MinIO cannot make equal.
+async fn warn(extras: &Extras, source: &Remote, buckets: &[&str], has_users: bool) {
+    if matches!(extras.source, Source::Running(_)) {
+        eprintln!("note: {UNLISTED}");
+    }
+    eprintln!("note: {FOR_EVERYONE}. {ACLS}");
+    // No request shows this setting of the servers.
+    if variable("KVFS_TRUSTED_PROXIES").is_none()
+        && let Some(problem) = extras
+            .problem_with_proxies(source, buckets, has_users)
+            .await
+    {
+        eprintln!("warning: {problem}: on all servers, and for this command to end the warning");
+    }
+}
+
+/// Copies the keys below a prefix. A whole bucket also gets its extras.
+async fn copy(transfer: &Transfer, extras: Option<&Extras>, bucket: &str, prefix: &str) -> Report {
+    let objects = Box::pin(async {
+        match extras.map(|extras| &extras.source) {
+            Some(Source::Volume(volume)) => volume.transfer(transfer, bucket, prefix).await,
+            _ => transfer::transfer(transfer, bucket, prefix).await,
+        }
+    });
+    let Some(extras) = extras.filter(|_| prefix.is_empty()) else {
+        return objects.await;
+    };
+    let mut report = extras.without_quota(bucket, objects).await;
+    extras.of_bucket(&mut report).await;
+    report
 }
 
 fn show(out: &mut dyn Write, report: &Report) -> std::io::Result<()> {

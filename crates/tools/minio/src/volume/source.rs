@@ -76,6 +76,7 @@ impl Volume {
             timeout: TIMEOUT,
         })
         .with_shortcut(source)
+        .with_dialect(policy::DIALECT)
     }
 }
 
@@ -170,9 +171,6 @@ impl Source {
         Ok(match (subresource.as_str(), stored) {
             ("versioning", None) => document("VersioningConfiguration", |_| {}),
             (_, None) => missing("NoSuchConfiguration"),
-            ("policy", Some(text)) => policy::of_bucket(serde_json::from_slice(&text)?)
-                .to_string()
-                .into_response(),
             ("lifecycle", Some(text)) => match crate::lifecycle::translate(&text)?.document {
                 Some(rules) => rules.into_response(),
                 None => missing("NoSuchConfiguration"),

@@ -9,14 +9,16 @@ use s3::wire::xml::{Element, NAMESPACE, XmlWriter};
 use crate::encryption::Encryption;
 use crate::error::{Result, TransferError};
 use crate::job::{Job, Skipped};
+use crate::listing::Listing;
 use crate::report::{Report, push};
 
 const ENCRYPTION: &str = "encryption";
 const BLOCK: &str = "publicAccessBlock";
 const BLOCK_ROOT: &str = "PublicAccessBlockConfiguration";
+const IGNORE_ACLS: &str = "IgnorePublicAcls";
 const BLOCK_FLAGS: [&str; 4] = [
     "BlockPublicAcls",
-    "IgnorePublicAcls",
+    IGNORE_ACLS,
     "BlockPublicPolicy",
     "RestrictPublicBuckets",
 ];
@@ -25,6 +27,14 @@ impl Job {
     pub(super) async fn protect(&mut self, report: &mut Report) -> Result<()> {
         let ours = self.setting_here(ENCRYPTION).await?;
         self.encryption = Encryption::of_bucket(&ours);
+        match self.ignore_acls().await {
+            Err(error) if !error.is_transient() => report.leave_behind(format!(
+                "{}: unlike in the source, an ACL can publish its objects until you set \
+                 {IGNORE_ACLS}: {error}",
+                self.bucket
+            )),
+            done => done?,
+        }
         if self.skips(Skipped::Settings) {
             return Ok(());
         }
@@ -43,6 +53,33 @@ impl Job {
             )?;
         }
         Ok(())
+    }
+
+    /// Returns whether the bucket here has exactly the block that [`Self::ignore_acls`] sets.
+    pub async fn has_block_of_import(&self) -> Result<bool> {
+        Ok(self.source_ignores_acls() && flags(&self.setting_here(BLOCK).await?) == [IGNORE_ACLS])
+    }
+
+    fn source_ignores_acls(&self) -> bool {
+        let dialect = self.transfer.source.dialect();
+        dialect.is_some_and(|dialect| dialect.ignores_acls)
+    }
+
+    /// Keeps public ACLs without effect, if they had none in the source. A bucket with objects
+    /// stays as it is, because its owner may have published some.
+    async fn ignore_acls(&self) -> Result<()> {
+        if !self.source_ignores_acls()
+            || self.transfer.options.only_compares
+            || self.skips(Skipped::PublicAccessBlock)
+            || flags(&self.setting_here(BLOCK).await?).contains(&IGNORE_ACLS)
+        {
+            return Ok(());
+        }
+        let mut listing = Listing::new(&self.transfer.target, &self.bucket, "", false);
+        if !self.transfer.options.is_alone && listing.next().await?.is_some() {
+            return Err(TransferError::Invalid("it is already in use here".into()));
+        }
+        self.add_to_block(&[IGNORE_ACLS]).await
     }
 
     async fn carry_encryption(&mut self) -> Result<()> {
@@ -65,22 +102,17 @@ impl Job {
         let Some(theirs) = self.setting_there(BLOCK).await? else {
             return Ok(());
         };
-        let ours = self.setting_here(BLOCK).await?;
-        let has = |document: &[u8], flag: &str| {
-            let is_on = |element: &Element<'_>| {
-                element.name == flag && element.text.trim().eq_ignore_ascii_case("true")
-            };
-            Element::parse(document, BLOCK_ROOT).is_ok_and(|root| root.children.iter().any(is_on))
-        };
-        if BLOCK_FLAGS
-            .iter()
-            .all(|flag| has(&ours, flag) || !has(&theirs, flag))
-        {
+        self.add_to_block(&flags(&theirs)).await
+    }
+
+    async fn add_to_block(&self, added: &[&'static str]) -> Result<()> {
+        let ours = flags(&self.setting_here(BLOCK).await?);
+        if added.iter().all(|flag| ours.contains(flag)) {
             return Ok(());
         }
         let both = XmlWriter::document(BLOCK_ROOT, NAMESPACE, |xml| {
             for flag in BLOCK_FLAGS {
-                xml.text(flag, has(&ours, flag) || has(&theirs, flag));
+                xml.text(flag, ours.contains(&flag) || added.contains(&flag));
             }
         });
         self.tighten(BLOCK, &both).await
@@ -146,4 +178,16 @@ impl Job {
         }
         Ok(())
     }
+}
+
+/// Returns the flags that are on in a public access block.
+fn flags(document: &[u8]) -> Vec<&'static str> {
+    let Ok(root) = Element::parse(document, BLOCK_ROOT) else {
+        return Vec::new();
+    };
+    let is_on = |flag: &&str| {
+        let mut all = root.children.iter();
+        all.any(|child| child.name == *flag && child.text.trim().eq_ignore_ascii_case("true"))
+    };
+    BLOCK_FLAGS.into_iter().filter(is_on).collect()
 }

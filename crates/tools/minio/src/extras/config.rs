@@ -1,0 +1,59 @@
+//! Reads the settings that `mc admin config set` has stored in a volume.
+
+use std::collections::BTreeMap;
+
+use anyhow::Result;
+use serde_json::Value;
+
+use crate::volume::Volume;
+use crate::webhooks;
+
+/// The settings of MinIO that name another service. One with a value is in use.
+#[rustfmt::skip]
+const ADDRESSES: [&str; 9] = [
+    "endpoint", "url", "config_url", "server_addr", "brokers", "broker", "address",
+    "connection_string", "dsn_string",
+];
+
+/// The settings that are in use.
+#[derive(Default)]
+pub(super) struct Config {
+    /// The settings of each webhook, by its id.
+    pub webhooks: BTreeMap<String, BTreeMap<String, String>>,
+    pub left_behind: Vec<String>,
+}
+
+impl Config {
+    pub fn read(volume: &Volume) -> Result<Self> {
+        let mut config = Self::default();
+        let stored = volume.own_json("config/config.json")?.unwrap_or_default();
+        for (subsystem, entries) in stored.as_object().into_iter().flatten() {
+            for (id, pairs) in entries.as_object().into_iter().flatten() {
+                let text = |value: &Value| value.as_str().unwrap_or_default().to_string();
+                let pairs = pairs.as_array().into_iter().flatten();
+                let settings = pairs.map(|pair| (text(&pair["key"]), text(&pair["value"])));
+                config.add(subsystem, id, settings.collect());
+            }
+        }
+        Ok(config)
+    }
+
+    fn add(&mut self, subsystem: &str, id: &str, settings: BTreeMap<String, String>) {
+        let value = |name: &str| settings.get(name).map_or("", String::as_str);
+        let mut leave = |text: &str| self.left_behind.push(format!("the setting {text}"));
+        if value("root_access") == "off" {
+            leave("api root_access=off: the root key works here");
+        }
+        if !["", "*"].contains(&value("cors_allow_origin")) {
+            leave("api cors_allow_origin: set KVFS_CORS_ORIGINS");
+        }
+        if value("enable") == "off" || ADDRESSES.iter().all(|key| value(key).is_empty()) {
+            return;
+        }
+        if subsystem == webhooks::SUBSYSTEM {
+            self.webhooks.insert(id.into(), settings);
+        } else {
+            leave(&format!("{subsystem}:{id}"));
+        }
+    }
+}

@@ -1,0 +1,87 @@
+//! Finds the buckets here that the source no longer has.
+//!
+//! Only versions have source marks. For a bucket without any copy, its settings are the evidence.
+
+use crate::bucket::buckets;
+use crate::error::Result;
+use crate::job::{Job, Transfer};
+use crate::listing::Listing;
+use crate::report::Report;
+
+/// The keys of a bucket in which a source mark is looked for.
+const KEYS_TO_RECOGNIZE: usize = 500;
+
+/// Where the versions of a bucket come from. The last that applies counts.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Origin {
+    Empty,
+    Clients,
+    OtherSource,
+    ThisSource,
+}
+
+/// Returns a report for each bucket here that may be from the source, and is not in `present`.
+pub async fn surplus_buckets(transfer: &Transfer, present: &[&str]) -> Result<Vec<Report>> {
+    let mut reports = Vec::new();
+    for bucket in buckets(&transfer.target).await? {
+        if !present.contains(&bucket.as_str()) {
+            reports.extend(examine(&Job::new(transfer.clone(), &bucket)).await?);
+        }
+    }
+    Ok(reports)
+}
+
+async fn examine(job: &Job) -> Result<Option<Report>> {
+    let origin = match origin(job, true).await {
+        // The key may be allowed to list only current objects.
+        Err(error) if !error.is_transient() => origin(job, false).await?,
+        found => found?,
+    };
+    if origin == Origin::OtherSource {
+        return Ok(None);
+    }
+    let is_public = job.is_public_here().await?;
+    let looks_imported = job.has_block_of_import().await?;
+
+    let bucket = &job.bucket;
+    let state = if is_public {
+        ", which is public here"
+    } else {
+        ""
+    };
+    let mut report = Report::new(bucket);
+    if origin == Origin::ThisSource || looks_imported && is_public {
+        report.differ(format!(
+            "{bucket}: the source no longer lists this bucket{state}; keep it, or delete it \
+             yourself"
+        ));
+    } else if looks_imported || origin == Origin::Empty && is_public {
+        report.leave_behind(format!(
+            "{bucket}: the source may have removed this bucket{state}"
+        ));
+    } else {
+        return Ok(None);
+    }
+    Ok(Some(report))
+}
+
+async fn origin(job: &Job, has_versions: bool) -> Result<Origin> {
+    let mut listing = Listing::new(&job.transfer.target, &job.bucket, "", has_versions);
+    let mut found = Origin::Empty;
+    for _ in 0..KEYS_TO_RECOGNIZE {
+        let Some((_, versions)) = listing.next().await? else {
+            break;
+        };
+        for version in versions {
+            if version.origin == job.origin {
+                return Ok(Origin::ThisSource);
+            }
+            found = found.max(
+                version
+                    .mark
+                    .map_or(Origin::Clients, |_| Origin::OtherSource),
+            );
+        }
+    }
+    Ok(found)
+}

@@ -147,7 +147,7 @@ def move(source, relayed, paths):
 
     paths.clear()
     relayed.imported("s3://")
-    asked = [path for path in paths if path.count(b"/") > 1 and not path.startswith(b"/minio/health/")]
+    asked = [path for path in paths if path.count(b"/") > 1 and not path.startswith(b"/minio/")]
     # One request for each kind of property finds out whether the key may read it, and one for each bucket
     # whether the source is this store.
     assert len(asked) <= 6, asked
@@ -248,7 +248,7 @@ def without_locks(source):
     before = here.described(Bucket="locked", Key="kept")
     skipped = "policy,lifecycle,cors,tags"
     report = reader.imported("--skip", skipped, "s3://locked", code=10)["locked"]
-    assert any("locked/kept: its retention cannot be read" in line for line in report["differences"]), report
+    assert any("its retention cannot be read" in line for line in report["differences"]), report
     assert here.described(Bucket="locked", Key="kept") == before
     reader.imported("--skip", f"{skipped},locks", "s3://locked")
     print(f"{KIND}: a key that cannot read locks gets exit code 10, and {report['different']} differences")

@@ -9,6 +9,7 @@ use bootstrap::settings::{Resolved, Sources};
 use cli::terminal::Filter;
 use minio::launch::{self, Command, Launch};
 use objects::encryption::MasterKeys;
+use server::{Config, Peers};
 
 use super::server::prepare;
 use crate::args::{Cli, LogFormat};
@@ -41,7 +42,7 @@ pub fn translate(words: &[String], cli: &mut Cli) -> Result<Option<Start>> {
     let mut variables = sources.file.clone();
     variables.extend(crate::variables::of_process());
     let launch = match launch::translate(words, variables)? {
-        Command::Server(launch) => launch,
+        Command::Server(launch) => *launch,
         Command::Print(text) => {
             println!("{text}");
             return Ok(None);
@@ -69,6 +70,7 @@ pub fn translate(words: &[String], cli: &mut Cli) -> Result<Option<Start>> {
 fn complete((mut settings, resolved): (Settings, Vec<Resolved>), launch: Launch) -> Read {
     settings.is_minio = true;
     settings.extension = launch.extension;
+    settings.listed_cluster = launch.cluster;
     settings.only_logs = launch.is_json;
     if let Some(path) = &launch.variables_file {
         settings
@@ -83,6 +85,9 @@ fn complete((mut settings, resolved): (Settings, Vec<Resolved>), launch: Launch)
     }
     let config = &mut settings.config;
     config.warnings.extend(launch.warnings);
+    if launch.only_prepares {
+        close_public_ports(config);
+    }
     if let Some(gateway) = &mut config.gateway {
         gateway
             .root_key
@@ -100,4 +105,18 @@ fn complete((mut settings, resolved): (Settings, Vec<Resolved>), launch: Launch)
             .map_err(|why| anyhow!("MINIO_KMS_SECRET_KEY: {why}"))?;
     }
     Ok((settings, resolved))
+}
+
+/// Leaves only free ports on loopback, for commands such as `kvfs status`.
+fn close_public_ports(config: &mut Config) {
+    const PRIVATE: &str = "127.0.0.1:0";
+    config.addr = PRIVATE.into();
+    if let Some(gateway) = &mut config.gateway {
+        gateway.website_addr = None;
+    }
+    if let Peers::Gossip(cluster) = &mut config.peers {
+        cluster.cluster_addr = PRIVATE.into();
+        cluster.second_addr = None;
+        cluster.advertise = None;
+    }
 }

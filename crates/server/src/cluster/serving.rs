@@ -69,7 +69,6 @@ impl Serving {
     /// Returns when the server accepts writes. A new cluster waits for its `initial_members`.
     pub async fn become_ready(&self, initial_members: BTreeSet<String>) -> Result<()> {
         let state = &self.state;
-        let settings = &state.settings;
         let loops = &state.process.loops;
         let is_new = !state
             .layout
@@ -151,17 +150,7 @@ impl Serving {
             Err(anyhow::anyhow!(reason))
         };
         self.repeat("waiting to serve", is_writable).await;
-        if !settings.buckets.is_empty() {
-            let key = self.repeat("KVFS_BUCKETS", || seed::admin_key(state)).await;
-            let key = key.context(
-                "KVFS_BUCKETS needs an access key: set KVFS_ROOT_USER and a new KVFS_ROOT_PASSWORD",
-            )?;
-            let s3 = store.s3(key, None);
-            self.repeat("KVFS_BUCKETS", || {
-                buckets::create(state, &s3, &settings.buckets)
-            })
-            .await;
-        }
+        self.create_buckets(&store).await?;
         if let Some(Added { extension, .. }) = self.added.as_deref() {
             self.repeat("applying the settings", || extension.configure(&store))
                 .await;
@@ -180,6 +169,24 @@ impl Serving {
         })?;
         // A check that follows the first "ready" must count this server.
         report::refresh(state);
+        Ok(())
+    }
+
+    /// Creates the buckets of `KVFS_BUCKETS`.
+    async fn create_buckets(&self, store: &Store) -> Result<()> {
+        let state = &self.state;
+        let settings = &state.settings;
+        if !settings.buckets.is_empty() {
+            let key = self.repeat("KVFS_BUCKETS", || seed::admin_key(state)).await;
+            let key = key.context(
+                "KVFS_BUCKETS needs an access key: set KVFS_ROOT_USER and a new KVFS_ROOT_PASSWORD",
+            )?;
+            let s3 = store.s3(key, None);
+            self.repeat("KVFS_BUCKETS", || {
+                buckets::create(state, &s3, &settings.buckets)
+            })
+            .await;
+        }
         Ok(())
     }
 

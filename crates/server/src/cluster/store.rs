@@ -113,6 +113,12 @@ impl Store {
         }
     }
 
+    /// Stops the server as a signal does. That drops the start, so this never returns.
+    pub async fn stop<T>(&self) -> T {
+        self.state.process.stop.cancel();
+        std::future::pending().await
+    }
+
     /// Logs why the server is not ready, and lets its health checks say so.
     pub fn wait_for(&self, reason: impl Into<String>) {
         self.state.waiting.set(reason);

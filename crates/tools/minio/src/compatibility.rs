@@ -18,7 +18,7 @@ use s3::wire::error::Code;
 use server::extension::{Extension, Respond, Store};
 
 use crate::admin::{self, Cipher};
-use crate::first_start::{self, FirstStart};
+use crate::first_start::{self, FirstStart, NoVolume};
 use crate::folders::Folders;
 use crate::webhooks::Webhook;
 
@@ -34,6 +34,12 @@ const METRICS: [&str; 3] = [
     "/minio/prometheus/metrics",
 ];
 
+/// Returns whether a server of a cluster passes this check before it serves. Swarm and Kubernetes
+/// may publish its name only then, and the cluster cannot start without the names.
+pub(crate) fn is_early_check(path: &str) -> bool {
+    [LIVE, "/minio/health/ready"].contains(&path)
+}
+
 /// The extension. Its default has only the admin API, for `kvfs server`.
 pub struct Compatibility {
     cipher: Cipher,
@@ -45,10 +51,14 @@ pub struct Compatibility {
 /// The further duties of a server in MinIO's place.
 pub(crate) struct InPlace {
     pub first_start: Option<FirstStart>,
+    /// Applies if there is no first start.
+    pub no_volume: NoVolume,
     pub folders: Folders,
     pub named_key: Option<String>,
     pub webhooks: Vec<Webhook>,
     pub has_public_metrics: bool,
+    /// Whether the command line lists several servers.
+    pub is_distributed: bool,
     /// Warnings for the log, about earlier defaults that the store keeps.
     pub old_defaults: Vec<&'static str>,
 }
@@ -115,6 +125,9 @@ impl InPlace {
         next: &dyn Respond,
     ) -> Response {
         let path = request.uri().path();
+        if self.is_distributed && is_early_check(path) && !store.is_some_and(Store::was_ready) {
+            return "the server is starting\n".into_response();
+        }
         // Set-ups take this check for readiness. But a probe must not kill a long copy.
         if path == LIVE && !store.is_some_and(Store::was_ready) {
             if let Some(first) = &self.first_start
@@ -194,14 +207,17 @@ impl Extension for Compatibility {
 
     async fn fill(&self, store: &Store) -> Result<()> {
         let Some(in_place) = &self.in_place else {
-            return Ok(());
+            return first_start::check_plain_start(store).await;
         };
         for warning in &in_place.old_defaults {
             tracing::warn!("{warning}");
         }
         match &in_place.first_start {
+            Some(first) if first.only_prepares => {
+                first.run(store, in_place.create_named_key(store)).await
+            }
             Some(first) => first.run(store, in_place.apply_variables(store)).await,
-            None => first_start::check_none_is_open(store).await,
+            None => in_place.no_volume.check(store).await,
         }
     }
 

@@ -1,52 +1,42 @@
 //! Copies MinIO's volume into a new store, before that serves any client.
 //!
-//! Two marks in the metadata say that the copy has begun, and that it is complete. In between, each
+//! [`marks`] in the metadata say that the copy has begun, and that it is complete. In between, each
 //! start continues it. Afterwards no start reads the volume, so deleted objects stay deleted. A
 //! store that had buckets before the first mark is never changed.
 
 mod check;
 mod estimate;
+mod later;
+mod marks;
+mod prepare;
+mod resume;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result, bail, ensure};
-use client::s3::S3Path;
+use anyhow::{Context, Result, ensure};
+use api::endpoints::SET_STORE_REDUNDANCY;
+use api::servers::NewRedundancy;
 use client::{Endpoint, S3};
-use http::{HeaderMap, Method};
-use s3::wire::xml::Element;
+use domain::redundancy::StoreRedundancy;
 use server::extension::Store;
 use tokio::task::JoinHandle;
 use transfer::remote::{Credentials, Remote, Settings};
-use transfer::{Amount, Options, Report, Skipped, Transfer};
+use transfer::{Amount, Options, Report, Transfer};
 
 pub(crate) use self::estimate::Target;
+use self::marks::{BEGUN, CAUGHT_UP, COMPLETE, GUARDED, PREPARED, VOLUME};
+pub(crate) use self::marks::{KEEP, NoVolume, check_plain_start};
+use self::prepare::Paced;
+pub(crate) use self::prepare::{DEFAULT_RATE, RATE};
 use crate::extras::{Extras, Source, quota};
 use crate::folders;
-use crate::identities::Identities;
 use crate::obstacle::Skips;
 use crate::volume::{Contents, OTHER_WAY, SYSTEM, Volume};
 
 /// The variable with the things that are left out, as for `kvfs import --skip`.
 pub(crate) const SKIP: &str = "KVFS_IMPORT_SKIP";
-
-const BEGUN: &str = "import/begun";
-
-/// Its text is the time of MinIO's last write.
-const COMPLETE: &str = "import/complete";
-
-/// A store with this mark does not start after MinIO has run. Earlier stores only warn.
-const GUARDED: &str = "import/guarded";
-
-/// The variable that accepts an outdated copy. Its value is the time of MinIO's last write, so that
-/// it does not accept later runs too.
-pub(crate) const KEEP: &str = "KVFS_IMPORT_KEEP";
-
-/// Interval between looks for writes of MinIO. Each reads the times of two directories on a drive.
-const WATCH_EVERY: Duration = Duration::from_secs(2);
-
-const START_AGAIN: &str = "remove the directory .kvfs of each drive, which no client has used yet";
 
 /// Keys that are copied at the same time. Their commits share their syncs.
 const JOBS: usize = 128;
@@ -67,6 +57,12 @@ pub(crate) struct FirstStart {
     /// Whether the user has named the reverse proxies, or has said that there are none.
     pub knows_proxies: bool,
     pub skips: Skips,
+    /// Whether [`SKIP`] is set.
+    pub has_skips: bool,
+    /// Whether MinIO still runs, so that the server ends after the objects.
+    pub only_prepares: bool,
+    /// The value of [`RATE`].
+    pub rate: u64,
     /// The value of [`KEEP`].
     pub kept: Option<String>,
     /// Whether MinIO has written since the start, and the status does not say so yet.
@@ -74,65 +70,27 @@ pub(crate) struct FirstStart {
 }
 
 impl FirstStart {
-    /// Copies the volume, unless that is done. `prepare` runs before the first object.
-    pub async fn run(
-        &self,
-        store: &Store,
-        prepare: impl Future<Output = Result<()>>,
-    ) -> Result<()> {
-        let root = self.volume.shown(" ");
-        if let Some(then) = store.mark(COMPLETE).await? {
-            if let Some(problem) = self.blocking(Self::problem_with_proxies).await? {
-                store.warn(problem);
-            }
-            let then = then.parse().unwrap_or_default();
-            let now = self.volume.drives.write_since(then);
-            if let Some(now) = now {
-                self.check_outdated(store, &now.to_string()).await?;
-            }
-            self.watch(now.unwrap_or(then));
+    /// Copies the volume, unless that is done. `set_up` runs before the first object.
+    pub async fn run(&self, store: &Store, set_up: impl Future<Output = Result<()>>) -> Result<()> {
+        if !self.needs_copy(store).await? {
             return Ok(());
         }
-        store.until_writable().await;
-        let present = quota::usage(&store.admin()).await?;
-        if !present.is_empty() && store.mark(BEGUN).await?.is_none() {
-            store.warn(format!(
-                "the data of MinIO in {root} is not served, because this store already had \
-                 buckets; copy it with `kvfs import --from-dir {} s3://`",
-                self.volume.shown(" --from-dir ")
-            ));
-            return Ok(());
+        self.has_begun.store(true, Ordering::Relaxed);
+        marks::write_note(&self.target.data_dir, String::new()).await;
+        if self.only_prepares {
+            store.set_mark(PREPARED, "").await?;
         }
 
-        self.has_begun.store(true, Ordering::Relaxed);
         let written = self.volume.drives.last_write().unwrap_or_default();
-        let contents = self.scan(store, written).await?;
-        let in_volume = self.volume.buckets()?;
-        if let Some(gone) = present
-            .iter()
-            .find(|usage| !in_volume.contains(&usage.bucket))
-        {
-            bail!(
-                "the bucket {} has left MinIO's volume since an interrupted copy; {START_AGAIN}",
-                gone.bucket
-            );
-        }
+        // A scan would double the pause after `--prepare`. The copy finds new obstacles too.
+        let earlier = store.mark(CAUGHT_UP).await?.filter(|_| !self.only_prepares);
+        let is_counted = earlier.is_none();
+        let contents = self.scan(store, written, earlier).await?;
         let s3 = store.s3(store.own_key().await?, None);
-        for bucket in &present {
-            abort_uploads(&s3, &bucket.bucket).await?;
-        }
-        let stored = Amount {
-            versions: present.iter().map(|usage| usage.objects).sum(),
-            bytes: present
-                .iter()
-                .map(|usage| usage.bytes - usage.upload_bytes)
-                .sum(),
-        };
-        let room = self.target.room(contents, stored)?;
-        room.check()?;
-        room.warnings.into_iter().for_each(|text| store.warn(text));
-        store.set_mark(BEGUN, "").await?;
-        prepare.await?;
+        self.resume(store, &s3).await?;
+        self.plan_space(store, contents, is_counted).await?;
+        store.set_mark(BEGUN, &self.volume.drives.id).await?;
+        set_up.await?;
 
         let transfer = self.transfer(store).await?;
         let begun = Instant::now();
@@ -140,12 +98,75 @@ impl FirstStart {
             let (moved, passed) = (*transfer.tally.moved.lock(), *transfer.tally.passed.lock());
             estimate::progress(contents, moved, passed, begun.elapsed())
         };
-        let mut buckets = reporting(store, progress, self.copy(store, &transfer, s3)).await?;
-        buckets.retain(|bucket| self.volume.notes(bucket, "").is_empty());
+        if self.only_prepares {
+            reporting(store, progress, self.copy_ahead(&transfer)).await?;
+            store
+                .set_mark(CAUGHT_UP, &serde_json::to_string(&contents)?)
+                .await?;
+            return store.stop().await;
+        }
+        let buckets = reporting(store, progress, self.copy(store, &transfer, s3)).await?;
+        self.complete(store, written).await?;
+        self.say_copied(is_counted.then_some(contents.versions), buckets);
+        Ok(())
+    }
 
+    /// Returns `false` for a store that is in use. Fails if that may not start.
+    async fn needs_copy(&self, store: &Store) -> Result<bool> {
+        const IN_USE: &str = "--prepare: this store has served clients, and may have the only copy \
+            of their changes. Keep each .kvfs. To prepare another move, put them in a safe place";
+        if let Some(then) = store.mark(COMPLETE).await? {
+            ensure!(!self.only_prepares, IN_USE);
+            if let Some(problem) = self.blocking(Self::problem_with_proxies).await? {
+                store.warn(problem);
+            }
+            self.start_again(store, then.parse().unwrap_or_default())
+                .await?;
+            return Ok(false);
+        }
+        store.until_writable().await;
+        if store.mark(BEGUN).await?.is_some() || quota::usage(&store.admin()).await?.is_empty() {
+            return Ok(true);
+        }
+        ensure!(!self.only_prepares, IN_USE);
+        store.warn(format!(
+            "the data of MinIO in {} is not served, because this store already had buckets; copy \
+             it with `kvfs import --from-dir {} s3://`",
+            self.volume.shown(" "),
+            self.volume.shown(" --from-dir ")
+        ));
+        Ok(false)
+    }
+
+    /// Sets the parity of the store. Fails if the rest of the copy `is_counted`, and does not fit.
+    async fn plan_space(&self, store: &Store, contents: Contents, is_counted: bool) -> Result<()> {
+        let admin = store.admin();
+        let present = quota::usage(&admin).await?;
+        let stored = Amount {
+            versions: present.iter().map(|usage| usage.objects).sum(),
+            bytes: present.iter().map(|usage| usage.bytes).sum(),
+        };
+        let room = self.target.room(&self.volume, contents, stored)?;
+        if is_counted {
+            room.check()?;
+        }
+        room.warnings.into_iter().for_each(|text| store.warn(text));
+        if matches!(room.redundancy, StoreRedundancy::Parity(_)) {
+            let setting = room.redundancy.to_string();
+            admin
+                .send(&SET_STORE_REDUNDANCY, &NewRedundancy { setting })
+                .await?;
+        }
+        Ok(())
+    }
+
+    /// Records that the store has all that MinIO had at the time `written`.
+    async fn complete(&self, store: &Store, written: u128) -> Result<()> {
+        let drives = &self.volume.drives;
         ensure!(
-            self.volume.drives.write_since(written).is_none(),
-            "MinIO wrote to {root} during the copy; stop it, and start kvfs again"
+            drives.write_since(written).is_none(),
+            "MinIO wrote to {} during the copy; stop it, and start kvfs again",
+            self.volume.shown(" ")
         );
         for drive in &self.volume.named {
             for folder in folders::find(drive) {
@@ -153,87 +174,49 @@ impl FirstStart {
             }
         }
         store.set_mark(GUARDED, "").await?;
+        store.set_mark(VOLUME, &drives.id).await?;
         store.set_mark(COMPLETE, &written.to_string()).await?;
-        // After the next line, the user may remove the only other copy.
+        // After the next line of the log, the user may remove the only other copy.
         store.until_backed_up().await;
-        self.watch(written);
-        tracing::info!(
-            versions = contents.versions,
-            directories = [&[SYSTEM.into()], &buckets[..]].concat().join(" "),
-            "MinIO's volume is copied, with new version ids; when you no longer need to roll back, \
-             save the output of `kvfs cluster secret` on another machine, and then \
-             remove only these directories in {root}"
-        );
+        self.watch(&drives.id, written).await;
         Ok(())
     }
 
-    /// Adds a write of MinIO to the status. The task that finds it must not keep the store.
-    pub fn report_writes(&self, store: &Store) {
-        if self.has_new_write.load(Ordering::Relaxed) {
-            self.has_new_write.store(false, Ordering::Relaxed);
-            store.warn(self.outdated_warning());
-        }
-    }
-
-    /// Fails until the user has chosen between this store and MinIO's files of the time `written`.
-    async fn check_outdated(&self, store: &Store, written: &str) -> Result<()> {
+    fn say_copied(&self, versions: Option<u64>, mut buckets: Vec<String>) {
         let root = self.volume.shown(" ");
-        let accepted = format!("import/kept/{written}");
-        if store.mark(GUARDED).await?.is_some() && store.mark(&accepted).await?.is_none() {
-            ensure!(
-                self.kept.as_deref() == Some(written),
-                "MinIO may have run on {root} since the import. kvfs would lack its new objects, \
-                 and allow access that it has revoked. Stop MinIO, and choose:\n  \
-                 to copy its volume again, without what was written to kvfs, move each .kvfs \
-                 and any other KVFS_DATA_DIR away\n  \
-                 to serve what kvfs has, start once with {KEEP}={written}"
+        if self.has_skips {
+            tracing::info!(
+                versions,
+                "MinIO's volume is copied, with new version ids; keep its files in {root}, which \
+                 have the only copy of what {SKIP} has left out"
             );
-            store.set_mark(&accepted, "").await?;
+            return;
         }
-        store.warn(self.outdated_warning());
-        Ok(())
-    }
-
-    fn outdated_warning(&self) -> String {
-        let root = self.volume.shown(" ");
-        let drives = self.volume.shown(" --from-dir ");
-        // Without `--skip`, a removed user or a public policy would come back.
-        format!(
-            "MinIO may have run on {root} since the import. `kvfs import --from-dir {drives} \
-             --skip users,settings s3://` copies its objects that are missing here, also \
-             deleted ones. Then remove {SYSTEM} there, or the next start may ask for {KEEP}"
-        )
-    }
-
-    /// Starts a task that waits for a write after `known`. It ends if MinIO's files are removed.
-    fn watch(&self, known: u128) {
-        let volume = self.volume.clone();
-        let has_new_write = self.has_new_write.clone();
-        let look = move || {
-            let has_written = volume.drives.write_since(known).is_some();
-            volume.drives.last_write().map(|_| has_written)
-        };
-        tokio::spawn(async move {
-            while let Ok(Some(has_written)) = tokio::task::spawn_blocking(look.clone()).await {
-                if has_written {
-                    tracing::warn!("MinIO's volume has changed while kvfs runs; stop MinIO");
-                    has_new_write.store(true, Ordering::Relaxed);
-                    return;
-                }
-                tokio::time::sleep(WATCH_EVERY).await;
-            }
-        });
+        buckets.retain(|bucket| self.volume.notes(bucket, "").is_empty());
+        tracing::info!(
+            versions,
+            directories = [&[SYSTEM.into()], &buckets[..]].concat().join(" "),
+            "MinIO's volume is copied, with new version ids; when you need neither to roll back \
+             nor any setting that was not copied, save the output of `kvfs cluster secret` on \
+             another machine, and then remove only these directories in {root}"
+        );
     }
 
     /// Fails with all obstacles. It reads the objects only once for each run of MinIO: after an
-    /// interruption, the copy itself finds new damage.
-    async fn scan(&self, store: &Store, written: u128) -> Result<Contents> {
+    /// interruption, the copy itself finds new damage. `earlier` contents have the same effect.
+    async fn scan(
+        &self,
+        store: &Store,
+        written: u128,
+        earlier: Option<String>,
+    ) -> Result<Contents> {
         if let Some(warning) = self.blocking(|own| own.volume.check_drives()).await?? {
             store.warn(warning);
         }
         let scan = self.blocking(Self::check_settings).await?;
         let mark = format!("import/checked/{written}");
-        if let Some(known) = store.mark(&mark).await? {
+        if let Some(known) = store.mark(&mark).await?.or(earlier) {
+            let scan = self.blocking(|own| own.scan_odd_buckets(scan)).await??;
             scan.check(SKIP)?;
             return Ok(serde_json::from_str(&known)?);
         }
@@ -249,8 +232,10 @@ impl FirstStart {
         };
         let scan = reporting(store, progress, scanning).await??;
         scan.check(SKIP)?;
-        let text = serde_json::to_string(&scan.contents)?;
-        store.set_mark(&mark, &text).await?;
+        if !self.only_prepares {
+            let text = serde_json::to_string(&scan.contents)?;
+            store.set_mark(&mark, &text).await?;
+        }
         Ok(scan.contents)
     }
 
@@ -268,21 +253,19 @@ impl FirstStart {
         if self.knows_proxies {
             return None;
         }
-        policy_with_address(&self.volume, &self.skips.words).map(|name| {
-            format!(
-                "MinIO's policy of {name:?} depends on aws:SourceIp. Behind a reverse proxy, all \
-                 clients have the proxy's address. Set KVFS_TRUSTED_PROXIES to the addresses of \
-                 your proxies, or to `none`"
-            )
-        })
+        crate::extras::problem_with_proxies(&self.volume, &self.skips)
     }
 
     async fn transfer(&self, store: &Store) -> Result<Transfer> {
         let key = store.own_key().await?;
+        let mut connector = store.connector(None);
+        if self.only_prepares {
+            connector = Arc::new(Paced::new(connector, self.rate));
+        }
         let target = Remote::new(Settings {
             name: "kvfs".into(),
             endpoint: Endpoint::at("127.0.0.1:9000", false).context("the address")?,
-            connector: store.connector(None),
+            connector,
             credentials: Credentials::fixed(key.id, String::from_utf8(key.secret)?),
             region: key.region,
             is_virtual: Some(false),
@@ -325,6 +308,10 @@ impl FirstStart {
             let mut transfer = transfer.clone();
             transfer.options.skipped = self.skips.of_bucket(bucket);
             let mut report = self.volume.transfer(&transfer, bucket, "").await;
+            if report.surplus > 0 {
+                self.drop_skipped(&extras.s3, bucket).await?;
+                report = self.volume.transfer(&transfer, bucket, "").await;
+            }
             if report.is_equal() {
                 extras.of_bucket(&mut report).await;
             }
@@ -332,17 +319,6 @@ impl FirstStart {
         }
         Ok(buckets)
     }
-}
-
-/// Fails if a copy was begun and is not complete. Call it if there is no volume to continue it.
-pub(crate) async fn check_none_is_open(store: &Store) -> Result<()> {
-    ensure!(
-        store.mark(BEGUN).await?.is_none() || store.mark(COMPLETE).await?.is_some(),
-        "the copy of MinIO's volume is not complete, and its {SYSTEM} is gone; put that back. \
-         Keep each .kvfs, which may have the only copy: `kvfs server` with the same drives serves \
-         what it has"
-    );
-    Ok(())
 }
 
 /// Replaces the flags of `kvfs import` in a message.
@@ -369,35 +345,6 @@ async fn reporting<T>(
     }
 }
 
-/// Returns a bucket, a file or a service account whose policy depends on the client's address. It
-/// passes over what it cannot read, because the copy reports that.
-fn policy_with_address(volume: &Volume, skipped: &[Skipped]) -> Option<String> {
-    let has_address = |text: &str| text.to_ascii_lowercase().contains("aws:sourceip");
-    if !skipped.contains(&Skipped::Policy) && !skipped.contains(&Skipped::Settings) {
-        for bucket in volume.buckets().unwrap_or_default() {
-            let settings = volume.settings(&bucket).unwrap_or_default();
-            let policy = settings.get("PolicyConfigJSON");
-            if policy.is_some_and(|policy| has_address(&String::from_utf8_lossy(policy))) {
-                return Some(bucket);
-            }
-        }
-    }
-    if skipped.contains(&Skipped::Users) {
-        return None;
-    }
-    let keys = volume.own_keys("config/iam/policies/").ok()?;
-    let named = keys.into_iter().find(|key| {
-        let policy = volume.own_json(key).unwrap_or_default();
-        policy.is_some_and(|policy| has_address(&policy.to_string()))
-    });
-    named.or_else(|| {
-        let accounts = Identities::in_volume(volume).ok()?.service_accounts;
-        accounts.into_iter().find_map(|(name, account)| {
-            has_address(&account.key().policy?.to_string()).then_some(name)
-        })
-    })
-}
-
 /// Warns about what is left behind, and fails for any difference.
 fn check(store: &Store, report: &Report) -> Result<()> {
     let printable = |line: &String| line.replace(char::is_control, "?");
@@ -420,32 +367,5 @@ fn check(store: &Store, report: &Report) -> Result<()> {
         "MinIO's volume cannot be copied whole:\n  {}\n{OTHER_WAY}",
         lines.join("\n  ")
     );
-    Ok(())
-}
-
-/// Removes the parts that an interrupted copy has left in a bucket.
-async fn abort_uploads(s3: &S3, bucket: &str) -> Result<()> {
-    let query = &[("uploads", ""), ("encoding-type", "url")];
-    let list = S3Path {
-        bucket,
-        key: b"",
-        query,
-    };
-    // One start leaves fewer than a page of them.
-    let (_, page) = s3
-        .send_request(Method::GET, list, HeaderMap::new(), "")
-        .await?;
-    let page = Element::parse(&page, "ListMultipartUploadsResult")?;
-    for upload in page.all("Upload") {
-        let key = &s3::wire::query::decode(upload.required("Key")?);
-        let query = &[("uploadId", upload.required("UploadId")?)];
-        s3.send_request(
-            Method::DELETE,
-            S3Path { bucket, key, query },
-            HeaderMap::new(),
-            "",
-        )
-        .await?;
-    }
     Ok(())
 }

@@ -5,6 +5,7 @@
 
 mod arguments;
 mod disks;
+mod distributed;
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -18,8 +19,9 @@ use bootstrap::text;
 use self::arguments::Arguments;
 use self::disks::Disks;
 pub use self::disks::{BITNAMI, MINIO_DISKS, ON_DISK, ON_DRIVE, expand};
+pub use self::distributed::Cluster;
 use crate::compatibility::{Compatibility, DEFAULT_KEY, InPlace};
-use crate::first_start::{FirstStart, KEEP, SKIP, Target};
+use crate::first_start::{DEFAULT_RATE, FirstStart, KEEP, NoVolume, RATE, SKIP, Target};
 use crate::folders::Folders;
 use crate::obstacle::Skips;
 use crate::variables::{ALIASES, is_on, surprise_in};
@@ -47,7 +49,7 @@ pub enum Command {
     /// Print this, and end.
     Print(String),
     /// Start a server.
-    Server(Launch),
+    Server(Box<Launch>),
 }
 
 /// The start of a server.
@@ -56,6 +58,8 @@ pub struct Launch {
     pub variables: BTreeMap<String, String>,
     /// Whether the log is JSON.
     pub is_json: bool,
+    /// Whether MinIO still has the ports, so that the server may listen only on loopback.
+    pub only_prepares: bool,
     /// The log filter if the user names none.
     pub log_filter: Option<&'static str>,
     /// A master key, as a line of the key file.
@@ -68,6 +72,8 @@ pub struct Launch {
     pub default_root_key: &'static str,
     /// Problems for the log and the status.
     pub warnings: Vec<String>,
+    /// The servers of a distributed command line.
+    pub cluster: Option<Cluster>,
     /// The extension for the server.
     pub extension: Arc<Compatibility>,
 }
@@ -79,7 +85,7 @@ pub fn ready_line(url: &str) -> String {
 
 /// Translates the words after the name of the program. Creates the directories of a new store.
 pub fn translate(words: &[String], variables: BTreeMap<String, String>) -> Result<Command> {
-    let arguments = arguments::parse(words)?;
+    let mut arguments = arguments::parse(words)?;
     if let Some(text) = arguments.text {
         return Ok(Command::Print(text));
     }
@@ -88,12 +94,36 @@ pub fn translate(words: &[String], variables: BTreeMap<String, String>) -> Resul
     let mut warnings = Vec::new();
     let variables_file = variables.read_file(&mut warnings)?;
 
+    let cluster = Cluster::read(&mut variables, &mut arguments, &mut warnings)?;
+    let accepts_any_disk = ["MINIO_CI_CD", "KVFS_ALLOW_SHARED_DISK"]
+        .iter()
+        .filter_map(|name| variables.0.get(*name))
+        .any(|value| is_on(unquoted(value)));
     let disks = variables.disks(&arguments)?;
-    let first_start = variables.first_start(&disks)?;
+    if !accepts_any_disk {
+        warnings.extend(disks.check_mounts()?);
+    }
+    let (first_start, no_volume) = variables.first_start(&disks, &arguments)?;
+    if arguments.only_prepares {
+        ensure!(
+            first_start.is_some(),
+            "--prepare: these directories have no files of MinIO"
+        );
+        ensure!(
+            cluster.is_none() && !variables.has("KVFS_JOIN"),
+            "--prepare works for one server; let others join after the move"
+        );
+    }
+    // A server that joins with the secret must not give its cluster the default key.
+    if let Some(cluster) = cluster.as_ref().filter(|_| variables.has_cluster_secret()) {
+        cluster.fill(&mut variables);
+    }
     variables.root_key(&disks, first_start.is_some())?;
+    if let Some(cluster) = &cluster {
+        cluster.fill(&mut variables);
+    }
     variables.listeners(&arguments);
     warnings.extend(variables.certificates(&arguments));
-    warnings.extend(variables.check_distributed_mode(&disks)?);
     let master_key_file = variables.master_key_file();
     let (named_key, master_key) = variables.encryption(master_key_file.as_deref())?.unzip();
     let mut old_defaults = Vec::from_iter(variables.acl_grants(&disks));
@@ -105,12 +135,14 @@ pub fn translate(words: &[String], variables: BTreeMap<String, String>) -> Resul
     }
     let in_place = InPlace {
         first_start,
+        no_volume,
         folders: Folders::new(disks.named.clone()),
         named_key,
         webhooks: variables.webhooks()?,
         has_public_metrics: variables.take("MINIO_PROMETHEUS_AUTH_TYPE").as_deref()
             == Some("public"),
         old_defaults,
+        is_distributed: cluster.is_some(),
     };
 
     if arguments.only_checks {
@@ -121,9 +153,13 @@ pub fn translate(words: &[String], variables: BTreeMap<String, String>) -> Resul
     }
     warnings.extend(disks.warnings());
     disks.create()?;
-    Ok(Command::Server(Launch {
+    if cluster.is_some() {
+        Cluster::mark(&disks)?;
+    }
+    Ok(Command::Server(Box::new(Launch {
         variables: variables.0,
         is_json: arguments.is_json,
+        only_prepares: arguments.only_prepares,
         // MinIO logs no requests, so its set-ups do not limit Docker's log.
         log_filter: disks.has_new_defaults().then_some("info,access=warn"),
         master_key,
@@ -131,8 +167,9 @@ pub fn translate(words: &[String], variables: BTreeMap<String, String>) -> Resul
         variables_file,
         default_root_key: DEFAULT_KEY,
         warnings,
+        cluster,
         extension: Arc::new(Compatibility::new(Some(in_place))),
-    }))
+    })))
 }
 
 struct Variables(BTreeMap<String, String>);
@@ -254,16 +291,44 @@ impl Variables {
     }
 
     /// Returns the import, if MinIO's files are there. Call [`Self::disks`] first.
-    fn first_start(&mut self, disks: &Disks) -> Result<Option<FirstStart>> {
-        let skips = Skips::parse(&self.take(SKIP).unwrap_or_default()).context(SKIP)?;
-        let kept = self.take(KEEP);
+    fn first_start(
+        &mut self,
+        disks: &Disks,
+        arguments: &Arguments,
+    ) -> Result<(Option<FirstStart>, NoVolume)> {
+        let skipped = self.take(SKIP).unwrap_or_default();
+        // A key that MinIO is changing looks damaged.
+        let passes_over = arguments.only_prepares && !arguments.only_checks;
+        let changing = if passes_over { "damaged" } else { "" };
+        let skips = Skips::parse(&format!("{skipped},{changing}")).context(SKIP)?;
+        let rate = self
+            .take(RATE)
+            .map_or(Ok(DEFAULT_RATE), |text| bootstrap::sizes::parse_rate(&text));
+        let rate = rate.ok().filter(|rate| *rate >= 1 << 20);
+        let rate = rate.with_context(|| format!("{RATE}: expected a rate of at least 1MiB/s"))?;
+        let mut no_volume = NoVolume {
+            problem: None,
+            kept: self.take(KEEP),
+        };
         if !disks.named.iter().any(|disk| Volume::is_in(disk)) {
-            return Ok(None);
+            return Ok((None, no_volume));
         }
+        let volume = match Volume::open(&disks.named, skips.clone()) {
+            // Only the metadata says whether the store still needs the volume.
+            Err(error) if !(disks.is_new || arguments.only_checks || arguments.only_prepares) => {
+                no_volume.problem = Some(format!("{error:#}"));
+                return Ok((None, no_volume));
+            }
+            opened => opened?,
+        };
+
         let value = |name: &str| self.0.get(name).filter(|value| !value.is_empty()).cloned();
-        let redundancy = value("KVFS_REDUNDANCY").or(value("MINIO_STORAGE_CLASS_STANDARD"));
-        Ok(Some(FirstStart {
-            volume: Volume::open(&disks.named, skips.clone())?,
+        let names_copies = self.has("KVFS_REPLICAS") || self.has("KVFS_QUORUM_WRITE");
+        let redundancy = value("KVFS_REDUNDANCY")
+            .or(value("MINIO_STORAGE_CLASS_STANDARD"))
+            .or(names_copies.then(|| "copies".into()));
+        let first_start = FirstStart {
+            volume,
             target: Target {
                 disks: disks.disks.clone(),
                 data_dir: value("KVFS_DATA_DIR").unwrap_or_default().into(),
@@ -271,29 +336,18 @@ impl Variables {
             },
             knows_proxies: self.has("KVFS_TRUSTED_PROXIES"),
             skips,
-            kept,
+            has_skips: !skipped.is_empty(),
+            only_prepares: arguments.only_prepares,
+            rate,
+            kept: no_volume.kept.clone(),
             has_begun: Arc::default(),
             has_new_write: Arc::default(),
-        }))
+        };
+        Ok((Some(first_start), no_volume))
     }
 
-    /// Refuses Bitnami's cluster for a new store. Returns a warning for an existing one.
-    fn check_distributed_mode(&mut self, disks: &Disks) -> Result<Option<String>> {
-        const MODE: &str = "MINIO_DISTRIBUTED_MODE_ENABLED";
-        if !self.take(MODE).is_some_and(|value| is_on(&value)) {
-            return Ok(None);
-        }
-        ensure!(
-            !disks.is_new,
-            "{MODE}: kvfs uses neither the servers nor the drives of MINIO_DISTRIBUTED_NODES. \
-             Remove both variables, name new volumes in KVFS_DISKS, and set KVFS_JOIN: see \
-             docs/operations/start/import-from-another-store.md#move-a-minio-cluster"
-        );
-        Ok(Some(format!(
-            "{MODE} has no effect: this server keeps its objects in {}, and only KVFS_JOIN forms \
-             a cluster. Check that this directory is on a persistent volume",
-            disks.named[0].display()
-        )))
+    fn has_cluster_secret(&self) -> bool {
+        self.has("KVFS_CLUSTER_SECRET") || self.has("KVFS_CLUSTER_SECRET_FILE")
     }
 
     /// Gives a new store MinIO's default key, if nothing says that the user meant another one.
@@ -569,7 +623,7 @@ mod tests {
     }
 
     #[test]
-    fn the_cluster_of_bitnami_creates_no_store() {
+    fn the_cluster_of_bitnami_needs_its_nodes() {
         for (files, mode, is_refused) in [
             ("", "yes", true),
             ("", "\"TRUE\"", true),

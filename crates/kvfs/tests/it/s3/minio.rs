@@ -92,6 +92,55 @@ fn volume_is_copied_completely_or_the_start_fails() {
 }
 
 #[test]
+#[ignore = "soak test"]
+fn no_way_out_of_minio_widens_permissions_soak() {
+    scenario::run(&[BOTO3, MINIO], scripts::python("minio_rights.py"));
+}
+
+#[test]
+fn import_keeps_the_limits_of_minio() {
+    scenario::run(&WRITER, scripts::python("minio_import.py"));
+}
+
+#[test]
+fn unmounted_drives_get_no_new_store() {
+    let needs = [BOTO3, Need::Mounts, Need::Namespaces];
+    scenario::run(&needs, scripts::python("minio_mounts.py"));
+}
+
+#[test]
+fn prepared_or_resumed_move_ends_like_a_new_one() {
+    scenario::run(&WRITER, scripts::python("minio_prepare.py moves"));
+}
+
+#[test]
+fn move_keeps_the_parity_and_leaves_minio_room() {
+    let needs = Vec::from_iter(WRITER.into_iter().chain([Need::Mounts, Need::Namespaces]));
+    scenario::run(&needs, scripts::python("minio_prepare.py space"));
+}
+
+#[test]
+#[ignore = "soak test"]
+fn prepare_beside_minio_survives_kills_soak() {
+    let script = scripts::python("minio_real_prepare.py kills");
+    scenario::run(&[BOTO3, MINIO], script);
+}
+
+#[test]
+#[ignore = "soak test"]
+fn full_drives_move_if_the_check_says_so_soak() {
+    let needs = [Need::Mounts, Need::Namespaces, BOTO3, MINIO];
+    scenario::run(&needs, scripts::python("minio_real_prepare.py space"));
+}
+
+#[test]
+#[ignore = "soak test"]
+fn prepare_cuts_the_pause_to_a_fifth_timed_soak() {
+    let script = scripts::benchmark("minio_real_prepare.py pause");
+    scenario::run(&[BOTO3, MINIO, scripts::BENCHMARK], script);
+}
+
+#[test]
 fn drives_are_read_by_quorum() {
     scenario::run(&WRITER, scripts::python("minio_drives.py"));
 }
@@ -163,4 +212,16 @@ async fn minio_admin() -> Result<()> {
     let home = tempfile::tempdir()?;
     let python = scripts::python_with(home.path(), &["boto3", "minio"]).await?;
     scripts::run(&python, "minio_admin.py", home.path(), &[]).await
+}
+
+#[test]
+fn urls_as_drives_form_a_cluster() {
+    let needs = [BOTO3, Need::Namespaces, Need::Mounts];
+    scenario::run(&needs, scripts::python("minio_cluster.py urls namespaces"));
+}
+
+#[test]
+fn settings_of_bitnami_form_a_cluster() {
+    let needs = [BOTO3, Need::Namespaces, Need::Mounts];
+    scenario::run(&needs, scripts::python("minio_cluster.py bitnami namespaces"));
 }

@@ -127,7 +127,8 @@ with InPlace(root) as server:
     until(lambda: 'directories=".minio.sys empty kept"' in server.output())
     assert "backups/dump.sql" in server.output() and "docs/a/part.txt" in server.output()
 
-# An interrupted copy is not served, and does not keep what MinIO has deleted since.
+# An interrupted copy is not served, and keeps a bucket whose directory is missing.
+write(Path("fault-0/.minio.sys/buckets/docs/.metadata.bin"), b"\1\0\1\0" + msgpack.packb({"Name": "docs"}))
 Path("fault-0/docs").rename("docs")
 with InPlace("fault-0") as server:
     assert "the bucket docs has left" in server.refusal()

@@ -1,13 +1,17 @@
 //! Finds the obstacles of a first start, for that and for `minio server --check`. It only reads.
 
+use std::fs;
+use std::path::Path;
 use std::sync::atomic::AtomicU64;
-use std::time::Instant;
+use std::time::{Instant, UNIX_EPOCH};
 
-use anyhow::{Result, anyhow};
+use anyhow::{Result, anyhow, ensure};
 use bootstrap::sizes::human;
+use server::data_dir::DataDir;
 use transfer::Amount;
 
-use super::estimate::{self, MIB_PER_S, VERSIONS_PER_S};
+use super::estimate::{self, COMPARED_PER_S, EMPTY_BYTES, MIB_PER_S, VERSIONS_PER_S};
+use super::marks::NOTE;
 use super::{FirstStart, SKIP};
 use crate::extras;
 use crate::volume::Scan;
@@ -15,20 +19,43 @@ use crate::volume::Scan;
 impl FirstStart {
     /// Returns what the start would need. Fails with the same text if it would stop. It blocks.
     pub fn check(&self) -> Result<String> {
+        let note = bootstrap::text::read(&self.target.data_dir.join(NOTE)).ok();
+        if let Some((id, known)) = note.as_deref().and_then(|text| text.split_once(' ')) {
+            if let Some(now) = self.volume.drives.write_since(known.trim().parse()?)
+                && (id == self.volume.drives.id || !self.has_no_objects())
+            {
+                self.check_choice(id, now)?;
+            }
+            return Ok("the copy is complete, and is not repeated\nno obstacles".into());
+        }
+
         let begun = Instant::now();
         let missing = self.volume.check_drives()?;
         let mut scan = self
             .volume
             .scan(self.check_settings(), None, &AtomicU64::new(0))?;
         let contents = scan.contents;
-        let room = self.target.room(contents, Amount::default())?;
+        // A start walks the drives for this check and for the copy. A prepared one does once.
+        let walks = 2.0 * begun.elapsed().as_secs_f64();
+        let mut room = self
+            .target
+            .room(&self.volume, contents, Amount::default())?;
+        let disks = self.target.disks.iter();
+        let stored = disks
+            .map(|disk| bytes_in(disk).saturating_sub(EMPTY_BYTES))
+            .sum();
+        room.needed = room.needed.saturating_sub(stored);
+        if note.is_none()
+            && let Err(error) = self.check_earlier_store()
+        {
+            scan.add_problem(error);
+        }
         if let Err(error) = room.check() {
             scan.add_problem(error);
         }
 
-        // The start walks the drives twice: for this check, and for the copy.
-        let seconds = 2.0 * begun.elapsed().as_secs_f64()
-            + estimate::seconds(contents.versions, contents.bytes);
+        let copy = estimate::seconds(contents.versions, contents.bytes);
+        let comparison = contents.versions as f64 / COMPARED_PER_S as f64;
         let drives = &self.volume.drives;
         let mut lines = vec![
             format!(
@@ -44,13 +71,20 @@ impl FirstStart {
                 scan.skipped
             ),
             format!(
-                "space:    {} needed, {} usable",
+                "space:    {} needed, {} usable, with the redundancy {}",
                 human(room.needed),
-                human(room.free)
+                human(room.free),
+                room.redundancy
             ),
             format!(
                 "time:     about {}, at {VERSIONS_PER_S} versions/s and {MIB_PER_S} MiB/s",
-                estimate::rounded(seconds)
+                estimate::rounded(walks + copy)
+            ),
+            format!(
+                "prepare:  about {} beside MinIO at {}/s, then a pause of about {} if 1 % changes",
+                estimate::rounded(walks + copy.max(contents.bytes as f64 / self.rate as f64)),
+                human(self.rate),
+                estimate::rounded(walks / 2.0 + comparison + copy / 100.0)
             ),
         ];
         lines.extend(
@@ -59,11 +93,73 @@ impl FirstStart {
                 .chain(&room.warnings)
                 .map(|text| format!("warning:  {text}")),
         );
+        for line in self.left_behind()?.iter().chain(&scan.left_behind) {
+            lines.push(format!(
+                "left behind: {}",
+                line.replace(char::is_control, "?")
+            ));
+        }
         let text = lines.join("\n");
         match scan.check(SKIP) {
             Ok(()) => Ok(text + "\nno obstacles"),
             Err(error) => Err(anyhow!("the first start would stop.\n{text}\n{error}")),
         }
+    }
+
+    /// Fails if MinIO has run beside a store without a [`NOTE`].
+    fn check_earlier_store(&self) -> Result<()> {
+        let file = DataDir::real(&self.target.data_dir).server_file();
+        let Ok(changed) = file.metadata().and_then(|found| found.modified()) else {
+            return Ok(());
+        };
+        ensure!(
+            self.volume.drives.last_write()
+                <= Some(changed.duration_since(UNIX_EPOCH)?.as_millis()),
+            "MinIO may have run since the store in {} was made. If that has served clients, the \
+             start copies nothing: see docs/operations/start/replace-minio.md#the-way-back",
+            self.target.data_dir.display()
+        );
+        Ok(())
+    }
+
+    /// Returns the settings that a start would name, and not copy.
+    fn left_behind(&self) -> Result<Vec<String>> {
+        let mut lines = extras::left_behind(&self.volume, &self.skips);
+        for bucket in self.volume.buckets()? {
+            // The scan has reported settings that cannot be read.
+            let settings = self.volume.settings(&bucket).unwrap_or_default();
+            let text =
+                |name| String::from_utf8_lossy(settings.get(name).map_or(&[], Vec::as_slice));
+            let rules = text("NotificationConfigXML");
+            let has_brokers = rules.matches("arn:").count() > rules.matches(":webhook<").count();
+            for (what, has_it) in [
+                (
+                    "replication",
+                    text("ReplicationConfigXML").contains("<Rule"),
+                ),
+                (
+                    "exceptions from versioning",
+                    text("VersioningConfigXML").contains("<Exclude"),
+                ),
+                ("event notifications", has_brokers),
+            ] {
+                lines.extend(has_it.then(|| format!("{bucket}: {what}")));
+            }
+        }
+        Ok(lines)
+    }
+
+    /// Scans the buckets with a refused name or without settings. A copy would not notice what it
+    /// loses of these. It blocks.
+    pub(super) fn scan_odd_buckets(&self, scan: Scan) -> Result<Scan> {
+        let volume = &self.volume;
+        let valid = volume.buckets()?;
+        let mut odd = volume.directories()?;
+        odd.retain(|name| {
+            !valid.contains(name) || volume.settings(name).unwrap_or_default().is_empty()
+        });
+        let odd = Vec::from_iter(odd.into_iter().map(|name| (name, String::new())));
+        volume.scan(scan, Some(&odd), &AtomicU64::new(0))
     }
 
     /// Returns the problems that are not about objects. It blocks.
@@ -78,4 +174,14 @@ impl FirstStart {
         }
         scan
     }
+}
+
+/// Returns the length of all files below a directory that can be read.
+fn bytes_in(directory: &Path) -> u64 {
+    let entries = fs::read_dir(directory).into_iter().flatten().flatten();
+    let length = |entry: fs::DirEntry| match entry.metadata() {
+        Ok(found) if found.is_dir() => bytes_in(&entry.path()),
+        found => found.map_or(0, |found| found.len()),
+    };
+    entries.map(length).sum()
 }

@@ -11,7 +11,7 @@ use domain::capacity::{self, Layout};
 use domain::redundancy::StoreRedundancy;
 use transfer::Amount;
 
-use crate::volume::Contents;
+use crate::volume::{Contents, Volume};
 
 /// The space of a version besides its bytes: its rows, the log, and their backups. It is a guess.
 const VERSION_BYTES: u64 = 4096;
@@ -19,6 +19,18 @@ const VERSION_BYTES: u64 = 4096;
 /// The assumed rates of a copy. Once it runs, only their ratio matters.
 pub(super) const VERSIONS_PER_S: u64 = 1000;
 pub(super) const MIB_PER_S: u64 = 100;
+
+/// The assumed rate at which a start compares versions that are copied already.
+pub(super) const COMPARED_PER_S: u64 = 10_000;
+
+/// The space that an empty store takes on a disk, mostly for the tail of the log.
+pub(super) const EMPTY_BYTES: u64 = 5 << 20;
+
+/// The space on each disk for the puts in progress.
+const WORK_BYTES: u64 = 8 << 20;
+
+/// Disks fill unevenly, and files end in partial blocks. That takes about this part of their room.
+const UNEVEN: u64 = 32;
 
 /// The default of a server.
 const COPIES: u8 = 3;
@@ -36,33 +48,44 @@ pub(crate) struct Target {
 pub(super) struct Room {
     pub needed: u64,
     pub free: u64,
+    pub redundancy: StoreRedundancy,
     /// The ways in which the store is less safe than MinIO was.
     pub warnings: Vec<String>,
 }
 
 impl Target {
     /// Returns the space for `contents`, of which earlier starts have copied `stored`.
-    pub(super) fn room(&self, contents: Contents, stored: Amount) -> Result<Room> {
+    pub(super) fn room(&self, volume: &Volume, contents: Contents, stored: Amount) -> Result<Room> {
         let metadata = contents.versions.saturating_sub(stored.versions) * VERSION_BYTES;
         let of_metadata = space(&self.data_dir)?;
         let mut disks = Vec::new();
         for path in &self.disks {
             let space = space(path)?;
-            // A data node keeps this much free.
-            let mut reserve = (1_u64 << 30).clamp(space.total / 50, space.total / 10);
+            let mut reserve = reserve(space) + WORK_BYTES;
+            if !path.exists() {
+                reserve += EMPTY_BYTES;
+            }
             if space.device == of_metadata.device {
                 reserve += metadata;
             }
+            let room = space.free.saturating_sub(reserve);
             disks.push(capacity::Disk {
                 domain: String::new(),
                 pool: Some(space.device),
                 used_bytes: 0,
                 weight: capacity::weight(space.total),
-                room_bytes: Some(space.free.saturating_sub(reserve)),
+                room_bytes: Some(room - room / UNEVEN),
             });
         }
-        // The server refuses a value that is neither.
-        let of_store = self.redundancy.parse().unwrap_or(StoreRedundancy::Auto);
+        let set_size = volume.drives.sets.iter().map(|set| set.size).min();
+        // The server refuses a value that is neither valid nor empty.
+        let of_store = self.redundancy.parse().unwrap_or_else(|_| {
+            default_redundancy(
+                disks.len(),
+                set_size.unwrap_or(1),
+                contents.parity.unwrap_or(0),
+            )
+        });
         let named = self.redundancy.parse::<domain::Scheme>().ok();
         let layout = Layout {
             disks: &disks,
@@ -87,8 +110,28 @@ impl Target {
             } else {
                 free + metadata
             },
+            redundancy: of_store,
             warnings: self.warnings(protection.disks, contents.parity.unwrap_or(0).into()),
         })
+    }
+
+    /// Fails if a drive that both stores share is nearly full. It blocks.
+    pub(super) fn check_room_of_minio(&self, volume: &Volume) -> Result<()> {
+        let ours = self.disks.iter().chain([&self.data_dir]);
+        let ours: Vec<_> = ours.map(|path| space(path)).collect::<Result<_>>()?;
+        for root in volume.drives.roots() {
+            let space = space(root)?;
+            let least = (space.total / 20).max(reserve(space) / 2 * 3);
+            ensure!(
+                space.free >= least && space.free_inodes >= space.total_inodes / 20
+                    || ours.iter().all(|own| own.device != space.device),
+                "--prepare has stopped, to leave MinIO {} MiB and 5 % of the inodes in {}. Enlarge \
+                 the drive, or stop MinIO and start without --prepare",
+                least >> 20,
+                root.display()
+            );
+        }
+        Ok(())
     }
 
     fn warnings(&self, ours: usize, theirs: usize) -> Vec<String> {
@@ -115,14 +158,36 @@ impl Room {
     pub fn check(&self) -> Result<()> {
         ensure!(
             self.needed <= self.free,
-            "the copy needs {} MiB of free space, and {} MiB are usable. Enlarge the drives, mount \
-             a new one at .kvfs in each, or start kvfs on new disks and run `kvfs import \
-             --from-dir DRIVES s3://`",
+            "the copy needs {} MiB of free space with KVFS_REDUNDANCY={}, and {} MiB are usable. \
+             kvfs never deletes MinIO's files, so drives that are more than about half full need \
+             new disks. Enlarge the drives, mount a new one at .kvfs in each, or start kvfs on new \
+             disks and run `kvfs import --from-dir DRIVES s3://`",
             self.needed.div_ceil(1 << 20),
+            self.redundancy,
             self.free >> 20
         );
         Ok(())
     }
+}
+
+/// Returns MinIO's parity if `auto` would need more space than MinIO did, and that parity less.
+fn default_redundancy(disks: usize, set_size: usize, parity: u8) -> StoreRedundancy {
+    let overhead = |setting: StoreRedundancy| match setting.scheme(&[disks]) {
+        Some(scheme) => scheme.shards() as f64 / scheme.data() as f64,
+        None => disks.min(COPIES.into()) as f64,
+    };
+    let theirs = set_size as f64 / set_size.saturating_sub(parity.into()).max(1) as f64;
+    let kept = StoreRedundancy::Parity(parity);
+    if parity > 0 && overhead(StoreRedundancy::Auto) > theirs.max(overhead(kept)) {
+        kept
+    } else {
+        StoreRedundancy::Auto
+    }
+}
+
+/// Returns the bytes that a data node keeps free.
+fn reserve(space: Space) -> u64 {
+    (1_u64 << 30).clamp(space.total / 50, space.total / 10)
 }
 
 /// Returns the seconds for an amount at the assumed rates.
@@ -164,6 +229,20 @@ fn space(path: &Path) -> Result<Space> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_parity_of_minio_is_kept_only_to_save_space() {
+        #[rustfmt::skip]
+        let cases = [
+            // disks, drives in a set, parity
+            (1, 1, 0, "auto"), (2, 2, 1, "auto"), (4, 4, 2, "EC:2"),   (3, 4, 2, "auto"),
+            (8, 8, 4, "auto"), (8, 8, 2, "EC:2"), (16, 16, 4, "EC:4"), (16, 4, 2, "auto"),
+        ];
+        for (disks, set_size, parity, expected) in cases {
+            let found = default_redundancy(disks, set_size, parity);
+            assert_eq!(found.to_string(), expected, "{disks} {set_size} {parity}");
+        }
+    }
 
     #[test]
     fn earlier_starts_do_not_count_for_the_rate() {

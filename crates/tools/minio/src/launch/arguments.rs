@@ -11,6 +11,7 @@ Usage: minio server [FLAGS] [DIRECTORY...]
   --console-address ADDRESS  a second address, for the console
   --certs-dir, -S DIRECTORY  use TLS if it has public.crt and private.key (default ~/.minio/certs)
   --check                    only read MinIO's drives, and print what their copy needs
+  --prepare                  copy the objects beside the running MinIO, and end
   --json                     write the log as JSON
   --quiet, --anonymous       accepted, without effect
 
@@ -28,6 +29,7 @@ pub(super) struct Arguments {
     pub certs_dir: Option<String>,
     pub is_json: bool,
     pub only_checks: bool,
+    pub only_prepares: bool,
     /// A text to print, in place of a start.
     pub text: Option<String>,
 }
@@ -62,6 +64,7 @@ pub(super) fn parse(words: &[String]) -> Result<Arguments> {
             "certs-dir" | "S" => arguments.certs_dir = value()?,
             "config-dir" | "C" => config_dir = value()?,
             "check" => arguments.only_checks = true,
+            "prepare" => arguments.only_prepares = given != Some("false"),
             "json" => arguments.is_json = given != Some("false"),
             "help" | "h" => arguments.text = Some(HELP.into()),
             "version" | "v" => {

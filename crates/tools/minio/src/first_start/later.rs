@@ -1,0 +1,113 @@
+//! The starts after a complete copy. They only look whether MinIO has run since.
+
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use anyhow::{Result, ensure};
+use server::extension::Store;
+
+use super::FirstStart;
+use super::marks::{self, GUARDED, KEEP, VOLUME};
+
+/// Interval between looks for writes of MinIO. Each reads the times of two directories on a drive.
+const WATCH_EVERY: Duration = Duration::from_secs(2);
+
+impl FirstStart {
+    /// Adds a write of MinIO to the status. The task that finds it must not keep the store.
+    pub fn report_writes(&self, store: &Store) {
+        if self.has_new_write.load(Ordering::Relaxed) {
+            self.has_new_write.store(false, Ordering::Relaxed);
+            store.warn(self.outdated_warning());
+        }
+    }
+
+    /// Fails if MinIO has written after `then`, until the user has chosen one of the stores.
+    pub(super) async fn start_again(&self, store: &Store, then: u128) -> Result<()> {
+        let drives = &self.volume.drives;
+        let now = drives.write_since(then);
+        // Earlier releases have not recorded it.
+        if now.is_none() {
+            store.set_mark(VOLUME, &drives.id).await?;
+        }
+        let id = store.mark(VOLUME).await?.unwrap_or(drives.id.clone());
+
+        if id != drives.id && self.blocking(Self::has_no_objects).await? {
+            store.warn(format!(
+                "MinIO has formatted a new, empty volume in {}, which is ignored. Make sure that \
+                 it does not start again",
+                self.volume.shown(" ")
+            ));
+        } else if let Some(now) = now {
+            let accepted = format!("import/kept/{now}");
+            if store.mark(GUARDED).await?.is_some() && store.mark(&accepted).await?.is_none() {
+                self.check_choice(&id, now)?;
+                store.set_mark(&accepted, "").await?;
+            }
+            store.warn(self.outdated_warning());
+        }
+        self.watch(&id, now.unwrap_or(then)).await;
+        Ok(())
+    }
+
+    /// Returns whether all buckets are empty on all drives. It blocks.
+    pub(super) fn has_no_objects(&self) -> bool {
+        let is_empty = |bucket: &String| {
+            self.volume.drives.roots().all(|root| {
+                std::fs::read_dir(root.join(bucket)).is_ok_and(|mut all| all.next().is_none())
+            })
+        };
+        let buckets = self.volume.directories();
+        buckets.is_ok_and(|buckets| buckets.iter().all(is_empty))
+    }
+
+    /// Fails unless the user prefers the copy of the volume `id` to the files of `written`.
+    pub(super) fn check_choice(&self, id: &str, written: u128) -> Result<()> {
+        let other = if id == self.volume.drives.id {
+            "to copy its volume again, if none of its files were removed, move each .kvfs and any \
+             other KVFS_DATA_DIR to a safe place. They have the only copy of what was written to \
+             kvfs"
+        } else {
+            "this is not the volume that was copied, so keep each .kvfs: it may have the only copy"
+        };
+        ensure!(
+            self.kept == Some(written.to_string()),
+            "MinIO may have run on {} since the import. kvfs would lack its new objects, and \
+             allow access that it has revoked. Stop MinIO, and choose:\n  \
+             to serve what kvfs has, start once with {KEEP}={written}\n  {other}",
+            self.volume.shown(" ")
+        );
+        Ok(())
+    }
+
+    fn outdated_warning(&self) -> String {
+        let root = self.volume.shown(" ");
+        let drives = self.volume.shown(" --from-dir ");
+        // Without `--skip`, a removed user or a public policy would come back.
+        format!(
+            "MinIO may have run on {root} since the import. `kvfs import --from-dir {drives} \
+             --skip users,settings s3://` copies its objects that are missing here, also \
+             deleted ones. While MinIO's files are there, the next start may ask for {KEEP}"
+        )
+    }
+
+    /// Starts a task that waits for a write after `known`. It ends if MinIO's files are removed.
+    pub(super) async fn watch(&self, id: &str, known: u128) {
+        marks::write_note(&self.target.data_dir, format!("{id} {known}")).await;
+        let volume = self.volume.clone();
+        let has_new_write = self.has_new_write.clone();
+        let look = move || {
+            let has_written = volume.drives.write_since(known).is_some();
+            volume.drives.last_write().map(|_| has_written)
+        };
+        tokio::spawn(async move {
+            while let Ok(Some(has_written)) = tokio::task::spawn_blocking(look.clone()).await {
+                if has_written {
+                    tracing::warn!("MinIO's volume has changed while kvfs runs; stop MinIO");
+                    has_new_write.store(true, Ordering::Relaxed);
+                    return;
+                }
+                tokio::time::sleep(WATCH_EVERY).await;
+            }
+        });
+    }
+}

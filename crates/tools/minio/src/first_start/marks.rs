@@ -1,0 +1,151 @@
+//! The marks in the metadata that say how far a move is, and the starts that they allow.
+//!
+//! `--check` cannot open the metadata, so [`NOTE`] repeats the part that it needs.
+
+use std::path::Path;
+use std::time::Duration;
+
+use anyhow::{Result, bail, ensure};
+use bootstrap::RealDisk;
+use server::extension::Store;
+
+use crate::volume::SYSTEM;
+
+/// The variable that accepts an outdated copy. Its value is the time of MinIO's last write, so that
+/// it does not accept later runs too, or [`INCOMPLETE`].
+pub(crate) const KEEP: &str = "KVFS_IMPORT_KEEP";
+
+const INCOMPLETE: &str = "incomplete";
+
+/// `--prepare` has run.
+pub(super) const PREPARED: &str = "import/prepared";
+
+/// `--prepare` has reached its end. Its text has the contents of the volume at that time.
+pub(super) const CAUGHT_UP: &str = "import/caught-up";
+
+/// Its text is the id of the volume. Releases before 0.6 left it empty, and had no [`SERVED`].
+pub(super) const BEGUN: &str = "import/begun";
+
+/// Clients may have used the incomplete copy.
+pub(super) const SERVED: &str = "import/served";
+
+/// Its text is the time of MinIO's last write.
+pub(super) const COMPLETE: &str = "import/complete";
+
+/// Its text is the id of the volume whose copy is complete.
+pub(super) const VOLUME: &str = "import/volume";
+
+/// A store with this mark does not start after MinIO has run. Earlier stores only warn.
+pub(super) const GUARDED: &str = "import/guarded";
+
+/// A file in the data directory. It is empty during the copy, and then has `ID TIME`: the volume,
+/// and the last write of MinIO that the store accepts.
+pub(super) const NOTE: &str = "minio-import";
+
+/// Pause before a failed read of the marks is repeated.
+const RETRY: Duration = Duration::from_millis(200);
+
+/// A start under the name `minio` that has no volume to copy.
+pub(crate) struct NoVolume {
+    /// Why the files of MinIO cannot be read, if there are some.
+    pub problem: Option<String>,
+    /// The value of [`KEEP`].
+    pub kept: Option<String>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Stage {
+    NotBegun,
+    Prepared,
+    Begun,
+    Served,
+    Complete,
+}
+
+impl Stage {
+    /// Waits for the metadata, because an election must not end a server.
+    pub async fn of(store: &Store) -> Self {
+        loop {
+            match Self::read(store).await {
+                Ok(stage) => return stage,
+                Err(error) => store.wait_for(format!("reading the metadata: {error:#}")),
+            }
+            tokio::time::sleep(RETRY).await;
+        }
+    }
+
+    async fn read(store: &Store) -> Result<Self> {
+        for (mark, stage) in [
+            (COMPLETE, Self::Complete),
+            (SERVED, Self::Served),
+            (PREPARED, Self::Prepared),
+            (BEGUN, Self::Begun),
+        ] {
+            if store.mark(mark).await?.is_some() {
+                return Ok(stage);
+            }
+        }
+        Ok(Self::NotBegun)
+    }
+}
+
+impl NoVolume {
+    /// Fails if the store still needs MinIO's files.
+    pub async fn check(&self, store: &Store) -> Result<()> {
+        match Stage::of(store).await {
+            Stage::Complete | Stage::Served => {}
+            Stage::NotBegun => {
+                if let Some(problem) = &self.problem {
+                    bail!("{problem}");
+                }
+            }
+            Stage::Prepared | Stage::Begun => {
+                ensure!(
+                    self.kept.as_deref() == Some(INCOMPLETE),
+                    "the copy of MinIO's volume is not complete, and its {SYSTEM} is gone or \
+                     unreadable; put that back. {}\n{}",
+                    last_resort(),
+                    self.problem.as_deref().unwrap_or_default()
+                );
+                store.set_mark(SERVED, "").await?;
+            }
+        }
+        if self.problem.is_some() {
+            store.warn(format!(
+                "a drive has a {SYSTEM} that cannot be read, perhaps after an interrupted \
+                 removal. This store does not use it, and cannot tell whether MinIO has run"
+            ));
+        }
+        Ok(())
+    }
+}
+
+/// Fails if `kvfs server` would serve a store that is only prepared.
+pub(crate) async fn check_plain_start(store: &Store) -> Result<()> {
+    match Stage::of(store).await {
+        Stage::Prepared => bail!(
+            "this store is only prepared: it lacks MinIO's last changes, users, policies and \
+             locks. Stop MinIO, and start the image kvfs:minio on its volume. {}",
+            last_resort()
+        ),
+        Stage::Begun => store.set_mark(SERVED, "").await,
+        Stage::NotBegun | Stage::Served | Stage::Complete => Ok(()),
+    }
+}
+
+/// Returns the advice for an incomplete copy whose source may be lost.
+pub(super) fn last_resort() -> String {
+    format!(
+        "Keep each .kvfs, which may have the only copy. If MinIO's files are lost, kvfs:minio \
+         serves what it has after one start without {SYSTEM} and with {KEEP}={INCOMPLETE}"
+    )
+}
+
+/// Replaces [`NOTE`]. A failure only makes a later check less exact.
+pub(super) async fn write_note(data_dir: &Path, text: String) {
+    let path = data_dir.join(NOTE);
+    let write = move || api::disk::replace(&RealDisk, &path, text.as_bytes());
+    if let Err(error) = api::disk::run(&RealDisk, write).await {
+        tracing::warn!(%error, "failed to write {NOTE} in the data directory");
+    }
+}

@@ -1,0 +1,127 @@
+//! `minio server --prepare`: copies the objects while MinIO still serves them.
+//!
+//! Each copy has a source mark, and the real start compares all of them with the stopped volume.
+//! So this pass can miss any change. It copies nothing that grants access, acts by itself, or
+//! could keep the real start from deleting a copy.
+
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::{Result, bail};
+use api::sync::Mutex;
+use async_trait::async_trait;
+use client::{Connector, Stream};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::time::Instant;
+use transfer::{Skipped, Transfer};
+
+use super::{FirstStart, MAX_NAMED};
+
+/// The variable with the bytes per second.
+pub(crate) const RATE: &str = "KVFS_IMPORT_RATE";
+
+/// The default of [`RATE`]: about a third of what one hard disk reads.
+pub(crate) const DEFAULT_RATE: u64 = 50 << 20;
+
+/// Keys that are copied at the same time. MinIO's clients wait in the same queues.
+const JOBS: usize = 16;
+
+/// The settings of a bucket that wait for the real start.
+const LATER: [Skipped; 3] = [Skipped::Locks, Skipped::Policy, Skipped::Lifecycle];
+
+/// Interval between looks at the free space, and the longest burst after a pause.
+const TICK: Duration = Duration::from_millis(50);
+
+const PIECE_BYTES: usize = 64 << 10;
+
+impl FirstStart {
+    /// Copies the keys that are not changing. Fails before MinIO runs out of space.
+    pub(super) async fn copy_ahead(&self, transfer: &Transfer) -> Result<()> {
+        let watch = async {
+            loop {
+                self.blocking(|own| own.target.check_room_of_minio(&own.volume))
+                    .await??;
+                tokio::time::sleep(TICK).await;
+            }
+        };
+        tokio::select! {
+            full = watch => full,
+            copied = self.copy_objects(transfer) => copied,
+        }
+    }
+
+    async fn copy_objects(&self, transfer: &Transfer) -> Result<()> {
+        let mut passed_over = 0;
+        for bucket in self.volume.buckets()? {
+            let mut transfer = transfer.clone();
+            transfer.options.jobs = JOBS;
+            transfer.options.skipped.extend(LATER);
+            let report = self.volume.transfer(&transfer, &bucket, "").await;
+            if let Some(error) = &report.failure
+                && self.volume.buckets()?.contains(&bucket)
+            {
+                bail!("{bucket}: {error}; another --prepare continues the copy");
+            }
+            passed_over += report.differences() + self.volume.notes(&bucket, "").len() as u64;
+            let lines = report.problems.iter().chain(&report.differences);
+            for line in lines.chain(&report.not_carried).take(MAX_NAMED) {
+                tracing::info!("passed over: {}", line.replace(char::is_control, "?"));
+            }
+        }
+        tracing::info!(
+            copied = transfer.tally.moved.lock().versions,
+            passed_over,
+            "the move is prepared, and still needs all of MinIO's files. Repeat this to catch up, \
+             or stop MinIO and start without --prepare"
+        );
+        Ok(())
+    }
+}
+
+/// Limits the bytes per second that all its connections send together.
+pub(super) struct Paced {
+    inner: Arc<dyn Connector>,
+    rate: u64,
+    /// The time at which the bytes so far are within the rate.
+    due: Arc<Mutex<Instant>>,
+}
+
+impl Paced {
+    pub fn new(inner: Arc<dyn Connector>, rate: u64) -> Self {
+        let due = Arc::new(Mutex::new(Instant::now()));
+        Self { inner, rate, due }
+    }
+}
+
+#[async_trait]
+impl Connector for Paced {
+    async fn connect(&self, address: &str) -> io::Result<Box<dyn Stream>> {
+        let (mut responses, mut to_store) = tokio::io::split(self.inner.connect(address).await?);
+        let (near, far) = tokio::io::duplex(PIECE_BYTES);
+        let (mut requests, mut to_client) = tokio::io::split(far);
+        let due = self.due.clone();
+        let rate = self.rate as f64;
+        let send = async move {
+            let mut piece = vec![0; PIECE_BYTES];
+            while let length @ 1.. = requests.read(&mut piece).await? {
+                let until = {
+                    let mut due = due.lock();
+                    *due = due.max(Instant::now() - TICK)
+                        + Duration::from_secs_f64(length as f64 / rate);
+                    *due
+                };
+                tokio::time::sleep_until(until).await;
+                to_store.write_all(&piece[..length]).await?;
+            }
+            to_store.shutdown().await
+        };
+        // The client sees an error of either task as the end of its connection.
+        tokio::spawn(send);
+        tokio::spawn(async move {
+            let copied = tokio::io::copy(&mut responses, &mut to_client).await;
+            copied.and(to_client.shutdown().await)
+        });
+        Ok(Box::new(near))
+    }
+}

@@ -39,6 +39,8 @@ pub struct Settings {
     pub responding_disks: Vec<PathBuf>,
     /// Whether the binary runs under the name `minio`.
     pub is_minio: bool,
+    /// The servers of MinIO's command line, if it lists several.
+    pub listed_cluster: Option<minio::launch::Cluster>,
     /// The extension for MinIO's clients.
     pub extension: std::sync::Arc<minio::Compatibility>,
     /// Whether all output must be JSON, so that only the log says when it is ready.

@@ -18,6 +18,7 @@ use server::{Exit, Handle, Peers};
 use super::{lost_drive, owner, serve};
 use crate::runtime;
 use crate::settings::start_check::Content;
+use crate::settings::tls::Tls;
 use crate::settings::{self, Read, Settings};
 
 /// Interval in which a start asks for the usable space, and the number of its attempts.
@@ -55,6 +56,16 @@ pub fn run(prepared: Read) -> Result<ExitCode> {
     lost_drive::recover(&settings);
 
     let stop = shutdown::on_signals()?;
+    if let Some(cluster) = &settings.listed_cluster {
+        let forming = async {
+            let platform = Tls::open(&settings.tls)?.platform();
+            let run = minio::forming::run(cluster, &mut settings.config, &platform);
+            stop.run_until_cancelled(run).await.transpose()
+        };
+        if tokio::task::block_in_place(|| runtime::block_on(forming))?.is_none() {
+            return Ok(ExitCode::SUCCESS);
+        }
+    }
     loop {
         // A recovery ends with a new start in this process, which may no longer be able to read its
         // secrets. Each start has its own runtime, so that no task of the last one holds a disk.

@@ -135,9 +135,9 @@ impl Layout {
             ensure!(
                 !has_minio(path),
                 "{0} has the data of MinIO. Start the image kvfs:minio on it; `kvfs server` works \
-                 once that has copied it, and you have removed MinIO's directories. Or use an \
-                 empty directory, and copy the buckets: kvfs import --from-dir {0} s3://, or from \
-                 the running MinIO: kvfs import --from http://minio:9000 s3://",
+                 once that has served clients, and you have removed MinIO's directories. Or use \
+                 an empty directory, and copy the buckets: kvfs import --from-dir {0} s3://, or \
+                 from the running MinIO: kvfs import --from http://minio:9000 s3://",
                 path.display()
             );
         }

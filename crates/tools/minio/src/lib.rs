@@ -20,6 +20,7 @@ mod error;
 pub mod extras;
 mod first_start;
 pub mod folders;
+pub mod forming;
 #[cfg(test)]
 mod fuzz;
 mod identities;

@@ -223,5 +223,8 @@ fn urls_as_drives_form_a_cluster() {
 #[test]
 fn settings_of_bitnami_form_a_cluster() {
     let needs = [BOTO3, Need::Namespaces, Need::Mounts];
-    scenario::run(&needs, scripts::python("minio_cluster.py bitnami namespaces"));
+    scenario::run(
+        &needs,
+        scripts::python("minio_cluster.py bitnami namespaces"),
+    );
 }

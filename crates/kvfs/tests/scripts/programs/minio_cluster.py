@@ -1,84 +1,124 @@
-"""Moves four servers of MinIO to three of kvfs with the commands of the manual, while a client writes."""
+"""Four servers form a cluster from one command line of MinIO, or from the settings of Bitnami."""
+import contextlib
+import json
 import os
-import re
+import shutil
 import subprocess
-import threading
-import time
-from concurrent.futures import ThreadPoolExecutor
+import sys
 from pathlib import Path
 
-from minio_tools import ROOT, mc, policy_file, status, with_key
-from stores import KVFS, PORTS, Store, compare, here, start_server
+from machines import Place, isolate, shell
+from minio_tools import send
+from stores import KVFS, Store, start_server, until
 
-BUCKETS = {"plain": False, "versions": True}
-PAGE = Path(os.environ["MANUAL"], "operations/start/import-from-another-store.md").read_text()
-FIRST, REST, COMPARE = re.findall(r"^ +kvfs (import .*)", PAGE.split("## The steps")[1].split("\n## ")[0], re.M)
-
-# In a container, MinIO forms no cluster on 127.0.0.1. This address is for examples (RFC 5737).
-assert not subprocess.check_output(["ip", "route", "show", "default"]), "this script needs a network of its own"
-subprocess.run(["ip", "address", "add", "192.0.2.10/32", "dev", "lo"], check=True)
-addresses = [f"192.0.2.10:{PORTS.pop()}" for _ in range(4)]
-drives = [f"http://{address}{Path.cwd()}/drive-{nth}" for nth, address in enumerate(addresses)]
-settings = dict(MINIO_ROOT_USER=ROOT[0], MINIO_ROOT_PASSWORD=ROOT[1], MINIO_UPDATE="off", MINIO_CALLHOME_ENABLE="off", MINIO_BROWSER="off", MINIO_CI_CD="on")
-servers = [start_server([os.environ["MINIO"], "server", "--address", it, *drives], log="minio.log", env=os.environ | settings) for it in addresses]
-source, *_ = [Store(f"http://{it}", *ROOT).wait() for it in addresses]
-mc(source, "ready s")
-mc(source, "mb s/plain")
-mc(source, "mb --with-versioning s/versions")
-mc(source, "admin user add s app secret-of-app")
-mc(source, "admin policy create s", "Read First", policy_file("Allow s3:GetObject plain/*"))
-mc(source, "admin policy attach s --user app", "Read First")
-Path("long").write_bytes(os.urandom(20 << 20))
-source.s3.upload_file("long", "plain", "long")
+isolate()
+HAS_URLS = sys.argv[1] == "urls"
+KEY = ("root", "the root password") if HAS_URLS else ("minioadmin", "minioadmin")
+OBJECTS = {}
+Path("minio").symlink_to(KVFS)
+Path("hosts").touch()
+Path("nsswitch.conf").write_text("hosts: files\n")
+shell("mount --bind hosts /etc/hosts && mount --bind nsswitch.conf /etc/nsswitch.conf && mkdir /run/volumes")
 
 
-def change(nth):
-    for bucket in BUCKETS:
-        source.s3.put_object(Bucket=bucket, Key=f"key-{nth % 150}", Body=os.urandom(4096))
-        if nth % 7 == 0:
-            source.s3.delete_object(Bucket=bucket, Key=f"key-{nth * 3 % 150}")
+class Server:
+    """A container, which gets a new address at each start."""
+
+    def __init__(self, name):
+        self.name, self.log = name, Path(f"{name}.log")
+
+    def start(self, **variables):
+        self.place = Place()
+        self.store = Store(f"http://{self.place.s3}", *KEY)
+        self.log.write_text("")
+        settings = dict(PATH=os.environ["PATH"], HOME=os.getcwd(), KVFS_RESERVE_BYTES="0")
+        if HAS_URLS:
+            host, words = self.name, "'http://minio{1...4}/run/volumes/data{1...2}'"
+            settings |= dict(MINIO_ROOT_USER=KEY[0], MINIO_ROOT_PASSWORD=KEY[1])
+        else:
+            host, words = "0123abcd", ""
+            settings |= dict(MINIO_DISTRIBUTED_MODE_ENABLED="yes", MINIO_DISTRIBUTED_NODES="minio1,minio2;minio{3...4}", MINIO_DATA_DIR="/run/volumes/data1")
+        line = f"mkdir -p {self.name} && mount --bind {self.name} /run/volumes && echo {host} > /proc/sys/kernel/hostname && exec ./minio server {words}"
+        self.process = start_server([*self.place.prefix, "unshare", "--mount", "--uts", "sh", "-c", line], log=self.log, env=settings | variables)
+        return self
+
+    def kill(self):
+        self.process.kill()
+        self.process.wait()
+
+    def passes(self, check):
+        assert self.process.poll() is None, self.log.read_text()
+        with contextlib.suppress(OSError):
+            return send(f"{self.store.url}/minio/health/{check}")[0] == 200
+        return False
+
+    def says(self, text):
+        until(lambda: text in self.log.read_text())
+
+    def kvfs(self, *words):
+        client = f"{self.name}/data1/.kvfs/client.toml"
+        return json.loads(subprocess.check_output([*self.place.prefix, KVFS, "--client", client, "--output", "json", *words]))
 
 
-def write(stopped):
-    for nth in range(200, 1000):
-        change(nth)
-        if stopped.wait(0.02):
-            return
+def publish(servers):
+    """Names resolve only after the health checks have passed, as in Swarm."""
+    until(lambda: all(server.passes("live") and server.passes("ready") for server in servers))
+    Path("hosts").write_text("".join(f"{server.place.s3.split(':')[0]} {server.name}\n" for server in servers))
 
 
-def run(line, *codes):
-    done = subprocess.run([KVFS, *line.replace("http://minio:9000", source.url).split()], env=source.variables(), capture_output=True, text=True, check=False)
-    assert done.returncode in codes, f"{line}: {done.stdout}{done.stderr}"
+def write_and_read(servers):
+    until(lambda: all(server.passes("cluster") for server in servers))
+    if not OBJECTS:
+        servers[0].store.s3.create_bucket(Bucket="docs")
+    for server, size in zip(servers, [2 << 20, 10, 10, 10], strict=False):
+        key = str(len(OBJECTS))
+        OBJECTS[key] = os.urandom(size)
+        server.store.s3.put_object(Bucket="docs", Key=key, Body=OBJECTS[key])
+    for server in servers:
+        for key, body in OBJECTS.items():
+            assert server.store.s3.get_object(Bucket="docs", Key=key)["Body"].read() == body
 
 
-def times(store, bucket):
-    pages = store.s3.get_paginator("list_object_versions").paginate(Bucket=bucket)
-    return sorted((it["Key"], int(it["LastModified"].timestamp())) for page in pages for it in page.get("Versions", []) + page.get("DeleteMarkers", []))
+def main(servers):
+    *early, late = reversed(servers) if HAS_URLS else servers
+    late.start(MINIO_ROOT_USER=KEY[0], MINIO_ROOT_PASSWORD="another password")
+    publish([late, *(server.start() for server in early)])
+    early[0].says(f"waiting for {late.name}:19000")
+    assert not early[0].passes("cluster") and not list(Path().glob("minio?/*/.kvfs/secrets/cluster*"))
+    assert ("everybody knows" in early[0].log.read_text()) != HAS_URLS
+    late.kill()
+    publish([*early, late.start()])
+    write_and_read(servers)
+    status = servers[1].kvfs("status")
+    assert [it["name"] for it in status["servers"]] == [it.name for it in servers] and len(status["nodes"]) == (8 if HAS_URLS else 4)
+
+    until(lambda: servers[1].kvfs("status")["data"]["state"] == "safe")
+    servers[0].kill()
+    write_and_read(servers[1:])
+    for server in servers[1:]:
+        server.kill()
+    Path("hosts").write_text("")
+    publish([server.start() for server in servers])
+    write_and_read(servers)
+
+    # The root key admits no server later, and the first one begins no second store.
+    late.kill()
+    shutil.rmtree(late.name)
+    publish([*early, late.start()])
+    late.says("set KVFS_CLUSTER_SECRET")
+    assert not late.passes("cluster")
+    late.kill()
+    publish([*early, late.start(KVFS_CLUSTER_SECRET=early[0].kvfs("cluster", "secret")["secret"])])
+    until(lambda: late.passes("cluster/read"))
+    assert late.store.s3.get_object(Bucket="docs", Key="0")["Body"].read() == OBJECTS["0"]
+
+    shell("mkdir -p used/data1/.minio.sys && echo {} > used/data1/.minio.sys/format.json")
+    used = Server("used").start()
+    assert used.process.wait() != 0 and "#move-a-minio-cluster" in used.log.read_text()
 
 
-for nth in range(200):
-    change(nth)
-stopped = threading.Event()
-with ThreadPoolExecutor() as pool:
-    writer = pool.submit(write, stopped)
-    run(FIRST, 0, 10)
-    stopped.set()
-    writer.result()
-
-# The first run cannot have seen these changes.
-change(1001)
-mc(source, "admin user add s app another-secret")
-began = time.monotonic()
-run(REST, 0)
-run(COMPARE, 0)
-pause = time.monotonic() - began
-
-versions = sum(compare(source, here(), *it) for it in BUCKETS.items())
-for bucket in BUCKETS:
-    assert times(source, bucket) == times(here(), bucket), bucket
-for server in servers:
-    server.kill()
-app = with_key(here(), "app", "another-secret").s3
-assert app.get_object(Bucket="plain", Key="long")["Body"].read() == Path("long").read_bytes()
-assert status(app.put_object, Bucket="plain", Key="new") == 403
-print(f"{versions} versions have moved with their times; the writers paused for {pause:.1f} s")
+try:
+    main([Server(f"minio{nth}") for nth in range(1, 5)])
+except Exception:
+    shell("tail -n 8 *.log")
+    raise

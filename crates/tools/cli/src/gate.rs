@@ -16,7 +16,7 @@ use crate::output::terminal::OneLine;
 use crate::output::{Output, human};
 use crate::session::Session;
 
-/// What a command is about to destroy.
+/// The data that a command is about to destroy.
 #[derive(Default)]
 pub(crate) struct Loss {
     /// Begins with a verb, as in `delete 3 objects in photos/`. `None` if nothing will go.
@@ -84,7 +84,7 @@ impl Loss {
         }
     }
 
-    /// Fails unless the command may go on.
+    /// Fails unless the command may continue.
     pub fn pass(mut self, session: &Session<'_>, ask: Ask) -> Result<()> {
         if self.what.is_some() && self.store.is_none() {
             // Without a store, the command fails with an error of its own.

@@ -105,7 +105,12 @@ impl FirstStart {
                 .await?;
             return store.stop().await;
         }
-        let buckets = reporting(store, progress, self.copy(store, &transfer, s3)).await?;
+        let copied = reporting(store, progress, self.copy(store, &transfer, s3)).await;
+        if copied.is_err() && !is_counted {
+            // Only the scan names each obstacle with the way to skip it.
+            self.scan(store, written, None).await?;
+        }
+        let buckets = copied?;
         self.complete(store, written).await?;
         self.say_copied(is_counted.then_some(contents.versions), buckets);
         Ok(())

@@ -102,7 +102,8 @@ def prepared():
     # The start must not read this object again.
     change_byte(next(root.glob("docs/same/*/part.1")), 100)
     expect(ended(root, "--quiet"), False, "KVFS_IMPORT_SKIP=damaged:docs/torn")
-    with InPlace(root, KVFS_IMPORT_SKIP="damaged:docs/torn") as server:
+    expect(ended(root, "--quiet", KVFS_IMPORT_SKIP="damaged:docs/torn"), False, "only intact copy")
+    with InPlace(root, KVFS_IMPORT_SKIP="damaged:docs/torn", KVFS_IMPORT_KEEP="source") as server:
         s3 = server.ready().s3
         assert contents(s3) == {"docs/same": LONG, "docs/replaced": b"new", "docs/changing": b"new", "renewed/k": b"new"}
         assert "Status" not in s3.get_bucket_versioning(Bucket="renewed") and send(f"{server.store.url}/docs/same")[0] == 200

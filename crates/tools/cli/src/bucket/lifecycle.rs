@@ -229,7 +229,7 @@ pub(crate) fn days(text: &str) -> Result<u32, &'static str> {
 #[derive(Serialize)]
 struct Shown {
     id: String,
-    /// What the objects must have apart from the prefix, in words.
+    /// The conditions apart from the prefix, in words.
     conditions: Vec<String>,
     prefix: String,
     is_enabled: bool,

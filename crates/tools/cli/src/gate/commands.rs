@@ -68,7 +68,7 @@ pub const HARMLESS: &[&str] = &[
     "watch", "whoami", "why",
 ];
 
-/// Takes a command of [`NAMED`] through the gate. Fails unless it may go on.
+/// Takes a command of [`NAMED`] through the gate. Fails unless it may continue.
 pub fn pass(session: &Session<'_>, mut matches: &ArgMatches) -> Result<()> {
     let mut words = Vec::new();
     while let Some((word, below)) = matches.subcommand() {

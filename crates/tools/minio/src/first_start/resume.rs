@@ -90,6 +90,13 @@ impl FirstStart {
             if let Some((key, _)) = rest.and_then(|rest| rest.split_once(':')) {
                 let key = String::from_utf8(decode(key))?;
                 let bucket = Bucket { s3, name };
+                let may_drop = self.kept.as_deref() == Some("source");
+                ensure!(
+                    may_drop || !note.starts_with(&prefixes[0]) || !bucket.has(&key).await?,
+                    "the key {key:?} of {name} is damaged in MinIO, and .kvfs may have its only \
+                     intact copy. Save a copy of each .kvfs, and then start once with \
+                     KVFS_IMPORT_KEEP=source, which drops it"
+                );
                 bucket.delete_of_versions(Some(&key), None).await?;
             }
         }
@@ -119,6 +126,23 @@ impl Bucket<'_> {
         let path = S3Path { bucket, key, query };
         let sent = self.s3.send_request(method, path, HeaderMap::new(), "");
         Ok(sent.await?.1)
+    }
+
+    /// Returns whether a key has any version.
+    async fn has(&self, key: &str) -> Result<bool> {
+        let query = [
+            ("versions", ""),
+            ("encoding-type", "url"),
+            ("max-keys", "1"),
+            ("prefix", key),
+        ];
+        let page = self.send(Method::GET, b"", &query).await?;
+        let page = Element::parse(&page, "ListVersionsResult")?;
+        let mut keys = page
+            .children
+            .iter()
+            .filter_map(|entry| entry.text_of("Key").ok()?);
+        Ok(keys.any(|found| decode(found) == key.as_bytes()))
     }
 
     /// Removes the settings that follow the objects.

@@ -16,7 +16,7 @@ use crate::volume::Volume;
 const MODE: &str = "MINIO_DISTRIBUTED_MODE_ENABLED";
 const NODES: &str = "MINIO_DISTRIBUTED_NODES";
 
-/// An empty file in [`ON_DISK`]. A store without it has ignored [`MODE`], and goes on doing so.
+/// An empty file in [`ON_DISK`]. A store without it has ignored [`MODE`], and still does.
 const MARK: &str = "minio-cluster";
 
 /// The distance from the S3 port to the cluster port. Consoles and further servers take the ports

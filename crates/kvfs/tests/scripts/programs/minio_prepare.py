@@ -101,7 +101,7 @@ def prepared():
         part.unlink()
     # The start must not read this object again.
     change_byte(next(root.glob("docs/same/*/part.1")), 100)
-    expect(ended(root, "--quiet"), False, "KVFS_IMPORT_SKIP=damaged:docs/torn")
+    expect(ended(root, "--quiet"), False, "KVFS_IMPORT_SKIP", "damaged:docs/torn")
     expect(ended(root, "--quiet", KVFS_IMPORT_SKIP="damaged:docs/torn"), False, "only intact copy")
     with InPlace(root, KVFS_IMPORT_SKIP="damaged:docs/torn", KVFS_IMPORT_KEEP="source") as server:
         s3 = server.ready().s3

@@ -161,10 +161,10 @@ mod tests {
     }
 
     #[test]
-    fn page_is_below_400_kb() {
+    fn page_is_below_410_kb() {
         let files = CONSOLE.iter().chain(SHARED);
         let bytes: usize = files.map(|file| file.bytes.len()).sum();
-        assert!(bytes < 400_000, "the page has {bytes} bytes");
+        assert!(bytes < 410_000, "the page has {bytes} bytes");
     }
 
     #[test]

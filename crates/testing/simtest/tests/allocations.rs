@@ -14,12 +14,12 @@ use sim::cluster::{Cluster, paused_runtime};
 use sim::options::Options;
 use simtest::server_client::ServerClient;
 
-/// The maximum allocations of a request, with one server and with three.
+/// The maximum allocations of a request, with one server and with three. One also writes a tail.
 const LIMITS: [(Method, [u64; 2]); 4] = [
-    (Method::PUT, [900, 1775]),
+    (Method::PUT, [949, 1775]),
     (Method::HEAD, [377, 406]),
     (Method::GET, [434, 470]),
-    (Method::DELETE, [580, 1195]),
+    (Method::DELETE, [609, 1195]),
 ];
 
 /// Number of requests of each kind to each server.

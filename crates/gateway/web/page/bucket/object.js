@@ -143,6 +143,14 @@ function metadata(head) {
   ])}${when(own.length, () => html`<h3>Metadata</h3>${facts(own.map(([, name, value]) => [name, named(value)]))}`)}`;
 }
 
+/** @type {(bucket: string, key: string, entry: Entry) => Promise<string[]>} Without these flags, a copy loses its encryption. */
+async function carriedFlags(bucket, key, { version }) {
+  // The restore repeats this request, and shows its error.
+  const headers = await send('HEAD', bucket, key, { parameters: { versionId: version } }).then(carriedHeaders, () => ({}));
+  return Object.entries(headers).flatMap(([name, value]) =>
+    [name.endsWith('key-id') ? '--ssekms-key-id' : name.replace('x-amz', '-'), String(value)]);
+}
+
 /** @type {(chosen: Chosen, versions: Entry[]) => unknown} */
 function versionsView(chosen, versions) {
   const { bucket, key, rights, reload } = chosen;
@@ -154,12 +162,13 @@ function versionsView(chosen, versions) {
     await reload();
   };
   /** @param {Entry} entry */
-  const askToRestore = entry => ask({
+  const askToRestore = async entry => ask({
     title: `Restore the version of ${exactly(entry.changed ?? 0)}?`,
     body: html`<p>A copy of it becomes the current version. ${rights.summary.can_undo
       ? 'This can be undone.' : 'Versioning is suspended, so this can replace the current content for good.'}</p>`,
     action: 'Restore the version',
-    command: command('aws s3api copy-object --bucket', bucket, '--key', key, '--copy-source', `${bucket}/${key}?versionId=${entry.version}`),
+    command: command('aws s3api copy-object --bucket', bucket, '--key', key, '--copy-source', `${bucket}/${key}?versionId=${entry.version}`,
+      await carriedFlags(bucket, key, entry)),
     run: () => restore(entry),
   });
   /** @param {Entry} entry */

@@ -261,6 +261,16 @@ function table(tab, store, b, servers) {
     { task: 'choose the redundancy', command: `kvfs bucket redundancy ${b} --copies ${servers}`,
       browser: () => tab.dialog('Change the redundancy', { kind: 'copies', copies: String(servers) }),
       check: stored(`/v1/admin/bucket/policy?bucket=${b}`, new RegExp(`"copies":${servers}`)) },
+    { task: 'restore an encrypted version', isLong: true,
+      before: async () => {
+        await store.ok('PUT', `/${b}-old`);
+        await store.ok('PUT', `/${b}-old/k`, 'one', { 'x-amz-server-side-encryption': 'AES256' });
+        await store.shell(`kvfs bucket versions ${b}-old on`);
+        await store.ok('PUT', `/${b}-old/k`, 'two');
+      },
+      command: `aws s3api copy-object --bucket ${b}-old --key k --copy-source '${b}-old/k?versionId=null' --server-side-encryption AES256`,
+      at: `/buckets/${b}-old/k`, browser: () => tab.dialog('Restore version 1'),
+      check: async () => assert.match(await store.shell(`aws s3api head-object --bucket ${b}-old --key k`), /AES256/) },
     { task: 'set a tag', isLong: true, command: `aws s3api put-object-tagging ${object} --tagging '{"TagSet":[{"Key":"k","Value":"v"}]}'`,
       at: `${files}a.txt`, browser: () => tab.dialog('Set a tag', { name: 'k', value: 'v' }),
       check: stored(`/${b}/a.txt?tagging`, />k<.*>v</) },

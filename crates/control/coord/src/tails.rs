@@ -197,7 +197,7 @@ impl Tails {
         if let Some(backup) = backups::newest_state(&tables)?
             && backup.generation == self.last_id.generation
             && backup.index + 1 >= core.group.first_entry()
-            // The only copy of a new store's first backup can be beside the data directory.
+            // The only copy of a new store's first backup can be lost with the data directory.
             && (self.marker.is_some() || !node_backups::lacks_copies(&tables, 2)?)
         {
             self.saved.store(backup.index, Ordering::SeqCst);
@@ -312,7 +312,7 @@ impl Tails {
         }
     }
 
-    /// With this file, a data directory that returns after a recovery shows that it has no more.
+    /// This file proves that a data directory that returns after a recovery has no further change.
     async fn note_in_data_dir(&self, id: Option<MarkerId>) -> Result<(), MetaError> {
         let group = &self.core.group;
         let files = group.disk().clone();

@@ -17,10 +17,10 @@ use serde::{Deserialize, Serialize};
 /// Maximum size of the tail on one disk: about 300,000 small puts.
 pub const MAX_TAIL_BYTES: u64 = 128 << 20;
 
-/// The file beside the log with the [`MarkerId`] in force. It is absent during a lapse.
+/// The file next to the log with the [`MarkerId`] in force. It is absent during a lapse.
 pub const OWN_MARKER: &str = "tail-marker";
 
-/// The file beside a recovered log with the [`MarkerId`] that has proven it complete.
+/// The file next to a recovered log with the [`MarkerId`] that has proven it complete.
 pub const PROVEN_MARKER: &str = "recovered-marker";
 
 /// Consecutive committed entries.

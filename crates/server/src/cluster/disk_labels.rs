@@ -104,7 +104,7 @@ pub fn write(files: &DataDir, label: &str, fingerprint: &str, is_removed: bool) 
     Ok(())
 }
 
-/// Stores a copy of the secret beside the directory of a node, or removes it. Blocks.
+/// Stores a copy of the secret next to the directory of a node, or removes it. Blocks.
 pub fn write_secret(files: &DataDir, secret: Option<&Secret>) -> io::Result<()> {
     files.disk.len(&files.path.join(dn::stamp::NAME))?;
     let path = files.path.with_extension(SECRET);

@@ -95,8 +95,8 @@ pub use log::Commits;
 pub use log::holds::LogHold;
 pub use raft::{Alone, LOST_CHANGES, Leadership, Transport, Unreachable};
 pub use recovery::{
-    Merge, Replayed, Restore, RestoreError, Restored, recover, replay, restore, restore_with,
-    restored_at_ms, temporary_backup,
+    Merge, Replayed, Restore, RestoreError, Restored, recover, replay, restore, restore_rows,
+    restore_with, restored_at_ms, temporary_backup,
 };
 pub use runtime::seed_elections;
 pub use settings::{Settings, Timers};

@@ -23,7 +23,6 @@ mod rows;
 pub(crate) mod spare;
 
 use std::io;
-use std::ops::Bound::Unbounded;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -37,7 +36,7 @@ use crate::failure::Failure;
 use crate::progress::{CountingTables, Progress};
 use crate::record::{Applied, EntryId, Kind, LogEntry, Members, damaged, decode};
 use audit_log::AuditLog;
-use buffer::Buffer;
+use buffer::{Buffer, Change};
 use file::create;
 pub(crate) use file::{
     FILE, NEW_FILE, check_level, empty, inspect, make_durable, open, read_applied, read_rows,
@@ -72,7 +71,7 @@ pub(crate) struct Store {
     /// Held from reading the current rows until they are replaced. It is taken after `file`.
     writing: Mutex<()>,
     /// The size of a full write buffer.
-    buffer_bytes: usize,
+    pub(crate) buffer_bytes: usize,
     applied: watch::Sender<u64>,
     was_verified: bool,
     /// The moments at which members compare their tables.
@@ -285,20 +284,12 @@ impl Store {
         if let Some(audit_log) = &self.audit_log {
             audit_log.sync()?;
         }
-        let transaction = file.database.begin_write().map_err(io::Error::other)?;
-        let mut writer = Writer::new(&transaction);
-        for table in Table::ALL {
-            for (key, value) in rows.frozen.range(table, (Unbounded, Unbounded)) {
-                let written = match value {
-                    Some(value) => writer.put(table, key, value),
-                    None => writer.delete(table, key),
-                };
-                written.map_err(io::Error::other)?;
-                self.progress.step();
-            }
-        }
-        drop(writer);
-        commit(transaction, &rows.applied)?;
+        write_changes(
+            &file.database,
+            rows.frozen.changes(),
+            &rows.applied,
+            &self.progress,
+        )?;
 
         let saved = Arc::new(file.rows()?);
         let _writing = self.writing.lock();
@@ -445,22 +436,24 @@ fn closed() -> io::Error {
     io::Error::other("the tables are closed")
 }
 
-/// Applies entries to tables that are not in use, in one transaction.
-pub(crate) fn apply_to(
+/// Writes changes durably, in one transaction.
+fn write_changes<'a>(
     database: &Database,
-    entries: &[LogEntry],
-    applied: &mut Applied,
+    changes: impl Iterator<Item = (Table, Change<'a>)>,
+    applied: &Applied,
+    progress: &Progress,
 ) -> io::Result<()> {
     let transaction = database.begin_write().map_err(io::Error::other)?;
-    for entry in entries {
-        if entry.at.index != applied.index() + 1 {
-            let (found, last) = (entry.at.index, applied.index());
-            return Err(damaged(format!(
-                "entry {found} does not follow entry {last}"
-            )));
-        }
-        step(&mut Writer::new(&transaction), entry, applied)?;
+    let mut writer = Writer::new(&transaction);
+    for (table, (key, value)) in changes {
+        let written = match value {
+            Some(value) => writer.put(table, key, value),
+            None => writer.delete(table, key),
+        };
+        written.map_err(io::Error::other)?;
+        progress.step();
     }
+    drop(writer);
     commit(transaction, applied)
 }
 
@@ -491,7 +484,7 @@ fn step(
 }
 
 /// Commits durably, together with the log position of the rows.
-fn commit(mut transaction: WriteTransaction, applied: &Applied) -> io::Result<()> {
+pub(crate) fn commit(mut transaction: WriteTransaction, applied: &Applied) -> io::Result<()> {
     let mut table = transaction.open_table(RAFT).map_err(io::Error::other)?;
     table
         .insert(APPLIED_KEY, codec::encode(applied).as_slice())

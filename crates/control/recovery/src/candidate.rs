@@ -4,8 +4,10 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use api::workers::blocking;
 use api::{Disk, disk};
 use async_trait::async_trait;
+use bootstrap::sizes::human;
 use bytes::Bytes;
 use consensus::snapshot::{Stream, Writer};
 use consensus::{Group, Merge, Snapshot};
@@ -18,6 +20,10 @@ use crate::tails::Entries;
 pub trait Progress: Send + Sync {
     /// Is called after each piece, with its length.
     async fn advance(&self, bytes: u64);
+
+    /// Is called with the current phase, and how much is done. A `total` of 0 is unknown.
+    /// In a phase that reads pieces, [`Self::advance`] adds to `done`.
+    fn reach(&self, _phase: &'static str, _done: u64, _total: u64) {}
 }
 
 /// The place for a candidate.
@@ -28,6 +34,30 @@ pub struct Workspace<'a> {
     pub dir: &'a Path,
     /// Learns of each piece.
     pub progress: &'a dyn Progress,
+    /// Memory for the rows that the log changes. With more, fewer pages are written.
+    pub buffer_bytes: usize,
+}
+
+impl Workspace<'_> {
+    /// The buffer beside other work: that of a server with 256 MiB.
+    pub const USUAL_BUFFER_BYTES: usize = 16 << 20;
+
+    /// Fails if a backup of this length cannot fit, so that it does not fill the disk first.
+    pub(crate) fn check_room(&self, bytes: u64) -> io::Result<()> {
+        // If the directory cannot be used, the first write says why.
+        match blocking(|| self.disk.space(self.dir)) {
+            Ok(space) if space.free < bytes => Err(io::Error::new(
+                io::ErrorKind::StorageFull,
+                format!(
+                    "{} has {} free, and a restore needs about {}",
+                    self.dir.display(),
+                    human(space.free),
+                    human(bytes.saturating_mul(3))
+                ),
+            )),
+            _ => Ok(()),
+        }
+    }
 }
 
 /// Temporary tables. They are removed when this is dropped.
@@ -45,6 +75,7 @@ impl Candidate {
         tail: &mut Entries,
         workspace: &Workspace<'_>,
     ) -> io::Result<Self> {
+        workspace.progress.reach("copying the metadata", 0, 0);
         let _hold = group.hold_log();
         let mut stream = Stream::new(group.local_backup(0)?, workspace.disk.clone());
         let mut candidate = Self::begin(workspace).await?;
@@ -88,9 +119,10 @@ impl Candidate {
     pub(crate) async fn begin(workspace: &Workspace<'_>) -> io::Result<Self> {
         let dir = workspace.dir.to_path_buf();
         let disk = workspace.disk.clone();
+        let buffer_bytes = workspace.buffer_bytes;
         let begin = move || {
             Ok(Self {
-                merge: Merge::begin(&dir, disk.clone())?,
+                merge: Merge::begin(&dir, disk.clone(), buffer_bytes)?,
                 disk,
             })
         };

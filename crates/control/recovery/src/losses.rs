@@ -10,9 +10,9 @@ use api::ChunkStore;
 use bootstrap::seal::{Purpose, Sealer};
 use domain::{ChunkId, LogPosition};
 use futures_util::future::try_join_all;
-use meta::{Tables, holders, query};
+use meta::{Table, Tables, holders, query};
 
-use crate::{Result, about};
+use crate::{Progress, Result, about};
 
 /// Records that are read at once.
 const PAGE: usize = 1024;
@@ -31,11 +31,16 @@ const MAX_UNITS: usize = 1 << 20;
 pub async fn unreadable_objects(
     tables: &(dyn Tables + Sync),
     disks: &[Arc<dyn ChunkStore>],
+    progress: &dyn Progress,
 ) -> Result<(u64, Vec<String>)> {
+    let total = tables.count(Table::Chunks)? + tables.count(Table::Stripes)?;
+    let mut done = 0;
     let mut lost = BTreeSet::new();
     let mut after = None;
     loop {
         let mut page = query::unit_page(tables, after.as_deref(), PAGE)?;
+        done += page.rows.len() as u64;
+        progress.reach("looking for the chunks of all objects", done, total);
         page.rows.retain(|(_, row)| row.count > 0);
         let files = page.rows.iter().flat_map(|(_, row)| &row.files);
         let ids: Vec<_> = files.map(|file| file.id).collect();
@@ -50,6 +55,14 @@ pub async fn unreadable_objects(
         }
     }
 
+    objects_with(tables, &lost).await
+}
+
+/// Returns the number of objects and versions that need one of these units, and the first names.
+pub async fn objects_with(
+    tables: &(dyn Tables + Sync),
+    lost: &BTreeSet<meta::ClassUnit>,
+) -> Result<(u64, Vec<String>)> {
     if lost.is_empty() {
         return Ok((0, Vec::new()));
     }
@@ -84,9 +97,11 @@ pub async fn unknown_chunks(
     tables: &(dyn Tables + Sync),
     disks: &[Arc<dyn ChunkStore>],
     backups: &BTreeSet<ChunkId>,
+    progress: &dyn Progress,
 ) -> Result<u64> {
     let mut count = 0;
     for part in 0..=u8::MAX {
+        progress.reach("looking for chunks of no object", part.into(), 256);
         let lists: Vec<_> = disks.iter().map(|disk| disk.merkle_bucket(part)).collect();
         let lists = try_join_all(lists)
             .await

@@ -18,12 +18,14 @@ use meta::{Table, Tables, query};
 
 use crate::source::{Source, Survivor};
 use crate::survey::Survey;
-use crate::{Result, about, losses};
+use crate::{Progress, Result, about, losses};
 
 /// Facts about the server that runs the recovery.
 pub struct Planner<'a> {
     /// Its name.
     pub name: &'a str,
+    /// Learns of each phase.
+    pub progress: &'a dyn Progress,
     /// Its Raft group, even if its coordinator has not started.
     pub group: Option<Group>,
     /// Its running coordinator.
@@ -72,9 +74,9 @@ pub async fn make(
         .collect();
     let backups = survey.backups().await?;
     let (unreadable_objects, unreadable_names) =
-        losses::unreadable_objects(tables, &stores).await?;
-    let unknown_chunks =
-        losses::unknown_chunks(tables, &stores, &backups.files(&survey.keys).await).await?;
+        losses::unreadable_objects(tables, &stores, planner.progress).await?;
+    let pieces = backups.files(&survey.keys).await;
+    let unknown_chunks = losses::unknown_chunks(tables, &stores, &pieces, planner.progress).await?;
 
     let absent = nodes
         .iter()

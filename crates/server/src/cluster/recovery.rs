@@ -7,6 +7,8 @@
 //! 3. When the operator applies the plan, it restarts with it, as the only voter of a new
 //!    generation. It has told the others that number, so they put their metadata aside and join.
 
+mod phases;
+
 use std::cmp::Reverse;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -18,12 +20,14 @@ use anyhow::{Context, Result, ensure};
 use api::recovery::{RecoveryJob, RecoveryOptions, RecoveryPlan, RecoveryRequest, RecoveryState};
 use api::sync::Mutex;
 use api::workers::blocking;
-use async_trait::async_trait;
 use bootstrap::BackupKey;
+use consensus::snapshot::Summary;
 use domain::backup::Succession;
 use membership::{gossip, names};
+use meta::TablesMut;
 use tokio::time::Instant;
 
+use self::phases::Phases;
 use super::calls::{self, Request};
 use super::state::State;
 use super::{generation, master_keys, next_metadata, seed};
@@ -38,6 +42,8 @@ const LAST_CHANGES_MS: u64 = 30_000;
 /// Maximum number of rounds of gossip that a recovery waits for.
 const MAX_ROUNDS: usize = 10;
 
+const FIRST_PHASE: &str = "asking the disks";
+
 /// The recoveries of this server, one at a time.
 pub struct Recovery {
     pub state: Arc<State>,
@@ -47,6 +53,7 @@ pub struct Recovery {
 #[derive(Default)]
 struct Job {
     shown: RecoveryState,
+    phases: Arc<Phases>,
     options: RecoveryOptions,
     is_running: bool,
     /// When the restored directory became complete.
@@ -97,7 +104,9 @@ impl Recovery {
             RecoveryRequest::Apply(id) => self.apply(&id).await?,
             RecoveryRequest::Choose { generation } => return Ok(self.choose(generation).await),
         }
-        Ok(self.job.lock().shown.clone())
+        let mut shown = self.job.lock().shown.clone();
+        self.phases().show_in(&mut shown);
+        Ok(shown)
     }
 
     async fn choose(&self, chosen: u64) -> RecoveryState {
@@ -133,7 +142,7 @@ impl Recovery {
         *job = Job {
             shown: RecoveryState {
                 job: id,
-                step: "asking the disks".into(),
+                step: FIRST_PHASE.into(),
                 ..RecoveryState::default()
             },
             options: options.clone(),
@@ -149,6 +158,7 @@ impl Recovery {
                 recovery.clear();
             }
             let mut job = recovery.job.lock();
+            job.phases.end();
             job.is_running = false;
             job.staged_at = is_staged.then(Instant::now);
             match planned {
@@ -176,27 +186,30 @@ impl Recovery {
         {
             return Ok(RecoveryPlan::default());
         }
-        let survey = survey(state, |step| self.say(step)).await;
+        let phases = self.phases();
+        phases.reach(FIRST_PHASE, 0, 0);
+        let survey = survey(state, |detail| phases.explain(detail)).await;
 
-        self.say("reading the metadata");
+        // With `--entry`, two candidates exist at the same time.
+        let candidates = if options.entry.is_some() { 2 } else { 1 };
+        let buffer_bytes = buffer_bytes(state, working.is_some())? / candidates;
+        let read = |working, entry| self.read(&survey, working, entry, buffer_bytes);
         self.clear();
-        let newest = self.read(&survey, working, None).await;
+        let newest = read(working, None).await;
         let (source, replaced) = match options.entry {
             // An operator may choose a backup because the newest one cannot be read.
-            Some(_) => (self.read(&survey, None, options.entry).await?, newest.ok()),
+            Some(_) => (read(None, options.entry).await?, newest.ok()),
             None => (newest?, None),
         };
 
-        self.say("looking for the chunks of all objects");
         let succession = self
             .succession(replaced.as_ref().unwrap_or(&source))
             .await?;
-        let planner = planner(state, &source).await?;
+        let planner = planner(state, &source, &phases).await?;
         let mut plan = plan::make(&planner, &survey, &source, replaced, options).await?;
         let may_apply = !options.dry_run && (options.force || plan.obstacles.is_empty());
         let proof = source.proof.clone().and_then(Result::ok);
         if let Some(candidate) = source.into_candidate().filter(|_| may_apply) {
-            self.say("writing the metadata");
             plan.first_index = self.stage(candidate, succession).await?;
             if let Some(marker) = proof {
                 let path = self.scratch().join("meta").join(api::tail::PROVEN_MARKER);
@@ -214,6 +227,7 @@ impl Recovery {
         survey: &Survey,
         working: Option<consensus::Snapshot>,
         entry: Option<u64>,
+        buffer_bytes: usize,
     ) -> Result<Source> {
         let dir = self.scratch().join(entry.map_or("newest", |_| "chosen"));
         blocking(|| self.state.data_dir.disk.create_dir_all(&dir))
@@ -221,7 +235,8 @@ impl Recovery {
         let workspace = Workspace {
             disk: self.state.platform.disk.clone(),
             dir: &dir,
-            progress: self,
+            progress: &*self.phases(),
+            buffer_bytes,
         };
         Ok(Source::choose(survivor(&self.state), survey, &workspace, working, entry).await?)
     }
@@ -246,26 +261,31 @@ impl Recovery {
     /// Restores into the scratch directory. Returns the first log index of the new generation.
     async fn stage(
         &self,
-        candidate: Candidate,
+        mut candidate: Candidate,
         (replaced, succession): (u64, Succession),
     ) -> Result<u64> {
         let state = self.state.clone();
         let now_ms = state.platform.clock.wall_ms();
         let how = consensus::Restore {
-            from: self.scratch().join("backup"),
+            from: self.scratch(),
             force: false,
             now_ms,
             own: Some(names::of_server(&state.name)),
         };
-        candidate.save(how.from.clone(), now_ms).await?;
-
         let settings = consensus::Settings {
             dir: self.scratch().join("meta"),
             audit_log: None,
             ..state.process.coordinator_config()?.group.clone()
         };
-        let restore = move || {
-            consensus::restore_with(&settings, &state.platform.disk, &how, |_, tables| {
+
+        // The candidate's file lacks its buffer, and can have many free pages. So it is copied.
+        let phases = self.phases();
+        let restore = move || -> Result<consensus::Restored> {
+            let rows = meta::passes::row_count(&candidate.tables()?)?;
+            let progress = |done| phases.reach("writing the metadata", done, rows);
+            progress(0);
+            let change = |_: &Summary, tables: &mut dyn TablesMut| {
+                phases.reach("verifying the metadata", 0, 0);
                 lost_keys::give_up(tables, &state.keys.sealer(), &*state.platform.entropy)
                     .map_err(std::io::Error::other)?;
                 meta::add_succession(tables, replaced, succession)
@@ -275,7 +295,12 @@ impl Recovery {
                     "recovered {time}: `kvfs cluster recover` looks for every copy, and then \
                     allows deletes again"
                 ))
-            })
+            };
+            let disk = &state.platform.disk;
+            let backup = candidate.backup(now_ms)?;
+            let restored = consensus::restore_rows(&settings, disk, &how, backup, progress, change);
+            drop(candidate);
+            Ok(restored?)
         };
         let restored = api::disk::run(&*self.state.data_dir.disk, move || Ok(restore())).await??;
         self.job.lock().generation = restored.tables.cluster.generation;
@@ -298,8 +323,8 @@ impl Recovery {
         Ok(())
     }
 
-    fn say(&self, step: &str) {
-        self.job.lock().shown.step = step.into();
+    fn phases(&self) -> Arc<Phases> {
+        self.job.lock().phases.clone()
     }
 
     fn scratch(&self) -> PathBuf {
@@ -341,13 +366,6 @@ impl Job {
     }
 }
 
-#[async_trait]
-impl Progress for Recovery {
-    async fn advance(&self, bytes: u64) {
-        self.job.lock().shown.bytes += bytes;
-    }
-}
-
 fn survivor(state: &State) -> Option<Survivor<'_>> {
     state.leader.own().map(|own| Survivor {
         group: own.group(),
@@ -359,12 +377,25 @@ async fn working_tables(state: &State) -> Option<consensus::Snapshot> {
     survivor(state)?.working_tables().await
 }
 
-async fn planner<'a>(state: &'a State, source: &Source) -> Result<Planner<'a>> {
+/// Returns the memory for a replay. A server that does not serve can spare the half of
+/// `KVFS_MEMORY` that is meant for requests, which is twice its cache.
+fn buffer_bytes(state: &State, serves: bool) -> Result<usize> {
+    if serves {
+        return Ok(Workspace::USUAL_BUFFER_BYTES);
+    }
+    let cache = state.process.coordinator_config()?.group.table_cache_bytes;
+    // The cache also has a setting of its own, which can be most of the machine.
+    let limit = state.settings.memory_bytes.unwrap_or(u64::MAX) / 4;
+    Ok((cache as u64).saturating_mul(2).min(limit) as usize)
+}
+
+async fn planner<'a>(state: &'a State, source: &Source, phases: &'a Phases) -> Result<Planner<'a>> {
     let loops = &state.process.coordinator_config()?.loops;
     let objects = state.process.config.objects.as_ref();
     Ok(Planner {
         locked_keys: master_keys::missing_in(state, &source.tables).await?,
         name: &state.name,
+        progress: phases,
         group: state.process.group(),
         survivor: survivor(state),
         sealer: state.keys.sealer(),

@@ -26,7 +26,7 @@ use crate::tables::{FILE, NEW_FILE, Store};
 const FACTOR: u64 = 4;
 /// The bytes of a row of small objects. It stands for the average until a copy has measured that.
 const USUAL_ROW_BYTES: u64 = 80;
-/// Entries in one transaction of the copy, in bytes.
+/// Entries that the copy gets in one job, in bytes.
 const STEP_BYTES: usize = 1 << 20;
 /// Applies wait while the copy gets at most this many entries.
 const LAST_ENTRIES: u64 = 256;
@@ -104,24 +104,34 @@ impl Compaction {
 
         let begin = {
             let (disk, failure) = (disk.clone(), failure.clone());
-            move || Installer::begin_at(path, disk, failure)
+            move || Installer::begin_at(path, spare::CACHE_BYTES, disk, failure)
         };
         let push = |installer: &mut Installer, block: &[u8]| Ok(installer.push(block)?);
         let (_, installer) = self.read_all(self.job(begin).await?, push).await?;
-        let open = move || Spare::open(installer.finish()?.0, &disk, &failure);
+        let buffer_bytes = self.store.buffer_bytes;
+        let open = move || Spare::open(installer.finish()?.0, buffer_bytes, &*disk, &failure);
         let mut copy = self.job(open).await?;
 
-        while self.store.applied().index() > copy.index() + LAST_ENTRIES {
+        // Applies must not wait for the buffer, nor for the entries that arrive during its write.
+        while self.is_behind(&copy) || !copy.is_saved() {
             hold.keep_from(copy.index());
             let this = self.clone();
             let step = move || {
-                this.advance(&mut copy, this.store.applied().index())?;
+                if this.is_behind(&copy) {
+                    this.advance(&mut copy, this.store.applied().index())?;
+                } else {
+                    copy.save()?;
+                }
                 Ok(copy)
             };
             copy = self.job(step).await?;
         }
         let this = self.clone();
         self.job(move || this.replace(copy)).await
+    }
+
+    fn is_behind(&self, copy: &Spare) -> bool {
+        self.store.applied().index() > copy.index() + LAST_ENTRIES
     }
 
     fn replace(&self, mut copy: Spare) -> io::Result<()> {

@@ -17,8 +17,8 @@ use crate::tables::{NEW_FILE, Snapshot};
 pub struct Merge {
     stage: Option<Stage>,
     path: PathBuf,
+    buffer_bytes: usize,
     disk: Arc<dyn Disk>,
-    failure: Failure,
 }
 
 enum Stage {
@@ -27,16 +27,19 @@ enum Stage {
 }
 
 impl Merge {
-    /// Begins a merge in `dir`, which needs room for the tables.
-    pub fn begin(dir: &Path, disk: Arc<dyn Disk>) -> io::Result<Self> {
+    /// Begins a merge in `dir`, which needs room for the tables. Changed rows stay in memory until
+    /// they take `buffer_bytes`.
+    pub fn begin(dir: &Path, disk: Arc<dyn Disk>, buffer_bytes: usize) -> io::Result<Self> {
         let path = dir.join(format!("{NEW_FILE}.merge"));
         let failure = Failure::new(dir, disk.clone());
-        let installer = Installer::begin_at(path.clone(), disk.clone(), failure.clone())?;
+        // A replay looks up random keys, so the inner pages of the trees should stay in memory.
+        let cache_bytes = spare::CACHE_BYTES.max(buffer_bytes / 8);
+        let installer = Installer::begin_at(path.clone(), cache_bytes, disk.clone(), failure)?;
         Ok(Self {
             stage: Some(Stage::Filling(Box::new(installer))),
             path,
+            buffer_bytes,
             disk,
-            failure,
         })
     }
 
@@ -74,14 +77,13 @@ impl Merge {
 
     /// Returns the rows, which can be read until this is dropped.
     pub fn rows(&mut self) -> io::Result<Snapshot> {
-        self.filled()?.rows()
+        Ok(self.filled()?.rows())
     }
 
     fn filled(&mut self) -> io::Result<&mut Spare> {
         let is_filling = |stage: &mut Stage| matches!(stage, Stage::Filling(_));
         if let Some(Stage::Filling(installer)) = self.stage.take_if(is_filling) {
-            let (ready, _) = installer.finish()?;
-            let spare = Spare::open(ready, &self.disk, &self.failure)?;
+            let spare = installer.into_spare(self.buffer_bytes)?;
             self.stage = Some(Stage::Filled(Box::new(spare)));
         }
         match &mut self.stage {
@@ -93,7 +95,8 @@ impl Merge {
 
 impl Drop for Merge {
     fn drop(&mut self) {
-        self.stage = None;
+        // A large buffer takes a second to free.
+        api::workers::blocking(|| self.stage = None);
         spare::remove(self.disk.as_ref(), &self.path);
     }
 }

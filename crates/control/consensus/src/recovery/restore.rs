@@ -38,7 +38,7 @@ use crate::identity::Identity;
 use crate::log::{self, durably};
 use crate::record::{Applied, EntryId, Members, StoredVote, damaged};
 use crate::settings::Settings;
-use crate::snapshot::{Installer, SnapshotError, Summary};
+use crate::snapshot::{Installer, SnapshotError, Summary, Writer};
 use crate::tables::{self, FILE, NEW_FILE};
 use crate::wire::ClusterKey;
 
@@ -137,6 +137,37 @@ pub fn restore_with(
     how: &Restore,
     change: impl FnOnce(&Summary, &mut dyn TablesMut) -> io::Result<String>,
 ) -> Result<Restored, RestoreError> {
+    let push = |installer: &mut Installer| push_file(installer, &**disk, &how.from);
+    restore_stream(settings, disk, how, push, change)
+}
+
+/// Does the same as [`restore_with`] without a file: `how.from` only names the `backup` in errors.
+/// `progress` gets the number of rows so far.
+pub fn restore_rows(
+    settings: &Settings,
+    disk: &Arc<dyn Disk>,
+    how: &Restore,
+    mut backup: Writer,
+    progress: impl Fn(u64),
+    change: impl FnOnce(&Summary, &mut dyn TablesMut) -> io::Result<String>,
+) -> Result<Restored, RestoreError> {
+    let push = |installer: &mut Installer| {
+        while let Some(block) = backup.next_block()? {
+            installer.push(&block)?;
+            progress(backup.written_rows());
+        }
+        Ok(())
+    };
+    restore_stream(settings, disk, how, push, change)
+}
+
+fn restore_stream(
+    settings: &Settings,
+    disk: &Arc<dyn Disk>,
+    how: &Restore,
+    push: impl FnOnce(&mut Installer) -> Result<(), SnapshotError>,
+    change: impl FnOnce(&Summary, &mut dyn TablesMut) -> io::Result<String>,
+) -> Result<Restored, RestoreError> {
     let dir = &settings.dir;
     let failure = Failure::new(dir, disk.clone());
     failure.check_marker()?;
@@ -153,7 +184,7 @@ pub fn restore_with(
         source,
     };
 
-    let (summary, tables, applied) = fill(dir, disk, failure, how, change).map_err(backup)?;
+    let (summary, tables, applied) = fill(dir, disk, failure, how, push, change).map_err(backup)?;
     let key = ClusterKey {
         cluster: tables.cluster.cluster_id,
         generation: tables.cluster.generation,
@@ -203,16 +234,8 @@ fn occupants(dir: &Path, disk: &dyn Disk) -> io::Result<Vec<String>> {
         .collect())
 }
 
-/// Creates `tables.new` from the backup.
-fn fill(
-    dir: &Path,
-    disk: &Arc<dyn Disk>,
-    failure: Failure,
-    how: &Restore,
-    change: impl FnOnce(&Summary, &mut dyn TablesMut) -> io::Result<String>,
-) -> Result<(Summary, meta::Restored, Applied), SnapshotError> {
-    let mut installer = Installer::begin(dir, disk.clone(), failure)?;
-    let file = disk.open(&how.from)?;
+fn push_file(installer: &mut Installer, disk: &dyn Disk, path: &Path) -> Result<(), SnapshotError> {
+    let file = disk.open(path)?;
     let (length, mut offset, mut piece) = (file.len()?, 0, Vec::new());
     while offset < length {
         piece.resize(PIECE_BYTES.min(length - offset) as usize, 0);
@@ -220,6 +243,20 @@ fn fill(
         installer.push(&piece)?;
         offset += piece.len() as u64;
     }
+    Ok(())
+}
+
+/// Creates `tables.new` from the backup that `push` supplies.
+fn fill(
+    dir: &Path,
+    disk: &Arc<dyn Disk>,
+    failure: Failure,
+    how: &Restore,
+    push: impl FnOnce(&mut Installer) -> Result<(), SnapshotError>,
+    change: impl FnOnce(&Summary, &mut dyn TablesMut) -> io::Result<String>,
+) -> Result<(Summary, meta::Restored, Applied), SnapshotError> {
+    let mut installer = Installer::begin(dir, disk.clone(), failure)?;
+    push(&mut installer)?;
 
     let mut restored = None;
     let (ready, summary) = installer.finish_with(|summary, rows| {

@@ -19,6 +19,7 @@ use super::format::{SnapshotError, Summary};
 use super::read::{Block, Reader};
 use crate::failure::Failure;
 use crate::record::{Applied, damaged};
+use crate::tables::spare::Spare;
 use crate::tables::{self, NEW_FILE, Ready, Writer};
 
 /// Memory for pages while a file is filled. Rows arrive in order, so few pages are read again.
@@ -37,16 +38,17 @@ pub(crate) struct Installer {
 impl Installer {
     /// Creates an empty `tables.new` in `dir` and removes an existing one.
     pub(crate) fn begin(dir: &Path, disk: Arc<dyn Disk>, failure: Failure) -> io::Result<Self> {
-        Self::begin_at(dir.join(NEW_FILE), disk, failure)
+        Self::begin_at(dir.join(NEW_FILE), FILL_CACHE_BYTES, disk, failure)
     }
 
     /// Does the same with another file, whose name must begin like that.
     pub(crate) fn begin_at(
         path: PathBuf,
+        cache_bytes: usize,
         disk: Arc<dyn Disk>,
         failure: Failure,
     ) -> io::Result<Self> {
-        let database = tables::empty(&path, FILL_CACHE_BYTES, disk.as_ref(), &failure)?;
+        let database = tables::empty(&path, cache_bytes, disk.as_ref(), &failure)?;
         Ok(Self {
             path,
             disk,
@@ -65,6 +67,16 @@ impl Installer {
     /// Verifies that the stream is complete and makes the file durable.
     pub(crate) fn finish(self) -> Result<(Ready, Summary), SnapshotError> {
         self.finish_with(|summary, _| Ok(summary.header.applied.clone()))
+    }
+
+    /// Verifies that the stream is complete, and keeps the file open and in the page cache. This is
+    /// for tables that are only read by this process, which has the checksums of their pages.
+    pub(crate) fn into_spare(self, buffer_bytes: usize) -> io::Result<Spare> {
+        let applied = self.reader.finish()?.header.applied;
+        let transaction = self.database.begin_write().map_err(io::Error::other)?;
+        tables::commit(transaction, &applied)?;
+        tables::check_level(&self.database)?;
+        Spare::of(self.database, self.path, buffer_bytes)
     }
 
     /// Like [`finish`](Self::finish), but changes the rows first. The change returns their new log
@@ -107,11 +119,8 @@ fn fill(database: &Database, block: &Block<'_>) -> io::Result<()> {
     transaction
         .set_durability(Durability::None)
         .map_err(io::Error::other)?;
-    let mut rows = Writer::new(&transaction);
-    for (key, value) in block.rows() {
-        rows.put(block.table, key, value)
-            .map_err(io::Error::other)?;
-    }
-    drop(rows);
+    Writer::new(&transaction)
+        .append(block.table, block.rows())
+        .map_err(io::Error::other)?;
     transaction.commit().map_err(io::Error::other)
 }

@@ -5,8 +5,8 @@ use std::io;
 
 use domain::codec::{self, CodecError};
 use domain::record::ClusterRow;
+use domain::sha256::Sha256;
 use meta::{Table, keys};
-use sha2::{Digest, Sha256};
 
 use super::format::{
     DIGEST_BYTES, FrameKind, HEAD_BYTES, Header, MAGIC, MAX_PAYLOAD_BYTES, MAX_ROW_BYTES,
@@ -323,7 +323,7 @@ impl Reader {
     }
 
     fn digest(&mut self, item: &[u8]) -> Result<Expect, SnapshotError> {
-        let expected: [u8; DIGEST_BYTES] = self.digest.clone().finalize().into();
+        let expected: [u8; DIGEST_BYTES] = self.digest.clone().finalize();
         if item != expected {
             return Err(self.damaged("the digest at the end does not match the bytes before it"));
         }

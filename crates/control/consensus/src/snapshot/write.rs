@@ -9,8 +9,8 @@ use api::disk::Disk;
 use bytes::Bytes;
 use domain::codec;
 use domain::record::ClusterRow;
+use domain::sha256::Sha256;
 use meta::{Table, Tables, keys};
-use sha2::{Digest, Sha256};
 
 use super::format::{
     BLOCK_BYTES, FrameKind, HEAD_BYTES, Header, MAGIC, MAX_ROW_BYTES, Trailer, VERSION, checksum,
@@ -79,7 +79,7 @@ impl Writer {
     }
 
     /// Returns the number of rows so far.
-    pub(super) fn written_rows(&self) -> u64 {
+    pub(crate) fn written_rows(&self) -> u64 {
         self.counts.values().sum()
     }
 
@@ -154,7 +154,7 @@ impl Writer {
             payload.extend((value.len() as u32).to_le_bytes());
             payload.extend(key);
             payload.extend(value);
-            last = Some(key.to_vec());
+            key.clone_into(last.get_or_insert_default());
             count += 1;
             true
         })?;

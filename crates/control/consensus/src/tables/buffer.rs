@@ -5,6 +5,7 @@
 //! and a write copies only the path to its row. So readers need no lock.
 
 use std::iter::from_fn;
+use std::ops::Bound::Unbounded;
 use std::sync::Arc;
 
 use meta::Table;
@@ -67,6 +68,14 @@ impl Buffer {
     pub fn range<'a>(&'a self, table: Table, keys: Keys<'a>) -> impl Iterator<Item = Change<'a>> {
         let rows = self.tables[table as usize].rows.range::<[u8], _>(keys);
         rows.map(|(key, entry)| (&**key, entry.value.as_deref()))
+    }
+
+    /// Returns all changes, in the order of their tables and keys.
+    pub fn changes(&self) -> impl Iterator<Item = (Table, Change<'_>)> {
+        Table::ALL.into_iter().flat_map(|table| {
+            let changes = self.range(table, (Unbounded, Unbounded));
+            changes.map(move |change| (table, change))
+        })
     }
 
     /// Records a change, and returns the value before it. `older` reads the key in the older rows.

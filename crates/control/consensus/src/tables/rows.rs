@@ -136,6 +136,22 @@ impl<'t> Writer<'t> {
         }
     }
 
+    /// Adds sorted rows at the end of a table. This is three times as fast as a put for each.
+    pub(crate) fn append<'a>(
+        &mut self,
+        table: Table,
+        rows: impl Iterator<Item = (&'a [u8], &'a [u8])>,
+    ) -> Result<(), StorageError> {
+        let mut open = self.table(table)?;
+        let mut cursor = open
+            .upper_bound_mut(Bound::<&[u8]>::Unbounded)
+            .map_err(storage)?;
+        for (key, value) in rows {
+            cursor.insert_before(key, value).map_err(storage)?;
+        }
+        cursor.close().map_err(storage)
+    }
+
     fn table(&self, table: Table) -> Result<RefMut<'_, WriteTable<'t>>, StorageError> {
         let mut cell = self.tables[slot(table)].borrow_mut();
         if cell.is_none() {

@@ -1,4 +1,8 @@
 //! A second set of tables, which follows the log: a smaller copy, or a backup with its log.
+//!
+//! Entries go to a write buffer. A row with a random key costs a page of the file, unless the
+//! buffer has other rows for the same page. So a large buffer saves most writes, and a log that
+//! fits into it needs none. Nothing reads these tables after a crash, until they are closed.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -7,52 +11,110 @@ use std::sync::Arc;
 use api::disk::Disk;
 use redb::Database;
 
-use super::{Ready, Snapshot, apply_to, checksums};
+use super::layers::Layers;
+use super::{Ready, Snapshot, checksums, read_rows, step, write_changes};
 use crate::failure::Failure;
-use crate::record::{Applied, LogEntry};
+use crate::progress::Progress;
+use crate::record::{LogEntry, damaged};
 
-/// Memory for their pages.
-const CACHE_BYTES: usize = 16 << 20;
+/// Minimum memory for their pages.
+pub(crate) const CACHE_BYTES: usize = 16 << 20;
 
-/// Complete tables under a temporary name. All methods block.
+/// Rows in one transaction. The pages that they replace stay in the file until its commit: 32 MiB.
+const TRANSACTION_ROWS: usize = 8192;
+
+/// Complete tables under a temporary name. All methods block. After an error, the tables must not
+/// be used.
 pub(crate) struct Spare {
+    /// Dropped before the database, which it reads.
+    rows: Layers,
     database: Database,
     path: PathBuf,
-    applied: Applied,
+    buffer_bytes: usize,
 }
 
 impl Spare {
-    pub(crate) fn open(ready: Ready, disk: &Arc<dyn Disk>, failure: &Failure) -> io::Result<Self> {
-        let (database, _) = super::open(&ready.path, CACHE_BYTES, disk.as_ref(), failure)?;
+    pub(crate) fn open(
+        ready: Ready,
+        buffer_bytes: usize,
+        disk: &dyn Disk,
+        failure: &Failure,
+    ) -> io::Result<Self> {
+        let (database, _) = super::open(&ready.path, CACHE_BYTES, disk, failure)?;
+        Self::of(database, ready.path, buffer_bytes)
+    }
+
+    pub(crate) fn of(database: Database, path: PathBuf, buffer_bytes: usize) -> io::Result<Self> {
         Ok(Self {
+            rows: Arc::unwrap_or_clone(read_rows(&database)?.0),
             database,
-            path: ready.path,
-            applied: ready.applied,
+            path,
+            buffer_bytes,
         })
     }
 
     /// Returns the index of the last entry that they contain.
     pub(crate) fn index(&self) -> u64 {
-        self.applied.index()
+        self.rows.applied.index()
     }
 
-    /// Applies the next entries. After an error, the tables must not be used.
+    /// Applies the next entries.
     pub(crate) fn apply(&mut self, entries: &[LogEntry]) -> io::Result<()> {
-        apply_to(&self.database, entries, &mut self.applied)
+        for entry in entries {
+            let (found, last) = (entry.at.index, self.index());
+            if found != last + 1 {
+                return Err(damaged(format!(
+                    "entry {found} does not follow entry {last}"
+                )));
+            }
+            let mut applied = self.rows.applied.clone();
+            step(&mut self.rows, entry, &mut applied)?;
+            self.rows.applied = applied;
+            if self.rows.active.bytes() >= self.buffer_bytes {
+                self.save()?;
+            }
+        }
+        Ok(())
     }
 
     /// Returns the rows, which can be read until this is dropped.
-    pub(crate) fn rows(&self) -> io::Result<Snapshot> {
-        super::read_rows(&self.database)
+    pub(crate) fn rows(&self) -> Snapshot {
+        Snapshot(Arc::new(self.rows.clone()))
     }
 
-    /// Closes the file, and makes it durable.
-    pub(crate) fn close(self, disk: &dyn Disk) -> io::Result<Ready> {
+    /// Returns whether the file has all entries.
+    pub(crate) fn is_saved(&self) -> bool {
+        self.rows.saved.applied == self.rows.applied
+    }
+
+    /// Moves the buffer into the file.
+    pub(crate) fn save(&mut self) -> io::Result<()> {
+        let buffer = self.rows.active.clone();
+        let mut changes = buffer.changes().peekable();
+        while !self.is_saved() || changes.peek().is_some() {
+            let some = changes.by_ref().take(TRANSACTION_ROWS);
+            write_changes(
+                &self.database,
+                some,
+                &self.rows.applied,
+                &Progress::default(),
+            )?;
+            // The next transaction can reuse the replaced pages only if nothing reads them.
+            self.rows = Arc::unwrap_or_clone(read_rows(&self.database)?.0);
+        }
+        Ok(())
+    }
+
+    /// Writes the buffer, closes the file, and makes it durable.
+    pub(crate) fn close(mut self, disk: &dyn Disk) -> io::Result<Ready> {
+        self.save()?;
+        let applied = self.rows.applied.clone();
+        drop(self.rows);
         drop(self.database);
         super::make_durable(&self.path, disk)?;
         Ok(Ready {
             path: self.path,
-            applied: self.applied,
+            applied,
         })
     }
 }

@@ -222,6 +222,7 @@ async fn rehearse(core: &Core) -> Result<(), String> {
             disk: core.group.disk().clone(),
             dir: core.group.dir(),
             progress: &throttle,
+            buffer_bytes: Workspace::USUAL_BUFFER_BYTES,
         };
         let mut loaded = backups
             .read(dependencies.key.as_slice(), &workspace)

@@ -20,9 +20,19 @@ impl Backups<'_> {
         workspace: &Workspace<'_>,
         skipped: &mut Vec<String>,
     ) -> Result<(Candidate, BackupInfo)> {
+        workspace.check_room(backup.info.bytes)?;
+        workspace
+            .progress
+            .reach("loading the backup", 0, backup.info.bytes);
         let mut candidate = self.read_full(backup, keys, workspace).await?;
+
+        let pieces = self.chain(backup, keys).await;
+        let bytes = pieces.iter().map(|piece| u64::from(piece.chunk.length));
+        workspace
+            .progress
+            .reach("replaying the log", 0, bytes.sum());
         let mut info = backup.info.clone();
-        for piece in &self.chain(backup, keys).await {
+        for piece in &pieces {
             let next = info.index + 1;
             let content = if piece.first > next {
                 Err(RecoveryError::Unreadable(format!(

@@ -31,6 +31,7 @@ mod put_bounds;
 mod races;
 mod random_runs;
 mod random_servers;
+mod replays;
 mod rollbacks;
 mod s3;
 mod servers;

@@ -24,7 +24,6 @@ use domain::view::Health;
 use membership::names;
 use serde_json::json;
 
-use crate::output::human;
 use crate::output::progress::Progress;
 use crate::output::terminal::OneLine;
 use crate::session::{ClientOptions, Session};
@@ -132,7 +131,7 @@ async fn plan(
     options: RecoveryOptions,
     progress: Progress,
 ) -> Result<(RecoveryJob, RecoveryPlan)> {
-    progress.announce("asking the servers");
+    progress.phase("asking the disks");
     let state = call(session, RecoveryRequest::Plan(options)).await;
     if let Err(error) = &state
         && let Some(AdminError::Refused(_)) = error.downcast_ref()
@@ -150,9 +149,10 @@ async fn plan(
             bail!("nothing was changed: {failure}");
         }
         if let Some(plan) = state.plan {
+            progress.end_phase();
             return Ok((state.job, plan));
         }
-        progress.show(format!("{}; {} read", state.step, human(state.bytes)));
+        progress.phase(&state.step);
         tokio::time::sleep(LOOK_EVERY).await;
         state = call(session, RecoveryRequest::Show(state.job)).await?;
     }
@@ -173,10 +173,10 @@ async fn complete(
     force: bool,
     progress: Progress,
 ) -> Result<()> {
-    progress.announce("waiting for the servers to start again");
+    progress.phase("waiting for the servers");
     let accept = async || {
         let accepted = accept_disks(session, plan).await;
-        accepted.inspect_err(|why| progress.show(format!("waiting for the servers: {why:#}")))
+        accepted.inspect_err(|why| progress.phase(format!("waiting for the servers: {why:#}")))
     };
     let mut working = retry(accept).await?;
     if plan.lacks_master_key {
@@ -193,7 +193,7 @@ async fn complete(
         let listings = passes.filter(|pass| pass.kind == PassKind::Listing);
         let is_silent = |node: &NodeInfo| node.health != Health::Up && working.contains(&node.addr);
         match listings.map(|pass| pass.percent).min() {
-            Some(percent) => progress.show(format!("the disks list their files: {percent} %")),
+            Some(percent) => progress.phase(format!("listing the files of the disks: {percent} %")),
             None if status.nodes.iter().any(is_silent) => working = retry(accept).await?,
             None => break,
         }
@@ -225,13 +225,15 @@ async fn complete(
                 retry(async || Ok(session.admin()?.fetch(&AUDIT_HOLD).await?)).await?;
             }
         }
-        progress.show(format!(
+        progress.phase(format!(
             "comparing the disks: {} of {} chunks",
             audit.chunks_done, audit.chunks
         ));
         tokio::time::sleep(LOOK_EVERY).await;
         audit = retry(async || Ok(session.admin()?.fetch(&HOLD).await?)).await?;
     }
+    progress.end_phase();
+
     // The plan has dealt with all that the leader could object to.
     let admin = session.admin()?;
     let released = admin.query(&RELEASE_HOLD, &Force::from(true)).await;

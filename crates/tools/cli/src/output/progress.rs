@@ -27,6 +27,8 @@ struct Shared {
     begun: Instant,
     state: Mutex<ProgressState>,
     printed: Mutex<Printed>,
+    /// The name of the current phase, and when it has begun.
+    phase: Mutex<Option<(String, Instant)>>,
 }
 
 #[derive(Default)]
@@ -88,6 +90,7 @@ impl Progress {
             begun: Instant::now(),
             state: Mutex::new(state),
             printed: Mutex::default(),
+            phase: Mutex::default(),
         })))
     }
 
@@ -117,6 +120,33 @@ impl Progress {
     /// Shows a state that must not be left out, such as the beginning of a step.
     pub fn announce(&self, text: impl Display) {
         self.report(text, Duration::ZERO);
+    }
+
+    /// Shows the state of a phase, such as `loading: 40 %`. Another name before the colon ends the
+    /// last phase.
+    pub fn phase(&self, text: impl AsRef<str>) {
+        let Some(shared) = &self.0 else { return };
+        let text = text.as_ref();
+        let name = text.split_once(": ").map_or(text, |(name, _)| name);
+        let is_same = matches!(&*shared.phase.lock(), Some((last, _)) if last == name);
+        if is_same {
+            return self.show(text);
+        }
+        self.end_phase();
+        *shared.phase.lock() = Some((name.into(), Instant::now()));
+        self.announce(text);
+    }
+
+    /// Prints the time of the current phase, which stays on a terminal.
+    pub fn end_phase(&self) {
+        let phase = self
+            .0
+            .as_ref()
+            .and_then(|shared| shared.phase.lock().take());
+        if let Some((name, begun)) = phase {
+            let seconds = begun.elapsed().as_secs_f64();
+            self.suspend(|| print(format!("{}: done in {seconds:.1} s", OneLine(name))));
+        }
     }
 
     /// Shows the last state, which stays on a terminal.

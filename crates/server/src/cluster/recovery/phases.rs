@@ -1,0 +1,80 @@
+//! The progress of a recovery. The command shows it, and the log gets the time of each phase.
+
+use ::recovery::Progress;
+use api::recovery::RecoveryState;
+use api::sync::Mutex;
+use async_trait::async_trait;
+use bootstrap::sizes::human;
+use tokio::time::Instant;
+
+/// The phases of one job.
+#[derive(Default)]
+pub struct Phases(Mutex<Current>);
+
+#[derive(Default)]
+struct Current {
+    /// The name of the phase, and when it has begun.
+    phase: Option<(&'static str, Instant)>,
+    done: u64,
+    total: u64,
+    /// Is shown in place of the numbers.
+    detail: Option<String>,
+    /// Bytes that all phases have read.
+    bytes: u64,
+}
+
+impl Phases {
+    /// Says what the current phase is waiting for.
+    pub fn explain(&self, detail: &str) {
+        self.0.lock().detail = Some(detail.into());
+    }
+
+    /// Ends the last phase.
+    pub fn end(&self) {
+        self.0.lock().end();
+    }
+
+    /// Sets the progress in `state`. A colon ends the name of the phase.
+    pub fn show_in(&self, state: &mut RecoveryState) {
+        let current = self.0.lock();
+        state.bytes = current.bytes;
+        let Some((name, _)) = current.phase else {
+            return;
+        };
+        state.step = match (&current.detail, current.done, current.total) {
+            (Some(detail), ..) => format!("{name}: {detail}"),
+            (None, 0, 0) => name.into(),
+            (None, bytes, 0) => format!("{name}: {}", human(bytes)),
+            (None, done, total) => format!("{name}: {} %", (done * 100 / total).min(100)),
+        };
+    }
+}
+
+#[async_trait]
+impl Progress for Phases {
+    async fn advance(&self, bytes: u64) {
+        let mut current = self.0.lock();
+        current.bytes += bytes;
+        current.done += bytes;
+    }
+
+    fn reach(&self, phase: &'static str, done: u64, total: u64) {
+        let mut current = self.0.lock();
+        if current.phase.is_none_or(|(name, _)| name != phase) {
+            current.end();
+            current.phase = Some((phase, Instant::now()));
+        }
+        current.done = done;
+        current.total = total;
+    }
+}
+
+impl Current {
+    fn end(&mut self) {
+        self.detail = None;
+        if let Some((phase, begun)) = self.phase.take() {
+            let took_ms = begun.elapsed().as_millis() as u64;
+            tracing::info!(phase, took_ms, "a phase of the recovery has ended");
+        }
+    }
+}

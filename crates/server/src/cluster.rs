@@ -31,6 +31,7 @@ mod master_keys;
 mod mounts;
 mod next_metadata;
 mod next_start;
+mod offsite;
 mod ports;
 mod preflight;
 mod readiness;

@@ -120,6 +120,10 @@ const CLUSTER: &[Row<ClusterSample>] = &[
         Gauges("rank", ClusterSample::repair_units)),
     ("kvfs_warnings", "Warnings of the status, by their code; only the leader has any",
         Gauges("code", ClusterSample::warnings)),
+    ("kvfs_offsite_point_age_seconds", "Age of the newest complete point at another site",
+        Gauges("backup", |state| state.by_site(|site| site.point_age_seconds))),
+    ("kvfs_offsite_check_age_seconds", "Time since a backup at another site last passed its check",
+        Gauges("backup", |state| state.by_site(|site| site.check_age_seconds))),
     ("kvfs_feed_lag_seconds", "Age of the oldest change that waits for a target or mirror",
         Gauges("reader", |state| state.by_reader(|reader| reader.lag_seconds))),
     ("kvfs_feed_waiting_changes", "Changes that wait for a target or mirror",
@@ -318,6 +322,13 @@ impl ClusterSample {
             .filter_map(|(code, name)| {
                 Some((name.into(), count(all, |warning| warning.code == code)?))
             })
+            .collect()
+    }
+
+    fn by_site(&self, age: fn(&api::admin::OffsiteInfo) -> Option<u64>) -> ByLabel {
+        let sites = self.status.iter().flat_map(|status| &status.offsite);
+        sites
+            .filter_map(|site| Some((site.name.clone(), age(site)?)))
             .collect()
     }
 

@@ -21,9 +21,13 @@ mod routing;
 
 use api::AdminError;
 use api::admin::{ClusterStatus, ConsensusInfo, MetaInfo};
+use api::offsite::{MAX_ORDER_BYTES, ORDER};
 use api::repair::CheckReport;
 use api::verdict::Verdict;
-use bootstrap::admin_router::AdminRouter;
+use axum::extract::DefaultBodyLimit;
+use axum::routing::post;
+use bootstrap::admin_router::{AdminRouter, ErrorResponse};
+use bytes::Bytes;
 use domain::view::{Health, NodeView};
 use futures_util::future::BoxFuture;
 use meta::{Table, Tables, query, totals};
@@ -52,7 +56,17 @@ pub(crate) fn router(coordinator: Coordinator) -> AdminRouter {
     let routes = parts
         .into_iter()
         .fold(Routes::default(), |routes, add| add(routes));
-    routes.bind(move |_| coordinator.clone())
+    let leader = coordinator.clone();
+    let offsite = post(async move |message: Bytes| {
+        leader
+            .serve_offsite(message)
+            .await
+            .map_err(ErrorResponse::from)
+    });
+    let offsite = offsite.layer(DefaultBodyLimit::max(MAX_ORDER_BYTES));
+    routes
+        .bind(move |_| coordinator.clone())
+        .map(|router| router.route(ORDER.path, offsite))
 }
 
 impl Coordinator {
@@ -103,6 +117,11 @@ impl Coordinator {
         let mut warnings = warnings::all(&self.core, tables, (&cluster, &nodes), &data)?;
         let (readers, of_feeds) = health::feeds::report(tables, self.core.clock.wall_ms())?;
         warnings.extend(of_feeds.into_iter().filter(|_| self.core.term().is_ok()));
+        let (offsite, of_sites) = health::offsite::report(tables, self.core.clock.wall_ms())?;
+        warnings.splice(
+            ..0,
+            of_sites.into_iter().filter(|_| self.core.term().is_ok()),
+        );
         let backup_age = warnings::backup_age(&self.core, tables)?;
         let unreachable = health::unreachable(&self.core, tables, &nodes)?;
 
@@ -138,6 +157,7 @@ impl Coordinator {
             warnings,
             notes: Vec::new(),
             readers,
+            offsite,
             tails: self.core.tails.current_report(),
             backup_age_seconds: backup_age.map(|age| age.as_secs()),
             rehearsal_age_seconds: rehearsal::age(&self.core).map(|age| age.as_secs()),

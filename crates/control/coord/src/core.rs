@@ -11,7 +11,7 @@ pub(crate) mod tail_gate;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use api::admin::RepairReport;
@@ -217,6 +217,8 @@ pub(crate) struct Core {
     pub has_lost_changes: AtomicBool,
     /// Monotonic time of the last proposal that a rollback must not undo unnoticed.
     pub changed_at: Mutex<Duration>,
+    /// The log index of the last change by a user that this coordinator has proposed.
+    pub last_user_change: AtomicU64,
     /// Reports of gateways about data nodes.
     pub gateway_reports: GatewayReports,
 }
@@ -307,6 +309,8 @@ impl Core {
         let proposed = self.group.propose_in(expected_term, commands).await;
         let proposed = proposed.map_err(|error| self.to_meta_error(error))?;
         if is_promise && !matches!(proposed.replies[..], [Reply::Refused(_)]) {
+            self.last_user_change
+                .fetch_max(proposed.index, Ordering::Relaxed);
             self.tails.pass(proposed.index).await?;
         }
         Ok(proposed)

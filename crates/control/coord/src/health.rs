@@ -26,6 +26,7 @@ pub(crate) mod backlog;
 pub(crate) mod feeds;
 mod history_space;
 pub(crate) mod margin;
+pub(crate) mod offsite;
 mod passes;
 pub(crate) mod survey;
 pub(crate) mod warnings;

@@ -54,6 +54,9 @@ pub(crate) fn lifecycle_turn(
     is_wanted: bool,
 ) -> Result<bool, MetaError> {
     core.term()?;
+    if meta::offsite::row(tables)?.is_paused {
+        return Ok(false);
+    }
     let leases = query::leases(tables)?;
     let mut turn = core.lifecycle_turn.lock();
     if !leases

@@ -18,7 +18,7 @@
 //! | `repair` | audits, scrubbing, repairs and moves |
 //! | `health` | the answer to "is my data safe?" |
 //! | `leader`, `service` | start and stop the loops |
-//! | `metadata`, `admin`, `http` | the interfaces for gateways and operators |
+//! | `metadata`, `offsite`, `admin`, `http` | the interfaces for gateways, backups and operators |
 
 mod admin;
 mod backups;
@@ -35,6 +35,7 @@ mod lease;
 mod leases;
 mod metadata;
 mod nodes;
+mod offsite;
 mod repair;
 mod service;
 mod tails;

@@ -309,6 +309,9 @@ impl Coordinator {
             Read::LifecycleTurn(lease, is_wanted) => {
                 ReadResponse::LifecycleTurn(lifecycle_turn(&self.core, tables, *lease, *is_wanted)?)
             }
+            Read::Waiting if meta::offsite::row(tables)?.is_paused => {
+                ReadResponse::Waiting(Vec::new())
+            }
             Read::Waiting => ReadResponse::Waiting(meta::feed::waiting(tables)?),
             Read::Credentials => ReadResponse::Credentials(self.core.open_credentials(tables)?),
         })

@@ -86,6 +86,7 @@ impl Coordinator {
                 full: AtomicBool::new(false),
                 has_lost_changes: AtomicBool::new(false),
                 changed_at: Mutex::default(),
+                last_user_change: Default::default(),
 
                 gateway_reports: GatewayReports::default(),
             });

@@ -31,6 +31,15 @@ pub enum DataNode<'a> {
     Running(Arc<dyn ChunkStore>, String),
     /// The directory of a node, and its path.
     Directory(&'a dyn NodeDirectory, String),
+    /// The target of `kvfs backup`, and the backup of one of its points.
+    Archive(&'a dyn Archive, BackupRef),
+}
+
+/// Chunks that are not on a data node.
+#[async_trait::async_trait]
+pub trait Archive: Sync {
+    /// Returns a chunk, or the reason why it cannot.
+    async fn chunk(&self, id: ChunkId) -> Result<Bytes, String>;
 }
 
 impl DataNode<'_> {
@@ -38,6 +47,7 @@ impl DataNode<'_> {
         match self {
             Self::Running(_, address) => address,
             Self::Directory(_, path) => path,
+            Self::Archive(..) => "the target",
         }
     }
 
@@ -49,6 +59,7 @@ impl DataNode<'_> {
                 .await
                 .map_err(about("its list of backups"))?,
             Self::Directory(directory, _) => directory.backups()?.map(Bytes::from),
+            Self::Archive(_, backup) => return Ok(vec![backup.clone()]),
         };
         match list {
             Some(list) => decode_list(&list).map_err(about("its list of backups")),
@@ -68,6 +79,7 @@ impl DataNode<'_> {
                 Some((store.status().await.ok()?.identity?, contents))
             }
             Self::Directory(directory, _) => directory.identity().zip(directory.tail().ok()),
+            Self::Archive(..) => None,
         }
     }
 
@@ -76,6 +88,10 @@ impl DataNode<'_> {
         let id = chunk.id;
         let bytes = match self {
             Self::Running(store, _) => store.get(id, Some(chunk.crc)).await?,
+            Self::Archive(archive, _) => archive
+                .chunk(id)
+                .await
+                .map_err(|reason| ChunkError::Disk { reason })?,
             Self::Directory(directory, _) => match directory.read(id) {
                 Ok(bytes) => bytes.ok_or(ChunkError::Missing { id })?.into(),
                 Err(error) => {

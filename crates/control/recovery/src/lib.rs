@@ -18,7 +18,7 @@ mod source;
 mod survey;
 mod tails;
 
-pub use backups::{Backups, DataNode, LoadedBackup, describe};
+pub use backups::{Archive, Backups, DataNode, LoadedBackup, describe};
 pub use candidate::{Candidate, Progress, Workspace};
 pub use source::{Source, Survivor};
 pub use survey::Survey;

@@ -161,9 +161,26 @@ pub struct ClusterStatus {
     /// The protection of the newest changes. `None` unless one server is the only voter.
     #[serde(default)]
     pub tails: Option<crate::tail::TailReport>,
+    /// The backups at other sites.
+    #[serde(default)]
+    pub offsite: Vec<OffsiteInfo>,
     /// The 100 targets and mirrors of buckets that are furthest behind.
     #[serde(default)]
     pub readers: Vec<crate::history::CursorInfo>,
+}
+
+/// A backup at another site, in the status.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
+pub struct OffsiteInfo {
+    /// Its name.
+    pub name: String,
+    /// The age of its newest complete point. `None` if it has none.
+    pub point_age_seconds: Option<u64>,
+    /// Time since a check of its target has last passed.
+    pub check_age_seconds: Option<u64>,
+    /// Why its last round or check has failed.
+    pub problem: Option<String>,
 }
 
 impl ClusterStatus {

@@ -30,6 +30,7 @@ pub mod kms;
 pub mod meta_admin;
 pub mod metadata;
 pub mod node_directory;
+pub mod offsite;
 pub mod pace;
 pub mod pages;
 pub mod pass;

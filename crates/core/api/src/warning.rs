@@ -148,6 +148,12 @@ pub enum WarningCode {
     PoorSpread,
     /// New changes are acknowledged before a second device or the second server has them.
     TailLapsed,
+    /// A backup at another site fails, or its newest point or check is overdue.
+    OffsiteBehind,
+    /// The store was restored from another site, and lacks its chunks.
+    FillNeeded,
+    /// Webhooks and lifecycle rules are paused since a restore from another site.
+    RulesPaused,
     /// A kind that only a later version knows.
     #[serde(other)]
     Unknown,
@@ -155,7 +161,7 @@ pub enum WarningCode {
 
 impl WarningCode {
     /// All kinds that this version reports, with their names in JSON and metrics.
-    pub const ALL: [(Self, &str); 29] = [
+    pub const ALL: [(Self, &str); 32] = [
         (Self::CoordinatorDown, "coordinator-down"),
         (Self::CoordinatorFull, "coordinator-full"),
         (Self::CoordinatorDiffers, "coordinator-differs"),
@@ -185,5 +191,8 @@ impl WarningCode {
         (Self::MasterKeyDiffers, "master-key-differs"),
         (Self::PoorSpread, "poor-spread"),
         (Self::TailLapsed, "tail-lapsed"),
+        (Self::OffsiteBehind, "offsite-behind"),
+        (Self::FillNeeded, "fill-needed"),
+        (Self::RulesPaused, "rules-paused"),
     ];
 }

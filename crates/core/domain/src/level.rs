@@ -130,6 +130,9 @@ pub const HEAD_LEVEL: u32 = 15;
 /// [margin in disks](crate::standing::Spread), and the redundancy of a store can be a scheme.
 pub const SPREAD_LEVEL: u32 = 16;
 
+/// From this level on, another site can pull a backup of the whole store.
+pub const OFFSITE_LEVEL: u32 = 16;
+
 /// The longest name of a lease's holder, in characters, including its level.
 pub const MAX_HOLDER_CHARS: usize = 128;
 

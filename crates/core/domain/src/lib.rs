@@ -30,6 +30,7 @@ pub mod margins;
 pub mod merkle;
 pub mod names;
 pub mod network;
+pub mod offsite;
 pub mod outlook;
 pub mod packets;
 pub mod passes;

@@ -259,6 +259,7 @@ impl Machine<'_> {
             Command::TrimFeed { bucket, feed } => self.trim_feed(bucket, *feed),
             Command::DropCopies { until } => self.drop_copies(*until),
             Command::Fork { target, step } => self.fork(target, step),
+            Command::Offsite { name, step } => self.offsite(name, step),
         }
     }
 

@@ -10,8 +10,8 @@ use domain::keys_version::KeysVersion;
 use domain::level::{
     AUTHOR_LEVEL, BOUND_LEVEL, ENCRYPTION_LEVEL, EVENTS_LEVEL, FALLBACK_LEVEL, FEED_LEVEL,
     FORK_LEVEL, HISTORY_LEVEL, IDENTITY_LEVEL, KEY_ID_LEVEL, KEYED_LEVEL, LOWEST_LEVEL,
-    NAMED_LEVEL, PASSES_LEVEL, REDUNDANCY_LEVEL, RETENTION_LEVEL, SCALE_LEVEL, SIGN_OUT_LEVEL,
-    USAGE_LEVEL,
+    NAMED_LEVEL, OFFSITE_LEVEL, PASSES_LEVEL, REDUNDANCY_LEVEL, RETENTION_LEVEL, SCALE_LEVEL,
+    SIGN_OUT_LEVEL, USAGE_LEVEL,
 };
 use domain::passes::{RehearsalRow, RowCursor};
 use domain::policy::StoragePolicy;
@@ -20,7 +20,7 @@ use domain::registry::{LossCause, NodeLabels};
 use domain::secret::{CredentialState, Sealed};
 use domain::stripe::{ClassUnit, Unit};
 use domain::usage::Quota;
-use domain::{BucketName, ChunkId, ClassId, Incarnation, LogPosition, NodeId};
+use domain::{BucketName, ChunkId, ClassId, Incarnation, LogPosition, NodeId, offsite};
 use serde::{Deserialize, Serialize};
 
 /// The content of one log entry: commands that are applied in order, in one transaction.
@@ -410,6 +410,13 @@ pub enum Command {
         /// The step.
         step: ForkStep,
     },
+    /// Takes a step of a [backup at another site](crate::offsite).
+    Offsite {
+        /// The name of the backup. Empty for the steps after a restore.
+        name: String,
+        /// The step.
+        step: offsite::Step,
+    },
 }
 
 /// The content of [`Command::Fork`].
@@ -443,6 +450,9 @@ impl Command {
                 change,
                 Change::Confirm { .. } | Change::PutBackup(_) | Change::PutBackupLog { .. }
             ),
+            Self::Offsite { step, .. } => {
+                matches!(step, offsite::Step::Renew(_) | offsite::Step::Report(_))
+            }
             Self::OpenLease { .. }
             | Self::RenewLease { .. }
             | Self::CloseLease { .. }
@@ -583,6 +593,7 @@ impl Command {
             Self::SetFeed { .. } | Self::TrimFeed { .. } => FEED_LEVEL,
             Self::DropCopies { .. } => FALLBACK_LEVEL,
             Self::Fork { .. } => FORK_LEVEL,
+            Self::Offsite { .. } => OFFSITE_LEVEL,
             Self::SaveHashCursor { .. } | Self::SaveRehearsal { .. } => PASSES_LEVEL,
             Self::PutCredential { access_key, .. } if has_further_characters(access_key) => {
                 KEY_ID_LEVEL

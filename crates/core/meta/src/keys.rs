@@ -29,6 +29,8 @@ pub const HASH_CURSOR: &[u8] = b"hash-cursor";
 
 /// The key of the last rehearsal of a restore.
 pub const REHEARSAL: &[u8] = b"rehearsal";
+/// Key of the backups at other sites in `cluster`.
+pub const OFFSITE: &[u8] = b"offsite";
 
 /// The key of the highest [`Command::level`](crate::Command::level) in the log so far.
 pub const LEVEL: &[u8] = b"level";

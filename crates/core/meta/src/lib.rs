@@ -50,6 +50,7 @@ pub mod lost_secrets;
 mod machine;
 pub mod mem_tables;
 pub mod objects;
+pub mod offsite;
 pub mod passes;
 mod policies;
 pub mod query;

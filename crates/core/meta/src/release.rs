@@ -61,6 +61,7 @@ impl Machine<'_> {
             };
             if garbage.contains(&at) {
                 debug_assert!(before.count == 0, "garbage must have no references");
+                self.break_pins(&before)?;
                 self.remove_unit(at, &before)?;
             } else if before.count > 0
                 && before.zero_at.is_none()

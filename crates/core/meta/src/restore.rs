@@ -123,6 +123,7 @@ fn begin_generation(
     machine.cluster.hold_deletes = Some(reason);
     machine.cluster.outdated = None;
     machine.put_cluster()?;
+    machine.drop_pins()?;
     // The nodes have newer witnesses than these rows, and that is expected now.
     for (id, mut row) in machine.nodes()?.to_vec() {
         row.witness.adopt = true;

@@ -33,6 +33,7 @@ pub const OVERHEAD_BYTES: usize = NONCE_BYTES + TAG_BYTES;
 #[derive(Clone)]
 pub struct BackupKey {
     cipher: Arc<XChaCha20Poly1305>,
+    key: [u8; 32],
     id: [u8; 8],
 }
 
@@ -104,8 +105,31 @@ impl BackupKey {
         hkdf.expand(b"metadata backups on data nodes", &mut key)
             .and_then(|()| hkdf.expand(b"backup key id", &mut id))
             .unwrap_or_else(|_| unreachable!("32 bytes are within HKDF's limit"));
+        Self::new(key, id)
+    }
+
+    fn new(key: [u8; 32], id: [u8; 8]) -> Self {
         let cipher = Arc::new(XChaCha20Poly1305::new(&key.into()));
-        Self { cipher, id }
+        Self { cipher, key, id }
+    }
+
+    /// Returns the id and the key, for the key file of a backup at another site.
+    pub fn to_hex(&self) -> String {
+        self.id() + &domain::id::hex(&self.key)
+    }
+
+    /// Reads the text of [`Self::to_hex`].
+    pub fn from_hex(text: &str) -> Option<Self> {
+        let mut id = [0; 8];
+        let mut key = [0; 32];
+        let (first, second) = text.split_at_checked(2 * id.len())?;
+        let is_hex = domain::id::unhex(first, &mut id) && domain::id::unhex(second, &mut key);
+        is_hex.then(|| Self::new(key, id))
+    }
+
+    /// Returns the key, to derive others from it.
+    pub fn expose(&self) -> &[u8; 32] {
+        &self.key
     }
 
     /// Returns a name for the key, which can be stored in clear.

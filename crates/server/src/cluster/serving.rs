@@ -29,7 +29,7 @@ use super::readiness::Readiness;
 use super::secret_copies::SecretCopies;
 use super::state::State;
 use super::store::Store;
-use super::{admin, buckets, master_keys, next_start, report, seed};
+use super::{admin, buckets, master_keys, next_start, offsite, report, seed};
 use crate::gateway::{Administration, Gateway};
 use crate::process::{Ready, STEP_TIMEOUT};
 
@@ -128,6 +128,8 @@ impl Serving {
         self.routers.websites.set(gateway.websites());
         self.until_disks_are_probed(objects, true).await;
         self.protect_metadata(objects, copies).await;
+        self.repeat("waiting to serve", || offsite::is_filled(state))
+            .await;
         let readiness = Arc::new(Readiness::new(state.clone()));
         loops.spawn("readiness", readiness.clone().follow());
         loops.spawn("growth", super::growth::follow(state.clone()));
@@ -266,6 +268,8 @@ impl Serving {
             front
                 .with(RECOVER.route.path, self.early.clone())
                 .with(LOCAL_STATUS.route.path, self.early.clone())
+                .with(api::offsite::PULL.path, offsite::router(state))
+                .with(api::offsite::ORDER.path, offsite::router(state))
                 .with_admin(admin::router(state))
         });
         self.routers.gateway.set(router.clone());

@@ -134,6 +134,16 @@ fn describe(state: &State, mut survey: Survey) -> ClusterStatus {
             .warnings
             .retain(|warning| !misleading.contains(&warning.code));
     }
+    if status
+        .warnings
+        .iter()
+        .any(|warning| warning.code == WarningCode::FillNeeded)
+    {
+        // Each server is unready for this reason.
+        status
+            .warnings
+            .retain(|warning| warning.code != WarningCode::ServerUnready);
+    }
     status.notes = notices.notes;
 
     let members = state
@@ -220,8 +230,15 @@ fn verdict(status: &ClusterStatus, losses: &Losses) -> Verdict {
 /// Returns 0 for a choice that must come before any command, and 2 for what can wait.
 fn urgency(code: WarningCode) -> u8 {
     match code {
-        WarningCode::ServerConflict | WarningCode::ChangesLeftOut | WarningCode::ChangesLost => 0,
-        WarningCode::SchemeMisfit | WarningCode::PoorSpread | WarningCode::SecretUnconfirmed => 2,
+        WarningCode::ServerConflict
+        | WarningCode::ChangesLeftOut
+        | WarningCode::ChangesLost
+        | WarningCode::FillNeeded => 0,
+        WarningCode::SchemeMisfit
+        | WarningCode::PoorSpread
+        | WarningCode::SecretUnconfirmed
+        | WarningCode::OffsiteBehind
+        | WarningCode::RulesPaused => 2,
         _ => 1,
     }
 }
@@ -229,6 +246,12 @@ fn urgency(code: WarningCode) -> u8 {
 /// Returns the step that allows deletes again, after a recovery, a restore or a rollback.
 fn end_of_hold(status: &ClusterStatus) -> Option<Step> {
     let hold = status.hold_deletes.as_ref()?;
+    if hold.contains("kvfs backup fill") {
+        return Some(Step::run(
+            "to allow deletes again, run",
+            "kvfs meta release-hold",
+        ));
+    }
     if hold.contains("kvfs cluster recover") {
         return Some(Step::run(
             "to complete the recovery, run",

@@ -47,6 +47,19 @@ pub fn fetch<'a>(
     })
 }
 
+/// Returns the file of `order`, without storing it.
+pub fn read_file<'a>(
+    connect: &'a dyn Connect,
+    order: &'a Fetch,
+) -> BoxFuture<'a, Result<Bytes, String>> {
+    let sources = Sources {
+        connect,
+        order,
+        found: Mutex::default(),
+    };
+    Box::pin(async move { sources.read_wanted().await })
+}
+
 struct Sources<'a> {
     connect: &'a dyn Connect,
     order: &'a Fetch,

@@ -24,7 +24,7 @@ mod write;
 
 pub use bad_copies::cause_of;
 pub use budget::{ByteBudget, Reservation};
-pub use fetch::fetch;
+pub use fetch::{fetch, read_file};
 pub use nodes::{Connect, Nodes};
 pub use read::{Part, ReadError};
 pub use stripe::Stripe;

@@ -86,7 +86,7 @@ pub(crate) async fn listed(store: &dyn ChunkStore) -> Result<Vec<BackupRef>, Chu
 }
 
 /// Returns a backup with the ids of its chunks, and the log that continues it.
-fn reference(
+pub(crate) fn reference(
     tables: &dyn Tables,
     cluster_id: u128,
     backup: BackupRow,

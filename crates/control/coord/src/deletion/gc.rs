@@ -39,6 +39,12 @@ const ENTRY_REFERENCES: u64 = 4096;
 /// The largest log index: a `LogPosition` has 48 bits for it.
 const END_OF_LOG: u64 = u64::MAX >> 16;
 
+/// Time for which the pin of a round keeps garbage after its last progress.
+const PIN_WITHOUT_PROGRESS_MS: u64 = 3_600_000;
+
+/// Time for which it does at all, while a disk is short of room. Most rounds need less.
+const PIN_WHEN_SHORT_MS: u64 = 60_000;
+
 /// Collects garbage until it is dropped.
 pub(crate) async fn run(core: Arc<Core>) {
     let mut collector = Collector::default();
@@ -66,7 +72,26 @@ async fn deletable_before(core: &Core, rewrites: &mut UnsavedRewrites) -> Result
     } else {
         core.old_entry()
     };
-    Ok(old.map_or(0, |old| node_backups::limit_garbage(core, old) + 1))
+    let until = old.map_or(0, |old| node_backups::limit_garbage(core, old) + 1);
+    Ok(until.min(oldest_pin(core)?))
+}
+
+/// Returns the log index from which the rounds of backups at other sites need the garbage.
+fn oldest_pin(core: &Core) -> Result<u64, MetaError> {
+    // The next read reports why the tables cannot be read.
+    let Ok(tables) = core.group.stale_read() else {
+        return Ok(0);
+    };
+    let ticks = query::cluster(&tables)?.map_or(0, |row| row.ticks_ms);
+    let sites = meta::offsite::row(&tables)?.sites;
+    let pins = sites.values().filter_map(|site| site.pin).filter(|pin| {
+        if core.is_short_of_room() {
+            ticks < pin.begun_ticks + PIN_WHEN_SHORT_MS
+        } else {
+            ticks < pin.renewed_ticks + PIN_WITHOUT_PROGRESS_MS
+        }
+    });
+    Ok(pins.map(|pin| pin.index).min().unwrap_or(END_OF_LOG))
 }
 
 /// Collects all garbage of any age, and returns when it is deleted.

@@ -57,48 +57,50 @@ pub(crate) struct Done {
 impl Task {
     /// Returns the disks that are read or written for each file, if no read fails.
     pub fn disks(&self, view: &ClusterView, layout: &Layout) -> Vec<NodeId> {
-        let of = |(index, node): &(u8, NodeId)| disks(&self.order(*index, view, layout), *node);
+        let of = |(index, node): &(u8, NodeId)| {
+            disks(&order_for(&self.row, *index, view, layout), *node)
+        };
         self.targets.iter().flat_map(of).collect()
     }
+}
 
-    /// Returns the order for a file. The first sources depend on its id, so that all disks share
-    /// the reads.
-    fn order(&self, index: u8, view: &ClusterView, layout: &Layout) -> Fetch {
-        let turn = usize::from(self.row.files[usize::from(index)].id.as_bytes()[30]);
-        let is_away = |node: &NodeView| node.health != Health::Up;
-        let source = |file: &ShardRow| {
-            let nodes = |is_counted: bool| {
-                let replicas = file.replicas.iter();
-                let replicas = replicas.filter(|copy| layout.counts(copy) == is_counted);
-                let nodes = replicas.filter_map(|copy| view.node(copy.node).cloned());
-                let mut nodes = rotated(nodes.collect(), turn);
-                nodes.sort_by_key(is_away);
-                nodes
-            };
-            SourceFile {
-                id: file.id,
-                crc: file.crc,
-                counted: nodes(true),
-                doubtful: nodes(false),
-            }
+/// Returns the order for a file. The first sources depend on its id, so that all disks share
+/// the reads.
+pub(crate) fn order_for(row: &UnitRow, index: u8, view: &ClusterView, layout: &Layout) -> Fetch {
+    let turn = usize::from(row.files[usize::from(index)].id.as_bytes()[30]);
+    let is_away = |node: &NodeView| node.health != Health::Up;
+    let source = |file: &ShardRow| {
+        let nodes = |is_counted: bool| {
+            let replicas = file.replicas.iter();
+            let replicas = replicas.filter(|copy| layout.counts(copy) == is_counted);
+            let nodes = replicas.filter_map(|copy| view.node(copy.node).cloned());
+            let mut nodes = rotated(nodes.collect(), turn);
+            nodes.sort_by_key(is_away);
+            nodes
         };
-        let files: Vec<_> = self.row.files.iter().map(source).collect();
-        let others = (0..=u8::MAX)
-            .take(files.len())
-            .filter(|other| *other != index);
-        let mut others = rotated(others.collect(), turn);
-        others.sort_by_key(|shard| {
-            files[usize::from(*shard)]
-                .counted
-                .first()
-                .is_none_or(is_away)
-        });
-        Fetch {
-            scheme: self.row.scheme,
-            files,
-            index,
-            others,
+        SourceFile {
+            id: file.id,
+            crc: file.crc,
+            counted: nodes(true),
+            doubtful: nodes(false),
         }
+    };
+    let files: Vec<_> = row.files.iter().map(source).collect();
+    let others = (0..=u8::MAX)
+        .take(files.len())
+        .filter(|other| *other != index);
+    let mut others = rotated(others.collect(), turn);
+    others.sort_by_key(|shard| {
+        files[usize::from(*shard)]
+            .counted
+            .first()
+            .is_none_or(is_away)
+    });
+    Fetch {
+        scheme: row.scheme,
+        files,
+        index,
+        others,
     }
 }
 
@@ -259,7 +261,7 @@ impl Batch<'_> {
     async fn execute(&self, task: &Task) -> Created {
         let mut created = Created::default();
         for &(index, node) in &task.targets {
-            let order = task.order(index, &self.view, self.layout);
+            let order = order_for(&task.row, index, &self.view, self.layout);
             let disks = disks(&order, node);
             // The size of the batch limits the reads of each source.
             let Some(permits) = self.disks.get(&node) else {

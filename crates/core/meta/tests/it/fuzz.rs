@@ -396,5 +396,16 @@ fn samples() -> Vec<Command> {
             at: Some(Default::default()),
         },
         Command::SaveRehearsal { row: None },
+        Command::Offsite {
+            name: "far".into(),
+            step: meta::offsite::Step::Add {
+                token_hash: "00".into(),
+                key_id: "01".into(),
+            },
+        },
+        Command::Offsite {
+            name: "far".into(),
+            step: meta::offsite::Step::Begin(7),
+        },
     ]
 }

@@ -129,8 +129,8 @@ impl Cluster {
             let Some(store) = store.upgrade() else {
                 return;
             };
-            // Without a response, a pass is the safe choice. It reports a lasting error.
-            if !store.lifecycle_turn(true).await.unwrap_or(true) {
+            // Only the response shows whether a restore has paused the rules.
+            if !store.lifecycle_turn(true).await.unwrap_or(false) {
                 pause = ask_every;
                 continue;
             }

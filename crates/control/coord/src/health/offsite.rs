@@ -1,0 +1,78 @@
+//! The ages of the backups at other sites, and the steps that follow a restore from one.
+
+use api::MetaError;
+use api::admin::OffsiteInfo;
+use api::warning::{Step, Warning, WarningCode as Code};
+use meta::Tables;
+use meta::offsite::Site;
+
+const HOUR: u64 = 3600;
+
+/// The age at which a point is overdue. A process that keeps running writes one each hour.
+const CONTINUOUS_OVERDUE: u64 = 3 * HOUR;
+
+/// The same for one that runs once a day.
+const DAILY_OVERDUE: u64 = 30 * HOUR;
+
+/// The age at which the daily check is overdue.
+const CHECK_OVERDUE: u64 = 72 * HOUR;
+
+/// Returns the state of each backup, and the warnings.
+pub(crate) fn report(
+    tables: &dyn Tables,
+    now_ms: u64,
+) -> Result<(Vec<OffsiteInfo>, Vec<Warning>), MetaError> {
+    let row = meta::offsite::row(tables)?;
+    let mut warnings = Vec::new();
+    if row.needs_fill {
+        let text = "the store was restored from another site, and lacks its chunks";
+        let step = Step::by_hand("start all servers, and run `kvfs backup fill TARGET` on one");
+        warnings.push(Warning::new(Code::FillNeeded, "", text).then(step));
+    } else if row.is_paused {
+        let text = "webhooks and lifecycle rules are paused since the restore";
+        let step = Step::run(
+            "unless this is a drill, check them and run",
+            "kvfs backup resume",
+        );
+        warnings.push(Warning::new(Code::RulesPaused, "", text).then(step));
+    }
+
+    // After the clock was set back, a time ahead of it must not look fresh.
+    let age = |then_ms: u64| now_ms.abs_diff(then_ms) / 1000;
+    let mut all = Vec::new();
+    for (name, site) in row.sites {
+        let info = OffsiteInfo {
+            name,
+            point_age_seconds: site.complete.map(|pin| age(pin.begun_ms)),
+            check_age_seconds: site.report.checked_ms.map(age),
+            problem: site.report.problem.clone(),
+        };
+        if let Some(problem) = problem(&info, &site, age(site.added_ms)) {
+            let text = format!("the backup {} {problem}", info.name);
+            let step = Step::by_hand("read the output of `kvfs backup run` at the other site");
+            warnings.push(Warning::new(Code::OffsiteBehind, &info.name, text).then(step));
+        }
+        all.push(info);
+    }
+    Ok((all, warnings))
+}
+
+fn problem(info: &OffsiteInfo, site: &Site, own_age: u64) -> Option<String> {
+    let limit = if site.report.is_continuous {
+        CONTINUOUS_OVERDUE
+    } else {
+        DAILY_OVERDUE
+    };
+    let point_age = info.point_age_seconds.unwrap_or(own_age);
+    let check_age = info.check_age_seconds.unwrap_or(own_age);
+    Some(match &info.problem {
+        Some(problem) => format!("reports a problem ({problem})"),
+        None if point_age > limit => {
+            format!("has had no complete point for {} h", point_age / HOUR)
+        }
+        None if check_age > CHECK_OVERDUE => {
+            format!("has passed no check for {} h", check_age / HOUR)
+        }
+        None => return None,
+    })
+}

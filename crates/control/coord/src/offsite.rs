@@ -1,0 +1,67 @@
+//! Serves `kvfs backup`: the rounds that pull the store to another site, and the way back.
+//!
+//! The store never learns where the target is, and cannot change it. `meta::offsite` explains the
+//! pin of a round.
+
+mod fill;
+mod pull;
+mod scan;
+
+use api::AdminError;
+use api::offsite::{self, KeyFile, Order};
+use bootstrap::Secret;
+use bytes::Bytes;
+use domain::ChunkId;
+use domain::secret::is_key_name;
+use futures_util::future::BoxFuture;
+use meta::Command;
+use meta::offsite::Step;
+
+use crate::core::Core;
+use crate::service::Coordinator;
+
+impl Coordinator {
+    /// Responds to a message with an [`Order`]. Only the leader can.
+    pub fn serve_offsite(&self, message: Bytes) -> BoxFuture<'_, Result<Bytes, AdminError>> {
+        Box::pin(async move {
+            let core = &*self.core;
+            core.term()?;
+            let (order, data) = offsite::decode(&message)?;
+            let (name, step) = match order {
+                Order::Forward(hash, request) => return pull::serve(core, &hash, request).await,
+                Order::Add(name) => return Ok(offsite::encode(&add(core, name).await?, &[])),
+                Order::ListLacking(after) => {
+                    return Ok(offsite::encode(&fill::lacking(core, after).await?, &[]));
+                }
+                Order::Fill(units) => {
+                    return Ok(offsite::encode(&fill::store(core, units, data).await?, &[]));
+                }
+                Order::Remove(name) => (name, Step::Remove),
+                Order::Filled => (String::new(), Step::Filled),
+                Order::Resume => (String::new(), Step::Resume),
+            };
+            core.decide(Command::Offsite { name, step }).await?;
+            Ok(offsite::encode(&(), &[]))
+        })
+    }
+}
+
+async fn add(core: &Core, name: String) -> Result<KeyFile, AdminError> {
+    if !is_key_name(&name) {
+        let expected = "expected a short name of letters, digits, dots, dashes and underscores";
+        return Err(AdminError::Invalid(format!("{name:?}: {expected}")));
+    }
+    let key = pull::backup_key(core, &core.read().await?)?;
+    let token = Secret::generate(&*core.entropy);
+    let step = Step::Add {
+        token_hash: ChunkId::of(token.expose()).to_hex(),
+        key_id: key.id(),
+    };
+    let file = KeyFile {
+        name: name.clone(),
+        token: token.expose_text(),
+        key: key.to_hex(),
+    };
+    core.decide(Command::Offsite { name, step }).await?;
+    Ok(file)
+}

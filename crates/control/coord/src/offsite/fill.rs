@@ -1,0 +1,246 @@
+//! Takes back the chunks and stripes that the disks lack.
+//!
+//! Like a repair, this writes files under a lease and confirms them. It accepts only bytes that
+//! match a record. With fewer disks than shards, a disk gets several, so that all can be read.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use api::chunk_store::HUNG_DISK;
+use api::offsite::{BATCH_CHUNKS, Lacking, Page};
+use api::pages::Gathered;
+use api::{AdminError, ChunkError, MetaError};
+use bytes::Bytes;
+use datapath::compute;
+use domain::change::{Change, LateReplica, ShardAt};
+use domain::layout::Layout;
+use domain::placement::topology::PlacementRequest;
+use domain::record::{ShardRow, UnitRow};
+use domain::view::Health;
+use domain::{Incarnation, NodeId, Scheme};
+use futures_util::future::join_all;
+use futures_util::{StreamExt, stream};
+use meta::objects::MAX_CONFIRM;
+use meta::{ClassUnit, query};
+
+use super::scan;
+use crate::core::Core;
+use crate::lease::{change_and_close, open_lease};
+
+/// Units of one request that are written at the same time. Small ones share a sync.
+const WRITES: usize = 128;
+
+/// The pause after a disk was busy.
+const BUSY_PAUSE: Duration = Duration::from_millis(20);
+
+type Outcome<T> = Result<T, AdminError>;
+
+/// Returns units that are in use, and have too few files on the disks that respond.
+pub(super) async fn lacking(core: &Core, after: Vec<u8>) -> Outcome<Page<Lacking>> {
+    let tables = core.read().await?;
+    let layout = working_layout(core, &tables)?;
+    let add = |at, row: UnitRow, units: &mut Vec<Lacking>| {
+        let held = row.files.iter().filter(|file| is_held(file, &layout));
+        if row.count > 0 && held.count() < row.data() {
+            let shards = row.files.iter().take(row.scheme.map_or(0, Scheme::data));
+            let shards = shards.map(|file| file.id).collect();
+            units.push(Lacking { at, shards });
+        }
+    };
+    let mut page = scan::page(&tables, after, add).await?;
+    // A working store replaces its damaged backups, which are newer than any point.
+    if !page.items.is_empty() && !meta::offsite::row(&tables)?.needs_fill {
+        let mut own = BTreeSet::new();
+        for body in meta::backups::bodies(&tables)? {
+            own.extend(query::units_of_body(&tables, body)?);
+        }
+        page.items.retain(|unit| !own.contains(&unit.at));
+    }
+    Ok(page)
+}
+
+/// Writes and records all files of these units. Returns their number.
+pub(super) async fn store(
+    core: &Core,
+    units: Vec<(ClassUnit, u32)>,
+    mut data: Bytes,
+) -> Outcome<u64> {
+    let bytes: u64 = units.iter().map(|(_, length)| u64::from(*length)).sum();
+    if units.len() > BATCH_CHUNKS || bytes != data.len() as u64 {
+        return Err(AdminError::Invalid(
+            "the data do not match their list".into(),
+        ));
+    }
+    let tables = core.read().await?;
+    let layout = &working_layout(core, &tables)?;
+    let mut wanted = Vec::new();
+    for (at, length) in units {
+        let data = data.split_to(length as usize);
+        // An object can be deleted during the fill.
+        wanted.extend(query::unit(&tables, at)?.map(|row| (at, row, data)));
+        tokio::task::consume_budget().await;
+    }
+    drop(tables);
+
+    let lease = open_lease(core).await?;
+    let writes = stream::iter(wanted).map(|(at, row, data)| async move {
+        let files = verified_files(at, &row, data).await?;
+        write(core, layout, at, row, &files).await
+    });
+    let written: Vec<_> = writes.buffer_unordered(WRITES).collect().await;
+    let late: Vec<_> = written.iter().flatten().flatten().cloned().collect();
+    let confirm = |late: &[LateReplica]| Change::Confirm {
+        late: late.to_vec(),
+    };
+    change_and_close(core, lease, late.chunks(MAX_CONFIRM).map(confirm).collect()).await?;
+    written.into_iter().try_for_each(|unit| unit.map(drop))?;
+    Ok(late.len() as u64)
+}
+
+fn working_layout(core: &Core, tables: &dyn meta::Tables) -> Result<Layout, MetaError> {
+    let view = core.view.get();
+    let working = view.nodes.iter().filter(|node| node.health != Health::Down);
+    Ok(core
+        .layout(tables)?
+        .only(&working.map(|node| node.id).collect()))
+}
+
+fn is_held(file: &ShardRow, layout: &Layout) -> bool {
+    file.replicas.iter().any(|replica| layout.counts(replica))
+}
+
+/// Splits the data into shards, and adds the parity. The disks compare that with its recorded CRC.
+async fn verified_files(
+    (_, unit): ClassUnit,
+    row: &UnitRow,
+    mut data: Bytes,
+) -> Outcome<Vec<Bytes>> {
+    let mismatch = || AdminError::Invalid(format!("these are not the bytes of {unit}"));
+    if data.len() as u64 != row.data_bytes() {
+        return Err(mismatch());
+    }
+    let length = row.file_bytes as usize;
+    let mut files: Vec<_> = (0..row.data()).map(|_| data.split_to(length)).collect();
+    let hashes = files
+        .iter()
+        .map(|file| compute::describe(file.clone(), None));
+    let found = join_all(Vec::from_iter(hashes)).await;
+    if found
+        .iter()
+        .zip(&row.files)
+        .any(|(found, file)| found.id != file.id)
+    {
+        return Err(mismatch());
+    }
+
+    let Some(scheme) = row.scheme else {
+        return Ok(files);
+    };
+    let encode = move || {
+        let mut parity: Vec<_> = (0..scheme.parity())
+            .map(|_| Gathered::new(length))
+            .collect();
+        parity.iter_mut().for_each(|shard| shard.pad(length));
+        erasure::Codec::new(scheme.data(), scheme.parity())?.encode(&files, &mut parity)?;
+        files.extend(parity.into_iter().map(Gathered::finish));
+        Ok(files)
+    };
+    compute::run(length, encode)
+        .await
+        .map_err(|_: erasure::Error| mismatch())
+}
+
+/// Writes the missing files. The next disk in placement order replaces one that refuses.
+async fn write(
+    core: &Core,
+    layout: &Layout,
+    (class, unit): ClassUnit,
+    mut row: UnitRow,
+    files: &[Bytes],
+) -> Outcome<Vec<LateReplica>> {
+    let copies = row.copies();
+    let mut order = layout.order(&unit, PlacementRequest { class, copies });
+    let mut late = Vec::new();
+    let mut problem = "the store has no disk that works".to_string();
+    loop {
+        let places = places(&row, layout, &order);
+        if places.is_empty() {
+            break;
+        }
+        let puts = places.iter().map(|&(index, node)| {
+            let index = usize::from(index);
+            put(core, node, &row.files[index], &files[index])
+        });
+        let results = join_all(Vec::from_iter(puts)).await;
+        for ((index, node), result) in places.into_iter().zip(results) {
+            match result {
+                Ok(incarnation) => {
+                    layout.add_replica(&mut row, index, node);
+                    let shard = ShardAt { class, unit, index };
+                    late.push(LateReplica {
+                        shard,
+                        node,
+                        incarnation,
+                    });
+                }
+                Err(error) => {
+                    order.retain(|other| *other != node);
+                    problem = error;
+                }
+            }
+        }
+    }
+    if row.files.iter().all(|file| is_held(file, layout)) {
+        return Ok(late);
+    }
+    Err(AdminError::Unavailable(format!(
+        "no disk takes {unit}: {problem}"
+    )))
+}
+
+/// Returns the index of each missing file, and its node. Those with the fewest files come first.
+fn places(row: &UnitRow, layout: &Layout, order: &[NodeId]) -> Vec<(u8, NodeId)> {
+    let counted = || {
+        row.replicas()
+            .filter(|(.., replica)| layout.counts(replica))
+    };
+    let mut nodes = order.to_vec();
+    if row.scheme.is_none() {
+        let holders: BTreeSet<_> = counted().map(|(.., replica)| replica.node).collect();
+        nodes.retain(|node| !holders.contains(node));
+        nodes.truncate(row.copies().saturating_sub(holders.len()));
+        return nodes.into_iter().map(|node| (0, node)).collect();
+    }
+    nodes.sort_by_key(|node| {
+        counted()
+            .filter(|(.., replica)| replica.node == *node)
+            .count()
+    });
+    let missing = (0..=u8::MAX)
+        .zip(&row.files)
+        .filter(|(_, file)| !is_held(file, layout));
+    missing
+        .map(|(index, _)| index)
+        .zip(nodes.into_iter().cycle())
+        .collect()
+}
+
+async fn put(
+    core: &Core,
+    node: NodeId,
+    file: &ShardRow,
+    bytes: &Bytes,
+) -> Result<Incarnation, String> {
+    let store = core.store(node).ok_or("a disk is lost")?;
+    let attempts = async {
+        loop {
+            match store.put(file.id, file.crc, bytes.clone()).await {
+                Err(ChunkError::Busy) => tokio::time::sleep(BUSY_PAUSE).await,
+                Err(error) => return Err(error.to_string()),
+                Ok(stored) => return Ok(stored.incarnation),
+            }
+        }
+    };
+    let stored = tokio::time::timeout(2 * HUNG_DISK, attempts).await;
+    stored.map_err(|_| "a disk does not respond")?
+}

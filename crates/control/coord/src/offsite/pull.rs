@@ -1,0 +1,252 @@
+//! The steps of a round: the pin, the list, and the reads.
+
+use std::sync::atomic::Ordering;
+
+use api::chunk_store::fetch::FETCH_WITHIN;
+use api::offsite::{
+    BATCH_BYTES, BATCH_CHUNKS, Chunk, Found, Moment, Page, Pull, StoreInfo, encode,
+};
+use api::{AdminError, frames};
+use bootstrap::BackupKey;
+use bytes::Bytes;
+use consensus::Snapshot;
+use domain::config::NAMED_KEYS;
+use domain::layout::Layout;
+use domain::record::UnitRow;
+use domain::stripe::Unit;
+use domain::{ChunkId, ClassId};
+use futures_util::{StreamExt, stream};
+use meta::offsite::{Pin, ROUND_IS_OVER, Report, Site, Step};
+use meta::{Command, Table, Tables, backups, query};
+use tokio::time::timeout;
+
+use super::scan;
+use crate::backups::dependencies::Dependencies;
+use crate::backups::{lists, node_backups};
+use crate::core::Core;
+use crate::repair::copy::order_for;
+
+/// Reads of one request at the same time.
+const READS: usize = 8;
+
+/// Maximum number of characters of a reported problem.
+const MAX_PROBLEM: usize = 400;
+
+type Outcome<T> = Result<T, AdminError>;
+
+/// Responds to the holder of the token with this hash.
+pub(super) async fn serve(core: &Core, token_hash: &str, request: Pull) -> Outcome<Bytes> {
+    let tables = core.read().await?;
+    let (name, site) = find_site(&tables, token_hash)?;
+    let step = match request {
+        Pull::Describe => return Ok(encode(&describe(core, &tables, name, &site)?, &[])),
+        Pull::Begin(round) => {
+            describe(core, &tables, name.clone(), &site)?;
+            drop(tables);
+            return Ok(encode(&begin(core, name, token_hash, round).await?, &[]));
+        }
+        Pull::List {
+            round,
+            since,
+            after,
+        } => {
+            let known = site.complete.filter(|last| Some(last.round) == since);
+            let page = list(&tables, intact_pin(&site, round)?, known, after).await?;
+            return Ok(encode(&page, &[]));
+        }
+        Pull::Read(chunks) => return read_all(core, tables, chunks).await,
+        Pull::Renew(round) => Step::Renew(round),
+        Pull::End { round, is_complete } => Step::End { round, is_complete },
+        Pull::Report {
+            check_age_ms,
+            problem,
+            is_continuous,
+        } => Step::Report(Report {
+            checked_ms: check_age_ms.and_then(|age| core.clock.wall_ms().checked_sub(age)),
+            problem: problem.map(|text| text.chars().take(MAX_PROBLEM).collect()),
+            is_continuous,
+        }),
+    };
+    drop(tables);
+    core.decide(Command::Offsite { name, step }).await?;
+    Ok(encode(&(), &[]))
+}
+
+/// Returns the key of the metadata backups, or the reason why there can be no point.
+pub(super) fn backup_key(core: &Core, tables: &dyn Tables) -> Outcome<BackupKey> {
+    if core.settings.node_backups.is_zero() {
+        let why = "KVFS_NODE_BACKUPS is 0s, so the store has no backups of its metadata to send";
+        return Err(AdminError::Conflict(why.into()));
+    }
+    let why = "a restore needs the cluster secret. Save the output of `kvfs cluster secret` at \
+        another site, and then run `kvfs cluster secret --confirm`";
+    let key = Dependencies::read(core, tables)?.key;
+    key.ok_or_else(|| AdminError::Conflict(why.into()))
+}
+
+fn find_site(tables: &dyn Tables, token_hash: &str) -> Outcome<(String, Site)> {
+    let mut sites = meta::offsite::row(tables)?.sites.into_iter();
+    let why = "this store does not know the key file: `kvfs backup add NAME` prints a new one";
+    sites
+        .find(|(_, site)| site.token_hash == token_hash)
+        .ok_or_else(|| AdminError::Refused(why.into()))
+}
+
+fn describe(core: &Core, tables: &dyn Tables, name: String, site: &Site) -> Outcome<StoreInfo> {
+    if backup_key(core, tables)?.id() != site.key_id {
+        return Err(AdminError::Conflict(format!(
+            "the cluster secret has changed. Run `kvfs backup remove {name}` and `kvfs backup add \
+            {name} > new.key`, and then once `kvfs backup run` with --key new.key --key OLD"
+        )));
+    }
+    if meta::offsite::row(tables)?.needs_fill {
+        return Err(AdminError::Conflict(
+            "the store waits for `kvfs backup fill`".into(),
+        ));
+    }
+    Ok(StoreInfo {
+        cluster_id: query::cluster(tables)?.map_or(0, |row| row.cluster_id),
+        name,
+        has_target: site.has_target,
+        revision: (core.term()?, core.last_user_change.load(Ordering::Relaxed)),
+    })
+}
+
+fn intact_pin(site: &Site, round: u64) -> Outcome<Pin> {
+    let why = match site.pin.filter(|pin| pin.round == round) {
+        Some(pin) if !pin.is_broken => return Ok(pin),
+        Some(_) => {
+            "the store has deleted garbage of this round: it is nearly full, or ran `kvfs gc`"
+        }
+        None => ROUND_IS_OVER,
+    };
+    Err(AdminError::Unavailable(why.into()))
+}
+
+/// Pins the current state, and returns a backup of the metadata that contains the pin.
+async fn begin(core: &Core, name: String, token_hash: &str, round: u64) -> Outcome<Moment> {
+    let step = Step::Begin(round);
+    core.decide(Command::Offsite { name, step }).await?;
+    node_backups::flush(core).await?;
+
+    let tables = core.read().await?;
+    let pin = intact_pin(&find_site(&tables, token_hash)?.1, round)?;
+    let cluster_id = query::cluster(&tables)?.map_or(0, |row| row.cluster_id);
+    let newest = backups::newest_confirmed(&tables)?;
+    let backup = newest
+        .map(|row| lists::reference(&tables, cluster_id, row))
+        .transpose()?;
+    let Some(backup) = backup.filter(|backup| backup.newest().index >= pin.index) else {
+        let why = "the store cannot back up its metadata right now; see `kvfs status` there";
+        return Err(AdminError::Unavailable(why.into()));
+    };
+    Ok(Moment {
+        log: backup.log.clone(),
+        backup,
+        objects: tables.count(Table::Objects)?,
+        master_key: master_key_digest(&tables)?,
+    })
+}
+
+/// A new master key wraps all keys again, so the oldest one stands for it.
+fn master_key_digest(tables: &dyn Tables) -> Outcome<Option<String>> {
+    let mut rows = query::plain_config(tables)?;
+    rows.retain(|(path, _)| path.starts_with(NAMED_KEYS));
+    rows.sort_by_key(|(_, row)| row.created_ms);
+    Ok(rows.iter().find_map(|(_, row)| {
+        let document: serde_json::Value = serde_json::from_slice(&row.value.document).ok()?;
+        let wrapped = document["wrapped"].as_str()?;
+        Some(ChunkId::of(wrapped.as_bytes()).to_hex()[..16].into())
+    }))
+}
+
+/// A record that has not changed since the `known` round began was in use then, and so in its list.
+async fn list(
+    tables: &Snapshot,
+    pin: Pin,
+    known: Option<Pin>,
+    after: Vec<u8>,
+) -> Outcome<Page<Chunk>> {
+    let since = known.map_or(0, |known| known.index);
+    let add = |_, row: UnitRow, chunks: &mut Vec<Chunk>| {
+        if pin.covers(&row) && row.replicas_changed_at.index() >= since {
+            let length = row.file_bytes;
+            let data = row.files.iter().take(row.data());
+            chunks.extend(data.map(|file| Chunk {
+                id: file.id,
+                length,
+            }));
+        }
+    };
+    Ok(scan::page(tables, after, add).await?)
+}
+
+async fn read_all(core: &Core, tables: Snapshot, chunks: Vec<Chunk>) -> Outcome<Bytes> {
+    let bytes: u64 = chunks.iter().map(|chunk| u64::from(chunk.length)).sum();
+    if chunks.len() > BATCH_CHUNKS || (chunks.len() > 1 && bytes > BATCH_BYTES) {
+        return Err(AdminError::Invalid("too many chunks in one request".into()));
+    }
+    let layout = core.layout(&tables)?;
+    let mut wanted = Vec::new();
+    for chunk in chunks {
+        wanted.push((chunk.id, records_with(&tables, chunk)?));
+        tokio::task::consume_budget().await;
+    }
+    drop(tables);
+
+    let layout = &*layout;
+    let reads = stream::iter(wanted).map(|(id, records)| async move {
+        for row in &records {
+            if let Some(bytes) = read(core, layout, row, id).await {
+                return (Found::Sent, bytes);
+            }
+        }
+        let why = if records.is_empty() {
+            Found::Deleted
+        } else {
+            Found::Unreadable
+        };
+        (why, Bytes::new())
+    });
+    let (found, data): (Vec<_>, Vec<_>) = reads.buffered(READS).unzip().await;
+    Ok(encode(&found, &data))
+}
+
+fn records_with(tables: &dyn Tables, chunk: Chunk) -> Outcome<Vec<UnitRow>> {
+    // The search for stripes takes a lookup for each disk.
+    let usual = query::unit(tables, (ClassId::default(), Unit::Chunk(chunk.id)))?;
+    let mut rows = Vec::from_iter(usual.filter(|row| row.standing.margin > 0));
+    if rows.is_empty() {
+        let all = query::records_with(tables, &chunk.id)?;
+        rows.extend(all.into_iter().map(|(_, row)| row));
+    }
+    rows.retain(|row| row.file_bytes == chunk.length);
+    Ok(rows)
+}
+
+/// Compares only the CRC of the first replica, because the receiver computes the id.
+async fn read(core: &Core, layout: &Layout, row: &UnitRow, id: ChunkId) -> Option<Bytes> {
+    let index = row.files.iter().position(|file| file.id == id)?;
+    let mut order = order_for(row, index as u8, &core.view.get(), layout);
+    let file = &mut order.files[index];
+    if !file.counted.is_empty() {
+        let first = file.counted.remove(0);
+        let store = core.connect.connect_in_background(&first);
+        let read = if row.file_bytes as usize <= frames::MAX_CHUNK_BYTES {
+            store.get_small(id, file.crc)
+        } else {
+            store.get(id, Some(file.crc))
+        };
+        if let Ok(Ok(bytes)) = timeout(FETCH_WITHIN, read).await {
+            return Some(bytes);
+        }
+        file.doubtful.push(first);
+    }
+    timeout(
+        6 * FETCH_WITHIN,
+        datapath::read_file(&*core.connect, &order),
+    )
+    .await
+    .ok()?
+    .ok()
+}

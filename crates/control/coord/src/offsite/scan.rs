@@ -1,0 +1,34 @@
+//! Reads all records, a part for each request.
+
+use api::MetaError;
+use api::offsite::Page;
+use consensus::Snapshot;
+use domain::record::UnitRow;
+use meta::{ClassUnit, query};
+
+/// Records that are read before other tasks get their turn.
+const STEP: usize = 512;
+
+/// A page ends after the records of this many chunks and data shards.
+const PAGE: usize = 16 << 10;
+
+/// Returns the items that `add` finds in the records after a position.
+pub(super) async fn page<T>(
+    tables: &Snapshot,
+    after: Vec<u8>,
+    add: impl Fn(ClassUnit, UnitRow, &mut Vec<T>),
+) -> Result<Page<T>, MetaError> {
+    let mut items = Vec::new();
+    let mut next = Some(after);
+    let mut files = 0;
+    while next.is_some() && files < PAGE {
+        let step = query::unit_page(tables, next.as_deref(), STEP)?;
+        for (at, row) in step.rows {
+            files += row.data();
+            add(at, row, &mut items);
+        }
+        next = step.next;
+        tokio::task::yield_now().await;
+    }
+    Ok(Page { items, next })
+}

@@ -1,0 +1,190 @@
+//! The messages between `kvfs backup` and a store (ADR 175).
+//!
+//! A message is one record of `domain::codec`, which the bytes of chunks can follow. Variants are
+//! only ever appended.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use domain::backup::{BackupRef, LogPiece};
+use domain::stripe::ClassUnit;
+use domain::{ChunkId, codec};
+use http::Method;
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+
+use crate::AdminError;
+use crate::caller::AdminRight;
+use crate::endpoints::{Route, ServedBy};
+use crate::pages::Gathered;
+
+/// Takes a [`Pull`] with the token of a key file.
+pub static PULL: Route = route("/v1/backup");
+
+/// Takes an [`Order`] with the admin token. It is not in the table of endpoints, so no access key
+/// and no session of one is exchanged for the token here.
+pub static ORDER: Route = route("/v1/admin/offsite");
+
+/// Maximum length of a [`Pull`].
+pub const MAX_PULL_BYTES: usize = 64 << 10;
+
+/// Maximum length of an [`Order`]. It must have room for the data of the longest stripe.
+pub const MAX_ORDER_BYTES: usize = 1 << 30;
+
+/// Maximum number of chunks in one message.
+pub const BATCH_CHUNKS: usize = 1024;
+
+/// Maximum bytes of a message with more than one chunk or stripe.
+pub const BATCH_BYTES: u64 = 8 << 20;
+
+const fn route(path: &'static str) -> Route {
+    Route {
+        name: "OFFSITE",
+        summary: "",
+        method: Method::POST,
+        path,
+        by: ServedBy::Leader,
+        needs: AdminRight::Root,
+        example: "a message",
+        timeout: Duration::from_secs(600),
+    }
+}
+
+/// A chunk, or a data shard.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[expect(missing_docs)]
+pub struct Chunk {
+    pub id: ChunkId,
+    pub length: u32,
+}
+
+/// A request of `kvfs backup run`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[expect(missing_docs)]
+pub enum Pull {
+    /// Returns a [`StoreInfo`].
+    Describe,
+    /// Pins the current state for this round. Returns a [`Moment`].
+    Begin(u64),
+    /// Returns a [`Page`] of the [`Chunk`]s that the moment can need. It leaves out those of the
+    /// round `since`, if that is the last complete one.
+    List {
+        round: u64,
+        since: Option<u64>,
+        after: Vec<u8>,
+    },
+    /// Returns a [`Found`] for each chunk, and then the bytes of those that are sent.
+    Read(Vec<Chunk>),
+    /// Keeps the pin of this round for another hour.
+    Renew(u64),
+    /// Ends the pin.
+    End { round: u64, is_complete: bool },
+    /// Tells the state of the target, for the status.
+    Report {
+        check_age_ms: Option<u64>,
+        problem: Option<String>,
+        is_continuous: bool,
+    },
+}
+
+/// A request of an operator.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Order {
+    /// Adds a backup with this name. Returns its [`KeyFile`].
+    Add(String),
+    /// Removes one.
+    Remove(String),
+    /// Returns a [`Page`] of the [`Lacking`] units after this position.
+    ListLacking(Vec<u8>),
+    /// Stores units. Their data follow, with these lengths.
+    Fill(Vec<(ClassUnit, u32)>),
+    /// Lets a restored store become ready.
+    Filled,
+    /// Resumes its webhooks and lifecycle rules.
+    Resume,
+    /// A [`Pull`] that a server passes on to the leader, with the hash of its token.
+    Forward(String, Pull),
+}
+
+/// The response to [`Pull::Describe`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StoreInfo {
+    /// The store.
+    pub cluster_id: u128,
+    /// The name of the backup.
+    pub name: String,
+    /// Whether it has begun a round before.
+    pub has_target: bool,
+    /// Differs after each change by a user, and after an election.
+    pub revision: (u64, u64),
+}
+
+/// A state of the metadata.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Moment {
+    /// A full backup.
+    pub backup: BackupRef,
+    /// Its [`BackupRef::log`].
+    pub log: Vec<LogPiece>,
+    /// Number of objects.
+    pub objects: u64,
+    /// If the store has a master key, a digest that changes with it.
+    pub master_key: Option<String>,
+}
+
+/// A part of a list.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Page<T> {
+    /// There can be none, also before the end.
+    pub items: Vec<T>,
+    /// The position of the next page.
+    pub next: Option<Vec<u8>>,
+}
+
+/// The result of reading a chunk.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Found {
+    /// Its bytes follow.
+    Sent,
+    /// No disk has delivered it.
+    Unreadable,
+    /// It was deleted, in spite of the pin.
+    Deleted,
+}
+
+/// A chunk or stripe that the disks cannot deliver.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Lacking {
+    /// Its record.
+    pub at: ClassUnit,
+    /// The data shards of a stripe. Empty for a chunk.
+    pub shards: Box<[ChunkId]>,
+}
+
+/// The output of `kvfs backup add`.
+#[derive(Clone, Serialize, Deserialize)]
+pub struct KeyFile {
+    /// The name of the backup.
+    pub name: String,
+    /// The token for [`PULL`].
+    pub token: String,
+    /// The backup key with its id, in hex.
+    pub key: String,
+}
+
+/// Encodes a message.
+pub fn encode(record: &impl Serialize, chunks: &[Bytes]) -> Bytes {
+    let head = codec::encode(record);
+    let mut message = Gathered::new(head.len() + chunks.iter().map(Bytes::len).sum::<usize>());
+    message.push(&head);
+    chunks.iter().for_each(|chunk| message.push(chunk));
+    message.finish()
+}
+
+/// Returns the record of a message, and the bytes after it.
+pub fn decode<T: DeserializeOwned>(message: &Bytes) -> Result<(T, Bytes), AdminError> {
+    let invalid =
+        |_| AdminError::Invalid("this version knows no such message about backups".into());
+    let (record, rest) = codec::decode_first(message).map_err(invalid)?;
+    Ok((record, message.slice_ref(rest)))
+}

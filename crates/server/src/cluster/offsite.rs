@@ -1,0 +1,100 @@
+//! Passes the messages of `kvfs backup` on to the leader.
+
+use std::sync::Arc;
+
+use anyhow::{Result, bail};
+use api::AdminError;
+use api::endpoints::STATUS;
+use api::offsite::{self, MAX_ORDER_BYTES, MAX_PULL_BYTES, ORDER, Order, PULL};
+use api::pages::Gathered;
+use api::warning::WarningCode;
+use axum::body::{Body, Bytes, HttpBody};
+use axum::http::HeaderMap;
+use axum::routing::post;
+use axum::{Router, extract};
+use bootstrap::admin_router::ErrorResponse;
+use bootstrap::bearer;
+use domain::ChunkId;
+use futures_util::TryStreamExt;
+
+use super::state::State;
+
+type Shared = extract::State<Arc<State>>;
+type Outcome = Result<Bytes, ErrorResponse>;
+
+/// Returns the router for [`PULL`] and [`ORDER`].
+pub fn router(state: &Arc<State>) -> Router {
+    Router::new()
+        .route(PULL.path, post(pull))
+        .route(ORDER.path, post(order))
+        .with_state(state.clone())
+}
+
+/// Fails while a restored store lacks its chunks.
+pub async fn is_filled(state: &State) -> Result<()> {
+    let own = state
+        .leader
+        .own()
+        .and_then(|own| own.group().stale_read().ok());
+    let is_known =
+        |tables: &consensus::Snapshot| matches!(meta::query::cluster(tables), Ok(Some(_)));
+    // Only a restore sets the mark, so a usual start needs no leader for this.
+    let may_lack = match own.filter(is_known) {
+        Some(tables) => meta::offsite::row(&tables)?.needs_fill,
+        None => state
+            .process
+            .objects
+            .get()
+            .is_some_and(|objects| objects.view().generation > 1),
+    };
+    if may_lack {
+        let mut warnings = state
+            .leader
+            .admin()
+            .fetch(&STATUS)
+            .await?
+            .warnings
+            .into_iter();
+        if let Some(warning) = warnings.find(|warning| warning.code == WarningCode::FillNeeded) {
+            bail!(warning.text);
+        }
+    }
+    Ok(())
+}
+
+async fn pull(state: Shared, headers: HeaderMap, body: Body) -> Outcome {
+    let missing = || AdminError::Refused("this needs the token of `kvfs backup add`".into());
+    let hash = ChunkId::of(bearer::token(&headers).ok_or_else(missing)?).to_hex();
+    let (request, _) = offsite::decode(&read(body, MAX_PULL_BYTES).await?)?;
+    to_leader(&state, offsite::encode(&Order::Forward(hash, request), &[])).await
+}
+
+async fn order(state: Shared, headers: HeaderMap, body: Body) -> Outcome {
+    if !bearer::has_token(&headers, &state.keys.admin) {
+        let why = "only the admin token may do this, and no access key: run the command on a \
+            server, or set KVFS_ADMIN_TOKEN";
+        return Err(AdminError::Refused(why.into()).into());
+    }
+    to_leader(&state, read(body, MAX_ORDER_BYTES).await?).await
+}
+
+async fn read(body: Body, limit: usize) -> Outcome {
+    let invalid = || AdminError::Invalid(format!("expected a whole body of up to {limit} bytes"));
+    let length = body.size_hint().lower().min(limit as u64);
+    let mut message = Gathered::new(length as usize);
+    let mut pieces = body.into_data_stream();
+    while let Some(piece) = pieces.try_next().await.map_err(|_| invalid())? {
+        if message.len() + piece.len() > limit {
+            return Err(invalid().into());
+        }
+        message.push(&piece);
+    }
+    Ok(message.finish())
+}
+
+async fn to_leader(state: &State, message: Bytes) -> Outcome {
+    Ok(match state.leader.own_leader() {
+        Some(own) => own.serve_offsite(message).await?,
+        None => state.leader.admin().forward(&ORDER, "", message).await?,
+    })
+}

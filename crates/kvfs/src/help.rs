@@ -12,7 +12,7 @@ type Groups = [(&'static str, &'static [&'static str])];
 /// The commands for daily tasks.
 #[rustfmt::skip]
 const COMMON: &Groups = &[
-    ("Run a store", &["server", "login", "ui", "cluster", "disk"]),
+    ("Run a store", &["server", "login", "ui", "cluster", "disk", "backup"]),
     ("Find a problem", &["status", "doctor", "trace", "why"]),
     ("Objects", &["ls", "put", "get", "cp", "sync", "mv", "rm", "undo", "share"]),
     ("Buckets and users", &["bucket", "user", "snapshot", "restore", "import", "mirror"]),
@@ -29,7 +29,7 @@ const GROUPS: &Groups = &[
     ("Changes", &["undo", "restore", "snapshot", "watch", "target", "mirror"]),
     ("Users", &["account", "user", "oidc", "apply"]),
     ("Repair and backup",
-        &["node", "repair", "gc", "inspect", "meta", "fsck", "recover", "migrate"]),
+        &["backup", "node", "repair", "gc", "inspect", "meta", "fsck", "recover", "migrate"]),
     ("Separate processes", &["dn", "coord", "edge", "dns", "heartbeat", "role", "certs"]),
     ("Learn and measure", &["up", "demo", "lab", "placement-sim", "bench"]),
     ("Shell", &["completions", "man"]),

@@ -69,7 +69,7 @@ async fn of_status(call: &Call) -> Outcome<Vec<Finding>> {
     match verdict.code {
         VerdictCode::Safe | VerdictCode::Checking => {}
         VerdictCode::Unprotected => {
-            let fix = Step::by_hand("add a disk or a server, or keep a copy with `kvfs mirror`");
+            let fix = Step::by_hand("add a disk or a server, or keep a copy with `kvfs backup`");
             found.push(Finding {
                 is_warning: false,
                 ..warning("data", "", text, Some(fix))
@@ -79,6 +79,14 @@ async fn of_status(call: &Call) -> Outcome<Vec<Finding>> {
             code: "data".into(),
             ..not_checked("", text)
         }),
+    }
+    if status.offsite.is_empty() && call.others.is_some() {
+        let text = "the store has no backup at another site".into();
+        let fix = Step::run("for the steps, run", "kvfs backup --help");
+        found.push(Finding {
+            is_warning: false,
+            ..warning("no-backup", "", text, Some(fix))
+        });
     }
     for reported in status.warnings {
         let code = WarningCode::ALL

@@ -100,6 +100,10 @@ pub fn benchmarks() -> Vec<Benchmark> {
             || block_on(sync::run()),
         )
         .needs(&[Need::Program("rclone"), Need::Program("mc")]),
+        Benchmark::new("speed::backup", "a backup and a fill, and rclone", || {
+            block_on(peers::backup::run())
+        })
+        .needs(&[Need::Program("rclone")]),
         Benchmark::new("speed::small", "objects of 4 KiB", || block_on(small())),
         Benchmark::new("speed::large", "objects of 64 MiB", || block_on(large())),
         Benchmark::new(

@@ -142,6 +142,15 @@ pub(crate) enum MustNotStop {
     Unknown = 12,
 }
 
+/// The finding about a backup at another site. Its number is the exit code.
+#[derive(Clone, Copy, Debug, thiserror::Error)]
+pub(crate) enum BackupFault {
+    #[error("the target is damaged; the next round replaces what the store still has")]
+    Damaged = 10,
+    #[error("not all objects can be restored from the target")]
+    Lost = 11,
+}
+
 /// Corrects the refusal of a read that prepares a change, so that it names who may do both.
 pub(crate) fn needing_operator(error: impl Into<anyhow::Error>) -> anyhow::Error {
     match error.into().downcast() {
@@ -228,6 +237,9 @@ pub fn exit_code(error: &anyhow::Error) -> u8 {
     }
     if let Some(objection) = error.downcast_ref::<MustNotStop>() {
         return *objection as u8;
+    }
+    if let Some(fault) = error.downcast_ref::<BackupFault>() {
+        return *fault as u8;
     }
     if let Some(not_safe) = error.downcast_ref::<NotSafe>() {
         return not_safe.exit_code();

@@ -5,6 +5,7 @@
 //! verified.
 
 mod apply;
+mod backup;
 pub mod bench;
 mod bucket;
 mod bucket_settings;
@@ -64,6 +65,9 @@ pub enum Command {
     Import(replication::import::Import),
     /// Keep a copy of a bucket in another S3 store.
     Mirror(replication::mirror::Mirror),
+    /// Back up the whole store to another site, and restore it.
+    #[command(subcommand)]
+    Backup(backup::Backup),
     /// Restore objects to an earlier point in time.
     Restore(history::restore::Restore),
     /// Named states of a bucket that can be restored: create, list, remove.
@@ -207,6 +211,7 @@ impl Command {
                 Command::Disk(disk) => disk.run(session).await,
                 Command::Import(import) => import.run(session).await,
                 Command::Mirror(mirror) => mirror.run(session).await,
+                Command::Backup(backup) => backup.run(session).await,
                 Command::Restore(restore) => restore.run(session).await,
                 Command::Snapshot(snapshot) => snapshot.run(session).await,
                 Command::Watch(watch) => watch.run(session).await,

@@ -3,7 +3,7 @@
 mod encrypted_backup;
 pub(crate) mod fsck;
 pub(crate) mod meta;
-mod node_backups;
+pub(crate) mod node_backups;
 pub(crate) mod offline;
 mod recovery_keys;
 pub(crate) mod restore;

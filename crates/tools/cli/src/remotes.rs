@@ -100,3 +100,10 @@ pub(crate) fn kvfs_at(
         timeout: GATEWAY_TIMEOUT,
     }))
 }
+
+/// Returns the store and the path of a URL.
+pub(crate) fn split_url(url: &str) -> Option<(Endpoint, &str)> {
+    let (scheme, rest) = url.trim().split_once("://")?;
+    let (authority, path) = rest.split_once('/').unwrap_or((rest, ""));
+    Some((Endpoint::parse(&format!("{scheme}://{authority}"))?, path))
+}

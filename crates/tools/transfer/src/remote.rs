@@ -4,6 +4,7 @@
 //! to its region and host, and renews temporary credentials.
 
 mod credentials;
+mod plain;
 mod request;
 
 use std::collections::HashMap;
@@ -20,7 +21,7 @@ use client::s3::S3Path;
 use client::{Connector, Download, Endpoint, ErrorCode, HttpError, Payload, S3, Transport};
 use futures_util::future::BoxFuture;
 use futures_util::{Stream, TryStreamExt};
-use http::{HeaderMap, Method, StatusCode};
+use http::{HeaderMap, HeaderValue, Method, StatusCode};
 use s3::wire::xml::Element;
 
 pub use credentials::Credentials;
@@ -39,6 +40,8 @@ const FIRST_ATTEMPTS: u32 = 3;
 
 /// Maximum size of a document, in bytes. A page of a list with metadata has up to 12 MiB.
 const MAX_DOCUMENT: usize = 64 << 20;
+
+const EMPTY_SHA256: &str = "e3b0c44298fc1c149afbf4c8996fb92427ae41e4649b934ca495991b7852b855";
 
 /// The longest version for a [`Shortcut`]. Beyond it, the bytes cost more than the request.
 pub const SHORT_BYTES: u64 = 128 << 10;
@@ -146,7 +149,10 @@ impl Remote {
 
     /// Returns a short object, or another document with such a path.
     pub async fn get(&self, bucket: &str, key: &str, query: &[(&str, &str)]) -> Result<Bytes> {
-        let request = Request::new(Method::GET, bucket, key);
+        let mut request = Request::new(Method::GET, bucket, key);
+        // The admin API of a kvfs needs a signature that covers the body.
+        let hash = HeaderValue::from_static(EMPTY_SHA256);
+        request.headers.insert("x-amz-content-sha256", hash);
         self.fetch(
             &query
                 .iter()

@@ -6,6 +6,7 @@
 //! `BENCH_ROWS` selects variants of [`Row`], and `BENCH_PEERS` those of [`Program`].
 
 mod aged;
+pub mod backup;
 mod connection;
 pub mod counts;
 pub mod full_disks;

@@ -2,6 +2,7 @@
 
 mod advice;
 mod aged_disks;
+mod backups;
 mod bad_disks;
 mod capacity;
 mod forks;
@@ -11,6 +12,7 @@ mod gray_disks;
 mod links;
 mod master_keys;
 mod moved_disks;
+mod recoveries;
 mod redundancy;
 mod repairs;
 mod rewrites;

@@ -6,7 +6,7 @@ use std::io::{self, Write};
 
 use anyhow::Result;
 use api::admin::{ClusterStatus, NodeInfo};
-use api::endpoints::STATUS;
+use api::endpoints::{META_INFO, STATUS};
 use api::pass::{Pass, PassKind};
 use api::repair::{DataReport, DataState};
 use api::servers::{ServerRole, ServerState};
@@ -27,6 +27,9 @@ use crate::session::Session;
 
 /// Maximum number of targets and mirrors in the text.
 const SHOWN_READERS: usize = 10;
+
+/// Maximum number of targets and mirrors that the leader reports.
+const LISTED_READERS: usize = 100;
 
 /// Maximum number of disks that the first lines name.
 const SHOWN_DISKS: usize = 3;
@@ -67,6 +70,8 @@ impl Status {
         if let Some(keys) = &keys {
             status.add_locked_keys(keys);
         }
+        let unmirrored = without_mirror(session, &status).await;
+        status.notes.extend(unmirrored);
         let verdict = status
             .verdict
             .get_or_insert_with(|| Verdict::of_data(&status.data))
@@ -124,6 +129,34 @@ impl Status {
 pub(crate) fn data(out: &mut dyn Write, report: &DataReport) -> io::Result<()> {
     servers::headline(out, &Verdict::of_data(report))?;
     details(out, report)
+}
+
+/// Returns a note about the buckets without a mirror, if any bucket has one.
+async fn without_mirror(session: &Session<'_>, status: &ClusterStatus) -> Option<String> {
+    let mirrors = status
+        .readers
+        .iter()
+        .filter(|reader| reader.kind == "mirror");
+    let mirrored = BTreeSet::from_iter(mirrors.map(|mirror| &mirror.bucket)).len() as u64;
+    if mirrored == 0 {
+        return None;
+    }
+    // The rest of the status is useful without this note.
+    let all = session
+        .admin()
+        .ok()?
+        .fetch(&META_INFO)
+        .await
+        .ok()?
+        .info
+        .buckets;
+    let others = all.saturating_sub(mirrored);
+    let bound = if status.readers.len() < LISTED_READERS {
+        ""
+    } else {
+        "up to "
+    };
+    (others > 0).then(|| format!("no mirror copies {bound}{others} of the {all} buckets"))
 }
 
 /// Writes the first lines: at most five, or six for two servers.
@@ -403,6 +436,19 @@ fn metadata(out: &mut dyn Write, status: &ClusterStatus) -> io::Result<()> {
             "          a restore from the disks was rehearsed {} ago",
             span(seconds)
         )?;
+    }
+    for site in &status.offsite {
+        let point = site
+            .point_age_seconds
+            .map_or("no complete point yet".into(), |age| {
+                format!("the newest point is {} old", span(age))
+            });
+        let check = site
+            .check_age_seconds
+            .map_or("no check is known".into(), |age| {
+                format!("checked {} ago", span(age))
+            });
+        writeln!(out, "offsite   {}: {point}; {check}", OneLine(&site.name))?;
     }
     if let Some(reason) = &status.outdated {
         writeln!(out, "          OUTDATED, changes are rejected: {reason}")?;

@@ -10,7 +10,8 @@ use crate::session::Session;
 /// Commands that find out what will go, and then call the gate themselves.
 #[rustfmt::skip]
 pub const PLANNED: &[&str] = &[
-    "apply", "bucket history", "bucket lifecycle", "bucket lock", "bucket remove",
+    "apply", "backup restore", "backup run",
+    "bucket history", "bucket lifecycle", "bucket lock", "bucket remove",
     "coord members recover", "import", "mirror", "mv", "rb", "restore", "rm", "sync",
 ];
 
@@ -19,6 +20,8 @@ pub const PLANNED: &[&str] = &[
 #[rustfmt::skip]
 pub const NAMED: &[(&str, Option<&str>, &str)] = &[
     ("account remove",        Some("name"),       "remove the account {} with its keys and users"),
+    ("backup remove",         Some("name"),       "revoke the key file of the backup {}"),
+    ("backup resume",         None,               "let lifecycle rules delete objects again"),
     ("bucket forks",          Some("cancel"),     "remove the unfinished fork {}"),
     ("cluster choose",        Some("generation"), "give up all but generation {} of the metadata"),
     ("cluster recover",       Some("force"),      "give up what the recovery lacks"),
@@ -45,7 +48,8 @@ pub const NAMED: &[(&str, Option<&str>, &str)] = &[
 /// Commands that read, add, write to a named destination, or make a change that can be taken back.
 #[rustfmt::skip]
 pub const HARMLESS: &[&str] = &[
-    "account list", "anti-entropy repair", "anti-entropy run", "auto", "bench chunking",
+    "account list", "anti-entropy repair", "anti-entropy run", "auto", "backup add", "backup check",
+    "backup fill", "backup list", "bench chunking",
     "bench erasure", "bench hash", "bench meta", "bench native", "bench placement", "bench s3",
     "bench s3-front", "bench urlkey", "bucket access", "bucket cors", "bucket create",
     "bucket encrypt", "bucket fork", "bucket info", "bucket limit", "bucket list", "bucket notify",

@@ -19,7 +19,7 @@ use crate::history::Keys;
 use crate::output::progress::Progress;
 use crate::output::terminal::OneLine;
 use crate::output::{Output, human};
-use crate::remotes::{OtherStore, kvfs_at, own_endpoint, own_store};
+use crate::remotes::{OtherStore, kvfs_at, own_endpoint, own_store, split_url};
 use crate::session::Session;
 
 /// Interval between lines of progress, and the pause after an error.
@@ -212,13 +212,6 @@ async fn with_progress(
             ));
         }
     }
-}
-
-/// Returns the store and the path of a URL.
-fn split_url(url: &str) -> Option<(Endpoint, &str)> {
-    let (scheme, rest) = url.trim().split_once("://")?;
-    let (authority, path) = rest.split_once('/').unwrap_or((rest, ""));
-    Some((Endpoint::parse(&format!("{scheme}://{authority}"))?, path))
 }
 
 /// Returns a name that people recognize. With another target or prefix, its hash changes, so that

@@ -94,7 +94,8 @@ impl Place {
         Self {
             endpoint: settings.endpoint.clone(),
             region: settings.region.clone(),
-            is_virtual: !bucket.is_empty() && settings.is_virtual.unwrap_or(prefers),
+            // The admin API of a kvfs is below `/v1`.
+            is_virtual: !matches!(bucket, "" | "v1") && settings.is_virtual.unwrap_or(prefers),
         }
     }
 

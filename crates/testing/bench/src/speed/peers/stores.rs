@@ -583,7 +583,7 @@ impl Store {
     }
 }
 
-fn kib_of(text: &str, label: &str) -> Option<f64> {
+pub fn kib_of(text: &str, label: &str) -> Option<f64> {
     let line = text.lines().find_map(|line| line.strip_prefix(label))?;
     line.split_whitespace().next()?.parse().ok()
 }

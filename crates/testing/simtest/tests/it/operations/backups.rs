@@ -1,0 +1,296 @@
+//! `kvfs backup`: rounds, damage to the target, and the way back.
+
+mod drawn;
+mod other_site;
+mod pruning;
+
+use api::offsite::{Lacking, ORDER, Order, Page, encode};
+use offsite::Store;
+use sim::cluster::on_one_thread;
+use sim::mounts::MountFault;
+use simtest::site::RESERVE_BYTES;
+
+use self::other_site::{OtherSite, step};
+use super::*;
+
+const ONE: Shape = Shape::of(&[1]);
+
+#[test]
+fn pin_keeps_garbage_unless_the_store_is_short_of_room() {
+    for (overrule, seconds) in [("", 120), ("gc", 0), ("room", 100), ("silence", 3700)] {
+        on_one_thread(async {
+            let (site, far) = start_backup(ONE).await;
+            collect_at_once(&site).await;
+            put(&site, 0, 5..6).await;
+            let meanwhile = async {
+                delete(&site, 5).await;
+                match overrule {
+                    "gc" => expect(&site, 0, "kvfs gc --apply", 0, "").await,
+                    // This is a disk at 95 %.
+                    "room" => site
+                        .mounts(0)
+                        .fail("/mnt/d1".as_ref(), MountFault::Full(RESERVE_BYTES + 99_000)),
+                    _ => {}
+                }
+                pass(seconds * SECOND).await;
+            };
+            let outcome = far.step_around(&mut far.runner(), meanwhile).await;
+            match overrule {
+                "" => assert_eq!(outcome.unwrap().round.unwrap().objects, 6),
+                _ => assert!(outcome.unwrap_err().to_string().contains("has deleted")),
+            }
+            assert_eq!(far.run_once().await.unwrap().round.unwrap().objects, 5);
+            far.assert_whole().await;
+        })
+    }
+}
+
+#[test]
+fn list_is_refused_after_its_pin_broke() {
+    on_one_thread(async {
+        use api::offsite::{Chunk, Moment, Pull};
+        let (site, far) = start_backup(ONE).await;
+        far.store.pull::<Moment>(&Pull::Begin(7)).await.unwrap();
+        let list = Pull::List {
+            round: 7,
+            since: None,
+            after: Vec::new(),
+        };
+        far.store.pull::<Page<Chunk>>(&list).await.unwrap();
+        delete(&site, 1).await;
+        expect(&site, 0, "kvfs gc --apply", 0, "").await;
+        far.store.pull::<Page<Chunk>>(&list).await.unwrap_err();
+    })
+}
+
+#[test]
+fn idle_store_gets_a_point_each_hour_and_the_status_knows() {
+    on_one_thread(async {
+        let (site, far) = start_backup(ONE).await;
+        let mut runner = far.runner();
+        let mut added = Vec::new();
+        for _ in 0..=61 {
+            added.extend(
+                step(&mut runner)
+                    .await
+                    .unwrap()
+                    .round
+                    .map(|round| round.bytes),
+            );
+            pass(runner.pause()).await;
+        }
+        println!("an idle hour adds {added:?} bytes");
+        assert!(added.len() == 2 && added[1] < 256 << 10, "{added:?}");
+        expect(
+            &site,
+            0,
+            "kvfs status",
+            0,
+            "far1: the newest point is 2 min old; checked 62 min",
+        )
+        .await;
+        let metrics = site.clients[0].probe("/metrics").await.unwrap();
+        assert!(metrics.contains("kvfs_offsite_point_age_seconds{backup=\"far1\"} 12"));
+
+        put(&site, 0, 5..6).await;
+        assert!(step(&mut runner).await.unwrap().round.unwrap().bytes < 60_000);
+        site.cluster.set_skew_ms(31 * 3_600_000);
+        let warning = until_warning(&site, 0, WarningCode::OffsiteBehind).await;
+        assert!(warning.text.contains("no complete point for 31 h"));
+    })
+}
+
+#[test]
+fn check_names_each_damaged_file_and_the_next_round_repairs() {
+    let changes: [fn(&mut Vec<u8>); 6] = [
+        |_| {},
+        Vec::clear,
+        |bytes| bytes.truncate(bytes.len() / 2),
+        |bytes| bytes[30] ^= 1,
+        |bytes| *bytes.last_mut().unwrap() ^= 1,
+        |bytes| bytes.resize(17 << 20, 0),
+    ];
+    on_one_thread(async {
+        let (_site, far) = start_backup(ONE).await;
+        let mut paths = Vec::new();
+        for folder in ["keys", "points", "notes", "packs"] {
+            paths.extend(far.files(folder).await.into_keys());
+        }
+        assert_eq!(paths.len(), 5);
+        far.run_once().await.unwrap();
+        let image = far.disk.image();
+        for path in &paths {
+            for (nth, change) in changes.into_iter().enumerate() {
+                far.disk.restore(&image);
+                let mut runner = far.runner();
+                step(&mut runner).await.unwrap();
+                match nth {
+                    0 => far.context.target.delete(path).await.unwrap(),
+                    _ => alter(&far, path, change),
+                }
+                let problems = far.check().await.problems.join("; ");
+                let is_pack = path.starts_with("packs");
+                let name = if is_pack { path } else { &path[..16] };
+                assert!(problems.contains(name), "{path}, change {nth}: {problems}");
+
+                step(&mut runner).await.unwrap();
+                let after = far.check().await;
+                assert_eq!(after.failure, None, "{path}, change {nth}");
+                assert!(
+                    after
+                        .problems
+                        .iter()
+                        .all(|problem| !problem.contains("keys/"))
+                );
+            }
+        }
+    })
+}
+
+#[test]
+fn unreadable_chunk_makes_a_point_incomplete_until_it_returns() {
+    on_one_thread(async {
+        let site = start(Shape::of(&[4])).await;
+        expect(&site, 0, "kvfs bucket redundancy data --copies 1", 0, "").await;
+        pass(3 * SECOND).await;
+        put(&site, 0, 5..30).await;
+        let far = OtherSite::add(&site, 1).await;
+        site.mounts(0).fail("/mnt/d4".as_ref(), MountFault::Dead);
+        pass(10 * SECOND).await;
+        let round = far.run_once().await.unwrap().round.unwrap();
+        assert!((1..25).contains(&round.missing), "{round:?}");
+        expect(&site, 0, "kvfs status", 0, "far1: no complete point yet").await;
+        let machine = site.files(8);
+        far.restore_to(machine, round.point, false)
+            .await
+            .unwrap_err();
+        let forced = far.restore_to(machine, round.point, true).await.unwrap();
+        assert_eq!(forced.lost_objects, round.missing);
+
+        site.mounts(0).mend();
+        site.restart(0).await;
+        pass(15 * SECOND).await;
+        assert_eq!(far.run_once().await.unwrap().round.unwrap().missing, 0);
+        far.assert_whole().await;
+    })
+}
+
+#[test]
+fn restored_store_is_unready_and_takes_only_its_own_bytes() {
+    on_one_thread(async {
+        let (_old, far) = start_backup(Shape {
+            scheme: Some("4+2"),
+            ..Shape::of(&[2, 2, 2])
+        })
+        .await;
+        let site = far.start_restored(1, far.points().await[0], &[1]).await;
+        for path in ["/readyz", api::routes::SERVING] {
+            let why = site.clients[0].probe(path).await.unwrap_err();
+            assert!(why.contains("kvfs backup fill"), "{why}");
+        }
+        let next = site.status(0).await.unwrap().verdict.unwrap().next.unwrap();
+        assert!(next.text.contains("kvfs backup fill"), "{next:?}");
+
+        let store = Store(site.clients[0].admin());
+        let list = Order::ListLacking(Vec::new());
+        let lacking: Page<Lacking> = store.order(&list).await.unwrap();
+        for unit in &lacking.items {
+            let forged = encode(&Order::Fill(vec![(unit.at, 100)]), &[vec![0; 100].into()]);
+            store.0.forward(&ORDER, "", forged).await.unwrap_err();
+        }
+        assert!(far.fill(&site).await.sent >= 5);
+        assert_eq!(far.fill(&site).await.sent, 0);
+        site.clients[0].until_serving().await.unwrap();
+        read(&site, 0, 0..5).await;
+        follow(&site, 0, WarningCode::RulesPaused).await;
+    })
+}
+
+#[test]
+fn store_is_rolled_back_in_place() {
+    on_one_thread(async {
+        let (site, far) = start_backup(THREE).await;
+        delete(&site, 0).await;
+        expect(&site, 0, "kvfs gc --apply", 0, "").await;
+        put(&site, 0, 5..6).await;
+        far.run_once().await.unwrap();
+        for nth in 0..3 {
+            site.cluster.stop(Server(nth)).await;
+        }
+        let first = far.points().await[0];
+        far.restore_to(site.files(0), first, false)
+            .await
+            .unwrap_err();
+        far.restore_to(site.files(0), first, true).await.unwrap();
+        site.switch_all_on();
+        pass(30 * SECOND).await;
+
+        let filled = far.fill(&site).await;
+        assert!(
+            (1..5).contains(&filled.sent) && filled.hold.is_some(),
+            "{filled:?}"
+        );
+        read(&site, 2, 0..5).await;
+        expect(&site, 0, "kvfs meta release-hold --force", 0, "").await;
+        until_verdict(&site, 0, VerdictCode::Safe).await;
+        far.run_once().await.unwrap();
+        assert_eq!(far.points().await.len(), 3);
+        far.assert_whole().await;
+    })
+}
+
+#[test]
+fn fill_replaces_what_too_many_disks_have_lost() {
+    on_one_thread(async {
+        let site = start(Shape::of(&[6])).await;
+        put(&site, 0, 5..60).await;
+        let far = OtherSite::add(&site, 1).await;
+        far.run_once().await.unwrap();
+        for disk in &site.machines[&0].disks[..4] {
+            site.mounts(0).fail(disk, MountFault::Dead);
+        }
+        pass(20 * SECOND).await;
+        until_verdict(&site, 0, VerdictCode::Unreadable).await;
+        let filled = far.fill(&site).await;
+        assert!((1..40).contains(&filled.sent) && !filled.has_lost_objects);
+        read(&site, 0, 0..60).await;
+    })
+}
+
+/// Returns a store with the objects 0 to 4, and a target with one point.
+async fn start_backup(shape: Shape) -> (Site, OtherSite) {
+    let site = start(shape).await;
+    let far = OtherSite::add(&site, 1).await;
+    assert_eq!(far.run_once().await.unwrap().check.unwrap().failure, None);
+    (site, far)
+}
+
+async fn collect_at_once(site: &Site) {
+    for nth in site.running() {
+        site.cluster.configure(Server(nth), |config| {
+            config.coordinator.as_mut().unwrap().loops.gc_delay = SECOND;
+        });
+        site.restart(nth).await;
+        site.clients[nth].until_serving().await.unwrap();
+    }
+}
+
+async fn delete(site: &Site, nth: u64) {
+    let key = nth.to_string();
+    site.clients[0]
+        .send(Method::DELETE, key.as_bytes(), "".into())
+        .await
+        .unwrap();
+}
+
+async fn largest_pack(far: &OtherSite) -> String {
+    let packs = far.files("packs").await.into_iter();
+    packs.max_by_key(|(_, size)| *size).unwrap().0
+}
+
+fn alter(far: &OtherSite, path: &str, change: fn(&mut Vec<u8>)) {
+    let path = std::path::Path::new("/backup").join(path);
+    let mut bytes = api::disk::read(&far.disk, &path).unwrap();
+    change(&mut bytes);
+    api::disk::replace(&far.disk, &path, &bytes).unwrap();
+}

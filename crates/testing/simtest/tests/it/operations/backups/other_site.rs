@@ -1,0 +1,174 @@
+//! The machine at the other site: its disk, its clock, and the commands on it.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicI64, Ordering::Relaxed};
+use std::time::Duration;
+
+use anyhow::Result;
+use api::offsite::{KeyFile, Order};
+use bootstrap::BackupKey;
+use client::{Http, HttpAdmin};
+use futures_util::FutureExt;
+use offsite::{
+    Checked, Context, Depth, Directory, Name, Options, Outcome, Repository, Runner, Store,
+};
+use sim::configs::SERVER_DIR;
+use sim::process_id::ProcessId::Server;
+use simio::clock::SimClock;
+use simio::entropy::SeededEntropy;
+use simio::sim_disk::SimDisk;
+use simtest::site::{Machine, Shape, Site};
+
+use crate::support::{MS, SECOND, pass};
+
+pub const DAY: Duration = Duration::from_secs(86_400);
+
+pub struct OtherSite {
+    pub disk: SimDisk,
+    pub context: Context,
+    pub store: Store,
+    clock: Arc<SimClock>,
+    days: AtomicI64,
+    is_listing: Arc<AtomicBool>,
+}
+
+impl OtherSite {
+    pub async fn add(site: &Site, seed: u64) -> Self {
+        let order = Order::Add(format!("far{seed}"));
+        let file: KeyFile = Store(site.clients[0].admin()).order(&order).await.unwrap();
+        let http = Http::new(site.cluster.connector(), site.cluster.clock().clone(), None);
+        let servers = site.machines.keys().rev().map(|nth| Server(*nth).address());
+        let disk = SimDisk::new(seed);
+        let clock = Arc::new(SimClock::new(site.cluster.clock().wall_ms()));
+        let is_listing = Arc::new(AtomicBool::new(false));
+        let flag = is_listing.clone();
+        let context = Context {
+            target: Arc::new(Directory {
+                disk: Arc::new(disk.clone()),
+                root: "/backup".into(),
+            }),
+            keys: vec![BackupKey::from_hex(&file.key).unwrap()],
+            clock: clock.clone(),
+            entropy: Arc::new(SeededEntropy::new(!seed)),
+            disk: Arc::new(SimDisk::new(seed)),
+            scratch: "/scratch".into(),
+            buffer_bytes: 1 << 20,
+            progress: Arc::new(move |text| flag.store(text.starts_with("listing"), Relaxed)),
+        };
+        let store = Store(HttpAdmin::new(http, servers.collect(), file.token));
+        Self {
+            disk,
+            context,
+            store,
+            clock,
+            days: AtomicI64::new(0),
+            is_listing,
+        }
+    }
+
+    /// Returns a process that keeps three days.
+    pub fn runner(&self) -> Runner {
+        let options = Options {
+            keep: Some(3 * DAY),
+            rate: None,
+            is_continuous: false,
+        };
+        Runner::new(self.context.clone(), self.store.clone(), options)
+    }
+
+    pub async fn run_once(&self) -> Result<Outcome> {
+        step(&mut self.runner()).await
+    }
+
+    /// Suspends the process in the middle of its list, until `meanwhile` has ended.
+    pub async fn step_around(
+        &self,
+        runner: &mut Runner,
+        meanwhile: impl Future<Output = ()>,
+    ) -> Result<Outcome> {
+        self.is_listing.store(false, Relaxed);
+        let mut running = Box::pin(step(runner));
+        while !self.is_listing.load(Relaxed) {
+            pass(5 * MS).await;
+            if let Some(ended) = (&mut running).now_or_never() {
+                return ended;
+            }
+        }
+        meanwhile.await;
+        running.await
+    }
+
+    /// Sets the clock of this machine alone.
+    pub fn skip_days(&self, days: i64) {
+        self.clock
+            .set_skew_ms((self.days.fetch_add(days, Relaxed) + days) * 86_400_000);
+    }
+
+    pub async fn open(&self) -> Repository {
+        Repository::open(self.context.clone()).await.unwrap()
+    }
+
+    pub async fn points(&self) -> Vec<Name> {
+        self.open().await.points.into_keys().collect()
+    }
+
+    pub async fn files(&self, folder: &str) -> BTreeMap<String, u64> {
+        BTreeMap::from_iter(self.context.target.list(folder).await.unwrap())
+    }
+
+    pub async fn check(&self) -> Checked {
+        offsite::check(&mut self.open().await, Depth::Content)
+            .await
+            .unwrap()
+    }
+
+    /// Writes the metadata of a point to a machine.
+    pub async fn restore_to(
+        &self,
+        machine: &SimDisk,
+        point: Name,
+        force: bool,
+    ) -> Result<offsite::Restored> {
+        let context = Context {
+            disk: Arc::new(machine.clone()),
+            ..self.context.clone()
+        };
+        let repository = Repository::open(context).await?;
+        offsite::restore(&repository, point, Path::new(SERVER_DIR), force).await
+    }
+
+    /// Asserts that the target has all chunks of each point that it lists.
+    pub async fn assert_whole(&self) {
+        for point in self.points().await {
+            self.restore_to(&SimDisk::new(0), point, false)
+                .await
+                .unwrap();
+        }
+    }
+
+    /// Starts new servers on a point. The `seed` of the store gives them its secret.
+    pub async fn start_restored(&self, seed: u64, point: Name, disks: &[usize]) -> Site {
+        let mut site = Site::start(seed, Shape::of(&[])).await.unwrap();
+        self.restore_to(site.files(0), point, false).await.unwrap();
+        for (nth, count) in disks.iter().enumerate() {
+            site.machines.insert(nth, Machine::new(*count, None));
+        }
+        site.switch_all_on();
+        pass(15 * SECOND).await;
+        site
+    }
+
+    pub async fn fill(&self, site: &Site) -> offsite::Filled {
+        let last = site.running().pop().unwrap();
+        let store = Store(site.clients[last].admin());
+        offsite::fill(&self.open().await, &store).await.unwrap()
+    }
+}
+
+pub async fn step(runner: &mut Runner) -> Result<Outcome> {
+    let mut outcome = Outcome::default();
+    Box::pin(runner.step(&mut outcome)).await?;
+    Ok(outcome)
+}

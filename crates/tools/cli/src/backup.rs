@@ -1,0 +1,90 @@
+//! `kvfs backup`: a copy of the whole store at another site. `offsite` does the work.
+
+mod inspect;
+mod place;
+mod restore;
+mod run;
+
+use anyhow::Result;
+use api::offsite::{KeyFile, Order};
+use clap::Subcommand;
+use offsite::Store;
+use serde_json::json;
+
+use crate::session::Session;
+
+/// The commands.
+#[derive(Subcommand)]
+#[command(after_help = "\
+Examples:
+  kvfs backup add offsite > offsite.key      on a server
+  kvfs backup run /mnt/backup --from https://a:9000 --key offsite.key --keep 30d
+  kvfs backup restore /mnt/backup            then `kvfs server` and `kvfs backup fill`")]
+pub enum Backup {
+    /// Let another site pull backups, and print its key file. Needs the admin token.
+    Add {
+        /// The name in the status.
+        name: String,
+    },
+    /// Revoke the token of a key file. Its target stays as it is.
+    Remove {
+        /// The name in the status.
+        name: String,
+    },
+    /// Pull a point each minute, check the target daily, and prune it.
+    Run(run::Run),
+    /// List the points of a target.
+    List(inspect::List),
+    /// Check that the newest point can be restored.
+    Check(inspect::Check),
+    /// Write the metadata of a point into a data directory. Needs KVFS_CLUSTER_SECRET.
+    Restore(restore::Restore),
+    /// Send a running store the chunks that its disks lack. Needs the admin token.
+    Fill(restore::Fill),
+    /// Resume webhooks and lifecycle rules after a restore.
+    Resume,
+}
+
+impl Backup {
+    /// Runs the command.
+    pub async fn run(self, session: &mut Session<'_>) -> Result<()> {
+        match self {
+            Self::Add { name } => add(session, name).await,
+            Self::Remove { name } => {
+                Store(session.admin()?)
+                    .order::<()>(&Order::Remove(name.clone()))
+                    .await?;
+                session.show(&json!({ "removed": name }), |out, _| {
+                    writeln!(
+                        out,
+                        "removed the backup {name}; its target can still be restored"
+                    )
+                })
+            }
+            Self::Resume => {
+                Store(session.admin()?).order::<()>(&Order::Resume).await?;
+                session.show(&json!({ "resumed": true }), |out, _| {
+                    writeln!(out, "webhooks and lifecycle rules run")
+                })
+            }
+            Self::Run(run) => run.run(session).await,
+            Self::List(list) => list.run(session).await,
+            Self::Check(check) => check.run(session).await,
+            Self::Restore(restore) => restore.run(session).await,
+            Self::Fill(fill) => fill.run(session).await,
+        }
+    }
+}
+
+async fn add(session: &mut Session<'_>, name: String) -> Result<()> {
+    let file: KeyFile = Store(session.admin()?).order(&Order::Add(name)).await?;
+    let text = toml::to_string(&file)?;
+    session.show(&file, |out, _| {
+        eprintln!(
+            "keep this key file private, because it can read all objects. At the other site, run \
+            `kvfs backup run TARGET --from URL --key FILE --keep 30d`. Without changes, a target \
+            grows by up to 100 MiB a day; `kvfs bucket rewrite` sends the bucket again"
+        );
+        write!(out, "# A key file for `kvfs backup`.\n{text}")
+    })
+}

@@ -1,0 +1,180 @@
+//! `kvfs backup list` and `check`.
+
+use std::collections::BTreeMap;
+use std::io::{self, Write};
+
+use anyhow::{Result, ensure};
+use clap::Args;
+use offsite::{Checked, Depth, Repository};
+use serde::Serialize;
+use serde_json::json;
+
+use super::place::{Place, add_scratch, time};
+use crate::errors::BackupFault;
+use crate::gate::amount;
+use crate::output::Column::{Left, Right};
+use crate::output::progress::Progress;
+use crate::output::terminal::OneLine;
+use crate::output::{Table, human};
+use crate::session::Session;
+
+/// Of older points, the text shows the last of each day, and those around a change of state.
+const SHOWN_POINTS: usize = 30;
+
+/// The arguments of `list`.
+#[derive(Args)]
+pub struct List {
+    #[command(flatten)]
+    place: Place,
+}
+
+/// The arguments of `check`.
+#[derive(Args)]
+#[command(after_help = "The exit code is 11 if it cannot, and 10 for other damage.")]
+pub struct Check {
+    /// Also read all packs.
+    #[arg(long)]
+    content: bool,
+    #[command(flatten)]
+    place: Place,
+}
+
+#[derive(Serialize)]
+struct Row {
+    time: String,
+    objects: u64,
+    state: &'static str,
+    generation: u64,
+    /// The id of the cluster secret that it needs.
+    secret: String,
+    has_secret: bool,
+    /// The time of the first point that needs the same master key.
+    master_key_since: Option<String>,
+}
+
+impl List {
+    /// Runs the command.
+    pub async fn run(self, session: &mut Session<'_>) -> Result<()> {
+        let progress = Progress::of_text().delayed();
+        let (context, _) = self.place.open(session, &progress).await?;
+        let given = Vec::from_iter(context.keys.iter().map(|key| key.id()));
+        let repository = Repository::open(context).await?;
+        let bytes = repository.size().await?;
+        progress.end();
+
+        let mut master_keys = BTreeMap::new();
+        let rows = repository.points.iter().map(|(name, point)| Row {
+            time: time(point.time_ms),
+            objects: point.objects,
+            state: match repository.has_passed(*name) {
+                _ if point.missing > 0 => "incomplete",
+                Some(false) => "failed",
+                Some(true) => "checked",
+                None => "complete",
+            },
+            generation: point.generation,
+            secret: point.key_id.clone(),
+            has_secret: given.contains(&point.key_id),
+            master_key_since: point
+                .master_key
+                .as_ref()
+                .map(|key| time(*master_keys.entry(key).or_insert(point.time_ms))),
+        });
+        let rows = Vec::from_iter(rows);
+        let problems = repository.problems();
+        let value = json!({ "points": rows, "bytes": bytes, "problems": problems });
+        session.show(&value, |out, _| {
+            show_points(out, &rows)?;
+            let more = if rows.len() > SHOWN_POINTS {
+                "; --output json lists all"
+            } else {
+                ""
+            };
+            writeln!(out, "{}{more}", amount(rows.len() as u64, "point", bytes))?;
+            show_problems(out, &problems)
+        })
+    }
+}
+
+impl Check {
+    /// Runs the command.
+    pub async fn run(self, session: &mut Session<'_>) -> Result<()> {
+        let progress = Progress::of_text().delayed();
+        let (mut context, _) = self.place.open(session, &progress).await?;
+        let _scratch = add_scratch(&mut context)?;
+        let depth = if self.content {
+            Depth::Content
+        } else {
+            Depth::Index
+        };
+        let checked = offsite::check(&mut Repository::open(context).await?, depth).await?;
+        progress.end();
+        session.show(&checked, show_check)?;
+        verdict(&checked)
+    }
+}
+
+pub(super) fn verdict(checked: &Checked) -> Result<()> {
+    ensure!(checked.failure.is_none(), BackupFault::Lost);
+    ensure!(checked.problems.is_empty(), BackupFault::Damaged);
+    Ok(())
+}
+
+pub(super) fn show_check(out: &mut dyn Write, checked: &Checked) -> io::Result<()> {
+    show_problems(out, &checked.problems)?;
+    if let Some(why) = &checked.unrecorded {
+        writeln!(
+            out,
+            "note      `run` will not learn of this check: {}",
+            OneLine(why)
+        )?;
+    }
+    let point = time(checked.time_ms);
+    match &checked.failure {
+        Some(why) => writeln!(out, "FAILED    {point}: {}", OneLine(why)),
+        None => writeln!(
+            out,
+            "checked   {point} can be restored; {} of {} were read",
+            human(checked.read_bytes),
+            human(checked.total_bytes)
+        ),
+    }
+}
+
+fn show_problems(out: &mut dyn Write, problems: &[String]) -> io::Result<()> {
+    problems
+        .iter()
+        .try_for_each(|problem| writeln!(out, "problem   {}", OneLine(problem)))
+}
+
+fn show_points(out: &mut dyn Write, rows: &[Row]) -> io::Result<()> {
+    let columns = [
+        Left("TIME"),
+        Right("OBJECTS"),
+        Left("STATE"),
+        Left("SECRET"),
+        Left("MASTER KEY"),
+    ];
+    let mut table = Table::new(&columns);
+    for (nth, row) in rows.iter().enumerate() {
+        let is_like = |next: &Row| {
+            (&next.time[..10], next.state, &next.secret)
+                == (&row.time[..10], row.state, &row.secret)
+                && next.objects >= row.objects / 2
+        };
+        if nth > 0 && nth + SHOWN_POINTS < rows.len() && is_like(&rows[nth + 1]) {
+            continue;
+        }
+        let secret = format!(
+            "{} ({})",
+            row.secret,
+            if row.has_secret { "given" } else { "another" }
+        );
+        let master = row
+            .master_key_since
+            .as_ref()
+            .map_or("-".into(), |since| format!("that of {since}"));
+        table.row(&[&row.time, &row.objects, &row.state, &secret, &master]);
+    }
+    table.write(out)
+}

@@ -1,0 +1,201 @@
+//! The target and the keys of a command, from its arguments.
+
+use std::fs::{self, Permissions};
+use std::ops::Range;
+use std::os::unix::fs::{MetadataExt, PermissionsExt};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use anyhow::{Context as _, Result, ensure};
+use api::Disk;
+use api::offsite::KeyFile;
+use async_trait::async_trait;
+use bootstrap::{BackupKey, RealDisk, SystemClock, SystemEntropy};
+use bytes::Bytes;
+use clap::Args;
+use offsite::{Context, Directory, Target};
+use recovery::Workspace;
+use transfer::remote::Remote;
+
+use crate::errors::WrongUsage;
+use crate::history::Keys;
+use crate::output::progress::Progress;
+use crate::recovery::node_backups;
+use crate::remotes::{OtherStore, split_url};
+use crate::secrets::read_key_file;
+use crate::session::Session;
+
+// The arguments of all commands that read a target.
+#[derive(Args)]
+pub(super) struct Place {
+    /// A directory, or a URL such as https://s3.example.org/bucket/prefix.
+    #[arg(env = "KVFS_BACKUP_TARGET")]
+    pub target: String,
+    /// The file from `kvfs backup add`. Except for `run`, KVFS_CLUSTER_SECRET will do.
+    #[arg(long, env = "KVFS_BACKUP_KEY", value_name = "FILE")]
+    key: Vec<PathBuf>,
+    #[command(flatten)]
+    other: OtherStore,
+}
+
+/// A target in a bucket.
+struct Bucket {
+    remote: Remote,
+    name: String,
+    /// Empty, or with a slash at its end.
+    prefix: String,
+}
+
+impl Place {
+    /// Returns the context without a scratch directory, and the token of the first key file.
+    pub async fn open(
+        &self,
+        session: &Session<'_>,
+        progress: &Progress,
+    ) -> Result<(Context, Option<String>)> {
+        let files = self.key.iter().map(|path| read_key(path));
+        let (mut keys, tokens): (Vec<_>, Vec<_>) = files.collect::<Result<_>>()?;
+        keys.extend(node_backups::keys(session)?);
+        let missing = "the target is encrypted: pass --key FILE, or set KVFS_CLUSTER_SECRET";
+        ensure!(!keys.is_empty(), WrongUsage(missing.into()));
+
+        let progress = progress.clone();
+        let context = Context {
+            target: self.target().await?,
+            keys,
+            clock: Arc::new(SystemClock::new()),
+            entropy: Arc::new(SystemEntropy),
+            disk: Arc::new(RealDisk),
+            scratch: PathBuf::new(),
+            buffer_bytes: Workspace::USUAL_BUFFER_BYTES,
+            progress: Arc::new(move |text| progress.show(text)),
+        };
+        Ok((context, tokens.into_iter().next()))
+    }
+
+    async fn target(&self) -> Result<Arc<dyn Target>> {
+        let wrong = || {
+            WrongUsage(format!(
+                "{:?}: expected a directory, or a URL such as https://s3.example.org/bucket",
+                self.target
+            ))
+        };
+        // `host:/path` and `remote:bucket` of other tools must not become local directories.
+        let first = self.target.split('/').next().unwrap_or_default();
+        if !first.contains(':') {
+            ensure!(!self.target.is_empty() && first != "~", wrong());
+            let root = self.target.clone().into();
+            return Ok(Arc::new(Directory {
+                disk: Arc::new(RealDisk),
+                root,
+            }));
+        }
+        let (endpoint, path) = split_url(&self.target).ok_or_else(wrong)?;
+        let Keys {
+            bucket: name,
+            mut prefix,
+        } = Keys::parse(path).with_context(wrong)?;
+        if !prefix.is_empty() && !prefix.ends_with('/') {
+            prefix.push('/');
+        }
+        let remote = self.other.remote("target", endpoint, None).await?;
+        Ok(Arc::new(Bucket {
+            remote,
+            name,
+            prefix,
+        }))
+    }
+}
+
+/// Gives the context a scratch directory, which lasts as long as the result.
+pub(super) fn add_scratch(context: &mut Context) -> Result<impl Sized + use<>> {
+    const PREFIX: &str = "kvfs-check-";
+    const TABLES: &str = "kvfs-tables";
+    let mut builder = tempfile::Builder::new();
+    let made = builder
+        .prefix(PREFIX)
+        .permissions(Permissions::from_mode(0o700))
+        .tempdir();
+    let scratch = made.context("making a directory for the check; set TMPDIR")?;
+    let lock = RealDisk.lock(scratch.path())?;
+    context.scratch = scratch.path().join(TABLES);
+    fs::create_dir(&context.scratch)?;
+
+    // Those of killed processes have no lock any more.
+    let owner = scratch.path().metadata()?.uid();
+    for entry in fs::read_dir(std::env::temp_dir())
+        .into_iter()
+        .flatten()
+        .flatten()
+    {
+        if entry.file_name().to_string_lossy().starts_with(PREFIX)
+            && entry
+                .metadata()
+                .is_ok_and(|found| found.is_dir() && found.uid() == owner)
+            && entry.path().join(TABLES).is_dir()
+            && RealDisk.lock(&entry.path()).is_ok()
+        {
+            fs::remove_dir_all(entry.path()).ok();
+        }
+    }
+    Ok((scratch, lock))
+}
+
+/// Returns a time that `--at` reads as exactly the same.
+pub(super) fn time(ms: u64) -> String {
+    let seconds = domain::timestamp::rfc3339(ms);
+    format!("{}.{:03}Z", &seconds[..19], ms % 1000)
+}
+
+fn read_key(path: &Path) -> Result<(BackupKey, String)> {
+    let bytes = read_key_file(path)?;
+    let text = String::from_utf8_lossy(&bytes).replace('\r', "\n");
+    // The errors of the parsers would quote the secrets.
+    let file: Option<KeyFile> = toml::from_str(&text)
+        .ok()
+        .or_else(|| serde_json::from_str(&text).ok());
+    let key = file.and_then(|file| Some((BackupKey::from_hex(&file.key)?, file.token)));
+    let wrong = || {
+        WrongUsage(format!(
+            "{} is not the output of `kvfs backup add`",
+            path.display()
+        ))
+    };
+    Ok(key.ok_or_else(wrong)?)
+}
+
+#[async_trait]
+impl Target for Bucket {
+    async fn put(&self, path: &str, bytes: Bytes) -> Result<()> {
+        let md5 = datapath::compute::md5(Default::default(), vec![bytes.clone()]).await;
+        let key = self.prefix.clone() + path;
+        Ok(self
+            .remote
+            .put(&self.name, &key, bytes, &md5.finish())
+            .await?)
+    }
+
+    async fn get(&self, path: &str, range: Range<u64>) -> Result<Option<Bytes>> {
+        Ok(self
+            .remote
+            .range(&self.name, &(self.prefix.clone() + path), range)
+            .await?)
+    }
+
+    async fn list(&self, folder: &str) -> Result<Vec<(String, u64)>> {
+        let all = self
+            .remote
+            .sizes(&self.name, &format!("{}{folder}/", self.prefix))
+            .await?;
+        let relative =
+            |(key, size): (String, u64)| Some((key.strip_prefix(&self.prefix)?.into(), size));
+        Ok(all.into_iter().filter_map(relative).collect())
+    }
+
+    async fn delete(&self, path: &str) -> Result<()> {
+        Ok(self
+            .remote
+            .remove(&self.name, &(self.prefix.clone() + path))
+            .await?)
+    }
+}

@@ -1,0 +1,216 @@
+//! `kvfs backup run`.
+
+use std::io::{self, IsTerminal, Write};
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::{Result, bail, ensure};
+use bootstrap::{SystemClock, durations, shutdown, sizes};
+use clap::Args;
+use client::{ExternalConnector, Http, HttpAdmin};
+use offsite::{Options, Outcome, Runner, Store};
+
+use super::inspect::{show_check, verdict};
+use super::place::{Place, add_scratch, time};
+use crate::errors::{BackupFault, WrongUsage, exit_code};
+use crate::gate::{Ask, Loss, counted};
+use crate::output::human;
+use crate::output::progress::Progress;
+use crate::output::terminal::OneLine;
+use crate::remotes::split_url;
+use crate::session::Session;
+
+/// The exit code for a store that is unavailable.
+const UNAVAILABLE: u8 = 5;
+
+/// Rounds of `--once` while the store responds, but ends each of them.
+const ATTEMPTS: u32 = 3;
+
+/// The arguments.
+#[derive(Args)]
+#[command(after_help = "\
+Run this at the other site. It continues after a kill. The access key for a bucket comes from \
+AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or from ~/.aws. It needs about 100 bytes of memory \
+for each chunk, and room for the metadata in TMPDIR.")]
+pub struct Run {
+    /// The URL of the store. Several servers are separated by commas.
+    #[arg(long, env = "KVFS_BACKUP_FROM", value_name = "URL")]
+    from: String,
+    /// CA of the store, as a PEM file. Default: the CAs that this system trusts.
+    #[arg(long, env = "KVFS_BACKUP_FROM_CA", value_name = "FILE")]
+    from_ca: Option<PathBuf>,
+    /// Keep each point for at least this long. Default: for ever.
+    #[arg(long, env = "KVFS_BACKUP_KEEP", value_name = "DURATION", value_parser = keep)]
+    keep: Option<Duration>,
+    /// Bytes per second from the store, such as 10MiB.
+    #[arg(long, env = "KVFS_BACKUP_RATE", value_name = "SIZE", value_parser = rate)]
+    rate: Option<u64>,
+    /// Exit after one point. The exit codes are those of `check`.
+    #[arg(long)]
+    once: bool,
+    #[command(flatten)]
+    place: Place,
+}
+
+impl Run {
+    /// Runs the command.
+    pub async fn run(self, session: &mut Session<'_>) -> Result<()> {
+        let progress = Progress::of_text().delayed();
+        let (mut context, token) = self.place.open(session, &progress).await?;
+        let missing = || WrongUsage("pass the output of `kvfs backup add` with --key FILE".into());
+        let store = self.store(token.ok_or_else(missing)?)?;
+        if let Some(keep) = self.keep {
+            let days = counted(keep.as_secs() / 86_400, "day");
+            let mut loss = Loss::of(format!("keep points for {days}, and prune older ones"));
+            loss.store = Some(self.from.clone());
+            loss.pass(session, Ask::Never)?;
+        }
+        let _scratch = add_scratch(&mut context)?;
+        let options = Options {
+            keep: self.keep,
+            rate: self.rate,
+            is_continuous: !self.once,
+        };
+        let runner = Runner::new(context, store, options);
+
+        if !self.once && !io::stdin().is_terminal() {
+            shutdown::ignore_hangup()?;
+        }
+        // A stop must remove the scratch directory, which can have the names of all objects.
+        let stop = shutdown::on_signals()?;
+        match stop
+            .run_until_cancelled(self.repeat(session, runner, &progress))
+            .await
+        {
+            None if self.once => bail!("interrupted; the next run continues from here"),
+            done => done.unwrap_or(Ok(())),
+        }
+    }
+
+    async fn repeat(
+        &self,
+        session: &mut Session<'_>,
+        mut runner: Runner,
+        progress: &Progress,
+    ) -> Result<()> {
+        let mut has_begun = false;
+        let mut attempts = 0;
+        loop {
+            let mut outcome = Outcome::default();
+            let done = runner.step(&mut outcome).await;
+            progress.clone().only_on_terminal().show("");
+            if outcome.round.is_some() || outcome.check.is_some() {
+                has_begun = true;
+                progress.suspend(|| session.show_line(&outcome, show))?;
+            }
+            match done {
+                Ok(()) if self.once => {
+                    ensure!(
+                        outcome.round.is_none_or(|round| round.missing == 0),
+                        BackupFault::Lost
+                    );
+                    return outcome.check.as_ref().map_or(Ok(()), verdict);
+                }
+                Ok(()) => {}
+                // A wrong key or name shows at once. Later, the cause may end by itself.
+                Err(error) if !has_begun && exit_code(&error) != UNAVAILABLE => return Err(error),
+                Err(error) if self.once => {
+                    attempts += 1;
+                    if has_begun || attempts == ATTEMPTS {
+                        return Err(error);
+                    }
+                    tokio::time::sleep(Duration::from_secs(1)).await;
+                    continue;
+                }
+                Err(error) => {
+                    progress.suspend(|| eprintln!("will retry: {}", OneLine(format!("{error:#}"))))
+                }
+            }
+            tokio::time::sleep(runner.pause()).await;
+        }
+    }
+
+    fn store(&self, token: String) -> Result<Store> {
+        let wrong = || {
+            WrongUsage(
+                "--from: expected URLs such as https://a:9000, with one scheme and no bucket"
+                    .into(),
+            )
+        };
+        let parse = |url| Some(split_url(url).filter(|(_, path)| path.is_empty())?.0);
+        let servers: Vec<_> = self
+            .from
+            .split(',')
+            .map(parse)
+            .collect::<Option<_>>()
+            .ok_or_else(wrong)?;
+        ensure!(
+            servers
+                .iter()
+                .all(|server| server.is_tls == servers[0].is_tls),
+            wrong()
+        );
+        let connector = ExternalConnector::to(&servers[0], self.from_ca.as_deref())?;
+        let http = Http::new(Arc::new(connector), Arc::new(SystemClock::new()), None);
+        let addresses = servers.iter().map(|server| server.address()).collect();
+        Ok(Store(HttpAdmin::new(http, addresses, token)))
+    }
+}
+
+/// `6m` would be read as minutes, and is usually meant as months.
+fn keep(text: &str) -> Result<Duration, &'static str> {
+    let found = durations::parse(text)
+        .ok()
+        .filter(|keep| keep.as_secs() >= 86_400);
+    found.ok_or("expected at least one day, such as 30d")
+}
+
+fn rate(text: &str) -> Result<u64, &'static str> {
+    if let Some(warning) = sizes::bits_warning(text) {
+        eprintln!("warning: {warning}");
+    }
+    let found = sizes::parse_rate(text)
+        .ok()
+        .filter(|rate| *rate >= 16 << 10);
+    found.ok_or("expected at least 16KiB, such as 10MiB")
+}
+
+fn show(out: &mut dyn Write, outcome: &Outcome) -> io::Result<()> {
+    if let Some(round) = &outcome.round {
+        let objects = counted(round.objects, "object");
+        write!(
+            out,
+            "point     {} has {objects}; {} added",
+            time(round.time_ms),
+            human(round.bytes)
+        )?;
+        match round.missing {
+            0 => writeln!(out)?,
+            count => writeln!(
+                out,
+                ". INCOMPLETE: the store cannot read {}",
+                counted(count, "chunk")
+            )?,
+        }
+    }
+    if let Some(checked) = &outcome.check {
+        show_check(out, checked)?;
+    }
+    match &outcome.pruned {
+        Some(pruned) if pruned.is_in_doubt => writeln!(
+            out,
+            "pruned    no pack, until the damaged points have expired"
+        ),
+        Some(pruned) if pruned.points as u64 + pruned.deleted_bytes + pruned.retired_bytes > 0 => {
+            writeln!(
+                out,
+                "pruned    {} and {}; {} follow in a day",
+                counted(pruned.points as u64, "point"),
+                human(pruned.deleted_bytes),
+                human(pruned.retired_bytes)
+            )
+        }
+        _ => Ok(()),
+    }
+}

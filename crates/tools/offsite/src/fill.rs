@@ -1,0 +1,198 @@
+//! Sends a store the chunks and stripes that its disks lack, in the order of the packs.
+
+use std::time::Duration;
+
+use anyhow::{Result, bail};
+use api::AdminError;
+use api::admin::ClusterStatus;
+use api::endpoints::requests::Force;
+use api::endpoints::{AUDIT_HOLD, HOLD, RELEASE_HOLD, STATUS};
+use api::meta_admin::AuditState;
+use api::offsite::{Lacking, ORDER, Order, Page, encode};
+use api::repair::Reason;
+use api::warning::WarningCode;
+use domain::ChunkId;
+use domain::stripe::Unit;
+use domain::view::Health;
+use futures_util::{StreamExt, TryStreamExt, stream};
+use serde::Serialize;
+use tokio::time::Instant;
+
+use crate::context::Context;
+use crate::index::Place;
+use crate::packs::{BATCH, Packs, groups};
+use crate::repository::Repository;
+use crate::source::Store;
+
+/// Requests at the same time.
+const REQUESTS: usize = 6;
+
+const LOOK_EVERY: Duration = Duration::from_millis(100);
+
+/// Time for which a store may be unavailable, or have no disk, while it starts.
+const START_WITHIN: Duration = Duration::from_secs(60);
+
+/// The result of a fill.
+#[derive(Clone, Debug, Default, Serialize)]
+pub struct Filled {
+    /// Number of chunks and stripes that were sent.
+    pub sent: u64,
+    /// Their bytes.
+    pub bytes: u64,
+    /// Number of those that neither the disks nor the target have.
+    pub lacking: u64,
+    /// Whether objects need them. Others belong to old backups of the metadata.
+    pub has_lost_objects: bool,
+    /// Why deletes are still on hold.
+    pub hold: Option<String>,
+    /// Whether webhooks and lifecycle rules wait for `kvfs backup resume`.
+    pub is_paused: bool,
+}
+
+/// Fills a store, and lets it become ready. Can be interrupted and repeated.
+pub async fn fill(repository: &Repository, store: &Store) -> Result<Filled> {
+    let context = &repository.context;
+    let status = until_audited(context, store).await?;
+    if status.cluster_id != repository.key.cluster_id {
+        let why = "this is not the store of the target: run `kvfs backup restore` before the \
+            first start of the server, with an empty data directory and empty disks";
+        bail!(AdminError::Conflict(why.into()));
+    }
+    let packs = repository.packs().await?;
+    let (mut wanted, count) = lacking(&packs, store).await?;
+    wanted.sort_unstable_by_key(|(place, _)| *place);
+
+    let total = wanted.iter().map(data_bytes).sum();
+    let mut filled = Filled::default();
+    let sends =
+        stream::iter(groups(&wanted, BATCH, data_bytes)).map(|batch| send(&packs, store, batch));
+    let mut sends = sends.buffer_unordered(REQUESTS);
+    while let Some((units, bytes)) = sends.try_next().await? {
+        filled.sent += units;
+        filled.bytes += bytes;
+        context.say_bytes("filling", filled.bytes, total);
+    }
+    filled.lacking = count - filled.sent;
+    filled.has_lost_objects = filled.lacking > 0;
+
+    let warns = |code| status.warnings.iter().any(|warning| warning.code == code);
+    filled.is_paused = warns(WarningCode::FillNeeded) || warns(WarningCode::RulesPaused);
+    if warns(WarningCode::FillNeeded) {
+        store
+            .persist::<()>(&ORDER, encode(&Order::Filled, &[]))
+            .await?;
+    }
+    // Any other hold has a reason that this command does not know.
+    if status
+        .hold_deletes
+        .is_some_and(|hold| hold.contains("kvfs backup fill"))
+    {
+        release_hold(context, store, &mut filled).await?;
+    }
+    Ok(filled)
+}
+
+/// Waits until the records say what the disks have.
+async fn until_audited(context: &Context, store: &Store) -> Result<ClusterStatus> {
+    let begun = Instant::now();
+    loop {
+        let is_early = begun.elapsed() < START_WITHIN;
+        match store.0.fetch(&STATUS).await {
+            Err(AdminError::Unavailable(why)) if is_early => {
+                context.say(format!("waiting for the store: {why}"))
+            }
+            Err(error) => return Err(error.into()),
+            Ok(status) => {
+                let has = |health| status.nodes.iter().any(|node| node.health == health);
+                let is_new = |node: &api::admin::NodeInfo| node.incarnation.is_none() && !node.lost;
+                let is_starting =
+                    !has(Health::Up) || has(Health::Suspect) || status.nodes.iter().any(is_new);
+                let reasons = &status.data.reason_codes;
+                let is_auditing =
+                    reasons.contains(&Reason::Unaudited) && !reasons.contains(&Reason::AuditFailed);
+                if !(is_auditing || (is_starting && is_early)) {
+                    return Ok(status);
+                }
+                context.say("waiting until the store has looked at its disks");
+            }
+        }
+        tokio::time::sleep(LOOK_EVERY).await;
+    }
+}
+
+/// Returns the lacking units that the target knows, with their first place, and the number of all.
+async fn lacking(packs: &Packs, store: &Store) -> Result<(Vec<(Place, Lacking)>, u64)> {
+    let mut wanted = Vec::new();
+    let mut count = 0;
+    let mut next = Some(Vec::new());
+    while let Some(after) = next {
+        let request = encode(&Order::ListLacking(after), &[]);
+        let (page, _): (Page<Lacking>, _) = store.persist(&ORDER, request).await?;
+        count += page.items.len() as u64;
+        let locate = |unit: Lacking| Some((packs.find(files(&unit).first()?)?, unit));
+        wanted.extend(page.items.into_iter().filter_map(locate));
+        packs.files.context.say(format!(
+            "listing: the store lacks {count} chunks and stripes"
+        ));
+        next = page.next;
+    }
+    Ok((wanted, count))
+}
+
+/// Sends the units that can be read. Returns their number and bytes.
+async fn send(packs: &Packs, store: &Store, batch: &[(Place, Lacking)]) -> Result<(u64, u64)> {
+    let ids = Vec::from_iter(batch.iter().flat_map(|(_, unit)| files(unit)).copied());
+    let mut read = packs.read(&ids).await?.into_iter().peekable();
+    let mut units = Vec::new();
+    let mut data = Vec::new();
+    for wanted @ (_, unit) in batch {
+        let own = files(unit)
+            .iter()
+            .filter_map(|id| read.next_if(|chunk| chunk.0 == *id));
+        let own = Vec::from_iter(own.map(|(_, bytes)| bytes));
+        if own.len() == files(unit).len() {
+            units.push((unit.at, data_bytes(wanted).try_into()?));
+            data.extend(own);
+        }
+    }
+    let sent = (
+        units.len() as u64,
+        data.iter().map(|bytes| bytes.len() as u64).sum(),
+    );
+    let message = encode(&Order::Fill(units), &data);
+    drop(data);
+    store.persist::<u64>(&ORDER, message).await?;
+    Ok(sent)
+}
+
+/// Allows deletes, unless objects are lost or the disks have chunks that are newer than the point.
+async fn release_hold(context: &Context, store: &Store, filled: &mut Filled) -> Result<()> {
+    let mut audit = store.0.fetch(&AUDIT_HOLD).await?;
+    while audit.state == AuditState::Running {
+        context.say(format!(
+            "comparing the disks: {} of {} chunks",
+            audit.chunks_done, audit.chunks
+        ));
+        tokio::time::sleep(LOOK_EVERY).await;
+        audit = store.0.fetch(&HOLD).await?;
+    }
+    if audit.state == AuditState::Done {
+        filled.has_lost_objects = audit.objects_hurt + audit.chunks_unseen > 0;
+    }
+    match store.0.query(&RELEASE_HOLD, &Force::from(false)).await {
+        Err(AdminError::Conflict(why)) => filled.hold = why.split(". ").next().map(String::from),
+        released => drop(released?),
+    }
+    Ok(())
+}
+
+fn files(unit: &Lacking) -> &[ChunkId] {
+    match &unit.at.1 {
+        Unit::Chunk(id) => std::slice::from_ref(id),
+        Unit::Stripe(_) => &unit.shards,
+    }
+}
+
+fn data_bytes((first, unit): &(Place, Lacking)) -> u64 {
+    u64::from(first.length) * files(unit).len() as u64
+}

@@ -1,0 +1,323 @@
+//! The files of a target, as `docs/internals/backup-format.md` defines them. This is for ever.
+//!
+//! ```text
+//! record   length (4) │ ciphertext │ tag (16)
+//! pack     record of each chunk │ record of the index │ offset of that record (4)
+//! other    one record of JSON
+//! ```
+//!
+//! Each file has a random name and a key that is derived from it. So the offset of a record is a
+//! safe nonce, and no record can be moved.
+
+#[cfg(test)]
+mod fuzz;
+
+use std::fmt;
+
+use api::offsite::Chunk;
+use api::pages::{self, Gathered};
+use aws_lc_rs::aead::{AES_256_GCM, Aad, LessSafeKey, Nonce, UnboundKey};
+use aws_lc_rs::hmac;
+use bytes::Bytes;
+use domain::ChunkId;
+use domain::backup::{BackupRef, decode_list};
+use domain::chunking::MAX_CHUNK_BYTES;
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+
+/// The version of the format.
+pub const VERSION: u32 = 1;
+
+/// A record is this much longer than its content.
+pub const OVERHEAD: u32 = 20;
+
+/// Maximum length of a record, and of each file but a pack.
+pub const MAX_RECORD_BYTES: u64 = (MAX_CHUNK_BYTES + OVERHEAD) as u64;
+
+/// Maximum length of a pack.
+pub const MAX_PACK_BYTES: u64 = 64 << 20;
+
+/// Maximum number of chunks in a pack.
+pub const MAX_PACK_CHUNKS: usize = 1 << 16;
+
+/// Maximum number of packs that a point or a note names in one field.
+pub const MAX_NAMED_PACKS: usize = 100_000;
+
+const ENTRY_BYTES: usize = 36;
+
+/// The associated data of records.
+pub const CHUNK: &[u8] = b"chunk";
+const INDEX: &[u8] = b"index";
+const DOCUMENT: &[u8] = b"document";
+
+/// The folders.
+pub const PACKS: &str = "packs";
+pub const POINTS: &str = "points";
+pub const NOTES: &str = "notes";
+
+/// The name of a file in its folder.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(try_from = "String", into = "String")]
+pub struct Name {
+    /// Counts points and notes from 1. A pack has the number of the next point.
+    pub number: u64,
+    /// Keeps the files of two processes apart.
+    pub random: u128,
+}
+
+/// A moment that can be restored.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct Point {
+    /// It has no later change, by the clock of the backup.
+    pub time_ms: u64,
+    /// The store, in hex.
+    pub cluster_id: String,
+    /// The generation of its metadata.
+    pub generation: u64,
+    /// Its last log index.
+    pub index: u64,
+    /// Number of objects.
+    pub objects: u64,
+    /// Number of chunks that the store could not read.
+    pub missing: u64,
+    /// The id of the backup key that its metadata needs.
+    pub key_id: String,
+    /// If the store had a master key, a digest that changes with it.
+    pub master_key: Option<String>,
+    /// The id of its round.
+    pub round: u64,
+    /// The point whose lists it continues.
+    pub base: Option<Name>,
+    /// The chunks that list the ids of further chunks which it needs.
+    pub lists: Vec<String>,
+    /// The packs of its round, for messages.
+    pub packs: Vec<Name>,
+    /// The number of the newest note, for messages.
+    pub last_note: u64,
+    /// A list of backups as on a data node, with one entry, in hex.
+    pub backup: String,
+}
+
+/// The result of a check, or a decision of pruning.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct Note {
+    pub time_ms: u64,
+    /// The point that was checked. `None` for pruning.
+    pub checked: Option<Name>,
+    /// Why that point cannot be restored.
+    pub failure: Option<String>,
+    /// Whether it is the check after which a day's pruning ran.
+    pub is_daily: bool,
+    /// The number of the checked point that has last let others expire.
+    pub anchor: u64,
+    /// Points with lower numbers have expired.
+    pub first_point: u64,
+    /// So have notes with lower numbers.
+    pub first_note: u64,
+    /// Packs on which no later point may rely.
+    pub retired: Vec<Name>,
+    /// The packs that replace them, for messages.
+    pub written: Vec<Name>,
+}
+
+/// The key of one file.
+pub struct Cipher(LessSafeKey);
+
+/// A pack that is being filled.
+pub struct PackWriter {
+    cipher: Cipher,
+    bytes: Gathered,
+    chunks: Vec<Chunk>,
+}
+
+impl Name {
+    /// Returns its path in a folder.
+    pub fn path(self, folder: &str) -> String {
+        format!("{folder}/{self}")
+    }
+
+    /// Returns the name in a path. Other files in a target are ignored.
+    pub fn of_path(path: &str) -> Option<Self> {
+        let text = path.rsplit('/').next()?;
+        let (number, random) = text.split_once('-').filter(|parts| parts.0.len() == 10)?;
+        let name = Self {
+            number: number.parse().ok()?,
+            random: u128::from_str_radix(random, 16).ok()?,
+        };
+        (name.to_string() == text).then_some(name)
+    }
+}
+
+impl fmt::Display for Name {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{:010}-{:032x}", self.number, self.random)
+    }
+}
+
+impl From<Name> for String {
+    fn from(name: Name) -> Self {
+        name.to_string()
+    }
+}
+
+impl TryFrom<String> for Name {
+    type Error = &'static str;
+
+    fn try_from(text: String) -> Result<Self, Self::Error> {
+        Self::of_path(&text).ok_or("expected the name of a file")
+    }
+}
+
+impl Point {
+    pub(crate) fn backup(&self) -> Option<BackupRef> {
+        decode_list(&unhex(&self.backup)?).ok()?.pop()
+    }
+}
+
+impl Cipher {
+    pub fn new(key: &[u8; 32], path: &str) -> Self {
+        let key = UnboundKey::new(&AES_256_GCM, &derive(key, path));
+        Self(LessSafeKey::new(key.expect("the key has 32 bytes")))
+    }
+
+    fn append(&self, kind: &[u8], content: &[u8], file: &mut Gathered) {
+        let offset = file.len();
+        file.push(&(content.len() as u32).to_le_bytes());
+        file.push(content);
+        let text = &mut file.as_mut()[offset + 4..];
+        let tag = self
+            .0
+            .seal_in_place_separate_tag(nonce(offset as u32), Aad::from(kind), text);
+        file.push(
+            tag.expect("a record is within the limit of the cipher")
+                .as_ref(),
+        );
+    }
+
+    /// Returns the content of the record that began at `offset`. `None` if it is damaged.
+    pub fn open(&self, kind: &[u8], offset: u32, record: &[u8]) -> Option<Bytes> {
+        let (length, rest) = record.split_first_chunk()?;
+        let (text, tag) = rest.split_last_chunk::<16>()?;
+        if u32::from_le_bytes(*length) as usize != text.len() {
+            return None;
+        }
+        let decrypt = |out: &mut [u8]| {
+            let opened =
+                self.0
+                    .open_separate_gather(nonce(offset), Aad::from(kind), text, tag, out);
+            opened.map_err(|_| std::io::ErrorKind::InvalidData.into())
+        };
+        pages::filled(text.len(), decrypt).ok()
+    }
+
+    pub fn seal_document(&self, value: &impl Serialize) -> Bytes {
+        let json = serde_json::to_vec(value).expect("documents are JSON");
+        let mut file = Gathered::new(json.len() + OVERHEAD as usize);
+        self.append(DOCUMENT, &json, &mut file);
+        file.finish()
+    }
+
+    pub fn open_document<T: DeserializeOwned>(&self, file: &[u8]) -> Option<T> {
+        serde_json::from_slice(&self.open(DOCUMENT, 0, file)?).ok()
+    }
+
+    /// Returns the chunks of a pack. `end` is all of it from the `offset` of its index on.
+    pub fn open_index(&self, offset: u32, end: &[u8]) -> Option<Vec<Chunk>> {
+        let index = self.open(INDEX, offset, end.split_last_chunk::<4>()?.0)?;
+        let parse = |entry: &[u8]| {
+            let (id, length) = entry.split_first_chunk()?;
+            let length = u32::from_le_bytes(length.try_into().ok()?);
+            let id = ChunkId::from_bytes(*id);
+            (length <= MAX_CHUNK_BYTES).then_some(Chunk { id, length })
+        };
+        let chunks: Vec<_> = index
+            .chunks(ENTRY_BYTES)
+            .map(parse)
+            .collect::<Option<_>>()?;
+        (stored_bytes(&chunks) == u64::from(offset)).then_some(chunks)
+    }
+
+    /// Returns the chunks of a pack without an index, up to the first damage.
+    pub fn salvage(&self, pack: &[u8]) -> Vec<Chunk> {
+        let mut offset = 0;
+        let next = || {
+            let rest = &pack[offset as usize..];
+            let length = u32::from_le_bytes(*rest.first_chunk()?).min(MAX_CHUNK_BYTES);
+            let content = self.open(CHUNK, offset, rest.get(..(length + OVERHEAD) as usize)?)?;
+            offset += length + OVERHEAD;
+            let id = ChunkId::of(&content);
+            Some(Chunk { id, length })
+        };
+        std::iter::from_fn(next).take(MAX_PACK_CHUNKS).collect()
+    }
+}
+
+impl PackWriter {
+    /// Begins a pack with room for the `planned` chunks.
+    pub fn new(cipher: Cipher, planned: &[Chunk]) -> Self {
+        let index = planned.len() * ENTRY_BYTES + OVERHEAD as usize + 4;
+        // Buffers of equal lengths are used again.
+        let bytes = (stored_bytes(planned) as usize + index).next_multiple_of(4 << 20);
+        Self {
+            cipher,
+            bytes: Gathered::new(bytes),
+            chunks: Vec::new(),
+        }
+    }
+
+    pub fn push(&mut self, id: ChunkId, content: &[u8]) {
+        self.cipher.append(CHUNK, content, &mut self.bytes);
+        let length = content.len() as u32;
+        self.chunks.push(Chunk { id, length });
+    }
+
+    /// Returns the file, and its chunks.
+    pub fn finish(mut self) -> (Bytes, Vec<Chunk>) {
+        let offset = self.bytes.len() as u32;
+        let mut index = Vec::with_capacity(self.chunks.len() * ENTRY_BYTES);
+        for chunk in &self.chunks {
+            index.extend(chunk.id.as_bytes());
+            index.extend(chunk.length.to_le_bytes());
+        }
+        self.cipher.append(INDEX, &index, &mut self.bytes);
+        self.bytes.push(&offset.to_le_bytes());
+        (self.bytes.finish(), self.chunks)
+    }
+}
+
+/// Returns the offset of the index in a pack of this `size` that ends with `tail`.
+pub fn index_offset(size: u64, tail: &[u8]) -> Option<u32> {
+    let offset = u32::from_le_bytes(*tail.last_chunk()?);
+    let index = size.checked_sub(u64::from(offset) + u64::from(OVERHEAD) + 4)?;
+    let fits = size <= MAX_PACK_BYTES && index <= (MAX_PACK_CHUNKS * ENTRY_BYTES) as u64;
+    fits.then_some(offset)
+}
+
+/// Returns the ids in a chunk of [`Point::lists`].
+pub fn listed_ids(list: &[u8]) -> impl Iterator<Item = ChunkId> {
+    list.as_chunks().0.iter().copied().map(ChunkId::from_bytes)
+}
+
+/// Returns HMAC-SHA-256 of a text.
+pub fn derive(key: &[u8; 32], text: &str) -> [u8; 32] {
+    let tag = hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, key), text.as_bytes());
+    tag.as_ref().try_into().expect("SHA-256 has 32 bytes")
+}
+
+pub fn unhex(text: &str) -> Option<Vec<u8>> {
+    let mut bytes = vec![0; text.len() / 2];
+    domain::id::unhex(text, &mut bytes).then_some(bytes)
+}
+
+fn stored_bytes(chunks: &[Chunk]) -> u64 {
+    chunks
+        .iter()
+        .map(|chunk| u64::from(chunk.length + OVERHEAD))
+        .sum()
+}
+
+fn nonce(offset: u32) -> Nonce {
+    let mut nonce = [0; 12];
+    nonce[..4].copy_from_slice(&offset.to_le_bytes());
+    Nonce::assume_unique_for_key(nonce)
+}

@@ -1,0 +1,162 @@
+//! The key of a target.
+//!
+//! It is derived from the backup key with which the target began, so no single file can take it
+//! away. The folder `keys` has it under each later backup key too.
+
+use anyhow::{Result, bail, ensure};
+use api::AdminError;
+use bootstrap::BackupKey;
+use domain::id::hex;
+use serde::{Deserialize, Serialize};
+
+use crate::context::Context;
+use crate::format::{self, Cipher, MAX_RECORD_BYTES, POINTS, Point, VERSION, unhex};
+
+pub const KEYS: &str = "keys";
+
+const MAX_FILE_BYTES: u64 = 4096;
+
+/// Number of points with which a derived key is tried.
+const TRIED_POINTS: usize = 8;
+
+/// The key of a target.
+#[derive(Clone)]
+pub struct TargetKey {
+    key: [u8; 32],
+    /// The store of the target, in hex.
+    pub cluster_id: String,
+    /// The ids of the given keys whose files are intact.
+    pub stored: Vec<String>,
+}
+
+#[derive(Serialize, Deserialize)]
+struct KeyFile {
+    format: u32,
+    salt: String,
+    sealed: String,
+}
+
+#[derive(Serialize, Deserialize)]
+struct Sealed {
+    key: String,
+    cluster_id: String,
+}
+
+impl TargetKey {
+    pub fn derive(first: &BackupKey, cluster_id: String) -> Self {
+        let key = format::derive(first.expose(), "kvfs backup target");
+        Self {
+            key,
+            cluster_id,
+            stored: Vec::new(),
+        }
+    }
+
+    /// Returns `None` if the target has neither keys nor points.
+    pub async fn find(context: &Context) -> Result<Option<Self>> {
+        let files = list(context).await?;
+        let mut found = None;
+        for given in &context.keys {
+            if let Some(file) = files.iter().find(|file| file.0 == path(&given.id()))
+                && let Some(key) = read(context, given, file).await?
+            {
+                found.get_or_insert(key).stored.push(given.id());
+            }
+        }
+        if found.is_some() {
+            return Ok(found);
+        }
+
+        let mut points = context.target.list(POINTS).await?;
+        points.retain(|(path, _)| format::Name::of_path(path).is_some());
+        let readable = points
+            .iter()
+            .filter(|(_, size)| (1..=MAX_RECORD_BYTES).contains(size));
+        for (path, size) in readable.take(TRIED_POINTS) {
+            let file = context
+                .target
+                .get(path, 0..*size)
+                .await?
+                .unwrap_or_default();
+            for given in &context.keys {
+                let cipher = Self::derive(given, String::new()).cipher(path);
+                if let Some(point) = cipher.open_document::<Point>(&file) {
+                    return Ok(Some(Self::derive(given, point.cluster_id)));
+                }
+            }
+        }
+        if files.is_empty() && points.is_empty() {
+            return Ok(None);
+        }
+        let known = Vec::from_iter(files.into_iter().map(|file| file.0)).join(", ");
+        bail!(AdminError::Refused(format!(
+            "no given key opens the target ({known}): it may belong to another store. If the \
+            cluster secret has changed, also give the old --key or KVFS_OLD_CLUSTER_SECRET"
+        )))
+    }
+
+    /// Stores this key under `given`, unless it is there.
+    pub async fn store(&mut self, context: &Context, given: &BackupKey) -> Result<()> {
+        if self.stored.contains(&given.id()) {
+            return Ok(());
+        }
+        let salt = format!("{:032x}", context.entropy.u128());
+        let content = Sealed {
+            key: hex(&self.key),
+            cluster_id: self.cluster_id.clone(),
+        };
+        let sealed = hex(&Cipher::new(given.expose(), &path(&salt)).seal_document(&content));
+        let file = serde_json::to_vec(&KeyFile {
+            format: VERSION,
+            salt,
+            sealed,
+        })?;
+        context.target.put(&path(&given.id()), file.into()).await?;
+        self.stored.push(given.id());
+        Ok(())
+    }
+
+    pub fn cipher(&self, path: &str) -> Cipher {
+        Cipher::new(&self.key, path)
+    }
+}
+
+pub fn path(id: &str) -> String {
+    format!("{KEYS}/{id}")
+}
+
+async fn list(context: &Context) -> Result<Vec<(String, u64)>> {
+    let mut files = context.target.list(KEYS).await?;
+    files.retain(|(path, _)| path.rsplit('/').next().and_then(unhex).is_some());
+    Ok(files)
+}
+
+async fn read(
+    context: &Context,
+    given: &BackupKey,
+    (name, size): &(String, u64),
+) -> Result<Option<TargetKey>> {
+    let bytes = context
+        .target
+        .get(name, 0..(*size).clamp(1, MAX_FILE_BYTES))
+        .await?;
+    let json: serde_json::Value =
+        serde_json::from_slice(&bytes.unwrap_or_default()).unwrap_or_default();
+    let version = json["format"].as_u64().unwrap_or(0);
+    ensure!(
+        version <= VERSION.into(),
+        "{name} has format {version}, and this version of kvfs knows format {VERSION}: upgrade it"
+    );
+    let open = || {
+        let file: KeyFile = serde_json::from_value(json).ok()?;
+        let cipher = Cipher::new(given.expose(), &path(&file.salt));
+        let Sealed { key, cluster_id } = cipher.open_document(&unhex(&file.sealed)?)?;
+        let key = unhex(&key)?.try_into().ok()?;
+        Some(TargetKey {
+            key,
+            cluster_id,
+            stored: Vec::new(),
+        })
+    };
+    Ok(open())
+}

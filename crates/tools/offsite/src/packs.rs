@@ -1,0 +1,339 @@
+//! Reads and writes the chunks of a target.
+
+use std::collections::BTreeMap;
+
+use anyhow::Result;
+use api::offsite::{BATCH_BYTES, BATCH_CHUNKS, Chunk};
+use async_trait::async_trait;
+use bytes::Bytes;
+use datapath::compute;
+use domain::ChunkId;
+use futures_util::future::join_all;
+use futures_util::{Stream, StreamExt, TryStreamExt, stream};
+
+use crate::context::Context;
+use crate::format::{
+    self, CHUNK, MAX_PACK_BYTES, MAX_PACK_CHUNKS, Name, OVERHEAD, PACKS, PackWriter,
+};
+use crate::index::{Index, Place};
+use crate::keys::TargetKey;
+
+/// The bytes of chunks in a full pack. Two are in memory during a round.
+pub const PACK_BYTES: u64 = 32 << 20;
+
+/// Small requests to the target at the same time.
+pub const SMALL_READS: usize = 8;
+
+/// The first read of an index takes this much of the pack's end.
+const TAIL_BYTES: u64 = 16 << 10;
+
+/// One read takes the records within this distance of its first one.
+const SPAN_BYTES: u32 = 9 << 20;
+
+/// A longer gap costs more than another request.
+const GAP_BYTES: u32 = 256 << 10;
+
+pub struct Pack {
+    pub name: Name,
+    pub size: u64,
+    /// The time of the note that has retired it.
+    pub retired_ms: Option<u64>,
+    /// Without an index, it may contain chunks that are not known.
+    pub has_index: bool,
+    pub is_damaged: bool,
+}
+
+/// A pack in the target that is not in the index yet.
+pub struct Written {
+    pub name: Name,
+    pub size: u64,
+    pub chunks: Vec<Chunk>,
+}
+
+/// The files of packs, without their index.
+#[derive(Clone)]
+pub struct PackFiles {
+    pub context: Context,
+    pub key: TargetKey,
+}
+
+/// All packs of a target.
+pub struct Packs {
+    pub files: PackFiles,
+    pub all: Vec<Pack>,
+    pub index: Index,
+}
+
+impl Pack {
+    /// Returns whether a new point may rely on it.
+    pub fn is_sound(&self) -> bool {
+        self.retired_ms.is_none() && !self.is_damaged
+    }
+}
+
+impl PackFiles {
+    /// Writes a pack with those of the `planned` chunks that arrive. `None` if none does.
+    pub async fn write(
+        &self,
+        number: u64,
+        planned: &[Chunk],
+        batches: impl Stream<Item = Result<Vec<(ChunkId, Bytes)>>>,
+    ) -> Result<Option<Written>> {
+        let name = Name {
+            number,
+            random: self.context.entropy.u128(),
+        };
+        let mut writer = PackWriter::new(self.key.cipher(&name.path(PACKS)), planned);
+        let mut batches = std::pin::pin!(batches);
+        while let Some(batch) = batches.try_next().await? {
+            batch.iter().for_each(|(id, bytes)| writer.push(*id, bytes));
+        }
+        let (file, chunks) = writer.finish();
+        if chunks.is_empty() {
+            return Ok(None);
+        }
+        let size = file.len() as u64;
+        self.context.target.put(&name.path(PACKS), file).await?;
+        Ok(Some(Written { name, size, chunks }))
+    }
+
+    async fn index(&self, name: Name, size: u64) -> Result<Option<Vec<Chunk>>> {
+        let path = name.path(PACKS);
+        let start = size.saturating_sub(TAIL_BYTES);
+        let tail = self.read(&path, start, size).await?;
+        let Some(offset) = format::index_offset(size, &tail) else {
+            return Ok(None);
+        };
+        let end = match u64::from(offset).checked_sub(start) {
+            Some(skipped) => tail.slice(skipped as usize..),
+            None => self.read(&path, offset.into(), size).await?,
+        };
+        Ok(self.key.cipher(&path).open_index(offset, &end))
+    }
+
+    async fn salvage(&self, name: Name, size: u64) -> Result<Vec<Chunk>> {
+        let path = name.path(PACKS);
+        let file = self.read(&path, 0, size.min(MAX_PACK_BYTES)).await?;
+        Ok(self.key.cipher(&path).salvage(&file))
+    }
+
+    /// Returns no bytes if the file lacks the range.
+    async fn read(&self, path: &str, start: u64, end: u64) -> Result<Bytes> {
+        if start == end {
+            return Ok(Bytes::new());
+        }
+        Ok(self
+            .context
+            .target
+            .get(path, start..end)
+            .await?
+            .unwrap_or_default())
+    }
+}
+
+impl Packs {
+    /// Reads the index of each pack.
+    pub async fn load(files: PackFiles, retired: &BTreeMap<Name, u64>) -> Result<Self> {
+        let names = list(&files.context, PACKS).await?;
+        let mut packs = Self {
+            files: files.clone(),
+            all: Vec::new(),
+            index: Index::default(),
+        };
+        let indexes = stream::iter(&names).map(|(name, size)| files.index(*name, *size));
+        let mut indexes = indexes.buffered(SMALL_READS).zip(stream::iter(&names));
+        while let Some((index, (&name, &size))) = indexes.next().await {
+            let (chunks, has_index) = match index? {
+                Some(chunks) => (chunks, true),
+                None => (files.salvage(name, size).await?, false),
+            };
+            let pack = packs.add(Written { name, size, chunks });
+            pack.retired_ms = retired.get(&name).copied();
+            pack.has_index = has_index;
+            pack.is_damaged = !has_index;
+            files.context.say(format!(
+                "reading the index: {} of {} packs",
+                packs.all.len(),
+                names.len()
+            ));
+        }
+        Ok(packs)
+    }
+
+    pub fn add(&mut self, Written { name, size, chunks }: Written) -> &mut Pack {
+        for (id, place) in places(self.all.len(), &chunks) {
+            self.index.insert(id, place);
+        }
+        self.all.push_mut(Pack {
+            name,
+            size,
+            retired_ms: None,
+            has_index: true,
+            is_damaged: false,
+        })
+    }
+
+    pub fn pack(&self, place: Place) -> &Pack {
+        &self.all[place.pack as usize]
+    }
+
+    /// Returns the newest sound copy of a chunk, or else any.
+    pub fn find(&self, id: &ChunkId) -> Option<Place> {
+        let copies = self.index.copies(id).iter().map(|entry| entry.place);
+        copies.max_by_key(|place| self.pack(*place).is_sound())
+    }
+
+    pub fn has_sound(&self, id: &ChunkId) -> bool {
+        self.find(id)
+            .is_some_and(|place| self.pack(place).is_sound())
+    }
+
+    /// Returns whether a restore would find a chunk. Reads it only if its packs are in doubt.
+    pub async fn has(&self, id: &ChunkId) -> Result<bool> {
+        Ok(self.has_sound(id) || self.read_any(id).await?.is_some())
+    }
+
+    /// Returns those of the chunks that can be read, in order. Neighbours share a request.
+    pub async fn read(&self, ids: &[ChunkId]) -> Result<Vec<(ChunkId, Bytes)>> {
+        let known: Vec<_> = ids
+            .iter()
+            .filter_map(|id| Some((*id, self.find(id)?)))
+            .collect();
+        let mut chunks = Vec::new();
+        for ((id, _), read) in known.iter().zip(self.read_at(&known).await?) {
+            let bytes = if read.is_some() {
+                read
+            } else {
+                self.read_any(id).await?
+            };
+            chunks.extend(bytes.map(|bytes| (*id, bytes)));
+        }
+        Ok(chunks)
+    }
+
+    /// Tries each copy of a chunk.
+    pub async fn read_any(&self, id: &ChunkId) -> Result<Option<Bytes>> {
+        for entry in self.index.copies(id).iter().rev() {
+            if let Some(bytes) = self.read_at(&[(*id, entry.place)]).await?.pop().flatten() {
+                return Ok(Some(bytes));
+            }
+        }
+        Ok(None)
+    }
+
+    /// Reads the pack at this position, and compares each chunk with its id.
+    pub async fn is_intact(&self, nth: usize) -> Result<bool> {
+        let pack = &self.all[nth];
+        let Some(chunks) = self.files.index(pack.name, pack.size).await? else {
+            return Ok(false);
+        };
+        let all: Vec<_> = places(nth, &chunks).collect();
+        for some in groups(&all, (PACK_BYTES, BATCH_CHUNKS), |(_, place)| {
+            place.length.into()
+        }) {
+            let read = some.iter().zip(self.read_at(some).await?);
+            let read = read.filter_map(|((id, _), bytes)| Some((*id, bytes?)));
+            if verified(read.collect()).await.len() < some.len() {
+                return Ok(false);
+            }
+        }
+        Ok(true)
+    }
+
+    async fn read_at(&self, mut rest: &[(ChunkId, Place)]) -> Result<Vec<Option<Bytes>>> {
+        let end = |place: Place| place.offset + place.length + OVERHEAD;
+        let mut chunks = Vec::new();
+        while let Some(&(_, first)) = rest.first() {
+            let follows = |pair: &&[(ChunkId, Place)]| {
+                let next = pair[1].1;
+                let gap = next.offset.checked_sub(end(pair[0].1));
+                next.pack == first.pack
+                    && gap.is_some_and(|gap| gap <= GAP_BYTES)
+                    && end(next) <= first.offset + SPAN_BYTES
+            };
+            let last = rest.windows(2).take_while(follows).count();
+            let path = self.pack(first).name.path(PACKS);
+            let span = self
+                .files
+                .read(&path, first.offset.into(), end(rest[last].1).into())
+                .await?;
+            let cipher = self.files.key.cipher(&path);
+            chunks.extend(rest[..=last].iter().map(|(_, place)| {
+                let from = (place.offset - first.offset) as usize;
+                let record = span.get(from..(end(*place) - first.offset) as usize)?;
+                cipher.open(CHUNK, place.offset, record)
+            }));
+            rest = &rest[last + 1..];
+        }
+        Ok(chunks)
+    }
+}
+
+#[async_trait]
+impl recovery::Archive for Packs {
+    async fn chunk(&self, id: ChunkId) -> Result<Bytes, String> {
+        let read = self
+            .read_any(&id)
+            .await
+            .map_err(|error| format!("{error:#}"))?;
+        read.ok_or_else(|| format!("no pack has chunk {id} intact"))
+    }
+}
+
+/// Returns the files of a folder, with their sizes.
+pub async fn list(context: &Context, folder: &str) -> Result<BTreeMap<Name, u64>> {
+    let files = context.target.list(folder).await?.into_iter();
+    let own = |(path, size): (String, u64)| {
+        Some((
+            Name::of_path(&path).filter(|name| name.path(folder) == path)?,
+            size,
+        ))
+    };
+    Ok(files.filter_map(own).collect())
+}
+
+/// Returns the chunks that match their ids.
+pub async fn verified(mut chunks: Vec<(ChunkId, Bytes)>) -> Vec<(ChunkId, Bytes)> {
+    let hashes = chunks
+        .iter()
+        .map(|(_, bytes)| compute::describe(bytes.clone(), None));
+    let mut hashes = join_all(hashes).await.into_iter();
+    chunks.retain(|(id, _)| hashes.next().is_some_and(|found| found.id == *id));
+    chunks
+}
+
+/// The limits of [`groups`] for a pack, and for a request.
+pub const PACK: (u64, usize) = (PACK_BYTES, MAX_PACK_CHUNKS);
+pub const BATCH: (u64, usize) = (BATCH_BYTES, BATCH_CHUNKS);
+
+/// Splits items into groups within a limit of bytes and of items. A longer item is its own group.
+pub fn groups<T>(
+    mut items: &[T],
+    (bytes, count): (u64, usize),
+    length: impl Fn(&T) -> u64,
+) -> impl Iterator<Item = &[T]> {
+    std::iter::from_fn(move || {
+        let mut sum = 0;
+        let fitting = items.iter().take(count).take_while(|item| {
+            sum += length(item);
+            sum <= bytes
+        });
+        let count = fitting.count().max(1);
+        items.split_off(..count)
+    })
+}
+
+fn places(pack: usize, chunks: &[Chunk]) -> impl Iterator<Item = (ChunkId, Place)> {
+    chunks.iter().scan(0, move |next, &Chunk { id, length }| {
+        let offset = *next;
+        *next += length + OVERHEAD;
+        Some((
+            id,
+            Place {
+                pack: pack as u32,
+                offset,
+                length,
+            },
+        ))
+    })
+}

@@ -1,0 +1,305 @@
+//! A round, which adds one point to the target.
+//!
+//! 1. The store pins the current state, and names a backup of its metadata.
+//! 2. It lists the chunks that this backup can need.
+//! 3. Those that the target lacks are fetched, verified, and written in packs.
+//! 4. The lists follow, and the point comes last. So a point never lacks a durable file.
+//!
+//! A round can be killed at any step. Its packs count for the next one.
+
+use std::cell::Cell;
+use std::time::Duration;
+
+use anyhow::{Result, bail, ensure};
+use api::AdminError;
+use api::offsite::{Chunk, Found, Moment, PULL, Page, Pull, encode};
+use bytes::Bytes;
+use domain::ChunkId;
+use domain::backup::{BackupRef, encode_list};
+use domain::chunking::MAX_CHUNK_BYTES;
+use futures_util::{StreamExt, TryStreamExt, stream};
+use serde::Serialize;
+use tokio::time::Instant;
+
+use crate::format::{MAX_NAMED_PACKS, Name, Point};
+use crate::packs::{BATCH, PACK, Packs, groups, verified};
+use crate::repository::Repository;
+use crate::source::Store;
+
+/// Packs in progress. One is written while the other is fetched.
+const PACKS_AT_ONCE: usize = 2;
+
+/// Requests for each pack at the same time.
+const READS: usize = 4;
+
+/// Ids in one chunk of a list, and such chunks in one pack.
+const LIST_IDS: usize = 1 << 15;
+const LISTS_IN_PACK: usize = 8;
+
+/// Maximum number of chunks in a round, far beyond the largest supported store.
+const MAX_CHUNKS: usize = 1 << 30;
+
+/// Interval between two renewals of the pin, while chunks arrive.
+const RENEW_EVERY: Duration = Duration::from_secs(60);
+
+/// The result of a round.
+#[derive(Clone, Debug, Serialize)]
+pub struct Pulled {
+    /// The new point.
+    pub point: Name,
+    /// Its time.
+    pub time_ms: u64,
+    /// Number of its objects.
+    pub objects: u64,
+    /// Bytes of the new packs.
+    pub bytes: u64,
+    /// Their number.
+    pub packs: usize,
+    /// Number of chunks that the store could not read.
+    pub missing: u64,
+    /// The time for which the store has read its records.
+    #[serde(skip)]
+    pub scanned_for: Duration,
+}
+
+/// A round in progress.
+pub struct Round<'a> {
+    store: &'a Store,
+    pub id: u64,
+    /// Bytes per second.
+    rate: Option<u64>,
+    next_read: Cell<Instant>,
+    renewed_at: Cell<Instant>,
+    has_deleted: Cell<bool>,
+}
+
+impl<'a> Round<'a> {
+    pub fn new(store: &'a Store, id: u64, rate: Option<u64>) -> Self {
+        Self {
+            store,
+            id,
+            rate,
+            next_read: Cell::new(Instant::now()),
+            renewed_at: Cell::new(Instant::now()),
+            has_deleted: Cell::new(false),
+        }
+    }
+
+    /// Adds a point. Exactly the chunks that `base` lists must be marked.
+    pub async fn run(
+        &self,
+        repository: &mut Repository,
+        packs: &mut Packs,
+        base: Option<Name>,
+    ) -> Result<Pulled> {
+        let context = repository.context.clone();
+        context.say("the store backs up its metadata");
+        let moment: Moment = self.store.pull(&Pull::Begin(self.id)).await?;
+        let time_ms = context.clock.wall_ms();
+
+        let begun = Instant::now();
+        let known = base
+            .map(|base| &repository.points[&base])
+            .filter(|base| base.missing == 0);
+        let chunks = self.list(packs, known.map(|base| base.round)).await?;
+        let scanned_for = begun.elapsed();
+
+        let number = repository.next_point_number();
+        let old_packs = packs.all.len();
+        let missing = self.fetch(packs, number, &chunks).await?;
+        if self.has_deleted.get() {
+            let why =
+                "the store has deleted chunks of this round: it is nearly full, or ran `kvfs gc`";
+            bail!(AdminError::Unavailable(why.into()));
+        }
+        let lists = write_lists(packs, number, chunks).await?;
+        if !repository.is_current().await? {
+            let why = "the target was checked, pruned or unmounted during the round";
+            bail!(AdminError::Unavailable(why.into()));
+        }
+
+        let written = &packs.all[old_packs..];
+        let backup = BackupRef {
+            log: moment.log,
+            ..moment.backup
+        };
+        let point = Point {
+            time_ms,
+            cluster_id: repository.key.cluster_id.clone(),
+            generation: backup.info.generation,
+            index: backup.newest().index,
+            objects: moment.objects,
+            missing,
+            key_id: context.keys[0].id(),
+            master_key: moment
+                .master_key
+                .map(|digest| digest.chars().take(16).collect()),
+            round: self.id,
+            base,
+            lists,
+            packs: written
+                .iter()
+                .map(|pack| pack.name)
+                .take(MAX_NAMED_PACKS)
+                .collect(),
+            last_note: repository.next_note_number() - 1,
+            backup: domain::id::hex(&encode_list(&[backup])),
+        };
+        Ok(Pulled {
+            point: repository.add_point(point).await?,
+            time_ms,
+            objects: moment.objects,
+            bytes: written.iter().map(|pack| pack.size).sum(),
+            packs: written.len(),
+            missing,
+            scanned_for,
+        })
+    }
+
+    /// Returns the chunks that no base lists. The store refuses each page after the pin broke.
+    async fn list(&self, packs: &Packs, since: Option<u64>) -> Result<Vec<Chunk>> {
+        let mut chunks = Vec::new();
+        let mut next = Some(Vec::new());
+        while let Some(after) = next {
+            packs
+                .files
+                .context
+                .say(format!("listing: {} chunks", chunks.len()));
+            let request = Pull::List {
+                round: self.id,
+                since,
+                after: after.clone(),
+            };
+            let page: Page<Chunk> = self.store.pull(&request).await?;
+            let is_valid = page
+                .items
+                .iter()
+                .all(|chunk| chunk.length <= MAX_CHUNK_BYTES)
+                && page.next.as_ref().is_none_or(|next| *next > after)
+                && chunks.len() < MAX_CHUNKS;
+            ensure!(is_valid, "the store has sent an invalid list");
+            chunks.extend(
+                page.items
+                    .iter()
+                    .filter(|chunk| !packs.index.is_marked(&chunk.id)),
+            );
+            self.renew().await?;
+            next = page.next;
+        }
+        Ok(chunks)
+    }
+
+    /// Writes the chunks that the target lacks. Returns the number that have not arrived.
+    async fn fetch(&self, packs: &mut Packs, number: u64, chunks: &[Chunk]) -> Result<u64> {
+        let chunk = |nth: &u32| chunks[*nth as usize];
+        let length = |nth: &u32| u64::from(chunk(nth).length);
+        let mut wanted = Vec::from_iter(0..chunks.len() as u32);
+        wanted.retain(|nth| !packs.has_sound(&chunk(nth).id));
+        wanted.sort_unstable_by_key(|nth| (chunk(nth).id, *nth));
+        wanted.dedup_by_key(|nth| chunk(nth).id);
+        // The order of the list keeps the shards of a stripe together.
+        wanted.sort_unstable();
+
+        let files = &packs.files.clone();
+        let total = wanted.iter().map(length).sum();
+        let done = Cell::new(0);
+        let count = |batch: &Vec<(ChunkId, Bytes)>| {
+            done.update(|done| {
+                done + batch
+                    .iter()
+                    .map(|(_, bytes)| bytes.len() as u64)
+                    .sum::<u64>()
+            });
+            files.context.say_bytes("copying", done.get(), total);
+        };
+        let writes = stream::iter(groups(&wanted, PACK, length)).map(async |group| {
+            let planned: Vec<_> = group.iter().map(chunk).collect();
+            let batches = groups(&planned, BATCH, |chunk| chunk.length.into());
+            let batches = stream::iter(batches).map(|batch| self.read(batch));
+            files
+                .write(number, &planned, batches.buffered(READS).inspect_ok(count))
+                .await
+        });
+        let mut writes = writes.buffer_unordered(PACKS_AT_ONCE);
+        let mut missing = wanted.len();
+        while let Some(written) = writes.try_next().await? {
+            if let Some(written) = written {
+                missing -= written.chunks.len();
+                packs.add(written);
+            }
+        }
+        Ok(missing as u64)
+    }
+
+    async fn read(&self, batch: &[Chunk]) -> Result<Vec<(ChunkId, Bytes)>> {
+        if let Some(rate) = self.rate {
+            let bytes: f64 = batch.iter().map(|chunk| f64::from(chunk.length)).sum();
+            let turn = self.next_read.get().max(Instant::now());
+            self.next_read
+                .set(turn + Duration::from_secs_f64(bytes / rate as f64));
+            tokio::time::sleep_until(turn).await;
+        }
+        let request = encode(&Pull::Read(batch.to_vec()), &[]);
+        let (found, mut data): (Vec<Found>, _) = self.store.persist(&PULL, request).await?;
+        self.has_deleted
+            .update(|before| before || found.contains(&Found::Deleted));
+        let sent = batch
+            .iter()
+            .zip(found)
+            .filter(|(_, found)| *found == Found::Sent);
+        let sent = sent.map(|(chunk, _)| {
+            (
+                chunk.id,
+                data.split_to(data.len().min(chunk.length as usize)),
+            )
+        });
+        let chunks = verified(sent.collect()).await;
+        self.renew().await?;
+        Ok(chunks)
+    }
+
+    async fn renew(&self) -> Result<()> {
+        if self.renewed_at.get().elapsed() >= RENEW_EVERY {
+            self.renewed_at.set(Instant::now());
+            self.store
+                .persist::<()>(&PULL, encode(&Pull::Renew(self.id), &[]))
+                .await?;
+        }
+        Ok(())
+    }
+}
+
+/// Marks the chunks that the target has, and stores their ids. Returns the ids of these lists.
+async fn write_lists(
+    packs: &mut Packs,
+    number: u64,
+    mut chunks: Vec<Chunk>,
+) -> Result<Vec<String>> {
+    chunks.retain(|chunk| packs.has_sound(&chunk.id) && packs.index.mark(&chunk.id));
+    let mut ids = Vec::new();
+    for of_pack in chunks.chunks(LIST_IDS * LISTS_IN_PACK) {
+        let mut planned = Vec::new();
+        let mut lists = Vec::new();
+        for of_list in of_pack.chunks(LIST_IDS) {
+            let list: Bytes = of_list
+                .iter()
+                .flat_map(|chunk| *chunk.id.as_bytes())
+                .collect();
+            let id = ChunkId::of(&list);
+            planned.push(Chunk {
+                id,
+                length: list.len() as u32,
+            });
+            lists.push((id, list));
+            ids.push(id.to_hex());
+        }
+        if let Some(written) = packs
+            .files
+            .write(number, &planned, stream::iter([Ok(lists)]))
+            .await?
+        {
+            packs.add(written);
+        }
+    }
+    Ok(ids)
+}

@@ -1,0 +1,61 @@
+//! The client for the store: the messages of `api::offsite`.
+
+use std::time::Duration;
+
+use api::AdminError;
+use api::endpoints::Route;
+use api::offsite::{self, ORDER, Order, PULL, Pull};
+use bytes::Bytes;
+use client::HttpAdmin;
+use serde::de::DeserializeOwned;
+
+/// Attempts of a request in long work, and the pause between them. They outlast an election.
+const ATTEMPTS: u32 = 6;
+const PAUSE: Duration = Duration::from_secs(2);
+
+/// A store, with the token of a key file or with the admin token.
+#[derive(Clone)]
+pub struct Store(pub HttpAdmin);
+
+type Outcome<T> = Result<T, AdminError>;
+
+impl Store {
+    /// Sends a request of a round.
+    pub async fn pull<T: DeserializeOwned>(&self, request: &Pull) -> Outcome<T> {
+        Ok(self.send(&PULL, offsite::encode(request, &[])).await?.0)
+    }
+
+    /// Sends a request of an operator.
+    pub async fn order<T: DeserializeOwned>(&self, order: &Order) -> Outcome<T> {
+        Ok(self.send(&ORDER, offsite::encode(order, &[])).await?.0)
+    }
+
+    /// Repeats a message while the store is unavailable. Also returns the bytes after the record.
+    pub(crate) async fn persist<T: DeserializeOwned>(
+        &self,
+        route: &Route,
+        message: Bytes,
+    ) -> Outcome<(T, Bytes)> {
+        for _ in 1..ATTEMPTS {
+            match self.send(route, message.clone()).await {
+                Err(AdminError::Unavailable(_)) => tokio::time::sleep(PAUSE).await,
+                done => return done,
+            }
+        }
+        self.send(route, message).await
+    }
+
+    async fn send<T: DeserializeOwned>(
+        &self,
+        route: &Route,
+        message: Bytes,
+    ) -> Outcome<(T, Bytes)> {
+        match self.0.forward(route, "", message).await {
+            Err(AdminError::NotFound(why)) if !why.contains("there is no backup") => {
+                let needs = "`kvfs backup` needs the S3 port of `kvfs server` 0.6 or later";
+                Err(AdminError::NotFound(format!("{needs}: {why}")))
+            }
+            response => offsite::decode(&response?),
+        }
+    }
+}

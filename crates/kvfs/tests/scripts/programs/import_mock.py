@@ -158,7 +158,7 @@ class Mock(BaseHTTPRequestHandler):
         return self.reply(200, f"<ListVersionsResult>{head}</ListVersionsResult>")
 
     def object(self, bucket, key, query):
-        version = next((it for it in BUCKETS[bucket] if it.key == key and query.get("versionId", it.id) == it.id), None)
+        version = next((it for it in BUCKETS.get(bucket, []) if it.key == key and query.get("versionId", it.id) == it.id), None)
         if not version:
             return self.refuse(404, "NoSuchKey")
         if "tagging" in query:

@@ -133,6 +133,30 @@ def mirror_notes():
         assert done.stderr.count("no default retention") == 1 and ("pass --compare" in done.stdout) == follows, done
 
 
+def left_behind():
+    """Equal buckets are not a complete copy of a kvfs. This needs the empty stores."""
+    create("limited")
+    create("plain")
+    for command in "kms create payroll", "bucket quota limited --objects 9", "bucket history limited --keep 1d":
+        stores.operate(*command.split())
+    key = json.loads(stores.operate("keys", "create", "guest", "--output", "json"))
+    guest = stores.Store(source.url, key["id"], key["secret"])
+    guest.s3.create_bucket(Bucket="theirs")
+    ann = json.loads(stores.operate("user", "add", "ann", "--policy", "admin", "--policy", "operator", "--output", "json"))
+    operator = stores.Store(source.url, ann["id"], ann["secret"])
+    for flags in [], ["--compare", "--content"]:
+        left = {name: report["not_carried"] for name, report in operator.imported(*flags, "s3://").items()}
+        assert left["limited"] == ["limited: its quota", "limited: its history"] and not left["plain"], left
+        assert all(part in str(left["(users)"]) for part in ("users: ann", "payroll", "guest", "other accounts: theirs", key["id"])), left
+    assert "quota, history and snapshots, if any" in str(guest.imported("s3://theirs"))
+
+    assert "no mirror" not in stores.operate("status")
+    for bucket, others in ("plain", 2), ("limited", 1):
+        here.s3.delete_object(Bucket=bucket, Key="a")
+        here.mirrored(source, bucket)
+        assert f"no mirror copies {others} of the 3 buckets" in stores.operate("status")
+
+
 def refused_sign_in():
     sts = strict_store.start()
     sts.refuses = lambda *_: True
@@ -148,5 +172,6 @@ def refused_sign_in():
 
 
 with stores.kvfs() as source:
+    left_behind()
     for check in blocks, demanding_policies, missing_key, mirrors, prefixes, closed_source, forged_stamp, similar_name, mirror_notes, refused_sign_in:
         check()

@@ -1,5 +1,6 @@
 //! `kvfs import`: copies buckets from another S3 store. The crate `transfer` does the work.
 
+mod from_kvfs;
 mod progress;
 
 use std::io::Write;
@@ -20,6 +21,7 @@ use tokio::task::JoinSet;
 use transfer::remote::Remote;
 use transfer::{Options, Report, Skipped, Transfer};
 
+use self::from_kvfs::OtherKvfs;
 use crate::errors::DifferentCopies;
 use crate::gate::{Ask, Loss};
 use crate::output::progress::Progress;
@@ -148,10 +150,15 @@ impl Import {
         if let Some(extras) = &extras {
             warn(extras, &transfer.source, &present, is_whole).await;
         }
+        let kvfs = match &extras {
+            Some(_) => None,
+            None => OtherKvfs::detect(&transfer.source).await,
+        };
         let mut reports = Vec::new();
         // The rules of buckets need their webhooks.
-        let of_server = match &extras {
-            Some(extras) if is_whole => extras.of_server().await,
+        let of_server = match (&extras, &kvfs) {
+            (Some(extras), _) if is_whole => extras.of_server().await,
+            (_, Some(kvfs)) if is_whole => Some(kvfs.of_store(&present, &skips.words).await),
             _ => None,
         };
 
@@ -167,7 +174,13 @@ impl Import {
         for (bucket, prefix) in &buckets {
             let mut transfer = transfer.clone();
             transfer.options.skipped = skips.of_bucket(bucket);
-            let report = copy(&transfer, extras.as_ref(), bucket, prefix).await;
+            let mut report = copy(&transfer, extras.as_ref(), bucket, prefix).await;
+            if let Some(kvfs) = &kvfs
+                && prefix.is_empty()
+                && report.failure.is_none()
+            {
+                kvfs.of_bucket(&mut report, &transfer.options.skipped).await;
+            }
             if is_text {
                 progress.suspend(|| show(session.out, &report))?;
             }
@@ -185,17 +198,7 @@ impl Import {
             }
         }
         session.show(&reports, |_, _| Ok(()))?;
-
-        let mut failures = reports
-            .iter()
-            .filter_map(|report| Some((&report.bucket, report.failure.clone()?)));
-        if let Some((bucket, error)) = failures.next() {
-            return Err(anyhow!(error).context(format!("bucket {bucket}")));
-        }
-        if reports.iter().all(Report::is_equal) {
-            return Ok(());
-        }
-        Err(DifferentCopies(reports.iter().map(Report::differences).sum()).into())
+        outcome(&reports)
     }
 
     fn volume(&self, skips: &Skips) -> Result<Option<Arc<Volume>>> {
@@ -244,6 +247,20 @@ impl Import {
         }
         Ok(buckets)
     }
+}
+
+/// Fails unless both sides are equal.
+fn outcome(reports: &[Report]) -> Result<()> {
+    let mut failures = reports
+        .iter()
+        .filter_map(|report| Some((&report.bucket, report.failure.clone()?)));
+    if let Some((bucket, error)) = failures.next() {
+        return Err(anyhow!(error).context(format!("bucket {bucket}")));
+    }
+    if reports.iter().all(Report::is_equal) {
+        return Ok(());
+    }
+    Err(DifferentCopies(reports.iter().map(Report::differences).sum()).into())
 }
 
 /// Fails if a part of the volume cannot be copied.

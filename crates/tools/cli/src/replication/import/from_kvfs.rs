@@ -1,0 +1,143 @@
+//! Names what a source that is a kvfs has beyond S3. An import neither copies nor compares that.
+
+use anyhow::Result;
+use api::endpoints::{
+    ACCOUNTS, ALL_KEYS, CALLER, Endpoint, HISTORY, ISSUERS, NAMED_KEYS, TARGETS, USAGE,
+};
+use minio::extras::USERS;
+use serde::de::DeserializeOwned;
+use transfer::remote::Remote;
+use transfer::{Report, Skipped};
+
+/// Maximum number of names in one line.
+const SHOWN_NAMES: usize = 10;
+
+/// The admin API of the source.
+pub(super) struct OtherKvfs<'a>(&'a Remote);
+
+impl<'a> OtherKvfs<'a> {
+    /// Returns `None` for any other store.
+    pub async fn detect(source: &'a Remote) -> Option<Self> {
+        let other = Self(source);
+        (!source.is_aws() && other.get(&CALLER, &[]).await.is_ok()).then_some(other)
+    }
+
+    /// Adds the quota, the history and the snapshots of a bucket to its report.
+    pub async fn of_bucket(&self, report: &mut Report, skipped: &[Skipped]) {
+        let bucket = report.bucket.clone();
+        let query = [("bucket", bucket.as_str())];
+        let found = tokio::try_join!(self.get(&USAGE, &query), self.get(&HISTORY, &query));
+        let Ok((usage, history)) = found else {
+            return unknown(
+                report,
+                &format!("{bucket}: its quota, history and snapshots"),
+            );
+        };
+
+        let mut quotas = usage.buckets.iter().map(|usage| &usage.quota);
+        if quotas.any(|quota| quota.bytes.or(quota.objects).is_some())
+            && !skipped.contains(&Skipped::Quotas)
+        {
+            report.leave_behind(format!("{bucket}: its quota"));
+        }
+        if history.restorable_since.is_some() {
+            report.leave_behind(format!("{bucket}: its history"));
+        }
+        let snapshots = history
+            .cursors
+            .into_iter()
+            .filter(|cursor| cursor.kind == "snapshot");
+        list(
+            report,
+            &format!("{bucket}: its snapshots"),
+            snapshots.map(|cursor| cursor.name),
+        );
+    }
+
+    /// Returns a report of all that does not belong to the `imported` buckets.
+    pub async fn of_store(&self, imported: &[&str], skipped: &[Skipped]) -> Report {
+        let mut report = Report::new(USERS);
+        report.leave_behind("version ids, and the ACLs of objects");
+        if self.other_buckets(&mut report, imported).await.is_err() {
+            unknown(&mut report, "buckets of other accounts");
+        }
+        if !skipped.contains(&Skipped::Users) && self.identities(&mut report).await.is_err() {
+            unknown(&mut report, "users, their policies and access keys");
+        }
+        if self.services(&mut report).await.is_err() {
+            unknown(&mut report, "KMS keys, webhooks and OIDC issuers");
+        }
+        report
+    }
+
+    async fn other_buckets(&self, report: &mut Report, imported: &[&str]) -> Result<()> {
+        let mut names = Vec::new();
+        let mut page = self.get(&USAGE, &[]).await?;
+        loop {
+            page.buckets
+                .retain(|usage| !imported.contains(&usage.bucket.as_str()));
+            names.extend(page.buckets.into_iter().map(|usage| usage.bucket));
+            let Some(after) = page.next else { break };
+            page = self.get(&USAGE, &[("after", &after)]).await?;
+        }
+        list(report, "buckets of other accounts", names);
+        Ok(())
+    }
+
+    async fn identities(&self, report: &mut Report) -> Result<()> {
+        let own = self.get(&CALLER, &[]).await?.account;
+        let mut others = Vec::new();
+        for account in self.get(&ACCOUNTS, &[]).await? {
+            if account.name == own {
+                list(report, "users", account.users);
+                list(report, "groups", account.groups);
+                list(report, "roles", account.roles);
+                list(report, "policies", account.policies);
+            } else {
+                others.push(account.name);
+            }
+        }
+        list(report, "other accounts, with their users", others);
+        let keys = self.get(&ALL_KEYS, &[]).await?.keys;
+        list(report, "access keys", keys.into_iter().map(|key| key.id));
+        Ok(())
+    }
+
+    async fn services(&self, report: &mut Report) -> Result<()> {
+        let keys = self.get(&NAMED_KEYS, &[]).await?.keys;
+        list(report, "KMS keys", keys.into_iter().map(|key| key.name));
+        let targets = self.get(&TARGETS, &[]).await?.into_iter();
+        list(report, "webhooks", targets.map(|target| target.name));
+        let issuers = self.get(&ISSUERS, &[]).await?.into_iter();
+        list(report, "OIDC issuers", issuers.map(|issuer| issuer.url));
+        Ok(())
+    }
+
+    /// The admin API is signed like S3, so its paths look like keys in a bucket `v1`.
+    async fn get<Q, B, R: DeserializeOwned>(
+        &self,
+        endpoint: &Endpoint<Q, B, R>,
+        query: &[(&str, &str)],
+    ) -> Result<R> {
+        let key = endpoint.route.path.trim_start_matches("/v1/");
+        Ok(serde_json::from_slice(
+            &self.0.get("v1", key, query).await?,
+        )?)
+    }
+}
+
+fn list(report: &mut Report, what: &str, names: impl IntoIterator<Item = String>) {
+    let mut names = names.into_iter().fuse();
+    let shown = Vec::from_iter(names.by_ref().take(SHOWN_NAMES)).join(", ");
+    match names.count() {
+        _ if shown.is_empty() => {}
+        0 => report.leave_behind(format!("{what}: {shown}")),
+        more => report.leave_behind(format!("{what}: {shown} and {more} more")),
+    }
+}
+
+fn unknown(report: &mut Report, what: &str) {
+    report.leave_behind(format!(
+        "{what}, if any: they could not be read; try the root key"
+    ));
+}

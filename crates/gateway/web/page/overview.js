@@ -193,6 +193,8 @@ export function evidence(status, known) {
     ['File lists', compared === null ? 'not compared yet' : `compared ${span(compared)} ago`],
     ['Contents', verified ? `${verified} % read again` : 'not read again yet'],
     known.backups && ['Metadata backup', backup ? moment(backup) : 'none', backup ? '' : 'see kvfs meta backup'],
+    ...(status.offsite ?? []).map(({ name, point_age_seconds: point, check_age_seconds: checked }) => [`Backup ${name}`,
+      point === null ? 'no point yet' : `${span(point)} old`, checked === null ? 'not checked' : `checked ${span(checked)} ago`]),
     ...[...new Set(data.passes?.map(pass => pass.kind))].map(kind => {
       const [last] = data.passes.filter(pass => pass.kind === kind).sort((a, b) => a.percent - b.percent);
       return [`Running: ${kind}`, `${last.percent} %`, last.seconds_left ? `about ${span(last.seconds_left)} left` : ''];

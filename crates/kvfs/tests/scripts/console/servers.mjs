@@ -25,6 +25,14 @@ export async function servers({ tab, store, step, isLong }) {
     await step(name, () => tab.run(`(() => { ${CHECKS}\n return globalThis.checks.${name}() })()`));
   }
 
+  await step('the ages of each backup', async () => {
+    const add = `kvfs --client ${store.home}/alpha/kvfs-data/client.toml backup add`;
+    await store.shell(`${add} far > far.key && ${add} idle > idle.key`);
+    await store.shell(`kvfs backup run far --from ${store.url} --key far.key --once`);
+    await tab.open('/');
+    await tab.shows('main', /Backup far\s+\d+ \w+ old, checked \d+ \w+ ago\s+Backup idle\s+no point yet, not checked/);
+  });
+
   await step('"safe" is shown only for that verdict', async () => {
     const safe = await tab.run(async () => {
       const { answer } = await import('/ui/overview.js');

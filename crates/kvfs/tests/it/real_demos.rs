@@ -20,7 +20,11 @@ const FIRST: &str = "replication-survives-a-dead-node";
 const MEMORY: &str = "memory-does-not-grow-with-object-size";
 
 /// The demos of `kvfs server`. They wait for its default intervals, which is too slow for CI.
-const OF_SERVERS: [&str; 2] = ["the-disks-are-enough", "ask-before-a-server-stops"];
+const OF_SERVERS: [&str; 3] = [
+    "the-disks-are-enough",
+    "a-backup-outlives-its-store",
+    "ask-before-a-server-stops",
+];
 
 /// The demo that cuts links between network namespaces.
 const PARTITION: &str = "a-partition-causes-no-split-brain";

@@ -40,6 +40,7 @@ const SCRIPTS: &[(&str, &str)] = scripts![
     "metadata-come-back-from-a-backup",
     "backups-are-taken-by-themselves",
     "the-disks-are-enough",
+    "a-backup-outlives-its-store",
     "ask-before-a-server-stops",
     "coordinators-flap",
     "a-partition-causes-no-split-brain",

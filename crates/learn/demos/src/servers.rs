@@ -51,6 +51,8 @@ pub struct Servers {
     /// The command line of each server. A restart keeps its ports.
     lines: BTreeMap<&'static str, String>,
     objects: BTreeMap<String, Content>,
+    /// Arguments that stand for a value: `URL`, and the names from `time=`.
+    placeholders: BTreeMap<String, String>,
     /// The output of the commands in the current line.
     pub notes: Vec<String>,
 }
@@ -65,6 +67,7 @@ impl Servers {
             binary,
             lines: command_lines()?,
             objects: BTreeMap::new(),
+            placeholders: BTreeMap::new(),
             notes: Vec::new(),
         };
 
@@ -74,12 +77,19 @@ impl Servers {
         for process in servers.running.values_mut() {
             process.until_ready().await?;
         }
+        let url = format!("http://{}", servers.running[NAMES[0]].address);
+        servers.placeholders.insert("URL".into(), url);
         Ok(servers)
     }
 
     /// Runs a line with one of [`VERBS`], and returns its response.
     pub async fn perform(&mut self, words: &Words, now_ms: u64) -> Result<String, DemoError> {
         let on = words.get("on").unwrap_or(NAMES[0]);
+        if let Some(name) = words.get("time") {
+            let seconds = domain::timestamp::rfc3339(now_ms);
+            let time = format!("{}.{:03}Z", &seconds[..19], now_ms % 1000);
+            self.placeholders.insert(name.into(), time);
+        }
         match words.verb() {
             "kvfs" => self.command(on, words).await,
             "put" => self.put(on, words).await,
@@ -175,18 +185,28 @@ impl Servers {
     }
 
     fn remove(&self, name: &str, directory: &str) -> Result<(), DemoError> {
-        std::fs::remove_dir_all(self.stopped_machine(name)?.join(directory))
+        let machine = self.stopped_machine(name)?;
+        std::fs::remove_dir_all(machine.join(directory))
+            .and_then(|()| std::fs::create_dir_all(machine))
             .map_err(DemoError::io(format!("removing the files of {name}")))
     }
 
     /// `kvfs ARGUMENTS`: runs the command. With `until=`, repeats it until it prints that text.
     async fn command(&mut self, on: &str, words: &Words) -> Result<String, DemoError> {
-        let arguments: Vec<_> = words.plain[1..].iter().map(String::as_str).collect();
+        let arguments: Vec<_> = words.plain[1..]
+            .iter()
+            .map(|word| self.placeholders.get(word).unwrap_or(word).as_str())
+            .collect();
         let wanted = words.get("until").unwrap_or_default();
         let output = self
             .run_until(on, &arguments, |output| printed(output).contains(wanted))
             .await?;
 
+        if let Some(file) = words.get("save") {
+            std::fs::write(self.machine(on)?.join(file), &output.stdout)
+                .map_err(DemoError::io("saving the output"))?;
+            return Ok(exit_code(&output));
+        }
         let text = printed(&output).replace(&self.dir.path().display().to_string(), "");
         let shown = text
             .lines()
@@ -272,6 +292,9 @@ impl Servers {
             .env("KVFS_CLIENT", "kvfs-data/client.toml")
             .stdin(Stdio::null())
             .kill_on_drop(true);
+        if arguments.first() == Some(&"backup") {
+            command.env("KVFS_CLUSTER_SECRET", SECRET);
+        }
         command
             .output()
             .await

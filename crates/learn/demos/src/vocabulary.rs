@@ -45,7 +45,7 @@ pub const VERBS: &[Verb] = verbs! {
     "relabel" "NODE" &["class", "domain", "weight"], true;
     // Servers.
     "servers" "" &[], true;
-    "kvfs" "ARGUMENT…" &["on", "until"], true;
+    "kvfs" "ARGUMENT…" &["on", "until", "save", "time"], true;
     "wipe-metadata" "SERVER" &[], true;
     "wait-backup" "" &[], true;
     // Repairs.

@@ -381,7 +381,7 @@ impl fmt::Display for Story {
 
 /// Demos that need real processes: they measure memory, run commands, or use files and
 /// settings that the simulated processes do not have.
-pub const NOT_HERE: [&str; 13] = [
+pub const NOT_HERE: [&str; 14] = [
     "a-bucket-goes-back-in-time",
     "a-fork-copies-nothing",
     "a-feed-never-skips",
@@ -394,6 +394,7 @@ pub const NOT_HERE: [&str; 13] = [
     "metadata-come-back-from-a-backup",
     "nodes-come-and-go-by-command",
     "the-disks-are-enough",
+    "a-backup-outlives-its-store",
     "ask-before-a-server-stops",
 ];
 

@@ -5,6 +5,7 @@
 macro_rules! with_all_demos {
     ($tests:ident) => {
         $tests! {
+            a_backup_outlives_its_store
             a_bucket_goes_back_in_time
             a_partition_causes_no_split_brain
             a_feed_never_skips

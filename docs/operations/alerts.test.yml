@@ -108,3 +108,28 @@ tests:
         eval_time: 15m
         exp_samples:
           - { labels: '{alertname="KvfsStartWouldFail"}', value: 1 }
+
+  - name: a backup that stays behind, and a restore that is filled but not resumed
+    interval: 1m
+    input_series:
+      - { series: kvfs_ready, values: 1x140 }
+      - { series: kvfs_data_safe, values: 1x140 }
+      - { series: 'kvfs_warnings{code="offsite-behind"}', values: 1x40 0x99 }
+      - { series: 'kvfs_warnings{code="fill-needed"}', values: 1x70 0x69 }
+      - { series: 'kvfs_warnings{code="rules-paused"}', values: 0x70 1x69 }
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 20m
+        exp_samples: []
+      - expr: *firing
+        eval_time: 35m
+        exp_samples:
+          - { labels: '{alertname="KvfsOffsiteBehind"}', value: 1 }
+      - expr: *firing
+        eval_time: 65m
+        exp_samples:
+          - { labels: '{alertname="KvfsRestoreUnfinished"}', value: 1 }
+      - expr: *firing
+        eval_time: 135m
+        exp_samples:
+          - { labels: '{alertname="KvfsRestoreUnfinished"}', value: 1 }

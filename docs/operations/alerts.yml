@@ -257,6 +257,26 @@ groups:
           description: Its loss would lose acknowledged writes. `kvfs status` shows the cause.
           runbook_url: docs/operations/recover/warnings.md#tail-lapsed
 
+      - alert: KvfsOffsiteBehind
+        expr: max(kvfs_warnings{code="offsite-behind"}) > 0
+        for: 30m
+        labels:
+          severity: warning
+        annotations:
+          summary: A backup at another site fails, or its newest point or check is overdue
+          description: The loss of this site would lose all changes since that point. `kvfs status` shows the cause.
+          runbook_url: docs/operations/recover/warnings.md#offsite-behind
+
+      - alert: KvfsRestoreUnfinished
+        expr: max by (code) (kvfs_warnings{code=~"fill-needed|rules-paused"}) > 0
+        for: 1h
+        labels:
+          severity: warning
+        annotations:
+          summary: A restore from another site is not finished
+          description: Webhooks and lifecycle rules are paused. `kvfs status` names the next step.
+          runbook_url: "docs/operations/recover/warnings.md#{{ $labels.code }}"
+
       - alert: KvfsBackupFails
         expr: max(kvfs_warnings{code="backup-fails"}) > 0
         for: 30m

@@ -41,6 +41,12 @@ oidcSendsToken: false
 # and AWS_SECRET_ACCESS_KEY for the target.
 mirrors: []
 
+# Backups that this site pulls from other stores. Each has a `name`, the URL `from`, and as its target
+# either the URL `to` of a bucket or an `existingClaim`. Its `existingSecret` is mounted at /secret. That
+# has the key file in backup.key, and for a bucket AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY.
+#   - { name: a, from: "https://site-a:9000", existingClaim: a, existingSecret: a, args: [--keep, 30d] }
+backups: []
+
 # An empty storageClass means the default one. Later changes need the steps in
 # docs/operations/deploy/kubernetes.md.
 metadata:

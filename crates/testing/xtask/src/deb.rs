@@ -187,6 +187,7 @@ mod tests {
         let read = |page| fs::read_to_string(root.join("docs/operations").join(page)).unwrap();
         let known = read("reference/settings.md")
             + &read("../appendix/settings-of-the-separate-roles.md")
+            + &read("operate/backup.md")
             + &read("use/mirror-a-bucket.md");
         let known: BTreeSet<_> = known.split('`').collect();
         for name in names(&root.join("packaging/etc")).unwrap() {

@@ -12,6 +12,7 @@ EVERYTHING = {
     "serviceMonitor": {"enabled": True},
 }
 TLS = {"tls": {"existingSecret": "certificate"}}
+BACKUP = {"name": "a", "from": "https://a.test", "existingSecret": "backup", "args": ["--keep", "30d"]}
 MASTER_KEY = {"extraVolumes": [{"name": "master", "secret": {"secretName": "key"}}], "extraVolumeMounts": [{"name": "master", "mountPath": "/key"}]}
 
 
@@ -33,6 +34,8 @@ for values, version, counts in [
     ({}, "1.35.0", {"website": 0}),
     ({"websites": {"enabled": True, "domain": "sites.test"}}, "1.35.0", {"KVFS_WEBSITE_ADDR": 1, "name: website": 3, "*.sites.test": 1}),
     (MASTER_KEY, "1.35.0", {'"name":"master"': 2}),
+    ({"backups": [BACKUP | {"existingClaim": "a"}]}, "1.35.0", {"/target": 2, "claimName": 1, "/scratch": 2, '"--keep","30d"': 1, "key: AWS_": 0}),
+    ({"backups": [BACKUP | {"to": "https://s3.test/b"}]}, "1.35.0", {"/target": 0, '"run","https://s3.test/b"': 1, "key: AWS_": 2}),
     ({"zones": True}, "1.35.0", {"topologySpreadConstraints": 1, "KVFS_DOMAIN": 1}),
     ({"buckets": ["lost"], "env": {"KVFS_BUCKETS": "a", "KVFS_JOIN": ""}}, "1.35.0", {"KVFS_BUCKETS": 2, 'KVFS_BUCKETS: "a"': 1, "KVFS_JOIN": 2, 'KVFS_JOIN: ""': 1, "lost": 0}),
     (TLS | {"zones": True, "env": {"KVFS_TLS_DIR": "/a", "KVFS_DOMAIN": "a"}}, "1.35.0", {"KVFS_TLS_DIR": 2, 'KVFS_TLS_DIR: "/a"': 1, "name: KVFS_DOMAIN": 1, "fieldRef": 0}),
@@ -51,7 +54,7 @@ for values, version, counts in [
     found = {text: done.stdout.count(text) for text in counts}
     assert found == counts, (values, found)
 
-for values, word in [({"replica": 5}, "replica"), ({"disks": {"count": "two"}}, "count"), ({"zones": True}, "1.35")]:
+for values, word in [({"replica": 5}, "replica"), ({"disks": {"count": "two"}}, "count"), ({"zones": True}, "1.35"), ({"backups": [BACKUP]}, "backups")]:
     done = render(values, "1.34.0")
     assert done.returncode != 0 and word in done.stderr, done
 print("the chart renders its values, and refuses wrong ones")

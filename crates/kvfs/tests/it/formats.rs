@@ -24,8 +24,8 @@ use super::support::{self, Requests, kvfs, noise};
 
 const STORES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/formats");
 
-/// The directory with the archives that `tails.py` writes and recovers.
-const TAILS: &str = "tails";
+/// The directories that `tails.py` and `offsite.py` write and read.
+const OF_SCRIPTS: [&str; 2] = ["tails", "offsite"];
 
 /// The store of the first release, which needs `kvfs migrate`.
 const FIRST: &str = "1-d6a45aa";
@@ -59,7 +59,7 @@ fn opens_what_each_format_has_written() {
 
     for stored in fs::read_dir(STORES).unwrap() {
         let name = stored.unwrap().file_name().into_string().unwrap();
-        if name == servers::DIRECTORY || name == TAILS {
+        if name == servers::DIRECTORY || OF_SCRIPTS.contains(&name.as_str()) {
             continue;
         }
         println!("the store {name}");

@@ -31,6 +31,7 @@ mod log_queue;
 mod mount;
 mod native_api;
 mod node_backups;
+mod offsite;
 mod one_key;
 mod operators;
 mod pages;

@@ -63,6 +63,7 @@ const WITHOUT_SERVER: &[&str] = &[
     "minio_volume.py",
     "mirror_live.py",
     "mirror_recovery.py",
+    "offsite.py",
     "one_server.py",
     "reports.py",
     "rollout.py",

@@ -14,7 +14,7 @@ use crate::support::{self, HttpResponse, SECRETS, exchange, kvfs};
 const CREDENTIALS: [(&str, &str); 2] = [SECRETS[1], SECRETS[2]];
 
 /// Content of the local file `file`, and of the chunk `{id}`.
-const CONTENT: &str = "content";
+pub const CONTENT: &str = "content";
 
 /// Three registered data nodes `dn`, `dn2` and `dn3`, a `spare` one, a `coord` and an `edge`.
 pub struct Cluster {
@@ -92,10 +92,10 @@ impl Cluster {
     }
 
     /// Creates a file, and its directory.
-    pub fn create(&self, path: &str) {
+    pub fn create(&self, path: &str, text: &str) {
         let path = self.dir.path().join(path);
         std::fs::create_dir_all(path.parent().unwrap()).unwrap();
-        std::fs::write(path, CONTENT).unwrap();
+        std::fs::write(path, text).unwrap();
     }
 
     /// Copies a file of a golden store to `golden`.

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use harness::Deadline;
 use serde_json::Value;
 
-use super::cluster::Cluster;
+use super::cluster::{CONTENT, Cluster};
 use super::monitoring::HELP;
 
 /// Runs all steps and adds what they show to `items`. Returns a message for each that has failed.
@@ -42,6 +42,10 @@ fn step(line: &str, cluster: &mut Cluster, items: &mut BTreeSet<String>) -> Resu
             }
         }
         "run" => drop(succeed(cluster, rest)?),
+        "save" => {
+            let (path, command) = split(rest, ": ");
+            cluster.create(path, &succeed(cluster, command)?.to_string());
+        }
         "exit" => {
             let (situation, command) = split(rest, ": ");
             let code = cluster.command(command).status.code().ok_or("killed")?;
@@ -60,7 +64,7 @@ fn step(line: &str, cluster: &mut Cluster, items: &mut BTreeSet<String>) -> Resu
             cluster.launch(name, command);
         }
         "stop" => rest.split(' ').for_each(|name| cluster.stop(name)),
-        "create" => cluster.create(rest),
+        "create" => cluster.create(rest, CONTENT),
         "golden" => cluster.copy_golden(rest),
         "error" => {
             let (name, target) = split(rest, " ");

@@ -1,0 +1,35 @@
+//! `kvfs backup` with real processes. The simulator tests pruning, damage and drawn layouts.
+
+use harness::scenario;
+use needs::Need;
+
+use crate::scripts::{self, BOTO3};
+
+#[test]
+fn restored_store_has_all_properties() {
+    scenario::run(&[BOTO3], scripts::python("offsite.py properties"));
+}
+
+#[test]
+#[ignore = "soak test"]
+fn restored_store_has_all_properties_soak() {
+    let needs = [BOTO3, Need::Variable("GARAGE", "the program of Garage")];
+    scenario::run(&needs, scripts::python("offsite.py properties long"));
+}
+
+#[test]
+fn backup_survives_mistakes_and_kills() {
+    scenario::run(&[BOTO3], scripts::python("offsite.py mishaps"));
+}
+
+#[test]
+#[ignore = "soak test"]
+fn backup_survives_mistakes_and_kills_soak() {
+    scenario::run(&[BOTO3], scripts::python("offsite.py mishaps long"));
+}
+
+#[test]
+fn golden_target_restores_and_matches_its_description() {
+    let needs = [BOTO3, Need::Python("cryptography")];
+    scenario::run(&needs, scripts::python("offsite.py golden"));
+}

@@ -1,0 +1,424 @@
+"""`kvfs backup` with real servers: `properties` or `mishaps`, each also `long`; `golden`; `write PATH`."""
+import contextlib
+import http.client
+import json
+import os
+import re
+import shlex
+import shutil
+import socket
+import subprocess
+import sys
+import threading
+import tomllib
+from pathlib import Path
+
+import offsite_properties as properties
+import stores
+from botocore.auth import S3SigV4Auth
+from botocore.awsrequest import AWSRequest
+from botocore.credentials import Credentials
+from machines import ROOT, Machine
+from offsite_properties import noise
+from receiver import Receiver
+from stores import KVFS, refusal, until
+
+IS_LONG = "long" in sys.argv
+GOLDEN = Path(__file__).parents[2] / "formats/offsite"
+SECRET, NEW_SECRET, MASTER_KEY = (noise(name, 32).hex() for name in ["secret", "new secret", "master key"])
+MIB = 1 << 20
+
+# Messages of `api::offsite::Order`: add "x", remove "target", list, fill, end the fill, and resume.
+ORDERS = [b"\5\0\1x", b"\5\1\6target", b"\5\2\0", b"\5\3\0", b"\5\4", b"\5\5"]
+
+
+class Server(Machine):
+    """A machine with the secrets that the manual says to keep. Targets and key files are beside its directory."""
+
+    def __init__(self, name, disks=1, joins=None, **settings):
+        usual = dict(ROOT, KVFS_CLUSTER_SECRET=SECRET, KVFS_MASTER_KEY_FILE="../master.key")
+        super().__init__(name, disks, **usual | settings)
+        if joins:
+            self.settings["KVFS_JOIN"] = joins.place.cluster
+
+    def run(self, line, code=0, directory=None, **variables):
+        """Returns the JSON of a command, or its error."""
+        done = subprocess.run([KVFS, *line.split(), "--output", "json"], cwd=directory or self.name, env=os.environ | variables, capture_output=True, text=True, timeout=240, check=False)
+        assert done.returncode == code, f"{self.name}: kvfs {line}: {done.returncode} {done.stdout}{done.stderr}\n{self.log()[-3000:]}"
+        return json.loads(done.stdout) if done.stdout else done.stderr
+
+    def backup(self, line, code=0):
+        return self.run(f"backup {line}", code, **{name: value for name, value in self.settings.items() if "SECRET" in name})
+
+    def add(self, name="target"):
+        Path(f"{name}.key").write_bytes(subprocess.check_output([KVFS, "backup", "add", name], cwd=self.name, stderr=subprocess.DEVNULL))
+
+    def pull(self, target="../target", key="target", more="", code=0):
+        """Adds a point from the other site, which has only the key file."""
+        return self.run(f"backup run {target} --from http://{self.place.s3} --key ../{key}.key --once {more}", code, "other-site")
+
+    def newest_time(self, target="../target"):
+        return self.backup(f"list {target}")["points"][-1]["time"]
+
+    def restore(self, arguments="../target"):
+        self.backup(f"restore {arguments}")
+        return self.start().until_fill_needed()
+
+    def until_fill_needed(self):
+        until(lambda: "backup fill" in self.send("GET", "/readyz")[1])
+        assert self.send("GET", "/readyz")[0] == 503
+        return self
+
+    def fill(self, target="../target"):
+        filled = self.backup(f"fill {target}")
+        self.ready()
+        return filled
+
+    def warnings(self):
+        return {warning["code"] for warning in self.run("status")["warnings"]}
+
+    def send(self, method, path, body=b"", token=None):
+        """Returns the status and the text of a response. The token `root` signs with that key."""
+        request = AWSRequest(method, f"http://{self.place.s3}{path}", data=body)
+        if token == "root":
+            S3SigV4Auth(Credentials(*ROOT.values()), "s3", "us-east-1").add_auth(request)
+        elif token:
+            request.headers["Authorization"] = f"Bearer {token}"
+        with contextlib.closing(http.client.HTTPConnection(self.place.s3, timeout=60)) as connection:
+            connection.request(method, path, body, dict(request.headers))
+            response = connection.getresponse()
+            return response.status, response.read().decode(errors="replace")
+
+    def admin_token(self):
+        return tomllib.loads(Path(self.name, "kvfs-data/client.toml").read_text())["admin_token"]
+
+    def has(self, objects):
+        s3 = self.store().s3
+        for key, body in objects.items():
+            assert s3.get_object(Bucket="docs", Key=key)["Body"].read() == body, key
+
+
+class Link:
+    """Forwards connections to a server, and stalls after a number of bytes."""
+
+    def __init__(self, server, budget):
+        self.budget, self.listener = budget, socket.create_server(("127.0.0.1", 0))
+        self.url = f"http://127.0.0.1:{self.listener.getsockname()[1]}"
+        threading.Thread(target=self.accept, args=[tuple(server.place.s3.split(":"))], daemon=True).start()
+
+    def accept(self, address):
+        while True:
+            ends = self.listener.accept()[0], socket.create_connection(address)
+            for pair in [ends, ends[::-1]]:
+                threading.Thread(target=self.forward, args=pair, daemon=True).start()
+
+    def forward(self, source, sink):
+        with contextlib.suppress(OSError):
+            while data := source.recv(MIB):
+                self.budget -= len(data)
+                if self.budget > 0:
+                    sink.sendall(data)
+        with contextlib.suppress(OSError):
+            sink.shutdown(socket.SHUT_RDWR)
+
+
+def check_properties():
+    receiver = Receiver()
+    a = Server("a", 2, KVFS_REDUNDANCY="4+2").start().ready()
+    site = [a, *(Server(name, 2, a, KVFS_REDUNDANCY="4+2").start() for name in "bc")]
+    for server in site:
+        server.ready()
+    properties.create(a, receiver.url, (80 if IS_LONG else 5) * MIB + 1)
+    assert a.run("status")["data"]["stripes"] > 0
+    assert "no-backup" in str(a.run("doctor"))
+
+    with contextlib.ExitStack() as stack:
+        buckets = {"kvfs": Machine("bucket", **ROOT).start().ready().store()}
+        if IS_LONG:
+            buckets["garage"] = stack.enter_context(stores.garage())
+        targets = {name: bucket_target(name, store) for name, store in buckets.items()} | {"target": "../target"}
+        for name, target in targets.items():
+            a.add(name)
+            assert a.pull(target, name)["check"]["failure"] is None
+        properties.create_later(a)
+        expected = properties.observe(a)
+        for name, target in targets.items():
+            assert site[1].pull(target, name)["round"]["bytes"] < MIB
+        before = a.newest_time()
+        check_reports(site, targets)
+
+        properties.destroy(a)
+        if IS_LONG:
+            a.run("gc --apply")
+        for name, target in targets.items():
+            site[2].pull(target, name, "--keep 1d")
+        if IS_LONG:
+            roll_back(site, before)
+            properties.compare(site[2], expected)
+        for server in site:
+            server.destroy()
+
+        for name in buckets:
+            drill = Server(f"from-{name}")
+            assert drill.backup(f"check {targets[name]} --content")["problems"] == []
+            drill.restore(f"{targets[name]} --at {before}").fill(targets[name])
+            properties.compare(drill, expected)
+            drill.kill()
+
+    spare = Server("spare", 2, KVFS_S3_DAY="1s").restore(f"../target --at {before}")
+    check_permissions(spare)
+    assert spare.fill()["hold"] is None
+    properties.compare(spare, expected)
+    check_pause(spare, receiver)
+    fail_back(spare, expected)
+    print(f"{len(expected)} properties came back through {len(targets)} targets")
+
+
+def bucket_target(name, store):
+    store.s3.create_bucket(Bucket="backups")
+    os.makedirs(".aws", exist_ok=True)
+    with open(".aws/credentials", "a") as file:
+        file.write(f"[{name}]\naws_access_key_id = {store.key}\naws_secret_access_key = {store.secret}\n")
+    return f"{store.url}/backups/site/a --profile {name}"
+
+
+def check_reports(site, names):
+    reported = site[0].run("status")["offsite"]
+    assert [(backup["name"], backup["problem"]) for backup in reported] == [(name, None) for name in sorted(names)], reported
+    assert "no-backup" not in str(site[0].run("doctor"))
+    wanted = {f'kvfs_offsite_{kind}_age_seconds{{backup="{name}"}}' for kind in ["point", "check"] for name in names}
+    until(lambda: any(wanted <= set(server.send("GET", "/metrics", token=server.admin_token())[1].split()) for server in site))
+
+
+def roll_back(site, time):
+    first, *others = site
+    for server in site:
+        server.stop()
+    first.restore(f"../target --at {time} --force")
+    for server in others:
+        server.start()
+    for server in others:
+        server.until_fill_needed()
+    filled = first.fill()
+    for server in others:
+        server.ready()
+    first.pull()
+    return filled
+
+
+def check_permissions(server):
+    """Only the admin token gives orders, and the token of a key file only pulls."""
+    root = server.store()
+    for line in ["add x", "remove target", "fill target --key target.key", "resume"]:
+        assert "admin token" in server.run(f"backup {line}", 4, ".", **root.as_own())
+    session = json.loads(server.send("POST", "/v1/session", json.dumps({"id": root.key, "secret": root.secret}))[1])["session"]
+    token = tomllib.loads(Path("target.key").read_text())["token"]
+    # S3 takes signed requests for these paths, and responds with 405.
+    for caller in ["root", session]:
+        assert server.send("GET", "/v1/admin/status", token=caller)[0] == 200
+        assert server.send("POST", "/v1/backup", b"\5\0", caller)[0] in (403, 405)
+    for caller in ["root", session, token, None]:
+        for order in ORDERS:
+            assert server.send("POST", "/v1/admin/offsite", order, caller)[0] in (403, 405), (caller, order)
+    assert server.send("POST", "/v1/admin/offsite", ORDERS[2], server.admin_token())[0] == 200
+
+    interface = (GOLDEN.parents[1] / "interface.txt").read_text()
+    routes = re.findall(r"^route server (\w+) (/v1/admin/\S+)$", interface, re.MULTILINE)
+    assert len(routes) > 50
+    for method, path in [*routes, ("GET", "/metrics"), ("GET", "/docs/large"), ("DELETE", "/docs/large")]:
+        response = server.send(method, path, token=token)
+        assert response[0] in (401, 403), (method, path, response)
+    assert server.send("POST", "/v1/session", json.dumps({"token": token}))[0] in (401, 403)
+    assert "fill-needed" in server.warnings()
+
+
+def check_pause(server, receiver):
+    s3 = server.store().s3
+    s3.put_object(Bucket="expiring", Key="a")
+    # A day lasts a second here, so by then the object has expired.
+    server.until("the event waits", lambda status: status["readers"][0]["lag_seconds"] >= 4, "status")
+    assert receiver.events() == [] and "rules-paused" in server.warnings()
+    s3.head_object(Bucket="expiring", Key="a")
+    server.backup("resume")
+    until(lambda: receiver.events() and refusal(s3.head_object, Bucket="expiring", Key="a") == "404")
+    assert "rules-paused" not in server.warnings()
+
+
+def fail_back(spare, expected):
+    """Restores at the first site. The long form then also moves the store by joins."""
+    spare.store().s3.put_object(Bucket="later", Key="a", Body=b"at the second site")
+    expected = expected | {"later buckets": properties.observe(spare)["later buckets"]}
+    assert spare.pull()["round"]["bytes"] < MIB
+    spare.kill()
+    home = Server("home", 2).restore()
+    home.fill()
+    properties.compare(home, expected)
+    if IS_LONG:
+        site = [Server(name, 2, home).start().ready() for name in "abc"]
+        site[0].run("cluster remove home")
+        home.destroy()
+        site[0].until_safe()
+        properties.compare(site[0], expected)
+
+
+def check_mishaps():
+    source, rotated = (Server(name, KVFS_BUCKETS="docs").start() for name in ["source", "rotated"])
+    objects = {str(nth): os.urandom(16 * MIB) for nth in range(24 if IS_LONG else 5)}
+    s3, total = source.ready().store().s3, 16 * MIB * len(objects)
+    for key, body in objects.items():
+        s3.put_object(Bucket="docs", Key=key, Body=body)
+    source.add()
+    kills = 4 if IS_LONG else 1
+    for _ in range(kills):
+        # The first pack is written before the third is fetched.
+        link = Link(source, 72 * MIB)
+        with stores.running([KVFS, "backup", "run", "target", "--key", "target.key", "--from", link.url]):
+            until(lambda link=link: link.budget <= 0)
+    kept = sum(path.stat().st_size for path in Path("target/packs").iterdir() if not path.suffix)
+    assert kept > 2 * MIB and source.backup("list ../target")["points"] == []
+    assert source.pull()["round"]["bytes"] < total - kept + MIB
+    check_key_files(source)
+    check_mount_point(source)
+    source.destroy()
+
+    server = Server("restored").restore()
+    for _ in range(kills):
+        # More than all requests that are in flight, so that some have ended.
+        link = Link(server, 60 * MIB)
+        with stores.running([KVFS, "backup", "fill", "target", "--key", "target.key", "--endpoint", link.url], env=os.environ | {"KVFS_ADMIN_TOKEN": server.admin_token()}):
+            until(lambda link=link: link.budget <= 0)
+        server.kill()
+        server.start().until_fill_needed()
+    assert "backup fill" in server.pull(code=4)
+    assert 0 < server.fill()["bytes"] < total
+    server.has(objects)
+    assert server.fill()["sent"] == 0
+
+    server.pull()
+    server.store().s3.delete_object(Bucket="docs", Key="0")
+    assert "stop its server" in server.backup("restore ../target --force", 4)
+    assert roll_back([server], server.newest_time())["bytes"] < 17 * MIB
+    server.has({"0": objects["0"]})
+    check_lost_disk(server, objects)
+    check_new_secret(rotated.ready())
+    print(f"run and fill continued after a kill, {kills} of {kills} times")
+
+
+def check_key_files(server):
+    text = Path("target.key").read_text()
+    fields = tomllib.loads(text)
+    windows = text.replace("\n", "\r\n")
+    for saved in [windows.encode("utf-8-sig"), windows.encode("utf-16"), text.replace("\n", " \n\n  ").strip().encode(), json.dumps(fields).encode()]:
+        Path("saved.key").write_bytes(saved)
+        server.pull(key="saved")
+    for wrong in ["", text[:-10], SECRET]:
+        Path("saved.key").write_text(wrong)
+        error = server.pull(key="saved", code=2)
+        assert "kvfs backup add" in error and fields["key"][16:48] not in error and SECRET not in error, error
+
+
+def check_mount_point(server):
+    os.mkdir("unmounted")
+    for path in ["../unmounted", "../unmounted/below"]:
+        assert "mount" in server.pull(path, code=4)
+        assert "mount" in server.backup(f"check {path}", 3)
+    assert os.listdir("unmounted") == [] and "offsite-behind" in server.warnings()
+
+    # The packaged service has only variables, and is stopped by a signal.
+    settings = dict(word.split("=") for word in shlex.split(Path(os.environ["MANUAL"], "../packaging/etc/backup.env").read_text(), comments=True))
+    own = dict(KVFS_BACKUP_FROM=f"http://{server.place.s3}", KVFS_BACKUP_KEY="target.key", KVFS_BACKUP_TARGET="target", TMPDIR="unmounted")
+    assert own.keys() < settings.keys()
+    with stores.running([KVFS, *settings["ROLE"].split()], env=settings | own) as service:
+        until(lambda: "offsite-behind" not in server.warnings())
+        service.terminate()
+        service.wait()
+    assert os.listdir("unmounted") == [], "the scratch directory is left"
+
+
+def check_lost_disk(server, objects):
+    server.store().s3.put_object(Bucket="docs", Key="late", Body=noise("late", MIB))
+    server.stop()
+    shutil.rmtree(server.disks[0])
+    os.mkdir(server.disks[0])
+    server.start().until("the disk is empty", lambda status: "disk-unused" in str(status["warnings"]), "status")
+    server.run(f"cluster replace {server.name} --force")
+    assert server.backup("fill ../target", 11)["has_lost_objects"]
+    server.ready().has(objects)
+    server.store().s3.delete_object(Bucket="docs", Key="late")
+    server.until("nothing is lost", lambda filled: not filled["has_lost_objects"], "backup", "fill", "../target", "--key", "../target.key")
+    server.kill()
+
+
+def check_new_secret(server):
+    server.store().s3.put_object(Bucket="docs", Key="a", Body=b"old", ServerSideEncryption="AES256")
+    server.add("old")
+    assert "its own target" in server.pull(key="old", code=4)
+    server.pull("../second", "old")
+    before = server.newest_time("../second")
+    server.stop()
+    both = dict(KVFS_CLUSTER_SECRET=NEW_SECRET, KVFS_OLD_CLUSTER_SECRET=SECRET)
+    server.settings |= both
+    server.start().ready().store().s3.put_object(Bucket="docs", Key="a", Body=b"new", ServerSideEncryption="AES256")
+    assert "secret has changed" in server.pull("../second", "old", code=4)
+    server.backup("remove old")
+    assert "does not know" in server.pull("../second", "old", code=4)
+    server.add("new")
+    assert "old --key" in server.pull("../second", "new", code=4)
+    server.pull("../second", "new", "--key ../old.key")
+    server.pull("../second", "new")
+    server.kill()
+
+    newest = Server("newest", KVFS_CLUSTER_SECRET=NEW_SECRET)
+    assert [point["has_secret"] for point in newest.backup("list ../second")["points"]] == [False, True, True]
+    assert "KVFS_OLD_CLUSTER_SECRET" in newest.backup(f"restore ../second --at {before}", 4)
+    earlier = Server("earlier", **both)
+    for restored, at in [(newest, ""), (earlier, f"--at {before}")]:
+        restored.backup(f"restore ../second {at}")
+        restored.start()
+    for restored, body in [(newest, b"new"), (earlier, b"old")]:
+        restored.until_fill_needed().fill("../second")
+        restored.has({"a": body})
+        restored.kill()
+
+
+def write_golden():
+    server = Server("writer", 6, KVFS_REDUNDANCY="4+2").start().ready()
+    properties.create(server, "http://127.0.0.1:1/", 256 * 1024 + 1)
+    assert server.run("status")["data"]["stripes"] > 0
+    server.add()
+    server.pull(more="--keep 30d")
+    properties.create_later(server)
+    expected = properties.observe(server)
+    server.pull()
+    shutil.copytree("target", sys.argv[2])
+    Path(sys.argv[2], "expected.json").write_text(json.dumps(expected, indent=1) + "\n")
+
+
+def check_golden():
+    from offsite_reader import Target
+
+    for golden in sorted(GOLDEN.iterdir()):
+        target = Target(golden, SECRET)
+        first, last = target.points.values()
+        assert b"first version" in target.listed(first)
+        assert b"after the first point" in target.listed(last) - target.listed(first)
+        assert noise("large", 1000) in {chunk[:1000] for chunk in target.listed(last)}
+        assert any(note["checked"] == last["base"] and note["failure"] is None for note in target.notes.values())
+        full, log = target.metadata(last)
+        assert any(b"later" in commands for commands in log.values())
+
+        server = Server(f"from-{golden.name}")
+        Path(server.name, "full").write_bytes(full)
+        server.run("meta verify full")
+        shutil.copytree(golden, f"{server.name}/target")
+        assert server.backup("check target --content")["problems"] == []
+        server.restore("target").fill("target")
+        properties.compare(server, json.loads((golden / "expected.json").read_text()))
+        server.kill()
+        print(f"the target {golden.name} restores, and has {len(target.chunks)} chunks")
+
+
+os.mkdir("other-site")
+os.environ["TMPDIR"] = os.path.abspath("other-site")
+Path("master.key").write_text(MASTER_KEY)
+{"properties": check_properties, "mishaps": check_mishaps, "golden": check_golden, "write": write_golden}[sys.argv[1]]()

@@ -200,12 +200,13 @@ pub fn operation(method: &Method, path: &str) -> &'static str {
         _ => "other",
     };
 
-    let surfaces: [(&str, &'static str); 9] = [
+    let surfaces: [(&str, &'static str); 10] = [
         (
             api::routes::OBJECT_PREFIX,
             by_method("object.put", "object.get", "object.head", "object.delete"),
         ),
         (api::routes::LIST_PREFIX, "object.list"),
+        (api::offsite::PULL.path, "admin"),
         (
             api::routes::BUCKETS,
             by_method("bucket.put", "bucket.get", "bucket.get", "bucket.delete"),
@@ -295,6 +296,7 @@ mod tests {
             ("BREW", "/v1/o/b/k", "other"),
             ("GET", "/v1/list/b", "object.list"),
             ("GET", "/v1/b", "bucket.get"),
+            ("POST", "/v1/backup", "admin"),
             ("DELETE", "/chunk/x", "chunk.delete"),
             ("GET", "/chunks/merkle", "inventory"),
             ("GET", "/readyz", "health"),

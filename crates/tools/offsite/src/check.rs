@@ -88,6 +88,7 @@ pub async fn check(repository: &mut Repository, depth: Depth) -> Result<Checked>
     let note = Note {
         checked: Some(point),
         failure: failure.clone(),
+        problem: problems.last().cloned(),
         is_daily: depth == Depth::Daily && failure.is_none(),
         retired,
         ..repository.next_note()
@@ -97,6 +98,12 @@ pub async fn check(repository: &mut Repository, depth: Depth) -> Result<Checked>
         .await
         .err()
         .map(|error| format!("{error:#}"));
+    let later = repository.points.range(point..).count() - 1;
+    if later > 0 {
+        problems.push(format!(
+            "{later} later points are incomplete, because the store could not read chunks"
+        ));
+    }
     let total_bytes = packs.all.iter().map(|pack| pack.size).sum();
     Ok(Checked {
         point,

@@ -7,7 +7,7 @@ use api::AdminError;
 use api::admin::ClusterStatus;
 use api::endpoints::requests::Force;
 use api::endpoints::{AUDIT_HOLD, HOLD, RELEASE_HOLD, STATUS};
-use api::meta_admin::AuditState;
+use api::meta_admin::{AuditState, HoldAudit};
 use api::offsite::{Lacking, ORDER, Order, Page, encode};
 use api::repair::Reason;
 use api::warning::WarningCode;
@@ -27,6 +27,9 @@ use crate::source::Store;
 /// Requests at the same time.
 const REQUESTS: usize = 6;
 
+/// The copies that a backup of the metadata has in flight, with a margin.
+const FEW_COPIES: u64 = 64;
+
 const LOOK_EVERY: Duration = Duration::from_millis(100);
 
 /// Time for which a store may be unavailable, or have no disk, while it starts.
@@ -43,6 +46,8 @@ pub struct Filled {
     pub lacking: u64,
     /// Whether objects need them. Others belong to old backups of the metadata.
     pub has_lost_objects: bool,
+    /// The disks that do not work. A point can have some that were removed later.
+    pub disks_down: Vec<String>,
     /// Why deletes are still on hold.
     pub hold: Option<String>,
     /// Whether webhooks and lifecycle rules wait for `kvfs backup resume`.
@@ -59,21 +64,8 @@ pub async fn fill(repository: &Repository, store: &Store) -> Result<Filled> {
         bail!(AdminError::Conflict(why.into()));
     }
     let packs = repository.packs().await?;
-    let (mut wanted, count) = lacking(&packs, store).await?;
-    wanted.sort_unstable_by_key(|(place, _)| *place);
-
-    let total = wanted.iter().map(data_bytes).sum();
     let mut filled = Filled::default();
-    let sends =
-        stream::iter(groups(&wanted, BATCH, data_bytes)).map(|batch| send(&packs, store, batch));
-    let mut sends = sends.buffer_unordered(REQUESTS);
-    while let Some((units, bytes)) = sends.try_next().await? {
-        filled.sent += units;
-        filled.bytes += bytes;
-        context.say_bytes("filling", filled.bytes, total);
-    }
-    filled.lacking = count - filled.sent;
-    filled.has_lost_objects = filled.lacking > 0;
+    send_lacking(&packs, store, &mut filled).await?;
 
     let warns = |code| status.warnings.iter().any(|warning| warning.code == code);
     filled.is_paused = warns(WarningCode::FillNeeded) || warns(WarningCode::RulesPaused);
@@ -87,9 +79,42 @@ pub async fn fill(repository: &Repository, store: &Store) -> Result<Filled> {
         .hold_deletes
         .is_some_and(|hold| hold.contains("kvfs backup fill"))
     {
-        release_hold(context, store, &mut filled).await?;
+        release_hold(&packs, store, &mut filled).await?;
     }
+    filled.disks_down = disks_down(store).await?;
     Ok(filled)
+}
+
+async fn send_lacking(packs: &Packs, store: &Store, filled: &mut Filled) -> Result<()> {
+    let (mut wanted, count) = lacking(packs, store).await?;
+    wanted.sort_unstable_by_key(|(place, _)| *place);
+
+    let total = wanted.iter().map(data_bytes).sum();
+    let before = filled.bytes;
+    filled.lacking = count;
+    let sends =
+        stream::iter(groups(&wanted, BATCH, data_bytes)).map(|batch| send(packs, store, batch));
+    let mut sends = sends.buffer_unordered(REQUESTS);
+    while let Some((units, bytes)) = sends.try_next().await? {
+        filled.sent += units;
+        filled.lacking -= units;
+        filled.bytes += bytes;
+        packs
+            .files
+            .context
+            .say_bytes("filling", filled.bytes - before, total);
+    }
+    filled.has_lost_objects = filled.lacking > 0;
+    Ok(())
+}
+
+async fn disks_down(store: &Store) -> Result<Vec<String>> {
+    let mut nodes = store.0.fetch(&STATUS).await?.nodes;
+    nodes.retain(|node| node.health == Health::Down || node.lost);
+    Ok(nodes
+        .into_iter()
+        .map(|node| node.disk.unwrap_or(node.addr))
+        .collect())
 }
 
 /// Waits until the records say what the disks have.
@@ -165,8 +190,7 @@ async fn send(packs: &Packs, store: &Store, batch: &[(Place, Lacking)]) -> Resul
     Ok(sent)
 }
 
-/// Allows deletes, unless objects are lost or the disks have chunks that are newer than the point.
-async fn release_hold(context: &Context, store: &Store, filled: &mut Filled) -> Result<()> {
+async fn compare_disks(context: &Context, store: &Store) -> Result<HoldAudit> {
     let mut audit = store.0.fetch(&AUDIT_HOLD).await?;
     while audit.state == AuditState::Running {
         context.say(format!(
@@ -176,6 +200,30 @@ async fn release_hold(context: &Context, store: &Store, filled: &mut Filled) -> 
         tokio::time::sleep(LOOK_EVERY).await;
         audit = store.0.fetch(&HOLD).await?;
     }
+    Ok(audit)
+}
+
+/// Allows deletes, unless objects are lost or the disks have chunks that are newer than the point.
+async fn release_hold(packs: &Packs, store: &Store, filled: &mut Filled) -> Result<()> {
+    let (context, begun) = (&packs.files.context, Instant::now());
+    let mut is_first = true;
+    let audit = loop {
+        let audit = compare_disks(context, store).await?;
+        let is_starting = audit.silent_nodes.len() > disks_down(store).await?.len();
+        // They can belong to a backup of the metadata that is being written.
+        let has_few_unknown = is_first && (1..=FEW_COPIES).contains(&audit.copies_unknown);
+        let before = filled.sent;
+        if audit.chunks_lost + audit.chunks_unseen > 0 {
+            // The comparison may have been the first look at a disk.
+            send_lacking(packs, store, filled).await?;
+        }
+        let may_change = (is_starting || has_few_unknown) && begun.elapsed() < START_WITHIN;
+        if filled.sent == before && !may_change {
+            break audit;
+        }
+        is_first = false;
+        tokio::time::sleep(10 * LOOK_EVERY).await;
+    };
     if audit.state == AuditState::Done {
         filled.has_lost_objects = audit.objects_hurt + audit.chunks_unseen > 0;
     }

@@ -106,6 +106,8 @@ pub struct Note {
     pub checked: Option<Name>,
     /// Why that point cannot be restored.
     pub failure: Option<String>,
+    /// Damage to other points.
+    pub problem: Option<String>,
     /// Whether it is the check after which a day's pruning ran.
     pub is_daily: bool,
     /// The number of the checked point that has last let others expire.

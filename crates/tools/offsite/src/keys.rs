@@ -12,6 +12,7 @@ use serde::{Deserialize, Serialize};
 use crate::context::Context;
 use crate::format::{self, Cipher, MAX_RECORD_BYTES, POINTS, Point, VERSION, unhex};
 
+/// The folder with the keys of a target.
 pub const KEYS: &str = "keys";
 
 const MAX_FILE_BYTES: u64 = 4096;

@@ -31,6 +31,7 @@ pub use check::{Checked, Depth, check};
 pub use context::Context;
 pub use fill::{Filled, fill};
 pub use format::{Name, Point};
+pub use keys::KEYS;
 pub use prune::Pruned;
 pub use repository::Repository;
 pub use restore::{Restored, restore};

@@ -57,6 +57,8 @@ pub struct Pulled {
     pub packs: usize,
     /// Number of chunks that the store could not read.
     pub missing: u64,
+    /// Whether the point before it is of a later generation, as after a restore elsewhere.
+    pub is_behind: bool,
     /// The time for which the store has read its records.
     #[serde(skip)]
     pub scanned_for: Duration,
@@ -145,7 +147,9 @@ impl<'a> Round<'a> {
             last_note: repository.next_note_number() - 1,
             backup: domain::id::hex(&encode_list(&[backup])),
         };
+        let before = repository.points.values().next_back();
         Ok(Pulled {
+            is_behind: before.is_some_and(|before| before.generation > point.generation),
             point: repository.add_point(point).await?,
             time_ms,
             objects: moment.objects,

@@ -136,7 +136,10 @@ impl Runner {
             .failure
             .as_ref()
             .map(|why| format!("its check failed: {why}"));
-        failure.or(damage).or(self.prune_error.clone())
+        failure
+            .or(damage)
+            .or(note.problem.clone())
+            .or(self.prune_error.clone())
     }
 
     async fn work(&mut self, outcome: &mut Outcome) -> Result<()> {

@@ -25,7 +25,7 @@ mod store;
 mod upload;
 mod walk;
 
-pub use crate::unfinished::clean_up;
+pub use crate::unfinished::{Unfinished, clean_up};
 pub use directory::Directory;
 pub use filter::Filter;
 pub use new_file::NewFile;

@@ -31,9 +31,10 @@ pub(crate) fn is_cleaning() -> bool {
 }
 
 /// Keeps a removal for [`clean_up`], until it is dropped.
-pub(crate) struct Unfinished(u64);
+pub struct Unfinished(u64);
 
 impl Unfinished {
+    /// Keeps this one.
     pub fn new(removal: impl Future<Output = ()> + Send + 'static) -> Self {
         static NEXT: AtomicU64 = AtomicU64::new(0);
         let number = NEXT.fetch_add(1, Ordering::Relaxed);

@@ -10,10 +10,12 @@ use api::{AdminError, frames};
 use bootstrap::BackupKey;
 use bytes::Bytes;
 use consensus::Snapshot;
+use domain::change::Change;
 use domain::config::NAMED_KEYS;
 use domain::layout::Layout;
 use domain::record::UnitRow;
-use domain::stripe::Unit;
+use domain::stripe::{ClassUnit, Unit};
+use domain::view::Health;
 use domain::{ChunkId, ClassId};
 use futures_util::{StreamExt, stream};
 use meta::offsite::{Pin, ROUND_IS_OVER, Report, Site, Step};
@@ -24,7 +26,9 @@ use super::scan;
 use crate::backups::dependencies::Dependencies;
 use crate::backups::{lists, node_backups};
 use crate::core::Core;
+use crate::lease::change_under_lease;
 use crate::repair::copy::order_for;
+use crate::verify::verify;
 
 /// Reads of one request at the same time.
 const READS: usize = 8;
@@ -187,6 +191,7 @@ async fn read_all(core: &Core, tables: Snapshot, chunks: Vec<Chunk>) -> Outcome<
         return Err(AdminError::Invalid("too many chunks in one request".into()));
     }
     let layout = core.layout(&tables)?;
+    let seen = tables.index();
     let mut wanted = Vec::new();
     for chunk in chunks {
         wanted.push((chunk.id, records_with(&tables, chunk)?));
@@ -196,11 +201,12 @@ async fn read_all(core: &Core, tables: Snapshot, chunks: Vec<Chunk>) -> Outcome<
 
     let layout = &*layout;
     let reads = stream::iter(wanted).map(|(id, records)| async move {
-        for row in &records {
+        for (_, row) in &records {
             if let Some(bytes) = read(core, layout, row, id).await {
                 return (Found::Sent, bytes);
             }
         }
+        report_bad_copies(core, layout, &records, seen).await;
         let why = if records.is_empty() {
             Found::Deleted
         } else {
@@ -212,15 +218,43 @@ async fn read_all(core: &Core, tables: Snapshot, chunks: Vec<Chunk>) -> Outcome<
     Ok(encode(&found, &data))
 }
 
-fn records_with(tables: &dyn Tables, chunk: Chunk) -> Outcome<Vec<UnitRow>> {
-    // The search for stripes takes a lookup for each disk.
-    let usual = query::unit(tables, (ClassId::default(), Unit::Chunk(chunk.id)))?;
-    let mut rows = Vec::from_iter(usual.filter(|row| row.standing.margin > 0));
-    if rows.is_empty() {
-        let all = query::records_with(tables, &chunk.id)?;
-        rows.extend(all.into_iter().map(|(_, row)| row));
+/// Lets the status name the objects that a round could not read.
+async fn report_bad_copies(
+    core: &Core,
+    layout: &Layout,
+    records: &[(ClassUnit, UnitRow)],
+    seen: u64,
+) {
+    let view = core.view.get();
+    let is_up = |_, node| {
+        view.node(node)
+            .is_some_and(|node| node.health == Health::Up)
+    };
+    let mut reports = Vec::new();
+    for &((class, unit), ref row) in records {
+        let copies = verify(core, row, layout, is_up).await.bad;
+        if !copies.is_empty() {
+            reports.push(Change::Report {
+                class,
+                unit,
+                seen,
+                copies,
+            });
+        }
     }
-    rows.retain(|row| row.file_bytes == chunk.length);
+    // The next round tries again.
+    change_under_lease(core, reports).await.ok();
+}
+
+fn records_with(tables: &dyn Tables, chunk: Chunk) -> Outcome<Vec<(ClassUnit, UnitRow)>> {
+    // The search for stripes takes a lookup for each disk.
+    let at = (ClassId::default(), Unit::Chunk(chunk.id));
+    let usual = query::unit(tables, at)?.filter(|row| row.standing.margin > 0);
+    let mut rows = Vec::from_iter(usual.map(|row| (at, row)));
+    if rows.is_empty() {
+        rows.extend(query::records_with(tables, &chunk.id)?);
+    }
+    rows.retain(|(_, row)| row.file_bytes == chunk.length);
     Ok(rows)
 }
 

@@ -257,6 +257,10 @@ impl Reconciler {
             let Some(cluster) = cluster else {
                 return Ok((Vec::new(), Vec::new(), layout));
             };
+            // Before the fill, each attempt would fail for lack of a source.
+            if limit.is_none() && meta::offsite::row(&tables)?.needs_fill {
+                return Ok((Vec::new(), Vec::new(), layout));
+            }
             if layout.epoch != self.layout.0 {
                 // Postponed repairs may be possible now.
                 self.postponed.clear();

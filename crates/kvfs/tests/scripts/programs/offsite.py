@@ -364,8 +364,10 @@ def check_new_secret(server):
     assert "does not know" in server.pull("../second", "old", code=4)
     server.add("new")
     assert "old --key" in server.pull("../second", "new", code=4)
+    assert "mount" in server.pull("../unmounted", "new", "--key ../old.key", code=4)
     server.pull("../second", "new", "--key ../old.key")
     server.pull("../second", "new")
+    check_unreadable_chunk(server)
     server.kill()
 
     newest = Server("newest", KVFS_CLUSTER_SECRET=NEW_SECRET)
@@ -379,6 +381,16 @@ def check_new_secret(server):
         restored.until_fill_needed().fill("../second")
         restored.has({"a": body})
         restored.kill()
+
+
+def check_unreadable_chunk(server):
+    """Only the backup reads it, and the store must learn of the damage."""
+    server.store().s3.put_object(Bucket="docs", Key="rotten", Body=noise("rotten", 2 * MIB))
+    [chunk] = [path for path in Path(server.disks[0]).glob("**/chunks/*/*") if path.stat().st_size == 2 * MIB]
+    chunk.write_bytes(bytes(2 * MIB))
+    server.add("third")
+    server.pull("../third", "third", code=11)
+    server.until("the chunk is unreadable", lambda status: status["data"]["unreadable"] == 1, "status")
 
 
 def write_golden():

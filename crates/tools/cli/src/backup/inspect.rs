@@ -152,6 +152,7 @@ fn show_points(out: &mut dyn Write, rows: &[Row]) -> io::Result<()> {
         Left("TIME"),
         Right("OBJECTS"),
         Left("STATE"),
+        Right("GENERATION"),
         Left("SECRET"),
         Left("MASTER KEY"),
     ];
@@ -160,6 +161,7 @@ fn show_points(out: &mut dyn Write, rows: &[Row]) -> io::Result<()> {
         let is_like = |next: &Row| {
             (&next.time[..10], next.state, &next.secret)
                 == (&row.time[..10], row.state, &row.secret)
+                && next.generation == row.generation
                 && next.objects >= row.objects / 2
         };
         if nth > 0 && nth + SHOWN_POINTS < rows.len() && is_like(&rows[nth + 1]) {
@@ -174,7 +176,14 @@ fn show_points(out: &mut dyn Write, rows: &[Row]) -> io::Result<()> {
             .master_key_since
             .as_ref()
             .map_or("-".into(), |since| format!("that of {since}"));
-        table.row(&[&row.time, &row.objects, &row.state, &secret, &master]);
+        table.row(&[
+            &row.time,
+            &row.objects,
+            &row.state,
+            &row.generation,
+            &secret,
+            &master,
+        ]);
     }
     table.write(out)
 }

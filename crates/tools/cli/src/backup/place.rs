@@ -33,7 +33,7 @@ pub(super) struct Place {
     pub target: String,
     /// The file from `kvfs backup add`. Except for `run`, KVFS_CLUSTER_SECRET will do.
     #[arg(long, env = "KVFS_BACKUP_KEY", value_name = "FILE")]
-    key: Vec<PathBuf>,
+    pub key: Vec<PathBuf>,
     #[command(flatten)]
     other: OtherStore,
 }
@@ -138,7 +138,12 @@ pub(super) fn add_scratch(context: &mut Context) -> Result<impl Sized + use<>> {
             fs::remove_dir_all(entry.path()).ok();
         }
     }
-    Ok((scratch, lock))
+    // It can have the names of all objects.
+    let path = scratch.path().to_owned();
+    let on_signal = transfer::files::Unfinished::new(async move {
+        api::workers::blocking(|| fs::remove_dir_all(path)).ok();
+    });
+    Ok((scratch, lock, on_signal))
 }
 
 /// Returns a time that `--at` reads as exactly the same.

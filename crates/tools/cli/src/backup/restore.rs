@@ -170,6 +170,13 @@ fn show_fill(out: &mut dyn Write, filled: &Filled) -> io::Result<()> {
             filled.lacking
         )?;
     }
+    if !filled.disks_down.is_empty() {
+        writeln!(out, "down      {}", OneLine(filled.disks_down.join(", ")))?;
+        writeln!(
+            out,
+            "          start their servers. If they are gone, restore as on new machines"
+        )?;
+    }
     if let Some(why) = &filled.hold {
         writeln!(out, "note      deletes stay on hold: {}", OneLine(why))?;
         writeln!(

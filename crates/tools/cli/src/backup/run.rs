@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Result, bail, ensure};
+use api::AdminError;
 use bootstrap::{SystemClock, durations, shutdown, sizes};
 use clap::Args;
 use client::{ExternalConnector, Http, HttpAdmin};
@@ -66,6 +67,10 @@ impl Run {
             loss.store = Some(self.from.clone());
             loss.pass(session, Ask::Never)?;
         }
+        if self.place.key.len() > 1 && context.target.list(offsite::KEYS).await?.is_empty() {
+            let why = "the target is empty, so it needs no old key: mount it, or correct its name";
+            bail!(AdminError::Conflict(why.into()));
+        }
         let _scratch = add_scratch(&mut context)?;
         let options = Options {
             keep: self.keep,
@@ -77,15 +82,7 @@ impl Run {
         if !self.once && !io::stdin().is_terminal() {
             shutdown::ignore_hangup()?;
         }
-        // A stop must remove the scratch directory, which can have the names of all objects.
-        let stop = shutdown::on_signals()?;
-        match stop
-            .run_until_cancelled(self.repeat(session, runner, &progress))
-            .await
-        {
-            None if self.once => bail!("interrupted; the next run continues from here"),
-            done => done.unwrap_or(Ok(())),
-        }
+        self.repeat(session, runner, &progress).await
     }
 
     async fn repeat(
@@ -193,6 +190,16 @@ fn show(out: &mut dyn Write, outcome: &Outcome) -> io::Result<()> {
                 counted(count, "chunk")
             )?,
         }
+    }
+    if outcome.round.as_ref().is_some_and(|round| round.is_behind) {
+        writeln!(
+            out,
+            "warning   the point before is of a restored store, whose changes this one lacks"
+        )?;
+        writeln!(
+            out,
+            "          to get those, restore with --at before it expires"
+        )?;
     }
     if let Some(checked) = &outcome.check {
         show_check(out, checked)?;

@@ -10,14 +10,31 @@ use membership::secret;
 use recovery::{Backups, LoadedBackup, Workspace};
 
 use crate::output::progress::Progress;
+use crate::secrets::read_key_file;
 use crate::session::Session;
 
 /// Returns the current and the old cluster secret, each in all forms that a store can use.
 pub fn secrets(session: &Session<'_>) -> Result<Vec<Secret>> {
     const OLD: &str = "KVFS_OLD_CLUSTER_SECRET";
     let old = bootstrap::text::variable(OLD).map(|text| Secret::new(&text));
-    let given = [session.cluster_secret()?, old.transpose().context(OLD)?];
+    let given = [
+        or_file(session.cluster_secret()?, "KVFS_CLUSTER_SECRET_FILE")?,
+        or_file(
+            old.transpose().context(OLD)?,
+            "KVFS_OLD_CLUSTER_SECRET_FILE",
+        )?,
+    ];
     Ok(given.iter().flatten().flat_map(secret::forms).collect())
+}
+
+/// Returns `known`, or else the secret in the file that the variable names.
+fn or_file(known: Option<Secret>, variable: &'static str) -> Result<Option<Secret>> {
+    let (None, Some(path)) = (&known, bootstrap::text::variable(variable)) else {
+        return Ok(known);
+    };
+    let text = read_key_file(Path::new(&path)).and_then(|bytes| Ok(String::from_utf8(bytes)?));
+    let secret = Secret::new(bootstrap::text::trimmed(&text.context(variable)?));
+    secret.map(Some).context(variable)
 }
 
 /// Returns the backup keys of [`secrets`].

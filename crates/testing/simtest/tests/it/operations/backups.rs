@@ -176,6 +176,32 @@ fn unreadable_chunk_makes_a_point_incomplete_until_it_returns() {
 }
 
 #[test]
+fn check_and_status_name_the_faults_of_other_points() {
+    on_one_thread(async {
+        let (site, far) = start_backup(Shape::of(&[4])).await;
+        far.run_once().await.unwrap();
+        let first = far.points().await[0].path("points");
+        far.context.target.delete(&first).await.unwrap();
+        far.run_once().await.unwrap();
+        assert_eq!(far.check().await.failure, None);
+        far.run_once().await.unwrap();
+        expect(&site, 0, "kvfs status", 0, "reports a problem").await;
+
+        expect(&site, 0, "kvfs bucket redundancy data --copies 1", 0, "").await;
+        pass(3 * SECOND).await;
+        put(&site, 0, 5..30).await;
+        site.mounts(0).fail("/mnt/d4".as_ref(), MountFault::Dead);
+        pass(10 * SECOND).await;
+        far.run_once().await.unwrap();
+        let problems = far.check().await.problems.join("; ");
+        assert!(
+            problems.contains("1 later points are incomplete"),
+            "{problems}"
+        );
+    })
+}
+
+#[test]
 fn restored_store_is_unready_and_takes_only_its_own_bytes() {
     on_one_thread(async {
         let (_old, far) = start_backup(Shape {

@@ -25,6 +25,8 @@ pub struct Settings {
     /// Memory for pages of the tables, including changed ones. The two write buffers take up to
     /// half as much in addition.
     pub table_cache_bytes: usize,
+    /// A file of the tables up to this length is read into the page cache after a start.
+    pub preload_bytes: u64,
     /// Interval between two looks at whether the file of the tables is much longer than its rows.
     pub compact_every: Duration,
     /// The file is not compacted for fewer bytes than this.
@@ -86,6 +88,7 @@ impl Settings {
             log_keep_entries: u64::MAX,
             log_keep_bytes: 2 << 30,
             table_cache_bytes: 32 * MIB,
+            preload_bytes: 0,
             compact_every: Duration::from_secs(60),
             compact_above_bytes: 64 << 20,
             checkpoint_bytes: 32 << 20,

@@ -29,6 +29,7 @@ use std::sync::Arc;
 use api::disk::Disk;
 use api::sync::{Mutex, watch};
 use domain::codec;
+use meta::placements::Placements;
 use meta::{Table, TablesMut};
 use redb::{Database, WriteTransaction};
 
@@ -186,6 +187,15 @@ impl Store {
 
     /// Applies `entries`, and returns their replies when readers can see the changes.
     pub(crate) fn apply(&self, entries: &[LogEntry]) -> io::Result<Vec<Vec<meta::Reply>>> {
+        self.apply_placed(entries, Placements::default())
+    }
+
+    /// Does the same with placements that were computed from the current rows.
+    pub(crate) fn apply_placed(
+        &self,
+        entries: &[LogEntry],
+        mut placements: Placements,
+    ) -> io::Result<Vec<Vec<meta::Reply>>> {
         self.failure.check()?;
         let mut replies = Vec::with_capacity(entries.len());
         while replies.len() < entries.len() {
@@ -193,7 +203,7 @@ impl Store {
                 // This slows the writers down to the speed of the disk.
                 self.checkpoint()?;
             }
-            let applied = self.apply_until_full(&entries[replies.len()..]);
+            let applied = self.apply_until_full(&entries[replies.len()..], &mut placements);
             replies.extend(self.failure.noting("applying entries", applied)?);
         }
         Ok(replies)
@@ -203,7 +213,11 @@ impl Store {
         rows.active.bytes() >= self.buffer_bytes
     }
 
-    fn apply_until_full(&self, entries: &[LogEntry]) -> io::Result<Vec<Vec<meta::Reply>>> {
+    fn apply_until_full(
+        &self,
+        entries: &[LogEntry],
+        placements: &mut Placements,
+    ) -> io::Result<Vec<Vec<meta::Reply>>> {
         let _writing = self.writing.lock();
         let mut rows = self.layers()?;
         let mut applied = rows.applied.clone();
@@ -216,7 +230,7 @@ impl Store {
                 tables: &mut rows,
                 progress: &self.progress,
             };
-            let (entry_replies, batch) = step(&mut counting, entry, &mut applied)?;
+            let (entry_replies, batch) = step(&mut counting, entry, &mut applied, placements)?;
             replies.push(entry_replies);
             if batch
                 .as_ref()
@@ -462,6 +476,7 @@ fn step(
     rows: &mut dyn TablesMut,
     entry: &LogEntry,
     applied: &mut Applied,
+    placements: &mut Placements,
 ) -> io::Result<(Vec<meta::Reply>, Option<meta::Batch>)> {
     let (mut replies, mut commands) = (Vec::new(), None);
     match entry.kind {
@@ -469,7 +484,7 @@ fn step(
         Kind::Commands => {
             let batch = meta::Batch::decode(&entry.body)
                 .map_err(|error| crate::record::damaged(error.to_string()))?;
-            replies = meta::apply(rows, (entry.at.term, entry.at.index), &batch)
+            replies = meta::apply_placed(rows, (entry.at.term, entry.at.index), &batch, placements)
                 .map_err(io::Error::other)?;
             commands = Some(batch);
         }

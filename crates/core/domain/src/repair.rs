@@ -71,7 +71,17 @@ impl Plan {
 /// Returns what a chunk or stripe needs under `layout`.
 pub fn plan(class: ClassId, unit: &Unit, row: &UnitRow, layout: &Layout) -> Plan {
     let copies = row.copies();
-    let order = order(class, unit, row, layout);
+    plan_in_order(
+        layout.order(unit, PlacementRequest { class, copies }),
+        row,
+        layout,
+    )
+}
+
+/// Does the same as [`plan`], for a caller that knows the unit's [`Layout::order`].
+pub fn plan_in_order(order: Vec<NodeId>, row: &UnitRow, layout: &Layout) -> Plan {
+    let copies = row.copies();
+    let order = spread_order(order, row, layout);
     let wanted = &order[..copies.min(order.len())];
     let shards = good_files(row, layout, &order);
     let assigned = assign(&shards);
@@ -111,7 +121,14 @@ pub fn is_complete(row: &UnitRow, layout: &Layout) -> bool {
 /// Returns the nodes that can take files of a unit, best first.
 fn order(class: ClassId, unit: &Unit, row: &UnitRow, layout: &Layout) -> Vec<NodeId> {
     let copies = row.copies();
-    let mut order = layout.order(unit, PlacementRequest { class, copies });
+    spread_order(
+        layout.order(unit, PlacementRequest { class, copies }),
+        row,
+        layout,
+    )
+}
+
+fn spread_order(mut order: Vec<NodeId>, row: &UnitRow, layout: &Layout) -> Vec<NodeId> {
     if layout.keeps_spread {
         spread::defer_crowding_nodes(&mut order, row, layout);
     }

@@ -8,6 +8,7 @@ use domain::{LogPosition, clock_history};
 use crate::command::{Batch, Command, Reply};
 use crate::keys;
 use crate::machine::{self, CommandError, Machine};
+use crate::placements::Placements;
 use crate::tables::{StorageError, Table, TablesMut};
 use crate::totals;
 
@@ -26,8 +27,18 @@ const TICK_GRAIN_MS: u64 = 1000;
 /// nothing of the entry may be kept, and the process must stop.
 pub fn apply(
     tables: &mut dyn TablesMut,
+    at: (u64, u64),
+    batch: &Batch,
+) -> Result<Vec<Reply>, StorageError> {
+    apply_placed(tables, at, batch, &mut Placements::default())
+}
+
+/// Does the same as [`apply`], with less work. `placements` stay valid for the next entry.
+pub fn apply_placed(
+    tables: &mut dyn TablesMut,
     (term, index): (u64, u64),
     batch: &Batch,
+    placements: &mut Placements,
 ) -> Result<Vec<Reply>, StorageError> {
     if let Some(expected_term) = batch
         .expected_term
@@ -48,6 +59,7 @@ pub fn apply(
     };
     let at = LogPosition::new(index, 0);
     let mut machine = Machine::new(tables, at, batch.now_ms, cluster, totals);
+    machine.placements = std::mem::take(placements);
     machine.ticks_ms = machine.ticks_ms.max(batch.ticks_ms);
     if batch.ticks_ms >= machine.cluster.ticks_ms + TICK_GRAIN_MS {
         machine.cluster.ticks_ms = batch.ticks_ms;
@@ -79,6 +91,7 @@ pub fn apply(
         written.map_err(CommandError::fatal)?;
     }
 
+    *placements = machine.placements;
     Ok(replies)
 }
 

@@ -52,6 +52,7 @@ pub mod mem_tables;
 pub mod objects;
 pub mod offsite;
 pub mod passes;
+pub mod placements;
 mod policies;
 pub mod query;
 mod reads;
@@ -73,7 +74,7 @@ pub mod usage;
 mod versions;
 mod written;
 
-pub use apply::{MAX_COMMANDS, apply};
+pub use apply::{MAX_COMMANDS, apply, apply_placed};
 pub use command::{Batch, Command, ForkStep, Garbage, Reply};
 pub use domain::level::{LEVEL, LOWEST_LEVEL};
 pub use domain::stripe::ClassUnit;

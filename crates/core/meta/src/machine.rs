@@ -1,6 +1,7 @@
 //! Typed access to the rows, within the transaction of one log entry.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use domain::change::Refusal;
 use domain::fallback::CodedExtent;
@@ -18,6 +19,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use crate::keys;
+use crate::placements::Placements;
 use crate::tables::{Row, StorageError, Table, Tables, TablesMut};
 
 /// Returns the decoded value at `key`.
@@ -284,7 +286,9 @@ pub(crate) struct Machine<'a> {
     /// All nodes. Read at most once for each entry.
     pub nodes: Option<Vec<(NodeId, NodeRow)>>,
     /// The nodes as plans see them, made from `nodes`.
-    pub layout: Option<Layout>,
+    pub layout: Option<Arc<Layout>>,
+    /// What was computed in advance, until a node's row changes.
+    pub placements: Placements,
     /// Whether there are shards of stripes, once that is known.
     pub has_shards: Option<bool>,
     /// The key before which a lease has no replies, once that is known. Otherwise each command
@@ -312,6 +316,7 @@ impl<'a> Machine<'a> {
             totals,
             nodes: None,
             layout: None,
+            placements: Placements::default(),
             has_shards: None,
             first_replies: BTreeMap::new(),
             undo: Vec::new(),
@@ -342,7 +347,7 @@ impl<'a> Machine<'a> {
         value: &[u8],
     ) -> Result<(), CommandError> {
         let before = self.tables.put(table, key, value)?;
-        self.undo.push((table, key.to_vec(), before));
+        self.note_change(table, key, before);
         Ok(())
     }
 
@@ -363,8 +368,15 @@ impl<'a> Machine<'a> {
 
     pub fn delete(&mut self, table: Table, key: &[u8]) -> Result<(), CommandError> {
         let before = self.tables.delete(table, key)?;
-        self.undo.push((table, key.to_vec(), before));
+        self.note_change(table, key, before);
         Ok(())
+    }
+
+    fn note_change(&mut self, table: Table, key: &[u8], before: Option<Vec<u8>>) {
+        if table == Table::Nodes {
+            self.placements = Placements::default();
+        }
+        self.undo.push((table, key.to_vec(), before));
     }
 
     /// Undoes the changes of the current command.

@@ -17,8 +17,10 @@
 //! no record places it there ([`Machine::is_placed`]).
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use domain::layout::Layout;
+use domain::level::SPREAD_LEVEL;
 use domain::record::{HoldingRow, RepairCause, RepairRow, UnitCount, UnitRow};
 use domain::repair::{self, Standing};
 use domain::stripe::{ClassUnit, Unit};
@@ -26,7 +28,7 @@ use domain::{ChunkId, ClassId, Incarnation, LogPosition, NodeId};
 
 use crate::machine::{self, CommandError, Machine, contradiction};
 use crate::tables::{StorageError, Table, TablesMut};
-use crate::{keys, totals};
+use crate::{keys, placements, totals};
 
 /// A file in a directory.
 type Placed = (NodeId, Incarnation, ChunkId);
@@ -171,7 +173,11 @@ impl Machine<'_> {
             after.standing = Standing::default();
             return Ok(());
         }
-        let plan = repair::plan(class, &unit, after, self.layout()?);
+        let wanted = (at, after.copies());
+        let known = self.placements.orders.remove(&wanted);
+        let layout = self.layout()?;
+        let order = known.unwrap_or_else(|| placements::order(layout, wanted));
+        let plan = repair::plan_in_order(order, after, layout);
         after.standing = plan.standing();
         let copy_bytes = plan.copy.len() as u64 * u64::from(after.file_bytes);
         if let Some(rank) = after.standing.rank {
@@ -334,7 +340,11 @@ impl Machine<'_> {
         if self.layout.is_none() {
             let epoch = self.cluster.epoch;
             let level = crate::query::level(&*self.tables)?;
-            self.layout = Some(Layout::new(epoch, level, self.nodes()?));
+            let head = (epoch, level >= SPREAD_LEVEL);
+            self.layout = Some(match &self.placements.layout {
+                Some(known) if (known.epoch, known.keeps_spread) == head => known.clone(),
+                _ => Arc::new(Layout::new(epoch, level, self.nodes()?)),
+            });
         }
         Ok(self.layout.get_or_insert_default())
     }

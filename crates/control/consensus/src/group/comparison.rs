@@ -22,6 +22,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use api::disk::{self, Disk};
+use api::pages;
 use api::pass::{PassKind, Share};
 use api::sync::{Mutex, watch};
 use domain::level::{NAMED_LEVEL, PASSES_LEVEL};
@@ -38,7 +39,7 @@ use crate::raft::machine::Raft;
 use crate::raft::metrics;
 use crate::raft::peer::Peer;
 use crate::snapshot::range_hash;
-use crate::tables::{Snapshot, Store};
+use crate::tables::{FILE, Snapshot, Store};
 use crate::wire::{MarkHash, MemberReport, MemberRequest, PeerResponse};
 
 /// Interval in which the leader asks the members. It is also how late it learns of a full disk.
@@ -46,6 +47,9 @@ const ASK_EVERY: Duration = Duration::from_secs(5);
 
 /// Bytes of rows in a step of a verification. A guess: some milliseconds of work.
 const STEP_BYTES: u64 = 1 << 20;
+
+/// Bytes of the file in a step of its preloading.
+const PRELOAD_STEP: usize = 512 << 10;
 
 /// The share of the verification after a start. Requests verify their own pages, so it can be slow.
 const AFTER_START: Share = Share::percent(5);
@@ -57,6 +61,7 @@ pub(crate) struct Comparison {
     pub(crate) dir: PathBuf,
     pub(crate) failure: Failure,
     pub(crate) range_bytes: u64,
+    pub(crate) preload_bytes: u64,
     pub(crate) passes: Passes,
     pub(crate) own: Mutex<Option<MarkHash>>,
     /// The last report of each member that has responded to the last request.
@@ -71,8 +76,35 @@ impl Comparison {
         leadership: watch::Receiver<Leadership>,
     ) {
         let marks = self.hash_at_marks(proposals, leadership);
+        let after_start = async {
+            // Requests and the verification report any error in a page that is in use.
+            if self.preload_bytes > 0
+                && let Err(error) = self.preload().await
+            {
+                tracing::debug!(%error, "the tables were not preloaded");
+            }
+            self.verify(AFTER_START).await
+        };
         // `failure` has the error.
-        let _ = try_join(self.verify(AFTER_START), marks).await;
+        let _ = try_join(after_start, marks).await;
+    }
+
+    /// Reads the file in order. A start drops it from the page cache (ADR 111), and requests would
+    /// take minutes to bring it back.
+    async fn preload(&self) -> io::Result<()> {
+        let (files, path) = (self.disk.clone(), self.dir.join(FILE));
+        let open = move || Ok((files.len(&path)?, files.open(&path)?));
+        let (length, mut file) = disk::run(&*self.disk, open).await?;
+        if length > self.preload_bytes {
+            return Ok(());
+        }
+        for nth in 0..length / PRELOAD_STEP as u64 {
+            let offset = nth * PRELOAD_STEP as u64;
+            let step =
+                move || pages::filled(PRELOAD_STEP, |out| file.read_at(out, offset)).map(|_| file);
+            file = disk::run(&*self.disk, step).await?;
+        }
+        Ok(())
     }
 
     /// Reads all rows, which compares their pages with the checksums. Each step has its own

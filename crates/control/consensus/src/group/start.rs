@@ -97,6 +97,7 @@ impl Group {
             dir: settings.dir.clone(),
             failure: failure.clone(),
             range_bytes: settings.compare_bytes,
+            preload_bytes: settings.preload_bytes,
             passes: spools.passes.clone(),
             own: Mutex::default(),
             reports: Mutex::default(),

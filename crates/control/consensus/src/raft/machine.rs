@@ -130,9 +130,10 @@ impl Machine {
         let applying = self.applying.begin();
         let cache_bytes = self.settings.table_cache_bytes;
         let rows = store.snapshot()?;
+        let placements = super::read_ahead::place_ahead(&rows, &*files, &entries).await;
         super::read_ahead::read_ahead(rows, &*files, &entries, cache_bytes, &store.progress).await;
         let replies = disk::run(&*self.disk, move || {
-            let replies = store.apply(&entries)?;
+            let replies = store.apply_placed(&entries, placements)?;
             evidence.note_applied(&store, &*files);
             Ok(replies)
         })

@@ -1,4 +1,5 @@
-//! Reads the rows that puts and deletes will need, in parallel, before one thread applies them.
+//! Prepares puts and deletes in parallel, before one thread applies them: it reads their rows, and
+//! computes their placements.
 //!
 //! Names and chunk ids are random, so in tables that exceed the cache each put misses two pages.
 //! So does each key of a delete: those of its version and of its body.
@@ -8,6 +9,7 @@ use domain::change::{Change, NewBody, WrittenUnits};
 use domain::record::ObjectName;
 use domain::version::VersionId;
 use futures_util::future::join_all;
+use meta::placements::{Placements, wanted_by};
 use meta::{Batch, Command, StorageError, Table, Tables, keys, query};
 
 use crate::progress::Progress;
@@ -19,6 +21,54 @@ const JOBS: usize = 8;
 
 /// The pages of a small object in all tables, in bytes.
 const OBJECT_BYTES: u64 = 500;
+
+/// With fewer disks, a placement costs less than the other work of a put.
+const MANY_DISKS: u64 = 32;
+
+/// The number of hashes that is worth a job: about 0.3 ms.
+const JOB_HASHES: u64 = 300;
+
+/// The most placements that are kept, times the number of disks. Each of these takes four bytes.
+const MAX_HASHES: u64 = 1 << 20;
+
+/// Returns the placements for `entries`, which directly follow `rows`. The apply reports any error.
+pub(super) async fn place_ahead(
+    rows: &Snapshot,
+    disk: &dyn Disk,
+    entries: &[LogEntry],
+) -> Placements {
+    let disks = rows.count(Table::Nodes).unwrap_or(0);
+    if disks < MANY_DISKS {
+        return Placements::default();
+    }
+    let wanted = batches_of(entries).flat_map(|batch| wanted_by(&batch));
+    let wanted = Vec::from_iter(wanted.take((MAX_HASHES / disks) as usize));
+    let each = wanted
+        .len()
+        .div_ceil(JOBS)
+        .max(JOB_HASHES.div_ceil(disks) as usize);
+    if wanted.len() <= each {
+        return Placements::default();
+    }
+
+    let mut all = Placements::after(rows).unwrap_or_default();
+    let mut jobs = Vec::new();
+    for some in wanted.chunks(each) {
+        let (clone, some) = (all.clone(), some.to_vec());
+        jobs.push(disk::run(disk, move || Ok(clone.with(&some))));
+    }
+    for some in join_all(jobs).await.into_iter().flatten() {
+        all.join(some);
+    }
+    all
+}
+
+fn batches_of(entries: &[LogEntry]) -> impl Iterator<Item = Batch> {
+    entries
+        .iter()
+        .filter(|entry| matches!(entry.kind, Kind::Commands))
+        .filter_map(|entry| Batch::decode(&entry.body).ok())
+}
 
 /// Brings the pages for `entries` into the cache. The apply reports any error.
 pub(super) async fn read_ahead(
@@ -76,10 +126,7 @@ impl Lookup {
 
 fn lookups_of(entries: &[LogEntry]) -> Vec<Lookup> {
     let mut wanted = Vec::new();
-    let entries = entries
-        .iter()
-        .filter(|entry| matches!(entry.kind, Kind::Commands));
-    for batch in entries.filter_map(|entry| Batch::decode(&entry.body).ok()) {
+    for batch in batches_of(entries) {
         for change in batch.commands.iter().filter_map(Command::change) {
             if let Some((bucket, deletions)) = change.deletions() {
                 for deletion in deletions {

@@ -68,7 +68,7 @@ impl Spare {
                 )));
             }
             let mut applied = self.rows.applied.clone();
-            step(&mut self.rows, entry, &mut applied)?;
+            step(&mut self.rows, entry, &mut applied, &mut Default::default())?;
             self.rows.applied = applied;
             if self.rows.active.bytes() >= self.buffer_bytes {
                 self.save()?;

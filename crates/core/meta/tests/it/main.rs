@@ -15,6 +15,7 @@ mod levels;
 mod lost_secrets;
 mod model;
 mod moves;
+mod placements;
 mod policies;
 mod reads;
 mod registry;

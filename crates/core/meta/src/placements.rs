@@ -1,0 +1,86 @@
+//! Placements that other threads compute before one thread applies their puts.
+//!
+//! A placement costs a hash for each disk, so with many disks it is most of a put. These only save
+//! time: the state machine computes any that are missing, and drops all when a node's row changes.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use domain::NodeId;
+use domain::change::{EncryptedContent, NewBody, WrittenUnits};
+use domain::layout::Layout;
+use domain::placement::topology::PlacementRequest;
+use domain::stripe::{ClassUnit, Unit};
+
+use crate::{Batch, StorageError, Tables, query};
+
+/// A unit, and the number of its replicas or shards.
+pub type Wanted = (ClassUnit, usize);
+
+/// The layout of some tables, and the order of its nodes for some units.
+#[derive(Clone, Default)]
+pub struct Placements {
+    pub(crate) layout: Option<Arc<Layout>>,
+    pub(crate) orders: BTreeMap<Wanted, Vec<NodeId>>,
+}
+
+impl Placements {
+    /// Returns none so far. They are valid for the entries that directly follow `tables`.
+    pub fn after(tables: &dyn Tables) -> Result<Self, StorageError> {
+        Ok(Self {
+            layout: Some(Arc::new(query::layout(tables)?)),
+            orders: BTreeMap::new(),
+        })
+    }
+
+    /// Adds those of these units.
+    pub fn with(mut self, wanted: &[Wanted]) -> Self {
+        if let Some(layout) = &self.layout {
+            self.orders
+                .extend(wanted.iter().map(|unit| (*unit, order(layout, *unit))));
+        }
+        self
+    }
+
+    /// Adds those that a clone has computed.
+    pub fn join(&mut self, clone: Self) {
+        self.orders.extend(clone.orders);
+    }
+}
+
+pub(crate) fn order(layout: &Layout, ((class, unit), copies): Wanted) -> Vec<NodeId> {
+    layout.order(&unit, PlacementRequest { class, copies })
+}
+
+/// Returns the units of the puts and parts that need a single command.
+pub fn wanted_by(batch: &Batch) -> Vec<Wanted> {
+    let mut wanted = Vec::new();
+    for body in batch
+        .commands
+        .iter()
+        .filter_map(|command| command.change()?.body())
+    {
+        let (NewBody::Whole { class, units }
+        | NewBody::Encrypted {
+            content: EncryptedContent::Whole { class, units },
+            ..
+        }) = body
+        else {
+            continue;
+        };
+        let mut add = |unit, copies| wanted.push(((*class, unit), copies));
+        match units {
+            WrittenUnits::Chunks(chunks) | WrittenUnits::Copies(_, chunks) => {
+                for written in chunks {
+                    add(Unit::Chunk(written.chunk.id), usize::from(written.copies));
+                }
+            }
+            WrittenUnits::Stripes(scheme, stripes) => {
+                for written in stripes {
+                    add(Unit::Stripe(written.stripe.id), scheme.shards());
+                }
+            }
+        }
+    }
+    wanted
+}

@@ -325,3 +325,35 @@ fn a_tilde_in_a_path_is_refused() {
         assert!(error.contains("only a shell expands ~"), "{name}: {error}");
     }
 }
+
+#[test]
+fn warnings_have_a_priority_only_in_the_journal() {
+    use std::os::unix::fs::MetadataExt;
+
+    for (offset, has_priority) in [(0, true), (1, false)] {
+        let log = tempfile::NamedTempFile::new().unwrap();
+        let file = log.as_file().metadata().unwrap();
+        let home = tempfile::tempdir().unwrap();
+        // It warns about the first variable, and then exits because of the second.
+        kvfs(home.path())
+            .arg("edge")
+            .envs([
+                ("EDGE_CHUNKER_POOL_CAP_BYTES", "1"),
+                ("EDGE_BODY_BUDGET", "1"),
+            ])
+            .env(
+                "JOURNAL_STREAM",
+                format!("{}:{}", file.dev(), file.ino() + offset),
+            )
+            .stderr(log.reopen().unwrap())
+            .status()
+            .unwrap();
+        let text = std::fs::read_to_string(log.path()).unwrap();
+        let warning = text.lines().find(|line| line.contains(" WARN "));
+        assert_eq!(
+            warning.map(|line| line.starts_with("<4>")),
+            Some(has_priority),
+            "{text}"
+        );
+    }
+}

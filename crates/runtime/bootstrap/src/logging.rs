@@ -4,6 +4,7 @@
 //! `info` or `info,dn=debug`. For programs, the log can be written as JSON: one object per line,
 //! with time, level, target, message and fields.
 
+mod journal;
 mod plain;
 
 use std::io::IsTerminal;
@@ -77,7 +78,7 @@ pub fn start(
     let colours = std::io::stderr().is_terminal()
         && std::env::var_os("NO_COLOR").is_none_or(|set| set.is_empty());
     let lines = tracing_subscriber::fmt::layer()
-        .with_writer(|| log_queue::Stderr)
+        .with_writer(journal::Lines::new())
         .with_ansi(colours)
         .with_target(true);
     #[cfg(feature = "otlp")]

@@ -4,6 +4,7 @@
 //! machine with the same client, right before the store: a bare HTTP server that stores nothing, or
 //! three programs that only write to the disk. The results are ratios, the median of three runs.
 
+mod apply;
 mod bare_server;
 mod disk;
 mod growth;
@@ -33,6 +34,10 @@ const RUNS: usize = 3;
 
 /// Returns the benchmarks of this group.
 pub fn benchmarks() -> Vec<Benchmark> {
+    of_requests().into_iter().chain(others()).collect()
+}
+
+fn of_requests() -> Vec<Benchmark> {
     vec![
         Benchmark::new("speed::one", "one server, and other stores", || {
             block_on(peers::compare(Setup::One))
@@ -45,6 +50,25 @@ pub fn benchmarks() -> Vec<Benchmark> {
             peers::with_own_network("coded", || block_on(peers::compare(Setup::Coded)))
         })
         .needs(&[Need::Namespaces]),
+        Benchmark::new("speed::no_tls", "4+2 and MinIO, without any TLS", || {
+            peers::with_own_network("no_tls", || block_on(peers::compare(Setup::CodedPlain)))
+        })
+        .needs(&[Need::Namespaces]),
+        Benchmark::new(
+            "speed::all_tls",
+            "4+2 and MinIO, with TLS on all links",
+            || peers::with_own_network("all_tls", || block_on(peers::compare(Setup::CodedTls))),
+        )
+        .needs(&[Need::Namespaces]),
+        Benchmark::new("speed::apply", "a put among 180 disks", apply::run),
+        Benchmark::new("speed::encrypted", "gets with SSE", || {
+            block_on(limits::encrypted())
+        }),
+    ]
+}
+
+fn others() -> Vec<Benchmark> {
+    vec![
         Benchmark::new("speed::jobs", "restic and pyarrow", peers::compare_jobs)
             .needs(&[Need::Program("restic")]),
         Benchmark::new("speed::counts", "the work of a small request", || {

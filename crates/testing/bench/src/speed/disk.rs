@@ -3,7 +3,8 @@
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use anyhow::Result;
+use anyhow::{Result, anyhow};
+use api::disk::durable;
 use api::{Disk, pages};
 use bootstrap::RealDisk;
 
@@ -53,4 +54,39 @@ fn write(path: &Path, length: Duration) -> Result<f64> {
     let seconds = begun.elapsed().as_secs_f64();
     std::fs::remove_file(path)?;
     Ok(written as f64 / f64::from(1 << 20) / seconds)
+}
+
+/// Returns the MiB per second with which eight threads write 1 GiB as durable chunks, and read
+/// these from the device.
+pub fn bare_rates() -> Result<(f64, f64)> {
+    let home = tempfile::tempdir()?;
+    let path = |name: &str, nth: usize| home.path().join(format!("{name}{nth}"));
+    let chunk = pages::aligned(CHUNK, |bytes| {
+        bytes.fill(7);
+        Ok(())
+    })?;
+    let write = rate_of(|nth| {
+        durable::write(&RealDisk, &path("new", nth), &path("chunk", nth), &chunk)
+            .map_err(|error| anyhow!("{error:?}"))
+    })?;
+    let read = rate_of(|nth| {
+        let file = RealDisk.open(&path("chunk", nth))?;
+        pages::aligned(CHUNK, |bytes| file.read_uncached_at(bytes, 0))?;
+        Ok(())
+    })?;
+    Ok((write, read))
+}
+
+fn rate_of(with_chunk: impl Fn(usize) -> Result<()> + Sync) -> Result<f64> {
+    const THREADS: usize = 8;
+    let (begun, with_chunk) = (Instant::now(), &with_chunk);
+    std::thread::scope(|scope| {
+        let threads: [_; THREADS] = std::array::from_fn(|first| {
+            let mut chunks = (first..(1 << 30) / CHUNK).step_by(THREADS);
+            scope.spawn(move || chunks.try_for_each(with_chunk))
+        });
+        let mut ends = threads.into_iter().map(|thread| thread.join());
+        ends.try_for_each(|end| end.unwrap_or_else(|panic| std::panic::resume_unwind(panic)))
+    })?;
+    Ok(1024.0 / begun.elapsed().as_secs_f64())
 }

@@ -37,6 +37,9 @@ use super::{RUNS, median};
 
 pub use self::stores::Setup;
 
+/// The values of all runs.
+type Runs = BTreeMap<Row, BTreeMap<Program, Vec<f64>>>;
+
 /// The medians of a row.
 type Medians = BTreeMap<Program, f64>;
 
@@ -99,22 +102,52 @@ async fn compare_rows(setup: Setup, rows: &[Row], others: &[Program]) -> Result<
     });
 
     let runs = std::env::var("BENCH_RUNS").ok();
-    let mut values = BTreeMap::<Row, BTreeMap<Program, Vec<f64>>>::new();
+    let mut tables: [Runs; 2] = Default::default();
+    let (mut writes, mut reads) = (Vec::new(), Vec::new());
     let mut order = programs.clone();
     for _ in 0..runs.and_then(|text| text.parse().ok()).unwrap_or(RUNS) {
         for &program in &order {
-            for (row, value) in rows::measure(program, setup, &rows).await? {
-                values
-                    .entry(row)
-                    .or_default()
-                    .entry(program)
-                    .or_default()
-                    .push(value);
+            let measured = rows::measure(program, setup, &rows).await?;
+            for (table, values) in tables.iter_mut().zip(measured) {
+                for (row, value) in values {
+                    table
+                        .entry(row)
+                        .or_default()
+                        .entry(program)
+                        .or_default()
+                        .push(value);
+                }
             }
+        }
+        if rows.contains(&Row::ColdGet) {
+            let (write, read) = tokio::task::spawn_blocking(super::disk::bare_rates).await??;
+            writes.push(write);
+            reads.push(read);
         }
         order.reverse();
     }
 
+    let [values, costs] = tables;
+    if !costs.is_empty() {
+        print_table(&programs, costs, Some("processor s/GiB"));
+    }
+    let table = print_table(&programs, values, None);
+    if !writes.is_empty() {
+        number("the bare disk writes, MiB/s", median(&mut writes).round());
+        number("the bare disk reads, MiB/s", median(&mut reads).round());
+    }
+    for (row, medians) in table {
+        state_goal(row, setup, &medians);
+    }
+    Ok(())
+}
+
+/// Prints the medians, and returns them. `other_unit` replaces that of each row.
+fn print_table(
+    programs: &[Program],
+    values: Runs,
+    other_unit: Option<&str>,
+) -> Vec<(Row, Medians)> {
     let names: Vec<_> = programs.iter().map(|program| program.name()).collect();
     println!(
         "\n| | {} |\n|---|{}",
@@ -127,30 +160,28 @@ async fn compare_rows(setup: Setup, rows: &[Row], others: &[Program]) -> Result<
             .into_iter()
             .map(|(program, mut runs)| (program, median(&mut runs)));
         let (medians, (name, unit, _)) = (Medians::from_iter(medians), row.about());
+        let (unit, digits) = other_unit.map_or((unit, 0), |unit| (unit, 2));
         let cells: Vec<_> = medians
             .values()
-            .map(|median| format!("{median:.0}"))
+            .map(|median| format!("{median:.digits$}"))
             .collect();
         println!("| {name}, {unit} | {} |", cells.join(" | "));
         table.push((row, medians));
     }
     println!();
-    for (row, medians) in table {
-        state_goal(row, setup, &medians);
-    }
-    Ok(())
+    table
 }
 
 fn state_goal(row: Row, setup: Setup, medians: &Medians) {
     let (name, unit, goals) = row.about();
-    let (own, wanted) = (
-        medians[&Program::Kvfs],
-        goals[match setup {
-            Setup::One | Setup::Tls => 0,
-            Setup::Three => 1,
-            Setup::Coded => 2,
-        }],
-    );
+    let own = medians[&Program::Kvfs];
+    let wanted = match setup {
+        Setup::One | Setup::Tls => goals[0],
+        Setup::Three => goals[1],
+        // Only kvfs pays for TLS here.
+        Setup::Coded => 0.9,
+        Setup::CodedPlain | Setup::CodedTls => 1.2,
+    };
     if row == Row::Memory {
         let most = format!("at most {wanted}");
         return goal(name, format!("{own:.0} {unit}"), most, own <= wanted);

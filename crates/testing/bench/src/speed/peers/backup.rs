@@ -60,12 +60,12 @@ async fn against_rclone(objects: u64, size: u64, factor: f64) -> Result<()> {
     store.servers.start().await?;
     let up = store.time("rclone", "sync files store:bench").await?;
     for (name, own, other) in [("backup", backup, down), ("fill", fill, up)] {
-        let rates = [own, other].map(|(seconds, _)| ((objects * size) >> 10) as f64 / seconds);
-        compare(
-            &format!("{name} of {objects} objects, and rclone"),
-            rates,
-            "KiB/s",
-            factor,
+        let ratio = other.0 / own.0;
+        goal(
+            &format!("{name} of {objects} objects"),
+            format!("{ratio:.2} times as fast as rclone"),
+            format!("at least {factor}"),
+            ratio >= factor,
         );
     }
     Ok(())

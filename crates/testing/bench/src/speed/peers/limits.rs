@@ -7,8 +7,10 @@ use harness::report::goal;
 
 use super::load::Operation::{Get, Put};
 use super::load::{Load, Operation};
+use super::options::count;
 use super::rows::{LARGE, SMALL, until_ready};
 use super::stores::{Shape, Store};
+use crate::speed::{RUNS, median};
 
 const LENGTH: Duration = Duration::from_secs(3);
 
@@ -147,4 +149,27 @@ pub async fn idle() -> Result<()> {
     let value = format!("{mb:.0} MB an hour");
     goal("written by an idle server", value, "at most 15", mb <= 15.0);
     store.stop().await
+}
+
+/// Compares repeated gets of encrypted objects with those of plain ones.
+pub async fn encrypted() -> Result<()> {
+    let kinds: [&[_]; 2] = [&[("KVFS_ENCRYPT_NEW_BUCKETS", "true")], &[]];
+    let mut rates = [Vec::new(), Vec::new()];
+    for _ in 0..count("BENCH_RUNS", RUNS as u64)? {
+        for (rates, settings) in rates.iter_mut().zip(kinds) {
+            let store = start(Shape {
+                settings,
+                ..Shape::default()
+            })
+            .await?;
+            let (mut put, mut get) = (load(Put, LARGE, 8), load(Get, LARGE, 8));
+            (put.count, get.objects) = ((8, 8), 0..8);
+            put.run(&store.endpoint).await?;
+            rates.push(get.run(&store.endpoint).await?.per_second * (LARGE >> 20) as f64);
+            store.stop().await?;
+        }
+    }
+    let medians = rates.map(|mut rates| median(&mut rates));
+    compare("encrypted gets against plain ones", medians, "MiB/s", 0.75);
+    Ok(())
 }

@@ -18,9 +18,10 @@ use super::kept::{self, each_once, endpoint, limit, new_puts, until_first_get};
 use super::limits::compare;
 use super::load::Operation::{Get, List, Put};
 use super::options::{chosen, count, length};
+use crate::speed::{RUNS, median};
 
-const PHASES: [&str; 7] = [
-    "fill", "start", "tenth", "defaults", "backup", "recover", "join",
+const PHASES: [&str; 9] = [
+    "fill", "start", "warm", "waiting", "tenth", "defaults", "backup", "recover", "join",
 ];
 
 /// Puts beside a backup.
@@ -54,6 +55,16 @@ pub async fn run() -> Result<()> {
                     0.85,
                 );
             }
+        } else if phase == "warm" {
+            let few = small.copy()?.warm_gets().await?;
+            compare(
+                "warm gets",
+                [store.warm_gets().await?, few],
+                "a second",
+                0.8,
+            );
+        } else if phase == "waiting" {
+            store.compare_waiting().await?;
         } else {
             store.time(phase).await?;
         }
@@ -229,6 +240,58 @@ impl Filled {
         );
         number(target, format!("{} objects in {took:.1?}", fork.objects));
         Ok(puts as f64 / took.as_secs_f64())
+    }
+
+    /// Prints the gets a second from a start on, and returns the median of the last three turns.
+    async fn warm_gets(&mut self) -> Result<f64> {
+        self.start().await?;
+        let mut rates = Vec::new();
+        for turn in 0..6 {
+            let mut gets = each_once(Get, 0..self.objects - 1009 * turn, 16);
+            (gets.count, gets.length) = ((1, u64::MAX), length(120)? / 6);
+            let before = self.device_bytes()?;
+            let gets = gets.run(&endpoint(&self.machine)).await?;
+            let each = (self.device_bytes()? - before) / gets.count;
+            let value = format!(
+                "{:.0} gets a second, {each} bytes from the device each",
+                gets.per_second
+            );
+            number(&format!("{} objects, turn {turn}", self.objects), value);
+            rates.push(gets.per_second);
+        }
+        kept::stop(&mut self.machine).await;
+        Ok(median(&mut rates[3..]))
+    }
+
+    fn device_bytes(&self) -> Result<u64> {
+        let id = self.machine.running()?.id();
+        let text = std::fs::read_to_string(format!("/proc/{id}/io"))?;
+        let line = text
+            .lines()
+            .find_map(|line| line.strip_prefix("read_bytes: "));
+        Ok(line.context("no count of read bytes")?.parse()?)
+    }
+
+    /// By default, each chunk on a single disk waits for more disks in the queue of repairs.
+    async fn compare_waiting(&mut self) -> Result<()> {
+        let mut rates = [Vec::new(), Vec::new()];
+        for _ in 0..RUNS {
+            for (rates, copies) in rates.iter_mut().zip(["", "1"]) {
+                self.machine.set("KVFS_REPLICAS", copies);
+                self.start().await?;
+                let puts = new_puts(64, length(120)? / 6)?;
+                rates.push(puts.run(&endpoint(&self.machine)).await?.per_second);
+                kept::stop(&mut self.machine).await;
+            }
+        }
+        let medians = rates.map(|mut rates| median(&mut rates));
+        compare(
+            "puts by default, against one copy",
+            medians,
+            "a second",
+            0.8,
+        );
+        Ok(())
     }
 
     /// Returns gets and puts a second. They take turns from the start on, when passes are due.

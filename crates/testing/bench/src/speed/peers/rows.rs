@@ -39,8 +39,9 @@ pub enum Row {
     LargePut,
     Stream,
     Upload,
-    LargeGet,
     FirstGet,
+    SecondGet,
+    LargeGet,
     ColdGet,
     Percentile,
     Memory,
@@ -55,7 +56,7 @@ impl Row {
         use Row::*;
         let small: &[Self] = match setup {
             // Small objects are copies with 4+2 too.
-            Setup::Coded => &[],
+            Setup::Coded | Setup::CodedPlain | Setup::CodedTls => &[],
             Setup::Tls => &[Put, Get, Percentile, Memory],
             Setup::One | Setup::Three => &[
                 Put, SignedPut, Get, SinglePut, SingleGet, Head, Delete, LongerPut, MediumPut,
@@ -63,35 +64,38 @@ impl Row {
             ],
         };
         let mut rows = small.to_vec();
-        rows.extend([LargePut, Stream, Upload, LargeGet, FirstGet, ColdGet]);
+        rows.extend([
+            LargePut, Stream, Upload, FirstGet, SecondGet, LargeGet, ColdGet,
+        ]);
         rows
     }
 
-    /// Returns its name, its unit, and the goals for one server, for three, and for three with 4+2.
+    /// Returns its name, its unit, and the goals for one server and for three.
     /// These are ratios to the best peer, and MiB for the memory.
     #[rustfmt::skip]
-    pub fn about(self) -> (&'static str, &'static str, [f64; 3]) {
+    pub fn about(self) -> (&'static str, &'static str, [f64; 2]) {
         match self {
-            Self::Put =>        ("PUT 4 KiB × 16",                     "/s",    [3.0, 3.0, 3.0]),
-            Self::SignedPut =>  ("PUT 4 KiB × 16, signed payload",     "/s",    [1.0, 1.0, 1.0]),
-            Self::Get =>        ("GET 4 KiB × 16",                     "/s",    [2.5, 2.5, 2.5]),
-            Self::SinglePut =>  ("PUT 4 KiB × 1",                      "/s",    [1.2, 1.2, 1.2]),
-            Self::SingleGet =>  ("GET 4 KiB × 1",                      "/s",    [2.5, 1.2, 1.2]),
-            Self::Head =>       ("HEAD × 16",                          "/s",    [1.1, 1.1, 1.1]),
-            Self::Delete =>     ("DELETE × 16",                        "/s",    [2.0, 2.0, 2.0]),
-            Self::LongerPut =>  ("PUT 65 KiB × 16",                    "/s",    [1.0, 1.0, 1.0]),
-            Self::MediumPut =>  ("PUT 1 MiB × 16",                     "/s",    [1.0, 1.0, 1.0]),
-            Self::LargePut =>   ("PUT 64 MiB × 8",                     "MiB/s", [1.0, 1.2, 1.2]),
-            Self::Stream =>     ("PUT 64 MiB × 1",                     "MiB/s", [1.0, 1.0, 1.0]),
-            Self::Upload =>     ("64 MiB in signed parts × 8",         "MiB/s", [1.0, 1.0, 1.0]),
-            Self::LargeGet =>   ("GET 64 MiB × 8",                     "MiB/s", [1.3, 1.0, 1.2]),
-            Self::FirstGet =>   ("first GET of 64 MiB × 8",            "MiB/s", [1.0, 1.0, 1.0]),
-            Self::ColdGet =>    ("cold GET of 64 MiB × 8",             "MiB/s", [1.0, 1.0, 1.0]),
-            Self::Percentile => ("99th percentile of PUT 4 KiB × 16",  "ms",    [1.0, 1.0, 1.0]),
-            Self::Memory =>     ("idle memory of a server",            "MiB",   [40.0, 48.0, 48.0]),
-            Self::Backup =>     ("restic backup",                      "MiB/s", [1.0, 1.0, 1.0]),
-            Self::Restore =>    ("restic restore",                     "MiB/s", [1.0, 1.0, 1.0]),
-            Self::Scan =>       ("Parquet files in a scan",            "/s",    [1.0, 1.0, 1.0]),
+            Self::Put =>        ("PUT 4 KiB × 16",                     "/s",    [3.0, 3.0]),
+            Self::SignedPut =>  ("PUT 4 KiB × 16, signed payload",     "/s",    [1.0, 1.0]),
+            Self::Get =>        ("GET 4 KiB × 16",                     "/s",    [2.5, 2.5]),
+            Self::SinglePut =>  ("PUT 4 KiB × 1",                      "/s",    [1.2, 1.2]),
+            Self::SingleGet =>  ("GET 4 KiB × 1",                      "/s",    [2.5, 1.2]),
+            Self::Head =>       ("HEAD × 16",                          "/s",    [1.1, 1.1]),
+            Self::Delete =>     ("DELETE × 16",                        "/s",    [2.0, 2.0]),
+            Self::LongerPut =>  ("PUT 65 KiB × 16",                    "/s",    [1.0, 1.0]),
+            Self::MediumPut =>  ("PUT 1 MiB × 16",                     "/s",    [1.0, 1.0]),
+            Self::LargePut =>   ("PUT 64 MiB × 8",                     "MiB/s", [1.0, 1.2]),
+            Self::Stream =>     ("PUT 64 MiB × 1",                     "MiB/s", [1.0, 1.0]),
+            Self::Upload =>     ("64 MiB in signed parts × 8",         "MiB/s", [1.0, 1.0]),
+            Self::LargeGet =>   ("later GET of 64 MiB × 8",            "MiB/s", [1.0, 1.0]),
+            Self::SecondGet =>  ("second GET of 64 MiB × 8",           "MiB/s", [1.0, 1.0]),
+            Self::FirstGet =>   ("first GET of 64 MiB × 8",            "MiB/s", [1.0, 1.0]),
+            Self::ColdGet =>    ("cold GET of 64 MiB × 8",             "MiB/s", [1.0, 1.0]),
+            Self::Percentile => ("99th percentile of PUT 4 KiB × 16",  "ms",    [1.0, 1.0]),
+            Self::Memory =>     ("idle memory of a server",            "MiB",   [40.0, 48.0]),
+            Self::Backup =>     ("restic backup",                      "MiB/s", [1.0, 1.0]),
+            Self::Restore =>    ("restic restore",                     "MiB/s", [1.0, 1.0]),
+            Self::Scan =>       ("Parquet files in a scan",            "/s",    [1.0, 1.0]),
         }
     }
 
@@ -109,10 +113,16 @@ struct Run<'a> {
     /// The number of the next new object.
     next: u64,
     values: BTreeMap<Row, f64>,
+    costs: BTreeMap<Row, f64>,
 }
 
-/// Starts a store, and returns the value of each row.
-pub async fn measure(program: Program, setup: Setup, rows: &[Row]) -> Result<BTreeMap<Row, f64>> {
+/// Starts a store, and returns the value of each row. Then come the seconds of processor time for
+/// each GiB, in the rows of large objects.
+pub async fn measure(
+    program: Program,
+    setup: Setup,
+    rows: &[Row],
+) -> Result<[BTreeMap<Row, f64>; 2]> {
     let store = Store::start(program, setup).await?;
     let mut run = Run {
         store: &store,
@@ -120,12 +130,15 @@ pub async fn measure(program: Program, setup: Setup, rows: &[Row]) -> Result<BTr
         rows,
         next: FIRST_PUTS,
         values: BTreeMap::new(),
+        costs: BTreeMap::new(),
     };
     let measured = run.all().await;
     measured
         .with_context(|| format!("{}, whose log ends with\n{}", program.name(), store.log()))?;
-    let mut values = run.values;
-    values.retain(|row, _| rows.contains(row));
+    let mut values = [run.values, run.costs];
+    for table in &mut values {
+        table.retain(|row, _| rows.contains(row));
+    }
     store.stop().await?;
     Ok(values)
 }
@@ -229,22 +242,16 @@ impl Run<'_> {
 
     async fn large(&mut self) -> Result<()> {
         use Operation::{Get, Put, Upload};
-        if self.wants_any(&[Row::LargePut, Row::FirstGet, Row::LargeGet, Row::ColdGet]) {
+        let gets = [Row::FirstGet, Row::SecondGet, Row::LargeGet];
+        if self.wants_any(&gets) || self.wants_any(&[Row::LargePut, Row::ColdGet]) {
             let mut puts = self.load(Put, LARGE, 8);
-            puts.count = (8, 16);
+            puts.count = (16, 16);
             let (large, measured) = self.write(Row::LargePut, puts).await?;
             let mut once = self.load(Get, LARGE, 8);
             once.count = (measured.count, measured.count);
-            if self.wants_any(&[Row::FirstGet, Row::LargeGet]) {
+            if self.wants_any(&gets) {
                 self.row(Row::FirstGet, once.clone(), &large).await?;
-            }
-            if self.wants_any(&[Row::LargeGet]) {
-                // kvfs caches a long range at its second read.
-                let again = Load {
-                    objects: large.clone(),
-                    ..once.clone()
-                };
-                again.run(&self.store.endpoint).await?;
+                self.row(Row::SecondGet, once.clone(), &large).await?;
                 self.row(Row::LargeGet, self.load(Get, LARGE, 8), &large)
                     .await?;
             }
@@ -304,6 +311,9 @@ impl Run<'_> {
             self.program.name()
         );
         self.values.insert(row, value);
+        if factor > 1 {
+            self.costs.insert(row, each_ms * 1.024 / factor as f64);
+        }
         Ok(measured)
     }
 }

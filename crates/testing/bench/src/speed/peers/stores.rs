@@ -1,7 +1,7 @@
 //! Starts the stores: on loopback, with an empty environment, without update checks or telemetry.
 //!
 //! kvfs has its defaults, with mTLS between its servers and a log of its requests. The others have
-//! neither.
+//! neither, unless the [`Setup`] says so.
 
 use std::fs::File;
 use std::path::{Path, PathBuf};
@@ -53,6 +53,10 @@ pub enum Setup {
     Three,
     /// Three servers with two disks each, for which kvfs chooses 4+2.
     Coded,
+    /// The same, without kvfs's mTLS.
+    CodedPlain,
+    /// The same, with TLS for the clients and between the servers of both stores.
+    CodedTls,
     /// One server with one disk, and TLS for its clients.
     Tls,
 }
@@ -96,8 +100,8 @@ impl Program {
     /// Returns why it cannot be measured in this set-up, if it cannot.
     pub fn missing(self, setup: Setup) -> Option<String> {
         match self {
-            Self::Garage | Self::Bare if setup == Setup::Tls => Some("has no TLS".into()),
-            Self::Seaweed | Self::Garage | Self::Bare if setup == Setup::Coded => {
+            Self::Garage | Self::Bare if setup.has_tls() => Some("has no TLS".into()),
+            Self::Seaweed | Self::Garage | Self::Bare if setup.is_coded() => {
                 Some("puts have no erasure coding".into())
             }
             Self::Kvfs | Self::Bare => None,
@@ -109,8 +113,16 @@ impl Program {
 }
 
 impl Setup {
+    fn is_coded(self) -> bool {
+        matches!(self, Self::Coded | Self::CodedPlain | Self::CodedTls)
+    }
+
+    fn has_tls(self) -> bool {
+        matches!(self, Self::Tls | Self::CodedTls)
+    }
+
     pub fn servers(self) -> usize {
-        if matches!(self, Self::Three | Self::Coded) {
+        if self == Self::Three || self.is_coded() {
             3
         } else {
             1
@@ -182,14 +194,18 @@ impl Store {
     /// Starts the processes. They may not be ready yet.
     pub async fn start(program: Program, setup: Setup) -> Result<Self> {
         let mut store = Self::new(setup)?;
-        if setup == Setup::Tls {
+        if setup.has_tls() {
             store.make_certificate().await?;
         }
         match program {
             Program::Kvfs => {
                 let shape = Shape {
                     servers: setup.servers(),
-                    disks: if setup == Setup::Coded { 2 } else { 0 },
+                    disks: if setup.is_coded() { 2 } else { 0 },
+                    settings: match setup {
+                        Setup::CodedPlain => &[("KVFS_CLUSTER_TLS", "false")],
+                        _ => &[],
+                    },
                     ..Shape::default()
                 };
                 store.kvfs(shape).await?;
@@ -366,8 +382,10 @@ impl Store {
 
     /// Writes `tls/public.crt` and `tls/private.key`, and makes the client trust them.
     async fn make_certificate(&mut self) -> Result<()> {
-        self.call(binary()?, "certs dev made").await?;
-        std::fs::create_dir(self.path("tls"))?;
+        self.call(binary()?, &format!("certs dev made --host {OTHER_HOST}"))
+            .await?;
+        std::fs::create_dir_all(self.path("tls/CAs"))?;
+        std::fs::copy(self.path("made/ca.pem"), self.path("tls/CAs/ca.crt"))?;
         std::fs::copy(self.path("made/server.pem"), self.path("tls/public.crt"))?;
         std::fs::copy(self.path("made/server.key"), self.path("tls/private.key"))?;
         let ca = self.path("made/ca.pem");
@@ -378,11 +396,7 @@ impl Store {
 
     /// Returns `arguments` if the set-up has TLS.
     fn with_tls(&self, arguments: &'static str) -> &'static str {
-        if self.setup == Setup::Tls {
-            arguments
-        } else {
-            ""
-        }
+        if self.setup.has_tls() { arguments } else { "" }
     }
 
     /// Builds a library for `LD_PRELOAD`, and returns its path.
@@ -474,7 +488,7 @@ impl Store {
             let host = if servers == 1 {
                 String::new()
             } else {
-                format!("http://{address}")
+                format!("http{}://{address}", self.with_tls("s"))
             };
             for _ in 0..6 / servers {
                 let drive = self.path(&format!("disk{}", self.drives.len()));
@@ -485,7 +499,8 @@ impl Store {
         }
         let variables = [&variables[..], &[("MINIO_STORAGE_CLASS_STANDARD", "EC:2")]].concat();
         for address in self.endpoint.addresses.clone() {
-            let arguments = format!("server --quiet --address {address} {urls}");
+            let tls = self.with_tls("--certs-dir tls");
+            let arguments = format!("server --quiet --address {address} {tls} {urls}");
             self.spawn("minio", &arguments, &variables)?;
         }
         Ok(())

@@ -15,6 +15,10 @@ const LEAST: u64 = 64 * MIB;
 /// More bodies would only wait for the disk, until their writes time out.
 const BODIES_OF_A_DISK: u64 = 256 * MIB;
 
+/// A server on its own has the bodies of at least this many disks. With fewer, eight uploads hash
+/// their chunks in groups that are too small. Its writes have no timeout of the network.
+const LEAST_DISKS_ALONE: usize = 3;
+
 /// Reads `KVFS_MEMORY`, and derives the settings of its parts unless they are given.
 pub fn divide(reader: &mut RoleReader, disks: usize) {
     let variable = reader.role.variable("MEMORY");
@@ -27,6 +31,10 @@ pub fn divide(reader: &mut RoleReader, disks: usize) {
     let parse = |text: &str| sizes::parse(text).ok().filter(|bytes| *bytes >= LEAST);
     let memory = reader.optional("MEMORY", "a size of at least 64MiB", parse);
 
+    let disks = match reader.given("JOIN") {
+        Some(_) => disks,
+        None => disks.max(LEAST_DISKS_ALONE),
+    };
     for (name, bytes) in shares(memory.unwrap_or(usual), disks) {
         if reader.given(name).is_none() {
             let name = reader.role.variable(name);

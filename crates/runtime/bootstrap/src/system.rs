@@ -58,15 +58,18 @@ pub fn raise_file_limit() -> u64 {
     in_force.unwrap_or(u64::MAX)
 }
 
-/// Tells the system not to use huge pages of 2 MiB for this process.
+/// Refuses huge pages, if the system would give them to memory that does not ask for them.
 ///
 /// A huge page is resident as a whole, even if only a few bytes of it are in use. With them, the
-/// memory for the buffers of a gateway took a third more, and its requests were not faster.
+/// heap of a gateway takes a third more. Only the buffers of `api::pages` ask.
 ///
-/// Coordinators have few buffers and large tables. Without huge pages, they committed up to 15 %
-/// less per second, so they keep them. If the system refuses, huge pages stay.
+/// Coordinators do not call this: they commit up to 15 % more if the system gives their heap huge
+/// pages.
 pub fn avoid_huge_pages() {
-    rustix::thread::disable_transparent_huge_pages(true).ok();
+    let modes = std::fs::read_to_string("/sys/kernel/mm/transparent_hugepage/enabled");
+    if !modes.is_ok_and(|modes| modes.contains("[madvise]")) {
+        rustix::thread::disable_transparent_huge_pages(true).ok();
+    }
 }
 
 /// Returns the current limit of open files.

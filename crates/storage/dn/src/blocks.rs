@@ -44,8 +44,31 @@ pub struct Verified {
     /// Its length in bytes.
     length: u32,
     blocks: Arc<[Crc32c]>,
-    /// A bit for each block that was read. Clones share it.
-    read: Arc<AtomicU64>,
+    /// The blocks that were read.
+    pub read: BlockSet,
+    /// Those that were given to the page cache.
+    pub cached: BlockSet,
+}
+
+/// A bit for each block of a chunk. Clones share them.
+#[derive(Clone, Debug, Default)]
+pub struct BlockSet(Arc<AtomicU64>);
+
+impl BlockSet {
+    /// Adds the blocks with these bytes.
+    pub fn insert(&self, bytes: &Range<u32>) {
+        self.0.fetch_or(Self::bits(bytes), Ordering::Relaxed);
+    }
+
+    /// Returns whether it has all blocks with these bytes.
+    pub fn contains(&self, bytes: &Range<u32>) -> bool {
+        Self::bits(bytes) & !self.0.load(Ordering::Relaxed) == 0
+    }
+
+    fn bits(bytes: &Range<u32>) -> u64 {
+        let blocks = bytes.start / BLOCK_BYTES as u32..bytes.end.div_ceil(BLOCK_BYTES as u32);
+        blocks.fold(0, |bits, block| bits | 1_u64.unbounded_shl(block))
+    }
 }
 
 /// A part of a verified chunk.
@@ -105,7 +128,8 @@ impl Verified {
             crc: Crc32c(0),
             length: bytes.len() as u32,
             blocks,
-            read: Arc::default(),
+            read: BlockSet::default(),
+            cached: BlockSet::default(),
         };
         known.crc = known.join(0..known.length);
         known
@@ -131,7 +155,8 @@ impl Verified {
             crc,
             length,
             blocks: blocks.collect(),
-            read: Arc::default(),
+            read: BlockSet::default(),
+            cached: BlockSet::default(),
         };
         let is_complete = known.blocks.len() == (length as usize).div_ceil(BLOCK_BYTES);
         (is_complete && known.join(0..length) == crc).then_some(known)
@@ -144,15 +169,6 @@ impl Verified {
             let block = self.blocks[start as usize / BLOCK_BYTES];
             crc.join(block, (self.length - start).min(BLOCK_BYTES as u32))
         })
-    }
-
-    /// Notes that the blocks in `covering` are read. Returns whether that is new for one of them.
-    pub fn note_read(&self, covering: Range<u32>) -> bool {
-        let blocks = covering
-            .step_by(BLOCK_BYTES)
-            .map(|start| start / BLOCK_BYTES as u32);
-        let bits = blocks.fold(0, |bits, block| bits | 1_u64.unbounded_shl(block));
-        self.read.fetch_or(bits, Ordering::Relaxed) & bits != bits
     }
 
     /// Returns the range of all blocks that overlap `part`; `None` if the chunk is shorter.

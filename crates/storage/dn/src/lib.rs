@@ -26,6 +26,7 @@
 pub mod blocks;
 pub mod budget;
 mod bulk;
+mod caching;
 mod connection;
 mod device;
 pub mod directory;

@@ -40,6 +40,7 @@ use tokio::sync::{Mutex, OwnedMutexGuard, Semaphore, mpsc, oneshot};
 use self::jobs::{Jobs, Queue};
 use crate::blocks::{BLOCK_BYTES, Blocks, Verified, VerifiedPart};
 use crate::budget::{Budget, Share};
+use crate::caching::{Caching, LONG_BYTES};
 use crate::error::OpenError;
 use crate::free_space::Purpose;
 use crate::layout::Cache;
@@ -59,10 +60,6 @@ const CLOSE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Number of locks for chunks. It is much larger than the number of operations that a disk can run
 /// at once.
 const LOCKS: usize = 1024;
-
-/// The first read of this many bytes bypasses the page cache, and only a second one fills it. Most
-/// large objects are read once. The cache would double their work, and lose the metadata to them.
-const DIRECT_FROM: usize = 1 << 20;
 
 /// Maximum number of ids that one `stat` over HTTP may ask for.
 pub const MAX_STAT_IDS: usize = 4096;
@@ -90,6 +87,7 @@ struct Shared {
     reads: Arc<Budget>,
     locks: Vec<Arc<Mutex<()>>>,
     blocks: Blocks,
+    caching: Caching,
     domain: Option<String>,
     check_every: Duration,
     jobs: Arc<Jobs>,
@@ -132,6 +130,7 @@ impl Node {
                 reads: Budget::new(options.read_budget_bytes),
                 locks: (0..LOCKS).map(|_| Arc::default()).collect(),
                 blocks: Blocks::default(),
+                caching: Caching::default(),
                 domain: options.domain,
                 check_every: options.check_every,
                 jobs,
@@ -335,7 +334,7 @@ impl Node {
 
         let bytes = self.get(id, Some(crc)).await?;
         let known = Verified::new(&bytes);
-        known.note_read(0..bytes.len() as u32);
+        known.cached.insert(&(0..bytes.len() as u32));
         let found = known.covering(&range).and_then(|covering| {
             let read = bytes.slice(covering.start as usize..covering.end as usize);
             known.cut(&read, covering, &range)
@@ -410,7 +409,8 @@ impl Node {
         };
         let share = self.shared.reads.take(covering.len() as u64)?;
         let place = covering.clone();
-        let found = if known.note_read(place.clone()) && place.len() >= DIRECT_FROM {
+        let now = self.shared.jobs.clock.monotonic();
+        let found = if let Cache::Bypass = self.shared.caching.choose(known, &place, now) {
             self.job(move |store| store.read_range(id, place, Cache::Bypass))
                 .await?
         } else if let Some(bytes) = self.shared.store.read_cached_range(id, &place) {
@@ -496,11 +496,16 @@ impl ChunkStore for Node {
                 _share: share,
             }));
         }
-        let reads = self.shared.reads.clone();
+        let (reads, is_background) = (self.shared.reads.clone(), self.is_background);
         self.job(move |store| {
             let expected = store.length(id)?.min(u64::from(MAX_CHUNK_BYTES));
             let share = reads.take(expected)?;
-            let bytes = store.read(id, crc)?;
+            let cache = if is_background && expected >= LONG_BYTES as u64 {
+                Cache::Bypass
+            } else {
+                Cache::Fill
+            };
+            let bytes = store.read(id, crc, cache)?;
             Ok(Bytes::from_owner(Lent {
                 bytes,
                 _share: share,

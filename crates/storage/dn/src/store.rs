@@ -312,13 +312,18 @@ impl FilesStore {
 
     /// Returns the bytes of a chunk after comparing them with `crc`, or with the id if no `crc` is
     /// given.
-    pub fn read(&self, id: ChunkId, crc: Option<Crc32c>) -> Result<Bytes, ChunkError> {
+    pub fn read(
+        &self,
+        id: ChunkId,
+        crc: Option<Crc32c>,
+        cache: Cache,
+    ) -> Result<Bytes, ChunkError> {
         self.identity()?;
-        Self::verified(
-            id,
-            crc,
-            self.layout.read(id).map_err(|error| self.failed(error))?,
-        )
+        let found = match cache {
+            Cache::Fill => self.layout.read(id),
+            Cache::Bypass => self.layout.read_uncached(id),
+        };
+        Self::verified(id, crc, found.map_err(|error| self.failed(error))?)
     }
 
     /// Returns the bytes of `found` if they match `crc`, or else `id` if there is no checksum.

@@ -1,7 +1,6 @@
 //! Stores an object: splits the body into chunks, hashes and writes them, and commits the object.
 //!
-//! At most two chunks of a body are in memory: one is written while the next is received. SHA-256
-//! and CRC-32C are computed as bytes arrive, so the id of a chunk is known when its last byte is.
+//! While a chunk is received, the ones before it are hashed and written (see `room`).
 //! Memory for a chunk is reserved as its bytes arrive (see [`crate::memory`]). A body that arrives
 //! in one piece is not copied.
 //!
@@ -541,6 +540,7 @@ impl<'a> Upload<'a> {
         let nodes = self.objects.inner.nodes.clone();
         let late = self.late.sender();
         self.spawn_write(async move {
+            let begun = Instant::now();
             let request = WriteRequest {
                 chunk: compute::describe(bytes.clone(), id).await,
                 class,
@@ -551,7 +551,10 @@ impl<'a> Upload<'a> {
                 room,
                 hold,
             };
-            nodes.write(request, &late).await.map(WrittenUnit::Chunk)
+            let hashed = begun.elapsed();
+            let written = nodes.write(request, &late).await;
+            tracing::trace!(?hashed, written = ?begun.elapsed(), "the write of a chunk has ended");
+            written.map(WrittenUnit::Chunk)
         });
         Ok(())
     }

@@ -6,6 +6,7 @@
 use aws_lc_rs::aead::{AES_256_GCM, Aad, LessSafeKey, Nonce, UnboundKey};
 use aws_lc_rs::hkdf;
 use domain::encryption::Salt;
+use domain::packets::{self, PLAIN_BYTES, STORED_BYTES};
 
 /// The key of one body.
 pub struct BodyKey(LessSafeKey);
@@ -26,6 +27,23 @@ impl BodyKey {
             .0
             .seal_in_place_append_tag(nonce(number), Aad::empty(), packet);
         sealed.expect("a packet is within GCM's limit");
+    }
+
+    /// Decrypts the packets from number `first` on into `plain`, which has the length of their
+    /// plaintext. Returns `false` if a tag or that length is wrong.
+    pub(super) fn open_into(&self, first: u64, stored: &[u8], plain: &mut [u8]) -> bool {
+        if stored.len() as u64 != packets::stored_length(plain.len() as u64) {
+            return false;
+        }
+        let pairs = stored
+            .chunks(STORED_BYTES as usize)
+            .zip(plain.chunks_mut(PLAIN_BYTES as usize));
+        pairs.zip(first..).all(|((packet, plain), number)| {
+            let (text, tag) = packet.split_at(plain.len());
+            self.0
+                .open_separate_gather(nonce(number), Aad::empty(), text, tag, plain)
+                .is_ok()
+        })
     }
 
     /// Decrypts a packet, and removes its tag. Returns `None` if the tag is wrong.

@@ -1,13 +1,20 @@
-//! Turns streams of plaintext into packets, and back. Each stream holds one packet in memory.
+//! Turns streams of plaintext into packets, and back. Each stream holds one frame in memory.
 
+use std::cmp::Ordering;
 use std::collections::VecDeque;
+use std::io::ErrorKind;
 use std::ops::Range;
 
+use api::pages;
 use bytes::Bytes;
 use domain::packets::{self, PLAIN_BYTES, STORED_BYTES, TAG_BYTES};
 use futures_util::{Stream, StreamExt, stream};
 
 use super::cipher::BodyKey;
+
+/// Most packets in a frame of plaintext. Each frame costs a system call, and should fit into the
+/// processor's cache. When memory is short, stored frames have one packet, and so have these.
+const FRAME_PACKETS: u64 = 5;
 
 /// Returns the packets of `plain`.
 pub(crate) fn encrypt<E>(
@@ -90,15 +97,16 @@ pub(crate) fn decrypt<E>(
             let present: BodyKey = present.unwrap_or_else(|| key(run.index));
             let number = run.range.start / PLAIN_BYTES;
             let first = number * PLAIN_BYTES;
-            let length = (run.plain_bytes - first).min(PLAIN_BYTES);
+            let arrived = stored.spare.len() as u64 / STORED_BYTES;
+            let needed = run.range.end.div_ceil(PLAIN_BYTES) - number;
+            let count = arrived.min(needed).clamp(1, FRAME_PACKETS);
+            let length = (run.plain_bytes - first).min(count * PLAIN_BYTES);
 
-            let packet = stored.next(length + TAG_BYTES).await?;
-            let plain = present
-                .open(number, packet)
-                .filter(|plain| plain.len() as u64 == length);
+            let packets = stored.next_shared(length + count * TAG_BYTES).await?;
+            let plain = open(&present, number, &packets, length as usize);
             let end = run.range.end.min(first + length);
             let wanted = (run.range.start - first) as usize..(end - first) as usize;
-            let plain = Bytes::from(plain.ok_or_else(&forged)?).slice(wanted);
+            let plain = plain.ok_or_else(&forged)?.slice(wanted);
 
             run.range.start = end;
             let present = if run.range.is_empty() {
@@ -110,6 +118,19 @@ pub(crate) fn decrypt<E>(
             Ok(Some((plain, (stored, runs, present, key, forged))))
         },
     )
+}
+
+/// Returns the `length` bytes of plaintext in these packets, unless they are forged.
+fn open(key: &BodyKey, first: u64, packets: &[u8], length: usize) -> Option<Bytes> {
+    let decrypt = |plain: &mut [u8]| key.open_into(first, packets, plain).then_some(());
+    let pooled = pages::filled(length, |plain| {
+        decrypt(plain).ok_or(ErrorKind::InvalidData.into())
+    });
+    // A failed mapping is no forgery.
+    pooled.ok().or_else(|| {
+        let mut plain = vec![0; length];
+        decrypt(&mut plain).map(|()| plain.into())
+    })
 }
 
 /// Cuts a stream into buffers of given lengths.
@@ -124,6 +145,15 @@ impl<E, S: Stream<Item = Result<Bytes, E>> + Unpin> Gatherer<S> {
             frames: frames.fuse(),
             spare: Bytes::new(),
         }
+    }
+
+    /// Does the same as [`Self::next`], without a copy if the bytes are in the current frame.
+    async fn next_shared(&mut self, length: u64) -> Result<Bytes, E> {
+        Ok(match self.spare.len().cmp(&(length as usize)) {
+            Ordering::Less => self.next(length).await?.into(),
+            Ordering::Equal => std::mem::take(&mut self.spare),
+            Ordering::Greater => self.spare.split_to(length as usize),
+        })
     }
 
     /// Returns the next `length` bytes, or fewer at the end. The buffer has room for a tag.
@@ -186,7 +216,8 @@ mod tests {
             0..3_u64,
             65_535..65_538_u64,
             131_071..131_074_u64,
-            0..200_000_u64
+            0..200_000_u64,
+            0..600_000_u64
         ]
     }
 
@@ -196,7 +227,7 @@ mod tests {
         fn each_range_of_any_parts_is_read_and_each_flip_is_noticed(
             lengths in prop::collection::vec(length(), 1..4),
             ends in (length(), 0..400_000_u64),
-            frame in 1000..100_000_usize,
+            frame in prop_oneof![1000..100_000_usize, 100_000..800_000_usize],
             flip: prop::sample::Index,
         ) {
             let (mut plain, mut stored) = (Vec::new(), Vec::new());

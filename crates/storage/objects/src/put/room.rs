@@ -8,7 +8,7 @@ use api::pages::Gathered;
 use bytes::Bytes;
 use datapath::{KeepAlive, Spread};
 use domain::chunking::ChunkMode;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 
 use super::{Api, Upload};
 use crate::error::ObjectError;
@@ -18,6 +18,10 @@ use crate::memory::{SHORT_UPLOAD_BYTES, UploadRoom};
 
 /// Number of chunks of a body that are written at the same time.
 const IN_FLIGHT: usize = 2;
+
+/// The same for an S3 object. Its chunks are hashed in groups, and a group of two is no faster than
+/// one chunk after the other.
+const CHUNKS_IN_FLIGHT: usize = 8;
 
 /// The same for the stripes of an S3 object. A stripe is received, encoded, written, and named with
 /// a second sync. With only two, the disks and the processor wait for each other.
@@ -89,6 +93,7 @@ impl Upload<'_> {
             payload,
             stored: stored(payload),
         };
+        let asked = Instant::now();
         let mut whole = None;
         if self.is_slow {
             // It needs only a free place among its writes.
@@ -106,7 +111,9 @@ impl Upload<'_> {
             }
         };
 
+        let waited = asked.elapsed();
         self.until_received(body.fill(&mut piece)).await?;
+        tracing::trace!(?waited, received = ?asked.elapsed(), "a piece has arrived");
         self.is_slow = piece.is_slow();
         match piece.length() {
             0 => Ok(None),
@@ -143,10 +150,10 @@ impl Upload<'_> {
         &mut self,
         reserve: impl Fn() -> Option<T>,
     ) -> Result<Option<T>, ObjectError> {
-        let limit = if self.scheme.is_some() && self.api == Api::S3 {
-            STRIPES_IN_FLIGHT
-        } else {
-            IN_FLIGHT
+        let limit = match (self.api, self.scheme) {
+            (Api::Native, _) => IN_FLIGHT,
+            (Api::S3, None) => CHUNKS_IN_FLIGHT,
+            (Api::S3, Some(_)) => STRIPES_IN_FLIGHT,
         };
         while !self.in_flight.is_empty() {
             if self.in_flight.len() < limit

@@ -1,0 +1,64 @@
+//! The rule for the page cache: a long range enters it only when it is read again, and only at a
+//! limited rate (ADR 176).
+//!
+//! A direct read from an SSD takes as much processor time as one from the cache, and to fill the
+//! cache takes more than twice that. So the cache only pays for what is read often.
+
+use std::ops::Range;
+use std::time::Duration;
+
+use api::sync::Mutex;
+
+use crate::blocks::Verified;
+use crate::layout::Cache;
+
+/// Shorter reads always use the cache.
+pub const LONG_BYTES: usize = 1 << 20;
+
+/// Bytes per second that the long ranges of one disk add to the cache.
+const FILL_RATE: f64 = (32 << 20) as f64;
+
+/// The part of that rate which can be used at once.
+const BURST: Duration = Duration::from_millis(125);
+
+/// The time until which a disk has used up its rate.
+#[derive(Default)]
+pub struct Caching(Mutex<Duration>);
+
+impl Caching {
+    /// Decides how these blocks of a chunk are read.
+    pub fn choose(&self, chunk: &Verified, blocks: &Range<u32>, now: Duration) -> Cache {
+        let is_repeated = chunk.read.contains(blocks);
+        chunk.read.insert(blocks);
+        if blocks.len() < LONG_BYTES || chunk.cached.contains(blocks) {
+            return Cache::Fill;
+        }
+        let mut used_until = self.0.lock();
+        if !is_repeated || *used_until >= now + BURST {
+            return Cache::Bypass;
+        }
+        *used_until =
+            now.max(*used_until) + Duration::from_secs_f64(blocks.len() as f64 / FILL_RATE);
+        chunk.cached.insert(blocks);
+        Cache::Fill
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn repeated_long_reads_enter_the_cache_at_its_rate() {
+        let (caching, chunk) = (Caching::default(), Verified::new(&vec![0; 16 << 20]));
+        let cached_of_16 = |length: u32, second| {
+            let now = Duration::from_secs(second);
+            let reads =
+                (0..16).map(|mib| caching.choose(&chunk, &(mib << 20..(mib << 20) + length), now));
+            reads.filter(|cache| matches!(cache, Cache::Fill)).count()
+        };
+        assert_eq!(cached_of_16(256 << 10, 0), 16);
+        let counts = [0, 0, 0, 1, 2, 3].map(|second| cached_of_16(1 << 20, second));
+        assert_eq!(counts, [0, 4, 4, 8, 12, 16]);
+    }
+}

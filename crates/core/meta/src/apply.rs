@@ -9,7 +9,7 @@ use crate::command::{Batch, Command, Reply};
 use crate::keys;
 use crate::machine::{self, CommandError, Machine};
 use crate::placements::Placements;
-use crate::tables::{StorageError, Table, TablesMut};
+use crate::tables::{StorageError, Table, Tables, TablesMut};
 use crate::totals;
 
 /// Maximum number of commands of an entry, because each needs its own position.
@@ -93,6 +93,16 @@ pub fn apply_placed(
 
     *placements = machine.placements;
     Ok(replies)
+}
+
+impl Placements {
+    /// Returns none so far. They are valid for the entries that directly follow `tables`.
+    pub fn after(tables: &dyn Tables) -> Result<Self, StorageError> {
+        Ok(Self {
+            layout: Some(crate::query::layout(tables)?.into()),
+            ..Self::default()
+        })
+    }
 }
 
 fn empty_cluster() -> ClusterRow {

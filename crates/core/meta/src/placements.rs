@@ -12,7 +12,7 @@ use domain::layout::Layout;
 use domain::placement::topology::PlacementRequest;
 use domain::stripe::{ClassUnit, Unit};
 
-use crate::{Batch, StorageError, Tables, query};
+use crate::command::Batch;
 
 /// A unit, and the number of its replicas or shards.
 pub type Wanted = (ClassUnit, usize);
@@ -25,14 +25,6 @@ pub struct Placements {
 }
 
 impl Placements {
-    /// Returns none so far. They are valid for the entries that directly follow `tables`.
-    pub fn after(tables: &dyn Tables) -> Result<Self, StorageError> {
-        Ok(Self {
-            layout: Some(Arc::new(query::layout(tables)?)),
-            orders: BTreeMap::new(),
-        })
-    }
-
     /// Adds those of these units.
     pub fn with(mut self, wanted: &[Wanted]) -> Self {
         if let Some(layout) = &self.layout {

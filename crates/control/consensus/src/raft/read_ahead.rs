@@ -28,7 +28,7 @@ const MANY_DISKS: u64 = 32;
 /// The number of hashes that is worth a job: about 0.3 ms.
 const JOB_HASHES: u64 = 300;
 
-/// The most placements that are kept, times the number of disks. Each of these takes four bytes.
+/// Maximum number of placements that are kept, times the number of disks. Each takes four bytes.
 const MAX_HASHES: u64 = 1 << 20;
 
 /// Returns the placements for `entries`, which directly follow `rows`. The apply reports any error.

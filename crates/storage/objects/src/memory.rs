@@ -164,7 +164,7 @@ impl Memory {
         self.reads.reserve(bytes, 0).await
     }
 
-    /// Returns the permission to give a piece to a connection without a copy, if few others have
+    /// Returns the permission to give a buffer to a connection without a copy, if few others have
     /// it.
     pub fn lend(&self, bytes: usize) -> Option<Reservation> {
         if bytes > self.lent.capacity() {

@@ -9,13 +9,12 @@ use std::time::Duration;
 
 use api::sync::Mutex;
 use bytes::{Buf, Bytes};
-use datapath::Reservation;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep};
 
 use crate::memory::{Memory, SMALL_BYTES};
 use crate::parts::WantedPart;
-use crate::source::Buffers;
+use crate::source::{Buffers, holding};
 
 /// A download is paused if its client takes no frame for this long. One that reads 100 KB/s takes
 /// a copied frame sooner.
@@ -75,28 +74,21 @@ pub(crate) struct Piece {
     /// Number of its bytes that the client has got.
     pub sent: usize,
     buffers: Buffers,
-    /// Whether the connection gets copies, so that it does not hold the memory of the piece.
+    /// The budget that the buffers count against.
+    memory: Option<Memory>,
+    /// Whether the connection gets copies of the first buffer, so that it does not hold its memory.
     is_copied: bool,
 }
 
 impl Piece {
-    /// Creates a piece whose `buffers` hold a reservation of `memory`, if that is given.
-    pub fn new(part: WantedPart, mut buffers: Buffers, memory: Option<&Memory>) -> Self {
-        let bytes = buffers.iter().map(Bytes::len).sum();
-        let loan = memory.and_then(|memory| memory.lend(bytes)).map(Arc::new);
-        if let Some(loan) = &loan {
-            for buffer in &mut buffers {
-                *buffer = Bytes::from_owner(Lent {
-                    bytes: std::mem::take(buffer),
-                    _loan: loan.clone(),
-                });
-            }
-        }
+    /// Creates a piece whose `buffers` each hold a reservation of `memory`, if that is given.
+    pub fn new(part: WantedPart, buffers: Buffers, memory: Option<&Memory>) -> Self {
         Self {
             part,
             sent: 0,
             buffers,
-            is_copied: memory.is_some() && loan.is_none(),
+            memory: memory.cloned(),
+            is_copied: false,
         }
     }
 
@@ -109,6 +101,7 @@ impl Piece {
     pub fn next_frame(&mut self, skip: &mut usize) -> Option<Bytes> {
         loop {
             let mut frame = self.buffers.pop_front()?;
+            let held_bytes = frame.len();
             let skipped = frame.len().min(*skip);
             frame.advance(skipped);
             *skip -= skipped;
@@ -117,8 +110,15 @@ impl Piece {
                 continue;
             }
 
+            if let Some(memory) = self.memory.as_ref().filter(|_| !self.is_copied) {
+                match memory.lend(held_bytes) {
+                    Some(loan) => frame = holding(loan, frame),
+                    None => self.is_copied = true,
+                }
+            }
             if self.is_copied {
-                if frame.len() > SMALL_BYTES as usize {
+                self.is_copied = frame.len() > SMALL_BYTES as usize;
+                if self.is_copied {
                     self.buffers
                         .push_front(frame.split_off(SMALL_BYTES as usize));
                 }
@@ -130,14 +130,56 @@ impl Piece {
     }
 }
 
-/// Bytes that count as [lent](Memory::lend) until they are dropped.
-struct Lent {
-    bytes: Bytes,
-    _loan: Arc<Reservation>,
-}
+#[cfg(test)]
+mod tests {
+    use datapath::Part;
+    use domain::located::LocatedChunk;
+    use domain::record::ChunkRef;
+    use domain::{ChunkId, ClassId, Crc32c, LogPosition};
 
-impl AsRef<[u8]> for Lent {
-    fn as_ref(&self) -> &[u8] {
-        &self.bytes
+    use super::*;
+    use crate::parts::{BodySpan, PartPosition, Wanted};
+
+    #[test]
+    fn buffers_are_lent_one_at_a_time_and_copied_beyond_the_limit() {
+        const SHARD: usize = 2 * SMALL_BYTES as usize;
+        let chunk = ChunkRef {
+            id: ChunkId::of(b""),
+            length: 0,
+            crc: Crc32c(0),
+        };
+        let span = BodySpan {
+            body: LogPosition(1),
+            class: ClassId::default(),
+            start: 0,
+            end: 0,
+        };
+        let part = WantedPart {
+            wanted: Wanted::Chunk(
+                LocatedChunk {
+                    chunk,
+                    nodes: vec![],
+                },
+                Part::Whole,
+            ),
+            place: PartPosition {
+                span,
+                extent: 0,
+                index: 0,
+            },
+            seen: 0,
+        };
+        let shards = [1, 2, 3].map(|byte| Bytes::from(vec![byte; SHARD]));
+        let mut piece = Piece::new(part, shards.clone().into(), Some(&Memory::new(8 * SHARD)));
+        let mut next = || piece.next_frame(&mut 0).unwrap();
+
+        let lent = next();
+        assert_eq!(lent.as_ptr(), shards[0].as_ptr());
+        let copy = next();
+        assert_ne!(copy.as_ptr(), shards[1].as_ptr());
+        drop(lent);
+        assert!([copy, next()].concat() == shards[1]);
+        assert_eq!(next().as_ptr(), shards[2].as_ptr());
+        assert!(piece.is_empty());
     }
 }

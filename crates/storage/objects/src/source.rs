@@ -72,18 +72,11 @@ impl Source {
         if self.is_small {
             return Ok(buffers.into());
         }
-        // Rebuilding a stripe needs more memory than its result.
-        room.shrink_to(buffers.iter().map(Bytes::len).sum());
-        let room = Arc::new(room);
-        Ok(buffers
+        // Each shard is released on its own. The rest of the room was for a rebuild.
+        let held = buffers
             .into_iter()
-            .map(|bytes| {
-                Bytes::from_owner(InRoom {
-                    bytes,
-                    _room: room.clone(),
-                })
-            })
-            .collect())
+            .map(|bytes| holding(room.split(bytes.len()), bytes));
+        Ok(held.collect())
     }
 
     /// Looks up a part that could not be read, and reads it if it is on other nodes now.
@@ -243,10 +236,14 @@ impl Source {
     }
 }
 
-/// Bytes with reserved memory, which is released when they are dropped.
+/// Returns bytes that keep a reservation until they are dropped.
+pub(crate) fn holding(room: Reservation, bytes: Bytes) -> Bytes {
+    Bytes::from_owner(InRoom { bytes, _room: room })
+}
+
 struct InRoom {
     bytes: Bytes,
-    _room: Arc<Reservation>,
+    _room: Reservation,
 }
 
 impl AsRef<[u8]> for InRoom {

@@ -60,6 +60,11 @@ impl BlockSet {
         self.0.fetch_or(Self::bits(bytes), Ordering::Relaxed);
     }
 
+    /// Removes the blocks with these bytes.
+    pub fn remove(&self, bytes: &Range<u32>) {
+        self.0.fetch_and(!Self::bits(bytes), Ordering::Relaxed);
+    }
+
     /// Returns whether it has all blocks with these bytes.
     pub fn contains(&self, bytes: &Range<u32>) -> bool {
         Self::bits(bytes) & !self.0.load(Ordering::Relaxed) == 0

@@ -5,6 +5,7 @@
 //! cache takes more than twice that. So the cache only pays for what is read often.
 
 use std::ops::Range;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use api::sync::Mutex;
@@ -16,24 +17,44 @@ use crate::layout::Cache;
 pub const LONG_BYTES: usize = 1 << 20;
 
 /// Bytes per second that the long ranges of one disk add to the cache.
-const FILL_RATE: f64 = (32 << 20) as f64;
+const FILL_RATE: f64 = (16 << 20) as f64;
 
 /// The part of that rate which can be used at once.
-const BURST: Duration = Duration::from_millis(125);
+const BURST: Duration = Duration::from_millis(250);
 
-/// The time until which a disk has used up its rate.
+/// The state of the rule for one disk.
 #[derive(Default)]
-pub struct Caching(Mutex<Duration>);
+pub struct Caching {
+    /// The time until which the disk has used up its rate.
+    used_until: Mutex<Duration>,
+    /// Some file systems never tell what is cached, so misses count only after the first hit.
+    has_hits: AtomicBool,
+}
 
 impl Caching {
-    /// Decides how these blocks of a chunk are read.
-    pub fn choose(&self, chunk: &Verified, blocks: &Range<u32>, now: Duration) -> Cache {
+    /// Decides how these blocks of a chunk are read. `probe` asks the kernel whether it has them.
+    pub fn choose(
+        &self,
+        chunk: &Verified,
+        blocks: &Range<u32>,
+        now: Duration,
+        probe: impl FnOnce() -> bool,
+    ) -> Cache {
         let is_repeated = chunk.read.contains(blocks);
         chunk.read.insert(blocks);
-        if blocks.len() < LONG_BYTES || chunk.cached.contains(blocks) {
+        if blocks.len() < LONG_BYTES {
             return Cache::Fill;
         }
-        let mut used_until = self.0.lock();
+        if chunk.cached.contains(blocks) {
+            let is_hit = probe();
+            let had_hits = self.has_hits.fetch_or(is_hit, Ordering::Relaxed);
+            if is_hit || !had_hits {
+                return Cache::Fill;
+            }
+            chunk.cached.remove(blocks);
+            return Cache::Bypass;
+        }
+        let mut used_until = self.used_until.lock();
         if !is_repeated || *used_until >= now + BURST {
             return Cache::Bypass;
         }
@@ -51,14 +72,18 @@ mod tests {
     #[test]
     fn repeated_long_reads_enter_the_cache_at_its_rate() {
         let (caching, chunk) = (Caching::default(), Verified::new(&vec![0; 16 << 20]));
-        let cached_of_16 = |length: u32, second| {
+        let cached_of_16 = |length: u32, second, is_hit| {
             let now = Duration::from_secs(second);
-            let reads =
-                (0..16).map(|mib| caching.choose(&chunk, &(mib << 20..(mib << 20) + length), now));
+            let reads = (0..16).map(|mib| {
+                caching.choose(&chunk, &(mib << 20..(mib << 20) + length), now, || is_hit)
+            });
             reads.filter(|cache| matches!(cache, Cache::Fill)).count()
         };
-        assert_eq!(cached_of_16(256 << 10, 0), 16);
-        let counts = [0, 0, 0, 1, 2, 3].map(|second| cached_of_16(1 << 20, second));
-        assert_eq!(counts, [0, 4, 4, 8, 12, 16]);
+        assert_eq!(cached_of_16(256 << 10, 0, false), 16);
+        let counts = [0, 0, 0, 1, 2, 3].map(|second| cached_of_16(1 << 20, second, false));
+        assert_eq!(counts, [0, 4, 4, 8, 12, 16], "without a working probe");
+        assert_eq!(cached_of_16(1 << 20, 4, true), 16);
+        assert_eq!(cached_of_16(1 << 20, 5, false), 0, "after an eviction");
+        assert_eq!(cached_of_16(1 << 20, 6, true), 4);
     }
 }

@@ -410,7 +410,15 @@ impl Node {
         let share = self.shared.reads.take(covering.len() as u64)?;
         let place = covering.clone();
         let now = self.shared.jobs.clock.monotonic();
-        let found = if let Cache::Bypass = self.shared.caching.choose(known, &place, now) {
+        // A miss makes the kernel read what was asked for, so this asks for one byte.
+        let last_byte = place.end.saturating_sub(1)..place.end;
+        let probe = || {
+            self.shared
+                .store
+                .read_cached_range(id, &last_byte)
+                .is_some()
+        };
+        let found = if let Cache::Bypass = self.shared.caching.choose(known, &place, now, probe) {
             self.job(move |store| store.read_range(id, place, Cache::Bypass))
                 .await?
         } else if let Some(bytes) = self.shared.store.read_cached_range(id, &place) {

@@ -15,7 +15,7 @@ const COMMON: &Groups = &[
     ("Run a store", &["server", "login", "ui", "cluster", "disk", "backup"]),
     ("Find a problem", &["status", "doctor", "trace", "why"]),
     ("Objects", &["ls", "put", "get", "cp", "sync", "mv", "rm", "undo", "share"]),
-    ("Buckets and users", &["bucket", "user", "snapshot", "restore", "import", "mirror"]),
+    ("Buckets and users", &["bucket", "user", "snapshot", "restore", "import"]),
 ];
 
 #[rustfmt::skip]

@@ -62,7 +62,7 @@ def other_routes():
             yield Route("console", method, path, b'{"path": "/data/k", "seconds": 60}')
         elif re.match("/v1/(b|o|list)(/|$)", path):
             yield Route("native", method, path.format(bucket="data", key="k"))
-        else:
+        elif path != "/v1/backup":  # It takes only a key file, which offsite.py revokes.
             assert PUBLIC.fullmatch(path), f"say which credentials {path} takes"
 
 

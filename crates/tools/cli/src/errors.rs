@@ -146,9 +146,11 @@ pub(crate) enum MustNotStop {
 #[derive(Clone, Copy, Debug, thiserror::Error)]
 pub(crate) enum BackupFault {
     #[error("the target is damaged; the next round replaces what the store still has")]
-    Damaged = 10,
+    Damaged,
+    #[error("the restore is unfinished while disks of its point are down")]
+    DisksDown,
     #[error("not all objects can be restored from the target")]
-    Lost = 11,
+    Lost,
 }
 
 /// Corrects the refusal of a read that prepares a change, so that it names who may do both.
@@ -239,7 +241,10 @@ pub fn exit_code(error: &anyhow::Error) -> u8 {
         return *objection as u8;
     }
     if let Some(fault) = error.downcast_ref::<BackupFault>() {
-        return *fault as u8;
+        return match fault {
+            BackupFault::Damaged | BackupFault::DisksDown => 10,
+            BackupFault::Lost => 11,
+        };
     }
     if let Some(not_safe) = error.downcast_ref::<NotSafe>() {
         return not_safe.exit_code();

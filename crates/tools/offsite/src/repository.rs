@@ -83,6 +83,12 @@ impl Repository {
         last.map(|note| note.failure.is_none())
     }
 
+    /// Returns the point of the last check, and the damage that this check has found.
+    pub fn last_damage(&self) -> Option<(Name, &str)> {
+        let last = self.notes.values().rfind(|note| note.checked.is_some())?;
+        last.checked.zip(last.problem.as_deref())
+    }
+
     /// Returns the bytes of all packs.
     pub async fn size(&self) -> Result<u64> {
         Ok(packs::list(&self.context, PACKS).await?.values().sum())

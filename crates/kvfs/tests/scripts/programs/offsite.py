@@ -427,6 +427,10 @@ def check_golden():
         server.restore("target").fill("target")
         properties.compare(server, json.loads((golden / "expected.json").read_text()))
         server.kill()
+        for pack in Path(server.name, "target/packs").iterdir():
+            pack.unlink()
+        server.backup("check target", 11)
+        assert [point["state"] for point in server.backup("list target")["points"]] == ["doubtful", "failed"]
         print(f"the target {golden.name} restores, and has {len(target.chunks)} chunks")
 
 

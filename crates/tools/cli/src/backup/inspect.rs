@@ -62,6 +62,7 @@ impl List {
         let bytes = repository.size().await?;
         progress.end();
 
+        let damage = repository.last_damage();
         let mut master_keys = BTreeMap::new();
         let rows = repository.points.iter().map(|(name, point)| Row {
             time: time(point.time_ms),
@@ -69,6 +70,7 @@ impl List {
             state: match repository.has_passed(*name) {
                 _ if point.missing > 0 => "incomplete",
                 Some(false) => "failed",
+                _ if damage.is_some_and(|(checked, _)| *name < checked) => "doubtful",
                 Some(true) => "checked",
                 None => "complete",
             },
@@ -81,7 +83,8 @@ impl List {
                 .map(|key| time(*master_keys.entry(key).or_insert(point.time_ms))),
         });
         let rows = Vec::from_iter(rows);
-        let problems = repository.problems();
+        let mut problems = repository.problems();
+        problems.extend(damage.map(|(_, found)| format!("at the last check, {found}")));
         let value = json!({ "points": rows, "bytes": bytes, "problems": problems });
         session.show(&value, |out, _| {
             show_points(out, &rows)?;

@@ -153,6 +153,10 @@ impl Fill {
         progress.end();
         session.show(&filled, show_fill)?;
         ensure!(!filled.has_lost_objects, BackupFault::Lost);
+        ensure!(
+            filled.hold.is_none() || filled.disks_down.is_empty(),
+            BackupFault::DisksDown
+        );
         Ok(())
     }
 }

@@ -39,7 +39,7 @@ pub struct Workspace<'a> {
 }
 
 impl Workspace<'_> {
-    /// The buffer beside other work: that of a server with 256 MiB.
+    /// The buffer during other work: that of a server with 256 MiB.
     pub const USUAL_BUFFER_BYTES: usize = 16 << 20;
 
     /// Fails if a backup of this length cannot fit, so that it does not fill the disk first.

@@ -113,7 +113,7 @@ pub struct StoreInfo {
     pub cluster_id: u128,
     /// The name of the backup.
     pub name: String,
-    /// Whether it has begun a round before.
+    /// Whether the backup has begun a round before.
     pub has_target: bool,
     /// Differs after each change by a user, and after an election.
     pub revision: (u64, u64),

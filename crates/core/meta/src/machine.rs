@@ -287,7 +287,7 @@ pub(crate) struct Machine<'a> {
     pub nodes: Option<Vec<(NodeId, NodeRow)>>,
     /// The nodes as plans see them, made from `nodes`.
     pub layout: Option<Arc<Layout>>,
-    /// What was computed in advance, until a node's row changes.
+    /// Placements computed in advance. They hold until a node's row changes.
     pub placements: Placements,
     /// Whether there are shards of stripes, once that is known.
     pub has_shards: Option<bool>,

@@ -1,4 +1,4 @@
-//! The files of a target, as `docs/internals/backup-format.md` defines them. This is for ever.
+//! The files of a target, as `docs/internals/backup-format.md` defines them. They are stable.
 //!
 //! ```text
 //! record   length (4) │ ciphertext │ tag (16)
@@ -108,7 +108,7 @@ pub struct Note {
     pub failure: Option<String>,
     /// Damage to other points.
     pub problem: Option<String>,
-    /// Whether it is the check after which a day's pruning ran.
+    /// Whether a day's pruning ran after this check.
     pub is_daily: bool,
     /// The number of the checked point that has last let others expire.
     pub anchor: u64,

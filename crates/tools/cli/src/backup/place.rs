@@ -121,7 +121,7 @@ pub(super) fn add_scratch(context: &mut Context) -> Result<impl Sized + use<>> {
     context.scratch = scratch.path().join(TABLES);
     fs::create_dir(&context.scratch)?;
 
-    // Those of killed processes have no lock any more.
+    // The directories of killed processes are unlocked.
     let owner = scratch.path().metadata()?.uid();
     for entry in fs::read_dir(std::env::temp_dir())
         .into_iter()

@@ -41,7 +41,7 @@ pub struct Run {
     /// CA of the store, as a PEM file. Default: the CAs that this system trusts.
     #[arg(long, env = "KVFS_BACKUP_FROM_CA", value_name = "FILE")]
     from_ca: Option<PathBuf>,
-    /// Keep each point for at least this long. Default: for ever.
+    /// Keep each point for at least this long. By default, no point expires.
     #[arg(long, env = "KVFS_BACKUP_KEEP", value_name = "DURATION", value_parser = keep)]
     keep: Option<Duration>,
     /// Bytes per second from the store, such as 10MiB.

@@ -301,6 +301,7 @@ def check_mishaps():
     server.has({"0": objects["0"]})
     check_lost_disk(server, objects)
     check_new_secret(rotated.ready())
+    check_absent_disks()
     print(f"run and fill continued after a kill, {kills} of {kills} times")
 
 
@@ -347,6 +348,23 @@ def check_lost_disk(server, objects):
     server.store().s3.delete_object(Bucket="docs", Key="late")
     server.until("nothing is lost", lambda filled: not filled["has_lost_objects"], "backup", "fill", "../target", "--key", "../target.key")
     server.kill()
+
+
+def check_absent_disks():
+    """A rollback is unfinished without a disk or a server of its point, although no object is lost."""
+    first = Server("first", 3, KVFS_BUCKETS="docs").start().ready()
+    other = Server("other", 1, first).start().ready()
+    first.store().s3.put_object(Bucket="docs", Key="a", Body=b"kept")
+    first.add("absent")
+    first.pull("../absent", "absent")
+    first.stop()
+    other.kill()
+    shutil.rmtree(first.disks.pop())
+    first.restore("../absent --force")
+    assert [disk.split(":")[0] for disk in first.backup("fill ../absent", 10)["disks_down"]] == ["first", "other"]
+    other.start().ready()
+    until(lambda: len(first.backup("fill ../absent", 10)["disks_down"]) == 1)
+    first.has({"a": b"kept"})
 
 
 def check_new_secret(server):

@@ -21,6 +21,7 @@ use domain::registry::NodeState;
 use domain::stripe::{DEFAULT_PAYLOAD_BYTES, SMALL_BODY_BYTES};
 use domain::view::{ClusterView, Health, NodeView};
 use domain::{ChunkId, Scheme};
+use tokio::time::Instant;
 
 use crate::error::ObjectError;
 use crate::fallback::Fallback;
@@ -252,6 +253,7 @@ impl Upload<'_> {
         let late = self.late.sender();
         let fallback = self.fallback;
         self.spawn_write(async move {
+            let begun = Instant::now();
             let stripe = nodes.cut_stripe(scheme, payload, shard_bytes).await?;
             let request = StripeWrite {
                 stripe,
@@ -260,7 +262,10 @@ impl Upload<'_> {
                 room,
                 hold,
             };
-            fallback.write(&nodes, request, &late).await
+            let encoded = begun.elapsed();
+            let written = fallback.write(&nodes, request, &late).await;
+            tracing::trace!(?encoded, written = ?begun.elapsed(), "a stripe's write has ended");
+            written
         });
 
         Ok(())

@@ -242,8 +242,14 @@ fn of_restores(
             "the last restore left out changes that the disks still have, up to {}",
             recovery::describe(backup)
         );
+        let advice = match &cluster.hold_deletes {
+            Some(hold) if hold.contains("kvfs backup fill") => {
+                "`kvfs backup fill` says how to finish the rollback; only to undo it, run"
+            }
+            _ => "to restore them, give this option to `kvfs meta restore`, or on a server run",
+        };
         let step = Step::run(
-            "to restore them, give this option to `kvfs meta restore`, or on a server run",
+            advice,
             format!("kvfs cluster recover --entry {}", backup.newest().index),
         );
         warnings.push(Warning::new(Code::ChangesLeftOut, "", text).then(step));

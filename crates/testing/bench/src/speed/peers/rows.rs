@@ -160,10 +160,14 @@ pub async fn until_ready(store: &Store, is_bare: bool) -> Result<()> {
         let attempt = async {
             if !has_bucket {
                 let mut connection = endpoint.connect(0).await?;
-                connection
+                let created = connection
                     .send(Method::PUT, (BUCKET, &[]), Payload::default())
-                    .await?;
-                has_bucket = true;
+                    .await;
+                // A starting MinIO can create the bucket in a request that fails.
+                match created {
+                    Err(error) if !error.to_string().contains("AlreadyOwned") => return Err(error),
+                    _ => has_bucket = true,
+                }
             }
             puts.clone().run(endpoint).await?;
             store.check_drives(&format!("{BUCKET}/{SMALL}/objects"), FIRST_PUTS)

@@ -14,8 +14,8 @@ type Groups = [(&'static str, &'static [&'static str])];
 const COMMON: &Groups = &[
     ("Run a store", &["server", "login", "ui", "cluster", "disk", "backup"]),
     ("Find a problem", &["status", "doctor", "trace", "why"]),
-    ("Objects", &["ls", "put", "get", "cp", "sync", "mv", "rm", "undo", "share"]),
-    ("Buckets and users", &["bucket", "user", "snapshot", "restore", "import"]),
+    ("Objects", &["ls", "put", "get", "cp", "sync", "rm", "undo", "share"]),
+    ("Buckets and users", &["bucket", "user", "snapshot", "restore", "import", "mirror"]),
 ];
 
 #[rustfmt::skip]

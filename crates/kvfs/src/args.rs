@@ -127,7 +127,7 @@ is lost"
     /// A command for a running store.
     #[command(flatten)]
     Client(cli::Command),
-    /// Certificates for TLS.
+    /// Create certificates for TLS.
     Certs {
         /// The command.
         #[command(subcommand)]

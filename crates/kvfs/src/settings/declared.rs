@@ -61,52 +61,55 @@ const OBJECTS: &[Setting] = &[
     setting("QUORUM_WRITE", "quorum", "0",
         "Number of durable copies before a write succeeds; 0 means more than half"),
     setting("CHUNK_SIZE", "chunk-size", "0",
-        "Size of a chunk, and of a shard of full stripes, in bytes: up to 16 MiB. 0 means 4 MiB, \
-        and for shards at least a K-th of 8 MiB"),
+        "Size of a chunk, and of each shard of a full stripe, in bytes, up to 16 MiB. 0 means 4 \
+        MiB, except that a stripe with K data shards gets shards of at least 8 MiB / K"),
     setting("CHUNK_MODE", "chunk-mode", "fixed",
-        "Chunking of bodies: `fixed`, or `cdc` for content-defined chunks"),
+        "How objects are split into chunks: `fixed` sizes, or `cdc` for content-defined chunks"),
     setting("PLACEMENT_PREFER", "placement-prefer-class", "",
         "Storage class for new objects, if it has enough disks"),
     setting("BODY_BUDGET", "", "268435456",
         "Memory for the bodies of all requests, in bytes: at least 32 MiB, of which 1/16 is kept \
         for small requests"),
     setting("MASTER_KEY_FILE", "", "",
-        "File with the master key of the KMS keys, in place of the cluster secret. Its first key \
-        encrypts, and all decrypt"),
+        "File with the master keys that encrypt the KMS keys. By default, the cluster secret does \
+        that. The first key in the file encrypts, and all of its keys can decrypt"),
     setting("ENCRYPT_NEW_BUCKETS", "", "false", "Whether each new bucket encrypts its objects"),
 ];
 
 #[rustfmt::skip]
 const COORDINATOR: &[Setting] = &[
     setting("REBALANCE_AFTER", "", "30s",
-        "Time without a change of the disks after which chunks move to the disks that placement \
-        wants"),
+        "Time to wait after the set of disks has last changed, before rebalancing begins"),
     setting("SCRUB_PERIOD", "", "336h",
-        "Time in which all files on the disks are read and verified once; 0s switches that off"),
+        "Time in which the scrub reads and verifies all files on the disks once; 0s switches the \
+        scrub off"),
     setting("BUCKET_METRICS", "", "false",
         "Whether /metrics shows the name, the usage and the quota of each bucket"),
     setting("REPAIR_RATE", "", "134217728",
         "Maximum bytes per second that repair and rebalancing read and write on each disk; 0 \
         switches both off"),
     setting("REPAIR_CONCURRENCY", "", "8",
-        "Files that repairs create on each disk at the same time, 1 to 32. Each needs up to \
-        32 MiB of memory on its new server"),
+        "Number of files that repairs create on each disk at the same time, 1 to 32. Each file \
+        needs up to 32 MiB of memory on the server that receives it"),
     setting("REBALANCE_CONCURRENCY", "", "2",
-        "Files that moves create on each disk at the same time, 1 to 32"),
+        "Number of files that rebalancing creates on each disk at the same time, 1 to 32"),
     setting("GC_INTERVAL", "", "5s", "Interval between garbage collections"),
     setting("SWEEP_INTERVAL", "", "10m",
-        "Interval between comparisons of a disk's files with the metadata"),
+        "Interval between inventory checks, which compare a disk's files with the metadata"),
     setting("SWEEP_DELAY", "", "1h",
-        "Time for which a chunk must have been without a record before it is deleted. No delay \
-        while a disk is low on space"),
+        "Time for which an orphan, a file that the metadata does not know, is kept before it is \
+        deleted. There is no delay while a disk is low on space"),
     setting("SNAPSHOT_DIR", "snapshot-dir", "", "Directory for scheduled backups of the metadata"),
-    setting("SNAPSHOT_INTERVAL", "", "1h", "Interval between backups; 0 for none"),
-    setting("SNAPSHOT_KEEP", "", "7", "Number of backups to keep"),
+    setting("SNAPSHOT_INTERVAL", "", "1h",
+        "Interval between the metadata backups in --snapshot-dir; 0 switches them off"),
+    setting("SNAPSHOT_KEEP", "", "7",
+        "Number of metadata backups to keep in --snapshot-dir"),
     setting("LOG_KEEP", "", "15m",
-        "Time for which log entries are kept for servers that lag, up to 2 GiB. One that \
-        lags further is sent a snapshot"),
+        "Time for which Raft log entries are kept for servers that lag, up to 2 GiB. A server \
+        that lags further is sent a full snapshot of the metadata"),
     setting("TABLE_CACHE_BYTES", "", "33554432",
-        "Memory for pages of the metadata, at least 1048576. The system caches further ones"),
+        "Size of the metadata cache in bytes, at least 1048576. The page cache of the operating \
+        system is used in addition"),
     setting("WAL_PATH", "wal-path", "", "File for the metadata change log, in lines of JSON"),
 ];
 
@@ -118,7 +121,7 @@ pub const MAX_CONCURRENCY: usize = 32;
 #[rustfmt::skip]
 pub const ELECTION: &[Setting] = &[
     setting("ELECTION_HB_INTERVAL", "", "100ms",
-        "Interval between heartbeats in a group, 10ms to 10s. Must be longer than a round trip \
+        "Interval between Raft heartbeats, 10ms to 10s. It must be longer than a round trip \
         between the servers"),
     setting("ELECTION_TIMEOUT_MIN", "", "300ms",
         "Minimum election timeout, up to 1m. If it is unset, at least three heartbeat intervals"),
@@ -128,10 +131,12 @@ pub const ELECTION: &[Setting] = &[
 
 const REPAIR_AFTER: &str =
     "Time without a response after which the replicas of a disk are created again on other disks";
-const GC_DELAY: &str =
-    "Time for which garbage is kept for backups. No delay while a disk is low on space";
-const NODE_BACKUPS: &str = "Minimum interval between two full backups of the metadata to the \
-                            disks; 0s for none. In between, the log goes there every 10 s";
+const GC_DELAY: &str = "\
+    Time for which the data of deleted objects stays on the disks, because older metadata backups \
+    refer to it. There is no delay while a disk is low on space";
+const NODE_BACKUPS: &str = "\
+    Minimum interval between two full backups of the metadata to the data disks; 0s switches them \
+    off. In between, new log entries are backed up every 10 s";
 const RESERVE: Setting = setting(
     "RESERVE_BYTES",
     "",
@@ -154,36 +159,36 @@ const S3: &[Setting] = &[
         "Region that S3 clients must sign with. Without it, they can use any, and the store \
         reports us-east-1"),
     setting("S3_DOMAIN", "", "",
-        "Domain whose subdomains are buckets: with s3.example.org, the host photos.s3.example.org \
-        names the bucket photos. Without it, the path names the bucket. Commas separate several"),
+        "Domains for virtual-hosted requests, separated by commas. With s3.example.org, the host \
+        photos.s3.example.org names the bucket photos. By default, the path names the bucket"),
     setting("S3_AUDIT_LOG", "", "",
-        "File for the audit log: each S3 or native request as a line of JSON. It can be renamed at any time"),
+        "File for the audit log, which has a line of JSON for each S3 or native request. To \
+        rotate the file, rename it at any time"),
     setting("S3_AUDIT_REQUIRED", "", "false",
         "Whether requests are refused while the audit log cannot be written"),
     setting("OIDC_CA_FILE", "", "",
-        "PEM file with the CAs of the certificates of OIDC providers. Without it, those of \
-        the system"),
+        "PEM file with the CAs to trust for OIDC providers. Default: the CAs of the system"),
     setting("OIDC_TOKEN_FILE", "", "",
-        "File with a token of the server's service account. Its issuer gets it if that refuses to \
-        show its keys otherwise"),
+        "File with a token of the server's service account. The server sends the token to its \
+        issuer if the issuer requires authentication to fetch its public keys"),
     setting("WEBHOOK_CA_FILE", "", "",
-        "PEM file with the CAs of the certificates of webhooks. Without it, those of the \
-        system"),
+        "PEM file with the CAs to trust for webhooks. Default: the CAs of the system"),
     setting("S3_DAY", "", "24h", "Length of a day in lifecycle rules. Shorter days are for tests"),
     setting("TRUSTED_PROXIES", "", "",
         "Addresses or networks of reverse proxies, separated by commas. Only their Forwarded and \
         X-Forwarded-* headers count"),
     setting("IDLE_TIMEOUT", "", "75s",
-        "Time after which an idle connection is closed, 1s to 24h. Keep it above that of a load \
-        balancer"),
+        "Time after which an idle connection is closed, 1s to 24h. Keep it above the idle timeout \
+        of your load balancer"),
     setting("SEND_TIMEOUT", "", "10m",
         "Time for which a client may pause a download, 30s to 24h. It is 30s while other downloads \
         wait for memory"),
     setting("MAX_CONNECTIONS", "", "",
-        "Maximum number of client connections, up to half the limit of open files. Without it, \
-        that limit decides"),
+        "Maximum number of client connections, up to half the limit of open files. Default: an \
+        eighth of that limit, and at most 16,384"),
     setting("CORS_ORIGINS", "", "",
-        "Sites whose pages can use buckets without CORS rules, separated by commas; * for all"),
+        "Origins whose web pages may use the buckets that have no CORS rules, separated by \
+        commas; * allows all origins"),
     setting("IGNORE_ACL_HEADERS", "", "false",
         "Whether new objects and buckets are private, even with a header such as x-amz-acl"),
     setting("ACL_GRANTS", "", "true",
@@ -192,7 +197,8 @@ const S3: &[Setting] = &[
         "URL at which clients reach the store, for `kvfs ui`, `kvfs keys env` and shared links"),
     setting("UI", "", "true", "Whether the console is served at /ui/"),
     setting("UI_PLAIN_HTTP", "", "false",
-        "Whether the console asks for secrets without TLS. Others on the network can read them"),
+        "Whether the console lets people sign in with a secret key without TLS. Others on the \
+        network can then read that key"),
 ];
 
 /// `kvfs server`.
@@ -202,16 +208,18 @@ pub const SERVER: Role = Role {
     settings: &[&[
         setting("ADDR", "addr", ":9000", "Where to listen for S3, the console and administration"),
         setting("UI_ADDR", "", "",
-            "A second address that serves the same, for programs that expect the console there"),
+            "A second address that serves the same as KVFS_ADDR, for programs that expect the \
+            console on a port of its own"),
         setting("WEBSITE_ADDR", "", "",
             "Address of a listener that serves buckets as static websites, and nothing else"),
         setting("WEBSITE_DOMAIN", "", "",
-            "Domain whose subdomains are the buckets of websites. Any other host name is the name \
-            of its bucket"),
+            "Domain whose subdomains name the buckets of websites. For a host outside this \
+            domain, the whole host name is the name of the bucket"),
         setting("DATA_DIR", "data-dir", "./kvfs-data",
             "Directory for metadata and secrets. Without disks, it also holds the objects"),
         setting("DISKS", "", "",
-            "Mount points of the disks, separated by commas. The same as the arguments"),
+            "Mount points of the disks, separated by commas. You can also give them as the \
+            arguments of `kvfs server`"),
         setting("JOIN", "join", "",
             "Cluster ports of other servers, host:port, separated by commas. All servers can have \
             the same list"),
@@ -227,26 +235,28 @@ pub const SERVER: Role = Role {
             "Address at which other servers reach the cluster port, if it is not the one that \
             this server connects from"),
         setting("DOMAIN", "domain", "", "Failure domain, such as a rack. Default: this server"),
-        setting("VOTERS", "voters", "3", "Servers that vote on the metadata: 1, 3, 5 or 7"),
+        setting("VOTERS", "voters", "3",
+            "Number of servers that vote in the Raft group of the metadata: 1, 3, 5 or 7"),
         setting("ROOT_USER", "", "",
             "Access key id of the administrator. MINIO_ROOT_USER and MINIO_ACCESS_KEY work too"),
         setting("WRAPPED_KEY_FILE", "", "",
             "File with master keys that Vault has encrypted, from `kvfs kms wrap`"),
         setting("VAULT_KEY_URL", "", "",
-            "The transit key that decrypts them, such as https://vault:8200/v1/transit/keys/kvfs"),
+            "URL of the transit key that decrypts KVFS_WRAPPED_KEY_FILE, such as \
+            https://vault:8200/v1/transit/keys/kvfs"),
         setting("VAULT_TOKEN_FILE", "", "", "File with the token for Vault, read at each attempt"),
         setting("VAULT_CA_FILE", "", "",
-            "PEM file with the CAs of Vault's certificate. Without it, those of the \
-            system"),
+            "PEM file with the CAs to trust for Vault. Default: the CAs of the system"),
         setting("DEFAULT_HISTORY", "", "",
-            "History of each new bucket, such as 7d. The store keeps the value until a server \
-            starts with another one, or with off"),
+            "Time for which each new bucket keeps deleted and replaced objects, such as 7d. The \
+            store remembers the value until a server starts with another value, or with `off`"),
         setting("BUCKETS", "", "",
             "Buckets to create, separated by commas. NAME:public allows anonymous reads, and \
             NAME:upload anonymous puts. MINIO_DEFAULT_BUCKETS works too"),
         setting("REDUNDANCY", "", "",
-            "For buckets without a policy: copies, or a scheme such as 4+2. Otherwise the store \
-            chooses, and a new one records auto (the default) or EC:N. \
+            "Redundancy for buckets without a storage policy. `copies` or a scheme such as 4+2 \
+            fixes it. With `auto` (the default), or `EC:N` for N parity shards, the store \
+            chooses the scheme; these two values take effect only in a new store. \
             MINIO_STORAGE_CLASS_STANDARD works too"),
         setting("MEMORY", "", "",
             "Memory for buffers and caches, at least 64MiB. It replaces the defaults of \
@@ -261,10 +271,11 @@ pub const SERVER: Role = Role {
         setting("ALLOW_SHARED_DISK", "", "false",
             "Whether two new disks can be on the same file system"),
         setting("IMAGE_VOLUME", "", "",
-            "The volume that the image declares. It sets this, so that a new store keeps its \
-            data directory on a volume of the user"),
+            "Path of the volume that the container image declares. The image sets this variable, \
+            so that a new store keeps its data directory on a volume that you have mounted"),
         setting("DROP_ROOT", "", "false",
-            "Whether root becomes the owner of the data directory. The image sets this"),
+            "Whether a server that is started as root switches to the user who owns the data \
+            directory. The container image sets this variable"),
         READY_FILE,
         RESERVE,
         SEGMENTS,
@@ -273,8 +284,9 @@ pub const SERVER: Role = Role {
         setting("REPAIR_AFTER", "", "15m", REPAIR_AFTER),
         setting("NODE_BACKUPS", "", "5m", NODE_BACKUPS),
         setting("LOG_TAILS", "", "true",
-            "Whether one or two servers copy each change of the metadata to a data disk before \
-            they acknowledge it. One server with a mirrored data directory can do without"),
+            "Whether a store of one or two servers keeps log replicas, that is, copies each \
+            metadata change to a data disk before acknowledging it. A single server whose data \
+            directory is on mirrored disks does not need them"),
     ], OBJECTS, S3, COORDINATOR, ELECTION],
 };
 

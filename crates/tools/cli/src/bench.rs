@@ -112,7 +112,7 @@ Examples:
   kvfs bench native --sizes 4KiB --mix 90 --rate 500    latency at 500 requests per second, 90 % \
 of them gets")]
     Native(ObjectBench),
-    /// The same through the S3 API, with signed URLs.
+    /// Measure the same as `kvfs bench native`, but through the S3 API, with presigned URLs.
     S3(ObjectBench),
     /// Commits: number per second and duration, with different numbers of writers.
     #[command(after_help = "\
@@ -140,8 +140,8 @@ cluster")]
     /// Erasure coding: encoding and rebuilding on one core, with each implementation that this CPU
     /// supports.
     #[command(after_help = "\
-Speeds are of data (K x shard), the median of short runs that take turns; what each kernel made is \
-compared with what the scalar one made.
+Each speed counts the data bytes (K x shard), and is the median of short alternating runs. The \
+result of each implementation is compared with the result of the scalar one.
 
 Example: kvfs bench erasure --shapes 4+2,10+4 --shard-bytes 65536,1048576 --output json")]
     Erasure {

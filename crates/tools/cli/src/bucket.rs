@@ -35,14 +35,14 @@ pub enum Bucket {
     Create(Mb),
     /// Remove a bucket.
     Remove(Rb),
-    /// Create a writable copy of a bucket, as it is or as it was, without copying data.
+    /// Create a writable copy of a bucket's current or earlier state, without copying data.
     Fork(fork::Fork),
     /// List the running and recent forks, or cancel one.
     Forks(fork::Forks),
     /// Show how a bucket's objects are stored. With options, change it.
     #[command(alias = "policy")]
     Redundancy(Policy),
-    /// Give the existing objects of a bucket the redundancy of its policy, in the background.
+    /// Convert the existing objects of a bucket to its current redundancy, in the background.
     Rewrite(rewrite::Rewrite),
     /// List the buckets, with their settings and your permissions.
     List,
@@ -56,7 +56,7 @@ pub enum Bucket {
     Versions(versions::Versions),
     /// Show the rules that delete objects of a bucket. With options, add or replace a rule.
     Lifecycle(lifecycle::Lifecycle),
-    /// Show how long new versions cannot be deleted. With options, change it.
+    /// Show for how long object lock protects new versions. With options, change that period.
     Lock(lock::Lock),
     /// Show which websites may use a bucket (CORS). With options, change it.
     Cors(cors::Cors),
@@ -102,8 +102,9 @@ impl Bucket {
 /// Show how a bucket's objects are stored. With options, change it.
 #[derive(Args)]
 #[command(after_help = "\
-Requests can name other values. What neither the request nor the policy names is as each server \
-is configured. The policy applies to new objects; `kvfs bucket rewrite` applies it to the others.
+These settings are the bucket's storage policy. A request can override them, and the server's \
+settings apply to whatever the policy leaves open. The policy affects only new objects. To \
+convert existing objects, run `kvfs bucket rewrite`.
 Examples:
   kvfs bucket redundancy photos                     show it
   kvfs bucket redundancy photos --ec 4+2            new objects in stripes of 4 + 2 shards
@@ -124,7 +125,7 @@ pub struct Policy {
     /// Number of copies that must agree before a read succeeds.
     #[arg(short = 'R', long, value_name = "COPIES")]
     read_quorum: Option<u8>,
-    /// Remove the policy.
+    /// Remove the bucket's storage policy, so that the store's default redundancy applies.
     #[arg(long, conflicts_with_all = ["ec", "copies", "write_quorum", "read_quorum"])]
     reset: bool,
 }

@@ -51,29 +51,31 @@ pub enum Cluster {
     List,
     /// Check whether a server can stop now without disrupting reads and writes.
     Check(check::CheckArgs),
-    /// Estimate the usable space and the needs of a store on given disks. Needs no running store.
+    /// Estimate the usable space and the hardware for a store on given disks. This works without a
+    /// running store.
     Plan(plan::Plan),
-    /// Wait while the store needs this server because another one is missing.
+    /// Delay the shutdown of this server while the store needs it because another server is down.
     PreStop(pre_stop::PreStop),
     /// Print the command that lets another machine join. It contains the cluster secret.
     Token,
     /// Print the cluster secret, so that you can keep a copy on another machine.
     Secret {
-        /// Confirm that you have a copy. From then on, no restore works without it.
+        /// Confirm that you have saved the secret elsewhere. From then on, no restore works without
+        /// the secret.
         #[arg(long)]
         confirm: bool,
     },
     /// Bring the store back after the loss of its data directories, or of most servers.
     Recover(recover::Recover),
-    /// Decide between a recovered store and servers that have accepted changes without it.
+    /// Resolve a split brain between a recovered store and old servers that kept accepting changes.
     Choose(choose::Choose),
-    /// Accept the empty disks of a server, and give up those that it lacks. Their copies are
-    /// created again.
+    /// Accept the empty disks of a server as new, and give up its missing disks. kvfs then rebuilds
+    /// their data from the other disks.
     Replace(replace::Replace),
-    /// Move all data and the vote away from a server, and remove it, or one of its disks.
-    /// It can be down.
+    /// Remove a server or one of its disks, after moving its data to the others. A removed server
+    /// also hands over its Raft vote. The server may be down.
     Remove(remove::Remove),
-    /// Show or set the redundancy of new objects in buckets without a policy.
+    /// Show or set the default redundancy of new objects, for buckets without a storage policy.
     Redundancy(redundancy::Redundancy),
 }
 

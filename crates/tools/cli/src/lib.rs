@@ -70,12 +70,12 @@ pub enum Command {
     Backup(backup::Backup),
     /// Restore objects to an earlier point in time.
     Restore(history::restore::Restore),
-    /// Named states of a bucket that can be restored: create, list, remove.
+    /// Create, list and remove snapshots, which are named states of a bucket.
     #[command(subcommand)]
     Snapshot(history::snapshot::Snapshot),
     /// Show the changes of a bucket as they happen.
     Watch(history::watch::Watch),
-    /// Webhooks for event notifications: add, list, remove, skip.
+    /// Manage the webhooks that receive event notifications.
     #[command(subcommand)]
     Target(history::webhooks::Webhooks),
     /// List buckets, or a bucket's objects.
@@ -91,18 +91,18 @@ pub enum Command {
     Rb(bucket::Rb),
     /// Sign a URL: prints `path?query`, which permits METHOD on PATH without other credentials.
     Sign(objects::sign::Sign),
-    /// Servers: plan, list, check, token, replace, remove, recover.
+    /// Plan a cluster, and list, check, replace, remove or recover its servers.
     #[command(subcommand)]
     Cluster(cluster::Cluster),
-    /// Disks: list, drain, replace.
+    /// List, drain and replace disks.
     #[command(subcommand)]
     Disk(cluster::disk::Disk),
     /// Check whether the store accepts writes. The exit code is 0 if it does, and 5 if not.
     Ready(cluster::ready::Ready),
-    /// Data nodes: add, remove, replace, relabel, move, list.
+    /// Manage data nodes, each of which serves one disk.
     #[command(subcommand)]
     Node(cluster::node::Node),
-    /// Data nodes: list, add, remove, class, domain.
+    /// Manage data nodes with the commands of the Go version.
     #[command(subcommand)]
     Dns(cluster::node::Dns),
     /// Create and fork buckets, and show or change their access and settings.
@@ -110,27 +110,27 @@ pub enum Command {
     Bucket(bucket::Bucket),
     /// Show what each bucket contains, and its quota.
     Usage(bucket::usage::Usage),
-    /// URL keys: list, rotate, remove.
+    /// Manage the keys that sign URLs of the native API.
     #[command(subcommand)]
     Urlkey(identities::urlkey::Urlkey),
-    /// Access keys for S3: create, rotate, list, disable, enable, remove, env.
+    /// Manage the S3 access keys of accounts.
     #[command(subcommand)]
     Keys(identities::keys::Keys),
-    /// Accounts with their users and roles: list, remove.
+    /// List and remove accounts, with their users and roles.
     #[command(subcommand)]
     Account(identities::account::Account),
-    /// Keys for server-side encryption: create, rotate, list, disable, enable, rewrap.
+    /// Manage the keys for server-side encryption.
     #[command(subcommand)]
     Kms(identities::kms::Kms),
-    /// Users within your account: add, list, check, key, detach, revoke, remove.
+    /// Manage the users of your account, with their keys and permissions.
     #[command(subcommand)]
     User(identities::user::User),
-    /// Providers for single sign-on and service accounts: add, list, remove.
+    /// Manage OpenID Connect providers, for single sign-on and service accounts.
     #[command(subcommand)]
     Oidc(identities::oidc::Oidc),
-    /// Set up the buckets, policies, groups, users and keys of a file.
+    /// Set up the buckets, policies, groups, users and keys that a file describes.
     Apply(apply::Apply),
-    /// Show the probes of each data node.
+    /// Show the results of the health probes of each data node.
     Heartbeat,
     /// Show whether this gateway accepts changes, or which one does.
     Role,
@@ -157,7 +157,7 @@ pub enum Command {
     Metrics(diagnosis::metrics::Metrics),
     /// Print a link to the console, which shows and administers the store in your browser.
     Ui,
-    /// Repairs: plan, pause, limit, run, check. They run automatically.
+    /// Inspect and control repairs. They run automatically.
     #[command(args_conflicts_with_subcommands = true)]
     Repair {
         /// A command about repairs.
@@ -170,7 +170,7 @@ pub enum Command {
     /// The same as `repair`, for users of the Go version.
     #[command(hide = true)]
     Rebalance(cluster::go_commands::PlanOrApply),
-    /// Show or delete what nothing refers to. This also happens automatically.
+    /// Show or delete data that no object refers to. Garbage collection also runs automatically.
     Gc(cluster::go_commands::Gc),
     /// Show what repairs do automatically.
     #[command(hide = true)]
@@ -178,12 +178,13 @@ pub enum Command {
     /// Compare nodes and metadata, for users of the Go version.
     #[command(hide = true, subcommand)]
     AntiEntropy(cluster::go_commands::AntiEntropy),
-    /// Metadata: back up, verify, restore, count.
+    /// Back up, verify, inspect and restore the metadata.
     #[command(subcommand)]
     Meta(recovery::meta::Meta),
     /// Compare a backup of the metadata with the files of all disks.
     Fsck(recovery::fsck::Fsck),
-    /// Write all readable objects of a stopped store as files.
+    /// Export all readable objects of a stopped store as files. To bring the store itself back, use
+    /// `kvfs cluster recover`.
     Recover(recovery::fsck::Recover),
     /// Convert a directory or a backup that the first release wrote (format 1).
     Migrate(legacy::migrate::Migrate),

@@ -17,17 +17,17 @@ use crate::session::Session;
 /// The options for the other store.
 #[derive(Args)]
 pub(crate) struct OtherStore {
-    /// Sign with this region, until the other store names another one. Default: that of the
-    /// profile, or us-east-1.
+    /// Sign requests with this region, unless the other store asks for a different one. Default:
+    /// the region of the profile, or us-east-1.
     #[arg(long, env = "AWS_REGION")]
     region: Option<String>,
-    /// Use this profile of ~/.aws instead of the variables.
+    /// Use this profile of ~/.aws instead of the AWS environment variables.
     #[arg(long, value_name = "NAME")]
     profile: Option<String>,
     /// Name the bucket in the host instead of the path. This is the default for AWS.
     #[arg(long)]
     virtual_host: bool,
-    /// Name the bucket in the path, also at AWS.
+    /// Name the bucket in the path, even if the other store is AWS.
     #[arg(long, conflicts_with = "virtual_host")]
     path_style: bool,
     /// CA of the other store, as a PEM file. Default: the CAs that this system trusts.

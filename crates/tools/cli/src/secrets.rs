@@ -14,7 +14,7 @@ const MAX_KEY_FILE_BYTES: u64 = 64 << 10;
 /// A key that applications have already.
 #[derive(Args, Default)]
 pub struct Existing {
-    /// Use this access key id. It needs the secret that belongs to it.
+    /// Use this access key id. Give its secret with --secret-file or --secret-env.
     #[arg(long, requires = "secret")]
     pub id: Option<String>,
     /// Read the secret from this file; `-` is standard input. It has at least 8 bytes.

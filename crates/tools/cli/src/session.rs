@@ -48,8 +48,8 @@ pub struct ClientOptions {
         help_heading = "Client options"
     )]
     pub profile: Option<String>,
-    /// URL or host:port of the store. Default: the server of this directory, or that of `kvfs
-    /// login`.
+    /// URL or host:port of the store. Default: the server that runs in the current directory, or
+    /// the store that `kvfs login` has saved.
     #[arg(
         long,
         alias = "edge",
@@ -68,8 +68,8 @@ pub struct ClientOptions {
         help_heading = "Client options"
     )]
     pub client: Option<PathBuf>,
-    /// Addresses of the coordinators for administration, host:port, separated by commas. Only
-    /// needed if they are not at the gateway.
+    /// Addresses of separate coordinators, host:port, separated by commas. You do not need this
+    /// flag with `kvfs server`.
     #[arg(
         long,
         global = true,

@@ -43,8 +43,9 @@ Examples:
   kvfs bucket access photos --remove public   undo --read public
   kvfs bucket access photos --block-public    also override public ACLs and policies
 
-A name is that of an account, or else of a user in the owner's account. `user/NAME` always means a \
-user. The command fails if another statement undoes its change, and names that.")]
+A name is looked up first as an account, and then as a user in the account of the bucket's owner. \
+`user/NAME` always means a user. If another policy statement would cancel the change, the command \
+fails and names that statement.")]
 pub struct Access {
     /// Name of the bucket.
     bucket: String,
@@ -57,11 +58,12 @@ pub struct Access {
     /// Let this user read and write.
     #[arg(long, value_name = "USER")]
     write: Vec<String>,
-    /// Remove the permissions of this user, or of the `public`.
+    /// Remove the permissions of this user. The name `public` removes anonymous access.
     #[arg(long, value_name = "USER")]
     remove: Vec<String>,
-    /// Remove the public, and set the public access block, which also covers the ACLs of objects.
-    /// While the policy has a public statement of yours, the block refuses other accounts too.
+    /// Remove anonymous access, and set S3's public access block, which also overrides the ACLs of
+    /// objects. While the bucket policy has a public statement that you wrote yourself, the block
+    /// refuses other accounts too.
     #[arg(long)]
     block_public: bool,
     /// Remove the public access block, so that public ACLs and policies apply again.

@@ -25,7 +25,7 @@ pub struct Cors {
     /// Allow this origin, or change its methods. Can be repeated.
     #[arg(long, value_name = "ORIGIN", value_parser = rule)]
     allow: Vec<Rule>,
-    /// Allow it only these methods. Default: all.
+    /// Allow the origin only these HTTP methods. Default: all.
     #[arg(long, requires = "allow", value_delimiter = ',', ignore_case = true)]
     #[arg(value_parser = ["GET", "HEAD", "PUT", "POST", "DELETE"])]
     methods: Vec<String>,

@@ -20,7 +20,7 @@ use crate::session::Session;
 /// Make a bucket.
 #[derive(Args)]
 pub struct Mb {
-    /// Its name.
+    /// Name of the bucket.
     bucket: String,
     /// Keep old versions of its objects.
     #[arg(long)]
@@ -72,7 +72,7 @@ impl Mb {
 /// Remove a bucket.
 #[derive(Args)]
 pub struct Rb {
-    /// Its name.
+    /// Name of the bucket.
     bucket: String,
     /// Delete all its objects and their versions first. Locked versions stay.
     #[arg(long)]

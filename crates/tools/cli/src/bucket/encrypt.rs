@@ -12,8 +12,9 @@ use crate::session::Session;
 /// Encrypt all new objects of a bucket.
 #[derive(Args)]
 #[command(after_help = "\
-Existing objects stay as they are; a copy onto itself encrypts one. If the master key is \
-lost, so are the objects: `kvfs kms list` names it.
+Existing objects stay as they are. To encrypt an existing object, copy it onto itself. If you \
+lose the master key, you lose the encrypted objects. `kvfs kms list` shows which master key is in \
+use.
 Examples:
   kvfs bucket encrypt docs                  with the key `default`
   kvfs bucket encrypt docs --key finance    with a key from `kvfs kms create`

@@ -26,9 +26,10 @@ const LOOK_EVERY: Duration = Duration::from_millis(100);
 /// Create a writable copy of a bucket, as it is or as it was, without copying data.
 #[derive(Args)]
 #[command(after_help = "\
-It needs the root key or the admin token. A fork of the past also needs a history. The fork is \
-private until `kvfs bucket access` opens it. It is no backup, because both buckets use the same \
-bytes on the disks. If the command is interrupted, the fork continues: see `kvfs bucket forks`.
+The command needs the root key or the admin token. To fork an earlier state, the bucket also \
+needs a history (`kvfs bucket history`). The fork is private until you grant access with `kvfs \
+bucket access`. A fork is not a backup, because both buckets use the same bytes on the disks. If \
+the command is interrupted, the fork continues, and `kvfs bucket forks` shows it.
 
 Examples:
   kvfs bucket fork photos trial
@@ -41,13 +42,14 @@ pub struct Fork {
     /// Name of the new bucket.
     #[arg(value_parser = bucket_name)]
     target: String,
-    /// The state at this time, such as "2026-12-24 14:00", "yesterday 14:00" or "2h ago".
+    /// Copy the bucket as it was at this time, such as "2026-12-24 14:00", "yesterday 14:00" or "2h
+    /// ago".
     #[arg(long, value_name = "TIME", conflicts_with_all = ["snapshot", "cursor"])]
     at: Option<String>,
-    /// The state of this snapshot.
+    /// Copy the bucket as it was at this snapshot.
     #[arg(long, value_name = "NAME", conflicts_with = "cursor")]
     snapshot: Option<String>,
-    /// The state at this cursor of `kvfs watch`.
+    /// Copy the bucket as it was at this cursor, a position that `kvfs watch` prints.
     #[arg(long)]
     cursor: Option<String>,
 }
@@ -55,7 +57,7 @@ pub struct Fork {
 /// List the running and recent forks, or cancel one.
 #[derive(Args)]
 pub struct Forks {
-    /// Cancel the running fork with this target, and wait until its name is free.
+    /// Cancel the fork that is creating this bucket, and wait until the bucket's name is free.
     #[arg(long, value_name = "TARGET", value_parser = bucket_name)]
     cancel: Option<String>,
 }

@@ -45,31 +45,33 @@ pub struct History {
     /// Keep at most this many changes. Default: ten million.
     #[arg(long, value_name = "NUMBER", value_parser = count)]
     max_changes: Option<u64>,
-    /// At that limit, refuse writes and deletes, so that a flood cannot shorten the history. Only
-    /// the admin token can undo this.
+    /// Refuse writes and deletes once --max-changes is reached, so that a flood of changes cannot
+    /// shorten the history. Only the admin token can undo this.
     #[arg(long)]
     strict: bool,
-    /// At that limit, remove the oldest changes. This is the default.
+    /// Discard the oldest changes once --max-changes is reached. This is the default.
     #[arg(long, conflicts_with = "strict")]
     no_strict: bool,
-    /// Refuse overwrites and deletes that would keep more than this, as in `500GiB`, or `none`.
+    /// Refuse overwrites and deletes that would make the history larger than this size, such as
+    /// `500GiB`. `none` removes the limit.
     #[arg(long, value_name = "SIZE", value_parser = |text: &str| NewLimit::parse(text, bytes))]
     max_bytes: Option<NewLimit>,
 
-    /// Give up at once what a lower --keep or --max-changes no longer keeps, not after ten minutes.
+    /// Apply a lower --keep or --max-changes at once. Without this flag, you have ten minutes to
+    /// raise the value again before the older changes are discarded.
     #[arg(long)]
     now: bool,
 
-    /// End the history, and give up its objects and snapshots.
+    /// Switch the history off, and permanently discard its earlier objects and its snapshots.
     #[arg(long, group = "other", conflicts_with_all = RULE)]
     off: bool,
-    /// Give up all earlier objects of this key.
+    /// Permanently discard all earlier objects of this key from the history.
     #[arg(long, value_name = "KEY", group = "other", conflicts_with_all = RULE)]
     forget: Option<String>,
-    /// Remove the cursor of a mirror that no longer runs.
+    /// Forget the saved position of a mirror that no longer runs.
     #[arg(long, value_name = "NAME", group = "other", conflicts_with_all = RULE)]
     remove_mirror: Option<String>,
-    /// Do not ask. The prompt only appears on a terminal.
+    /// Do not ask for confirmation. The prompt only appears on a terminal.
     #[arg(short, long)]
     yes: bool,
 }

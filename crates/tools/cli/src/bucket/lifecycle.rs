@@ -20,9 +20,10 @@ use crate::session::Session;
 /// Show the rules that delete objects of a bucket. With options, add or replace a rule.
 #[derive(Args)]
 #[command(after_help = "\
-This command keeps one rule for each prefix, so name all of its days. They also replace the same \
-days in other rules for just that prefix. Where rules overlap, the shortest time wins. \
-Servers apply the rules once an hour.
+This command keeps one rule for each prefix and replaces that rule as a whole, so give all the \
+periods that you want in one call. Each period also replaces the same kind of period in other \
+rules for exactly that prefix. Where rules overlap, the shortest period wins. Servers apply the \
+rules once an hour.
 Examples:
   kvfs bucket lifecycle logs                            show the rules
   kvfs bucket lifecycle logs --expire 30                delete objects after 30 days
@@ -42,7 +43,7 @@ pub struct Lifecycle {
     /// Delete old versions this many days after they were replaced.
     #[arg(long, value_name = "DAYS", value_parser = days)]
     old_versions: Option<u32>,
-    /// Abort uploads this many days after they began.
+    /// Abort unfinished multipart uploads this many days after they began.
     #[arg(long, value_name = "DAYS", value_parser = days)]
     uploads: Option<u32>,
     /// Remove the rule with this id.
@@ -51,7 +52,7 @@ pub struct Lifecycle {
     /// Remove all rules.
     #[arg(long, conflicts_with_all = ["prefix", "expire", "old_versions", "uploads"])]
     reset: bool,
-    /// Do not ask. The prompt only appears on a terminal.
+    /// Do not ask for confirmation. The prompt only appears on a terminal.
     #[arg(short, long)]
     yes: bool,
 }

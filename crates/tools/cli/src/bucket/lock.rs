@@ -30,7 +30,7 @@ pub struct Lock {
     /// Remove the default retention.
     #[arg(long, conflicts_with_all = ["days", "mode"])]
     reset: bool,
-    /// Do not ask. The prompt only appears on a terminal.
+    /// Do not ask for confirmation. The prompt only appears on a terminal.
     #[arg(short, long)]
     yes: bool,
 }

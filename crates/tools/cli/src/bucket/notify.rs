@@ -29,10 +29,10 @@ pub struct Notify {
     #[arg(long, requires = "target", value_delimiter = ',')]
     #[arg(default_value = "put,delete", value_parser = event)]
     events: Vec<String>,
-    /// Send them only for keys that begin with this.
+    /// Send events only for keys that begin with this text.
     #[arg(long, requires = "target")]
     prefix: Option<String>,
-    /// Send them only for keys that end with this.
+    /// Send events only for keys that end with this text.
     #[arg(long, requires = "target")]
     suffix: Option<String>,
     /// Remove all rules of this webhook, or the rule with this id.

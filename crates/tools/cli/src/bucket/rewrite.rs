@@ -53,7 +53,7 @@ pub struct Rewrite {
     /// Show the progress without starting a rewrite.
     #[arg(long, conflicts_with = "stop")]
     status: bool,
-    /// Stop. Objects keep the redundancy that they have by then.
+    /// Stop the rewrite. Objects that are already converted keep their new redundancy.
     #[arg(long)]
     stop: bool,
     /// Return when all objects are done. Fails if one of them could not be written again.

@@ -24,7 +24,7 @@ pub struct Serve {
     bucket: String,
     #[command(flatten)]
     pages: Pages,
-    /// Stop serving it. A public bucket stays public through S3.
+    /// Stop serving the website. A public bucket stays public through S3.
     #[arg(long, conflicts_with_all = ["index", "error"])]
     off: bool,
 }
@@ -33,10 +33,11 @@ pub struct Serve {
 #[derive(Args, Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub(crate) struct Pages {
-    /// Serve the object with this name for its folder.
+    /// Serve the object with this name when a visitor requests its folder.
     #[arg(long, value_name = "NAME")]
     index: Option<String>,
-    /// Serve this object for a missing or forbidden one. An empty string means none.
+    /// Serve this object as the error page for missing or forbidden objects. An empty string means
+    /// no error page.
     #[arg(long, value_name = "KEY")]
     error: Option<String>,
 }

@@ -12,8 +12,9 @@ use crate::session::Session;
 /// The arguments.
 #[derive(Args)]
 #[command(after_help = "\
-With the number of the recovered store, the other servers join it, and give up their later \
-changes. With their own number, they continue, and ignore the recovered store.")]
+Give the generation of the side that you want to keep. If you choose the recovered store, the old \
+servers join it, and the changes that they accepted on their own are lost. If you choose the \
+generation of the old servers, they continue, and ignore the recovered store.")]
 pub struct Choose {
     /// The generation of the metadata to keep, as `kvfs status` prints it.
     generation: u64,

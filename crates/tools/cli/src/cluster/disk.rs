@@ -29,13 +29,15 @@ pub enum Disk {
         #[arg(long)]
         undo: bool,
     },
-    /// Accept a new disk in the place of an old one. Its copies are created again.
-    #[command(after_help = "Mount the new disk at the same path, and restart its server first.")]
+    /// Accept a new disk in the place of an old one, and rebuild the old disk's data.
+    #[command(after_help = "\
+First mount the new disk at the path of the old one, and restart its server.")]
     Replace {
         /// The disk, as `kvfs disk list` shows it.
         #[arg(value_name = "SERVER:PATH", value_parser = DiskName::parse)]
         disk: DiskName,
-        /// Accept a directory that does not seem to be a mounted disk, and the loss of last copies.
+        /// Continue even if the directory does not seem to be a mounted disk, or if the old disk
+        /// may hold the only copies of some objects. Those objects then stay unreadable.
         #[arg(long)]
         force: bool,
     },

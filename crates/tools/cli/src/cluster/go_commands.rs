@@ -42,7 +42,7 @@ pub struct Gc {
     /// Delete everything that no object needs now, without a delay.
     #[arg(long)]
     apply: bool,
-    /// Show how much there is. This is the default.
+    /// Show how much data is waiting to be deleted. This is the default.
     #[arg(long, conflicts_with = "apply")]
     plan: bool,
     /// Accepted without effect: the store decides how much it does at once.

@@ -39,23 +39,23 @@ pub enum Members {
     },
     /// Let a learner vote, once it has all entries.
     Promote {
-        /// Its id or its host:port.
+        /// The id or the host:port of the coordinator.
         member: String,
     },
     /// Remove a coordinator.
     Remove {
-        /// Its id or its host:port.
+        /// The id or the host:port of the coordinator.
         member: String,
     },
     /// Create a new group from one surviving coordinator, after more than half of them were lost
     /// for good. The coordinator must not be running.
     #[command(after_help = "\
-Acknowledged changes that did not reach this survivor are lost. If any of the lost ones \
-may come back, wait for it instead; if several
-survive, take the one with the highest last log entry. Stop all coordinators, run this on the \
-survivor's directory, start it, move the others' metadata directories away,
-and add them with `members add --promote`. Deletes stay on hold until `kvfs meta release-hold` \
-has looked for every copy. For `kvfs server`, use `kvfs cluster recover`.
+Acknowledged changes that did not reach this survivor are lost, so wait instead if a lost \
+coordinator may come back. If several survive, take the one with the highest last log entry. Stop \
+all coordinators, run this command on the survivor's directory, and start the survivor. Then move \
+the metadata directories of the others away, and add them with `kvfs coord members add \
+--promote`. Deletes stay on hold until you run `kvfs meta release-hold`. For `kvfs server`, use \
+`kvfs cluster recover`.
 
 Example: kvfs coord members recover --data-dir coord-data --self-url a:9000 --accept-loss")]
     Recover {

@@ -36,10 +36,9 @@ pub enum Node {
     },
     /// Accept the new directory of a data node, for example after its disk was replaced.
     #[command(after_help = "\
-A node whose directory was emptied, swapped or rolled back is shown as Lost, and everything that \
-it held counts as missing. Start it
-on the directory that it is to have, empty or with what was saved, and replace it: from then on \
-that directory counts.")]
+A node whose directory was emptied, swapped or rolled back is shown as Lost, and all its copies \
+count as missing. Start the node on its new directory, which can be empty or contain rescued \
+files. Then run this command, so that kvfs uses that directory.")]
     Replace {
         /// host:port.
         addr: String,
@@ -60,7 +59,7 @@ Examples:
         /// own.
         #[arg(long)]
         domain: Option<String>,
-        /// Share of the load, relative to other nodes' weights.
+        /// The node's share of the data, relative to the weights of the other nodes.
         #[arg(long)]
         weight: Option<u32>,
     },
@@ -82,7 +81,7 @@ Examples:
         /// Wait until the node is empty, and show the progress.
         #[arg(long, conflicts_with = "undo")]
         wait: bool,
-        /// Use the node again.
+        /// Stop the drain, and use the node again.
         #[arg(long)]
         undo: bool,
     },
@@ -94,7 +93,7 @@ Examples:
     Lose {
         /// host:port.
         addr: String,
-        /// Give it up even if it responds. It stays lost until `kvfs node replace`.
+        /// Give the node up even if it responds. It stays lost until you run `kvfs node replace`.
         #[arg(long)]
         force: bool,
     },

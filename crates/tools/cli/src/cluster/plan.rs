@@ -40,11 +40,11 @@ pub struct Plan {
     /// The disks of each server, such as `8x20TB` or `4TB,2x8TB`.
     #[arg(required = true, value_name = "DISKS", value_parser = parse_server)]
     disks: Vec<Server>,
-    /// Plan this many of each given server.
+    /// Plan for this many servers with each of the given lists of disks.
     #[arg(long, value_name = "NUMBER", default_value_t = 1)]
     #[arg(value_parser = clap::value_parser!(u16).range(1..))]
     servers: u16,
-    /// `auto`, `copies`, `EC:N`, or a scheme such as `4+2`.
+    /// The redundancy: `auto`, `copies`, `EC:N` for N parity shards, or a scheme such as `4+2`.
     #[arg(long, default_value = "auto")]
     redundancy: String,
     /// The average size of the large objects, which fill the store.

@@ -26,13 +26,14 @@ const DOWN_AFTER: Duration = Duration::from_secs(30);
 /// The arguments.
 #[derive(Args)]
 #[command(after_help = "\
-This is for a hook that runs before a server gets its signal, such as preStop in Kubernetes. It \
-stops nothing itself. It fails at the end of --wait, or if the store does not respond for 30 s.")]
+This command is for a hook that runs before a server is stopped, such as preStop in Kubernetes. \
+It does not stop the server itself. It fails if the time of --wait runs out, or if the store does \
+not respond for 30 s.")]
 pub struct PreStop {
     /// Wait for the other servers for up to this long.
     #[arg(long, default_value = "1h", value_name = "DURATION", value_parser = durations::parse)]
     wait: Duration,
-    /// Then pause for this long, so that load balancers can drop the server.
+    /// After the wait, pause for this long, so that load balancers can drop the server.
     #[arg(long, default_value = "0s", value_name = "DURATION", value_parser = durations::parse)]
     pause: Duration,
 }

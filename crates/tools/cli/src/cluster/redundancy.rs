@@ -19,9 +19,10 @@ use crate::session::Session;
 /// The arguments.
 #[derive(Args)]
 #[command(after_help = "\
-With auto, the store chooses an erasure code from six disks on. It survives any two disks, and \
-any one server of several. Three copies take twice that space, and can be recovered after the \
-loss of two servers of three. Existing objects change only with `kvfs bucket rewrite`.")]
+With auto, the store chooses an erasure code once it has six disks. The code survives the loss of \
+any two disks, or of any one server of several. Three copies take twice as much space as 4+2, but \
+can be recovered after the loss of two servers out of three. Existing objects change only when \
+you run `kvfs bucket rewrite`.")]
 pub struct Redundancy {
     /// The new setting: auto, copies, EC:N for N parity shards, or a scheme such as 3+2.
     setting: Option<StoreRedundancy>,

@@ -23,7 +23,7 @@ const LOOK_EVERY: Duration = Duration::from_millis(200);
 /// Repairs: what they would do, and how fast. They run automatically.
 #[derive(Subcommand)]
 pub enum Repair {
-    /// Show what repairs and moves would do, and change nothing.
+    /// Show what repairs and rebalancing would do, and change nothing.
     #[command(after_help = "\
 Examples:
   kvfs repair plan                              what is left to do
@@ -31,16 +31,16 @@ Examples:
   kvfs repair plan --lose dn1:8080 --lose dn2:8080
   kvfs repair plan --add dn7:8080")]
     Plan(Plan),
-    /// Pause repairs and moves. Chunks that the next failure can destroy are still repaired.
+    /// Pause repairs and rebalancing. Data that one more failure could destroy is still repaired.
     Pause {
-        /// Pause those, too.
+        /// Also pause the repair of data that one more failure could destroy.
         #[arg(long)]
         all: bool,
     },
     /// Continue after a pause.
     Resume,
-    /// Limit the speed of repairs and moves. Chunks that the next failure can destroy have no
-    /// limit.
+    /// Limit the speed of repairs and rebalancing. The limit does not apply to data that one more
+    /// failure could destroy.
     #[command(after_help = "\
 Examples:
   kvfs repair limit 32MiB
@@ -55,22 +55,24 @@ Examples:
         #[arg(long, value_name = "N")]
         max: Option<u64>,
     },
-    /// Compare and read all files now, repair what is missing, and say whether the data is safe.
+    /// Run an inventory check and a scrub now, repair what is missing, and say whether the data is
+    /// safe.
     ///
-    /// Reads every byte on all disks. Exit codes as for `kvfs status --check`.
+    /// The inventory check compares each disk's files with the metadata, and the scrub reads every
+    /// byte on all disks. The exit codes are those of `kvfs status --check`.
     Check,
 }
 
 /// Changes of the nodes to plan for.
 #[derive(Args, Default)]
 pub struct Plan {
-    /// A disk that would be drained: SERVER:PATH, or the address of its node.
+    /// Plan as if this disk were drained. Give SERVER:PATH, or the address of its data node.
     #[arg(long, value_name = "DISK")]
     drain: Vec<String>,
-    /// A disk that would be lost.
+    /// Plan as if this disk were lost.
     #[arg(long, value_name = "DISK")]
     lose: Vec<String>,
-    /// A disk that would be added.
+    /// Plan as if this disk were added.
     #[arg(long, value_name = "HOST:PORT")]
     add: Vec<String>,
     /// Show each file, at most the first thousand.

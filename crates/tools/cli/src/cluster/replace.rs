@@ -18,11 +18,13 @@ use crate::session::Session;
 
 /// The arguments.
 #[derive(Args)]
-#[command(after_help = "Start the server first, with the same name.")]
+#[command(after_help = "\
+First start the server, or a new machine with the same server name.")]
 pub struct Replace {
     /// The name of the server.
     pub(super) name: String,
-    /// Accept a directory that does not seem to be a mounted disk, and the loss of last copies.
+    /// Continue even if the directory does not seem to be a mounted disk, or if the old disk may
+    /// hold the only copies of some objects. Those objects then stay unreadable.
     #[arg(long)]
     pub(super) force: bool,
     /// The address of the only disk to replace.

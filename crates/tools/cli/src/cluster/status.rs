@@ -50,12 +50,12 @@ The first line answers the question \"is my data safe?\":
 
 With --check, the exit code says the same: 0 safe, 10 reduced, 11 unreadable, 12 checking.
 Lines with \"warning\" need attention, even if the data is safe.
-`kvfs repair check` compares and reads everything now.")]
+To verify all files on all disks now, run `kvfs repair check`.")]
 pub struct Status {
     /// Exit with a code that says whether the data is safe.
     #[arg(long)]
     check: bool,
-    /// Let --check pass in this state too.
+    /// Let --check exit with 0 in this state too.
     #[arg(long, requires = "check", value_name = "STATE", value_parser = ["unprotected"])]
     accept: Option<String>,
 }

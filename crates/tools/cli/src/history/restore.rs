@@ -27,10 +27,9 @@ pub(super) const COPY_TIMEOUT: Duration = Duration::from_secs(86_400);
 /// Restore objects to an earlier point in time.
 #[derive(Args)]
 #[command(after_help = "\
-The bucket needs a history: `kvfs bucket history BUCKET --keep 7d`. The whole plan is checked \
-first. \
-A restore can be repeated after an interruption, and undone. A time without a zone is one of this \
-machine's zone.
+The bucket needs a history: `kvfs bucket history BUCKET --keep 7d`. The command checks the whole \
+plan before it changes anything. You can repeat an interrupted restore, and you can undo a \
+restore. A time without a zone is read in this machine's time zone.
 Examples:
   kvfs restore photos/2026/ --to '2026-12-24 14:00' --dry-run
   kvfs restore photos --to '2h ago'
@@ -39,7 +38,7 @@ Examples:
 The exit code is 10 if objects were not restored.
 For a backup of the metadata, see `kvfs meta restore`.")]
 pub struct Restore {
-    /// The bucket, or the keys in it that have a prefix.
+    /// BUCKET for a whole bucket, or BUCKET/PREFIX for the keys with that prefix.
     #[arg(value_name = "BUCKET[/PREFIX]", value_parser = Keys::parse)]
     keys: Keys,
     #[command(flatten)]
@@ -48,7 +47,7 @@ pub struct Restore {
     /// are.
     #[arg(long, value_name = "CURSOR")]
     until: Option<Until>,
-    /// Also delete the objects that were created since.
+    /// Also delete the objects that were created after the moment that you restore.
     #[arg(long)]
     delete_new: bool,
     /// Only check the plan, and show each key.
@@ -59,13 +58,14 @@ pub struct Restore {
 #[derive(Args)]
 #[group(required = true, multiple = false)]
 struct Point {
-    /// The time, such as "2026-12-24 14:00", "2026-12-24T13:00:00Z", "yesterday 14:00" or "2h ago".
+    /// Restore the state at this time, such as "2026-12-24 14:00", "2026-12-24T13:00:00Z",
+    /// "yesterday 14:00" or "2h ago".
     #[arg(long, value_name = "TIME")]
     to: Option<String>,
-    /// The state of this snapshot.
+    /// Restore the state of this snapshot.
     #[arg(long, value_name = "NAME")]
     snapshot: Option<String>,
-    /// The state at this cursor of `kvfs watch`.
+    /// Restore the state at this cursor, a position that `kvfs watch` prints.
     #[arg(long)]
     cursor: Option<String>,
 }

@@ -25,9 +25,9 @@ const SEARCHES: [u32; 3] = [1000, 100_000, i32::MAX as u32];
 /// Bring back an object that was deleted or replaced.
 #[derive(Args)]
 #[command(after_help = "\
-The bucket needs a history (`kvfs bucket history BUCKET --keep 7d`) or versions. The old state \
-becomes the newest one, so a second undo returns to the replacement. -r needs versions. With a \
-history, `kvfs restore` brings back a folder.
+The bucket needs a history (`kvfs bucket history BUCKET --keep 7d`) or versioning. The restored \
+object becomes the newest state, so a second undo reverses the first. The flag -r needs \
+versioning. To bring back a folder from a history, use `kvfs restore`.
 
 Examples:
   kvfs undo photos/cat.jpg

@@ -20,15 +20,16 @@ const UNAVAILABLE: u8 = 5;
 /// Show the changes of a bucket as they happen.
 #[derive(Args)]
 #[command(after_help = "\
-The first watch switches the feed of a bucket on. Changes stay in it for a day, or as long as its \
-history. With --output json, each line is one change. To continue without a gap, give its cursor \
-to --after. If changes are gone by then, the exit code is 3.
+The first watch makes the bucket record its changes. They are kept for a day, or for as long as \
+the bucket's history. With --output json, each line is one change, and its cursor is its \
+position. To continue without a gap, give the last cursor to --after. Exit code 3 means that some \
+changes after that cursor have already expired.
 Examples:
   kvfs watch photos
   kvfs watch photos/2026/ --since '2h ago' --no-follow
   kvfs watch photos --after g1-2a0000-17 --output json")]
 pub struct Watch {
-    /// The bucket, or the keys in it that have a prefix.
+    /// BUCKET for a whole bucket, or BUCKET/PREFIX for the keys with that prefix.
     #[arg(value_name = "BUCKET[/PREFIX]", value_parser = Keys::parse)]
     keys: Keys,
     /// Begin after the change with this cursor.

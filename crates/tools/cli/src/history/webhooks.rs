@@ -26,34 +26,35 @@ Example:
   kvfs bucket notify photos --target thumbs --events put
 With the tools of AWS, its QueueArn is arn:kvfs:sqs:::thumbs.")]
     Add {
-        /// Its name.
+        /// Name of the webhook.
         name: String,
-        /// Its address.
+        /// URL to which the events are sent.
         url: String,
-        /// Read its bearer token from this file. A value with a scheme is sent as it is.
+        /// Read the webhook's bearer token from this file. A value that already begins with an
+        /// authentication scheme is sent unchanged.
         #[arg(long, value_name = "FILE", conflicts_with = "token_env")]
         token_file: Option<PathBuf>,
-        /// Read it from the environment variable with this name.
+        /// Read the bearer token from the environment variable with this name.
         #[arg(long, value_name = "NAME")]
         token_env: Option<String>,
-        /// An account whose buckets may use it, or `*` for all. Can be repeated.
+        /// An account whose buckets may use the webhook, or `*` for all. Can be repeated.
         #[arg(long = "account", value_name = "NAME", default_value = domain::usage::NATIVE_OWNER)]
         accounts: Vec<String>,
     },
     /// List the webhooks. `kvfs status` shows the events that wait for them.
     List,
-    /// Remove a webhook. The events of buckets that still name it wait.
+    /// Remove a webhook. If a bucket's rules still name the webhook, its events stay queued.
     Remove {
-        /// Its name.
+        /// Name of the webhook.
         name: String,
     },
-    /// Give up the event that a webhook keeps refusing.
+    /// Discard the event that a webhook keeps refusing, so that later events can be delivered.
     Skip {
-        /// Its name.
+        /// Name of the webhook.
         name: String,
         /// The bucket of the event.
         bucket: String,
-        /// Give up all events of the bucket that wait for it.
+        /// Discard all events of the bucket that are queued for this webhook.
         #[arg(long)]
         all: bool,
     },

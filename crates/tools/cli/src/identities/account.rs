@@ -26,7 +26,7 @@ pub enum Account {
     /// List the accounts with their users, groups, roles, policies and providers.
     List,
     /// Remove an account with all its keys, users, groups, roles, policies and providers. Its
-    /// buckets stay, and its name is not given out again by accident.
+    /// buckets stay. A tombstone keeps a new account from taking over the name by accident.
     Remove {
         /// Name of the account.
         name: String,

@@ -38,7 +38,7 @@ pub enum Format {
     Env,
     /// A section of rclone.conf.
     Rclone,
-    /// A Secret, for `envFrom`.
+    /// A Kubernetes Secret, for `envFrom`.
     Kubernetes,
 }
 

@@ -33,7 +33,7 @@ An account can create buckets, and users of its own. For an application that \
 needs only some buckets, use `kvfs user add`. `kvfs bucket access BUCKET --read NAME` lets an \
 account read a bucket of another one.")]
     Create {
-        /// Name of the account. A new name creates one.
+        /// Name of the account. The account is created if it does not exist.
         user: String,
         #[command(flatten)]
         existing: Existing,
@@ -49,7 +49,7 @@ account read a bucket of another one.")]
     },
     /// List the keys of accounts and users, with their last use.
     List {
-        /// Put the keys of users into the JSON too. The table always has them.
+        /// Include the keys of users in the JSON output too. The text output always lists them.
         #[arg(long)]
         all: bool,
     },
@@ -63,8 +63,8 @@ account read a bucket of another one.")]
         /// The access key id.
         id: String,
     },
-    /// Remove a key permanently. The buckets, objects and permissions of its account stay. A later
-    /// key with the same name gets them. `kvfs account remove` prevents that.
+    /// Remove a key permanently. The buckets, objects and permissions of its account stay, and a
+    /// later key for the same account name gets them. To prevent that, use `kvfs account remove`.
     Remove {
         /// The access key id.
         id: String,

@@ -16,17 +16,17 @@ use crate::session::Session;
 /// Keys for server-side encryption: create, rotate, list, usage, disable, enable, rewrap.
 #[derive(Subcommand)]
 pub enum Kms {
-    /// List the keys, their master keys, and whether this server can open them.
+    /// List the KMS keys, their master keys, and whether this server can decrypt them.
     List,
     /// Count the objects that need each version of a key, also in histories. Reads all metadata.
     Usage {
-        /// List the objects of this version, such as finance/1.
+        /// List the objects that need this key version, such as finance/1.
         #[arg(value_name = "KEY/VERSION")]
         of: Option<String>,
     },
     /// Add a key for SSE-KMS. Keys cannot be deleted.
     Create {
-        /// Its name.
+        /// The name of the key.
         name: String,
     },
     /// Add a version of a key, for new objects. Old versions stay, and no object is rewritten.
@@ -39,7 +39,7 @@ pub enum Kms {
         /// The name of the key.
         name: String,
     },
-    /// Allow a key again.
+    /// Enable a disabled key again.
     Enable {
         /// The name of the key.
         name: String,
@@ -56,7 +56,8 @@ pub enum Kms {
         #[arg(long)]
         root: NewRoot,
     },
-    /// Continue without a lost master key. Its objects stay unreadable until you find it.
+    /// Continue without a lost master key. The objects that need it stay unreadable until you find
+    /// the key.
     GiveUp,
 }
 

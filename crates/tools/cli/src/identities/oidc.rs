@@ -50,9 +50,10 @@ Examples:
     Add(Add),
     /// List the providers that servers may contact.
     List,
-    /// Remove a provider. All credentials that came from its tokens end. Its roles stay.
+    /// Remove a provider. All credentials that were issued for its tokens stop working. Its roles
+    /// stay.
     Remove {
-        /// Its URL.
+        /// The URL of the provider.
         url: String,
     },
 }
@@ -62,13 +63,13 @@ Examples:
 pub struct Add {
     /// The URL of the issuer, as in the claim `iss` of its tokens, or of its discovery document.
     url: String,
-    /// The client id of this store there. Tokens must have it as their audience.
+    /// The client id that this store has at the provider. Tokens must have it as their audience.
     #[arg(long)]
     client_id: String,
     /// Read the secret of the client from this file, if the provider requires one.
     #[arg(long, value_name = "FILE", conflicts_with = "client_secret_env")]
     client_secret_file: Option<PathBuf>,
-    /// Read it from the environment variable with this name.
+    /// Read the secret of the client from the environment variable with this name.
     #[arg(long, value_name = "NAME")]
     client_secret_env: Option<String>,
     /// The scopes that the console requests besides `openid`. Some providers need `groups`.
@@ -80,7 +81,8 @@ pub struct Add {
     /// Create a role for the members of a group.
     #[arg(long, value_name = "GROUP=PERMISSIONS")]
     group: Vec<String>,
-    /// The claim that lists a person's groups. A nested one has dots: `realm_access.roles`.
+    /// The claim that lists a person's groups. Write a nested claim with dots, as in
+    /// `realm_access.roles`.
     #[arg(long, value_name = "CLAIM", default_value = "groups")]
     groups_claim: String,
     /// Create a role for one subject, such as a service account.

@@ -83,7 +83,7 @@ Examples:
     Revoke {
         /// Name of the user.
         name: String,
-        /// The name is that of a role.
+        /// Treat the name as the name of a role, not of a user.
         #[arg(long)]
         role: bool,
     },
@@ -99,17 +99,17 @@ Examples:
 pub struct Add {
     /// Name of the user.
     name: String,
-    /// Let it list and read this bucket, or BUCKET/FOLDER/.
+    /// Let the user list and read this bucket, or BUCKET/FOLDER/.
     #[arg(long, value_name = "BUCKET")]
     read: Vec<String>,
-    /// Let it also store and delete there.
+    /// Let the user list, read, store and delete in this bucket, or BUCKET/FOLDER/.
     #[arg(long, value_name = "BUCKET")]
     write: Vec<String>,
-    /// Add it to this group, which is created if necessary.
+    /// Add the user to this group, which is created if necessary.
     #[arg(long)]
     group: Vec<String>,
-    /// Give it a policy: a .json file, readonly, readwrite, admin, operator, monitor, or a managed
-    /// policy.
+    /// Give the user a policy: a .json file, readonly, readwrite, admin, operator, monitor, or a
+    /// managed policy.
     #[arg(long, value_name = "FILE_OR_NAME")]
     policy: Vec<String>,
     #[command(flatten)]

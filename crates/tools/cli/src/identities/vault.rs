@@ -43,7 +43,7 @@ pub struct VaultOptions {
     /// Trust the CAs in this PEM file, in place of those of the system.
     #[arg(long, env = "KVFS_VAULT_CA_FILE", value_name = "FILE")]
     pub vault_ca_file: Option<PathBuf>,
-    /// Use this file with wrapped master keys.
+    /// Use this file of master keys that Vault has encrypted.
     #[arg(long, env = "KVFS_WRAPPED_KEY_FILE", value_name = "FILE")]
     pub wrapped_key_file: Option<PathBuf>,
 }

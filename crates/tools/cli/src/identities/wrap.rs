@@ -14,13 +14,14 @@ use crate::session::Session;
 /// The arguments.
 #[derive(Args)]
 #[command(after_help = "\
-A new file gets a new key, or those of --from. An existing file keeps all its keys, which are \
-encrypted again with the newest version of the transit key. Give all servers the same file.")]
+If the file does not exist, it gets a new master key, or the keys of --from. An existing file \
+keeps all its keys, which are encrypted again with the newest version of Vault's transit key. \
+Give all servers the same file.")]
 pub struct Wrap {
     /// Add the keys of this plain master key file.
     #[arg(long, value_name = "FILE")]
     from: Option<PathBuf>,
-    /// Put a new key before the others.
+    /// Generate a new master key, and make it the first key of the file.
     #[arg(long)]
     new: bool,
     #[command(flatten)]

@@ -189,7 +189,7 @@ pub(super) fn options(jobs: u16, is_dry_run: bool) -> CopyOptions {
 // The flags that `put` and `get` share with the other copies.
 #[derive(clap::Args, Default)]
 pub(super) struct Caution {
-    /// Replace nothing at the destination.
+    /// Do not overwrite anything that exists at the destination.
     #[arg(long)]
     pub no_clobber: bool,
     /// Show what would be written and replaced, and change nothing.

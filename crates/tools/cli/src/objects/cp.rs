@@ -23,18 +23,18 @@ Examples:
   kvfs cp s3://docs/a.txt s3://backup/       within the store
   kvfs cp -r a.txt photos s3://backup/       several sources keep their names
 
-Without s3://, a source that exists here is uploaded, and any other one is downloaded.
-Files with the same size and ETag are skipped, so an interrupted copy continues when you \
-repeat it. Symbolic links, devices, empty directories and the directories of a store are named \
-and left out. A key that is not a file name (.., //) is reported and not fetched.")]
+Without s3://, a source that exists locally is uploaded, and any other source is downloaded. \
+Files with the same size and ETag are skipped, so an interrupted copy continues when you repeat \
+it. The command reports and skips symbolic links, devices, empty directories, the directories of \
+a kvfs store, and keys that are not valid file names (.., //).")]
 #[command(override_usage = "kvfs cp [OPTIONS] <SOURCE>... <DESTINATION>")]
 pub struct Cp {
     // It reads the paths too, so it comes before the fields that take them away.
     #[command(flatten)]
     filters: Filters,
-    /// Files or directories here, or s3://BUCKET/KEY; `-` is standard input.
+    /// Local files or directories, or s3://BUCKET/KEY; `-` is standard input.
     source: String,
-    /// s3://BUCKET/KEY, or a file or directory here; `-` is standard output.
+    /// s3://BUCKET/KEY, or a local file or directory; `-` is standard output.
     #[arg(required = true)]
     destination: Vec<String>,
     /// Copy everything below a directory or a folder.
@@ -66,9 +66,9 @@ Examples:
 Files are compared by their size and content. --delete removes nothing if the source is empty, or \
 cannot be listed completely.")]
 pub struct SyncFolder {
-    /// A directory here, or s3://BUCKET/FOLDER.
+    /// A local directory, or s3://BUCKET/FOLDER.
     source: String,
-    /// s3://BUCKET/FOLDER, or a directory here.
+    /// s3://BUCKET/FOLDER, or a local directory.
     destination: String,
     /// Also delete the files that only the destination has.
     #[arg(long)]
@@ -81,7 +81,7 @@ pub struct SyncFolder {
     follow_links: bool,
     #[command(flatten)]
     filters: Filters,
-    /// Replace nothing at the destination.
+    /// Do not overwrite anything that exists at the destination.
     #[arg(long)]
     no_clobber: bool,
     #[command(flatten)]
@@ -104,9 +104,9 @@ pub struct Mv {
     // It reads the paths too, so it comes before the fields that take them away.
     #[command(flatten)]
     filters: Filters,
-    /// s3://BUCKET/KEY, or files or directories here.
+    /// s3://BUCKET/KEY, or local files or directories.
     source: String,
-    /// s3://BUCKET/KEY, or a file or directory here.
+    /// s3://BUCKET/KEY, or a local file or directory.
     #[arg(required = true)]
     destination: Vec<String>,
     /// Move everything below a directory or a folder.

@@ -25,7 +25,7 @@ use crate::session::Session;
 pub struct Ls {
     /// BUCKET or BUCKET/PREFIX. Lists all buckets if it is absent.
     target: Option<String>,
-    /// Show sizes and times, also in a pipe.
+    /// Show sizes and times even if the output is not a terminal.
     #[arg(short, long)]
     long: bool,
     /// Show all versions and delete markers with their ids, the newest first.

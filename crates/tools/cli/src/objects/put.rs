@@ -34,7 +34,7 @@ pub struct Put {
     file: PathBuf,
     /// BUCKET/KEY, or BUCKET/FOLDER/ to keep the name of the file.
     object: String,
-    /// Media type. Default: that of the extension of the file, or else of the key.
+    /// Media type. By default, it is guessed from the extension of the file, or else of the key.
     #[arg(long)]
     content_type: Option<String>,
     /// Number of durable copies before the write succeeds (X-KVFS-W).

@@ -23,7 +23,8 @@ const MAX_SECONDS: u64 = 7 * 86_400;
 /// Print a link that lets anybody download or upload one object.
 #[derive(Args)]
 #[command(after_help = "\
-The link is a presigned URL. It has the permissions of your access key, and stops working with it.
+The link is a presigned URL. It has the permissions of your access key, and stops working when \
+that key does.
 Examples:
   kvfs share photos/cat.jpg --for 7d
   curl -T report.pdf \"$(kvfs share inbox/report.pdf --upload)\"")]

@@ -23,9 +23,9 @@ use crate::session::Session;
 /// A store that does not run.
 #[derive(Args)]
 struct Stopped {
-    /// A backup of the metadata, from `kvfs meta backup` or the scheduled backups. Without it, the
-    /// newest backup in the directories is used. That may need KVFS_CLUSTER_SECRET, and room for
-    /// the metadata in TMPDIR.
+    /// A backup of the metadata, from `kvfs meta backup` or the scheduled backups. By default, the
+    /// command uses the newest backup on the disks, for which it may need KVFS_CLUSTER_SECRET, and
+    /// free space for the metadata in TMPDIR.
     #[arg(long, value_name = "FILE")]
     meta: Option<PathBuf>,
     /// The directories `DISK/kvfs` of all disks. Their servers must not be running.
@@ -43,9 +43,9 @@ Examples:
   kvfs fsck --meta backup.kvfs --node /mnt/d*/kvfs         for a stopped server
   kvfs fsck --node /d1/kvfs /d2/kvfs                       with the newest backup on these disks
 
-Objects that were written or deleted after the backup appear as files without a record, or as \
-missing. For an exact
-result, stop all writes before the backup.")]
+Objects that were written after the backup appear as orphans (files without a record), and \
+objects that were deleted since can appear as missing. For an exact result, stop all writes \
+before the backup.")]
 pub struct Fsck {
     #[command(flatten)]
     store: Stopped,
@@ -62,9 +62,9 @@ Examples:
   kvfs recover --meta backup.kvfs --node /d1/kvfs /d2/kvfs --to saved
   kvfs recover --node /d1/kvfs /d2/kvfs --to saved         with the newest backup on these disks
 
-Encrypted objects need their master key: KVFS_CLUSTER_SECRET or --master-key-file.
-Exit code 11 means that some objects are lost, or locked because their key is missing. They are \
-listed. It also means that the newest backup is incomplete, so that later objects are missing.")]
+Encrypted objects need their master key: KVFS_CLUSTER_SECRET or --master-key-file. Exit code 11 \
+means that the export is incomplete. Either the listed objects are lost or lack their key, or the \
+newest metadata backup is incomplete, so that later objects are missing.")]
 pub struct Recover {
     #[command(flatten)]
     store: Stopped,

@@ -22,21 +22,21 @@ use crate::session::Session;
 /// Metadata: back up, verify, restore, count.
 #[derive(Subcommand)]
 pub enum Meta {
-    /// Show the number of rows.
+    /// Show the number of rows in the metadata.
     Info,
     /// Write all metadata of the running cluster to a file and verify it.
     ///
     /// The file contains the encrypted secrets of the URL keys. Protect it like a secret.
     #[command(visible_alias = "snapshot")]
     Backup {
-        /// The file; default: kvfs-meta-snapshot-TIME.kvfs, here.
+        /// The file to write. Default: kvfs-meta-snapshot-TIME.kvfs in the current directory.
         #[arg(long, value_name = "FILE")]
         out: Option<PathBuf>,
-        /// Encrypt the file with the first key in this one, such as the master key file.
+        /// Encrypt the backup with the first key in this file, which can be the master key file.
         #[arg(long, value_name = "FILE")]
         key_file: Option<PathBuf>,
     },
-    /// Decrypt and verify a backup, for the commands that read one. Needs no cluster.
+    /// Decrypt and verify a backup, so that other commands can read it. Needs no cluster.
     Decrypt {
         /// The encrypted backup.
         file: PathBuf,
@@ -62,20 +62,20 @@ pub enum Meta {
     History,
     /// Apply a metadata change log to empty tables or to a backup, and show the resulting hash.
     Replay {
-        /// The file of `--wal-path`.
+        /// The metadata change log, which a server writes with `--wal-path`.
         file: PathBuf,
         /// A backup to start with. Entries that it contains already are skipped.
         #[arg(long, value_name = "BACKUP")]
         from: Option<PathBuf>,
     },
-    /// Compare all records with all disks after a restore, show what is missing, and allow deletes
-    /// again.
+    /// End the hold that keeps kvfs from deleting data on the disks after a restore.
     ///
-    /// If chunks are lost or disks do not respond, they are listed and the hold stays. Once the
-    /// hold ends, copies that no record refers to are deleted permanently.
+    /// The command first compares the metadata with all disks. If chunks are lost or disks do not
+    /// respond, it lists them, and the hold stays. Once the hold ends, orphans (files that the
+    /// metadata does not know) are deleted permanently.
     ReleaseHold {
-        /// End the hold even if something is missing or unknown. The listed objects stay
-        /// unreadable, and copies without a record are deleted.
+        /// End the hold even if chunks are missing or could not be checked. The listed objects stay
+        /// unreadable, and orphans are deleted.
         #[arg(long)]
         force: bool,
     },

@@ -55,8 +55,8 @@ pub struct Restore {
         conflicts_with = "from_nodes"
     )]
     from: Option<PathBuf>,
-    /// Data nodes: the addresses of running ones, or the directories of others. Name all that are
-    /// left. The newest complete backup is used.
+    /// Restore the newest complete backup on these data nodes. Give the address of each running
+    /// node, or the directory of each stopped node. Name all nodes that are left.
     #[arg(long, value_name = "HOST:PORT|DIR", num_args = 1.., value_delimiter = ',')]
     from_nodes: Vec<String>,
     /// Use the backup of this log entry, instead of the newest one on the nodes.
@@ -69,7 +69,7 @@ pub struct Restore {
     /// members add`.
     #[arg(long, value_name = "HOST:PORT")]
     self_url: Option<String>,
-    /// Move existing files to a subdirectory.
+    /// Restore into a directory that is not empty, and move its files to a subdirectory.
     #[arg(long)]
     force: bool,
 }

@@ -52,10 +52,10 @@ Examples:
   kvfs import --from http://minio:9000 --compare s3://      show all differences
   kvfs import --from-dir /mnt/minio s3://                   the volume of a MinIO that is stopped
 
-Versions, delete markers, metadata, tags, object locks, checksums and the settings of buckets are \
-copied, and from MinIO also its quotas and, with s3://, its users. An import can be interrupted \
-and repeated at any time. What clients have written here is \
-kept. The exit code is 0 if both sides are equal, and 10 if differences remain.")]
+The import copies versions, delete markers, metadata, tags, object locks, checksums and the \
+settings of buckets. From MinIO, it also copies quotas, and users if you import all buckets \
+(s3://). You can interrupt and repeat an import at any time. It keeps what clients have written \
+to kvfs. The exit code is 0 if both sides are equal, and 10 if differences remain.")]
 pub struct Import {
     /// What to copy: s3://BUCKET, s3://BUCKET/PREFIX, or s3:// for all buckets.
     #[arg(required = true, value_name = "S3-URL")]
@@ -64,8 +64,8 @@ pub struct Import {
     #[allow(rustdoc::bare_urls, reason = "the comment is a help text")]
     #[arg(long, value_name = "URL", required_unless_present = "from_dir")]
     from: Option<String>,
-    /// Read the drives of a stopped MinIO: repeat it, or write `/data{1...4}`. Versions keep their
-    /// times.
+    /// Read the drives of a stopped MinIO. Repeat the flag for each drive, or write `/data{1...4}`.
+    /// Versions keep their times.
     #[arg(long, value_name = "DIR", conflicts_with = "from")]
     from_dir: Vec<PathBuf>,
     #[command(flatten)]
@@ -83,7 +83,7 @@ pub struct Import {
     /// Delete imported versions that are gone from the other store.
     #[arg(long, conflicts_with = "compare")]
     delete: bool,
-    /// Replace objects, tags, locks and settings that clients have changed here.
+    /// Replace objects, tags, locks and settings that clients have changed in kvfs.
     #[arg(long, conflicts_with = "compare")]
     overwrite: bool,
     /// Give each copy the time of its original. Lifecycle rules then count from that time.
@@ -92,7 +92,8 @@ pub struct Import {
     /// Neither copy nor compare these things. Separate them with commas.
     #[arg(long, value_delimiter = ',', value_name = "WHAT", value_parser = skipped())]
     skip: Vec<Skipped>,
-    /// Leave out single items of a MinIO, as messages name them: user:ann,lifecycle:logs.
+    /// Leave out single items of MinIO. Name them as the error messages do, such as
+    /// user:ann,lifecycle:logs.
     #[arg(long, value_name = "KIND:NAME")]
     skip_item: Vec<String>,
 }

@@ -34,8 +34,8 @@ const ONLY_CHANGES: &str = "only changes since the last run were checked; after 
 #[derive(Args)]
 #[command(after_help = "\
 The access key for the source comes from KVFS_ACCESS_KEY_ID and KVFS_SECRET_ACCESS_KEY, or from \
-the client file. That for the target comes from AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or \
-from a profile in ~/.aws.
+the client file. The key for the target comes from AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, \
+or from a profile in ~/.aws.
 Examples:
   kvfs mirror --from photos --to https://s3.example.org/photos
   kvfs mirror --from https://site-a:9000/photos/2026/ --to http://minio:9000/copy --delete
@@ -45,22 +45,22 @@ Current objects are copied with their metadata and tags, and replace those in th
 runs until it is stopped, waits for a store that is down, and continues where it was. \
 `kvfs status` at the source shows its lag. With --output json, each line is a round of work.")]
 pub struct Mirror {
-    /// The source: BUCKET or BUCKET/PREFIX of this store, or the URL of one in another kvfs.
+    /// The source: BUCKET or BUCKET/PREFIX of this store, or the URL of a bucket in another kvfs.
     #[arg(long, env = "KVFS_MIRROR_FROM", value_name = "BUCKET")]
     from: String,
     /// The URL of the bucket to copy to. It is created if it is missing.
     #[arg(long, env = "KVFS_MIRROR_TO", value_name = "URL")]
     to: String,
-    /// Propagate deletes.
+    /// Delete an object from the target when it is deleted from the source.
     #[arg(long, env = "KVFS_MIRROR_DELETE", value_parser = BoolishValueParser::new())]
     delete: bool,
-    /// Leave tags out, for a target that has none.
+    /// Do not copy tags, for a target that does not support them.
     #[arg(long, env = "KVFS_MIRROR_NO_TAGS", value_parser = BoolishValueParser::new())]
     no_tags: bool,
     /// Copy encrypted objects even if the target does not encrypt them.
     #[arg(long, env = "KVFS_MIRROR_ALLOW_PLAINTEXT", value_parser = BoolishValueParser::new())]
     allow_plaintext: bool,
-    /// Prefix of its name in the status of the source. Default: the host of the target.
+    /// Prefix of the mirror's name in `kvfs status` of the source. Default: the host of the target.
     #[arg(long, env = "KVFS_MIRROR_NAME")]
     name: Option<String>,
     /// Exit when the target has caught up. The exit code is 10 if any object differs.
@@ -72,7 +72,8 @@ pub struct Mirror {
     /// With --once: compare both buckets, and delete what only the target has.
     #[arg(long, requires = "once")]
     prune: bool,
-    /// With --once: compare both buckets, and give up copies from before a restore of the source.
+    /// With --once: compare both buckets, and replace objects in the target even if they were
+    /// copied before the source was restored from a backup.
     #[arg(long, requires = "once")]
     overwrite: bool,
     /// CA of the source, as a PEM file. Default: the CAs that this system trusts.

@@ -8,6 +8,7 @@
 //! |---|---|
 //! | [`run_seed`] | Runs one simulation: of servers with S3 clients, or of the separate roles |
 //! | [`operator`], [`site`] | An operator who changes machines and runs the real commands |
+//! | [`accidents`] | Stalls, rollbacks, damage and unadvised commands, and the recoveries after them |
 //! | [`layouts`] | The status, its advice and moves, on random layouts with full disks |
 //! | [`model`] | The correct responses |
 //! | [`contents`], [`requests`], [`faults`] | Random objects, requests and faults |
@@ -16,6 +17,7 @@
 //! | [`rebuild_run`] | Simulations of a lost disk among many |
 //! | [`disk_run`] | Simulations of devices that fail behind the page cache |
 
+pub mod accidents;
 pub mod checks;
 pub mod contents;
 pub mod disk_run;

@@ -30,6 +30,20 @@ pub struct Counts {
     pub spared: u64,
     /// Flipped bits.
     pub flipped: u64,
+    /// Recoveries that have replaced the metadata.
+    pub recoveries: u64,
+    /// Recoveries that have said `complete`.
+    pub complete: u64,
+    /// Complete recoveries that lack a change of which no surviving device has any trace.
+    pub without_trace: u64,
+    /// Complete recoveries that lack a change after a rollback too short to be detected.
+    pub short_rollbacks: u64,
+    /// Rollbacks that have left no readable backup of the metadata.
+    pub beyond_recovery: u64,
+    /// Choices between two histories.
+    pub choices: u64,
+    /// Commands that nobody has advised.
+    pub commands: u64,
 }
 
 impl std::ops::AddAssign for Counts {
@@ -45,6 +59,13 @@ impl std::ops::AddAssign for Counts {
         self.collected += other.collected;
         self.spared += other.spared;
         self.flipped += other.flipped;
+        self.recoveries += other.recoveries;
+        self.complete += other.complete;
+        self.without_trace += other.without_trace;
+        self.short_rollbacks += other.short_rollbacks;
+        self.beyond_recovery += other.beyond_recovery;
+        self.choices += other.choices;
+        self.commands += other.commands;
     }
 }
 

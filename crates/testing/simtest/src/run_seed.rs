@@ -3,6 +3,7 @@
 use sim::cluster::on_one_thread;
 use sim::injected_bug::InjectedBug;
 
+use crate::accidents;
 use crate::layouts::{self, Script};
 use crate::notes::{Counts, Notes};
 use crate::operator::{self, SwitchedOff, Task};
@@ -102,6 +103,13 @@ pub fn run_growth(
 pub fn run_layout(seed: u64, script: &Script) -> Result<RunSummary, Box<Finding>> {
     report(seed, async |notes| {
         Box::pin(layouts::run(seed, script, notes)).await
+    })
+}
+
+/// Checks the properties of [`accidents`] with the hardware and the accidents of a seed.
+pub fn run_accidents(seed: u64) -> Result<RunSummary, Box<Finding>> {
+    report(seed, async |notes| {
+        Box::pin(accidents::run(seed, notes)).await
     })
 }
 

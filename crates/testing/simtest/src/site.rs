@@ -334,6 +334,24 @@ impl Site {
         self.rename(nth, away, &path);
     }
 
+    /// Kills a server, and sets the directory `path` back to an earlier image of its machine.
+    pub fn set_back(&self, nth: usize, path: &Path, image: &SimDisk) {
+        self.take_away(nth, path);
+        copy(image, self.files(nth), path).expect("the disk has enough space");
+    }
+
+    /// Moves the data directory of a server from its usual place to `path`, for its next start.
+    pub fn move_data_dir(&self, nth: usize, path: &Path) {
+        let away = self.move_aside(nth, sim::configs::SERVER_DIR.as_ref());
+        self.rename(nth, &away, path);
+        self.cluster.configure(Server(nth), |config| {
+            config.data_dir = path.into();
+            if let Some(coordinator) = &mut config.coordinator {
+                coordinator.group.dir = path.join("meta");
+            }
+        });
+    }
+
     /// Runs a command line on a machine. It begins with `kvfs`, and has no quotes.
     pub async fn run(&self, nth: usize, line: &str) -> Output {
         let failure = |code, error| Output {
@@ -416,6 +434,20 @@ impl Site {
             .and_then(|()| files.sync_dir(to.parent().unwrap_or(to)));
         renamed.expect("the directory exists");
     }
+}
+
+/// Copies a file or a directory durably. A file with a bad sector is left out.
+fn copy(from: &dyn Disk, to: &dyn Disk, path: &Path) -> std::io::Result<()> {
+    let Ok(names) = from.list(path) else {
+        return match api::disk::read(from, path) {
+            Ok(bytes) => api::disk::replace(to, path, &bytes),
+            Err(_) => Ok(()),
+        };
+    };
+    api::disk::make_dir(to, path)?;
+    names
+        .iter()
+        .try_for_each(|name| copy(from, to, &path.join(name)))
 }
 
 fn parse_command(line: &str) -> Result<CommandLine, clap::Error> {

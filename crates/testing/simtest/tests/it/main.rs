@@ -3,6 +3,7 @@
 //!
 //! All times are simulated, so the results do not depend on the speed of the machine.
 
+mod accidents;
 mod admin_api;
 mod connections;
 mod deletes;

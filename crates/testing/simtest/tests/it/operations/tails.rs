@@ -2,10 +2,9 @@
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::time::Duration;
 
-use api::Disk;
 use api::endpoints::requests::WhichAccessKey;
 use api::endpoints::{PUT_ACCESS_KEY, REMOVE_ACCESS_KEY};
 use api::keys::NewAccessKey;
@@ -125,8 +124,7 @@ fn old_data_directory_replaces_no_tail() {
         let site = start(Shape::of(&[3])).await;
         let old = site.files(0).image();
         put(&site, 0, 5..9).await;
-        site.take_away(0, SERVER_DIR.as_ref());
-        copy(&old, site.files(0), SERVER_DIR.as_ref());
+        site.set_back(0, SERVER_DIR.as_ref(), &old);
         site.switch_on(0);
 
         until(&site, 0, |status| status.outdated.is_some()).await;
@@ -383,14 +381,4 @@ async fn until_state(site: &Site, state: TailState) {
             .is_some_and(|tails| tails.state == state)
     })
     .await;
-}
-
-fn copy(from: &dyn Disk, to: &dyn Disk, path: &Path) {
-    let Ok(names) = from.list(path) else {
-        return api::disk::replace(to, path, &api::disk::read(from, path).unwrap()).unwrap();
-    };
-    api::disk::make_dir(to, path).unwrap();
-    for name in names {
-        copy(from, to, &path.join(name));
-    }
 }

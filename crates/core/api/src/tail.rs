@@ -1,4 +1,7 @@
-//! Tails: the newest entries of the log on data disks, in a store with one voter.
+//! Log replicas: the newest entries of the log on data disks, in a store with one voter.
+//!
+//! Stored files, settings and JSON fields call a log replica a *tail*. A [`Marker`] is the replica
+//! set record, which says on which disks the replicas are.
 //!
 //! ```text
 //! log index   100           900         1400     1437
@@ -17,7 +20,7 @@ use serde::{Deserialize, Serialize};
 /// Maximum size of the tail on one disk: about 300,000 small puts.
 pub const MAX_TAIL_BYTES: u64 = 128 << 20;
 
-/// The file next to the log with the [`MarkerId`] in force. It is absent during a lapse.
+/// The file next to the log with the [`MarkerId`] in force. It is absent in degraded mode.
 pub const OWN_MARKER: &str = "tail-marker";
 
 /// The file next to a recovered log with the [`MarkerId`] that has proven it complete.
@@ -64,14 +67,14 @@ impl TailEnd {
     }
 }
 
-/// Says where the tails are, from now until the next marker.
+/// The replica set record. It says where the log replicas are, until the next record replaces it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Marker {
     /// Later markers have greater ids.
     pub id: MarkerId,
     /// The entries up to this one may have been acknowledged before.
     pub acknowledged: u64,
-    /// One of these disks has each later acknowledged entry. Empty for a lapse.
+    /// One of these disks has each later acknowledged entry. Empty in degraded mode.
     pub holders: Vec<Incarnation>,
     /// All disks that get this marker, with their addresses. The next one goes to them too.
     pub recipients: Vec<(Incarnation, String)>,
@@ -107,7 +110,9 @@ pub struct TailContents {
     pub marker: Option<Marker>,
     /// The newest entry.
     pub end: Option<TailEnd>,
-    /// The numbers of the files.
+    /// For `Describe`, the numbers of all files. For `Read`, the number of the file if damage
+    /// follows its last intact record. The field has both jobs because 0.6 could not decode a
+    /// response with a further one.
     pub files: Vec<u64>,
     /// The intact records.
     pub records: Vec<TailRecord>,

@@ -71,7 +71,7 @@ impl NodeDirectory for Files {
         let tail = Tail::load(self.disk.clone(), self.layout.root())?;
         let mut contents = tail.describe();
         for file in &contents.files {
-            contents.records.extend(tail.records(*file)?);
+            contents.records.extend(tail.records(*file)?.values);
         }
         Ok(contents)
     }

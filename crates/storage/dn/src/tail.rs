@@ -1,29 +1,28 @@
-//! The files of a tail (`api::tail`). All functions block.
+//! The files of a log replica (`api::tail`). All functions block.
 //!
 //! ```text
-//! <directory>/tail/marker   one frame
-//!                 /17       frames with records, and then zeros
-//!
-//! frame: length (4 bytes, little endian), CRC-32C of the body (4), body
+//! <directory>/tail/marker   one frame with the replica set record
+//!                 /17       frames with log records, and then zeros
 //! ```
 //!
 //! A file is filled with zeros when it is created, so an append needs no space and only one sync.
-//! Reading stops at the first invalid frame, which a crash may have torn. So each start and each
-//! error begins a new file. A file is removed when the node lists a backup with its entries.
+//! Each start and each error begins a new file, so that no frame ever follows a torn one (see
+//! [`frames`]). A file is removed when the node lists a backup with its entries.
+
+mod frames;
 
 use std::collections::BTreeMap;
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use api::disk::{self, durable};
+use api::disk::durable;
 use api::tail::{MAX_TAIL_BYTES, Marker, TailContents, TailEnd, TailRecord};
 use api::{Disk, DiskFile};
+use domain::Incarnation;
 use domain::backup::BackupRef;
-use domain::{Crc32c, Incarnation, codec};
-use serde::Serialize;
-use serde::de::DeserializeOwned;
 
+use self::frames::Frames;
 use crate::error::DiskError;
 
 const MARKER: &str = "marker";
@@ -48,6 +47,7 @@ pub(crate) struct Tail {
 struct FileInfo {
     bytes: u64,
     end: Option<TailEnd>,
+    has_damaged_end: bool,
 }
 
 struct OpenFile {
@@ -71,12 +71,16 @@ impl Tail {
         };
         for name in or_empty(tail.disk.list(&tail.path))? {
             if name == MARKER {
-                tail.marker = unframe(&tail.read(MARKER)?).pop();
+                tail.marker = frames::decode(&tail.read(MARKER)?).values.pop();
             } else if let Ok(number) = name.parse() {
                 let content = tail.read(&name)?;
-                let end = unframe(&content).pop().map(|last: TailRecord| last.end);
-                let bytes = content.len() as u64;
-                tail.files.insert(number, FileInfo { bytes, end });
+                let records = frames::decode::<TailRecord>(&content);
+                let info = FileInfo {
+                    bytes: content.len() as u64,
+                    end: records.values.last().map(|last| last.end),
+                    has_damaged_end: records.has_damaged_end,
+                };
+                tail.files.insert(number, info);
             }
         }
         Ok(tail)
@@ -91,8 +95,8 @@ impl Tail {
         }
     }
 
-    pub fn records(&self, file: u64) -> io::Result<Vec<TailRecord>> {
-        Ok(unframe(&self.read(&file.to_string())?))
+    pub fn records(&self, file: u64) -> io::Result<Frames<TailRecord>> {
+        Ok(frames::decode(&self.read(&file.to_string())?))
     }
 
     /// Adds a record durably. `has_room` says whether the disk takes a file of this length.
@@ -101,7 +105,7 @@ impl Tail {
         record: &TailRecord,
         has_room: impl Fn(u64) -> bool,
     ) -> Result<(), DiskError> {
-        let frame = frame(record);
+        let frame = frames::encode(record);
         let continues = |open: &OpenFile| {
             let (end, is_encrypted) = open.last;
             let used = open.offset + (open.block.len() + frame.len()) as u64;
@@ -138,10 +142,12 @@ impl Tail {
         if self.marker.as_ref().is_some_and(|own| own.id > marker.id) {
             return Ok(());
         }
-        let written = self.write(MARKER, &frame(&marker));
-        self.marker = written.is_ok().then_some(marker);
-        if written.is_err() && self.disk.remove(&self.path.join(MARKER)).is_ok() {
+        let written = self.write(MARKER, &frames::encode(&marker));
+        if written.is_ok() {
+            self.marker = Some(marker);
+        } else if self.disk.remove(&self.path.join(MARKER)).is_ok() {
             self.disk.sync_dir(&self.path).map_err(DiskError::Sync)?;
+            self.marker = None;
         }
         written
     }
@@ -157,8 +163,15 @@ impl Tail {
         let holds = |marker: &Marker| marker.holders.contains(&own);
         let is_holder = self.marker.as_ref().is_some_and(holds);
         let newest = self.end();
-        let needless = self.files.iter().filter(|(_, file)| {
-            file.end.as_ref().is_none_or(is_saved) && !(is_holder && file.end == newest)
+        // Damage in the last file is the only sign that the replica once had more entries.
+        let mut written = self
+            .files
+            .iter()
+            .filter(|(_, file)| file.end.is_some() || file.has_damaged_end);
+        let last = written.next_back().map(|(number, _)| *number);
+        let needless = self.files.iter().filter(|(number, file)| {
+            let is_newest = file.end == newest || Some(**number) == last;
+            file.end.as_ref().is_none_or(is_saved) && !(is_holder && is_newest)
         });
 
         for number in Vec::from_iter(needless.map(|(number, _)| *number)) {
@@ -191,7 +204,14 @@ impl Tail {
         let number = self.files.keys().next_back().map_or(1, |last| last + 1);
         let name = number.to_string();
         self.write(&name, &vec![0; bytes as usize])?;
-        self.files.insert(number, FileInfo { bytes, end: None });
+        self.files.insert(
+            number,
+            FileInfo {
+                bytes,
+                end: None,
+                has_damaged_end: false,
+            },
+        );
         let file = self.disk.open_for_blocks(&self.path.join(name));
         Ok(OpenFile {
             number,
@@ -207,8 +227,24 @@ impl Tail {
         ends.max_by_key(TailEnd::age)
     }
 
+    /// Reads as much of a file as the device returns. A file that does not exist is empty.
     fn read(&self, name: &str) -> io::Result<Vec<u8>> {
-        or_empty(disk::read(&*self.disk, &self.path.join(name)))
+        let file = match self.disk.open(&self.path.join(name)) {
+            Ok(file) => file,
+            Err(error) => return or_empty(Err(error)),
+        };
+        let mut content = vec![0; usize::try_from(file.len()?).map_err(io::Error::other)?];
+        if let Err(error) = file.read_at(&mut content, 0) {
+            let path = self.path.join(name);
+            tracing::warn!(path = %path.display(), %error, "a log replica has a bad sector");
+            for (number, block) in content.chunks_mut(BLOCK).enumerate() {
+                if file.read_at(block, (number * BLOCK) as u64).is_err() {
+                    // Zeros would look like the regular end of the file.
+                    block.fill(u8::MAX);
+                }
+            }
+        }
+        Ok(content)
     }
 
     fn write(&self, name: &str, bytes: &[u8]) -> Result<(), DiskError> {
@@ -226,23 +262,6 @@ impl Tail {
     }
 }
 
-fn frame(value: &impl Serialize) -> Vec<u8> {
-    let body = codec::encode(value);
-    let head = [body.len() as u32, Crc32c::of(&body).0].map(u32::to_le_bytes);
-    [head.as_flattened(), &body].concat()
-}
-
-fn unframe<T: DeserializeOwned>(mut bytes: &[u8]) -> Vec<T> {
-    let next = || {
-        let (length, rest) = bytes.split_first_chunk()?;
-        let (crc, rest) = rest.split_first_chunk()?;
-        let (body, rest) = rest.split_at_checked(u32::from_le_bytes(*length) as usize)?;
-        bytes = rest;
-        (Crc32c::of(body).0 == u32::from_le_bytes(*crc)).then(|| codec::decode(body).ok())?
-    };
-    std::iter::from_fn(next).collect()
-}
-
 fn or_empty<T: Default>(result: io::Result<T>) -> io::Result<T> {
     match result {
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(T::default()),
@@ -252,6 +271,8 @@ fn or_empty<T: Default>(result: io::Result<T>) -> io::Result<T> {
 
 #[cfg(test)]
 mod tests {
+    use api::disk;
+    use domain::Crc32c;
     use domain::backup::BackupInfo;
     use testkit::sim_disk::SimDisk;
 
@@ -278,7 +299,7 @@ mod tests {
 
     fn stored(tail: &Tail) -> Vec<TailRecord> {
         let files = tail.files.keys();
-        Vec::from_iter(files.flat_map(|file| tail.records(*file).unwrap()))
+        Vec::from_iter(files.flat_map(|file| tail.records(*file).unwrap().values))
     }
 
     #[test]
@@ -294,6 +315,24 @@ mod tests {
             let found = stored(&load(&disk));
             assert!(found.len() >= synced && all.starts_with(&found), "{change}");
         }
+    }
+
+    #[test]
+    fn bad_sector_costs_only_its_own_file() {
+        let disk = Arc::new(SimDisk::new(1));
+        for index in [1, 2] {
+            load(&disk).append(&record(index, 100), |_| true).unwrap();
+        }
+        assert!(disk.make_unreadable("/node/tail/1".as_ref(), 50));
+        disk.crash();
+        disk.restart();
+
+        let mut tail = load(&disk);
+        assert!(tail.records(1).unwrap().has_damaged_end);
+        tail.append(&record(3, 100), |_| true).unwrap();
+        tail.cut(&[], Incarnation(1)).unwrap();
+        assert_eq!(tail.describe().files, [2, 3]);
+        assert_eq!(stored(&tail), [record(2, 100), record(3, 100)]);
     }
 
     #[test]

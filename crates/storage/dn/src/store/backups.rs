@@ -57,7 +57,11 @@ impl FilesStore {
             match request {
                 TailRequest::Describe => contents = tail.describe(),
                 TailRequest::Read(file) => {
-                    contents.records = tail.records(file).map_err(DiskError::Io)?;
+                    let records = tail.records(file).map_err(DiskError::Io)?;
+                    contents
+                        .files
+                        .extend(records.has_damaged_end.then_some(file));
+                    contents.records = records.values;
                 }
                 TailRequest::Append(record) => tail.append(&record, has_room)?,
                 TailRequest::Mark(marker) => tail.mark(marker)?,

@@ -306,12 +306,16 @@ impl Core {
         }
         // Heartbeats, leases and repairs promise nothing to users, and must not wait for a disk.
         let is_promise = commands.iter().any(Command::is_user_change) && self.has_begun_term();
+        let is_put = commands
+            .iter()
+            .filter_map(Command::change)
+            .any(|change| change.body().is_some());
         let proposed = self.group.propose_in(expected_term, commands).await;
         let proposed = proposed.map_err(|error| self.to_meta_error(error))?;
         if is_promise && !matches!(proposed.replies[..], [Reply::Refused(_)]) {
             self.last_user_change
                 .fetch_max(proposed.index, Ordering::Relaxed);
-            self.tails.pass(proposed.index).await?;
+            self.tails.pass_change(proposed.index, is_put).await?;
         }
         Ok(proposed)
     }

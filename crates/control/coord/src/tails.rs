@@ -1,20 +1,22 @@
 //! Semi-synchronous replication of the log to data disks, in a store with one voter (ADR 174).
 //!
 //! That voter commits as soon as its own disk has an entry. Only the *response* waits, until one of
-//! two other disks has the entry in its tail. So no disk becomes a part of consensus.
+//! two other disks has the entry in its *log replica* (a "tail" in settings and files). So no disk
+//! becomes a part of consensus. If no disk can take a replica, the store enters *degraded mode*, in
+//! which responses do not wait.
 //!
-//! A recovery must know where the tails were. So before other disks count, or before responses stop
-//! waiting (a *lapse*), all disks get a *marker* that says so.
+//! A recovery must know where the replicas were. So before other disks count, and before degraded
+//! mode begins, all disks get a *replica set record* (a [`Marker`]) that says so.
 //!
-//! Example: the tails are on d1 and d2, and d1 hangs. The syncs of d2 still release the responses.
-//! d3 gets the entries since the backup, then all disks get a marker with d2 and d3, and from then
-//! on the syncs of d3 count too.
+//! Example: the replicas are on d1 and d2, and d1 hangs. The syncs of d2 still release the
+//! responses. d3 gets the entries since the backup, then all disks get a record that names d2 and
+//! d3, and from then on the syncs of d3 count too.
 //!
-//! **Guarantee:** each acknowledged change is in the backup on the disks, or in a tail that the
-//! newest marker names.
+//! **Guarantee:** each acknowledged change is in the backup on the disks or in a replica that the
+//! newest record names, unless that record announces degraded mode.
 //! **Cost:** one more sync after each commit.
-//! **Limits:** a reader can see a change before its tail has it. If no disk at all can store the
-//! marker of a lapse, only the status knows of it.
+//! **Limits:** a reader can see a change before a replica has it. While no disk responds at all,
+//! changes other than puts are acknowledged without any record (see [`GateState`]).
 //!
 //! Source: the semi-synchronous replication of MySQL, which also falls back after a timeout.
 
@@ -34,25 +36,25 @@ use domain::{Incarnation, codec};
 use meta::backups;
 use tokio::time::{Instant, sleep, timeout};
 
-use self::disks::Disks;
+use self::disks::{Disks, Location, Stored};
 use self::writer::Writer;
 use crate::backups::backup_body::failed;
 use crate::backups::node_backups;
 use crate::core::Core;
-use crate::core::tail_gate::OPEN;
+use crate::core::tail_gate::GateState;
 
-/// Time for which responses wait for a new tail, when there is none.
-const LAPSE_AFTER: Duration = Duration::from_secs(2);
+/// Time for which responses wait for a new replica, before degraded mode begins.
+const DEGRADE_AFTER: Duration = Duration::from_secs(2);
 
 /// Pause before a disk is tried again: while the store needs it, and otherwise.
 const RETRY_SOON: Duration = Duration::from_secs(5);
 const RETRY: Duration = Duration::from_secs(300);
 
-/// Interval between two looks at the voters and the backups: without a tail, and otherwise.
+/// Interval between two looks at the voters and the backups: without a replica, and otherwise.
 const LOOK_SOON: Duration = Duration::from_millis(100);
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 
-/// Compares the log with the tails, and closes the gate. Call it before a term accepts changes.
+/// Compares the log with its replicas, and closes the gate. Call it before a term accepts changes.
 pub(crate) async fn begin(core: &Core, term: u64) -> Result<(), MetaError> {
     let waits = core.settings.tails.is_some() && core.is_sole_voter();
     if waits {
@@ -61,7 +63,11 @@ pub(crate) async fn begin(core: &Core, term: u64) -> Result<(), MetaError> {
         disks.fence(core, term).await?;
     }
     core.tails.wanted.send_replace(0);
-    core.tails.safe.send_replace(if waits { 0 } else { OPEN });
+    core.tails.state.send_replace(if waits {
+        GateState::Replicated { synced: 0 }
+    } else {
+        GateState::Open
+    });
     core.tails
         .report
         .send_replace(waits.then(TailReport::default));
@@ -72,16 +78,17 @@ pub(crate) async fn begin(core: &Core, term: u64) -> Result<(), MetaError> {
 pub(crate) fn end(core: &Core) {
     core.tails.report.send_replace(None);
     if !core.is_sole_voter() {
-        core.tails.safe.send_replace(OPEN);
+        core.tails.state.send_replace(GateState::Open);
     }
 }
 
-/// Keeps the tails on the best disks, until it is dropped.
+/// Keeps the log replicas on the best disks, until it is dropped.
 pub(crate) async fn run(core: Arc<Core>, term: u64) {
     if core.settings.tails.is_none() {
         return;
     }
     let mut view = core.view.subscribe();
+    let mut wanted = core.tails.wanted.subscribe();
     let mut tails = Tails {
         last_id: MarkerId {
             generation: view.get().generation,
@@ -93,21 +100,24 @@ pub(crate) async fn run(core: Arc<Core>, term: u64) {
         core: core.clone(),
         disks: Disks::default(),
         writers: BTreeMap::new(),
-        marker: None,
+        replica_set: ReplicaSet::Changing,
+        asked: 0,
         saved: Arc::default(),
         stalled_since: None,
     };
     while view.get_and_update().outdated.is_none() {
         if let Err(error) = tails.step().await {
-            tracing::warn!(%error, "failed to maintain the tails of the log, will retry");
+            tracing::warn!(%error, "failed to maintain the log replicas, will retry");
         }
         let state = core.tails.report.get().map(|report| report.state);
-        let is_lapsed = state == Some(TailState::Lapsed);
+        let is_degraded = state == Some(TailState::Lapsed);
+        let is_unrecorded = tails.is_unrecorded();
         tokio::select! {
             biased;
             () = core.tails.writer_changed.notified() => {}
             _ = view.changed() => {}
-            () = sleep(if is_lapsed { LOOK_SOON } else { LOOK_EVERY }) => {}
+            _ = wanted.changed(), if is_unrecorded => {}
+            () = sleep(if is_degraded { LOOK_SOON } else { LOOK_EVERY }) => {}
         }
     }
 
@@ -118,16 +128,33 @@ pub(crate) async fn run(core: Arc<Core>, term: u64) {
     while !core.tails.has_waiters() || tails.note_in_data_dir(None).await.is_err() {
         sleep(LOOK_EVERY).await;
     }
-    core.tails.safe.send_replace(OPEN);
+    core.tails.state.send_replace(GateState::Open);
     std::future::pending().await
+}
+
+/// The replica set record that is in force.
+///
+/// | From | To | When |
+/// |---|---|---|
+/// | any | `Changing` | the replica disks or the recipients change |
+/// | `Changing` | `Replicating` | all recipients have stored the new record |
+/// | any | `Degraded` | a request has waited too long, or the store can have no replica |
+enum ReplicaSet {
+    /// The term has just begun, or not all recipients have stored the newest record.
+    Changing,
+    /// The syncs of the disks that this record names release the responses.
+    Replicating(Marker),
+    /// Responses wait for no replica. Disks get this record as soon as they respond.
+    Degraded(Marker),
 }
 
 struct Tails {
     core: Arc<Core>,
     disks: Disks,
     writers: BTreeMap<Incarnation, Writer>,
-    /// The marker whose holders count. `None` during a lapse.
-    marker: Option<Marker>,
+    replica_set: ReplicaSet,
+    /// The last entry that was applied when the current step began to ask the disks.
+    asked: u64,
     last_id: MarkerId,
     /// The entries up to this one may have been acknowledged without the gate.
     acknowledged: u64,
@@ -140,6 +167,7 @@ struct Tails {
 impl Tails {
     async fn step(&mut self) -> Result<(), MetaError> {
         let core = &self.core.clone();
+        self.asked = core.group.status().applied.max(core.tails.wanted.get());
         self.note_failures();
         self.disks.refresh(core).await?;
         if !core.is_sole_voter() {
@@ -149,14 +177,14 @@ impl Tails {
         if self.disks.ahead.is_some() {
             return self.disks.fence(core, self.last_id.term).await;
         }
-        if let Some(report) = self.obstacle()? {
+        if let Some(report) = self.blocker()? {
             return self.stop(Some(report)).await;
         }
 
         loop {
             let holders = self.move_writers();
             if holders.is_empty() {
-                return self.without_holders().await;
+                return self.without_replicas().await;
             }
             if self.appoint(holders).await? {
                 return Ok(());
@@ -172,7 +200,17 @@ impl Tails {
             .get()
             .and_then(|report| report.problem);
         let pause = if problem.is_some() { RETRY_SOON } else { RETRY };
-        self.disks.failed.retain(|_, (at, _)| at.elapsed() < pause);
+        let is_unrecorded = self.is_unrecorded();
+        let Disks { known, failed, .. } = &mut self.disks;
+        failed.retain(|id, (at, failure)| {
+            if is_unrecorded && !known.contains_key(id) {
+                // A silent disk is asked again at once, so that a request is already waiting
+                // when its stall ends.
+                !failure.is_silent && at.elapsed() < LOOK_SOON
+            } else {
+                at.elapsed() < pause
+            }
+        });
         for (id, writer) in &self.writers {
             if let Some(failure) = writer.failure() {
                 self.disks.fail(*id, failure);
@@ -180,8 +218,8 @@ impl Tails {
         }
     }
 
-    /// Returns the report of a store that can have no tail now. Otherwise updates `saved`.
-    fn obstacle(&self) -> Result<Option<TailReport>, MetaError> {
+    /// Returns the report of a store that can have no replica now. Otherwise updates `saved`.
+    fn blocker(&self) -> Result<Option<TailReport>, MetaError> {
         let core = &self.core;
         let mut report = TailReport::default();
         if !self.disks.has_other_device {
@@ -198,7 +236,7 @@ impl Tails {
             && backup.generation == self.last_id.generation
             && backup.index + 1 >= core.group.first_entry()
             // The only copy of a new store's first backup can be lost with the data directory.
-            && (self.marker.is_some() || !node_backups::lacks_copies(&tables, 2)?)
+            && (matches!(self.replica_set, ReplicaSet::Replicating(_)) || !node_backups::lacks_copies(&tables, 2)?)
         {
             self.saved.store(backup.index, Ordering::SeqCst);
             self.hold.keep_from(backup.index);
@@ -219,7 +257,7 @@ impl Tails {
             self.writers.entry(*id).or_insert_with(start);
         }
 
-        // The former holders stay until a better one has caught up.
+        // The former replica disks stay until a better one has caught up.
         let ready = self.writers.iter().filter(|(_, tail)| tail.has_caught_up());
         let mut holders = BTreeSet::from_iter(ready.map(|(id, _)| *id));
         if !holders.is_disjoint(&best) {
@@ -230,52 +268,62 @@ impl Tails {
         Vec::from_iter(holders)
     }
 
-    /// Lets these disks count. Returns `false` if a disk has not stored the marker.
+    /// Lets these disks release responses. Returns `false` if a disk has not stored the record.
     async fn appoint(&mut self, holders: Vec<Incarnation>) -> Result<bool, MetaError> {
         let core = &self.core.clone();
         let gate = &core.tails;
-        if gate.safe.get() == OPEN {
-            gate.safe.send_replace(0);
+        if gate.synced().is_none() {
+            // Close the gate first, so that no later entry can have been acknowledged without it.
+            gate.state.send_replace(GateState::Replicated { synced: 0 });
             self.acknowledged = core.group.status().applied;
         }
-        let marker = self.next_marker(holders);
-        let is_current = self.marker.as_ref().is_some_and(|current| {
-            current.holders == marker.holders && current.recipients == marker.recipients
-        });
-        if !is_current {
-            self.marker = None;
-            if !self.disks.mark(&marker).await {
-                return Ok(false);
+        let next = self.next_record(holders);
+        let record = match std::mem::replace(&mut self.replica_set, ReplicaSet::Changing) {
+            ReplicaSet::Replicating(current)
+                if current.holders == next.holders && current.recipients == next.recipients =>
+            {
+                current
             }
-            self.note_in_data_dir(Some(marker.id)).await?;
-            self.marker = Some(marker.clone());
+            _ => next,
+        };
+        if !self.disks.record_replicas(&record).await {
+            return Ok(false);
+        }
+        let is_new = record.id == self.last_id;
+        if is_new {
+            self.note_in_data_dir(Some(record.id)).await?;
         }
 
-        // The status must not promise more than the tails have, so it may lag but never lead.
-        let report = self.report_of(&marker.holders);
-        if gate.safe.get() >= self.acknowledged && report.state == TailState::OtherDevice {
+        // The status must not promise more than the replicas have, so it may lag but never lead.
+        let report = self.report_of(&record.holders);
+        if gate.synced() >= Some(self.acknowledged) && report.state == TailState::OtherDevice {
             self.publish(Some(report.clone()));
         }
-        for id in &marker.holders {
+        debug_assert!(
+            (record.recipients.iter())
+                .all(|(id, _)| self.disks.known[id].stored == Stored::Replicas(record.id)),
+            "a disk may release responses only after all recipients have stored its record"
+        );
+        for id in &record.holders {
             self.writers[id].count(core);
         }
+        self.replica_set = ReplicaSet::Replicating(record);
         self.stalled_since = None;
-        let goal = gate.safe.get().max(self.acknowledged);
-        if let Ok(Ok(())) = timeout(disks::TIMEOUT, gate.pass(goal)).await {
+        if let Ok(Ok(())) = timeout(disks::TIMEOUT, gate.pass(self.last_acknowledged())).await {
             self.publish(Some(report));
         }
         Ok(true)
     }
 
-    /// Lapses only for a request that waits. So the disks of a store that is starting or stopping
-    /// can still prove that nothing is missing.
-    async fn without_holders(&mut self) -> Result<(), MetaError> {
+    /// Enters degraded mode only for a request that waits. So the disks of a store that is starting
+    /// or stopping can still prove that nothing is missing.
+    async fn without_replicas(&mut self) -> Result<(), MetaError> {
         self.publish(Some(self.report_of(&[])));
         let gate = &self.core.tails;
         let is_overdue = gate.has_waiters()
-            && self.stalled_since.get_or_insert(Instant::now()).elapsed() >= LAPSE_AFTER;
-        if is_overdue || gate.safe.get() == OPEN {
-            self.lapse().await?;
+            && self.stalled_since.get_or_insert(Instant::now()).elapsed() >= DEGRADE_AFTER;
+        if is_overdue || gate.synced().is_none() {
+            self.degrade().await?;
         }
         Ok(())
     }
@@ -284,35 +332,69 @@ impl Tails {
         self.writers.clear();
         self.hold.keep_from(u64::MAX);
         self.publish(report);
-        self.lapse().await
+        self.degrade().await
     }
 
-    /// Revokes the markers that name holders, and then opens the gate.
-    async fn lapse(&mut self) -> Result<(), MetaError> {
-        self.marker = None;
-        let mut marker = self.next_marker(Vec::new());
-        let known = &self.disks.known;
-        marker.recipients.retain(|(id, _)| known[id].has_promise);
-        self.disks.mark(&marker).await;
-        if self.core.tails.safe.get() != OPEN {
+    /// Replaces the records that name replica disks, and only then lets responses pass.
+    async fn degrade(&mut self) -> Result<(), MetaError> {
+        let record = match &self.replica_set {
+            ReplicaSet::Degraded(record) => record.clone(),
+            _ => self.next_record(Vec::new()),
+        };
+        let is_sole_voter = self.core.is_sole_voter();
+        let is_recorded = self
+            .disks
+            .record_degraded_mode(&record, is_sole_voter)
+            .await;
+        self.replica_set = ReplicaSet::Degraded(record);
+
+        let gate = &self.core.tails;
+        if gate.synced().is_some() {
             self.note_in_data_dir(None).await?;
-            self.core.tails.safe.send_replace(OPEN);
         }
+        let state = if is_recorded || !is_sole_voter || gate.state.get() == GateState::Open {
+            GateState::Open
+        } else if self.disks.known.is_empty() {
+            // The disk that has stored a waiting put is among those that have not responded yet.
+            GateState::Unrecorded { asked: 0 }
+        } else {
+            // The disks on the device of the data directory may be enough for puts.
+            GateState::Unrecorded { asked: self.asked }
+        };
+        gate.state.send_replace(state);
         Ok(())
     }
 
-    fn next_marker(&mut self, holders: Vec<Incarnation>) -> Marker {
+    fn is_unrecorded(&self) -> bool {
+        matches!(self.core.tails.state.get(), GateState::Unrecorded { .. })
+    }
+
+    /// Returns the last entry that may have been acknowledged. In degraded mode, any entry may.
+    fn last_acknowledged(&self) -> u64 {
+        let synced = self.core.tails.synced();
+        synced.map_or(u64::MAX, |synced| synced.max(self.acknowledged))
+    }
+
+    fn next_record(&mut self, holders: Vec<Incarnation>) -> Marker {
         self.last_id.number += 1;
-        let known = self.disks.known.iter();
+        let recipients = self.disks.on_other_devices();
+        let recipients = Vec::from_iter(recipients.map(|(id, disk)| (*id, disk.node.addr.clone())));
+        debug_assert!(
+            holders
+                .iter()
+                .all(|holder| recipients.iter().any(|(id, _)| id == holder)),
+            "a replica disk must respond, and must not share the device of the data directory"
+        );
         Marker {
             id: self.last_id,
-            acknowledged: self.acknowledged.max(self.core.tails.safe.get()),
+            acknowledged: self.last_acknowledged(),
             holders,
-            recipients: Vec::from_iter(known.map(|(id, disk)| (*id, disk.node.addr.clone()))),
+            recipients,
         }
     }
 
-    /// This file proves that a data directory that returns after a recovery has no further change.
+    /// Stores the id of the record in force next to the log. If this data directory returns after a
+    /// recovery, that id proves that it has acknowledged no change which the recovery lacks.
     async fn note_in_data_dir(&self, id: Option<MarkerId>) -> Result<(), MetaError> {
         let group = &self.core.group;
         let files = group.disk().clone();
@@ -334,7 +416,10 @@ impl Tails {
         let holders = Vec::from_iter(holders.iter().map(|id| &self.disks.known[id]));
         let (state, problem) = if holders.is_empty() {
             (TailState::Lapsed, Some("no other disk takes them"))
-        } else if holders.iter().all(|disk| disk.is_remote) {
+        } else if holders
+            .iter()
+            .all(|disk| disk.location == Location::OtherServer)
+        {
             (TailState::OtherServer, None)
         } else {
             let problem = "the other server is down, is older than 0.6, or has no working disk";

@@ -28,7 +28,7 @@ use recovery::{Backups, DataNode, Progress, RecoveryError, Workspace};
 
 use super::backup_body::PROGRAM;
 use super::dependencies::Dependencies;
-use crate::core::{Core, Rehearsal, tail_gate};
+use crate::core::{Core, Rehearsal};
 
 /// Interval between rehearsals if nothing changes.
 const EVERY: Duration = Duration::from_secs(24 * 3600);
@@ -201,7 +201,7 @@ async fn rehearse(core: &Core) -> Result<(), String> {
         .map(|state| state.age());
     let sealer = core.settings.sealer.without_old_keys();
     let locked_anyway = locked_secrets(&tables, &core.settings.sealer).map_err(text)?;
-    let in_tails = Some(core.tails.safe.get()).filter(|index| *index != tail_gate::OPEN);
+    let in_tails = core.tails.synced();
     let begun_at = tables.index();
     let bytes = match backups::newest_confirmed(&tables).map_err(text)? {
         Some(full) => {

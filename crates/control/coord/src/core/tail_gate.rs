@@ -1,4 +1,4 @@
-//! Holds responses back until a tail has their entries. `crate::tails` moves the gate.
+//! Holds responses back until a log replica has their entries. `crate::tails` moves the gate.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -8,16 +8,36 @@ use api::sync::watch;
 use api::tail::TailReport;
 use tokio::sync::Notify;
 
-/// The value of [`TailGate::safe`] while no response waits.
-pub(crate) const OPEN: u64 = u64::MAX;
-
-/// Time after which a waiting request fails. The tails move or lapse before that.
+/// Time after which a waiting request fails. Before that, the log replicas move to other disks, or
+/// the store enters degraded mode.
 const MAX_WAIT: Duration = Duration::from_secs(15);
 
-/// The state that requests share with the writers of the tails.
+/// What a response has to wait for.
+///
+/// | From | To | When |
+/// |---|---|---|
+/// | any | `Replicated` | a sole voter begins its term, or a replica disk has caught up |
+/// | `Replicated` | `Open` | no disk can take a replica, and the disks have recorded that |
+/// | `Replicated` | `Unrecorded` | no disk can take a replica, or even record that |
+/// | `Unrecorded` | `Open` | a disk responds again, and records the degraded mode |
+/// | any | `Open` | the store has several voters, or its metadata is outdated |
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum GateState {
+    /// Each change waits for a log replica. The entries up to `synced` have reached one.
+    Replicated { synced: u64 },
+    /// The store is in degraded mode, but its disks still say that they have every change.
+    ///
+    /// A put proves that some disk works again, so it waits until the disks were asked once more
+    /// to record the degraded mode. That has happened for the entries up to `asked`. Other changes
+    /// do not wait, because an operator must be able to revoke a key while all disks hang.
+    Unrecorded { asked: u64 },
+    /// No response waits.
+    Open,
+}
+
+/// The state that requests share with the writers of the log replicas.
 pub(crate) struct TailGate {
-    /// The entries up to this one may be acknowledged.
-    pub safe: watch::Sender<u64>,
+    pub state: watch::Sender<GateState>,
     /// The last entry that a request has waited for.
     pub wanted: watch::Sender<u64>,
     /// `None` unless this coordinator is the only voter.
@@ -30,7 +50,7 @@ pub(crate) struct TailGate {
 impl Default for TailGate {
     fn default() -> Self {
         Self {
-            safe: watch::Sender::new(OPEN),
+            state: watch::Sender::new(GateState::Open),
             wanted: watch::Sender::new(0),
             report: watch::Sender::new(None),
             records: AtomicU64::new(0),
@@ -42,12 +62,22 @@ impl Default for TailGate {
 impl TailGate {
     /// Waits until the applied entry `index` may be acknowledged, and so may all before it.
     pub async fn pass(&self, index: u64) -> Result<(), MetaError> {
-        if self.safe.get() >= index {
+        self.pass_change(index, false).await
+    }
+
+    /// Does the same as [`Self::pass`] for an entry that may be a put.
+    pub async fn pass_change(&self, index: u64, is_put: bool) -> Result<(), MetaError> {
+        let may_pass = |state: &GateState| match *state {
+            GateState::Replicated { synced } => synced >= index,
+            GateState::Unrecorded { asked } => !is_put || asked >= index,
+            GateState::Open => true,
+        };
+        if may_pass(&self.state.get()) {
             return Ok(());
         }
         self.wanted.send_if_modified(|wanted| raise(wanted, index));
-        let mut safe = self.safe.subscribe();
-        match tokio::time::timeout(MAX_WAIT, safe.wait_for(|safe| *safe >= index)).await {
+        let mut state = self.state.subscribe();
+        match tokio::time::timeout(MAX_WAIT, state.wait_for(may_pass)).await {
             Ok(Ok(_)) => Ok(()),
             _ => Err(MetaError::OutcomeUnknown {
                 reason: "the change has not reached a second disk".into(),
@@ -55,9 +85,18 @@ impl TailGate {
         }
     }
 
-    /// Returns whether a request waits, or has given up.
+    /// Returns the last entry that a log replica has. `None` if responses do not wait for one.
+    pub fn synced(&self) -> Option<u64> {
+        match self.state.get() {
+            GateState::Replicated { synced } => Some(synced),
+            GateState::Unrecorded { .. } | GateState::Open => None,
+        }
+    }
+
+    /// Returns whether a request waits for a log replica, or has given up waiting.
     pub fn has_waiters(&self) -> bool {
-        self.wanted.get() > self.safe.get()
+        self.synced()
+            .is_some_and(|synced| self.wanted.get() > synced)
     }
 
     /// Returns the report for the status.

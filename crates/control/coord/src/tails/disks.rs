@@ -1,10 +1,10 @@
-//! The disks that can take a tail or a marker: those that do not fail with the data directory.
+//! Keeps track of the disks that can take a log replica, and of the replica set record on each.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use api::tail::{Marker, TailContents, TailEnd, TailRequest};
+use api::tail::{Marker, MarkerId, TailContents, TailEnd, TailRequest};
 use api::{ChunkError, ChunkStore, MetaError};
 use domain::Incarnation;
 use domain::capacity::device_of;
@@ -21,18 +21,46 @@ use crate::core::Core;
 /// Time limit for each request. A slow disk takes two seconds for a sync.
 pub(super) const TIMEOUT: Duration = Duration::from_secs(3);
 
-/// With two tails, no response waits for one slow or dead disk.
-const TAILS: usize = 2;
+/// With two replicas, no response waits for one slow or dead disk.
+const REPLICAS: usize = 2;
 
 /// A disk that is up.
 #[derive(Clone)]
 pub(super) struct Target {
     pub node: NodeView,
-    pub is_remote: bool,
+    pub location: Location,
     device: Option<u64>,
     store: Arc<dyn ChunkStore>,
-    /// Whether its marker may name holders.
-    pub has_promise: bool,
+    pub stored: Stored,
+}
+
+/// Where a disk is, as seen from the data directory of the leader.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Location {
+    /// It fails together with the data directory, so it gets no log replica.
+    SameDevice,
+    OtherDevice,
+    OtherServer,
+}
+
+/// The replica set record that a disk has.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Stored {
+    Nothing,
+    /// A record that names replica disks. A recovery would rely on them.
+    Replicas(MarkerId),
+    /// A record of degraded mode.
+    Degraded(MarkerId),
+}
+
+impl Stored {
+    fn of(record: &Marker) -> Self {
+        if record.holders.is_empty() {
+            Self::Degraded(record.id)
+        } else {
+            Self::Replicas(record.id)
+        }
+    }
 }
 
 /// The reason why a request has failed.
@@ -40,7 +68,7 @@ pub(super) struct Target {
 pub(super) struct Failure {
     pub text: String,
     /// A disk that refuses records can still store markers, but a silent one would delay them.
-    is_silent: bool,
+    pub is_silent: bool,
 }
 
 impl From<MetaError> for Failure {
@@ -79,6 +107,8 @@ pub(super) struct Disks {
     pub has_other_server: bool,
     /// The address of a disk whose tail has entries that this log lacks.
     pub ahead: Option<String>,
+    /// Number of disks in the store, including those that are down.
+    registered: usize,
     own_device: Option<u64>,
 }
 
@@ -101,7 +131,7 @@ impl Disks {
                     {
                         self.ahead = Some(disk.node.addr.clone());
                     }
-                    disk.has_promise = marker.is_some_and(|marker| !marker.holders.is_empty());
+                    disk.stored = marker.as_ref().map_or(Stored::Nothing, Stored::of);
                     self.known.insert(id, disk);
                 }
                 Err(failure) => self.fail(id, failure),
@@ -139,10 +169,13 @@ impl Disks {
 
     /// Returns the best disks for the tails, on different devices. Prefers those that `have_one`.
     pub fn choose(&self, have_one: impl Fn(&Incarnation) -> bool) -> BTreeSet<Incarnation> {
-        let mut usable = Vec::from_iter(&self.known);
+        let mut usable = Vec::from_iter(self.on_other_devices());
         usable.retain(|(id, _)| !self.failed.contains_key(id));
-        if usable.iter().any(|(_, disk)| disk.is_remote) {
-            usable.retain(|(_, disk)| disk.is_remote);
+        if usable
+            .iter()
+            .any(|(_, disk)| disk.location == Location::OtherServer)
+        {
+            usable.retain(|(_, disk)| disk.location == Location::OtherServer);
         }
         // The smallest disks get the fewest chunks, so their syncs wait the least.
         usable.sort_by_key(|(id, Target { node, .. })| {
@@ -155,12 +188,59 @@ impl Disks {
         });
         let mut devices = BTreeSet::new();
         usable.retain(|(_, disk)| devices.insert(disk.device));
-        usable.into_iter().take(TAILS).map(|(id, _)| *id).collect()
+        usable
+            .into_iter()
+            .take(REPLICAS)
+            .map(|(id, _)| *id)
+            .collect()
     }
 
-    /// Sends a marker to its recipients. Returns whether all have stored it.
-    pub async fn mark(&mut self, marker: &Marker) -> bool {
-        let ids = Vec::from_iter(marker.recipients.iter().map(|(id, _)| *id));
+    /// Returns the known disks that would survive the loss of the data directory.
+    pub fn on_other_devices(&self) -> impl Iterator<Item = (&Incarnation, &Target)> {
+        self.known
+            .iter()
+            .filter(|(_, disk)| disk.location != Location::SameDevice)
+    }
+
+    /// Stores a record that names replica disks. Returns whether all its recipients have it.
+    ///
+    /// A disk on the device of the data directory has an earlier record if the directory was moved
+    /// there. It gets the new record too, because a recovery could otherwise trust the old one.
+    pub async fn record_replicas(&mut self, record: &Marker) -> bool {
+        let is_needed = |disk: &Target| {
+            disk.stored != Stored::Replicas(record.id)
+                && (disk.location != Location::SameDevice || disk.stored != Stored::Nothing)
+        };
+        self.send_record(record, is_needed).await
+    }
+
+    /// Stores a record of degraded mode. Returns whether a recovery would now know that the log
+    /// replicas are incomplete.
+    pub async fn record_degraded_mode(&mut self, record: &Marker, is_sole_voter: bool) -> bool {
+        // A disk that is absent may still name replica disks, which the others must contradict.
+        let must_contradict = is_sole_voter && self.known.len() < self.registered;
+        let current = Stored::Degraded(record.id);
+        let is_needed = |disk: &Target| match disk.stored {
+            Stored::Replicas(_) => true,
+            stored => must_contradict && stored != current && disk.location != Location::SameDevice,
+        };
+        self.send_record(record, is_needed).await;
+        debug_assert!(
+            self.known
+                .values()
+                .all(|disk| !matches!(disk.stored, Stored::Replicas(_))),
+            "no disk that responds may keep naming replica disks"
+        );
+        self.known.len() == self.registered
+            || self
+                .on_other_devices()
+                .any(|(_, disk)| disk.stored == current)
+    }
+
+    /// Sends a record to the known disks that need it. Returns whether all of them have stored it.
+    async fn send_record(&mut self, marker: &Marker, is_needed: impl Fn(&Target) -> bool) -> bool {
+        let mut ids = Vec::from_iter(self.known.keys().copied());
+        ids.retain(|id| is_needed(&self.known[id]));
         let send = |id| self.known[id].send(TailRequest::Mark(marker.clone()));
         let responses = join_all(Vec::from_iter(ids.iter().map(send))).await;
         let is_complete = responses.iter().all(Result::is_ok);
@@ -170,7 +250,7 @@ impl Disks {
                 self.known.remove(&id);
                 self.fail(id, failure);
             } else if let Some(disk) = self.known.get_mut(&id) {
-                disk.has_promise = !marker.holders.is_empty();
+                disk.stored = Stored::of(marker);
             }
         }
         is_complete
@@ -179,21 +259,25 @@ impl Disks {
     /// Returns the disks that are up, and were not asked yet.
     fn follow_view(&mut self, core: &Core) -> BTreeMap<Incarnation, Target> {
         let leader = core.group.leadership().leader.unwrap_or_default().1;
-        let is_sole_voter = core.is_sole_voter();
         let mut up = BTreeSet::new();
         let mut new = BTreeMap::new();
         self.has_other_device = false;
         self.has_other_server = false;
-        for node in &core.view.get().nodes {
+        let view = core.view.get();
+        self.registered = view.nodes.len();
+        for node in &view.nodes {
             let server = names::server(&node.addr);
             let is_remote = server.is_some() && server != names::server(&leader);
             let device = (core.probes.lock().get(&node.id))
                 .and_then(|probe| Some(device_of(probe.status.as_ref()?.device)));
-            // With several voters, this disk may still have the marker of another leader.
-            if !is_remote && device == self.own_device && is_sole_voter {
-                continue;
-            }
-            self.has_other_device = true;
+            let location = if is_remote {
+                Location::OtherServer
+            } else if device == self.own_device {
+                Location::SameDevice
+            } else {
+                Location::OtherDevice
+            };
+            self.has_other_device |= location != Location::SameDevice;
             self.has_other_server |= is_remote;
 
             let Some(id) = node.incarnation.filter(|_| node.health == Health::Up) else {
@@ -202,13 +286,14 @@ impl Disks {
             up.insert(id);
             if let Some(known) = self.known.get_mut(&id) {
                 known.node.clone_from(node);
+                known.location = location;
             } else if !self.failed.contains_key(&id) {
                 let disk = Target {
                     node: node.clone(),
                     store: core.connect.connect(node),
-                    is_remote,
+                    location,
                     device,
-                    has_promise: true,
+                    stored: Stored::Nothing,
                 };
                 new.insert(id, disk);
             }

@@ -1,4 +1,5 @@
-//! Appends the log to the tail of one disk. Entries that arrive during a sync share the next one.
+//! Appends the log to the replica on one disk. Entries that arrive during a sync share the next
+//! sync.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::SeqCst};
@@ -17,7 +18,7 @@ use crate::backups::backup_body::failed;
 use crate::backups::dependencies::Dependencies;
 use crate::backups::log_backups;
 use crate::core::Core;
-use crate::core::tail_gate::raise;
+use crate::core::tail_gate::{GateState, raise};
 
 /// A task that writes until this is dropped, or until its first error.
 pub(super) struct Writer {
@@ -57,6 +58,10 @@ impl Writer {
 
     /// Lets its syncs release responses from now on.
     pub fn count(&self, core: &Core) {
+        debug_assert!(
+            self.has_caught_up(),
+            "a replica with a gap must release no response"
+        );
         self.shared.is_counted.store(true, SeqCst);
         self.shared.release(core);
     }
@@ -80,6 +85,7 @@ impl Shared {
             last = last.max(saved.load(SeqCst).min(goal - 1));
             while last < goal {
                 let record = sealer.record(core, last + 1).await?;
+                debug_assert!(record.end.index > last, "each record must continue the log");
                 last = record.end.index;
                 target.send(TailRequest::Append(record)).await?;
                 core.tails.records.fetch_add(1, SeqCst);
@@ -97,9 +103,13 @@ impl Shared {
     }
 
     fn release(&self, core: &Core) {
-        // Under the lock of the gate, so that a dropped writer cannot move it after the next read.
-        core.tails.safe.send_if_modified(|safe| {
-            self.is_counted.load(SeqCst) && raise(safe, self.synced.load(SeqCst))
+        // Check `is_counted` under the lock of the gate. Otherwise a writer that was just dropped
+        // could release a response which the next replica set record does not account for.
+        core.tails.state.send_if_modified(|state| match state {
+            GateState::Replicated { synced } if self.is_counted.load(SeqCst) => {
+                raise(synced, self.synced.load(SeqCst))
+            }
+            _ => false,
         });
     }
 }
@@ -115,7 +125,8 @@ impl Sealer {
     /// Returns a record with applied entries from `first` on.
     async fn record(&mut self, core: &Core, first: u64) -> Result<TailRecord, MetaError> {
         let entries = log_backups::entries(core, first).await?;
-        // After the entries, so that none that follows a confirmation is written in clear.
+        // Read the key after the entries. Otherwise an entry that was committed after the operator
+        // confirmed the secret could be stored unencrypted.
         let tables = core.group.stale_read().map_err(failed)?;
         let cluster = tables.cluster()?.ok_or(MetaError::NotFound)?;
         if self.revision.replace(cluster.keys_revision) != self.revision {

@@ -475,6 +475,13 @@ impl Group {
         self.inner.rolled_back.is_recorded()
     }
 
+    /// Returns whether this member must be replaced because it has changes that the group has lost.
+    pub fn has_saved_lost_changes(&self) -> bool {
+        // All releases store only the sentence, and only this case has the name of the file in it.
+        let why = self.inner.rolled_back.why();
+        self.must_be_replaced() && why.is_some_and(|why| why.contains(crate::LOST_CHANGES))
+    }
+
     /// Waits for `work`; returns `None` as soon as the disk hangs.
     pub(crate) async fn unless_it_hangs<T>(&self, work: impl Future<Output = T>) -> Option<T> {
         let mut hangs = self.inner.hangs.subscribe();

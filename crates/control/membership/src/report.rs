@@ -27,6 +27,10 @@ pub struct Report {
     /// The log index of a change whose backup has failed, from the labels on its disks.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub unsaved: Option<u64>,
+    /// Whether its metadata has changes that a rollback has lost, and the operator has accepted
+    /// that loss. A recovery must then not bring these changes back.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub has_given_up_changes: bool,
     /// The fingerprints of its master keys, once it has them. The first key encrypts.
     pub master_keys: Option<Vec<String>>,
     /// Why its next start would fail, if so.

@@ -2,15 +2,16 @@
 //!
 //! Each node has a list of the newest backups (`domain::backup`). Their pieces are chunks, each on
 //! some of the nodes. So this needs no metadata, but most of the nodes. The newest backup is used,
-//! with the log and the tails that continue it. If a piece of it cannot be read, the older one is.
+//! with the log and the log replicas that continue it. If a part of that backup cannot be read, the
+//! older backup is used instead.
 
+mod histories;
 mod log;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use api::chunk_store::NodeIdentity;
-use api::tail::{MarkerId, TailContents, TailRequest};
+use api::tail::{MarkerId, TailContents, TailEnd, TailRequest};
 use api::{AdminError, ChunkError, ChunkStore, NodeDirectory};
 use bootstrap::BackupKey;
 use bootstrap::backup_key::PieceId;
@@ -22,7 +23,9 @@ use futures_util::future::{BoxFuture, join_all};
 use meta::Tables;
 
 use crate::candidate::{Candidate, Workspace};
-use crate::tails::Tails;
+use crate::divergence::Divergence;
+use crate::proof::{self, Doubt, Recovered};
+use crate::tails::{Replica, Tails};
 use crate::{RecoveryError, Result, about};
 
 /// A data node that may have backups.
@@ -67,20 +70,40 @@ impl DataNode<'_> {
         }
     }
 
-    /// Returns its whole tail. `None` if that cannot be read, and then the disk proves nothing.
-    async fn tail(&self) -> Option<(NodeIdentity, TailContents)> {
-        match self {
+    /// Returns its log replica. `None` if that cannot be read, and then the disk proves nothing.
+    async fn replica(&self) -> Option<Replica> {
+        let mut has_damaged_end = false;
+        let (header, contents) = match self {
             Self::Running(store, _) => {
                 let mut contents = store.tail(TailRequest::Describe).await.ok()?;
                 for file in &contents.files {
                     let read = store.tail(TailRequest::Read(*file)).await.ok()?;
+                    // Damage before an intact record shows as a gap, if it has cost any entry.
+                    has_damaged_end &= read.records.is_empty();
+                    has_damaged_end |= read.files.contains(file);
                     contents.records.extend(read.records);
                 }
-                Some((store.status().await.ok()?.identity?, contents))
+                (store.status().await.ok()?.identity?, contents)
             }
-            Self::Directory(directory, _) => directory.identity().zip(directory.tail().ok()),
-            Self::Archive(..) => None,
-        }
+            Self::Directory(directory, _) => {
+                // A directory does not report damage, so it provides entries but no proof.
+                let contents = directory.tail().ok()?;
+                (
+                    directory.identity()?,
+                    TailContents {
+                        marker: None,
+                        ..contents
+                    },
+                )
+            }
+            Self::Archive(..) => return None,
+        };
+        Some(Replica {
+            header,
+            marker: contents.marker,
+            records: contents.records,
+            has_damaged_end,
+        })
     }
 
     /// Returns a chunk if the node has it intact.
@@ -122,10 +145,12 @@ pub struct LoadedBackup {
     pub responses: usize,
     /// Whether the nodes list later changes, which could not be read.
     pub lacks_changes: bool,
-    /// The marker which proves that no acknowledged change is missing, or those that may be.
-    pub proof: Result<MarkerId, String>,
+    /// The replica set record which proves that no acknowledged change is missing.
+    pub proof: Result<MarkerId, Doubt>,
     /// The metadata.
     pub candidate: Candidate,
+    /// Names the disks whose history is not the one that was read.
+    pub(crate) divergence: Divergence,
 }
 
 /// Backups on data nodes.
@@ -138,19 +163,28 @@ pub struct Backups<'a> {
     found: Vec<(BackupRef, usize)>,
     /// The errors of the other nodes.
     problems: Vec<String>,
+    /// The list of each node, by its name.
+    lists: BTreeMap<String, Vec<BackupRef>>,
     pub(crate) tails: Tails,
+    /// The last change of the recovering server, which [`Self::read`] looks for in the backup.
+    pub(crate) survivor_change: Option<TailEnd>,
 }
 
 impl<'a> Backups<'a> {
     /// Asks all nodes for their lists.
     pub async fn find(nodes: Vec<DataNode<'a>>) -> Result<Self> {
-        let (mut known, mut found, mut problems) = (Vec::new(), Vec::new(), Vec::new());
+        let mut known = Vec::new();
+        let mut problems = Vec::new();
         let mut unlisted = Vec::new();
-        // The tails come first: a running node cuts from them only what its list then has.
+        let mut by_node = BTreeMap::new();
+        // Read the log replicas before the lists. A running node removes entries from its replica
+        // only once its list has them, so in this order no entry can be missed.
         let mut tails = Tails::default();
-        let read = join_all(nodes.iter().map(DataNode::tail).collect::<Vec<_>>()).await;
-        for (stamp, contents) in read.into_iter().flatten() {
-            tails.add(stamp.cluster_id, stamp.incarnation, contents);
+        let read = join_all(nodes.iter().map(DataNode::replica).collect::<Vec<_>>()).await;
+        for (node, replica) in nodes.iter().zip(read) {
+            tails
+                .disks
+                .extend(replica.map(|replica| (node.name().to_owned(), replica)));
         }
 
         let lists = join_all(nodes.iter().map(DataNode::list).collect::<Vec<_>>()).await;
@@ -160,9 +194,7 @@ impl<'a> Backups<'a> {
                     // After a restore, a node can list a backup twice, with logs of two lengths.
                     list.sort_by_key(|backup| (backup.info.age(), !backup.newest().index));
                     list.dedup_by(|a, b| a.info == b.info);
-                    for backup in list {
-                        add(&mut found, backup, node.name())?;
-                    }
+                    by_node.insert(node.name().to_owned(), list);
                     known.push(node);
                 }
                 Err(error) => {
@@ -172,13 +204,12 @@ impl<'a> Backups<'a> {
             }
         }
 
-        found.sort_by_key(|(backup, _)| {
-            std::cmp::Reverse((backup.newest().age(), backup.info.index))
-        });
         Ok(Self {
             nodes: known,
             unlisted,
-            found,
+            found: merge(&by_node)?,
+            lists: by_node,
+            survivor_change: None,
             problems,
             tails,
         })
@@ -266,32 +297,23 @@ impl<'a> Backups<'a> {
 
             let mut skipped = Vec::new();
             for (backup, nodes) in &self.found {
-                match self
-                    .read_with_log(backup, keys, workspace, &mut skipped)
-                    .await
-                {
-                    Ok((candidate, mut info)) => {
-                        let mut tail = self.tails.entries(info.age(), keys);
-                        let (entries, written_ms) = tail.take_after(info.index);
-                        info.index += entries.len() as u64;
-                        info.written_ms = written_ms.unwrap_or(info.written_ms);
-                        let candidate = candidate.apply(entries).await?;
-
-                        // An older backup with its log can replace a damaged one without any loss.
-                        let left = tail.left_after(info.index);
-                        let lacks_changes = left.is_some()
-                            || self.list().any(|backup| backup.newest().age() > info.age());
-                        skipped.extend(left);
-                        return Ok(LoadedBackup {
-                            proof: self.tails.prove(info.age(), lacks_changes),
-                            lacks_changes,
+                let mut divergence = self.sample(backup.newest().age(), keys).await;
+                let read =
+                    self.read_with_log(backup, keys, workspace, &mut skipped, &mut divergence);
+                match read.await {
+                    Ok((candidate, info)) => {
+                        let loaded = LoadedBackup {
+                            proof: Err(Doubt::NoReplica),
+                            lacks_changes: false,
                             info,
                             nodes: *nodes,
                             skipped,
                             silent_nodes: self.problems.clone(),
                             responses: self.nodes.len(),
                             candidate,
-                        });
+                            divergence,
+                        };
+                        return self.apply_replicas(loaded, keys).await;
                     }
                     Err(error) => {
                         let written = domain::timestamp::rfc3339(backup.info.written_ms);
@@ -305,6 +327,38 @@ impl<'a> Backups<'a> {
                 skipped.join("; "),
             ))
         })
+    }
+
+    /// Continues a backup with the log replicas, and decides whether the result is complete.
+    async fn apply_replicas(
+        &self,
+        mut loaded: LoadedBackup,
+        keys: &[BackupKey],
+    ) -> Result<LoadedBackup> {
+        let info = &mut loaded.info;
+        let divergence = &mut loaded.divergence;
+        divergence.compare_terms(info.generation, (loaded.candidate.term()?, info.index));
+        let mut replicas = self.tails.entries(info.age(), keys, divergence);
+        let (entries, written_ms) = replicas.take_after(info.index);
+        divergence.compare_entries(info.generation, &entries);
+        info.index += entries.len() as u64;
+        info.written_ms = written_ms.unwrap_or(info.written_ms);
+        loaded.candidate = loaded.candidate.apply(entries).await?;
+
+        // An older backup with its log can replace a damaged one without any loss.
+        let end = loaded.info.age();
+        let left = replicas.left_after(loaded.info.index);
+        loaded.lacks_changes =
+            left.is_some() || self.list().any(|backup| backup.newest().age() > end);
+        loaded.skipped.extend(left);
+        let nodes = meta::query::nodes(&loaded.candidate.tables()?)?;
+        let recovered = Recovered {
+            end,
+            has_gap: loaded.lacks_changes,
+            nodes: &nodes,
+        };
+        loaded.proof = proof::prove(&self.tails, &recovered);
+        Ok(loaded)
     }
 
     /// Reads a full backup.
@@ -409,6 +463,18 @@ fn decrypt(bytes: Bytes, keys: Option<&[BackupKey]>, place: PieceId) -> Result<B
         .ok_or(cause)
         .map_err(about("it cannot be decrypted"))?
         .into())
+}
+
+/// Returns the backups in these lists, newest first, and the number of nodes that know each.
+fn merge(lists: &BTreeMap<String, Vec<BackupRef>>) -> Result<Vec<(BackupRef, usize)>> {
+    let mut found = Vec::new();
+    for (node, list) in lists {
+        for backup in list {
+            add(&mut found, backup.clone(), node)?;
+        }
+    }
+    found.sort_by_key(|(backup, _)| std::cmp::Reverse((backup.newest().age(), backup.info.index)));
+    Ok(found)
 }
 
 /// Adds a backup of one node, or counts it.

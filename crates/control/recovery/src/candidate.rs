@@ -102,6 +102,11 @@ impl Candidate {
         self.merge.rows()
     }
 
+    /// Returns the term of its last log entry.
+    pub(crate) fn term(&mut self) -> io::Result<u64> {
+        Ok(self.backup(0)?.header().term())
+    }
+
     /// Returns it as a backup with the time `written_ms`, which can be read until this is dropped.
     pub fn backup(&mut self, written_ms: u64) -> io::Result<Writer> {
         Writer::new(self.tables()?, written_ms)

@@ -23,6 +23,25 @@ pub async fn last_change(group: &Group, range: RangeInclusive<u64>) -> io::Resul
     last_where(group, range, has_change).await
 }
 
+/// Returns the last change that this server has applied before it found its metadata outdated. The
+/// log also has the puts and deletes that were refused afterwards.
+pub(crate) async fn last_accepted_change(
+    group: &Group,
+    is_outdated: bool,
+) -> io::Result<Option<Moment>> {
+    let mut end = group.status().applied;
+    if is_outdated {
+        let marks = |batch: &Batch| {
+            let mut commands = batch.commands.iter();
+            commands.any(|command| matches!(command, Command::MarkOutdated { .. }))
+        };
+        end = last_where(group, 0..=end, marks)
+            .await?
+            .map_or(0, |mark| mark.index);
+    }
+    last_change(group, 0..=end).await
+}
+
 /// Returns the last entry with any command.
 pub async fn last_entry(group: &Group) -> io::Result<Option<Moment>> {
     last_where(group, 0..=group.end_of_log().1, |_| true).await

@@ -1,9 +1,9 @@
 //! Gets the metadata back from the disks of the data nodes.
 //!
 //! [`Backups`] finds the backups there, and reads one into temporary tables, a [`Candidate`].
-//! `kvfs cluster recover`, `kvfs meta restore`, `kvfs fsck` and the leader's daily rehearsal all
-//! use this code, so a rehearsal that works shows that a restore would. [`losses`] compares a
-//! candidate with the disks before anything is changed.
+//! `kvfs cluster recover`, `kvfs meta restore`, `kvfs fsck` and the leader's daily restore test all
+//! use this code, so a restore test that passes shows that a restore would work. [`losses`]
+//! compares a candidate with the disks before anything is changed.
 //!
 //! A recovery of servers takes a [`Survey`] of what is left, chooses a [`Source`], and makes a
 //! [`plan`].
@@ -11,16 +11,19 @@
 mod backups;
 mod candidate;
 pub mod changes;
+mod divergence;
 pub mod losses;
 pub mod lost_keys;
 pub mod plan;
+mod proof;
 mod source;
 mod survey;
 mod tails;
 
 pub use backups::{Archive, Backups, DataNode, LoadedBackup, describe};
 pub use candidate::{Candidate, Progress, Workspace};
-pub use source::{Source, Survivor};
+pub use proof::Doubt;
+pub use source::{History, Source, Survivor, Wanted};
 pub use survey::Survey;
 
 /// Why the metadata cannot be read.

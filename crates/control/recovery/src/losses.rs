@@ -91,6 +91,19 @@ pub async fn later_objects(
     .await
 }
 
+/// Returns the number and the first names of the objects that only the `dropped` one of two
+/// histories has. Both histories use the same log indexes, so one id can name two different bodies.
+pub async fn objects_of_other_history(
+    kept: &(dyn Tables + Sync),
+    dropped: &(dyn Tables + Sync),
+) -> Result<(u64, Vec<String>)> {
+    find_objects(dropped, |body| {
+        Ok(query::body(kept, body)?.is_none_or(|row| row.uses == 0)
+            || query::units_of_body(kept, body)? != query::units_of_body(dropped, body)?)
+    })
+    .await
+}
+
 /// Returns the number of chunks and shards on the disks that have no record, apart from those of
 /// `backups`. They were written later than the metadata, or by uploads that were interrupted.
 pub async fn unknown_chunks(

@@ -1,7 +1,8 @@
 //! Finds what a recovery would lose.
 //!
-//! An *obstacle* is a loss that the operator may be able to avoid, and only obstacles need
-//! `--force`. The last seconds before a crash are none: nothing could bring them back.
+//! A *blocker* ("obstacle" in the output) is a loss that the operator may be able to avoid, and
+//! only blockers need `--force`. The loss of the last seconds before a crash is no blocker, because
+//! nothing could bring those changes back.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -45,13 +46,20 @@ pub struct Planner<'a> {
     pub witness_every: Duration,
 }
 
-/// Returns the plan for this metadata. `replaced` are the newest, if the operator has chosen
-/// others.
+/// Metadata that a recovery has read, and does not use.
+pub enum Unused {
+    /// The newest metadata, to which the operator prefers an older backup.
+    Newer(Source),
+    /// The other one of two histories.
+    OtherHistory(Source),
+}
+
+/// Returns the plan for continuing with the metadata of `source`.
 pub async fn make(
     planner: &Planner<'_>,
     survey: &Survey,
     source: &Source,
-    replaced: Option<Source>,
+    unused: Option<Unused>,
     options: &RecoveryOptions,
 ) -> Result<RecoveryPlan> {
     let tables = &source.tables;
@@ -89,7 +97,11 @@ pub async fn make(
         time: source.written_ms.map(domain::timestamp::rfc3339),
         entry: tables.index(),
         is_complete: matches!(source.proof, Some(Ok(_))),
-        may_lack: source.proof.clone().and_then(Result::err),
+        may_lack: source
+            .proof
+            .clone()
+            .and_then(Result::err)
+            .map(|doubt| doubt.to_string()),
         objects: tables.count(Table::Objects)?,
         disks: survey.disks.keys().cloned().collect(),
         faulty_disks: faulty_disks(survey),
@@ -135,8 +147,10 @@ pub async fn make(
     }
     let is_unchecked = options.entry.is_some()
         || (source.kind == RecoverySource::Restored && !is_own_hold(tables)?);
-    if let Some(replaced) = replaced {
-        obstacles.extend(of_older_backup(source, &replaced).await?);
+    if let Some(Unused::Newer(replaced)) = &unused {
+        obstacles.extend(of_older_backup(source, replaced).await?);
+    } else if unused.is_some() || source.other_history.is_some() {
+        add_other_history(planner, source, unused, &mut plan).await?;
     } else if unknown_chunks > 0
         && !plan.is_complete
         && (is_unchecked || is_far_behind(planner, survey, &nodes))
@@ -147,6 +161,43 @@ pub async fn make(
         ));
     }
     Ok(plan)
+}
+
+/// Names the objects of the history that the plan drops, and asks the operator to choose.
+async fn add_other_history(
+    planner: &Planner<'_>,
+    source: &Source,
+    unused: Option<Unused>,
+    plan: &mut RecoveryPlan,
+) -> Result<()> {
+    debug_assert!(
+        !plan.is_complete,
+        "one of two histories never has all changes"
+    );
+    if let Some(Unused::OtherHistory(other)) = &unused {
+        (plan.dropped_objects, plan.dropped_names) =
+            losses::objects_of_other_history(&source.tables, &other.tables).await?;
+    }
+    let blocker = match &source.other_history {
+        Some(other) if other.is_given_up => return Ok(()),
+        Some(other) => {
+            let place = match &other.disks {
+                Some(disks) => format!("on {}", Vec::from_iter(disks.iter().cloned()).join(", ")),
+                None => format!("in the data directory of {}", planner.name),
+            };
+            format!(
+                "a rollback has split the metadata into two histories, and only one can be kept. \
+                 This plan gives up the history {place}. To see the plan that keeps it instead, \
+                 run `kvfs cluster recover --entry {} --dry-run`",
+                other.entry
+            )
+        }
+        None => "--entry gives up all changes of the other history, including locks and the \
+                 removal of keys"
+            .into(),
+    };
+    plan.obstacles.push(blocker);
+    Ok(())
 }
 
 /// Adds the keys that neither the secret nor a master key opens.
@@ -188,7 +239,7 @@ fn faulty_disks(survey: &Survey) -> Vec<String> {
         .collect()
 }
 
-/// Returns the obstacles for disks that may only be slow to open, or unmounted.
+/// Returns the blockers for disks that may only be slow to open, or unmounted.
 fn of_disks(survey: &Survey) -> impl Iterator<Item = String> {
     let is_unexplained = |address: &&String| {
         !survey
@@ -209,7 +260,7 @@ fn of_disks(survey: &Survey) -> impl Iterator<Item = String> {
     }))
 }
 
-/// Returns the obstacles for changes that the newest metadata is known to lack.
+/// Returns the blockers for changes that the newest metadata is known to lack.
 async fn of_later_changes(
     planner: &Planner<'_>,
     survey: &Survey,
@@ -219,7 +270,9 @@ async fn of_later_changes(
     let marks = survey
         .servers
         .values()
-        .filter_map(|(_, report)| report.as_ref()?.unsaved);
+        .filter_map(|(_, report)| report.as_ref())
+        .filter(|report| !report.has_given_up_changes)
+        .filter_map(|report| report.unsaved);
     if let Some(entry) = marks.max().filter(|entry| *entry > source.tables.index()) {
         obstacles.push(format!(
             "changes up to entry {entry} could not be backed up, and would be undone, including \
@@ -231,7 +284,7 @@ async fn of_later_changes(
     if let Some(group) = planner
         .group
         .as_ref()
-        .filter(|_| source.kind == RecoverySource::Backup)
+        .filter(|_| source.kind == RecoverySource::Backup && source.other_history.is_none())
     {
         let own = group
             .stale_read()
@@ -248,7 +301,7 @@ async fn of_later_changes(
     Ok(obstacles)
 }
 
-/// Returns the obstacles to a backup that the operator prefers to the newest metadata.
+/// Returns the blockers to a backup that the operator prefers to the newest metadata.
 async fn of_older_backup(source: &Source, replaced: &Source) -> Result<Vec<String>> {
     let tables = &source.tables;
     let mut obstacles = Vec::new();
@@ -271,7 +324,7 @@ async fn of_older_backup(source: &Source, replaced: &Source) -> Result<Vec<Strin
     Ok(obstacles)
 }
 
-/// Returns the obstacles that come from servers which may have newer metadata.
+/// Returns the blockers that come from servers which may have newer metadata.
 fn of_servers(
     planner: &Planner<'_>,
     survey: &Survey,
@@ -305,6 +358,7 @@ fn of_servers(
             Some(peer)
                 if is_newest_wanted
                     && profile.member.is_some()
+                    && !peer.has_given_up_changes
                     && (peer.log.is_none() || peer.log > own_log) =>
             {
                 obstacles.push(format!(

@@ -1,5 +1,12 @@
-//! Chooses the metadata with which a store continues: the newest that exists.
+//! Chooses the metadata with which a store continues.
+//!
+//! That is usually the newest metadata that exists. But a rollback can split the log into two
+//! histories, of which neither contains the other (see [`divergence`](crate::divergence)). The
+//! source then names the other [`History`], so that the operator can choose (ADR 180).
 
+mod newest;
+
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use api::recovery::RecoverySource;
@@ -8,8 +15,9 @@ use api::workers::blocking;
 use consensus::{Group, Snapshot};
 use membership::names;
 
+use self::newest::Reader;
 use crate::survey::Survey;
-use crate::{Candidate, LoadedBackup, Result, Workspace, about};
+use crate::{Candidate, Doubt, LoadedBackup, Result, Workspace};
 
 /// Time in which a majority must confirm a read. It includes several elections.
 const READ_WITHIN: Duration = Duration::from_secs(3);
@@ -46,43 +54,91 @@ pub struct Source {
     pub written_ms: Option<u64>,
     /// Why later changes on the disks could not be read.
     pub dropped: Option<String>,
-    /// The marker which proves that no acknowledged change is missing, or those that may be.
-    /// `None` if the current metadata stays.
-    pub proof: Option<Result<MarkerId, String>>,
+    /// The replica set record which proves that no acknowledged change is missing. `None` if the
+    /// current metadata stays.
+    pub proof: Option<Result<MarkerId, Doubt>>,
+    /// A history with changes that this metadata lacks.
+    pub other_history: Option<History>,
     candidate: Option<Candidate>,
 }
 
+/// One of two histories of the same generation.
+#[derive(Clone, Debug)]
+pub struct History {
+    /// The disks that have it. `None` if it is in the log of the recovering server.
+    pub disks: Option<BTreeSet<String>>,
+    /// The log index by which `--entry` chooses it.
+    pub entry: u64,
+    /// Whether the operator has already accepted its loss.
+    pub is_given_up: bool,
+}
+
+/// The metadata to read.
+pub enum Wanted {
+    /// These tables of a store that works, and that only has to finish its recovery.
+    Current(Snapshot),
+    /// The newest metadata that the server or the disks have.
+    Newest,
+    /// The backup that ends at this log entry.
+    Entry(u64),
+    /// The history that the newest metadata has left out.
+    History(History),
+}
+
 impl Source {
-    /// Reads the backup that ends at `entry`, or else the newest metadata.
+    /// Reads the wanted metadata, and decides whether it has every acknowledged change.
     pub async fn choose(
         survivor: Option<Survivor<'_>>,
         survey: &Survey,
         workspace: &Workspace<'_>,
-        working: Option<Snapshot>,
-        entry: Option<u64>,
+        wanted: Wanted,
     ) -> Result<Self> {
-        let mut source = Self::read(survivor, survey, workspace, working, entry).await?;
-        if let Some(Ok(_)) = source.proof
-            && let Some(changes) = source.unrecorded_changes(survivor, survey)?
-        {
-            source.proof = Some(Err(changes));
+        let mut reader = Reader {
+            backups: survey.backups().await?,
+            survey,
+            workspace,
+        };
+        let (mut source, doubt) = match wanted {
+            Wanted::Current(tables) => return Ok(Self::of_current(tables)),
+            Wanted::Newest => (reader.newest(survivor).await?, None),
+            Wanted::Entry(entry) => {
+                reader.backups.choose(entry)?;
+                (
+                    Self::of_backup(reader.load().await?)?,
+                    Some(Doubt::ChosenEntry(entry)),
+                )
+            }
+            Wanted::History(history) => (
+                reader.history(&history, survivor).await?,
+                Some(Doubt::OtherHistory),
+            ),
+        };
+
+        let doubt = match &source.other_history {
+            Some(other) if other.is_given_up => Some(Doubt::GivenUp),
+            Some(_) => Some(Doubt::OtherHistory),
+            None if doubt.is_none() && matches!(source.proof, Some(Ok(_))) => {
+                source.unrecorded_changes(survivor, survey)?
+            }
+            None => doubt,
+        };
+        if let Some(doubt) = doubt {
+            source.proof = Some(Err(doubt));
         }
         Ok(source)
     }
 
-    /// Describes the changes of which no marker on these disks could tell.
+    /// Describes the changes of which no replica set record on these disks could tell.
     fn unrecorded_changes(
         &self,
         survivor: Option<Survivor<'_>>,
         survey: &Survey,
-    ) -> Result<Option<String>> {
+    ) -> Result<Option<Doubt>> {
         if let Some(Survivor { group, is_outdated }) = survivor
             && is_outdated
             && !blocking(|| group.disk().exists(&group.dir().join(OWN_MARKER)))
         {
-            return Ok(Some(
-                "the changes that the outdated data directory has accepted".into(),
-            ));
+            return Ok(Some(Doubt::OutdatedDataDir));
         }
         let nodes = meta::query::nodes(&self.tables)?;
         let used = nodes.iter().filter(|(_, row)| row.incarnation.is_some());
@@ -93,90 +149,26 @@ impl Source {
                 .keys()
                 .any(|disk| names::server(disk) == Some(name))
         };
-        Ok(servers.find(|name| !has_disk(*name)).map(|name| {
-            format!("only changes that {name} accepted while the disks that are left were down")
-        }))
-    }
-
-    async fn read(
-        survivor: Option<Survivor<'_>>,
-        survey: &Survey,
-        workspace: &Workspace<'_>,
-        working: Option<Snapshot>,
-        entry: Option<u64>,
-    ) -> Result<Self> {
-        let mut backups = survey.backups().await?;
-        if let Some(entry) = entry {
-            backups.choose(entry)?;
-            let mut loaded = backups.read(&survey.keys, workspace).await?;
-            loaded.proof = Err(format!("all changes after entry {entry}"));
-            return Self::of_backup(loaded);
-        }
-        if let Some(tables) = working {
-            return Ok(Self {
-                kind: RecoverySource::Restored,
-                tables,
-                written_ms: None,
-                dropped: None,
-                proof: None,
-                candidate: None,
-            });
-        }
-        let Some(Survivor { group, is_outdated }) = survivor else {
-            let loaded = backups.read(&survey.keys, workspace).await;
-            let names: Vec<_> = survey.servers.keys().cloned().collect();
-            let asked = format!(
-                "reading the disks of {} (start all servers that are left)",
-                names.join(", ")
-            );
-            return Self::of_backup(loaded.map_err(about(asked))?);
-        };
-
-        // A survivor usually has more than the disks. It has less if it was off, or rolled back.
-        let generation = group.key().generation;
-        let newest = backups.list().next().map(|backup| backup.newest().age());
-        let (term, index) = group.end_of_log();
-        let mut problem = None;
-        if is_outdated || newest > Some((generation, group.status().applied)) {
-            match backups.read(&survey.keys, workspace).await {
-                Ok(mut loaded) => {
-                    let header = loaded.candidate.backup(0)?.header().clone();
-                    if is_outdated
-                        || (header.generation, header.term(), header.index())
-                            > (generation, term, index)
-                    {
-                        return Self::of_backup(loaded);
-                    }
-                    problem = loaded.lacks_changes.then(|| loaded.skipped.join("; "));
-                }
-                Err(error) => problem = Some(error.to_string()),
-            }
-        }
-        let mut tail = backups
-            .tails
-            .entries((generation, group.status().applied), &survey.keys);
-        // An old copy of a data directory has gone its own way, which no tail continues.
-        if is_outdated {
-            tail = Default::default();
-        }
-        let mut candidate = Candidate::of_survivor(group, &mut tail, workspace).await?;
-        let tables = candidate.tables()?;
-        let reached = (generation, tables.index());
-        let dropped = problem.filter(|_| is_outdated || newest > Some(reached));
-        let dropped = dropped.or(tail.left_after(tables.index()));
-        Ok(Self {
-            kind: RecoverySource::Survivor,
-            proof: Some(backups.tails.prove(reached, dropped.is_some())),
-            tables,
-            written_ms: None,
-            dropped,
-            candidate: Some(candidate),
-        })
+        Ok(servers
+            .find(|name| !has_disk(*name))
+            .map(|name| Doubt::AbsentServer(name.into())))
     }
 
     /// Returns the metadata to restore. `None` if the current metadata stays.
     pub fn into_candidate(self) -> Option<Candidate> {
         self.candidate
+    }
+
+    fn of_current(tables: Snapshot) -> Self {
+        Self {
+            kind: RecoverySource::Restored,
+            tables,
+            written_ms: None,
+            dropped: None,
+            proof: None,
+            other_history: None,
+            candidate: None,
+        }
     }
 
     fn of_backup(mut loaded: LoadedBackup) -> Result<Self> {
@@ -186,6 +178,7 @@ impl Source {
             written_ms: Some(loaded.info.written_ms),
             dropped: loaded.lacks_changes.then(|| loaded.skipped.join("; ")),
             proof: Some(loaded.proof),
+            other_history: None,
             candidate: Some(loaded.candidate),
         })
     }

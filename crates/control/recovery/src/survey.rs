@@ -90,6 +90,15 @@ impl Survey {
         found.map(|(_, mount)| mount.condition)
     }
 
+    /// Returns whether the operator has accepted the loss of the changes that this server has.
+    pub fn has_given_up_changes(&self, server: &str) -> bool {
+        let report = self
+            .servers
+            .get(server)
+            .and_then(|(_, report)| report.as_ref());
+        report.is_some_and(|report| report.has_given_up_changes)
+    }
+
     fn unasked_disks(&self) -> BTreeSet<String> {
         let stamped = self.servers.iter().flat_map(|(name, (_, report))| {
             let slots = report.iter().flat_map(|report| &report.stamped);

@@ -1,50 +1,108 @@
-//! Reads the tails of the log (`api::tail`), and decides whether they prove a recovery complete.
-//!
-//! The leader sends each marker to the recipients of the one before. So if all recipients of the
-//! newest marker respond, there is no later one, and its holders have each acknowledged change.
+//! Reads the log replicas on the data disks (`api::tail`), and joins their entries.
 
+use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-use api::tail::{Marker, MarkerId, TailContents, TailRecord};
+use api::chunk_store::NodeIdentity;
+use api::tail::{Marker, TailEnd, TailRecord};
 use bootstrap::BackupKey;
 use bootstrap::backup_key::PieceId;
 use domain::backup::{LogContent, LoggedEntry};
-use domain::{Incarnation, codec};
+use domain::codec;
 
-/// The tails of all disks that respond. Each has at most `MAX_TAIL_BYTES`, and usually two exist.
+use crate::divergence::Divergence;
+
+/// The log replicas of all disks that respond, by the names of those disks. Each has at most
+/// `MAX_TAIL_BYTES`, and usually only two disks have any records.
 #[derive(Default)]
 pub(crate) struct Tails {
-    markers: BTreeMap<Incarnation, Marker>,
-    records: Vec<TailRecord>,
-    cluster_id: u128,
+    pub disks: BTreeMap<String, Replica>,
 }
 
-/// The entries that the tails have of one generation, each with the time of its record.
+/// What one disk knows about the newest part of the log.
+pub(crate) struct Replica {
+    pub header: NodeIdentity,
+    /// Its replica set record.
+    pub marker: Option<Marker>,
+    pub records: Vec<TailRecord>,
+    /// Whether damage follows the last record, which may have destroyed later ones.
+    pub has_damaged_end: bool,
+}
+
+/// The entries that the replicas have of one generation, each with the time of its record.
 #[derive(Default)]
 pub(crate) struct Entries {
     by_index: BTreeMap<u64, (LoggedEntry, u64)>,
-    /// The last entry of any record, even if that cannot be used.
+    /// The last entry of any record, even if that record cannot be used.
     last: u64,
 }
 
 impl Tails {
-    pub fn add(&mut self, cluster_id: u128, disk: Incarnation, contents: TailContents) {
-        self.cluster_id = cluster_id;
-        self.markers
-            .extend(contents.marker.map(|marker| (disk, marker)));
-        self.records.extend(contents.records);
-    }
-
-    /// Returns the generation whose tails end with this entry.
+    /// Returns the generation whose replicas end with this entry.
     pub fn generation_ending_at(&self, entry: u64) -> Option<u64> {
-        let mut ends = Vec::from_iter(self.records.iter().map(|record| record.end.age()));
-        ends.sort_by_key(|end| std::cmp::Reverse(*end));
+        let records = self.disks.values().flat_map(|disk| &disk.records);
+        let mut ends = Vec::from_iter(records.map(|record| record.end.age()));
+        ends.sort_by_key(|end| Reverse(*end));
         ends.dedup_by_key(|(generation, _)| *generation);
         Some(ends.into_iter().find(|(_, index)| *index == entry)?.0)
     }
 
     /// Decodes the records that go beyond entry `after`.
-    pub fn entries(&self, (generation, after): (u64, u64), keys: &[BackupKey]) -> Entries {
+    ///
+    /// A mixture of two histories would be neither of them. So this leaves out the disks that
+    /// `divergence` names, and adds to it each disk that contradicts a longer replica.
+    pub fn entries(
+        &self,
+        after: (u64, u64),
+        keys: &[BackupKey],
+        divergence: &mut Divergence,
+    ) -> Entries {
+        let mut disks = Vec::from_iter(&self.disks);
+        disks.retain(|(name, _)| !divergence.disks.contains(*name));
+        disks.sort_by_key(|(_, disk)| Reverse(disk.end().map(|end| end.age())));
+
+        let mut all = Entries::default();
+        for (name, disk) in disks {
+            let own = disk.entries(after, keys);
+            if own
+                .by_index
+                .values()
+                .any(|(entry, _)| all.contradict(entry))
+            {
+                divergence.disks.insert(name.clone());
+            } else {
+                all.last = all.last.max(own.last);
+                all.by_index.extend(own.by_index);
+            }
+        }
+        all
+    }
+}
+
+impl Replica {
+    /// Returns its newest entry.
+    pub fn end(&self) -> Option<TailEnd> {
+        self.records
+            .iter()
+            .map(|record| record.end)
+            .max_by_key(TailEnd::age)
+    }
+
+    /// Returns its entry at this generation and index, if it has that entry.
+    pub fn entry_at(&self, (generation, index): (u64, u64), keys: &[BackupKey]) -> Option<TailEnd> {
+        let reaches =
+            |record: &&TailRecord| record.end.generation == generation && record.end.index >= index;
+        let record = self
+            .records
+            .iter()
+            .filter(reaches)
+            .min_by_key(|record| record.end.index)?;
+        let entries = self.open(record, keys)?;
+        let entry = entries.iter().find(|entry| entry.index == index)?;
+        Some(TailEnd::of(generation, entry))
+    }
+
+    fn entries(&self, (generation, after): (u64, u64), keys: &[BackupKey]) -> Entries {
         let mut entries = Entries::default();
         let mut first_conflict = u64::MAX;
         for record in &self.records {
@@ -61,53 +119,21 @@ impl Tails {
                     .insert(entry.index, (entry, record.written_ms));
             }
         }
-        // Two copies of a data directory have written these. A mixture would be neither history.
+        // Two copies of a data directory have written to this disk. Keep what they have in common.
         entries.by_index.split_off(&first_conflict);
         entries
     }
 
-    /// Returns the marker which proves that metadata with this last entry has all acknowledged
-    /// changes, or else the changes that it may lack.
-    pub fn prove(
-        &self,
-        (generation, index): (u64, u64),
-        has_gap: bool,
-    ) -> Result<MarkerId, String> {
-        let newest = self.markers.values().max_by_key(|marker| marker.id);
-        let Some(marker) = newest
-            .filter(|marker| marker.id.generation == generation && !marker.holders.is_empty())
-        else {
-            return Err("the last changes, because the disks had no tail of the log then".into());
-        };
-        if has_gap || index < marker.acknowledged {
-            return Err("the last changes, because the tail of the log is incomplete".into());
-        }
-
-        let recipients = marker.recipients.iter();
-        let (holders, others): (Vec<_>, Vec<_>) = recipients
-            .filter(|(disk, _)| !self.markers.contains_key(disk))
-            .partition(|(disk, _)| marker.holders.contains(disk));
-        match (holders.first(), others.first()) {
-            (Some((_, address)), _) => Err(format!(
-                "the last changes, because the tail of the log on {address} cannot be read"
-            )),
-            (None, Some((_, address))) => Err(format!(
-                "only changes that the store accepted while the disks that are left were down. \
-                 The absent disk {address} would show whether there are any"
-            )),
-            (None, None) => Ok(marker.id),
-        }
-    }
-
     fn open(&self, record: &TailRecord, keys: &[BackupKey]) -> Option<Vec<LoggedEntry>> {
-        let place = PieceId::of_log(self.cluster_id, record.end.generation, record.end.index);
+        let TailEnd {
+            generation, index, ..
+        } = record.end;
         let content: LogContent = if record.is_encrypted {
-            codec::decode(
-                &keys
-                    .iter()
-                    .find_map(|key| key.open(place, &record.content))?,
-            )
-            .ok()?
+            let place = PieceId::of_log(self.header.cluster_id, generation, index);
+            let plain = keys
+                .iter()
+                .find_map(|key| key.open(place, &record.content))?;
+            codec::decode(&plain).ok()?
         } else {
             codec::decode(&record.content).ok()?
         };
@@ -133,8 +159,8 @@ impl Entries {
     pub fn left_after(&self, index: u64) -> Option<String> {
         (self.last > index).then(|| {
             format!(
-                "the tail of the log reaches entry {}, but entry {} is missing or needs another \
-                 secret",
+                "the log replicas reach entry {}, but entry {} is damaged, is missing, or needs \
+                 another secret",
                 self.last,
                 index + 1
             )

@@ -95,6 +95,10 @@ pub struct RecoveryPlan {
     pub unreadable_objects: u64,
     /// The first hundred of them.
     pub unreadable_names: Vec<String>,
+    /// Number of objects and versions that only the other one of two histories has.
+    pub dropped_objects: u64,
+    /// The first hundred of those objects and versions.
+    pub dropped_names: Vec<String>,
     /// Keys that the given secrets do not open.
     pub lost_keys: Vec<String>,
     /// Chunks of later writes or of interrupted uploads. They will be deleted.

@@ -58,7 +58,9 @@ pub fn add_ancestor(
     generation: u64,
     index: u64,
 ) -> Result<(), StorageError> {
-    remember(tables, keys::ANCESTORS, generation, index)
+    // A recovery that gives up one of two histories records the ends of both.
+    let known = ancestors(&*tables)?.get(&generation).copied().unwrap_or(0);
+    remember(tables, keys::ANCESTORS, generation, index.max(known))
 }
 
 /// Returns the recoveries that have led to these tables, by the generation that each has replaced.

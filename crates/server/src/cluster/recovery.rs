@@ -14,8 +14,8 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use ::recovery::plan::{self, Planner};
-use ::recovery::{Candidate, Progress, Source, Survey, Survivor, Workspace, lost_keys};
+use ::recovery::plan::{self, Planner, Unused};
+use ::recovery::{Candidate, Progress, Source, Survey, Survivor, Wanted, Workspace, lost_keys};
 use anyhow::{Context, Result, ensure};
 use api::recovery::{RecoveryJob, RecoveryOptions, RecoveryPlan, RecoveryRequest, RecoveryState};
 use api::sync::Mutex;
@@ -62,6 +62,15 @@ struct Job {
     generation: u64,
 }
 
+/// What recovered metadata remembers of the generation that it replaces.
+struct Replaced {
+    generation: u64,
+    /// The record for the servers that are absent.
+    succession: Succession,
+    /// The last entry of a second history, which the operator has given up.
+    dropped_until: Option<u64>,
+}
+
 impl Recovery {
     pub fn new(state: Arc<State>) -> Self {
         Self {
@@ -85,6 +94,7 @@ impl Recovery {
                         (
                             report.log.map(|log| log.generation),
                             report.leads,
+                            !report.has_given_up_changes,
                             report.log,
                             !report.stamped.is_empty(),
                             Reverse(name.clone()),
@@ -190,27 +200,24 @@ impl Recovery {
         phases.reach(FIRST_PHASE, 0, 0);
         let survey = survey(state, |detail| phases.explain(detail)).await;
 
-        // With `--entry`, two candidates exist at the same time.
-        let candidates = if options.entry.is_some() { 2 } else { 1 };
-        let buffer_bytes = buffer_bytes(state, working.is_some())? / candidates;
-        let read = |working, entry| self.read(&survey, working, entry, buffer_bytes);
         self.clear();
-        let newest = read(working, None).await;
-        let (source, replaced) = match options.entry {
-            // An operator may choose a backup because the newest one cannot be read.
-            Some(_) => (read(None, options.entry).await?, newest.ok()),
-            None => (newest?, None),
+        let (source, unused) = self.read_sources(&survey, working, options.entry).await?;
+        let newest = match &unused {
+            Some(Unused::Newer(newer)) => newer,
+            _ => &source,
         };
-
-        let succession = self
-            .succession(replaced.as_ref().unwrap_or(&source))
-            .await?;
+        let mut replaced = self.replaced(newest).await?;
+        replaced.dropped_until = match &unused {
+            Some(Unused::OtherHistory(other)) => Some(other.tables.index()),
+            _ => None,
+        }
+        .max(source.other_history.as_ref().map(|other| other.entry));
         let planner = planner(state, &source, &phases).await?;
-        let mut plan = plan::make(&planner, &survey, &source, replaced, options).await?;
+        let mut plan = plan::make(&planner, &survey, &source, unused, options).await?;
         let may_apply = !options.dry_run && (options.force || plan.obstacles.is_empty());
         let proof = source.proof.clone().and_then(Result::ok);
         if let Some(candidate) = source.into_candidate().filter(|_| may_apply) {
-            plan.first_index = self.stage(candidate, succession).await?;
+            plan.first_index = self.stage(candidate, replaced).await?;
             if let Some(marker) = proof {
                 let path = self.scratch().join("meta").join(api::tail::PROVEN_MARKER);
                 state
@@ -221,15 +228,58 @@ impl Recovery {
         Ok(plan)
     }
 
-    /// Reads the metadata of [`Source::choose`] into a directory of their own.
-    async fn read(
+    /// Reads the metadata to continue with, and any other metadata whose loss the plan must show.
+    async fn read_sources(
         &self,
         survey: &Survey,
         working: Option<consensus::Snapshot>,
         entry: Option<u64>,
-        buffer_bytes: usize,
-    ) -> Result<Source> {
-        let dir = self.scratch().join(entry.map_or("newest", |_| "chosen"));
+    ) -> Result<(Source, Option<Unused>)> {
+        // With `--entry`, two candidates exist at the same time.
+        let candidates = if entry.is_some() { 2 } else { 1 };
+        let buffer_bytes = buffer_bytes(&self.state, working.is_some())? / candidates;
+        let wanted = working.map_or(Wanted::Newest, Wanted::Current);
+        let newest = self.read(survey, wanted, buffer_bytes).await;
+        let other = newest
+            .as_ref()
+            .ok()
+            .and_then(|source| source.other_history.clone());
+
+        match (entry, other) {
+            (Some(entry), Some(other)) if entry == other.entry => {
+                let chosen = self
+                    .read(survey, Wanted::History(other), buffer_bytes)
+                    .await?;
+                Ok((chosen, newest.ok().map(Unused::OtherHistory)))
+            }
+            // An operator may choose a backup because the newest one cannot be read.
+            (Some(entry), _) => {
+                let chosen = self
+                    .read(survey, Wanted::Entry(entry), buffer_bytes)
+                    .await?;
+                Ok((chosen, newest.ok().map(Unused::Newer)))
+            }
+            // If the other history cannot be read, the plan still names it, but not its objects.
+            (None, Some(other)) => {
+                let other = self
+                    .read(
+                        survey,
+                        Wanted::History(other),
+                        Workspace::USUAL_BUFFER_BYTES,
+                    )
+                    .await;
+                Ok((newest?, other.ok().map(Unused::OtherHistory)))
+            }
+            (None, None) => Ok((newest?, None)),
+        }
+    }
+
+    /// Reads the wanted metadata into a directory of its own.
+    async fn read(&self, survey: &Survey, wanted: Wanted, buffer_bytes: usize) -> Result<Source> {
+        let dir = self.scratch().join(match wanted {
+            Wanted::Current(_) | Wanted::Newest => "newest",
+            Wanted::Entry(_) | Wanted::History(_) => "chosen",
+        });
         blocking(|| self.state.data_dir.disk.create_dir_all(&dir))
             .with_context(|| format!("making {}", dir.display()))?;
         let workspace = Workspace {
@@ -238,11 +288,17 @@ impl Recovery {
             progress: &*self.phases(),
             buffer_bytes,
         };
-        Ok(Source::choose(survivor(&self.state), survey, &workspace, working, entry).await?)
+        Ok(Box::pin(Source::choose(
+            survivor(&self.state),
+            survey,
+            &workspace,
+            wanted,
+        ))
+        .await?)
     }
 
-    /// Returns the generation of the `newest` metadata, and the record for its absent servers.
-    async fn succession(&self, newest: &Source) -> Result<(u64, Succession)> {
+    /// Describes the generation of the `newest` metadata.
+    async fn replaced(&self, newest: &Source) -> Result<Replaced> {
         let state = &self.state;
         let end_ms = match (newest.written_ms, state.process.group()) {
             (None, Some(group)) => ::recovery::changes::last_entry(&group)
@@ -255,15 +311,15 @@ impl Recovery {
             disks: state.gossiper.lineage().disks,
         };
         let cluster = meta::query::cluster(&newest.tables)?;
-        Ok((cluster.map_or(0, |row| row.generation), succession))
+        Ok(Replaced {
+            generation: cluster.map_or(0, |row| row.generation),
+            succession,
+            dropped_until: None,
+        })
     }
 
     /// Restores into the scratch directory. Returns the first log index of the new generation.
-    async fn stage(
-        &self,
-        mut candidate: Candidate,
-        (replaced, succession): (u64, Succession),
-    ) -> Result<u64> {
+    async fn stage(&self, mut candidate: Candidate, replaced: Replaced) -> Result<u64> {
         let state = self.state.clone();
         let now_ms = state.platform.clock.wall_ms();
         let how = consensus::Restore {
@@ -288,7 +344,12 @@ impl Recovery {
                 phases.reach("verifying the metadata", 0, 0);
                 lost_keys::give_up(tables, &state.keys.sealer(), &*state.platform.entropy)
                     .map_err(std::io::Error::other)?;
-                meta::add_succession(tables, replaced, succession)
+                if let Some(index) = replaced.dropped_until {
+                    // Otherwise the status would offer to restore the history that was given up.
+                    meta::add_ancestor(tables, replaced.generation, index)
+                        .map_err(std::io::Error::other)?;
+                }
+                meta::add_succession(tables, replaced.generation, replaced.succession)
                     .map_err(std::io::Error::other)?;
                 let time = domain::timestamp::rfc3339(now_ms);
                 Ok(format!(

@@ -99,8 +99,10 @@ pub fn refresh(state: &State) {
     let of_disks = rollback::warnings(state)
         .chain(mounts::warnings(state))
         .collect();
+    let has_given_up_changes = rollback::has_given_up_changes(state);
 
     let mut report = state.gossiper.report.lock();
+    report.has_given_up_changes = has_given_up_changes;
     report.log = group.map(|group| {
         let (term, index) = group.end_of_log();
         LogEnd {

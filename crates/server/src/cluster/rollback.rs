@@ -76,12 +76,25 @@ pub fn warnings(state: &State) -> impl Iterator<Item = Warning> {
         let problem = "the cluster has lost acknowledged changes, because a server was rolled \
                        back to an old copy";
         let step = Step::by_hand(format!(
-            "{} has them in the backup {}. Restore it, or move it away to accept the loss",
+            "{} has saved these changes in {}. `kvfs cluster recover --dry-run` shows whether a \
+             recovery can bring them back. To give them up for good, move that file away",
             state.name,
             path.display()
         ));
         Warning::new(WarningCode::ChangesLost, &state.name, problem).then(step)
     })
+}
+
+/// Returns whether the metadata of this server has lost changes whose backup the operator has moved
+/// away, which accepts their loss.
+pub fn has_given_up_changes(state: &State) -> bool {
+    state
+        .leader
+        .own()
+        .is_some_and(|own| own.group().has_saved_lost_changes())
+        && !state
+            .data_dir
+            .exists(&state.data_dir.meta().join(LOST_CHANGES))
 }
 
 /// Returns `false` if `kvfs cluster recover` may need the metadata of this server.

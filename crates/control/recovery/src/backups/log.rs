@@ -9,6 +9,7 @@ use domain::{codec, timestamp};
 
 use super::Backups;
 use crate::candidate::{Candidate, Workspace};
+use crate::divergence::Divergence;
 use crate::{RecoveryError, Result, about};
 
 impl Backups<'_> {
@@ -19,6 +20,7 @@ impl Backups<'_> {
         keys: &[BackupKey],
         workspace: &Workspace<'_>,
         skipped: &mut Vec<String>,
+        divergence: &mut Divergence,
     ) -> Result<(Candidate, BackupInfo)> {
         workspace.check_room(backup.info.bytes)?;
         workspace
@@ -42,7 +44,10 @@ impl Backups<'_> {
                 self.content(backup, piece, keys).await
             };
             match content {
-                Ok(content) => candidate = candidate.apply(content.entries).await?,
+                Ok(content) => {
+                    divergence.compare_entries(piece.generation, &content.entries);
+                    candidate = candidate.apply(content.entries).await?;
+                }
                 Err(error) => {
                     let time = timestamp::rfc3339(info.written_ms);
                     skipped.push(format!("the log after {time}: {error}"));
@@ -79,7 +84,7 @@ impl Backups<'_> {
         }
     }
 
-    async fn content(
+    pub(super) async fn content(
         &self,
         backup: &BackupRef,
         piece: &LogPiece,

@@ -5,6 +5,7 @@ mod aged_disks;
 mod backups;
 mod bad_disks;
 mod capacity;
+mod doubts;
 mod forks;
 mod full_disks;
 mod generations;

@@ -52,7 +52,8 @@ pub struct Recover {
     /// Confirm that these servers, or their missing disks, are gone for good.
     #[arg(long, value_name = "NAME,…", value_delimiter = ',')]
     lost: Vec<String>,
-    /// Use the backup on the disks that ends at this log entry, even if the store works.
+    /// Use the backup on the disks that ends at this log entry, even if the store works. After a
+    /// rollback, the number that the plan prints chooses the other one of two histories.
     #[arg(long, value_name = "NUMBER")]
     entry: Option<u64>,
     /// Accept the losses that --dry-run shows.
@@ -321,7 +322,7 @@ fn show(out: &mut dyn Write, plan: &RecoveryPlan, server: &str, is_done: bool) -
                 "the metadata works, so there is nothing to recover; see `kvfs status`"
             );
         }
-        RecoverySource::Restored => "those that were restored before".into(),
+        RecoverySource::Restored => "the current metadata, which stays in place".into(),
         RecoverySource::Survivor => format!("the log of the server {server}"),
         RecoverySource::Backup => format!(
             "the backup on the disks, with all changes until {}",
@@ -355,6 +356,14 @@ fn show(out: &mut dyn Write, plan: &RecoveryPlan, server: &str, is_done: bool) -
         out,
         &format!("lost      {} objects:", plan.unreadable_objects),
         &plan.unreadable_names,
+    )?;
+    list(
+        out,
+        &format!(
+            "lost      {} objects that only the other history has:",
+            plan.dropped_objects
+        ),
+        &plan.dropped_names,
     )?;
     list(
         out,

@@ -20,8 +20,8 @@ use tokio::time::{Instant, timeout};
 
 use super::*;
 
-const RECOVER: &str = "kvfs cluster recover";
-const COMPLETE: &str = "every acknowledged change";
+pub(super) const RECOVER: &str = "kvfs cluster recover";
+pub(super) const COMPLETE: &str = "every acknowledged change";
 
 #[test]
 fn any_one_device_may_be_lost() {
@@ -348,7 +348,7 @@ async fn change(client: &ServerClient, nth: u64, exists: bool) -> bool {
 }
 
 /// Returns how long it took.
-async fn delete(site: &Site, nth: u64) -> Duration {
+pub(super) async fn delete(site: &Site, nth: u64) -> Duration {
     let begun = Instant::now();
     let key = nth.to_string();
     site.clients[0]
@@ -358,13 +358,13 @@ async fn delete(site: &Site, nth: u64) -> Duration {
     begun.elapsed()
 }
 
-async fn lose_data_dir(site: &Site) {
+pub(super) async fn lose_data_dir(site: &Site) {
     site.take_away(0, SERVER_DIR.as_ref());
     site.switch_all_on();
     pass(15 * SECOND).await;
 }
 
-async fn holders(site: &Site) -> Vec<PathBuf> {
+pub(super) async fn holders(site: &Site) -> Vec<PathBuf> {
     let names = site.status(0).await.unwrap().tails.unwrap().disks;
     Vec::from_iter(
         names
@@ -373,7 +373,7 @@ async fn holders(site: &Site) -> Vec<PathBuf> {
     )
 }
 
-async fn until_state(site: &Site, state: TailState) {
+pub(super) async fn until_state(site: &Site, state: TailState) {
     until(site, 0, |status| {
         status
             .tails

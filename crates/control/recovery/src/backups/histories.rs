@@ -1,0 +1,82 @@
+//! Tells the histories on the disks apart, and limits the backups to one of them.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use api::tail::TailEnd;
+use bootstrap::BackupKey;
+
+use super::{Backups, merge};
+use crate::Result;
+use crate::divergence::{Divergence, Origin};
+
+impl Backups<'_> {
+    /// Takes samples of each disk's history: the ends of its backup and of its log replica, and the
+    /// entry at `joint`, after which the replicas are going to continue the metadata.
+    pub(crate) async fn sample(&self, joint: (u64, u64), keys: &[BackupKey]) -> Divergence {
+        let mut divergence = Divergence::default();
+        if let Some(change) = self.survivor_change {
+            divergence.add_sample(Origin::Survivor, change);
+        }
+        for (name, replica) in &self.tails.disks {
+            for sample in [replica.end(), replica.entry_at(joint, keys)]
+                .into_iter()
+                .flatten()
+            {
+                divergence.add_sample(Origin::Disk(name.clone()), sample);
+            }
+        }
+
+        // Most disks list the same segment of the log, which is read only once.
+        let mut ends = BTreeMap::new();
+        for (name, list) in &self.lists {
+            // The target of `kvfs backup` is no disk, and has only one history.
+            if !self.tails.disks.contains_key(name) {
+                continue;
+            }
+            let Some(backup) = list.iter().max_by_key(|backup| backup.newest().age()) else {
+                continue;
+            };
+            let Some(piece) = backup.log.first() else {
+                continue;
+            };
+            let end = match ends.get(&piece.chunk.id) {
+                Some(end) => *end,
+                None => {
+                    // A disk that was away can list a segment which has been deleted since.
+                    let content = self.content(backup, piece, keys).await.ok();
+                    let last = content.and_then(|mut content| content.entries.pop());
+                    last.map(|entry| TailEnd::of(piece.generation, &entry))
+                }
+            };
+            ends.insert(piece.chunk.id, end);
+            if let Some(end) = end {
+                divergence.add_sample(Origin::Disk(name.clone()), end);
+            }
+        }
+        divergence
+    }
+
+    /// Returns the index of the newest entry that any of these disks has.
+    pub(crate) fn last_entry_on(&self, disks: &BTreeSet<String>) -> Option<u64> {
+        let lists = disks.iter().filter_map(|name| self.lists.get(name));
+        let of_backups = lists.flatten().map(|backup| backup.newest().age());
+        let replicas = disks
+            .iter()
+            .filter_map(|name| self.tails.disks.get(name)?.end());
+        let (_, index) = of_backups.chain(replicas.map(|end| end.age())).max()?;
+        Some(index)
+    }
+
+    /// Forgets the lists and the log records of all other disks. Those disks still provide chunks,
+    /// because the two histories share the backups from before their split.
+    pub(crate) fn keep_history_of(&mut self, is_kept: impl Fn(&str) -> bool) -> Result<()> {
+        self.lists.retain(|name, _| is_kept(name));
+        self.found = merge(&self.lists)?;
+        for (name, replica) in &mut self.tails.disks {
+            if !is_kept(name) {
+                replica.records.clear();
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,130 @@
+//! Finds the disks that belong to another history of the same generation.
+//!
+//! Example: the first of two servers is set back to Sunday's snapshot, and accepts puts on Tuesday
+//! while the second server is off. The disks of the second server still have Monday's log. Both
+//! logs begin alike and have the same generation, so their lengths do not say which one is right.
+//!
+//! Each disk therefore contributes *samples*: committed entries that it has stored. A sample
+//! belongs to another history if the log that is being read has a different entry at its index.
+//! The same is true if its term is out of order, because terms never fall along one log.
+//!
+//! **Limit:** a sample from before the full backup can only be judged by its term. The rollback
+//! counters cover the remaining cases (see [`proof`](crate::proof)).
+
+use std::collections::BTreeSet;
+
+use api::tail::TailEnd;
+use consensus::Group;
+use domain::backup::LoggedEntry;
+
+/// The place that a sample comes from.
+#[derive(Clone, Debug)]
+pub(crate) enum Origin {
+    Disk(String),
+    /// The log of the server that runs the recovery.
+    Survivor,
+}
+
+/// Compares samples with one history, while the entries of that history are read.
+#[derive(Default)]
+pub(crate) struct Divergence {
+    /// Each disk contributes at most three.
+    samples: Vec<(Origin, TailEnd)>,
+    /// The disks that have contradicted this history so far.
+    pub disks: BTreeSet<String>,
+    /// Whether the survivor has contradicted it.
+    pub has_survivor: bool,
+}
+
+impl Divergence {
+    pub fn add_sample(&mut self, origin: Origin, sample: TailEnd) {
+        self.samples.push((origin, sample));
+    }
+
+    /// Compares the samples with consecutive entries of the history.
+    pub fn compare_entries(&mut self, generation: u64, entries: &[LoggedEntry]) {
+        let (Some(first), Some(last)) = (entries.first(), entries.last()) else {
+            return;
+        };
+        self.compare_terms(generation, (first.term, first.index));
+        self.compare_terms(generation, (last.term, last.index));
+        self.reject(generation, |sample| {
+            let found = entries.binary_search_by_key(&sample.index, |entry| entry.index);
+            found.is_ok_and(|at| TailEnd::of(generation, &entries[at]) != *sample)
+        });
+    }
+
+    /// Compares the samples with an entry of which only the term and the index are known.
+    pub fn compare_terms(&mut self, generation: u64, (term, index): (u64, u64)) {
+        self.reject(generation, |sample| {
+            sample.term != term && sample.term.cmp(&term) != sample.index.cmp(&index)
+        });
+    }
+
+    /// Compares the samples with the entries that a server has applied. Its later entries may never
+    /// have been committed, so they contradict nothing.
+    pub async fn compare_log(&mut self, group: &Group) {
+        let applied = group.status().applied;
+        let indexes = self
+            .samples
+            .iter()
+            .map(|(_, sample)| sample.index.min(applied));
+        let first = group.first_entry();
+        for index in BTreeSet::from_iter(indexes.map(|index| index.max(first))) {
+            // An entry that was purged meanwhile is too old to tell anything.
+            let entries = group
+                .entries(index..=index.min(applied))
+                .await
+                .unwrap_or_default();
+            self.compare_entries(group.key().generation, &entries);
+        }
+    }
+
+    /// Also rejects the samples that come after this generation and index.
+    pub fn reject_after(&mut self, (generation, index): (u64, u64)) {
+        self.reject(generation, |sample| sample.index > index);
+    }
+
+    fn reject(&mut self, generation: u64, contradicts: impl Fn(&TailEnd) -> bool) {
+        for (origin, sample) in &self.samples {
+            if sample.generation == generation && contradicts(sample) {
+                match origin {
+                    Origin::Disk(name) => drop(self.disks.insert(name.clone())),
+                    Origin::Survivor => self.has_survivor = true,
+                }
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn samples_of_another_history_are_found() {
+        let entry = |term, index, command| LoggedEntry {
+            term,
+            index,
+            commands: vec![command],
+        };
+        let history = [entry(2, 10, 0), entry(2, 11, 0), entry(4, 12, 0)];
+        #[rustfmt::skip]
+        let cases = [
+            // case                            generation  sample           diverges
+            ("the same entry",                 1,          entry(2, 11, 0), false),
+            ("other commands",                 1,          entry(2, 11, 9), true),
+            ("an earlier entry",               1,          entry(1, 5, 9),  false),
+            ("a later term before the start",  1,          entry(3, 5, 0),  true),
+            ("a later entry",                  1,          entry(4, 20, 9), false),
+            ("an earlier term after the end",  1,          entry(3, 20, 0), true),
+            ("another generation",             2,          entry(2, 11, 9), false),
+        ];
+        for (case, generation, sample, diverges) in cases {
+            let mut divergence = Divergence::default();
+            divergence.add_sample(Origin::Disk("d1".into()), TailEnd::of(generation, &sample));
+            divergence.compare_entries(1, &history);
+            assert_eq!(divergence.disks.contains("d1"), diverges, "{case}");
+        }
+    }
+}

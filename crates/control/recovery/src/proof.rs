@@ -1,0 +1,174 @@
+//! Decides whether the disks prove that recovered metadata has every acknowledged change.
+//!
+//! The leader sends each replica set record (`api::tail::Marker`) to the recipients of the record
+//! before it. So if all recipients of the newest record respond, there is no later one, and the
+//! replica disks that it names have each acknowledged change.
+//!
+//! That argument assumes that no disk has forgotten anything. So the record only counts if the
+//! replicas are undamaged, and if the rollback counters (`domain::registry::Witness`) show that no
+//! disk was set back to a snapshot. In every case of doubt, the result is a [`Doubt`].
+//!
+//! **Limit:** the counters advance every ten seconds. A rollback by less than about 30 s can go
+//! unnoticed, and so does a rollback of all disks together.
+
+use api::chunk_store::NodeIdentity;
+use api::tail::{Marker, MarkerId};
+use domain::NodeId;
+use domain::registry::{NodeRow, Witness};
+
+use crate::tails::{Replica, Tails};
+
+/// The leader advances the counters of all disks at the same pace, but not at the same moment. So
+/// one disk can be a round behind another, and a larger lag shows that it has missed some time.
+const MAX_LAG_ROUNDS: u64 = 1;
+
+/// The changes that recovered metadata may lack. Each text continues the words "may lack".
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[expect(missing_docs)]
+pub enum Doubt {
+    #[error("the last changes, because the disks had no replica of the log at that time")]
+    NoReplica,
+    #[error("the last changes, because the replicas of the log are incomplete")]
+    Gap,
+    #[error("the last changes, because the log replica on {0} cannot be read")]
+    AbsentReplica(String),
+    #[error("the last changes, because the end of the log replica on {0} is damaged")]
+    DamagedReplica(String),
+    #[error(
+        "only changes that the store accepted while the disks that are left were down. The absent \
+         disk {0} would show whether there are any"
+    )]
+    AbsentRecipient(String),
+    #[error("only changes that {0} accepted while the disks that are left were down")]
+    AbsentServer(String),
+    #[error("the last changes, because the disk {0} may have been set back to an earlier state")]
+    RolledBack(String),
+    #[error("the changes of other metadata, with which the disk {0} was used")]
+    OtherMetadata(String),
+    #[error("the changes that the outdated data directory has accepted")]
+    OutdatedDataDir,
+    #[error("the changes of the other history, because a rollback has split the log in two")]
+    OtherHistory,
+    #[error("the changes whose loss you accepted by moving lost-changes.kvfs away")]
+    GivenUp,
+    #[error("all changes after entry {0}")]
+    ChosenEntry(u64),
+}
+
+/// The metadata to prove complete.
+pub(crate) struct Recovered<'a> {
+    /// The generation and the index of its last entry.
+    pub end: (u64, u64),
+    /// Whether the disks have later entries that could not be applied.
+    pub has_gap: bool,
+    /// Its registry, with the rollback counter that each disk had at that entry.
+    pub nodes: &'a [(NodeId, NodeRow)],
+}
+
+/// Returns the replica set record which proves that no acknowledged change is missing.
+pub(crate) fn prove(tails: &Tails, recovered: &Recovered<'_>) -> Result<MarkerId, Doubt> {
+    let (generation, index) = recovered.end;
+    let record = newest_record(tails)
+        .filter(|record| record.id.generation == generation && !record.holders.is_empty())
+        .ok_or(Doubt::NoReplica)?;
+    if recovered.has_gap || index < record.acknowledged {
+        return Err(Doubt::Gap);
+    }
+
+    let rounds = tails
+        .disks
+        .values()
+        .filter_map(|disk| recovered.later_rounds(&disk.header));
+    let most_rounds = rounds.max().unwrap_or(0);
+    for (name, disk) in &tails.disks {
+        check_disk(name, disk, record, recovered, most_rounds)?;
+    }
+
+    let mut absent = Vec::from_iter(&record.recipients);
+    absent.retain(|(id, _)| {
+        let mut disks = tails.disks.values();
+        !disks.any(|disk| disk.header.incarnation == *id && disk.marker.is_some())
+    });
+    if let Some((_, address)) = absent.iter().find(|(id, _)| record.holders.contains(id)) {
+        return Err(Doubt::AbsentReplica(address.clone()));
+    }
+    match absent.first() {
+        Some((_, address)) => Err(Doubt::AbsentRecipient(address.clone())),
+        None => Ok(record.id),
+    }
+}
+
+/// Returns the names of the replica disks in the newest record.
+pub(crate) fn replica_disks(tails: &Tails) -> impl Iterator<Item = &String> {
+    let holders = newest_record(tails).map_or(&[][..], |record| &record.holders);
+    let disks = tails.disks.iter();
+    disks
+        .filter(move |(_, disk)| holders.contains(&disk.header.incarnation))
+        .map(|(name, _)| name)
+}
+
+fn newest_record(tails: &Tails) -> Option<&Marker> {
+    let records = tails.disks.values().filter_map(|disk| disk.marker.as_ref());
+    records.max_by_key(|record| record.id)
+}
+
+/// Fails if one disk gives a reason to distrust `record`. `most_rounds` says how far the rollback
+/// counter of any disk has advanced since the recovered metadata.
+fn check_disk(
+    name: &str,
+    disk: &Replica,
+    record: &Marker,
+    recovered: &Recovered<'_>,
+    most_rounds: u64,
+) -> Result<(), Doubt> {
+    let header = &disk.header;
+    if header.generation > record.id.generation {
+        return Err(Doubt::OtherMetadata(name.into()));
+    }
+    if !record
+        .recipients
+        .iter()
+        .any(|(id, _)| *id == header.incarnation)
+    {
+        // The author of the record has never reached this disk, but some leader has used it since.
+        let is_of_other_leader = disk.marker.as_ref().is_some_and(|own| {
+            own.id.term != record.id.term || (own.id == record.id && own != record)
+        });
+        if is_of_other_leader && recovered.later_rounds(header) > Some(0) {
+            return Err(Doubt::OtherMetadata(name.into()));
+        }
+        return Ok(());
+    }
+
+    let is_replica = record.holders.contains(&header.incarnation);
+    if is_replica && disk.has_damaged_end {
+        // A response waits only for the faster replica, so the other one need not have the entry.
+        return Err(Doubt::DamagedReplica(name.into()));
+    }
+    let Some(row) = recovered.row(header) else {
+        return Ok(());
+    };
+    let is_older = header.boot < row.boot || header.witness < row.witness.before;
+    // An idle store backs up its counters only every few minutes. A rollback within that time shows
+    // in the other disks, whose counters have advanced further.
+    let own_rounds = Witness::rounds_between(row.witness.before, header.witness);
+    if is_older || (is_replica && most_rounds > own_rounds + MAX_LAG_ROUNDS) {
+        return Err(Doubt::RolledBack(name.into()));
+    }
+    Ok(())
+}
+
+impl Recovered<'_> {
+    fn row(&self, header: &NodeIdentity) -> Option<&NodeRow> {
+        let (_, row) = self.nodes.iter().find(|(id, _)| *id == header.node)?;
+        let incarnation = row.incarnation.or(row.lost.map(|loss| loss.was));
+        (incarnation == Some(header.incarnation)).then_some(row)
+    }
+
+    /// Returns how often the rollback counter of a disk has advanced since this metadata. `None` if
+    /// the metadata does not know that counter yet, as after a restore.
+    fn later_rounds(&self, header: &NodeIdentity) -> Option<u64> {
+        let known = self.row(header)?.witness;
+        (!known.adopt).then(|| Witness::rounds_between(known.last, header.witness))
+    }
+}

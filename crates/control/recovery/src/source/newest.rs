@@ -1,0 +1,247 @@
+//! Compares the log of the recovering server with the disks, and reads the newer of the two.
+
+use std::collections::BTreeSet;
+
+use api::recovery::RecoverySource;
+use api::tail::TailEnd;
+use consensus::Group;
+use domain::registry::{self, Recognition};
+use membership::names;
+
+use super::{History, Source, Survivor};
+use crate::changes::{self, Moment};
+use crate::proof::{self, Doubt, Recovered};
+use crate::tails::Entries;
+use crate::{Backups, Candidate, LoadedBackup, Result, Survey, Workspace, about};
+
+/// Reads one source.
+pub(super) struct Reader<'a> {
+    pub backups: Backups<'static>,
+    pub survey: &'a Survey,
+    pub workspace: &'a Workspace<'a>,
+}
+
+impl Reader<'_> {
+    /// Reads the newest metadata, apart from a history that the operator has given up.
+    pub async fn newest(&mut self, survivor: Option<Survivor<'_>>) -> Result<Source> {
+        let survey = self.survey;
+        if !survey
+            .servers
+            .keys()
+            .any(|name| survey.has_given_up_changes(name))
+        {
+            return self.newest_of_all(survivor).await;
+        }
+
+        let is_given_up =
+            |disk: &str| names::server(disk).is_some_and(|name| survey.has_given_up_changes(name));
+        let disks = BTreeSet::from_iter(
+            survey
+                .disks
+                .keys()
+                .filter(|disk| is_given_up(disk))
+                .cloned(),
+        );
+        let given_up = History {
+            entry: self.backups.last_entry_on(&disks).unwrap_or(0),
+            disks: Some(disks),
+            is_given_up: true,
+        };
+        self.backups.keep_history_of(|disk| !is_given_up(disk))?;
+        let mut source = match survivor.filter(|own| !own.group.must_be_replaced()) {
+            // Only the history that was given up has made this metadata outdated.
+            Some(own) if own.is_outdated => self.read_survivor(own).await?,
+            survivor => self.newest_of_all(survivor).await?,
+        };
+        source.other_history = Some(given_up);
+        Ok(source)
+    }
+
+    /// Reads the history that [`Self::newest`] has left out.
+    pub async fn history(
+        &mut self,
+        history: &History,
+        survivor: Option<Survivor<'_>>,
+    ) -> Result<Source> {
+        if let Some(disks) = &history.disks {
+            self.backups.keep_history_of(|disk| disks.contains(disk))?;
+            return Source::of_backup(self.load().await?);
+        }
+        let survivor = survivor
+            .ok_or("it has stopped")
+            .map_err(about("reading the local metadata"))?;
+        let mut source = self.read_survivor(survivor).await?;
+        source.other_history = None;
+        Ok(source)
+    }
+
+    /// Reads the newest backup on the disks, with its log and the log replicas.
+    pub async fn load(&self) -> Result<LoadedBackup> {
+        self.backups.read(&self.survey.keys, self.workspace).await
+    }
+
+    async fn newest_of_all(&mut self, survivor: Option<Survivor<'_>>) -> Result<Source> {
+        let Some(survivor) = survivor else {
+            let names = Vec::from_iter(self.survey.servers.keys().cloned()).join(", ");
+            let asked = format!("reading the disks of {names} (start all servers that are left)");
+            let loaded = self.load().await.map_err(about(asked))?;
+            return self.source_of(loaded);
+        };
+
+        // A survivor usually has more than the disks. It has less if it was off, or rolled back.
+        let group = survivor.group;
+        let generation = group.key().generation;
+        let newest = self
+            .backups
+            .list()
+            .next()
+            .map(|backup| backup.newest().age());
+        let mut problem = None;
+        if survivor.is_outdated || newest > Some((generation, group.status().applied)) {
+            match self.read_disks_beside(survivor).await {
+                Ok((source, true)) => return Ok(source),
+                Ok((source, false)) => problem = source.dropped,
+                Err(error) => problem = Some(error.to_string()),
+            }
+        }
+
+        let mut source = self.read_survivor(survivor).await?;
+        let is_behind = survivor.is_outdated || newest > Some((generation, source.tables.index()));
+        if is_behind && problem.is_some() {
+            source.dropped = problem;
+            source.proof = Some(Err(Doubt::Gap));
+        }
+        Ok(source)
+    }
+
+    /// Reads the metadata on the disks. Also returns whether it is newer than the survivor's.
+    async fn read_disks_beside(&mut self, survivor: Survivor<'_>) -> Result<(Source, bool)> {
+        let Survivor { group, is_outdated } = survivor;
+        let generation = group.key().generation;
+        let change = changes::last_accepted_change(group, is_outdated).await?;
+        if let Some(Moment { index, .. }) = change {
+            let entries = group.entries(index..=index).await?;
+            self.backups.survivor_change =
+                entries.first().map(|entry| TailEnd::of(generation, entry));
+        }
+
+        let mut loaded = self.load().await?;
+        if is_outdated {
+            let ahead = self.disks_ahead_of(group).await?;
+            if !loaded.divergence.disks.is_disjoint(&ahead) {
+                // The longest backup is one that the old data directory has written itself.
+                let others = std::mem::take(&mut loaded.divergence.disks);
+                drop(loaded);
+                self.backups.keep_history_of(|disk| others.contains(disk))?;
+                loaded = self.load().await?;
+            }
+            // A replica disk that knows no more than the old data directory may have been a part of
+            // the same snapshot, however short the rollback was.
+            let mut replicas = proof::replica_disks(&self.backups.tails);
+            if let Some(disk) = replicas.find(|disk| !ahead.contains(*disk)) {
+                loaded.proof = loaded.proof.and(Err(Doubt::RolledBack(disk.clone())));
+            }
+            // The remaining disks only repeat the survivor's history, which is judged below.
+            if change.is_some() {
+                loaded.divergence.disks.retain(|disk| ahead.contains(disk));
+            }
+        }
+
+        // If a full backup has replaced the entry at the index of the survivor's last change, only
+        // the time of that change shows that the backup cannot contain it.
+        let own_change = change.filter(|change| {
+            let is_later = (generation, change.index) > loaded.info.age()
+                || change.wall_ms > loaded.info.written_ms;
+            loaded.divergence.has_survivor || (is_outdated && is_later)
+        });
+        let (term, index) = group.end_of_log();
+        let end = (
+            loaded.info.generation,
+            loaded.candidate.term()?,
+            loaded.info.index,
+        );
+        let mut source = self.source_of(loaded)?;
+        if let Some(change) = own_change {
+            source.other_history = Some(History {
+                disks: None,
+                entry: change.index,
+                is_given_up: false,
+            });
+        }
+        Ok((source, is_outdated || end > (generation, term, index)))
+    }
+
+    /// Copies the metadata of the recovering server, and continues it with the log replicas.
+    async fn read_survivor(&self, Survivor { group, is_outdated }: Survivor<'_>) -> Result<Source> {
+        let keys = &self.survey.keys;
+        let tails = &self.backups.tails;
+        let generation = group.key().generation;
+        let applied = (generation, group.status().applied);
+        let mut divergence = self.backups.sample(applied, keys).await;
+        divergence.compare_log(group).await;
+        // An old copy of a data directory has gone its own way, which no replica continues.
+        let mut replicas = if is_outdated {
+            Entries::default()
+        } else {
+            tails.entries(applied, keys, &mut divergence)
+        };
+
+        let mut candidate = Candidate::of_survivor(group, &mut replicas, self.workspace).await?;
+        let tables = candidate.tables()?;
+        let dropped = replicas.left_after(tables.index());
+        let nodes = meta::query::nodes(&tables)?;
+        let recovered = Recovered {
+            end: (generation, tables.index()),
+            has_gap: is_outdated || dropped.is_some(),
+            nodes: &nodes,
+        };
+        Ok(Source {
+            kind: RecoverySource::Survivor,
+            proof: Some(proof::prove(tails, &recovered)),
+            tables,
+            written_ms: None,
+            dropped,
+            other_history: self.history_on(divergence.disks),
+            candidate: Some(candidate),
+        })
+    }
+
+    /// Returns the disks that have a log entry or a rollback counter which this server lacks.
+    async fn disks_ahead_of(&self, group: &Group) -> Result<BTreeSet<String>> {
+        let applied = (group.key().generation, group.status().applied);
+        let mut divergence = self.backups.sample(applied, &self.survey.keys).await;
+        divergence.compare_log(group).await;
+        divergence.reject_after(applied);
+
+        let tables = group
+            .stale_read()
+            .map_err(about("reading the local metadata"))?;
+        let mut ahead = divergence.disks;
+        for (id, row) in meta::query::nodes(&tables)? {
+            if let Some((_, header)) = self.survey.disks.get(&row.addr)
+                && let Recognition::AheadOfMetadata(_) =
+                    registry::compare(header.cluster_id, id, &row, Some(header.stamp()))
+            {
+                ahead.insert(row.addr);
+            }
+        }
+        Ok(ahead)
+    }
+
+    fn source_of(&self, mut loaded: LoadedBackup) -> Result<Source> {
+        let other_history = self.history_on(std::mem::take(&mut loaded.divergence.disks));
+        Ok(Source {
+            other_history,
+            ..Source::of_backup(loaded)?
+        })
+    }
+
+    /// Returns `None` if there are no such disks.
+    fn history_on(&self, disks: BTreeSet<String>) -> Option<History> {
+        Some(History {
+            entry: self.backups.last_entry_on(&disks)?,
+            disks: Some(disks),
+            is_given_up: false,
+        })
+    }
+}

@@ -1,0 +1,207 @@
+//! A recovery does not say `complete` after stalls, rollbacks or damage, and keeps the history that
+//! the operator has chosen.
+
+use std::path::Path;
+
+use api::Disk;
+use api::tail::TailState;
+use sim::cluster::on_one_thread;
+use sim::mounts::MountFault;
+
+use super::tails::{COMPLETE, RECOVER, delete, holders, lose_data_dir, until_state};
+use super::*;
+
+/// The objects that are put between a snapshot and the rollback to it.
+const MONDAY: Range<u64> = 100..160;
+
+/// The objects that are put after the rollback.
+const TUESDAY: Range<u64> = 200..203;
+
+#[test]
+fn recovery_keeps_the_history_that_the_operator_has_kept() {
+    for loses_data_dir in [false, true] {
+        on_one_thread(async {
+            let site = two_histories().await;
+            let file = Path::new(SERVER_DIR)
+                .join("meta")
+                .join(consensus::LOST_CHANGES);
+            site.files(1).remove(&file).unwrap();
+            pass(5 * SECOND).await;
+            if loses_data_dir {
+                lose_data_dir(&site).await;
+            }
+            expect(
+                &site,
+                0,
+                RECOVER,
+                0,
+                "60 objects that only the other history has",
+            )
+            .await;
+            has_only(&site, TUESDAY, MONDAY).await;
+        })
+    }
+}
+
+#[test]
+fn operator_can_choose_either_of_two_histories() {
+    for keeps_monday in [true, false] {
+        on_one_thread(async {
+            let site = two_histories().await;
+            expect(
+                &site,
+                0,
+                RECOVER,
+                4,
+                "3 objects that only the other history has",
+            )
+            .await;
+            if keeps_monday {
+                expect(&site, 0, &format!("{RECOVER} --force"), 0, "may lack").await;
+                return has_only(&site, MONDAY, TUESDAY).await;
+            }
+            let plan = site.run(0, RECOVER).await.text;
+            let other = plan
+                .split('`')
+                .find(|part| part.contains("--entry"))
+                .unwrap();
+            expect(
+                &site,
+                0,
+                other,
+                4,
+                "60 objects that only the other history has",
+            )
+            .await;
+            expect(
+                &site,
+                0,
+                &other.replace("--dry-run", "--force"),
+                0,
+                "may lack",
+            )
+            .await;
+            has_only(&site, TUESDAY, MONDAY).await;
+        })
+    }
+}
+
+#[test]
+fn replica_disks_that_were_rolled_back_prove_nothing() {
+    for keeps_old_data_dir in [true, false] {
+        on_one_thread(async {
+            let site = start(Shape::of(&[4])).await;
+            pass(20 * SECOND).await;
+            let image = site.files(0).image();
+            pass(40 * SECOND).await;
+            put(&site, 0, 5..9).await;
+            for disk in holders(&site).await {
+                site.set_back(0, &disk, &image);
+            }
+            if keeps_old_data_dir {
+                site.set_back(0, SERVER_DIR.as_ref(), &image);
+                site.switch_on(0);
+                until(&site, 0, |status| status.outdated.is_some()).await;
+            } else {
+                lose_data_dir(&site).await;
+            }
+            let plan = site.run(0, &format!("{RECOVER} --dry-run")).await.text;
+            assert!(
+                plan.contains("set back") && plan.contains("chunks of no object"),
+                "{plan}"
+            );
+        })
+    }
+}
+
+#[test]
+fn disks_record_degraded_mode_before_they_acknowledge_a_put() {
+    on_one_thread(async {
+        let site = start(Shape::of(&[2])).await;
+        for disk in &site.machines[&0].disks {
+            site.mounts(0).fail(disk, MountFault::Hanging);
+        }
+        delete(&site, 4).await;
+        site.mounts(0).mend();
+        put(&site, 0, 5..9).await;
+        lose_data_dir(&site).await;
+
+        // The log replicas may have caught up in time, and then nothing is lost.
+        let output = site.run(0, RECOVER).await;
+        assert!(
+            output.text.contains("may lack") || output.text.contains(" 8 objects"),
+            "{output:?}"
+        );
+    })
+}
+
+#[test]
+fn moved_data_directory_leaves_no_record_of_replicas_behind() {
+    on_one_thread(async {
+        let site = start(Shape::of(&[1])).await;
+        let moved = Path::new("/mnt/d1/.kvfs");
+        site.cluster.stop(Server(0)).await;
+        site.move_data_dir(0, moved);
+        site.switch_on(0);
+        until_state(&site, TailState::OneDevice).await;
+        site.restart(0).await;
+        site.clients[0].until_serving().await.unwrap();
+        put(&site, 0, 5..9).await;
+
+        site.take_away(0, moved);
+        site.switch_on(0);
+        pass(15 * SECOND).await;
+        expect(&site, 0, RECOVER, 0, "may lack  the last changes").await;
+    })
+}
+
+#[test]
+fn damaged_end_of_a_log_replica_is_reported() {
+    on_one_thread(async {
+        let site = start(Shape::of(&[1])).await;
+        put(&site, 0, 5..9).await;
+        lose_data_dir(&site).await;
+        expect(&site, 0, &format!("{RECOVER} --dry-run"), 0, COMPLETE).await;
+
+        let files = site.files(0);
+        for path in files.files() {
+            if path.starts_with("/mnt/d1/kvfs/tail") && !path.ends_with("marker") {
+                let content = api::disk::read(files, &path).unwrap();
+                files.corrupt(&path, content.iter().rposition(|byte| *byte != 0).unwrap());
+            }
+        }
+        expect(&site, 0, &format!("{RECOVER} --force"), 0, "is damaged").await;
+    })
+}
+
+/// Sets the first of two servers back to a snapshot, and lets it accept puts without the second.
+async fn two_histories() -> Site {
+    let site = start(Shape::of(&[2, 2])).await;
+    until_state(&site, TailState::OtherServer).await;
+    let image = site.files(0).image();
+    put(&site, 0, MONDAY).await;
+    pass(25 * SECOND).await;
+    site.cluster.kill(Server(1));
+    site.cluster.kill(Server(0));
+
+    site.files(0).restore(&image);
+    site.switch_on(0);
+    pass(10 * SECOND).await;
+    put(&site, 0, TUESDAY).await;
+    pass(15 * SECOND).await;
+    site.switch_on(1);
+    until_warning(&site, 0, WarningCode::ChangesLost).await;
+    until(&site, 0, |status| status.outdated.is_some()).await;
+    site
+}
+
+async fn has_only(site: &Site, kept: Range<u64>, dropped: Range<u64>) {
+    site.clients[0].until_serving().await.unwrap();
+    read(site, 0, 0..5).await;
+    read(site, 0, kept).await;
+    let key = dropped.start.to_string();
+    let found = site.clients[0]
+        .send(Method::GET, key.as_bytes(), "".into())
+        .await;
+    assert!(found.unwrap_err().to_string().contains("NoSuchKey"));
+}

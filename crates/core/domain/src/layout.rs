@@ -7,7 +7,7 @@
 
 use std::collections::BTreeSet;
 
-use crate::level::SPREAD_LEVEL;
+use crate::level::{DOMAINS_FIRST_LEVEL, SPREAD_LEVEL};
 use crate::placement::topology::{self, PlacementRequest, Site};
 use crate::record::{Replica, ReplicaState, UnitRow};
 use crate::registry::{NodeRow, NodeState};
@@ -55,6 +55,8 @@ pub struct Layout {
     pub epoch: u64,
     /// Whether plans follow the rules of [`SPREAD_LEVEL`].
     pub keeps_spread: bool,
+    /// Whether placement follows the rule of [`DOMAINS_FIRST_LEVEL`].
+    pub puts_domains_first: bool,
     nodes: Vec<LayoutNode>,
 }
 
@@ -75,8 +77,16 @@ impl Layout {
         Self {
             epoch,
             keeps_spread: level >= SPREAD_LEVEL,
+            puts_domains_first: level >= DOMAINS_FIRST_LEVEL,
             nodes,
         }
+    }
+
+    /// Returns whether this is the layout of tables with this epoch and level.
+    pub fn is_of(&self, epoch: u64, level: u32) -> bool {
+        self.epoch == epoch
+            && self.keeps_spread == (level >= SPREAD_LEVEL)
+            && self.puts_domains_first == (level >= DOMAINS_FIRST_LEVEL)
     }
 
     /// Returns all nodes, by number.
@@ -148,11 +158,12 @@ impl Layout {
     pub fn order(&self, unit: &Unit, request: PlacementRequest) -> Vec<NodeId> {
         let takers: Vec<_> = self.nodes.iter().filter(|node| node.accepts).collect();
         let sites: Vec<_> = takers.iter().map(|node| node.site()).collect();
-        let order = topology::place(&unit.key(), request, &sites);
-        order
-            .into_iter()
-            .map(|ranked| takers[ranked.site].id)
-            .collect()
+        let mut order = topology::place(&unit.key(), request, &sites);
+        if !self.puts_domains_first {
+            // Entries of the log from before that level must replay with their original result.
+            topology::prefer_class(&mut order, request, &sites);
+        }
+        order.into_iter().map(|site| takers[site].id).collect()
     }
 
     /// Returns the number of nodes that do not leave the cluster, whether or not they respond.

@@ -3,7 +3,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::placement::topology::{self, PlacementRequest, Ranked, Site};
+use crate::placement::topology::{self, PlacementRequest, Site};
 use crate::policy::{Redundancy, StoragePolicy};
 use crate::registry::{Directory, NodeRow, NodeState};
 use crate::{BucketName, ChunkId, ClassId, Incarnation, NodeId, Scheme, StripeId};
@@ -152,41 +152,32 @@ pub struct ClusterView {
 }
 
 impl ClusterView {
-    /// Returns the nodes that may store `chunk`, best first, as [`topology::place`] does. The flag
-    /// marks nodes that are only a last resort.
-    pub fn place(&self, chunk: &ChunkId, request: PlacementRequest) -> Vec<(&NodeView, bool)> {
+    /// Returns the nodes that may store `chunk`, best first, as [`topology::place`] does.
+    pub fn place(&self, chunk: &ChunkId, request: PlacementRequest) -> Vec<&NodeView> {
         self.place_key(&chunk.to_hex(), request)
     }
 
     /// Does the same as [`Self::place`] for the shards of a stripe. Each of the first nodes gets
     /// one.
-    pub fn place_stripe(
-        &self,
-        stripe: &StripeId,
-        request: PlacementRequest,
-    ) -> Vec<(&NodeView, bool)> {
+    pub fn place_stripe(&self, stripe: &StripeId, request: PlacementRequest) -> Vec<&NodeView> {
         self.place_key(&stripe.to_hex(), request)
     }
 
-    fn place_key(&self, key: &str, request: PlacementRequest) -> Vec<(&NodeView, bool)> {
+    fn place_key(&self, key: &str, request: PlacementRequest) -> Vec<&NodeView> {
         let (takers, sites): (Vec<_>, Vec<_>) = self
             .nodes
             .iter()
             .filter_map(|node| node.site().map(|site| (node, site)))
             .unzip();
-        let place = |Ranked { site, last_resort }| (takers[site], last_resort);
         topology::place(key, request, &sites)
             .into_iter()
-            .map(place)
+            .map(|site| takers[site])
             .collect()
     }
 
     /// Does the same as [`Self::place`] for the default class.
     pub fn order(&self, chunk: &ChunkId) -> Vec<&NodeView> {
         self.place(chunk, PlacementRequest::default())
-            .into_iter()
-            .map(|(node, _)| node)
-            .collect()
     }
 
     /// Returns the id of the storage class with this name.

@@ -3,7 +3,9 @@
 //! Both only grow. A gateway reads and writes objects under a lease. So if no lease has a lower
 //! level, and none can be opened, no older gateway works on the store.
 
-use domain::level::{ENFORCING_LEVEL, LEVEL, LOWEST_LEVEL, SPREAD_LEVEL, split_holder};
+use domain::level::{
+    DOMAINS_FIRST_LEVEL, ENFORCING_LEVEL, LEVEL, LOWEST_LEVEL, SPREAD_LEVEL, split_holder,
+};
 
 use crate::command::Reply;
 use crate::machine::{self, CommandError, Machine};
@@ -37,10 +39,13 @@ impl Machine<'_> {
         if level > before {
             self.put(Table::Cluster, keys::LEVEL, &level)?;
         }
-        if before < ENFORCING_LEVEL && level >= ENFORCING_LEVEL {
+        let reaches = |new: u32| before < new && level >= new;
+        if reaches(ENFORCING_LEVEL) {
             self.record_all_locks()?;
         }
-        if before < SPREAD_LEVEL && level >= SPREAD_LEVEL && !self.nodes()?.is_empty() {
+        let has_classes = || self.cluster.classes.iter().any(|name| !name.is_empty());
+        let changes_plans = reaches(SPREAD_LEVEL) || reaches(DOMAINS_FIRST_LEVEL) && has_classes();
+        if changes_plans && !self.nodes()?.is_empty() {
             // The new rules can change any plan, so the placement scan must skip no record.
             self.delete(Table::Cluster, keys::CHANGED_NODES)?;
             self.layout_changed()?;

@@ -20,7 +20,6 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use domain::layout::Layout;
-use domain::level::SPREAD_LEVEL;
 use domain::record::{HoldingRow, RepairCause, RepairRow, UnitCount, UnitRow};
 use domain::repair::{self, Standing};
 use domain::stripe::{ClassUnit, Unit};
@@ -340,9 +339,8 @@ impl Machine<'_> {
         if self.layout.is_none() {
             let epoch = self.cluster.epoch;
             let level = crate::query::level(&*self.tables)?;
-            let head = (epoch, level >= SPREAD_LEVEL);
             self.layout = Some(match &self.placements.layout {
-                Some(known) if (known.epoch, known.keeps_spread) == head => known.clone(),
+                Some(known) if known.is_of(epoch, level) => known.clone(),
                 _ => Arc::new(Layout::new(epoch, level, self.nodes()?)),
             });
         }

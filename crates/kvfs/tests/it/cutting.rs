@@ -204,9 +204,13 @@ fn copies_follow_racks_and_the_preferred_class() {
         );
     }
 
-    let fast: BTreeSet<_> = [2, 3, 4].map(|node| format!("node-{node}")).into();
+    // The class chooses among the nodes of rack a, and takes no copy from the other racks.
     until("the class", || {
-        (0..20).all(|n| holders(&format!("class-{n}")) == fast)
+        (0..40).all(|n| {
+            let found = holders(&format!("class-{n}"));
+            assert!(found.contains(&b) && found.contains(&c), "{found:?}");
+            !found.contains("node-1")
+        })
     });
     let inspected = store.run(&["inspect", "b/class-0", "--output", "json"]);
     let record: Value = serde_json::from_slice(&inspected.stdout).unwrap();

@@ -142,8 +142,8 @@ impl Nodes {
         let mut others: Vec<_> = placed
             .iter()
             .take(copies)
-            .filter(|(node, _)| node.health != Health::Down)
-            .map(|(node, _)| node.id)
+            .filter(|node| node.health != Health::Down)
+            .map(|node| node.id)
             .collect();
         others.retain(|id| !holders.contains(id));
         // No record names these nodes, so their errors tell nothing.

@@ -50,10 +50,7 @@ impl Nodes {
 
         let limit = domain_limit(&order, scheme);
         let most = limit.unwrap_or(copies);
-        let nodes = order
-            .iter()
-            .map(|(node, _)| *node)
-            .filter(|node| usable(node));
+        let nodes = order.iter().copied().filter(|node| usable(node));
         let sizes: Vec<_> = domain_sizes(nodes).map(|size| size.min(most)).collect();
         Places {
             all: sizes.iter().sum(),
@@ -100,8 +97,8 @@ impl Nodes {
 }
 
 /// Returns M if the first K + M nodes of a placement have at most M in each failure domain.
-pub(crate) fn domain_limit(order: &[(&NodeView, bool)], scheme: Scheme) -> Option<usize> {
-    let first = order.iter().take(scheme.shards()).map(|(node, _)| *node);
+pub(crate) fn domain_limit(order: &[&NodeView], scheme: Scheme) -> Option<usize> {
+    let first = order.iter().take(scheme.shards()).copied();
     let is_spread = domain_sizes(first).all(|size| size <= scheme.parity());
     is_spread.then_some(scheme.parity())
 }

@@ -137,7 +137,7 @@ struct Writing<'a> {
     sender: mpsc::Sender<ShardAck>,
     responses: mpsc::Receiver<ShardAck>,
     bad: Vec<(NodeId, ChunkError)>,
-    /// The nodes that are not a last resort, if any node has a failure domain.
+    /// All nodes, if any of them has a failure domain.
     labelled: Vec<NodeId>,
     /// Maximum number of shards in one domain, whichever nodes fail.
     domain_limit: Option<usize>,
@@ -150,7 +150,7 @@ struct Spare {
     id: NodeId,
     domain: String,
     peer: Arc<Peer>,
-    /// Lower is better: nodes that respond come first, then nodes of the preferred class.
+    /// Lower is better: nodes that respond come first.
     tier: u8,
 }
 
@@ -185,9 +185,9 @@ impl<'a> Writing<'a> {
             copies: request.stripe.scheme.shards(),
         };
 
-        let spare = |(node, last_resort): (&NodeView, bool)| {
+        let spare = |node: &NodeView| {
             let peer = nodes.peer(node);
-            let tier = 2 * u8::from(doubt(&peer, node) >= 2) + u8::from(last_resort);
+            let tier = u8::from(doubt(&peer, node) >= 2);
             Spare {
                 id: node.id,
                 domain: node.domain.clone(),
@@ -199,9 +199,12 @@ impl<'a> Writing<'a> {
         let order = view.place_stripe(&request.stripe.stripe.id, placement);
         let domain_limit = domain_limit(&order, request.stripe.scheme)
             .filter(|_| request.spread != Spread::IfPossible);
-        let has_domains = order.iter().any(|(node, _)| !node.domain.is_empty());
-        let preferred = order.iter().filter(|(_, last)| has_domains && !last);
-        let labelled = preferred.map(|(node, _)| node.id).collect();
+        let has_domains = order.iter().any(|node| !node.domain.is_empty());
+        let labelled = order
+            .iter()
+            .filter(|_| has_domains)
+            .map(|node| node.id)
+            .collect();
         let spare: Vec<_> = order.into_iter().map(spare).collect();
         let (sender, responses) = mpsc::channel(spare.len().max(1));
         let places = request

@@ -127,8 +127,7 @@ impl Objects {
         let applies = policy == StoragePolicy::default()
             && settings.begins_small
             && settings.keep == Redundancy::AsConfigured
-            && settings.chunk_mode == ChunkMode::Fixed
-            && settings.prefer.is_none();
+            && settings.chunk_mode == ChunkMode::Fixed;
         let scheme = self.view().store_scheme();
         scheme.filter(|scheme| applies && self.has_memory_for(*scheme))
     }

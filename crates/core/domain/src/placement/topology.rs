@@ -19,9 +19,13 @@
 //! without a label is its own domain. So without labels this is the plain order.
 //!
 //! A **class** is the kind of node that a chunk prefers. If the class has enough nodes for all
-//! replicas, they come first, in their own rounds, and all others follow as a last resort.
-//! Otherwise the class is ignored. The default class has no preference. Chunks are shared only
-//! within a class, so equal chunks of two classes are stored twice.
+//! replicas, they move to the front of the rendezvous order before the rounds are made. So the
+//! class decides which nodes of a domain are used, and which domains come first within a round, but
+//! it never changes how evenly the replicas are spread. If only rack a has SSDs, one replica is on
+//! an SSD, and the other two are on hard disks in b and c.
+//!
+//! A class with too few nodes is ignored, and the default class has no preference. Chunks are
+//! shared only within a class, so equal chunks of two classes are stored twice.
 //!
 //! Gateways use this function to write, and coordinators use it to check. The cost of the rounds: a
 //! new node can change the order of the nodes in its own domain. So with labels, slightly more
@@ -56,15 +60,6 @@ pub struct PlacementRequest {
     pub copies: usize,
 }
 
-/// A position in the order.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Ranked {
-    /// Index of the node.
-    pub site: usize,
-    /// `true` if the node has another class than the requested one.
-    pub last_resort: bool,
-}
-
 /// Returns the nodes in weighted rendezvous order for `key`, best first. A name that occurs twice
 /// is returned once.
 pub fn rank(key: &str, sites: &[Site]) -> Vec<usize> {
@@ -93,29 +88,24 @@ pub fn rank(key: &str, sites: &[Site]) -> Vec<usize> {
     standings.into_iter().map(|(_, index)| index).collect()
 }
 
-/// Returns the nodes for `key`, best first. The first `request.copies` are its placement, and the
-/// next ones replace nodes that fail.
-pub fn place(key: &str, request: PlacementRequest, sites: &[Site]) -> Vec<Ranked> {
-    let members = sites
-        .iter()
-        .filter(|site| site.class == request.class)
-        .count();
-    let picky = request.class != ClassId::default() && members >= request.copies.max(1);
-    let ranked = |site: usize| Ranked {
-        site,
-        last_resort: picky && sites[site].class != request.class,
-    };
+/// Returns the indexes of the nodes for `key`, best first. The first `request.copies` are its
+/// placement, and the next ones replace nodes that fail.
+pub fn place(key: &str, request: PlacementRequest, sites: &[Site]) -> Vec<usize> {
+    let mut order = rank(key, sites);
+    prefer_class(&mut order, request, sites);
 
-    let mut order: Vec<_> = rank(key, sites).into_iter().map(ranked).collect();
-    order.sort_by_key(|ranked| ranked.last_resort);
-    let domains: Vec<_> = order
-        .iter()
-        .map(|position| sites[position.site].domain)
-        .collect();
-    let mut order: Vec<_> = spread(&domains).into_iter().map(|at| order[at]).collect();
-    // The rounds have mixed the two groups.
-    order.sort_by_key(|ranked| ranked.last_resort);
-    order
+    // The rounds come last, so that the class cannot gather the replicas in one failure domain.
+    let domains: Vec<_> = order.iter().map(|site| sites[*site].domain).collect();
+    spread(&domains).into_iter().map(|at| order[at]).collect()
+}
+
+/// Moves the nodes of the requested class to the front of `order`, if there is one for each
+/// replica. Both groups of nodes keep their order.
+pub(crate) fn prefer_class(order: &mut [usize], request: PlacementRequest, sites: &[Site]) {
+    let members = sites.iter().filter(|site| site.class == request.class);
+    if request.class != ClassId::default() && members.count() >= request.copies {
+        order.sort_by_key(|site| sites[*site].class != request.class);
+    }
 }
 
 /// Orders nodes in rounds, each with at most one node of a failure domain. `domains` has the domain

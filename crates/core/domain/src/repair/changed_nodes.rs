@@ -53,11 +53,12 @@ impl<'a> ChangedNodes<'a> {
 
         let mut nodes = self.changed.clone();
         for (_, _, replica) in row.replicas() {
-            let accepts = self
-                .layout
-                .node(replica.node)
-                .is_some_and(|node| node.accepts);
-            if !accepts || !self.layout.counts(replica) || !nodes.insert(replica.node) {
+            // With a replica outside of its class, these few nodes may have too few members of the
+            // class, and their plan would ignore it.
+            let fits = self.layout.node(replica.node).is_some_and(|node| {
+                node.accepts && (class == ClassId::default() || node.class == class)
+            });
+            if !fits || !self.layout.counts(replica) || !nodes.insert(replica.node) {
                 return true;
             }
         }
@@ -130,6 +131,7 @@ mod tests {
             before in prop::collection::vec(any_labels(), 3..14),
             changes in prop::collection::vec((any::<prop::sample::Index>(), any_labels()), 1..3),
             class in 0..2_u8,
+            puts_domains_first in any::<bool>(),
         ) {
             let (mut after, mut changed) = (before.clone(), BTreeSet::new());
             for (which, labels) in changes {
@@ -137,7 +139,9 @@ mod tests {
                 after[index] = labels;
                 changed.insert(NodeId(index as u32 + 1));
             }
-            let (before, after) = (layout(&before), layout(&after));
+            let (mut before, mut after) = (layout(&before), layout(&after));
+            before.puts_domains_first = puts_domains_first;
+            after.puts_domains_first = puts_domains_first;
             let changed = ChangedNodes::new(&after, changed);
             for seed in 0..20 {
                 let ((class, unit), row) = placed(&before, ClassId(class), seed);

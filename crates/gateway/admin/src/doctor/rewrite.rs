@@ -29,8 +29,7 @@ pub(super) async fn finding(call: &Call) -> Outcome<Option<Finding>> {
         && call.others.is_some()
         && objects.settings().keep == Redundancy::AsConfigured
         && objects.settings().begins_small
-        && objects.settings().chunk_mode == ChunkMode::Fixed
-        && objects.settings().prefer.is_none();
+        && objects.settings().chunk_mode == ChunkMode::Fixed;
     let offered =
         redundancy::choose(&redundancy::count_disks(&objects.view().nodes)).filter(|_| may_choose);
     let all = WhichRewrite::default();

@@ -97,7 +97,6 @@ fn placed(key: &str, nodes: &[Node], copies: usize) -> Vec<usize> {
     place(key, placement, &sites)
         .into_iter()
         .take(copies)
-        .map(|ranked| ranked.site)
         .collect()
 }
 

@@ -58,7 +58,6 @@ struct Candidate<'a> {
     node: &'a NodeView,
     /// Whether it is down, or was found to be slow.
     is_avoided: bool,
-    is_last_resort: bool,
 }
 
 /// The state of a write.
@@ -82,15 +81,10 @@ pub(super) struct Puts<'a> {
 }
 
 impl<'a> Puts<'a> {
-    pub fn new(
-        nodes: &'a Nodes,
-        request: &'a Arc<WriteRequest>,
-        order: Vec<(&'a NodeView, bool)>,
-    ) -> Self {
-        let candidate = |(node, is_last_resort): (&'a NodeView, bool)| Candidate {
+    pub fn new(nodes: &'a Nodes, request: &'a Arc<WriteRequest>, order: Vec<&'a NodeView>) -> Self {
+        let candidate = |node: &'a NodeView| Candidate {
             node,
             is_avoided: node.health == Health::Down,
-            is_last_resort,
         };
 
         let candidates: Vec<_> = order.into_iter().map(candidate).collect();
@@ -142,12 +136,8 @@ impl<'a> Puts<'a> {
     fn best(&mut self, wanted: impl Fn(&NodeView) -> bool) -> Option<usize> {
         let taken = Vec::from_iter(self.taken.iter().map(|node| node.domain.as_str()));
         loop {
-            // A node of another class that responds is better than a node of the right class that
-            // does not.
             let ranks = self.candidates.iter().map(|one| {
-                let tier = 4 * u8::from(!wanted(one.node))
-                    + 2 * u8::from(one.is_avoided)
-                    + u8::from(one.is_last_resort);
+                let tier = 2 * u8::from(!wanted(one.node)) + u8::from(one.is_avoided);
                 (tier, one.node.domain.as_str())
             });
             let place = topology::next(ranks, &taken)?;
@@ -209,7 +199,7 @@ impl<'a> Puts<'a> {
     fn needed_domains(&self) -> usize {
         let view = self.nodes.view();
         let mut up = BTreeSet::new();
-        for one in self.labelled.iter().filter(|one| !one.is_last_resort) {
+        for one in &self.labelled {
             if up.len() == usize::from(self.request.domains) {
                 break;
             }

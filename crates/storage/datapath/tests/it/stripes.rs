@@ -138,10 +138,7 @@ impl Cluster {
                 copies: 6,
             },
         );
-        order
-            .into_iter()
-            .map(|(node, _)| node.id.0 as usize)
-            .collect()
+        order.into_iter().map(|node| node.id.0 as usize).collect()
     }
 
     async fn read(

@@ -257,12 +257,12 @@ impl<'a> Tally<'a> {
 
         let mut domains: BTreeMap<&str, u64> = BTreeMap::new();
         let mut names = Vec::new();
-        for ranked in place(key, request, &self.sites)
+        for index in place(key, request, &self.sites)
             .into_iter()
             .take(replicas as usize)
         {
-            let site = &self.sites[ranked.site];
-            self.copies[ranked.site] += 1;
+            let site = &self.sites[index];
+            self.copies[index] += 1;
             *domains
                 .entry(if site.domain.is_empty() {
                     site.name

@@ -31,13 +31,6 @@ fn sites<'a>(names: &'a [String], domains: &'a [&str], weights: &[u32]) -> Vec<S
         .collect()
 }
 
-fn placed(key: &str, request: PlacementRequest, sites: &[Site]) -> Vec<usize> {
-    place(key, request, sites)
-        .into_iter()
-        .map(|ranked| ranked.site)
-        .collect()
-}
-
 fn copies(copies: usize) -> PlacementRequest {
     PlacementRequest {
         class: ClassId::default(),
@@ -54,7 +47,7 @@ fn golden_orders_with_domains() {
     ] {
         let sites = sites(&names, &domains, &[]);
         let five = |key| {
-            placed(key, copies(5), &sites)[..5]
+            place(key, copies(5), &sites)[..5]
                 .iter()
                 .map(|site| site + 1)
                 .collect::<Vec<_>>()
@@ -65,7 +58,7 @@ fn golden_orders_with_domains() {
 }
 
 #[test]
-fn a_class_comes_first_where_it_has_enough_nodes() {
+fn class_comes_first_within_each_round() {
     let names = names(6);
     let mut sites = sites(&names, &["r1", "r1", "r2", "r2", "r3", "r3"], &[]);
     let ssd = ClassId(1);
@@ -78,18 +71,12 @@ fn a_class_comes_first_where_it_has_enough_nodes() {
         },
         &sites,
     );
-    // Rendezvous has 2 5 3 4 1 6: of the class, 2 is first in r1 and 3 in r2.
+    // Rendezvous has 2 5 3 4 1 6. Node 5 gets a copy, because r3 has no node of the class.
+    let numbers: Vec<_> = order.iter().map(|site| site + 1).collect();
+    assert_eq!(numbers, [2, 3, 5, 4, 1, 6]);
+    let anywhere = place(HELLO, copies(3), &sites);
     assert_eq!(
-        order
-            .iter()
-            .map(|ranked| ranked.site + 1)
-            .collect::<Vec<_>>(),
-        [2, 3, 4, 1, 5, 6]
-    );
-    assert_eq!(order.iter().filter(|ranked| ranked.last_resort).count(), 2);
-    let anywhere = placed(HELLO, copies(3), &sites);
-    assert_eq!(
-        placed(
+        place(
             HELLO,
             PlacementRequest {
                 class: ssd,
@@ -101,7 +88,7 @@ fn a_class_comes_first_where_it_has_enough_nodes() {
         "too few of the class"
     );
     assert_eq!(
-        placed(
+        place(
             HELLO,
             PlacementRequest {
                 class: ClassId(9),
@@ -147,7 +134,7 @@ fn no_rack_is_needed() {
                 continue;
             }
             let sites = sites(&names, &domains, &[]);
-            let order = placed(&format!("chunk-{labelling}"), copies(6), &sites);
+            let order = place(&format!("chunk-{labelling}"), copies(6), &sites);
             let most = |count: usize| {
                 let held = |rack| {
                     order[..count]
@@ -249,11 +236,11 @@ proptest! {
                 .all(|two| standing(two[0]).cmp(&standing(two[1])).is_lt()),
             "also by the logarithm"
         );
-        prop_assert_eq!(placed(&key, copies(3), &sites(&names, &[], &[])), plain);
+        prop_assert_eq!(place(&key, copies(3), &sites(&names, &[], &[])), plain);
     }
 
     /// However many nodes are taken from the front, a domain that still has nodes has at most one
-    /// less than any other. Preferred nodes come first, and each node occurs once.
+    /// less than any other, whichever class is preferred. Each node occurs once.
     #[test]
     fn rounds_are_fair(
         key in "[a-f0-9]{8}",
@@ -281,13 +268,8 @@ proptest! {
             },
             &sites,
         );
-        let mut seen: Vec<_> = order.iter().map(|ranked| ranked.site).collect();
-        prop_assert!(order.is_sorted_by_key(|ranked| ranked.last_resort));
-        let front: Vec<_> = order
-            .iter()
-            .filter(|ranked| !ranked.last_resort)
-            .map(|ranked| sites[ranked.site].domain)
-            .collect();
+        let mut seen = order.clone();
+        let front: Vec<_> = order.iter().map(|site| sites[*site].domain).collect();
         for taken in 0..=front.len() {
             let mut held: BTreeMap<&str, usize> = BTreeMap::new();
             front[..taken]
@@ -334,12 +316,10 @@ proptest! {
         );
         let (mut left, mut taken) = (order.clone(), Vec::new());
         for expected in &order {
-            let candidates = left
-                .iter()
-                .map(|ranked| (u8::from(ranked.last_resort), sites[ranked.site].domain));
+            let candidates = left.iter().map(|site| (0, sites[*site].domain));
             let found = left.remove(next(candidates, &taken).unwrap());
             prop_assert_eq!(found, *expected);
-            taken.push(sites[found.site].domain);
+            taken.push(sites[found].domain);
         }
     }
 }

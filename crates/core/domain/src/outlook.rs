@@ -4,7 +4,7 @@
 //! |---|---|
 //! | votes | more than half of the voters |
 //! | reads | the votes, and one copy or K shards of everything |
-//! | writes | the votes, and W disks with room, in W failure domains or in all that are up |
+//! | writes | the votes, and W disks with room, in enough failure domains or in all that are up |
 //!
 //! Example: two servers have two disks each, and the first has the only vote. Without the second,
 //! the store works. Without the first, all copies are still there, but nothing can be read.
@@ -30,6 +30,8 @@ pub struct Store {
     pub voters: Vec<Voter>,
     /// The number of copies that a put must make durable.
     pub write_quorum: u8,
+    /// The number of failure domains that must have one of these copies, unless fewer are up.
+    pub write_domains: u8,
     /// The losses that all chunks and stripes survive.
     pub margins: Margins,
     /// Where all chunks and stripes are, if their records were read. Then `margins` is not used.
@@ -187,7 +189,8 @@ impl Store {
         }
 
         let with_room: Vec<_> = up.iter().copied().filter(|disk| disk.has_room).collect();
-        (with_room.len() < quorum || count_domains(&with_room) < count_domains(&up).min(quorum))
+        let domains = count_domains(&up).min(self.write_domains.into());
+        (with_room.len() < quorum || count_domains(&with_room) < domains)
             .then(|| "too few disks have room for a put".into())
     }
 }
@@ -237,6 +240,7 @@ mod tests {
                 })
                 .collect(),
             write_quorum: 2,
+            write_domains: 2,
             margins: Margins {
                 recorded: [Standing {
                     margin,
@@ -277,6 +281,27 @@ mod tests {
                 "{case}"
             );
             assert_eq!(found.reasons.is_empty(), found.goes_on(), "{case}");
+        }
+    }
+
+    #[test]
+    fn puts_can_need_fewer_domains_than_disks() {
+        for (disks, write_domains, can_write) in [
+            ("a1 a1 b2 c3F", 2, true),
+            ("a1 a1 b2 c3F", 3, false),
+            ("a1 a1F b2 c3F", 2, false),
+            ("a1 a1 a1 b2F c3F", 2, false),
+        ] {
+            let store = Store {
+                write_quorum: 3,
+                write_domains,
+                ..store(disks, "abc", 3)
+            };
+            let found = store.without(|_| false);
+            assert_eq!(
+                found.can_write, can_write,
+                "{disks}, {write_domains} domains"
+            );
         }
     }
 

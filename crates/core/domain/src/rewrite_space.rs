@@ -115,7 +115,9 @@ impl Estimate {
     }
 
     /// Returns the bytes of objects for which these disks lack room, once their garbage is deleted.
-    pub fn lacking_bytes(&self, disks: &[Disk], garbage_bytes: u64) -> u64 {
+    ///
+    /// `with_reserve` are the same disks, with the part of their reserve that a rewrite may borrow.
+    pub fn lacking_bytes(&self, disks: &[Disk], with_reserve: &[Disk], garbage_bytes: u64) -> u64 {
         let Some(form) = self.main_form() else {
             return 0;
         };
@@ -130,8 +132,15 @@ impl Estimate {
             quorum: 1,
         };
         let bytes = (self.taken_bytes() as f64 / form.cost()) as u64;
-        // The first object is written before anything is freed.
-        let at_start = layout.lacking_bytes(bytes.min(COPIED_BYTES), garbage_bytes);
+
+        // The first object is written before anything is freed. Stripes that save space may borrow
+        // from the reserve for that, but the end result must fit without the reserve.
+        let may_borrow = scheme.is_some() && self.gained_bytes() > 0;
+        let first = Layout {
+            disks: if may_borrow { with_reserve } else { disks },
+            ..layout
+        };
+        let at_start = first.lacking_bytes(bytes.min(COPIED_BYTES), garbage_bytes);
         at_start.max(layout.lacking_bytes(bytes, garbage_bytes + self.freed_bytes))
     }
 

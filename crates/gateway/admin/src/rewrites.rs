@@ -1,6 +1,7 @@
 //! Collects the facts for [the estimate of a rewrite](domain::rewrite_space). Only a gateway knows
 //! which redundancy a bucket gets.
 
+use api::admin::NodeInfo;
 use api::endpoints::requests::Nothing;
 use api::endpoints::{FOOTPRINT, STATUS, USAGE};
 use api::space::{Footprint, RewritePlan, StoredKind, WhichRewrite};
@@ -9,6 +10,7 @@ use api::{AdminError, Query};
 use domain::capacity::Disk;
 use domain::policy::{Redundancy, StoragePolicy};
 use domain::redundancy::COPIED_BYTES;
+use domain::registry::NodeState;
 use domain::rewrite_space::{Bucket, Estimate};
 use domain::version::{Entry, ListRequest, Listed};
 use domain::{BucketName, Scheme};
@@ -26,7 +28,8 @@ const MAX_EXAMINED: usize = 200;
 pub struct Contents {
     pub footprint: Footprint,
     buckets: Vec<(BucketName, BucketUsage)>,
-    disks: Vec<Disk>,
+    /// The disks that are not being drained.
+    disks: Vec<NodeInfo>,
 }
 
 pub async fn plan(call: Call, which: WhichRewrite, _: Nothing) -> Outcome<RewritePlan> {
@@ -44,7 +47,8 @@ pub async fn plan(call: Call, which: WhichRewrite, _: Nothing) -> Outcome<Rewrit
 impl Contents {
     pub async fn read(call: &Call) -> Result<Self, AdminError> {
         let footprint = call.admin.fetch(&FOOTPRINT).await?;
-        let disks = call.admin.fetch(&STATUS).await?.room();
+        let mut disks = call.admin.fetch(&STATUS).await?.nodes;
+        disks.retain(|disk| disk.state == NodeState::In);
         let mut buckets = Vec::new();
         let mut query = UsageQuery::default();
         loop {
@@ -95,11 +99,13 @@ impl Contents {
     }
 
     pub fn lacking_bytes(&self, estimate: &Estimate) -> u64 {
+        let disks: Vec<_> = self.disks.iter().map(NodeInfo::capacity).collect();
         // A new leader may not have probed the disks yet.
-        if self.disks.iter().all(|disk| disk.room_bytes.is_none()) {
+        if disks.iter().all(|disk| disk.room_bytes.is_none()) {
             return 0;
         }
-        estimate.lacking_bytes(&self.disks, self.footprint.garbage_bytes)
+        let with_reserve: Vec<_> = self.disks.iter().map(with_half_of_reserve).collect();
+        estimate.lacking_bytes(&disks, &with_reserve, self.footprint.garbage_bytes)
     }
 
     /// Names unfinished uploads whose oldest part has stripes.
@@ -149,4 +155,16 @@ impl Contents {
         }
         Ok(names)
     }
+}
+
+/// Returns a disk with the free space that it has for a rewrite which borrows from its reserve.
+///
+/// The status shows only the part of the reserve that is still free. If some of the reserve is in
+/// use, the result is too high, and the rewrite waits for space instead of being refused.
+fn with_half_of_reserve(node: &NodeInfo) -> Disk {
+    let mut disk = node.capacity();
+    if let (Some(room_bytes), Some(free_bytes)) = (&mut disk.room_bytes, node.free_bytes) {
+        *room_bytes += free_bytes.saturating_sub(*room_bytes) / 2;
+    }
+    disk
 }

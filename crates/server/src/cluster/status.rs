@@ -70,6 +70,7 @@ pub fn losses(state: &State, survey: &mut Survey, roster: &Roster) -> Losses {
     let objects = state.process.objects.get();
     let mut store = std::mem::take(&mut survey.store);
     store.write_quorum = objects.map_or(1, |objects| objects.largest_quorum());
+    store.write_domains = objects.map_or(1, |objects| objects.most_write_domains());
     let members = state
         .leader
         .own()
@@ -211,6 +212,9 @@ fn verdict(status: &ClusterStatus, losses: &Losses) -> Verdict {
         verdict.code = VerdictCode::Unprotected;
         verdict.headline = "one disk. Add a disk or a server".into();
     }
+    if let Some(servers) = servers_with_needed_data(status) {
+        verdict.headline += &format!(", but the loss of {servers} can make objects unreadable");
+    }
     if verdict.code != VerdictCode::Unprotected
         && let Some(tails) = &status.tails
         && matches!(tails.state, TailState::Lapsed | TailState::Off)
@@ -225,6 +229,22 @@ fn verdict(status: &ClusterStatus, losses: &Losses) -> Verdict {
         verdict.headline += &format!(". Puts fail: {reason}");
     }
     verdict
+}
+
+/// Names the servers without which a store of several lacks data, although its state is `safe`.
+///
+/// That state only means that no copy or shard is missing. After a repair on full disks, one server
+/// can have more shards of a stripe than the stripe may lose.
+fn servers_with_needed_data(status: &ClusterStatus) -> Option<String> {
+    let seems_protected = status.data.state == DataState::Safe
+        && status.data.disks_may_fail > Some(0)
+        && status.servers.len() > 1;
+    let needed = status
+        .losses
+        .iter()
+        .filter(|loss| !loss.is_domain && !loss.outlook.has_all_data);
+    let names: Vec<_> = needed.map(|loss| loss.name.as_str()).collect();
+    (seems_protected && !names.is_empty()).then(|| names.join(" or "))
 }
 
 /// Returns 0 for a choice that must come before any command, and 2 for what can wait.

@@ -10,6 +10,7 @@ use domain::stripe::SMALL_BODY_BYTES;
 use domain::{BucketName, Scheme};
 
 use crate::error::ObjectError;
+use crate::put::Replication;
 use crate::service::Objects;
 
 /// The redundancy of an object.
@@ -96,6 +97,20 @@ impl Objects {
                 None => policy.quorum,
             });
         quorums.max().unwrap_or(1)
+    }
+
+    /// Returns the most failure domains that a put into any bucket needs for its durable copies.
+    pub fn most_write_domains(&self) -> u8 {
+        let domains = self.all_policies().into_iter().map(|policy| {
+            let Some(scheme) = policy.scheme else {
+                return policy.quorum;
+            };
+            // Small bodies always get copies, and large ones do while no stripe can be written.
+            let of_small = Replication::in_place_of(scheme, scheme.small_quorum()).domains;
+            let of_large = policy.quorum.min(scheme.small_copies());
+            of_small.max(of_large)
+        });
+        domains.max().unwrap_or(1)
     }
 
     /// Returns the redundancy of a new S3 object in `bucket` whose request contains `keep` and

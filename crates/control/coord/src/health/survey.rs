@@ -126,6 +126,7 @@ pub(crate) async fn take(
             disks,
             voters: voters.collect(),
             write_quorum: 0,
+            write_domains: 0,
             margins,
             placements,
         },

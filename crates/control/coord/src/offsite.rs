@@ -7,8 +7,8 @@ mod fill;
 mod pull;
 mod scan;
 
-use api::AdminError;
 use api::offsite::{self, KeyFile, Order};
+use api::{AdminCode, AdminError};
 use bootstrap::Secret;
 use bytes::Bytes;
 use domain::ChunkId;
@@ -40,8 +40,12 @@ impl Coordinator {
                 Order::Filled => (String::new(), Step::Filled),
                 Order::Resume => (String::new(), Step::Resume),
             };
-            core.decide(Command::Offsite { name, step }).await?;
-            Ok(offsite::encode(&(), &[]))
+            match core.decide(Command::Offsite { name, step }).await {
+                Err(AdminError::NotFound(why)) => {
+                    Err(AdminError::Coded(AdminCode::NoSuchBackup, why))
+                }
+                decided => decided.map(|_| offsite::encode(&(), &[])),
+            }
         })
     }
 }

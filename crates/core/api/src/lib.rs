@@ -60,6 +60,6 @@ pub use chunk_store::{ChunkError, ChunkStore, NodeStatus, Stored};
 pub use clock::Clock;
 pub use disk::{Disk, DiskFile};
 pub use entropy::Entropy;
-pub use error::{AdminError, ErrorCode};
+pub use error::{AdminCode, AdminError, AdminErrorKind, ErrorCode};
 pub use metadata::{MetaError, Metadata, Query};
 pub use node_directory::NodeDirectory;

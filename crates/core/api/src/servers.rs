@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::verdict::Verdict;
 
-/// Part of the error of a check whose leader is too old for it. Released servers send no code for
+/// Part of the error of a check whose leader is too old for it. Commands up to 0.6 know no code for
 /// that, so these words must not change.
 pub const OLDER_LEADER: &str = "has an older version";
 

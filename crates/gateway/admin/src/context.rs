@@ -105,5 +105,5 @@ impl Context {
 }
 
 pub fn failed(error: S3Error) -> ErrorResponse {
-    ErrorResponse(error.code.status(), error.message.into_owned())
+    ErrorResponse::new(error.code.status(), error.message.into_owned())
 }

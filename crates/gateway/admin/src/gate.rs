@@ -8,6 +8,7 @@ use api::diagnostics::Authorship;
 use api::endpoints::{self, PLAN_REPAIRS, RECOVER, Route, STATUS};
 use api::routes::{ADMIN_PREFIX, CallerName};
 use api::shares::Shares;
+use api::{AdminCode, AdminError};
 use axum::body::{Bytes, to_bytes};
 use axum::extract::Request;
 use axum::http::request::Parts;
@@ -181,7 +182,11 @@ impl Gate {
                 "this key of {name} may not do that: use {}",
                 route.needs.holders()
             );
-            return refusal(StatusCode::FORBIDDEN, &why);
+            let error = match route.needs {
+                AdminRight::Monitor => AdminError::Coded(AdminCode::NeedsMonitor, why),
+                _ => AdminError::Refused(why),
+            };
+            return ErrorResponse::from(error).into_response();
         }
 
         // Operators have no limit, because they must get through while tenants overload a server.
@@ -234,7 +239,7 @@ impl Gate {
 }
 
 fn refusal(status: StatusCode, message: &str) -> Response {
-    ErrorResponse(status, message.into()).into_response()
+    ErrorResponse::new(status, message.into()).into_response()
 }
 
 fn add_subject(response: &mut Response, query: &str, body: &[u8]) {

@@ -55,7 +55,7 @@ impl KeyService {
                 Json(status).into_response()
             }
             Err(error) => {
-                ErrorResponse(StatusCode::BAD_GATEWAY, format!("invalid status: {error}"))
+                ErrorResponse::new(StatusCode::BAD_GATEWAY, format!("invalid status: {error}"))
                     .into_response()
             }
         }
@@ -77,7 +77,7 @@ fn failed(error: ObjectError) -> ErrorResponse {
         ObjectError::Key(_) => StatusCode::CONFLICT,
         _ => error.code().response().0,
     };
-    ErrorResponse(status, error.to_string())
+    ErrorResponse::new(status, error.to_string())
 }
 
 fn info((name, key): (&String, &NamedKey)) -> Option<NamedKeyInfo> {

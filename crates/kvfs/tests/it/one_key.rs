@@ -235,7 +235,8 @@ async fn each_key_has_only_its_own_right() -> Result<()> {
             .filter(|route| route.needs > right || route.method == Method::GET)
         {
             let result = admin.forward(route, "", route.example.into()).await;
-            let is_refused = matches!(result, Err(AdminError::Refused(_)));
+            let is_refused =
+                matches!(&result, Err(error) if error.kind() == api::AdminErrorKind::Refused);
             assert_eq!(
                 is_refused,
                 route.needs > right,

@@ -276,8 +276,8 @@ impl Stage {
                     _ => format!("{} nodes are registered", self.registry.len()),
                 })
             }
-            Err(api::AdminError::Conflict(why)) => {
-                self.note(why);
+            Err(error) if error.kind() == api::AdminErrorKind::Conflict => {
+                self.note(error.to_string());
                 Ok("refused".into())
             }
             Err(error) => Err(error.into()),

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use api::endpoints::responses::Failure;
 use api::endpoints::{Endpoint, Route};
-use api::{AdminError, ErrorCode};
+use api::{AdminCode, AdminError, AdminErrorKind, ErrorCode};
 use axum::body::Bytes;
 use axum::extract::{Request, State};
 use axum::http::request::Parts;
@@ -44,25 +44,48 @@ impl From<&Secret> for AdminAuth {
 
 /// The status and the message of a failed request.
 #[derive(Debug, thiserror::Error)]
-#[error("{1}")]
-pub struct ErrorResponse(pub StatusCode, pub String);
+#[error("{message}")]
+pub struct ErrorResponse {
+    status: StatusCode,
+    message: String,
+    code: Option<AdminCode>,
+}
+
+impl ErrorResponse {
+    /// Creates a response without a code.
+    pub fn new(status: StatusCode, message: String) -> Self {
+        Self {
+            status,
+            message,
+            code: None,
+        }
+    }
+}
 
 impl From<AdminError> for ErrorResponse {
     fn from(error: AdminError) -> Self {
-        let code = match error {
-            AdminError::Invalid(_) => ErrorCode::BadRequest,
-            AdminError::NotFound(_) => ErrorCode::NoSuchKey,
-            AdminError::Conflict(_) => ErrorCode::Conflict,
-            AdminError::Refused(_) => ErrorCode::Forbidden,
-            AdminError::Unavailable(_) => ErrorCode::Unavailable,
+        let kind = match error.kind() {
+            AdminErrorKind::Invalid => ErrorCode::BadRequest,
+            AdminErrorKind::NotFound => ErrorCode::NoSuchKey,
+            AdminErrorKind::Conflict => ErrorCode::Conflict,
+            AdminErrorKind::Refused => ErrorCode::Forbidden,
+            AdminErrorKind::Unavailable => ErrorCode::Unavailable,
         };
-        Self(code.response().0, error.to_string())
+        Self {
+            status: kind.response().0,
+            message: error.to_string(),
+            code: error.code(),
+        }
     }
 }
 
 impl IntoResponse for ErrorResponse {
     fn into_response(self) -> Response {
-        (self.0, Json(Failure { error: self.1 })).into_response()
+        let failure = Failure {
+            error: self.message,
+            code: self.code,
+        };
+        (self.status, Json(failure)).into_response()
     }
 }
 
@@ -172,7 +195,7 @@ pub fn render<T: Serialize>(result: Result<T, AdminError>) -> Response {
 
 /// Returns the response for an error.
 pub fn failure(code: ErrorCode, message: &str) -> Response {
-    ErrorResponse(code.response().0, message.into()).into_response()
+    ErrorResponse::new(code.response().0, message.into()).into_response()
 }
 
 async fn admin_only(State(auth): State<AdminAuth>, request: Request, next: Next) -> Response {

@@ -185,6 +185,10 @@ impl HttpAdmin {
                 .await
             {
                 Ok(reply) if reply.status == StatusCode::SERVICE_UNAVAILABLE => {
+                    // An error with a code is final. Another coordinator would say the same.
+                    if refusal(reply.status, &reply.body).code().is_some() {
+                        return Ok(reply);
+                    }
                     electing |= reply.headers.contains_key(routes::HEADER_LEADER);
                     search.failed(address, said(&reply), leader_named(&reply));
                 }
@@ -321,8 +325,12 @@ fn said(reply: &Reply) -> String {
 
 /// Converts a response to an error.
 fn refusal(status: StatusCode, body: &[u8]) -> AdminError {
-    let json = serde_json::from_slice::<serde_json::Value>(body).ok();
-    let said = json.and_then(|json| json["error"].as_str().map(str::to_string));
+    let mut json = serde_json::from_slice::<serde_json::Value>(body).unwrap_or_default();
+    let said = json["error"].as_str().map(str::to_string);
+    // A code of a later release is unknown here, and leaves an error of the plain kind.
+    let code = json
+        .get_mut("code")
+        .and_then(|code| serde_json::from_value(code.take()).ok());
     let text = || {
         String::from_utf8_lossy(&body[..body.len().min(300)])
             .trim()
@@ -334,12 +342,16 @@ fn refusal(status: StatusCode, body: &[u8]) -> AdminError {
         "send `Authorization: Bearer TOKEN`",
         "sign in with `kvfs login URL`, or set KVFS_ADMIN_TOKEN",
     );
-    match status {
+    let error = match status {
         StatusCode::NOT_FOUND => AdminError::NotFound(said),
         StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN => AdminError::Refused(said),
         StatusCode::CONFLICT => AdminError::Conflict(said),
         status if status.is_client_error() => AdminError::Invalid(said),
         _ => AdminError::Unavailable(said),
+    };
+    match code.or_else(|| crate::compat::admin_code(&error)) {
+        Some(code) => AdminError::Coded(code, error.to_string()),
+        None => error,
     }
 }
 
@@ -377,6 +389,36 @@ mod tests {
             "HTTP/1.1 {status}\r\n{header}content-length: {length}\r\nconnection: \
             close\r\n\r\n{body}"
         )
+    }
+
+    #[test]
+    fn errors_get_their_codes_from_new_and_old_servers() {
+        use api::AdminCode::{NeedsMonitor, NoSuchBackup, OlderLeader, StripesTooWide};
+
+        #[rustfmt::skip]
+        let cases = [
+            (409, "in other words", Some("stripes-too-wide"), Some(StripesTooWide)),
+            (409, "in other words", Some("of-a-later-release"), None),
+            (409, "5 data nodes, and 2 stripes have 6 shards", None, Some(StripesTooWide)),
+            (400, "5 data nodes, and 2 stripes have 6 shards", None, None),
+            (404, "there is no backup \"attic\"", None, Some(NoSuchBackup)),
+            (404, "there is no such admin path", None, None),
+            (403, "or a user with the policy KvfsMonitor", None, Some(NeedsMonitor)),
+            (403, "or a user with the policy KvfsOperator", None, None),
+            (503, "the leader a has an older version; use", None, Some(OlderLeader)),
+        ];
+        for (status, message, code, expected) in cases {
+            let status = StatusCode::from_u16(status).unwrap();
+            let body = serde_json::json!({ "error": message, "code": code }).to_string();
+            let error = refusal(status, body.as_bytes());
+            assert_eq!(error.code(), expected, "{status}: {body}");
+            assert_eq!(
+                error.kind(),
+                refusal(status, b"").kind(),
+                "{status}: {body}"
+            );
+            assert_eq!(error.to_string(), message);
+        }
     }
 
     async fn keys_from(responses: Vec<String>) -> Result<Vec<UrlKeyInfo>, AdminError> {

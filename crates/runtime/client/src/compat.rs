@@ -1,13 +1,33 @@
-//! Results for requests that a coordinator of a lower [level](domain::level) cannot decode.
+//! Interprets the responses of servers that run an older release.
 //!
-//! Such a coordinator responds with 400. The feature cannot be in use yet, so most reads have an
-//! empty result.
+//! A coordinator of a lower [level](domain::level) responds with 400 to a request that it cannot
+//! decode. The feature cannot be in use yet, so most reads have an empty result.
+//!
+//! Servers up to 0.6 send no [`AdminCode`], so their errors are recognized by their words.
 
-use api::MetaError;
 use api::reads::{ClusterFacts, Read, ReadResponse};
 use api::rpc::{MetaReply, MetaRequest};
+use api::{AdminCode, AdminError, MetaError};
 use domain::feed::Problem;
 use domain::level::LOWEST_LEVEL;
+
+/// The words by which each situation is recognized in the errors of servers up to 0.6. The commands
+/// of those releases search for them too, so current servers must keep them in their messages.
+const PHRASES: [(AdminCode, &str); 4] = [
+    (AdminCode::NoSuchBackup, "there is no backup \""),
+    (AdminCode::StripesTooWide, "stripes have"),
+    (AdminCode::NeedsMonitor, "the policy KvfsMonitor"),
+    (AdminCode::OlderLeader, api::servers::OLDER_LEADER),
+];
+
+/// Returns the code that a current server would have sent with this error.
+pub(crate) fn admin_code(error: &AdminError) -> Option<AdminCode> {
+    let message = error.to_string();
+    let found = PHRASES
+        .iter()
+        .find(|(code, phrase)| code.kind() == error.kind() && message.contains(phrase));
+    found.map(|(code, _)| *code)
+}
 
 /// Returns the result of a request that the coordinator at `address` does not know, if it has one.
 pub(crate) fn fallback(

@@ -187,5 +187,8 @@ async fn respond_to(recovery: &Arc<Recovery>, call: Call) -> Result<Value> {
 }
 
 fn unavailable(error: anyhow::Error) -> AdminError {
-    AdminError::Unavailable(format!("{error:#}"))
+    match error.downcast_ref() {
+        Some(coded @ AdminError::Coded(..)) => coded.clone(),
+        _ => AdminError::Unavailable(format!("{error:#}")),
+    }
 }

@@ -7,9 +7,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use anyhow::{Result, ensure};
+use anyhow::{Result, bail};
 use api::servers::Check;
 use api::sync::Mutex;
+use api::{AdminCode, AdminError};
 use axum::Router;
 use axum::extract::Request;
 use axum::http::StatusCode;
@@ -41,11 +42,13 @@ const PUBLIC_WITHIN: Duration = Duration::from_secs(10);
 /// Asks the leader.
 pub async fn ask(state: &State, stop_query: StopQuery) -> Result<Result<Check, UnknownName>> {
     let (leader, _) = calls::find_leader(state).await?;
-    ensure!(
-        !calls::is_older(state, &leader),
-        "the leader {leader} {}; use `kvfs ready` until it is upgraded",
-        api::servers::OLDER_LEADER
-    );
+    if calls::is_older(state, &leader) {
+        let why = format!(
+            "the leader {leader} {}; use `kvfs ready` until it is upgraded",
+            api::servers::OLDER_LEADER
+        );
+        bail!(AdminError::Coded(AdminCode::OlderLeader, why));
+    }
     calls::send(state, &leader, calls::Request::Check(stop_query)).await
 }
 

@@ -1,7 +1,7 @@
 //! Errors of commands: advice, and exit codes.
 
-use api::AdminError;
 use api::repair::DataState;
+use api::{AdminCode, AdminError, AdminErrorKind};
 use bootstrap::settings::SettingsError;
 use client::{ErrorCode, NativeError};
 use consensus::{ConsensusError, RestoreError};
@@ -156,7 +156,7 @@ pub(crate) enum BackupFault {
 /// Corrects the refusal of a read that prepares a change, so that it names who may do both.
 pub(crate) fn needing_operator(error: impl Into<anyhow::Error>) -> anyhow::Error {
     match error.into().downcast() {
-        Ok(AdminError::Refused(why)) => {
+        Ok(AdminError::Coded(AdminCode::NeedsMonitor, why)) => {
             AdminError::Refused(why.replace("KvfsMonitor", "KvfsOperator")).into()
         }
         Ok(other) => other.into(),
@@ -274,11 +274,11 @@ pub fn exit_code(error: &anyhow::Error) -> u8 {
         Some(recovery::RecoveryError::Request(refusal)) => Some(refusal),
         _ => error.downcast_ref::<AdminError>(),
     };
-    match refusal {
-        Some(AdminError::NotFound(_)) => 3,
-        Some(AdminError::Invalid(_)) => 2,
-        Some(AdminError::Conflict(_) | AdminError::Refused(_)) => 4,
-        Some(AdminError::Unavailable(_)) => 5,
+    match refusal.map(AdminError::kind) {
+        Some(AdminErrorKind::NotFound) => 3,
+        Some(AdminErrorKind::Invalid) => 2,
+        Some(AdminErrorKind::Conflict | AdminErrorKind::Refused) => 4,
+        Some(AdminErrorKind::Unavailable) => 5,
         None => 1,
     }
 }

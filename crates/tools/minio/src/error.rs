@@ -1,6 +1,6 @@
 //! A refusal, with the status and the code that MinIO's clients expect.
 
-use api::AdminError;
+use api::{AdminError, AdminErrorKind};
 use client::NativeError;
 use http::StatusCode;
 use s3::wire::error::S3Error;
@@ -93,11 +93,11 @@ impl From<NativeError> for Refusal {
 impl From<AdminError> for Refusal {
     fn from(error: AdminError) -> Self {
         let message = error.to_string();
-        match error {
-            AdminError::NotFound(_) => Self::new(StatusCode::NOT_FOUND, "NotFound", message),
-            AdminError::Unavailable(_) => Self::unavailable(message),
-            AdminError::Refused(_) => Self::denied(message),
-            AdminError::Invalid(_) | AdminError::Conflict(_) => Self::invalid(message),
+        match error.kind() {
+            AdminErrorKind::NotFound => Self::new(StatusCode::NOT_FOUND, "NotFound", message),
+            AdminErrorKind::Unavailable => Self::unavailable(message),
+            AdminErrorKind::Refused => Self::denied(message),
+            AdminErrorKind::Invalid | AdminErrorKind::Conflict => Self::invalid(message),
         }
     }
 }

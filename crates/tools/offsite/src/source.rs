@@ -51,7 +51,8 @@ impl Store {
         message: Bytes,
     ) -> Outcome<(T, Bytes)> {
         match self.0.forward(route, "", message).await {
-            Err(AdminError::NotFound(why)) if !why.contains("there is no backup") => {
+            // An unknown backup has a code, so this error means that the path is unknown.
+            Err(AdminError::NotFound(why)) => {
                 let needs = "`kvfs backup` needs the S3 port of `kvfs server` 0.6 or later";
                 Err(AdminError::NotFound(format!("{needs}: {why}")))
             }

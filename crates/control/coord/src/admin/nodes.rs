@@ -12,13 +12,13 @@ use api::endpoints::requests::{
 use api::endpoints::responses::{
     Added, ListedNode, Lost, NodeAdded, NodeList, NodeRemoved, Removed,
 };
-use api::{AdminError, NodeStatus, endpoints};
+use api::{AdminCode, AdminError, NodeStatus, endpoints};
 use domain::NodeId;
 use domain::record::ClusterRow;
-use domain::registry::{NodeLabels, NodeRow, Recognition};
+use domain::registry::{NodeLabels, NodeRow, NodeState, Recognition};
 use domain::view::{Health, NodeView};
 use futures_util::future::BoxFuture;
-use meta::{Command, Reply, StorageError, Tables, query};
+use meta::{Command, Reply, StorageError, Tables, query, totals};
 
 use super::routing::{Outcome, Routes, required};
 use crate::core::Core;
@@ -225,7 +225,29 @@ impl Coordinator {
             drain,
             copies: self.core.settings.fewest_nodes(),
         };
-        self.core.change_node(command).await
+        match self.core.change_node(command).await {
+            // The replies of the state machine have a fixed format, without a place for a code.
+            Err(AdminError::Conflict(why)) if drain && self.do_stripes_need(addr).await? => {
+                Err(AdminError::Coded(AdminCode::StripesTooWide, why))
+            }
+            changed => changed,
+        }
+    }
+
+    /// Returns whether the other nodes are enough for the copies, but not for the widest stripe.
+    async fn do_stripes_need(&self, addr: &str) -> Result<bool, AdminError> {
+        let tables = self.core.read().await?;
+        let mut others = query::nodes(&tables)?;
+        others.retain(|(_, row)| {
+            row.addr != addr && row.state == NodeState::In && row.lost.is_none()
+        });
+        let widest = totals::totals(&tables)?
+            .widths
+            .into_keys()
+            .max()
+            .unwrap_or(0);
+        let fewest = self.core.settings.fewest_nodes();
+        Ok((usize::from(fewest)..usize::from(widest)).contains(&others.len()))
     }
 
     /// Changes the address of a node. Its name stays, and so do its chunks.

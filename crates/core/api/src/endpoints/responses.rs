@@ -267,6 +267,9 @@ pub struct Confirmed {
 pub struct Failure {
     /// What is wrong.
     pub error: String,
+    /// Names the situation for programs. Most errors have no code, and later releases add codes.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub code: Option<crate::AdminCode>,
 }
 
 /// A stream of bytes that is no JSON.

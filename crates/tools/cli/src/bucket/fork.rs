@@ -4,10 +4,10 @@ use std::io::{self, Write};
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
-use api::AdminError;
 use api::endpoints::requests::WhichBucket;
 use api::endpoints::{CANCEL_FORK, FORKS, ROLE, START_FORK};
 use api::forks::{ForkList, ForkReport, ForkState, NEEDS_UPGRADE, NewFork};
+use api::{AdminCode, AdminError};
 use clap::Args;
 use client::HttpAdmin;
 use domain::BucketName;
@@ -69,7 +69,7 @@ impl Fork {
         let admin = session.admin()?;
         let now = match list(&admin).await {
             // The store names the permission for the list, which is not enough for a fork.
-            Err(AdminError::Refused(why)) if why.contains("KvfsMonitor") => {
+            Err(AdminError::Coded(AdminCode::NeedsMonitor, _)) => {
                 let why = "a fork needs the root key or the admin token";
                 bail!(AdminError::Refused(why.into()))
             }

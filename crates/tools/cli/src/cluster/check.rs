@@ -4,10 +4,10 @@ use std::io::{self, Write};
 use std::time::Duration;
 
 use anyhow::Result;
-use api::AdminError;
 use api::endpoints::{CHECK_SERVERS, STATUS};
 use api::repair::DataState;
-use api::servers::{Check, OLDER_LEADER, Without};
+use api::servers::{Check, Without};
+use api::{AdminCode, AdminError};
 use bootstrap::durations;
 use clap::Args;
 use clap::builder::NonEmptyStringValueParser;
@@ -66,7 +66,10 @@ impl CheckArgs {
                     .first()
                     .cloned()
                     .or(objection(check).map(|objection| objection.to_string())),
-                Err(AdminError::Unavailable(reason)) => Some(reason.clone()),
+                Err(
+                    AdminError::Unavailable(reason)
+                    | AdminError::Coded(AdminCode::OlderLeader, reason),
+                ) => Some(reason.clone()),
                 // This tells an unknown name from a store without servers.
                 Err(_) => list(admin).await.map(|_| None)?,
             };
@@ -93,11 +96,10 @@ pub(super) async fn has_all_data(admin: &HttpAdmin) -> Result<bool, AdminError> 
 
 /// Returns whether the server or its leader is too old to have the check.
 fn lacks_check(error: &AdminError) -> bool {
-    match error {
-        AdminError::NotFound(_) => true,
-        AdminError::Unavailable(reason) => reason.contains(OLDER_LEADER),
-        _ => false,
-    }
+    matches!(
+        error,
+        AdminError::NotFound(_) | AdminError::Coded(AdminCode::OlderLeader, _)
+    )
 }
 
 fn objection(check: &Check) -> Option<MustNotStop> {

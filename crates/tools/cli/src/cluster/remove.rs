@@ -3,12 +3,12 @@
 use std::time::Duration;
 
 use anyhow::{Result, bail};
-use api::AdminError;
 use api::admin::NodeInfo;
 use api::endpoints::requests::{NodeDrain, NodeLoss, WhichNode};
 use api::endpoints::responses::Server;
 use api::endpoints::{COLLECT_GARBAGE, DRAIN_NODE, LOSE_NODE, REMOVE_NODE, STATUS};
 use api::warning::WarningCode;
+use api::{AdminCode, AdminError, AdminErrorKind};
 use clap::Args;
 use client::HttpAdmin;
 use domain::view::Health;
@@ -29,10 +29,6 @@ const LOOK_EVERY: Duration = Duration::from_secs(1);
 
 /// Looks in which the votes must settle. The leader needs two rounds of gossip for a change.
 const LOOKS_AT_VOTES: usize = 30;
-
-/// Part of the refusal if stripes have more shards than disks would be left. It is a result of the
-/// state machine, so it never changes (ADR 121).
-const TOO_WIDE: &str = "stripes have";
 
 /// The arguments.
 #[derive(Args)]
@@ -174,13 +170,13 @@ async fn drain_or_advise(
     command: &str,
 ) -> Result<(), AdminError> {
     match drain(admin, disks).await {
-        Err(AdminError::Conflict(reason)) if reason.contains(TOO_WIDE) => {}
+        Err(AdminError::Coded(AdminCode::StripesTooWide, _)) => {}
         drained => return drained,
     }
     // The refusal also counts stripes that no object uses any more.
     admin.fetch(&COLLECT_GARBAGE).await?;
     match drain(admin, disks).await {
-        Err(AdminError::Conflict(reason)) if reason.contains(TOO_WIDE) => {
+        Err(AdminError::Coded(AdminCode::StripesTooWide, reason)) => {
             let steps = steps_to_shrink(admin, disks, left, command).await;
             Err(AdminError::Conflict(format!("{reason}. {steps}")))
         }
@@ -231,8 +227,13 @@ async fn step(
             Ok(())
         };
         // A file can arrive, or the disk can return, in the meantime.
-        if !matches!(done, Err(AdminError::Conflict(_) | AdminError::NotFound(_))) {
-            done?;
+        if let Err(error) = done
+            && !matches!(
+                error.kind(),
+                AdminErrorKind::Conflict | AdminErrorKind::NotFound
+            )
+        {
+            return Err(error);
         }
         files += disk.copies;
         bytes += disk.copy_bytes;

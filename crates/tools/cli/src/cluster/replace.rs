@@ -1,11 +1,11 @@
 //! `kvfs cluster replace`.
 
 use anyhow::{Result, bail};
-use api::AdminError;
 use api::admin::{NodeInfo, WrongDirectory};
 use api::endpoints::requests::{NodeDrain, NodeLoss, WhichNode};
 use api::endpoints::responses::Server;
 use api::endpoints::{ADD_NODE, DRAIN_NODE, LOSE_NODE, REPLACE_NODE};
+use api::{AdminError, AdminErrorKind};
 use clap::Args;
 use client::HttpAdmin;
 use membership::names;
@@ -177,7 +177,7 @@ async fn give_up(admin: &HttpAdmin, address: &str) -> Result<(), AdminError> {
     let drain = NodeDrain::new(address, true);
     match admin.send(&DRAIN_NODE, &drain).await {
         // With too few other disks, it stays in the list as lost.
-        Ok(_) | Err(AdminError::Conflict(_)) => Ok(()),
-        Err(error) => Err(error),
+        Err(error) if error.kind() == AdminErrorKind::Conflict => Ok(()),
+        drained => drained.map(drop),
     }
 }

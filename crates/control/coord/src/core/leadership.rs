@@ -1,0 +1,84 @@
+//! Says which coordinator leads, and which others could take its place.
+
+use std::sync::atomic::Ordering;
+
+use api::MetaError;
+use consensus::MemberStatus;
+
+use super::{Core, probes};
+
+/// The coordinator that leads.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Leader {
+    /// This coordinator.
+    Local,
+    /// The coordinator at this address.
+    Remote(String),
+    /// No leader is known.
+    Unknown,
+}
+
+impl Core {
+    /// Returns the term in which this coordinator leads, or an error that names the leader.
+    pub fn term(&self) -> Result<u64, MetaError> {
+        self.leader_term.get().ok_or_else(|| MetaError::NotLeader {
+            leader: self.other_leader(),
+        })
+    }
+
+    /// Returns which coordinator leads, as far as this one knows.
+    pub fn leader(&self) -> Leader {
+        if self.leader_term.get().is_some() {
+            return Leader::Local;
+        }
+        self.other_leader().map_or(Leader::Unknown, Leader::Remote)
+    }
+
+    /// Returns the address of the leader if another coordinator leads.
+    pub(super) fn other_leader(&self) -> Option<String> {
+        let leadership = self.group.leadership();
+        leadership
+            .leader
+            .filter(|_| !leadership.mine)
+            .map(|(_, address)| address)
+    }
+
+    /// Returns `false` on a follower, and during the changes with which a leader prepares its term.
+    pub fn has_begun_term(&self) -> bool {
+        self.leader_term.get().is_some()
+    }
+
+    /// Returns whether one coordinator commits alone.
+    pub fn is_sole_voter(&self) -> bool {
+        self.group
+            .members()
+            .iter()
+            .filter(|member| member.voter)
+            .count()
+            == 1
+    }
+
+    /// Returns whether a member would accept puts as the leader, as far as that is known.
+    pub fn has_room(&self, member: &MemberStatus) -> bool {
+        if member.leader {
+            !self.full.load(Ordering::Relaxed)
+        } else {
+            member
+                .free_bytes
+                .is_none_or(|free| free >= self.settings.reserve_bytes)
+        }
+    }
+
+    /// Returns the other voters that respond to this leader, and could serve in its place.
+    pub fn successors(&self) -> Vec<MemberStatus> {
+        let mut members = self.group.members();
+        members.retain(|member| {
+            let responds = member
+                .silent_for
+                .is_some_and(|silent| silent < probes::PROBE_TIMEOUT);
+            let has_room = member.free_bytes.is_some() && self.has_room(member);
+            member.voter && !member.leader && responds && has_room && member.rolled_back.is_none()
+        });
+        members
+    }
+}

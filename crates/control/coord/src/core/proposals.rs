@@ -1,0 +1,101 @@
+//! Changes the metadata: proposes commands to the group, and waits until they may be acknowledged.
+//!
+//! Every change of a request or a loop passes through here. If this coordinator is the only voter,
+//! the change of a user also waits for a replica of the log on a data disk (see `tail_gate`).
+
+use std::sync::atomic::Ordering;
+
+use api::{AdminError, MetaError};
+use consensus::ProposeError;
+use meta::{Command, Reply};
+
+use super::Core;
+
+impl Core {
+    /// Proposes one command, for this term or a later one.
+    pub async fn propose(&self, command: Command) -> Result<(u64, Reply), MetaError> {
+        self.one(None, command).await
+    }
+
+    /// Proposes one command that is refused in a later term.
+    pub async fn propose_in_term(&self, command: Command) -> Result<(u64, Reply), MetaError> {
+        self.one(Some(self.term()?), command).await
+    }
+
+    /// Proposes commands together that are refused in a later term.
+    pub async fn propose_all_in_term(
+        &self,
+        commands: Vec<Command>,
+    ) -> Result<Vec<Reply>, MetaError> {
+        let proposed = self.all(Some(self.term()?), commands).await?;
+        Ok(proposed.replies)
+    }
+
+    /// Proposes a command about the registry. A refusal becomes an error for the operator.
+    pub async fn decide(&self, command: Command) -> Result<Reply, AdminError> {
+        let is_promise = self.has_begun_term();
+        let (index, reply) = self.propose(command).await?;
+        if is_promise && !matches!(reply, Reply::Refused(_)) {
+            self.tails.pass(index).await?;
+        }
+        match reply {
+            Reply::Refused(reason) => Err(AdminError::Conflict(reason)),
+            Reply::NoSuch(reason) => Err(AdminError::NotFound(reason)),
+            reply => Ok(reply),
+        }
+    }
+
+    async fn all(
+        &self,
+        expected_term: Option<u64>,
+        commands: Vec<Command>,
+    ) -> Result<consensus::Proposed, MetaError> {
+        // Routine changes record files on the nodes, too.
+        if commands
+            .iter()
+            .any(|command| !command.is_routine() || matches!(command, Command::Change { .. }))
+        {
+            *self.changed_at.lock() = self.clock.monotonic();
+        }
+        // Heartbeats, leases and repairs promise nothing to users, and must not wait for a disk.
+        let is_promise = commands.iter().any(Command::is_user_change) && self.has_begun_term();
+        let proposed = self.group.propose_in(expected_term, commands).await;
+        let proposed = proposed.map_err(|error| self.to_meta_error(error))?;
+        if is_promise && !matches!(proposed.replies[..], [Reply::Refused(_)]) {
+            self.last_user_change
+                .fetch_max(proposed.index, Ordering::Relaxed);
+            self.tails.pass(proposed.index).await?;
+        }
+        Ok(proposed)
+    }
+
+    async fn one(
+        &self,
+        expected_term: Option<u64>,
+        command: Command,
+    ) -> Result<(u64, Reply), MetaError> {
+        let mut proposed = self.all(expected_term, vec![command]).await?;
+        let reply = proposed.replies.pop().ok_or_else(|| MetaError::Failed {
+            reason: "a command had no reply".into(),
+        });
+        Ok((proposed.index, reply?))
+    }
+
+    /// Converts the error of a proposal.
+    pub fn to_meta_error(&self, error: ProposeError) -> MetaError {
+        let reason = error.to_string();
+        match error {
+            ProposeError::Unavailable(_) if self.group.is_alone() => {
+                MetaError::Unavailable { reason }
+            }
+            ProposeError::OldVoter(_) => MetaError::Unavailable { reason },
+            ProposeError::Unavailable(_) => MetaError::NotLeader {
+                leader: self.other_leader(),
+            },
+            ProposeError::OutcomeUnknown(_) => MetaError::OutcomeUnknown { reason },
+            ProposeError::TooLarge { .. }
+            | ProposeError::TooMany { .. }
+            | ProposeError::Failed(_) => MetaError::Failed { reason },
+        }
+    }
+}

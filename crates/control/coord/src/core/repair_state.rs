@@ -1,0 +1,72 @@
+//! What the leader remembers about repairs, for its next pass and for the status.
+//!
+//! The queue of repairs is in the tables, so a new leader can do without any of this state.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::time::Duration;
+
+use api::admin::RepairReport;
+use api::meta_admin::DamagedObject;
+use domain::NodeId;
+use domain::standing::Standing;
+
+/// The smallest margin in the queue of repairs, without the nodes that were away.
+#[derive(Clone)]
+pub(crate) struct QueueMargin {
+    pub away: BTreeSet<NodeId>,
+    pub epoch: u64,
+    pub margins: BTreeSet<Standing>,
+}
+
+/// The state of the repair.
+#[derive(Default)]
+pub(crate) struct Repair {
+    pub report: RepairReport,
+    /// Nodes that refused a file, and the monotonic time at which they did.
+    pub refused: BTreeMap<NodeId, Duration>,
+    /// Nodes that could not fetch a file from others, and the monotonic time at which they tried.
+    pub relayed: BTreeMap<NodeId, Duration>,
+    /// The nodes that should have got a file and could not, the last time that a unit had to wait.
+    pub awaited: BTreeSet<NodeId>,
+    /// Bytes that were copied, with the monotonic time.
+    recent: VecDeque<(Duration, u64)>,
+    /// Monotonic time at which chunks may move. `None` before the reconciler has seen the nodes.
+    pub moves_from: Option<Duration>,
+}
+
+/// Time over which the speed of repairs is averaged.
+const SPEED_OVER: Duration = Duration::from_secs(30);
+
+impl Repair {
+    /// Counts new replicas.
+    pub fn copied(&mut self, now: Duration, replicas: u64, bytes: u64) {
+        self.report.add(replicas, bytes);
+        self.recent.push_back((now, bytes));
+        self.speed(now);
+    }
+
+    /// Returns the bytes that were copied in a second.
+    pub fn speed(&mut self, now: Duration) -> u64 {
+        let is_old = |(then, _): &(Duration, u64)| now.saturating_sub(*then) > SPEED_OVER;
+        while self.recent.front().is_some_and(is_old) {
+            self.recent.pop_front();
+        }
+        let Some((first, _)) = self.recent.front() else {
+            return 0;
+        };
+        let bytes: u64 = self.recent.iter().map(|(_, bytes)| bytes).sum();
+        let seconds = now.saturating_sub(*first).as_secs().max(1);
+        bytes / seconds
+    }
+}
+
+/// Objects that cannot be read.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Damaged {
+    /// Number of chunks and stripes that could not be read when the search began.
+    pub units: u64,
+    /// Their number.
+    pub count: u64,
+    /// The first of them, by bucket and key.
+    pub names: Vec<DamagedObject>,
+}

@@ -1,0 +1,120 @@
+//! The settings of a coordinator, and their defaults.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use bootstrap::BackupKey;
+use domain::urlkey::UrlKey;
+
+use crate::seal::Sealer;
+
+/// Settings of a coordinator.
+#[derive(Clone, Debug)]
+pub struct Settings {
+    /// Addresses of nodes to register at the start.
+    pub nodes: Vec<String>,
+    /// The first URL key, if the registry has none yet.
+    pub url_key: Option<UrlKey>,
+    /// Seals secrets before they go into the tables.
+    pub sealer: Sealer,
+    /// A lease that is not renewed for this long is removed.
+    pub lease_timeout: Duration,
+    /// Default number of replicas of a chunk.
+    pub copies: u8,
+    /// Whether the store works with fewer nodes than `copies`. Then it can also shrink to one.
+    pub begins_small: bool,
+    /// Interval between two probes of a node.
+    pub probe_every: Duration,
+    /// Interval between two witnesses for a node's directory.
+    pub witness_every: Duration,
+    /// The same while nothing changes, if it is longer.
+    pub idle_witness_every: Duration,
+    /// Time without a response after which the replicas of a node are created again elsewhere.
+    pub repair_after: Duration,
+    /// Time without a change of the nodes after which replicas move to the nodes that placement
+    /// wants.
+    pub rebalance_after: Duration,
+    /// Time in which all files are verified once. 0 switches scrubbing off.
+    pub scrub_period: Duration,
+    /// Bytes that repair reads and writes on each disk in a second at most. 0 switches it off.
+    pub repair_rate: u64,
+    /// Files that repairs create on each disk at the same time, at least 1. Each needs up to
+    /// 32 MiB of memory on the node that gets it, and usually less than 12.
+    pub repair_concurrency: usize,
+    /// The same for moves. Nothing is missing, so clients have priority.
+    pub rebalance_concurrency: usize,
+    /// Interval between two passes of garbage collection.
+    pub gc_every: Duration,
+    /// Time for which garbage is kept for backups. Ignored while a node is short of room.
+    pub gc_delay: Duration,
+    /// Interval between two inventory audits of a node.
+    pub sweep_every: Duration,
+    /// Time for which a file must have been without a record before it is deleted.
+    pub sweep_delay: Duration,
+    /// With fewer free bytes, changes that add rows are refused.
+    pub reserve_bytes: u64,
+    /// Scheduled backups of the metadata, if any.
+    pub backups: Option<BackupSchedule>,
+    /// Shortest interval between two full backups of the metadata to the data nodes. 0 switches all
+    /// backups to them off.
+    pub node_backups: Duration,
+    /// Whether the only voter writes tails (ADR 174). `None` for the roles that never do.
+    pub tails: Option<bool>,
+    /// Encrypts the backups on the data nodes. `None` without a cluster secret.
+    pub backup_key: Option<BackupKey>,
+    /// Whether the metrics show the name, the usage and the quota of each bucket.
+    pub has_bucket_metrics: bool,
+    /// Up to this many chunks and stripes, a status reads their records, in a few milliseconds.
+    pub status_units: u64,
+}
+
+impl Settings {
+    /// Returns the number of nodes that must remain when one is drained or removed.
+    pub(crate) fn fewest_nodes(&self) -> u8 {
+        if self.begins_small { 1 } else { self.copies }
+    }
+}
+
+impl Default for Settings {
+    fn default() -> Self {
+        Self {
+            nodes: Vec::new(),
+            url_key: None,
+            sealer: Sealer::default(),
+            lease_timeout: Duration::from_secs(60),
+            copies: 1,
+            begins_small: false,
+            probe_every: Duration::from_secs(1),
+            witness_every: Duration::from_secs(10),
+            idle_witness_every: Duration::ZERO,
+            repair_after: Duration::from_secs(15 * 60),
+            rebalance_after: Duration::from_secs(30),
+            scrub_period: Duration::from_secs(14 * 24 * 3600),
+            repair_rate: 128 << 20,
+            repair_concurrency: 8,
+            rebalance_concurrency: 2,
+            gc_every: Duration::from_secs(5),
+            gc_delay: Duration::from_secs(3600),
+            sweep_every: Duration::from_secs(600),
+            sweep_delay: Duration::from_secs(3600),
+            reserve_bytes: 128 << 20,
+            backups: None,
+            node_backups: Duration::ZERO,
+            tails: None,
+            backup_key: None,
+            has_bucket_metrics: false,
+            status_units: 4096,
+        }
+    }
+}
+
+/// Where and when backups are written.
+#[derive(Clone, Debug)]
+pub struct BackupSchedule {
+    /// The directory. It is created if necessary.
+    pub dir: PathBuf,
+    /// Interval between two backups.
+    pub every: Duration,
+    /// Number of backups that are kept, at least 1.
+    pub keep: u32,
+}

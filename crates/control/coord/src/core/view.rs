@@ -1,0 +1,133 @@
+//! Publishes the view of the data nodes, and answers the questions of the loops about these nodes.
+//!
+//! The view combines the registry, which is in the tables, with the results of the probes, which
+//! only the leader has. Gateways watch it to place and find chunks.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use api::{ChunkStore, MetaError};
+use domain::NodeId;
+use domain::redundancy::count_disks;
+use domain::registry::{Loss, LossCause, NodeRow};
+use domain::view::{ClusterView, Health, NodeView};
+use meta::query;
+
+use super::Core;
+
+impl Core {
+    /// Publishes the view of the cluster if it has changed.
+    pub async fn refresh_view(&self) -> Result<(), MetaError> {
+        let tables = self.read().await?;
+        let Some(cluster) = query::cluster(&tables)? else {
+            return Ok(());
+        };
+        let rows = query::nodes(&tables)?;
+        let policies = query::policies(&tables)?;
+        let probes = self.probes.lock().clone();
+        let health = |id: &NodeId| {
+            probes
+                .get(id)
+                .and_then(|probe| probe.health)
+                .unwrap_or(Health::Suspect)
+        };
+
+        let given_up = given_up(&rows);
+        let view = |(id, mut row): (NodeId, NodeRow)| {
+            if given_up.contains(&id) {
+                row.boot = 0;
+            }
+            NodeView::of(id, row, health(&id), cluster.generation)
+        };
+        let nodes: Vec<_> = rows.into_iter().map(view).collect();
+        let setting = query::store_redundancy(&tables)?;
+        let scheme = setting.and_then(|setting| setting.scheme(&count_disks(&nodes)));
+        self.view.send_if_modified(|known| {
+            let mut next = ClusterView {
+                revision: known.revision,
+                epoch: cluster.epoch,
+                cluster_id: cluster.cluster_id,
+                generation: cluster.generation,
+                nodes,
+                classes: cluster.classes,
+                keys_revision: cluster.keys_revision,
+                policies,
+                outdated: cluster.outdated,
+            }
+            .with_store_scheme(scheme);
+            let changed = next != **known;
+            next.revision += u64::from(changed);
+            *known = Arc::new(next);
+            changed
+        });
+
+        Ok(())
+    }
+
+    /// Returns the store of a registered node that has a directory.
+    pub fn store(&self, id: NodeId) -> Option<Arc<dyn ChunkStore>> {
+        let view = self.view.get();
+        let node = view.node(id).filter(|node| node.incarnation.is_some())?;
+        Some(self.connect.connect(node))
+    }
+
+    /// Does the same as [`Self::store`] for requests that should not delay those of clients.
+    pub fn background_store(&self, id: NodeId) -> Option<Arc<dyn ChunkStore>> {
+        let view = self.view.get();
+        let node = view.node(id).filter(|node| node.incarnation.is_some())?;
+        Some(self.connect.connect_in_background(node))
+    }
+
+    /// Returns by how much background work can be multiplied, so that each disk gets as much as in
+    /// a cluster of up to four.
+    pub fn width(&self) -> usize {
+        self.view.get().nodes.len().div_ceil(4).max(1)
+    }
+
+    /// Returns whether a node that is up has less than twice its reserve left. Then garbage is kept
+    /// only until the next backup.
+    pub fn is_short_of_room(&self) -> bool {
+        self.any_node(api::NodeStatus::is_short_of_room)
+    }
+
+    /// Returns whether a node that is up has such a status.
+    pub fn any_node(&self, holds: fn(&api::NodeStatus) -> bool) -> bool {
+        let probes = self.probes.lock();
+        let up = probes
+            .values()
+            .filter(|probe| probe.health == Some(Health::Up));
+        let mut statuses = up.filter_map(|probe| probe.status.as_ref());
+        statuses.any(holds)
+    }
+
+    /// Returns whether half of the nodes are lost or do not respond. Then the network has probably
+    /// failed.
+    pub fn too_many_nodes_are_away(&self, nodes: &[(NodeId, NodeRow)]) -> bool {
+        let probes = self.probes.lock();
+        let is_away = |(id, row): &&(NodeId, NodeRow)| {
+            let health = probes.get(id).and_then(|probe| probe.health);
+            row.lost.is_some() || health == Some(Health::Down)
+        };
+        // An address at which no directory was ever accepted says nothing about the network.
+        let is_real =
+            |(_, row): &&(NodeId, NodeRow)| row.incarnation.is_some() || row.lost.is_some();
+        let real = nodes.iter().filter(is_real);
+        let away = real.clone().filter(is_away).count();
+        away > 0 && 2 * away >= real.count()
+    }
+}
+
+/// Returns the lost nodes, if an operator must have given them up. The heartbeat never gives up
+/// half of the nodes.
+fn given_up(nodes: &[(NodeId, NodeRow)]) -> BTreeSet<NodeId> {
+    let is_decided = |loss: Loss| matches!(loss.cause, LossCause::Silent | LossCause::Replaced);
+    let lost = nodes
+        .iter()
+        .filter(|(_, row)| row.lost.is_some_and(is_decided));
+    let lost: BTreeSet<_> = lost.map(|(id, _)| *id).collect();
+    if 2 * lost.len() >= nodes.len() {
+        lost
+    } else {
+        BTreeSet::new()
+    }
+}

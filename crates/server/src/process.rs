@@ -212,14 +212,12 @@ impl Process {
             created_ms: platform.clock.wall_ms(),
         });
         let loops = &self.coordinator_config()?.loops;
+        let objects = self.config.objects.as_ref();
         let settings = coord::Settings {
             url_key,
             sealer: keys.sealer,
-            begins_small: self
-                .config
-                .objects
-                .as_ref()
-                .is_some_and(|objects| objects.begins_small),
+            begins_small: objects.is_some_and(|objects| objects.begins_small),
+            write_quorum: objects.map_or(1, |objects| objects.write_quorum),
             backup_key: keys.cluster.map(BackupKey::derive),
             ..loops.clone()
         };

@@ -5,6 +5,8 @@
 //! - A server that is down keeps its vote, because that may be a restart. The vote moves when the
 //!   copies do, when the server is removed, or when it returns without its metadata.
 //! - A vote moves to another failure domain if fewer domains can then stop the store.
+//! - No change leaves less than a majority that is up. So a removed server keeps its vote for as
+//!   long as the store needs it in place of a server that is down.
 //!
 //! A server that has had a vote stays a learner, so that its metadata never becomes stale.
 
@@ -65,13 +67,40 @@ pub fn possible(servers: usize, wanted: usize) -> usize {
 impl Votes<'_> {
     /// Returns the next change, or `None`.
     pub fn next_change(&self) -> Option<CoordChange> {
+        self.best_change()
+            .filter(|change| self.keeps_majority(change))
+    }
+
+    /// Returns whether more than half of the voters are up after a change.
+    fn keeps_majority(&self, change: &CoordChange) -> bool {
+        let will_vote = |member: &&CoordInfo| match *change {
+            CoordChange::Add { .. } => member.voter,
+            CoordChange::Promote { node } => member.voter || member.node == node,
+            CoordChange::Remove { node } => member.voter && member.node != node,
+            CoordChange::Replace { old, new } => {
+                member.voter && member.node != old || member.node == new
+            }
+        };
+        let voters = self.members.iter().filter(will_vote);
+        2 * voters.clone().filter(|voter| self.is_up(voter)).count() > voters.count()
+    }
+
+    /// Returns whether the server of a member responds, and still has the metadata of that member.
+    fn is_up(&self, member: &CoordInfo) -> bool {
+        self.profile_if_up(name(member))
+            .is_some_and(|profile| profile.member == Some(member.node))
+    }
+
+    fn best_change(&self) -> Option<CoordChange> {
         let has_left = |member: &&CoordInfo| {
             let is_replaced = self
                 .profile_if_up(name(member))
                 .is_some_and(|profile| profile.member != Some(member.node));
             is_replaced || !self.registered.contains_key(name(member))
         };
-        let (gone, staying): (Vec<_>, Vec<_>) = self.members.iter().partition(has_left);
+        let (mut gone, staying): (Vec<_>, Vec<_>) = self.members.iter().partition(has_left);
+        // Members that are down leave first, because that change may need the votes of the others.
+        gone.sort_by_key(|member| self.is_up(member));
         let (voters, mut learners): (Vec<_>, Vec<_>) =
             staying.iter().copied().partition(|member| member.voter);
         learners.retain(|learner| self.profile_if_up(name(learner)).is_some());
@@ -147,7 +176,7 @@ impl Votes<'_> {
         }
 
         let has_no_vote = own_member.is_none_or(|member| !member.voter);
-        let is_next = match self.next_change() {
+        let is_next = match self.best_change() {
             Some(CoordChange::Add { .. }) => own_member.is_none(),
             Some(CoordChange::Promote { .. } | CoordChange::Replace { .. }) => has_no_vote,
             Some(CoordChange::Remove { .. }) | None => false,
@@ -391,6 +420,11 @@ mod tests {
             ("aV bV cV0", "aV bV cV+"),
             ("aV bL0", "aV bL+"),
             ("aV- bL", "bV"),
+            ("aV bV- cV?", "aV bV cV"),
+            ("aV bV- cV?!", "aV bV cV"),
+            ("aV bV- cV?-", "aV"),
+            ("aV bV- cV? d", "aV cV dV+"),
+            ("aV bV cV- dV? eV?", "aV bV cV dV eV"),
         ] {
             assert_eq!(settled(servers), expected, "{servers}");
         }

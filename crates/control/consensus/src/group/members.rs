@@ -5,6 +5,10 @@
 //! made from a committed log index, so no other member ever has the same id. The vote of a failed
 //! member moves to its replacement in a single change (joint consensus: Raft, §6), so that the
 //! number of voters stays the same.
+//!
+//! No change of the voters begins unless a majority of the new voters responds. Raft uses a new
+//! membership as soon as it is in the log, so without that majority the group could neither
+//! complete the change nor take it back.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -33,7 +37,7 @@ const DRAWN: u64 = 1_000;
 /// Time in which a new coordinator must respond.
 const PEER_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Interval between looks at the level of a new coordinator.
+/// Interval between looks at the responses of other coordinators.
 const LOOK_EVERY: Duration = Duration::from_millis(20);
 
 /// A member, as the leader knows it.
@@ -182,6 +186,8 @@ impl Group {
             self.must_lead()?;
             self.must_be_close(node)?;
             self.must_know_the_log(node).await?;
+            self.must_keep_majority(|member| member.voter || member.node == node)
+                .await?;
             self.change(ChangeMembers::AddVoterIds([node].into())).await
         })
     }
@@ -203,6 +209,8 @@ impl Group {
             }
 
             if member.voter {
+                self.must_keep_majority(|other| other.voter && other.node != node)
+                    .await?;
                 self.change(ChangeMembers::RemoveVoters(BTreeSet::from([node])))
                     .await?;
             }
@@ -219,6 +227,10 @@ impl Group {
             self.member(old)?;
             self.must_be_close(new)?;
             self.must_know_the_log(new).await?;
+            self.must_keep_majority(|member| {
+                (member.voter || member.node == new) && member.node != old
+            })
+            .await?;
             let nodes = BTreeMap::from([(new, Node::new(self.member(new)?.address))]);
             let removed = ChangeMembers::RemoveVoters(BTreeSet::from([old]));
             self.change(ChangeMembers::Batch(vec![
@@ -291,6 +303,40 @@ impl Group {
             tokio::time::sleep(LOOK_EVERY).await;
         }
         Ok(())
+    }
+
+    /// Fails unless more than half of the members that `will_vote` respond.
+    ///
+    /// Only responses to messages that are sent from now on count, because an operator may have
+    /// stopped a member a moment ago.
+    async fn must_keep_majority(
+        &self,
+        will_vote: impl Fn(&MemberStatus) -> bool,
+    ) -> Result<(), MembersError> {
+        let begun = tokio::time::Instant::now();
+        let timeout = PEER_TIMEOUT + 2 * self.inner.settings.timers.heartbeat;
+        loop {
+            self.must_lead()?;
+            let waited = begun.elapsed();
+            let voters = self.members().into_iter().filter(&will_vote);
+            let (working, absent): (Vec<_>, Vec<_>) = voters.partition(|voter| {
+                voter.rolled_back.is_none() && voter.silent_for.is_some_and(|time| time <= waited)
+            });
+            if working.len() > absent.len() {
+                return Ok(());
+            }
+            if waited >= timeout {
+                let absent: Vec<_> = absent.into_iter().map(|voter| voter.address).collect();
+                return Err(MembersError::Refused(format!(
+                    "this change would stop the store, because only {} of the {} voters would be \
+                    working afterwards. First start or remove {}",
+                    working.len(),
+                    working.len() + absent.len(),
+                    absent.join(" and ")
+                )));
+            }
+            tokio::time::sleep(LOOK_EVERY).await;
+        }
     }
 
     /// Makes one change. A member that loses its vote stays as a learner.

@@ -181,6 +181,7 @@ impl Coordinator {
     pub async fn remove_node(&self, addr: &str) -> Result<(), AdminError> {
         let (_, nodes) = self.core.registered().await?;
         find(&nodes, addr)?;
+        self.core.must_keep_write_quorum(addr)?;
         let command = Command::RemoveNode {
             addr: addr.to_string(),
             copies: self.core.settings.fewest_nodes(),
@@ -220,6 +221,9 @@ impl Coordinator {
 
     /// Moves everything away from a node, or stops that.
     pub async fn drain_node(&self, addr: &str, drain: bool) -> Result<NodeInfo, AdminError> {
+        if drain {
+            self.core.must_keep_write_quorum(addr)?;
+        }
         let command = Command::DrainNode {
             addr: addr.to_string(),
             drain,
@@ -345,6 +349,31 @@ impl Core {
             copies: files.files,
             copy_bytes: files.bytes,
         })
+    }
+
+    /// Fails if puts work now, and would fail once the node at `addr` takes no more chunks.
+    ///
+    /// The state machine cannot check this, because only the leader knows which nodes are down. If
+    /// none is down, a store that becomes smaller than its write quorum lowers the quorum.
+    fn must_keep_write_quorum(&self, addr: &str) -> Result<(), AdminError> {
+        let view = self.view.get();
+        let probes = self.probes.lock();
+        let counted = view.nodes.iter().filter(|node| node.counts_for_quorum());
+        let (up, down): (Vec<_>, Vec<_>) = counted.partition(|node| {
+            let responds = probes.get(&node.id).is_some_and(|probe| probe.misses == 0);
+            responds && node.health != Health::Down && node.site().is_some()
+        });
+
+        let quorum = usize::from(self.settings.write_quorum);
+        if down.is_empty() || up.len() != quorum || up.iter().all(|node| node.addr != addr) {
+            return Ok(());
+        }
+        let down: Vec<_> = down.iter().map(|node| node.addr.as_str()).collect();
+        Err(AdminError::Conflict(format!(
+            "without {addr}, too few disks would be up for a put, which needs {quorum}. First \
+             bring back, replace or remove the disks that are down: {}",
+            down.join(", ")
+        )))
     }
 
     /// Proposes a command about one node, and returns the node after a probe.

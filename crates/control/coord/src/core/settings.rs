@@ -21,6 +21,8 @@ pub struct Settings {
     pub lease_timeout: Duration,
     /// Default number of replicas of a chunk.
     pub copies: u8,
+    /// The number of durable copies that a put needs by default, as far as this process knows.
+    pub write_quorum: u8,
     /// Whether the store works with fewer nodes than `copies`. Then it can also shrink to one.
     pub begins_small: bool,
     /// Interval between two probes of a node.
@@ -83,6 +85,7 @@ impl Default for Settings {
             sealer: Sealer::default(),
             lease_timeout: Duration::from_secs(60),
             copies: 1,
+            write_quorum: 1,
             begins_small: false,
             probe_every: Duration::from_secs(1),
             witness_every: Duration::from_secs(10),

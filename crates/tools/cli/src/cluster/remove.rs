@@ -5,7 +5,7 @@ use std::time::Duration;
 use anyhow::{Result, bail};
 use api::admin::NodeInfo;
 use api::endpoints::requests::{NodeDrain, NodeLoss, WhichNode};
-use api::endpoints::responses::Server;
+use api::endpoints::responses::{Listing, Server};
 use api::endpoints::{COLLECT_GARBAGE, DRAIN_NODE, LOSE_NODE, REMOVE_NODE, STATUS};
 use api::warning::WarningCode;
 use api::{AdminCode, AdminError, AdminErrorKind};
@@ -55,6 +55,13 @@ impl Remove {
             .iter()
             .map(|server| server.disks.len())
             .sum();
+        if let Some(absent) = self.absent_voters(&listing) {
+            bail!(AdminError::Conflict(format!(
+                "the store needs the vote of {} while it lacks {absent}, so nothing was changed. \
+                 First start {absent}. If a server is gone for good, remove that server first",
+                self.name
+            )));
+        }
         let disks = self.choose(named(listing, &self.name)?)?;
         if disks
             .iter()
@@ -94,6 +101,31 @@ impl Remove {
         })
     }
 
+    /// Names the servers that are down, if the metadata would have no majority after the removal.
+    fn absent_voters(&self, listing: &Listing) -> Option<String> {
+        let votes = |server: &&Server| {
+            server
+                .coordinator
+                .as_ref()
+                .is_some_and(|member| member.voter)
+        };
+        let (leaving, others): (Vec<_>, Vec<_>) = listing
+            .servers
+            .iter()
+            .partition(|server| server.name == self.name);
+        if self.disk.is_some() || !leaving.iter().any(votes) {
+            return None;
+        }
+
+        // A server that is up and has no vote yet takes over the vote of the one that leaves.
+        let (up, down): (Vec<_>, Vec<_>) = others.into_iter().partition(|server| server.is_up);
+        let has_successor = !up.iter().all(votes);
+        let working = up.into_iter().filter(votes).count() + usize::from(has_successor);
+        let has_majority = working > down.iter().copied().filter(votes).count();
+        let names: Vec<_> = down.iter().map(|server| server.name.as_str()).collect();
+        (!has_majority && !names.is_empty()).then(|| names.join(" and "))
+    }
+
     fn choose(&self, server: Server) -> Result<Vec<NodeInfo>, AdminError> {
         let Some(wanted) = &self.disk else {
             return Ok(server.disks);
@@ -119,17 +151,36 @@ impl Remove {
 
     async fn wait(&self, admin: &HttpAdmin, disks: &[NodeInfo]) -> Result<()> {
         let progress = Progress::of_text();
-        let is_left = |server: Server| {
-            self.disk.is_none() || server.disks.iter().any(|disk| disk.id == disks[0].id)
+        let is_left = |server: &&Server| {
+            let has_disk = || server.disks.iter().any(|disk| disk.id == disks[0].id);
+            server.name == self.name && (self.disk.is_none() || has_disk())
         };
-        let is_done = async || {
+        let look = async || {
             step(admin, disks, &progress).await?;
-            Ok(!named(list(admin).await?, &self.name).is_ok_and(is_left))
+            list(admin).await
         };
+        let mut blocked_looks = 0;
         loop {
-            match is_done().await {
-                Ok(true) => break,
-                Ok(false) => {}
+            match look().await {
+                Ok(listing) => {
+                    let Some(server) = listing.servers.iter().find(is_left) else {
+                        break;
+                    };
+                    // Another server can stop during the drain. It gets the time for a restart.
+                    let absent = self
+                        .absent_voters(&listing)
+                        .filter(|_| server.disks.is_empty());
+                    blocked_looks = absent.as_ref().map_or(0, |_| blocked_looks + 1);
+                    if let Some(absent) = absent.filter(|_| blocked_looks > LOOKS_AT_VOTES) {
+                        bail!(AdminError::Conflict(format!(
+                            "the disks of {name} were removed, but the store needs its vote while \
+                             it lacks {absent}. Leave {name} running, and start or remove \
+                             {absent}. You can switch {name} off when `kvfs cluster list` no \
+                             longer shows it",
+                            name = self.name
+                        )));
+                    }
+                }
                 // The vote that moves can be that of the leader.
                 Err(AdminError::Unavailable(reason)) => {
                     progress.show(format!("waiting   {reason}"))

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
+use std::pin::pin;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -32,6 +33,13 @@ use crate::routing::deferred::DeferredRouter;
 /// Interval between attempts to open a disk.
 const RETRY: Duration = Duration::from_secs(5);
 
+/// A disk whose opening makes no progress for this long counts as hanging. This is longer than
+/// [`HUNG_DISK`], because one step of the opening can have some hundred seeks and syncs.
+const HUNG_OPENING: Duration = Duration::from_secs(30);
+
+/// Interval between looks at the progress of a disk that is being opened.
+const LOOK_EVERY: Duration = Duration::from_secs(1);
+
 /// The disks of this process, and connections to all others.
 pub struct Disks {
     /// By address.
@@ -58,8 +66,50 @@ struct Slot {
     is_opening: AtomicBool,
     opening: Opening,
     router: DeferredRouter,
-    /// Why the last attempt to open it has failed.
-    problem: Arc<Mutex<Option<String>>>,
+    problem: Arc<Mutex<Option<OpenProblem>>>,
+}
+
+/// The reason why a disk is not open, other than that opening takes time.
+#[derive(Clone, PartialEq, Eq)]
+enum OpenProblem {
+    /// The last attempt has failed with this error.
+    Failed(String),
+    /// The current attempt makes no progress. It continues if the disk responds again.
+    Hangs,
+}
+
+impl Slot {
+    /// Waits for an attempt to open the disk, and reports the disk while the attempt is stuck.
+    ///
+    /// A frozen file system serves reads, so it passes the checks of a start, and then blocks the
+    /// first write. Commands that wait for the disk need a verdict about it.
+    async fn watch<T>(&self, attempt: impl Future<Output = T>) -> T {
+        let mut attempt = pin!(attempt);
+        let mut last_done = 0;
+        let mut stuck_for = Duration::ZERO;
+        loop {
+            if let Ok(outcome) = tokio::time::timeout(LOOK_EVERY, &mut attempt).await {
+                return outcome;
+            }
+            stuck_for += LOOK_EVERY;
+            let done = self.opening.lock().done;
+            if done != last_done {
+                last_done = done;
+                stuck_for = Duration::ZERO;
+                self.problem
+                    .lock()
+                    .take_if(|problem| *problem == OpenProblem::Hangs);
+            } else if stuck_for >= HUNG_OPENING && self.report(OpenProblem::Hangs) {
+                let address = &self.location.address;
+                tracing::error!(address, "a disk hangs while it is being opened");
+            }
+        }
+    }
+
+    /// Records a problem, and returns whether it is a new one.
+    fn report(&self, problem: OpenProblem) -> bool {
+        self.problem.lock().replace(problem.clone()) != Some(problem)
+    }
 }
 
 impl Disks {
@@ -71,12 +121,17 @@ impl Disks {
         secret: Option<&Secret>,
     ) -> Self {
         let own = locations.into_iter().map(|location| {
-            let problem = Arc::new(Mutex::new(None::<String>));
+            let problem = Arc::new(Mutex::new(None));
             let why = problem.clone();
             let opening = Opening::default();
             let (read, clock) = (opening.clone(), platform.clock.clone());
             let begun = clock.monotonic();
+            let stuck = problem.clone();
             let progress = move || {
+                // Callers would wait for a disk that still reports its progress.
+                if *stuck.lock() == Some(OpenProblem::Hangs) {
+                    return None;
+                }
                 let elapsed_ms = clock.monotonic().saturating_sub(begun).as_millis() as u64;
                 let read = *read.lock();
                 (read.total > 0).then_some(Progress { elapsed_ms, ..read })
@@ -86,10 +141,10 @@ impl Disks {
                 location,
                 node: OnceLock::new(),
                 is_opening: AtomicBool::new(false),
-                router: DeferredRouter::new(move || {
-                    why.lock()
-                        .clone()
-                        .unwrap_or("its disk is being opened".into())
+                router: DeferredRouter::new(move || match &*why.lock() {
+                    Some(OpenProblem::Failed(error)) => error.clone(),
+                    Some(OpenProblem::Hangs) => "its disk hangs".into(),
+                    None => "its disk is being opened".into(),
                 })
                 .with_progress(progress),
                 problem,
@@ -154,10 +209,10 @@ impl Disks {
             return;
         }
 
-        while let Err(error) = self.open(address).await {
+        while let Err(error) = slot.watch(self.open(address)).await {
             *slot.opening.lock() = Progress::default();
             let problem = format!("{error:#}");
-            if slot.problem.lock().replace(problem.clone()).as_ref() != Some(&problem) {
+            if slot.report(OpenProblem::Failed(problem.clone())) {
                 tracing::error!(address, problem, "a disk cannot be opened, will retry");
             }
             tokio::time::sleep(RETRY).await;
@@ -219,7 +274,10 @@ impl Disks {
     pub fn fault(&self, address: &str) -> Option<DiskCondition> {
         let slot = self.own.get(address)?;
         let Some(node) = slot.node.get() else {
-            return slot.problem.lock().is_some().then_some(DiskCondition::Dead);
+            return slot.problem.lock().as_ref().map(|problem| match problem {
+                OpenProblem::Failed(_) => DiskCondition::Dead,
+                OpenProblem::Hangs => DiskCondition::Hanging,
+            });
         };
         if node.disk_wait() >= HUNG_DISK {
             Some(DiskCondition::Hanging)

@@ -218,6 +218,7 @@ impl Process {
             sealer: keys.sealer,
             begins_small: objects.is_some_and(|objects| objects.begins_small),
             write_quorum: objects.map_or(1, |objects| objects.write_quorum),
+            background_memory: self.config.nodes.background_memory.clone(),
             backup_key: keys.cluster.map(BackupKey::derive),
             ..loops.clone()
         };

@@ -1,9 +1,11 @@
 //! Divides the memory of a server among its buffers and caches.
 //!
-//! Bodies get up to half, and the cache of the metadata a quarter. The rest is for what follows
-//! from these two: unused buffers (`api::pages`), and the write buffers of the metadata.
+//! Bodies get up to half, and the cache of the metadata a quarter. The write buffers of the
+//! metadata and background work get an eighth each. Unused buffers (`api::pages`) have no share of
+//! their own, because they are what bodies and background work have released.
 
 use bootstrap::{sizes, system};
+use dn::BackgroundMemory;
 
 use super::role_reader::RoleReader;
 
@@ -19,8 +21,9 @@ const BODIES_OF_A_DISK: u64 = 256 * MIB;
 /// their chunks in groups that are too small. Its writes have no timeout of the network.
 const LEAST_DISKS_ALONE: usize = 3;
 
-/// Reads `KVFS_MEMORY`, and derives the settings of its parts unless they are given.
-pub fn divide(reader: &mut RoleReader, disks: usize) {
+/// Reads `KVFS_MEMORY`, and derives the settings of its parts unless they are given. Returns the
+/// part for background work, which has no setting.
+pub fn divide(reader: &mut RoleReader, disks: usize) -> BackgroundMemory {
     let variable = reader.role.variable("MEMORY");
     let usual = default_of(system::usable_memory().unwrap_or(1024 * MIB));
     if reader.given("MEMORY").is_none() {
@@ -30,17 +33,19 @@ pub fn divide(reader: &mut RoleReader, disks: usize) {
     }
     let parse = |text: &str| sizes::parse(text).ok().filter(|bytes| *bytes >= LEAST);
     let memory = reader.optional("MEMORY", "a size of at least 64MiB", parse);
+    let memory = memory.unwrap_or(usual);
 
     let disks = match reader.given("JOIN") {
         Some(_) => disks,
         None => disks.max(LEAST_DISKS_ALONE),
     };
-    for (name, bytes) in shares(memory.unwrap_or(usual), disks) {
+    for (name, bytes) in shares(memory, disks) {
         if reader.given(name).is_none() {
             let name = reader.role.variable(name);
             reader.reader.inherit(&name, bytes.to_string(), &variable);
         }
     }
+    BackgroundMemory::new((memory / 8) as usize)
 }
 
 /// Returns the default for a machine or container. Most of a large one stays for the page cache.

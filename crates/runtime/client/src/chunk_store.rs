@@ -411,7 +411,11 @@ impl ChunkStore for HttpChunkStore {
     }
 
     async fn fetch(&self, order: &Fetch) -> Result<Fetched, ChunkError> {
-        let request = HttpRequest::new(Method::POST, "/chunks/fetch").body(codec::encode(order));
+        let query = order
+            .file_bytes
+            .map_or(String::new(), |bytes| format!("?bytes={bytes}"));
+        let request = HttpRequest::new(Method::POST, format!("/chunks/fetch{query}"))
+            .body(codec::encode(order));
         self.record(request.timeout(FETCH_WITHIN + CHUNK_TIMEOUT))
             .await
     }

@@ -1,11 +1,11 @@
-//! Passes the messages of `kvfs backup` on to the leader.
+//! Passes the messages of `kvfs backup` on to the leader, within the memory for bodies.
 
 use std::sync::Arc;
 
 use anyhow::{Result, bail};
 use api::AdminError;
 use api::endpoints::STATUS;
-use api::offsite::{self, MAX_ORDER_BYTES, MAX_PULL_BYTES, ORDER, Order, PULL};
+use api::offsite::{self, MAX_ORDER_BYTES, MAX_PULL_BYTES, ORDER, Order, PULL, Pull};
 use api::pages::Gathered;
 use api::warning::WarningCode;
 use axum::body::{Body, Bytes, HttpBody};
@@ -14,6 +14,7 @@ use axum::routing::post;
 use axum::{Router, extract};
 use bootstrap::admin_router::ErrorResponse;
 use bootstrap::bearer;
+use datapath::KeepAlive;
 use domain::ChunkId;
 use futures_util::TryStreamExt;
 
@@ -66,7 +67,16 @@ async fn pull(state: Shared, headers: HeaderMap, body: Body) -> Outcome {
     let missing = || AdminError::Refused("this needs the token of `kvfs backup add`".into());
     let hash = ChunkId::of(bearer::token(&headers).ok_or_else(missing)?).to_hex();
     let (request, _) = offsite::decode(&read(body, MAX_PULL_BYTES).await?)?;
-    to_leader(&state, offsite::encode(&Order::Forward(hash, request), &[])).await
+    let chunk_bytes = match &request {
+        Pull::Read(chunks) => chunks.iter().map(|chunk| u64::from(chunk.length)).sum(),
+        _ => 0,
+    };
+    let reservation = reserve(&state, chunk_bytes).await?;
+    let bytes = to_leader(&state, offsite::encode(&Order::Forward(hash, request), &[])).await?;
+    Ok(Bytes::from_owner(ReservedResponse {
+        bytes,
+        _reservation: reservation,
+    }))
 }
 
 async fn order(state: Shared, headers: HeaderMap, body: Body) -> Outcome {
@@ -75,7 +85,35 @@ async fn order(state: Shared, headers: HeaderMap, body: Body) -> Outcome {
             server, or set KVFS_ADMIN_TOKEN";
         return Err(AdminError::Refused(why.into()).into());
     }
+    let _reservation = reserve(&state, body.size_hint().lower()).await?;
     to_leader(&state, read(body, MAX_ORDER_BYTES).await?).await
+}
+
+/// Waits for the memory of a message with `bytes` of chunks. It takes twice as much, because chunks
+/// are copied into a response, and restored ones get their parity.
+async fn reserve(state: &State, bytes: u64) -> Result<Option<KeepAlive>, AdminError> {
+    // Short messages, such as the renewal of a backup run, must not wait behind its data.
+    let is_long = bytes > MAX_PULL_BYTES as u64;
+    let Some(objects) = state.process.objects.get().filter(|_| is_long) else {
+        return Ok(None);
+    };
+    let bytes = bytes.min(MAX_ORDER_BYTES as u64) as usize;
+    let reserved = objects.reserve_for_backup(2 * bytes).await;
+    reserved
+        .map(Some)
+        .map_err(|error| AdminError::Unavailable(error.to_string()))
+}
+
+/// A response whose memory stays reserved until the connection has sent it.
+struct ReservedResponse {
+    bytes: Bytes,
+    _reservation: Option<KeepAlive>,
+}
+
+impl AsRef<[u8]> for ReservedResponse {
+    fn as_ref(&self) -> &[u8] {
+        &self.bytes
+    }
 }
 
 async fn read(body: Body, limit: usize) -> Outcome {

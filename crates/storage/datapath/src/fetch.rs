@@ -3,66 +3,87 @@
 //! The node that gets the file runs this, so repairs use the disks and links of all nodes at once.
 //! It reads a good replica, or enough shards to compute the missing one. Everything that is read or
 //! computed is compared with its id, so a bad source does no harm. It is named in the result.
+//!
+//! Each attempt first reserves its [memory](crate::background): one file for a copy, or K + 1
+//! shards for a computation. Only the memory of the new file stays reserved while it is written.
+
+use std::time::Duration;
 
 use api::chunk_store::fetch::{FETCH_WITHIN, Fetch, FetchError, Fetched};
+use api::pages::Gathered;
 use api::sync::Mutex;
 use api::{ChunkError, ChunkStore};
 use bytes::Bytes;
 use domain::record::RepairCause;
 use domain::{NodeId, Scheme};
-use erasure::Codec;
+use erasure::{Codec, ShardSet};
 use futures_util::future::BoxFuture;
 use futures_util::{StreamExt, stream};
 
-use crate::Connect;
 use crate::bad_copies::cause_of;
+use crate::{BackgroundMemory, Connect, Reservation};
+
+/// Longest wait of a fetch for memory. A longer one would use up the time for its reads, and its
+/// sources would then seem to be cut off.
+const MEMORY_WITHIN: Duration = Duration::from_secs(2);
+
+/// The assumed length of a file if the order has none. This is the default length of a chunk.
+const USUAL_FILE_BYTES: u32 = 4 << 20;
+
+const NO_SOURCE: &str = "no node with a copy can be reached";
 
 /// Executes `order`: reads with `connect`, and stores the file in `target`.
+///
+/// Fails with [`ChunkError::Busy`] if other work holds the `memory`. The caller should try again.
 pub fn fetch<'a>(
     connect: &'a dyn Connect,
     target: &'a dyn ChunkStore,
     order: &'a Fetch,
-) -> BoxFuture<'a, Fetched> {
+    memory: &'a BackgroundMemory,
+) -> BoxFuture<'a, Result<Fetched, ChunkError>> {
     Box::pin(async move {
-        let sources = Sources {
-            connect,
-            order,
-            found: Mutex::default(),
-        };
+        let sources = Sources::new(connect, order, memory);
         let read = tokio::time::timeout(FETCH_WITHIN, sources.read_wanted()).await;
         let Findings { bad, is_cut_off } = sources.found.into_inner();
         let stored = match read {
-            Ok(Ok(bytes)) => {
+            Ok(Ok((bytes, _reservation))) => {
                 let file = &order.files[usize::from(order.index)];
                 let put = target.put(file.id, file.crc, bytes).await;
                 put.map_err(FetchError::Refused)
             }
-            Ok(Err(problem)) if is_cut_off => Err(FetchError::CutOff(problem)),
-            Ok(Err(problem)) => Err(FetchError::Unreadable(problem)),
+            Ok(Err(NotRead::NoMemory)) => return Err(ChunkError::Busy),
+            Ok(Err(NotRead::Failed(problem))) if is_cut_off => Err(FetchError::CutOff(problem)),
+            Ok(Err(NotRead::Failed(problem))) => Err(FetchError::Unreadable(problem)),
             Err(_) => Err(FetchError::CutOff(format!(
                 "not read within {FETCH_WITHIN:?}"
             ))),
         };
-        Fetched { stored, bad }
+        Ok(Fetched { stored, bad })
     })
 }
 
-/// Returns the file of `order`, without storing it.
+/// Returns the file of `order`, without storing it. The caller accounts for the memory of the
+/// result, and limits the time.
 pub fn read_file<'a>(
     connect: &'a dyn Connect,
     order: &'a Fetch,
+    memory: &'a BackgroundMemory,
 ) -> BoxFuture<'a, Result<Bytes, String>> {
-    let sources = Sources {
-        connect,
-        order,
-        found: Mutex::default(),
-    };
-    Box::pin(async move { sources.read_wanted().await })
+    Box::pin(async move {
+        loop {
+            match Sources::new(connect, order, memory).read_wanted().await {
+                Ok((bytes, _)) => return Ok(bytes),
+                Err(NotRead::Failed(problem)) => return Err(problem),
+                Err(NotRead::NoMemory) => {}
+            }
+        }
+    })
 }
 
 struct Sources<'a> {
     connect: &'a dyn Connect,
     order: &'a Fetch,
+    memory: &'a BackgroundMemory,
     found: Mutex<Findings>,
 }
 
@@ -73,21 +94,61 @@ struct Findings {
     is_cut_off: bool,
 }
 
-impl Sources<'_> {
-    async fn read_wanted(&self) -> Result<Bytes, String> {
+/// The reason why the wanted file was not read.
+enum NotRead {
+    NoMemory,
+    Failed(String),
+}
+
+impl<'a> Sources<'a> {
+    fn new(connect: &'a dyn Connect, order: &'a Fetch, memory: &'a BackgroundMemory) -> Self {
+        Self {
+            connect,
+            order,
+            memory,
+            found: Mutex::default(),
+        }
+    }
+
+    /// Returns the wanted file, with the reservation of its memory.
+    async fn read_wanted(&self) -> Result<(Bytes, Reservation), NotRead> {
         let index = self.order.index;
-        let problem = match self.read(index, true).await {
-            Ok(bytes) => return Ok(bytes),
-            Err(problem) => problem,
+        let wanted = self.order.files.get(usize::from(index));
+        let mut problem = NO_SOURCE.to_string();
+        if wanted.is_some_and(|file| !file.counted.is_empty()) {
+            let reservation = self.reserve(1).await?;
+            match self.read(index, true).await {
+                Ok(bytes) => return Ok((bytes, reservation)),
+                Err(error) => problem = error,
+            }
+        }
+
+        // The first reservation has ended, so no fetch holds memory while it waits for more.
+        let sources = self.order.scheme.map_or(0, Scheme::data);
+        let mut reservation = self.reserve(sources + 1).await?;
+        let computed = match self.order.scheme {
+            Some(scheme) => self.compute(scheme).await,
+            None => Err(problem),
         };
-        let problem = match self.order.scheme {
-            Some(scheme) => match self.compute(scheme).await {
-                Ok(bytes) => return Ok(bytes),
-                Err(problem) => problem,
-            },
-            None => problem,
+        reservation.shrink_to(self.file_bytes());
+        let read = match computed {
+            Ok(bytes) => Ok(bytes),
+            Err(problem) => self.read(index, false).await.map_err(|_| problem),
         };
-        self.read(index, false).await.map_err(|_| problem)
+        Ok((read.map_err(NotRead::Failed)?, reservation))
+    }
+
+    async fn reserve(&self, files: usize) -> Result<Reservation, NotRead> {
+        let reserved = self
+            .memory
+            .for_transfer(files.saturating_mul(self.file_bytes()));
+        tokio::time::timeout(MEMORY_WITHIN, reserved)
+            .await
+            .map_err(|_| NotRead::NoMemory)
+    }
+
+    fn file_bytes(&self) -> usize {
+        self.order.file_bytes.unwrap_or(USUAL_FILE_BYTES) as usize
     }
 
     /// Reads a file from the first node that has it intact: of those whose replica counts, or of
@@ -95,7 +156,7 @@ impl Sources<'_> {
     async fn read(&self, index: u8, is_counted: bool) -> Result<Bytes, String> {
         let file = self.order.files.get(usize::from(index));
         let file = file.ok_or_else(|| format!("there is no file {index}"))?;
-        let mut problem = "no node with a copy can be reached".to_string();
+        let mut problem = NO_SOURCE.to_string();
         let nodes = if is_counted {
             &file.counted
         } else {
@@ -124,7 +185,7 @@ impl Sources<'_> {
         let needed = scheme.data();
         let mut found = 0;
         let mut problem = String::new();
-        let mut shards: Vec<Option<Vec<u8>>> = vec![None; self.order.files.len()];
+        let mut shards: Vec<Option<Bytes>> = vec![None; self.order.files.len()];
         for is_counted in [true, false] {
             // Read as many at once as are needed, and others only if some of these fail.
             let is_missing = |index: &u8| shards.get(usize::from(*index)) == Some(&None);
@@ -143,7 +204,7 @@ impl Sources<'_> {
                 while let Some((index, read)) = reads.next().await {
                     match read {
                         Ok(read) => {
-                            shards[usize::from(index)] = Some(read.to_vec());
+                            shards[usize::from(index)] = Some(read);
                             found += 1;
                         }
                         Err(error) if is_counted || problem.is_empty() => problem = error,
@@ -156,14 +217,29 @@ impl Sources<'_> {
             return Err(format!("{found} of {needed} shards can be read; {problem}"));
         }
 
-        let codec = Codec::new(needed, scheme.parity()).map_err(|error| error.to_string())?;
-        let computed = codec.reconstruct(&mut shards);
-        computed.map_err(|error| error.to_string())?;
-        let index = usize::from(self.order.index);
-        let bytes = shards.get_mut(index).and_then(Option::take);
-        let bytes = bytes.filter(|bytes| self.order.files[index].id.names(bytes));
-        let bytes =
-            bytes.ok_or_else(|| format!("the computed shard {index} does not match its id"))?;
-        Ok(bytes.into())
+        let index = self.order.index;
+        let bytes = rebuild(scheme, &shards, index).map_err(|error| error.to_string())?;
+        match self.order.files.get(usize::from(index)) {
+            Some(file) if file.id.names(&bytes) => Ok(bytes),
+            _ => Err(format!("the computed shard {index} does not match its id")),
+        }
     }
+}
+
+/// Computes the shard `index` from exactly K others, without copying these.
+fn rebuild(scheme: Scheme, shards: &[Option<Bytes>], index: u8) -> Result<Bytes, erasure::Error> {
+    let present = (0..=u8::MAX)
+        .zip(shards)
+        .filter(|(_, shard)| shard.is_some());
+    let present: ShardSet = present.map(|(index, _)| index).collect();
+    let sources: Vec<_> = shards.iter().flatten().collect();
+    let length = sources.first().map_or(0, |shard| shard.len());
+
+    let mut shard = Gathered::new(length);
+    shard.pad(length);
+    let codec = Codec::new(scheme.data(), scheme.parity())?;
+    codec
+        .rebuild(present, ShardSet::from_iter([index]))?
+        .run(&sources, &mut [&mut shard])?;
+    Ok(shard.finish())
 }

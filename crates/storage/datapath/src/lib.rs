@@ -6,6 +6,7 @@
 //!
 //! This crate does not use URLs, buckets or leases.
 
+mod background;
 mod bad_copies;
 mod budget;
 pub mod compute;
@@ -22,6 +23,7 @@ mod stripe_read;
 mod stripe_write;
 mod write;
 
+pub use background::BackgroundMemory;
 pub use bad_copies::cause_of;
 pub use budget::{ByteBudget, Reservation};
 pub use fetch::{fetch, read_file};

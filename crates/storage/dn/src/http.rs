@@ -10,6 +10,7 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
+use api::chunk_store::fetch::Fetch;
 use api::chunk_store::{Held, MAX_BACKUP_LIST_BYTES, Restamp, Stored};
 use api::routes::{HEADER_CRC, HEADER_CRC_AROUND, HEADER_INCARNATION, HEADER_TOKEN};
 use api::{ChunkError, ChunkStore, Clock};
@@ -168,7 +169,7 @@ async fn get_chunk(
     let crc = wire::crc(&headers)?;
     let plain = (header::CONTENT_TYPE, "application/octet-stream".to_owned());
     let Some(range) = asked_range(&headers)? else {
-        let bytes = node.get(id, crc).await?;
+        let bytes = node.get_for_peer(id, crc).await?;
         let crc = crc.unwrap_or_else(|| Crc32c::of(&bytes));
         return Ok(([plain], [(HEADER_CRC, crc.to_string())], bytes).into_response());
     };
@@ -270,14 +271,19 @@ async fn stat(
     Ok(form.reply(&held, || held.iter().map(show_held).collect::<Vec<_>>()))
 }
 
-/// `POST /chunks/fetch`: gets a file from other nodes. The body is a record of a `Fetch`.
-async fn fetch(NodeForCaller(node): NodeForCaller, request: Request) -> Result<Response, Failure> {
+/// `POST /chunks/fetch?bytes=`: gets a file from other nodes. The body is a record of a `Fetch`.
+async fn fetch(
+    NodeForCaller(node): NodeForCaller,
+    query: Parameters,
+    request: Request,
+) -> Result<Response, Failure> {
     let (body, _share) = wire::body(&node, request, MAX_REQUEST_BYTES).await?;
-    let order = codec::decode(&body).map_err(|error| {
+    let mut order: Fetch = codec::decode(&body).map_err(|error| {
         Failure::bad(format!(
             "fetch takes a record, which coordinators send: {error}"
         ))
     })?;
+    order.file_bytes = query.get("bytes", "the length of the file")?;
     Ok(Form::Record.reply(&node.fetch(&order).await?, || ()))
 }
 

@@ -48,6 +48,7 @@ pub mod store;
 mod tail;
 pub mod wire;
 
+pub use datapath::BackgroundMemory;
 pub use error::OpenError;
 pub use node::Node;
 pub use options::Options;

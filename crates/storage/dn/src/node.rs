@@ -10,6 +10,7 @@
 //! - Reads take no lock, because the file of a chunk is only ever replaced as a whole.
 //! - Clients come first (see `jobs`), and long work runs in short steps (see `walker`).
 
+mod background_reads;
 mod jobs;
 mod walker;
 
@@ -29,7 +30,7 @@ use api::tail::{TailContents, TailRequest};
 use api::{ChunkError, ChunkStore, Clock, Disk, Entropy, NodeStatus, disk};
 use async_trait::async_trait;
 use bytes::Bytes;
-use datapath::Connect;
+use datapath::{BackgroundMemory, Connect};
 use domain::chunking::MAX_CHUNK_BYTES;
 use domain::record::HoldingRow;
 use domain::registry::Directory;
@@ -48,7 +49,7 @@ use crate::options::Options;
 use crate::store::{Callback, FilesStore};
 
 /// Maximum number of files that are fetched at the same time: the largest number that a leader can
-/// be set to. Each needs up to 32 MiB.
+/// be set to.
 const MAX_FETCHES: usize = 32;
 /// If an operation takes longer than this, the disk is not asked for its free space. A sync takes
 /// milliseconds.
@@ -85,6 +86,7 @@ struct Shared {
     store: Arc<FilesStore>,
     writes: Arc<Budget>,
     reads: Arc<Budget>,
+    background_memory: BackgroundMemory,
     locks: Vec<Arc<Mutex<()>>>,
     blocks: Blocks,
     caching: Caching,
@@ -128,6 +130,7 @@ impl Node {
                 store: Arc::new(store),
                 writes: Budget::new(options.write_budget_bytes),
                 reads: Budget::new(options.read_budget_bytes),
+                background_memory: options.background_memory,
                 locks: (0..LOCKS).map(|_| Arc::default()).collect(),
                 blocks: Blocks::default(),
                 caching: Caching::default(),
@@ -460,13 +463,13 @@ impl Node {
     }
 }
 
-/// Bytes that keep their share of the read budget until the last reader drops them.
-struct Lent {
+/// Bytes that keep their share of a budget until the last reader drops them.
+struct Lent<S> {
     bytes: Bytes,
-    _share: Share,
+    _share: S,
 }
 
-impl AsRef<[u8]> for Lent {
+impl<S> AsRef<[u8]> for Lent<S> {
     fn as_ref(&self) -> &[u8] {
         &self.bytes
     }
@@ -541,7 +544,7 @@ impl ChunkStore for Node {
             })?;
         let permit = self.shared.fetches.try_acquire();
         let _permit = permit.map_err(|_| ChunkError::Busy)?;
-        Ok(datapath::fetch(peers, self, order).await)
+        datapath::fetch(peers, self, order, &self.shared.background_memory).await
     }
 
     async fn stat(&self, ids: &[ChunkId]) -> Result<Vec<Held>, ChunkError> {
@@ -640,11 +643,12 @@ impl ChunkStore for Node {
         if is_paced {
             jobs.rest().await;
         }
+        let reservation = self.reserve_background_read(&id).await;
         // Otherwise a put could replace the copy after the read, and the new one would be
         // distrusted.
         let turn = self.lock_chunk(&id).await?;
         self.job(move |store| {
-            let _until_done = turn;
+            let _until_done = (turn, reservation);
             jobs.charge(is_paced, || store.verify(id, from_disk))
         })
         .await

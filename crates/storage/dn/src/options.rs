@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use datapath::BackgroundMemory;
+
 use crate::segments::{Opening, SegmentSizes};
 
 /// Limits of a node.
@@ -13,6 +15,8 @@ pub struct Options {
     pub write_budget_bytes: u64,
     /// Limit for the bytes of unfinished reads. Further reads fail with [`api::ChunkError::Busy`].
     pub read_budget_bytes: u64,
+    /// The memory for repairs and scrubbing, which all disks of a process share.
+    pub background_memory: BackgroundMemory,
     /// Sizes of the files that new small chunks share (see [`crate::segments`]). `None` if each
     /// chunk gets its own file.
     pub segments: Option<SegmentSizes>,
@@ -35,6 +39,7 @@ impl Default for Options {
             reserve_bytes: None,
             write_budget_bytes: 64 << 20,
             read_budget_bytes: 256 << 20,
+            background_memory: BackgroundMemory::default(),
             segments: None,
             open_segments: usize::MAX,
             domain: None,

@@ -22,6 +22,9 @@
 //! It cannot do so with a piece that its connection refers to. So such pieces take at most a third
 //! of the share. Beyond that, connections get copies of 64 KiB, which are not part of the budget.
 //!
+//! **Backups.** The messages of `kvfs backup` wait in the same queue as the reads of fast clients.
+//! They take at most a third of that share, because a slow link can hold them for a long time.
+//!
 //! **Uploads through S3** get [pieces that grow](crate::growing) with their bytes. The next two
 //! rules are for pieces whose lengths are fixed: by the native API, or by their content.
 //!
@@ -98,6 +101,8 @@ pub(crate) struct Memory {
     reads: ByteBudget,
     /// Counts the part of `reads` that connections refer to.
     lent: ByteBudget,
+    /// Counts the part of `reads` that the messages of backups have.
+    backups: ByteBudget,
     pub uploads: ByteBudget,
     /// Counts the part of `uploads` that S3 uploads have reserved for whole pieces.
     pub whole: ByteBudget,
@@ -117,6 +122,7 @@ impl Memory {
             small: ByteBudget::new(sixteenth),
             reads: ByteBudget::new(sixteenth * 6),
             lent: ByteBudget::new(sixteenth * 2),
+            backups: ByteBudget::new(sixteenth * 2),
             uploads: ByteBudget::new(sixteenth * 9),
             whole: ByteBudget::new(sixteenth * 3),
             steps: ByteBudget::new(sixteenth * 9 / 2),
@@ -157,6 +163,13 @@ impl Memory {
     /// Returns the memory for a second or later piece that is read in advance, if it is free.
     pub fn spare_for_read(&self, bytes: usize) -> Option<Reservation> {
         self.reads.try_reserve(bytes, 2 * self.for_short_pieces())
+    }
+
+    /// Waits for the memory of a backup's message. A message above the limit runs alone.
+    pub async fn backup(&self, bytes: usize) -> [Reservation; 2] {
+        let bytes = bytes.min(self.backups.capacity());
+        let counted = self.backups.reserve(bytes, 0).await;
+        [counted, self.fast_read(bytes).await]
     }
 
     /// Waits for the memory of a short piece.

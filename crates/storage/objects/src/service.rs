@@ -305,6 +305,21 @@ impl Objects {
         }
     }
 
+    /// Reserves `bytes` of the body budget for a message of `kvfs backup`, until the result is
+    /// dropped. Fails with [`ObjectError::Busy`] if other requests hold the memory for too long.
+    pub async fn reserve_for_backup(
+        &self,
+        bytes: usize,
+    ) -> Result<datapath::KeepAlive, ObjectError> {
+        let limit = self.inner.settings.stall_timeout;
+        match tokio::time::timeout(limit, self.inner.memory.backup(bytes)).await {
+            Ok(reservations) => Ok(Arc::new(reservations)),
+            Err(_) => Err(ObjectError::Busy {
+                waited_s: limit.as_secs(),
+            }),
+        }
+    }
+
     /// Returns the reserved bytes of the body budget, and the number of waiting requests.
     pub fn budget_use(&self) -> (usize, usize) {
         let memory = &self.inner.memory;

@@ -4,6 +4,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use bootstrap::BackupKey;
+use datapath::BackgroundMemory;
 use domain::urlkey::UrlKey;
 
 use crate::seal::Sealer;
@@ -40,11 +41,13 @@ pub struct Settings {
     pub scrub_period: Duration,
     /// Bytes that repair reads and writes on each disk in a second at most. 0 switches it off.
     pub repair_rate: u64,
-    /// Files that repairs create on each disk at the same time, at least 1. Each needs up to
-    /// 32 MiB of memory on the node that gets it, and usually less than 12.
+    /// Files that repairs create on each disk at the same time, at least 1. They are fewer while
+    /// the node that gets them is short of memory.
     pub repair_concurrency: usize,
     /// The same for moves. Nothing is missing, so clients have priority.
     pub rebalance_concurrency: usize,
+    /// The memory for the files that the leader copies or converts itself.
+    pub background_memory: BackgroundMemory,
     /// Interval between two passes of garbage collection.
     pub gc_every: Duration,
     /// Time for which garbage is kept for backups. Ignored while a node is short of room.
@@ -96,6 +99,7 @@ impl Default for Settings {
             repair_rate: 128 << 20,
             repair_concurrency: 8,
             rebalance_concurrency: 2,
+            background_memory: BackgroundMemory::default(),
             gc_every: Duration::from_secs(5),
             gc_delay: Duration::from_secs(3600),
             sweep_every: Duration::from_secs(600),

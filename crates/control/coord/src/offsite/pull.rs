@@ -278,7 +278,7 @@ async fn read(core: &Core, layout: &Layout, row: &UnitRow, id: ChunkId) -> Optio
     }
     timeout(
         6 * FETCH_WITHIN,
-        datapath::read_file(&*core.connect, &order),
+        datapath::read_file(&*core.connect, &order, &core.settings.background_memory),
     )
     .await
     .ok()?

@@ -231,14 +231,21 @@ impl<'a> Job<'a> {
     }
 
     async fn write_stripe(&self, of: &LocatedChunk) -> Result<WrittenStripe, MetaError> {
+        let shard_bytes = self.scheme.last_shard(of.chunk.length.into(), u64::MAX);
+        let stripe_bytes = shard_bytes as usize * self.scheme.shards();
+        let memory = &self.core.settings.background_memory;
+        let mut reservation = memory
+            .for_transfer(of.chunk.length as usize + stripe_bytes)
+            .await;
+
         // Bad copies are not reported, because the stripe replaces them.
         let read = self
             .nodes
             .read(&of.chunk, &of.nodes, &Part::Whole, &mut Vec::new())
             .await;
-        let shard_bytes = self.scheme.last_shard(of.chunk.length.into(), u64::MAX);
-        let mut payload = Gathered::new(shard_bytes as usize * self.scheme.shards());
+        let mut payload = Gathered::new(stripe_bytes);
         payload.push(&read.map_err(unavailable)?);
+        reservation.shrink_to(stripe_bytes);
         let stripe = self
             .nodes
             .cut_stripe(self.scheme, payload, shard_bytes as u32);

@@ -5,13 +5,14 @@
 //! files. So it moves no data, and the speed grows with the number of disks. Nothing is deleted
 //! here, so each step can be interrupted and repeated.
 //!
-//! If a node is older, or cannot reach the others, the leader runs the same function itself.
+//! If a node is older, or cannot reach the others, the leader runs the same function itself. A
+//! node that has no memory for a further file says that it is busy, and the leader asks it again.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use api::chunk_store::fetch::{Fetch, FetchError, Fetched, SourceFile};
-use api::{ChunkStore, MetaError, Stored};
+use api::{ChunkError, ChunkStore, MetaError, Stored};
 use domain::NodeId;
 use domain::change::{BadCopy, Change, LateReplica, ShardAt};
 use domain::layout::Layout;
@@ -23,6 +24,7 @@ use futures_util::future::join_all;
 use meta::objects::MAX_CONFIRM;
 use meta::query;
 use tokio::sync::Semaphore;
+use tokio::time::error::Elapsed;
 
 use crate::core::Core;
 use crate::lease::{change_and_close, change_under_lease, open_lease};
@@ -34,6 +36,8 @@ const FILE_WITHIN: Duration = Duration::from_secs(25);
 const BATCH_WITHIN: Duration = Duration::from_secs(20);
 /// Time for which the leader copies the files of a node that could not fetch one.
 const RELAY_FOR: Duration = Duration::from_secs(60);
+/// Pause before a node that was busy is asked again.
+const BUSY_PAUSE: Duration = Duration::from_millis(100);
 
 /// Files to create for a chunk or stripe.
 pub(crate) struct Task {
@@ -101,6 +105,7 @@ pub(crate) fn order_for(row: &UnitRow, index: u8, view: &ClusterView, layout: &L
         files,
         index,
         others,
+        file_bytes: Some(row.file_bytes),
     }
 }
 
@@ -269,29 +274,18 @@ impl Batch<'_> {
             };
             let _permit = permits.acquire().await;
             // The wait for the permit counts too, because the lease is not renewed.
-            if self.core.clock.monotonic().saturating_sub(self.begun) >= BATCH_WITHIN {
+            if self.is_over() {
                 break;
             }
-            created.has_begun = true;
             let Some(store) = self.core.background_store(node) else {
+                created.has_begun = true;
                 continue;
             };
-
-            let bytes = u64::from(task.row.file_bytes);
-            let create = async {
-                // A node that was away may have the file already.
-                match find(&*store, &task.row.files[usize::from(index)]).await {
-                    Some(stored) => (
-                        Fetched {
-                            stored: Ok(stored),
-                            bad: Vec::new(),
-                        },
-                        0,
-                    ),
-                    None => (self.fetch(node, &*store, &order, bytes).await, bytes),
-                }
+            let Some(outcome) = self.create(node, &*store, &task.row, &order).await else {
+                break;
             };
-            let Ok((fetched, bytes)) = tokio::time::timeout(FILE_WITHIN, create).await else {
+            created.has_begun = true;
+            let Ok((fetched, bytes)) = outcome else {
                 created.problem = Some(format!("not done within {FILE_WITHIN:?}"));
                 break;
             };
@@ -322,14 +316,51 @@ impl Batch<'_> {
         created
     }
 
-    /// Lets a node fetch a file of this many `bytes`, or else reads and writes it here.
+    fn is_over(&self) -> bool {
+        self.core.clock.monotonic().saturating_sub(self.begun) >= BATCH_WITHIN
+    }
+
+    /// Creates one file, and returns the result with the bytes that were copied.
+    ///
+    /// Returns `None` if there was no memory for the file until the end of the batch. That is no
+    /// failure, and the next batch takes the file without a delay.
+    async fn create(
+        &self,
+        node: NodeId,
+        store: &dyn ChunkStore,
+        row: &UnitRow,
+        order: &Fetch,
+    ) -> Option<Result<(Fetched, u64), Elapsed>> {
+        let bytes = u64::from(row.file_bytes);
+        while !self.is_over() {
+            let attempt = async {
+                // A node that was away may have the file already.
+                if let Some(stored) = find(store, &row.files[usize::from(order.index)]).await {
+                    let found = Fetched {
+                        stored: Ok(stored),
+                        bad: Vec::new(),
+                    };
+                    return Some((found, 0));
+                }
+                Some((self.fetch(node, store, order, bytes).await?, bytes))
+            };
+            match tokio::time::timeout(FILE_WITHIN, attempt).await.transpose() {
+                None => tokio::time::sleep(BUSY_PAUSE).await,
+                outcome => return outcome,
+            }
+        }
+        None
+    }
+
+    /// Lets a node fetch a file of this many `bytes`, or else reads and writes it here. Returns
+    /// `None` if the process that should do so is busy with other files.
     async fn fetch(
         &self,
         node: NodeId,
         store: &dyn ChunkStore,
         order: &Fetch,
         bytes: u64,
-    ) -> Fetched {
+    ) -> Option<Fetched> {
         let now = self.core.clock.monotonic();
         let since = self.core.repair.lock().relayed.get(&node).copied();
         let mut problem = None;
@@ -339,13 +370,17 @@ impl Batch<'_> {
                     stored: Err(FetchError::CutOff(problem)),
                     ..
                 }) => problem,
-                Ok(fetched) => return fetched,
+                Ok(fetched) => return Some(fetched),
+                Err(ChunkError::Busy) => return None,
                 Err(error) => error.to_string(),
             });
         }
 
         let _permit = self.relays.acquire().await;
-        let fetched = datapath::fetch(&*self.core.connect, store, order).await;
+        let memory = &self.core.settings.background_memory;
+        let fetched = datapath::fetch(&*self.core.connect, store, order, memory)
+            .await
+            .ok()?;
         if fetched.stored.is_ok() {
             let mut repair = self.core.repair.lock();
             repair.report.relayed_bytes += bytes;
@@ -357,7 +392,7 @@ impl Batch<'_> {
                     copies its files for a minute");
             }
         }
-        fetched
+        Some(fetched)
     }
 }
 

@@ -23,6 +23,10 @@ pub struct Fetch {
     pub index: u8,
     /// The other shards, in the order in which they are read if that file cannot be.
     pub others: Vec<u8>,
+    /// The length of each file, for which the node reserves memory. The format of the record is
+    /// fixed, so this is sent in the query. `None` if the leader is too old to send it.
+    #[serde(skip)]
+    pub file_bytes: Option<u32>,
 }
 
 /// A file, and the nodes that may have it.

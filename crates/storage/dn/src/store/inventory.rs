@@ -25,6 +25,19 @@ impl FilesStore {
         Ok(ids)
     }
 
+    /// Returns the length of a chunk, if it is known without asking the disk.
+    pub(crate) fn known_length(&self, id: &ChunkId) -> Option<u64> {
+        // The index of the segments is in memory once the directory has a stamp.
+        self.identity().ok()?;
+        if let Some(length) = self.layout.segments().length(id).ok()? {
+            return Some(length);
+        }
+        match self.state.lock().files.get(id)?.length {
+            Length::Bytes(length) => Some(length.into()),
+            Length::Unread | Length::Absent => None,
+        }
+    }
+
     /// Returns the Merkle tree of the inventory. Only buckets that changed since the last call are
     /// hashed.
     pub fn merkle(&self) -> Result<MerkleSummary, ChunkError> {

@@ -1,0 +1,49 @@
+//! Counts the files that a node reads for repairs and scrubbing against the memory of its process.
+
+use api::pages::POOLED_FROM;
+use api::{ChunkError, ChunkStore};
+use bytes::Bytes;
+use datapath::KeepAlive;
+use domain::{ChunkId, Crc32c};
+
+use super::{Lent, Node, SLOW_DISK};
+
+/// The assumed length of a file that the node has not measured yet: the default length of a chunk.
+const USUAL_FILE_BYTES: usize = 4 << 20;
+
+impl Node {
+    /// Returns a chunk for a caller on the network. A background read counts until it was sent.
+    ///
+    /// Callers in this process use [`ChunkStore::get`], because their own reservation has the file.
+    pub(crate) async fn get_for_peer(
+        &self,
+        id: ChunkId,
+        crc: Option<Crc32c>,
+    ) -> Result<Bytes, ChunkError> {
+        let reservation = self.reserve_background_read(&id).await;
+        let bytes = self.get(id, crc).await?;
+        Ok(match reservation {
+            Some(reservation) => Bytes::from_owner(Lent {
+                bytes,
+                _share: reservation,
+            }),
+            None => bytes,
+        })
+    }
+
+    /// Waits for the memory to read a whole chunk. Returns `None` if the read does not count.
+    pub(super) async fn reserve_background_read(&self, id: &ChunkId) -> Option<KeepAlive> {
+        // Requests that pile up before a hanging disk have no buffers yet. If they counted, they
+        // would take the memory from the disks that work.
+        if !self.is_background || self.disk_wait() > SLOW_DISK {
+            return None;
+        }
+        let known = self.shared.store.known_length(id);
+        let bytes = known.map_or(USUAL_FILE_BYTES, |length| length as usize);
+        // The limit of disk jobs is enough for short files.
+        if bytes < POOLED_FROM {
+            return None;
+        }
+        Some(self.shared.background_memory.for_disk_read(bytes).await)
+    }
+}

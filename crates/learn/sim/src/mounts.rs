@@ -17,6 +17,9 @@ pub enum MountFault {
     Dead,
     /// No call returns.
     Hanging,
+    /// No job that begins at or below this path returns, but other jobs can read there. On the
+    /// directory of a data node, this is like a frozen file system, which passes a start's checks.
+    Frozen,
     /// It reports this many free bytes, and refuses to grow a file by more.
     Full(u64),
     /// It reports this size, and as free what its own files leave of that.
@@ -54,7 +57,10 @@ impl Mounts {
 
     /// Runs a job that uses `path`, as soon as that responds.
     pub(crate) fn run(&self, path: &Path, job: Job) {
-        if self.fault(path) == Some(MountFault::Hanging) {
+        if matches!(
+            self.fault(path),
+            Some(MountFault::Hanging | MountFault::Frozen)
+        ) {
             self.held.lock().push((path.into(), job));
         } else {
             job();

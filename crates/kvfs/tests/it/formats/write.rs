@@ -20,7 +20,11 @@ const URL_TTL: &str = "876000h";
 pub fn store(to: &Path) {
     assert!(!to.exists(), "{to:?} exists, and must never change");
     let is_first = to.ends_with(FIRST);
-    let variables = [("UP_WAL_PATH", AUDIT_LOG), ("UP_GC_DELAY", "1h")];
+    let variables = [
+        ("UP_WAL_PATH", AUDIT_LOG),
+        ("UP_GC_DELAY", "1h"),
+        ("UP_PLACEMENT_PREFER", "ssd"),
+    ];
     let store = start(tempfile::tempdir().unwrap(), &variables);
     let mut requests = write_native(&store);
     if !is_first {
@@ -38,6 +42,7 @@ pub fn store(to: &Path) {
         requests.extend(write_forks(&store));
         requests.extend(write_fallback(&store));
         requests.extend(write_quota(&store));
+        requests.push(write_class(&store));
         requests.push(command(&format!("meta replay {AUDIT_LOG}")));
         requests.push(command("meta hash kvfs-data/backup"));
     }
@@ -397,6 +402,27 @@ fn write_fallback(store: &LegacyCluster) -> Vec<Request> {
         admin.later("GET fallback/short"),
         Request::S3(admin.request("GET fallback/long", &range, "")),
     ]
+}
+
+/// Writes two copies of an object whose class has both of its nodes in one failure domain.
+fn write_class(store: &LegacyCluster) -> Request {
+    let kvfs = |line: &str| run(&store.dir, &line.split(' ').collect::<Vec<_>>()).stdout;
+    for node in ["node-1", "node-2"] {
+        kvfs(&format!("node relabel {node} --domain rack-1 --class ssd"));
+    }
+    fs::write(store.dir.join("file"), "in two racks").unwrap();
+
+    // The gateway learns of the class a moment later.
+    let mut deadline = harness::Deadline::default();
+    loop {
+        kvfs("put file pairs/fast");
+        let record: Value =
+            serde_json::from_slice(&kvfs("inspect pairs/fast --output json")).unwrap();
+        if record["class"] == "ssd" {
+            return command("get pairs/fast -");
+        }
+        assert!(deadline.pause(), "{record}");
+    }
 }
 
 /// Writes a history with a snapshot, a target that no event matches, and the cursor of a mirror.

@@ -6,6 +6,8 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use api::Disk;
+use api::endpoints::requests::NodeLoss;
+use api::endpoints::{LOSE_NODE, STATUS};
 use bootstrap::{Process, RealDisk};
 use futures_util::future::try_join_all;
 use harness::content::Content;
@@ -36,6 +38,11 @@ fn large_streams_use_bounded_memory() {
 #[ignore = "soak test"]
 fn large_streams_use_bounded_memory_timed_soak() {
     scenario::run(&[], streams(Scale::Soak));
+}
+
+#[test]
+fn repair_uses_bounded_memory() {
+    scenario::run(&[], repair());
 }
 
 #[test]
@@ -79,6 +86,49 @@ async fn streams(scale: Scale) -> Result<()> {
         read <= 1.06,
     );
     Ok(())
+}
+
+/// Lets a server with eight disks rebuild the shards of one of them, with the least memory.
+async fn repair() -> Result<()> {
+    const MEMORY_MIB: u64 = 64;
+    let mut servers = Servers::started(1, 8).await?;
+    servers.until_safe().await?;
+    let s3 = servers[0].streaming_s3();
+    s3.create_bucket(BUCKET).await?;
+    let content = Content {
+        seed: 1,
+        size: 256 << 20,
+    };
+    content.put(&s3, BUCKET, "large").await?;
+    servers.until_safe().await?;
+
+    // The restart also resets the peak, so that it does not include the upload.
+    servers.stop().await?;
+    servers.set("KVFS_MEMORY", &format!("{MEMORY_MIB}MiB"));
+    servers.start().await?;
+    servers.until_safe().await?;
+    let server = &servers[0];
+    let before = peak_mib(server.running()?)?;
+    let admin = server.admin()?;
+    let lost = admin.fetch(&STATUS).await?.nodes.remove(0);
+    admin
+        .send(&LOSE_NODE, &NodeLoss::new(&lost.addr, true))
+        .await?;
+    let repaired = || async {
+        let status = admin.fetch(&STATUS).await?;
+        ensure!(
+            status.repair.bytes >= lost.copy_bytes * 9 / 10,
+            "{:?}",
+            status.repair
+        );
+        Ok(())
+    };
+    server
+        .eventually("the shards are rebuilt", repaired)
+        .await?;
+
+    let growth = peak_mib(server.running()?)?.saturating_sub(before);
+    at_most("memory that a repair adds", growth, MEMORY_MIB, "MiB")
 }
 
 /// Reads short ranges of a large object from nodes that were restarted.

@@ -80,6 +80,10 @@ impl Run<'_> {
                     .with_status("a fatal server has no warning".into())
                     .await);
             }
+            if let Some(server) = self.fatal_server_outside_of_headline(&status) {
+                let problem = format!("the first line does not say that {server} is needed");
+                return Err(self.with_status(problem).await);
+            }
             let said = self.promise(&status);
             let truth = Truth::of(&self.units(), &self.site);
             if said.disks_may_fail >= truth.disks_may_fail
@@ -137,6 +141,20 @@ impl Run<'_> {
                 .sum::<usize>()
                 >= unit.width
         })
+    }
+
+    /// Returns a server whose loss is fatal, if the first line of the status only reassures.
+    fn fatal_server_outside_of_headline(&self, status: &ClusterStatus) -> Option<String> {
+        let reassures = status.data.state == DataState::Safe
+            && status.data.disks_may_fail > Some(0)
+            && self.site.machines.len() > 1;
+        let headline = &status.verdict.as_ref().filter(|_| reassures)?.headline;
+        let mut fatal = self
+            .truth()
+            .fatal_servers
+            .into_iter()
+            .map(|nth| Server(nth).to_string());
+        fatal.find(|name| !headline.contains(name))
     }
 
     fn hides_poor_spread(&self, status: &ClusterStatus) -> bool {

@@ -5,15 +5,19 @@ mod aged_disks;
 mod backups;
 mod bad_disks;
 mod capacity;
+mod classes;
 mod forks;
 mod full_disks;
 mod generations;
 mod gray_disks;
 mod links;
 mod master_keys;
+mod memory;
 mod moved_disks;
+mod predictions;
 mod recoveries;
 mod redundancy;
+mod removals;
 mod repairs;
 mod rewrites;
 mod status;
@@ -34,6 +38,8 @@ use simtest::site::{Shape, Site};
 use crate::support::{SECOND, content, pass};
 
 const THREE: Shape = Shape::of(&[1, 1, 1]);
+
+const LARGE_BYTES: usize = domain::redundancy::COPIED_BYTES as usize + 1;
 
 /// Starts servers that have the objects 0 to 4, with all their copies.
 async fn start(shape: Shape) -> Site {
@@ -75,6 +81,29 @@ async fn read(site: &Site, server: usize, numbers: Range<u64>) {
             .send(Method::GET, nth.to_string().as_bytes(), "".into())
             .await;
         assert!(found.unwrap() == body(nth), "object {nth} has other bytes");
+    }
+}
+
+/// Puts an object that is long enough for the erasure code of the store, and returns whether the
+/// store has accepted it.
+async fn put_large(site: &Site, nth: u64) -> bool {
+    let key = format!("large-{nth}");
+    let put = site.clients[0].send(
+        Method::PUT,
+        key.as_bytes(),
+        content(nth, LARGE_BYTES).into(),
+    );
+    put.await.is_ok()
+}
+
+async fn read_large(site: &Site, server: usize, numbers: Range<u64>) {
+    for nth in numbers {
+        let key = format!("large-{nth}");
+        let found = site.clients[server].send(Method::GET, key.as_bytes(), "".into());
+        assert!(
+            found.await.unwrap() == content(nth, LARGE_BYTES),
+            "{key} has other bytes"
+        );
     }
 }
 

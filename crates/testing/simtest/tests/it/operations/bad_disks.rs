@@ -109,6 +109,44 @@ fn survivor_recovers_while_one_of_its_disks_fails() {
 }
 
 #[test]
+fn recovery_completes_without_a_disk_that_freezes_after_the_plan() {
+    on_one_thread(async {
+        let site = start(Shape::of(&[4])).await;
+        lose_data_dirs(&site).await;
+        site.switch_all_on();
+        pass(15 * SECOND).await;
+
+        // The server starts again with the restored metadata, and then opens its disks again.
+        let freeze = async {
+            let restored = Path::new(SERVER_DIR).join("meta.next");
+            while !site.files(0).exists(&restored) {
+                pass(crate::support::MS).await;
+            }
+            site.mounts(0)
+                .fail(&Path::new(BAD).join("kvfs"), MountFault::Frozen);
+            std::future::pending::<()>().await;
+        };
+        tokio::select! {
+            () = expect(&site, 0, "kvfs cluster recover", 0, "server1:/mnt/d2 hangs") => {}
+            () = freeze => {}
+        }
+        let status = site.status(0).await.unwrap();
+        assert_eq!(status.hold_deletes, None);
+        assert_eq!(status.nodes.iter().filter(|node| node.lost).count(), 1);
+        read(&site, 0, 0..5).await;
+
+        site.mounts(0).mend();
+        until(&site, 0, |status| {
+            status
+                .warnings
+                .iter()
+                .all(|warning| warning.code != WarningCode::DiskFailed)
+        })
+        .await;
+    })
+}
+
+#[test]
 fn recovery_refuses_the_unmounted_only_disk_of_a_server() {
     on_one_thread(async {
         let site = start(THREE).await;

@@ -278,6 +278,11 @@ impl Group {
         known.unwrap_or(meta::LOWEST_LEVEL)
     }
 
+    /// Returns the highest level of commands that this member knows, as it tells the others.
+    pub fn known_level(&self) -> u32 {
+        self.inner.settings.level
+    }
+
     /// Returns the last entry in the audit log; `None` if there is none.
     pub fn audited(&self) -> Option<u64> {
         self.inner.store.audited()

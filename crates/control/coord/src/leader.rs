@@ -132,7 +132,7 @@ async fn raise_level(core: Arc<Core>) {
 /// Records each level up to that of this version. Refused at the first that a voter does not know.
 async fn record_level(core: &Core) -> Result<(), MetaError> {
     let recorded = query::level(&core.read_any().await?)?;
-    for level in (recorded + 1).max(EVENTS_LEVEL)..=meta::LEVEL {
+    for level in (recorded + 1).max(EVENTS_LEVEL)..=core.group.known_level() {
         core.propose(Command::raise_level_to(level)).await?;
     }
     Ok(())

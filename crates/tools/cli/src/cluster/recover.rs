@@ -69,7 +69,7 @@ impl Recover {
             entry,
             force,
         } = self;
-        let (job, plan) = plan(
+        let (job, mut plan) = plan(
             session,
             RecoveryOptions {
                 dry_run,
@@ -86,7 +86,7 @@ impl Recover {
             if plan.first_index > 0 {
                 call(session, RecoveryRequest::Apply(job.clone())).await?;
             }
-            let completed = complete(session, &plan, force, Progress::of_text()).await;
+            let completed = complete(session, &mut plan, force, Progress::of_text()).await;
             completed.context(
                 "the metadata is restored, and deletes are still on hold; run this command again",
             )?;
@@ -116,14 +116,14 @@ pub async fn recover_if_complete(client_file: PathBuf) -> Result<()> {
         out: &mut io::sink(),
     };
     retry(async || Ok(session.admin()?.fetch(&LOCAL_STATUS).await?)).await?;
-    let (job, plan) = plan(session, RecoveryOptions::default(), Progress::quiet()).await?;
+    let (job, mut plan) = plan(session, RecoveryOptions::default(), Progress::quiet()).await?;
     if let Some(changes) = &plan.may_lack {
         bail!("it may lack {changes}");
     }
     ensure!(plan.obstacles.is_empty(), "{}", plan.obstacles.join("; "));
     ensure!(plan.is_complete, "another recovery has begun");
     call(session, RecoveryRequest::Apply(job)).await?;
-    complete(session, &plan, false, Progress::quiet()).await
+    complete(session, &mut plan, false, Progress::quiet()).await
 }
 
 async fn plan(
@@ -169,7 +169,7 @@ pub(super) async fn call(session: &Session<'_>, request: RecoveryRequest) -> Res
 /// Brings the disks into the restored cluster, and releases the hold.
 async fn complete(
     session: &Session<'_>,
-    plan: &RecoveryPlan,
+    plan: &mut RecoveryPlan,
     force: bool,
     progress: Progress,
 ) -> Result<()> {
@@ -222,6 +222,8 @@ async fn complete(
                     "the audit disagrees with the plan; `kvfs meta release-hold` shows how, and \
                      `kvfs cluster recover --force` accepts that loss"
                 );
+                // The cause can be a disk that has begun to hang during the audit.
+                working = retry(accept).await?;
                 retry(async || Ok(session.admin()?.fetch(&AUDIT_HOLD).await?)).await?;
             }
         }
@@ -236,6 +238,7 @@ async fn complete(
 
     // The plan has dealt with all that the leader could object to.
     let admin = session.admin()?;
+    give_up_failed_disks(&admin, plan).await?;
     let released = admin.query(&RELEASE_HOLD, &Force::from(true)).await;
     // Another operator may have completed the same recovery.
     if released.is_err() && admin.fetch(&HOLD).await?.hold.is_some() {
@@ -301,6 +304,31 @@ async fn accept_disks(session: &Session<'_>, plan: &RecoveryPlan) -> Result<Vec<
             .await?;
     }
     Ok(working)
+}
+
+/// Gives up the disks of the plan that have failed or begun to hang since, and names them in it.
+/// The store uses such a disk again if it returns.
+async fn give_up_failed_disks(admin: &client::HttpAdmin, plan: &mut RecoveryPlan) -> Result<()> {
+    for server in super::list(admin).await?.servers {
+        for mount in &server.mounts {
+            let address = names::of_disk(&server.name, mount.slot);
+            let is_down = |disk: &NodeInfo| disk.addr == address && disk.health != Health::Up;
+            let fault = format!(
+                "{}:{} {}",
+                server.name,
+                mount.path,
+                mount.condition.phrase()
+            );
+            let is_new = mount.condition.is_faulty() && !plan.faulty_disks.contains(&fault);
+            if is_new && plan.disks.contains(&address) && server.disks.iter().any(is_down) {
+                admin
+                    .send(&LOSE_NODE, &NodeLoss::new(&address, false))
+                    .await?;
+                plan.faulty_disks.push(fault);
+            }
+        }
+    }
+    Ok(())
 }
 
 async fn retry<T>(attempt: impl AsyncFn() -> Result<T>) -> Result<T> {

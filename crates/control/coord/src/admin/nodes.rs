@@ -12,13 +12,13 @@ use api::endpoints::requests::{
 use api::endpoints::responses::{
     Added, ListedNode, Lost, NodeAdded, NodeList, NodeRemoved, Removed,
 };
-use api::{AdminError, NodeStatus, endpoints};
+use api::{AdminCode, AdminError, NodeStatus, endpoints};
 use domain::NodeId;
 use domain::record::ClusterRow;
-use domain::registry::{NodeLabels, NodeRow, Recognition};
+use domain::registry::{NodeLabels, NodeRow, NodeState, Recognition};
 use domain::view::{Health, NodeView};
 use futures_util::future::BoxFuture;
-use meta::{Command, Reply, StorageError, Tables, query};
+use meta::{Command, Reply, StorageError, Tables, query, totals};
 
 use super::routing::{Outcome, Routes, required};
 use crate::core::Core;
@@ -181,6 +181,7 @@ impl Coordinator {
     pub async fn remove_node(&self, addr: &str) -> Result<(), AdminError> {
         let (_, nodes) = self.core.registered().await?;
         find(&nodes, addr)?;
+        self.core.must_keep_write_quorum(addr)?;
         let command = Command::RemoveNode {
             addr: addr.to_string(),
             copies: self.core.settings.fewest_nodes(),
@@ -220,12 +221,37 @@ impl Coordinator {
 
     /// Moves everything away from a node, or stops that.
     pub async fn drain_node(&self, addr: &str, drain: bool) -> Result<NodeInfo, AdminError> {
+        if drain {
+            self.core.must_keep_write_quorum(addr)?;
+        }
         let command = Command::DrainNode {
             addr: addr.to_string(),
             drain,
             copies: self.core.settings.fewest_nodes(),
         };
-        self.core.change_node(command).await
+        match self.core.change_node(command).await {
+            // The replies of the state machine have a fixed format, without a place for a code.
+            Err(AdminError::Conflict(why)) if drain && self.do_stripes_need(addr).await? => {
+                Err(AdminError::Coded(AdminCode::StripesTooWide, why))
+            }
+            changed => changed,
+        }
+    }
+
+    /// Returns whether the other nodes are enough for the copies, but not for the widest stripe.
+    async fn do_stripes_need(&self, addr: &str) -> Result<bool, AdminError> {
+        let tables = self.core.read().await?;
+        let mut others = query::nodes(&tables)?;
+        others.retain(|(_, row)| {
+            row.addr != addr && row.state == NodeState::In && row.lost.is_none()
+        });
+        let widest = totals::totals(&tables)?
+            .widths
+            .into_keys()
+            .max()
+            .unwrap_or(0);
+        let fewest = self.core.settings.fewest_nodes();
+        Ok((usize::from(fewest)..usize::from(widest)).contains(&others.len()))
     }
 
     /// Changes the address of a node. Its name stays, and so do its chunks.
@@ -323,6 +349,31 @@ impl Core {
             copies: files.files,
             copy_bytes: files.bytes,
         })
+    }
+
+    /// Fails if puts work now, and would fail once the node at `addr` takes no more chunks.
+    ///
+    /// The state machine cannot check this, because only the leader knows which nodes are down. If
+    /// none is down, a store that becomes smaller than its write quorum lowers the quorum.
+    fn must_keep_write_quorum(&self, addr: &str) -> Result<(), AdminError> {
+        let view = self.view.get();
+        let probes = self.probes.lock();
+        let counted = view.nodes.iter().filter(|node| node.counts_for_quorum());
+        let (up, down): (Vec<_>, Vec<_>) = counted.partition(|node| {
+            let responds = probes.get(&node.id).is_some_and(|probe| probe.misses == 0);
+            responds && node.health != Health::Down && node.site().is_some()
+        });
+
+        let quorum = usize::from(self.settings.write_quorum);
+        if down.is_empty() || up.len() != quorum || up.iter().all(|node| node.addr != addr) {
+            return Ok(());
+        }
+        let down: Vec<_> = down.iter().map(|node| node.addr.as_str()).collect();
+        Err(AdminError::Conflict(format!(
+            "without {addr}, too few disks would be up for a put, which needs {quorum}. First \
+             bring back, replace or remove the disks that are down: {}",
+            down.join(", ")
+        )))
     }
 
     /// Proposes a command about one node, and returns the node after a probe.

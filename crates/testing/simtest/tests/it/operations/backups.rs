@@ -1,6 +1,8 @@
 //! `kvfs backup`: rounds, damage to the target, and the way back.
 
+mod claims;
 mod drawn;
+mod faulty_target;
 mod other_site;
 mod pruning;
 

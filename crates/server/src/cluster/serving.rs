@@ -1,11 +1,13 @@
 //! The steps from a server that knows its cluster to one that serves objects.
 
 use std::collections::BTreeSet;
+use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
 use api::endpoints::{LOCAL_STATUS, RECOVER};
+use api::retry::retry;
 use axum::http::Uri;
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
@@ -289,17 +291,15 @@ impl Serving {
         name: &str,
         step: impl Fn() -> F,
     ) -> T {
-        let begun = Instant::now();
-        loop {
-            match step().await {
-                Ok(done) => return done,
-                Err(_) if begun.elapsed() < STEP_TIMEOUT => tokio::time::sleep(RETRY).await,
-                Err(error) => {
-                    self.state.waiting.set(format!("{name}: {error:#}"));
-                    tokio::time::sleep(10 * RETRY).await;
-                }
+        let Ok(done) = retry(step, |error, failures| {
+            if failures.elapsed < STEP_TIMEOUT {
+                return Ok::<_, Infallible>(RETRY);
             }
-        }
+            self.state.waiting.set(format!("{name}: {error:#}"));
+            Ok(10 * RETRY)
+        })
+        .await;
+        done
     }
 
     /// Fails until all `initial_members` have a disk in the cluster, and as many votes as they can

@@ -8,6 +8,7 @@ use std::ops::Range;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use api::rate_limit::RateLimiter;
 use api::sync::Mutex;
 
 use crate::blocks::Verified;
@@ -17,7 +18,7 @@ use crate::layout::Cache;
 pub const LONG_BYTES: usize = 1 << 20;
 
 /// Bytes per second that the long ranges of one disk add to the cache.
-const FILL_RATE: f64 = (16 << 20) as f64;
+const FILL_RATE: u64 = 16 << 20;
 
 /// The part of that rate which can be used at once.
 const BURST: Duration = Duration::from_millis(250);
@@ -25,8 +26,7 @@ const BURST: Duration = Duration::from_millis(250);
 /// The state of the rule for one disk.
 #[derive(Default)]
 pub struct Caching {
-    /// The time until which the disk has used up its rate.
-    used_until: Mutex<Duration>,
+    limiter: Mutex<RateLimiter>,
     /// Some file systems never tell what is cached, so misses count only after the first hit.
     has_hits: AtomicBool,
 }
@@ -54,12 +54,11 @@ impl Caching {
             chunk.cached.remove(blocks);
             return Cache::Bypass;
         }
-        let mut used_until = self.used_until.lock();
-        if !is_repeated || *used_until >= now + BURST {
+        let mut limiter = self.limiter.lock();
+        if !is_repeated || limiter.free_at(FILL_RATE) >= now + BURST {
             return Cache::Bypass;
         }
-        *used_until =
-            now.max(*used_until) + Duration::from_secs_f64(blocks.len() as f64 / FILL_RATE);
+        limiter.reserve(now, blocks.len() as u64, FILL_RATE);
         chunk.cached.insert(blocks);
         Cache::Fill
     }

@@ -11,11 +11,13 @@
 //! **Limit:** until then, anybody who has the root key and reaches that port can get the secret.
 
 use std::collections::BTreeSet;
+use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow, ensure};
 use api::disk;
+use api::retry::retry;
 use api::sync::Mutex;
 use axum::Router;
 use axum::extract::Path;
@@ -233,17 +235,16 @@ impl Forming<'_> {
         }
     }
 
-    async fn repeat<T>(&self, attempt: impl AsyncFn() -> Result<T>) -> T {
-        loop {
-            let reason = match attempt().await {
-                Ok(done) => return done,
-                Err(error) => format!("{error:#}"),
-            };
+    async fn repeat<T, F: Future<Output = Result<T>>>(&self, attempt: impl Fn() -> F) -> T {
+        let Ok(done) = retry(attempt, |error, _| {
+            let reason = format!("{error:#}");
             if std::mem::replace(&mut *self.reason.lock(), reason.clone()) != reason {
                 tracing::warn!("forming the cluster: {reason}");
             }
-            tokio::time::sleep(RETRY).await;
-        }
+            Ok::<_, Infallible>(RETRY)
+        })
+        .await;
+        done
     }
 
     fn store(&self, name: &str, secret: &Secret) -> Result<()> {

@@ -12,6 +12,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use api::retry::retry;
 use api::sync::Mutex;
 use api::{Clock, Entropy};
 use bootstrap::{SystemClock, SystemEntropy};
@@ -191,25 +192,21 @@ impl Remote {
     }
 
     /// Calls `attempt` until it succeeds, fails for good, or has failed too often.
-    pub(crate) async fn retrying<T, F>(&self, mut attempt: impl FnMut() -> F) -> Result<T>
+    pub(crate) async fn retrying<T, F>(&self, attempt: impl FnMut() -> F) -> Result<T>
     where
         F: Future<Output = Result<T>>,
     {
-        let mut failures = 0;
-        loop {
-            let error = match attempt().await {
-                Err(error) if error.is_transient() => error,
-                result => return result,
-            };
-            failures += 1;
+        retry(attempt, |error: TransferError, failures| {
             let is_known = !self.0.places.lock().is_empty();
-            if failures >= if is_known { ATTEMPTS } else { FIRST_ATTEMPTS } {
+            let attempts = if is_known { ATTEMPTS } else { FIRST_ATTEMPTS };
+            if !error.is_transient() || failures.count >= attempts {
                 return Err(error);
             }
             // The random part keeps parallel requests from returning at the same moment.
             let share = 0.5 + (SystemEntropy.u64() % 1000) as f64 / 2000.0;
-            tokio::time::sleep((FIRST_PAUSE * (1 << (failures - 1))).mul_f64(share)).await;
-        }
+            Ok((FIRST_PAUSE * (1 << (failures.count - 1))).mul_f64(share))
+        })
+        .await
     }
 
     /// Sends a request with a document, which may be empty. Returns the headers of the response.

@@ -21,6 +21,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use api::MetaError;
+use api::rate_limit::RateLimiter;
 use domain::NodeId;
 use domain::layout::Layout;
 use domain::record::{ClusterRow, Paused, RepairCause};
@@ -129,10 +130,9 @@ pub(crate) struct Reconciler {
     layout: (u64, Duration),
     /// The last unreadable unit that was tried. The next pass continues after it.
     last_unreadable: Option<ClassUnit>,
-    /// The monotonic time at which the last batch began that was not urgent, and its bytes on the
-    /// busiest disk. Only urgent repairs run before they should have been copied at the current
-    /// limit.
-    paced: (Duration, u64),
+    /// Counts the bytes that repairs which are not urgent copy on the busiest disk. Only urgent
+    /// repairs run while the limiter is occupied.
+    limiter: RateLimiter,
     /// Number of units for which files were created or released.
     done: u64,
 }
@@ -147,7 +147,7 @@ impl Reconciler {
             releasing: BTreeSet::new(),
             layout: (0, core.clock.monotonic()),
             last_unreadable: None,
-            paced: (Duration::ZERO, 0),
+            limiter: RateLimiter::default(),
             done: 0,
         }
     }
@@ -159,9 +159,7 @@ impl Reconciler {
 
     /// Returns the time until repairs that are not urgent may continue, by the limit of the speed.
     fn paced_for(&self) -> Duration {
-        let (begun, bytes) = self.paced;
-        let rate = self.core.repair_rate().max(1);
-        let until = begun + Duration::from_secs_f64(bytes as f64 / rate as f64);
+        let until = self.limiter.free_at(self.core.repair_rate());
         until.saturating_sub(self.core.clock.monotonic())
     }
 
@@ -201,7 +199,7 @@ impl Reconciler {
                 self.note(done);
             }
             if let Some(bytes @ 1..) = load.into_values().max() {
-                self.paced = (begun, bytes);
+                self.limiter.reserve(begun, bytes, core.repair_rate());
             }
         }
 

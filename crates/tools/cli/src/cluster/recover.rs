@@ -303,14 +303,13 @@ async fn accept_disks(session: &Session<'_>, plan: &RecoveryPlan) -> Result<Vec<
     Ok(working)
 }
 
-async fn retry<T>(attempt: impl AsyncFn() -> Result<T>) -> Result<T> {
-    let begun = tokio::time::Instant::now();
-    loop {
-        match attempt().await {
-            Err(_) if begun.elapsed() < START_WITHIN => tokio::time::sleep(LOOK_EVERY).await,
-            done => return done,
-        }
-    }
+/// Repeats a request while the servers are starting.
+async fn retry<T, F: Future<Output = Result<T>>>(attempt: impl Fn() -> F) -> Result<T> {
+    api::retry::retry(attempt, |error, failures| {
+        let is_early = failures.elapsed < START_WITHIN;
+        if is_early { Ok(LOOK_EVERY) } else { Err(error) }
+    })
+    .await
 }
 
 fn show(out: &mut dyn Write, plan: &RecoveryPlan, server: &str, is_done: bool) -> io::Result<()> {

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Result, bail};
+use api::rate_limit::RateLimiter;
 use api::sync::Mutex;
 use async_trait::async_trait;
 use client::{Connector, Stream};
@@ -83,14 +84,19 @@ impl FirstStart {
 pub(super) struct Paced {
     inner: Arc<dyn Connector>,
     rate: u64,
-    /// The time at which the bytes so far are within the rate.
-    due: Arc<Mutex<Instant>>,
+    limiter: Arc<Mutex<RateLimiter>>,
+    /// The origin of the limiter's times.
+    begun: Instant,
 }
 
 impl Paced {
     pub fn new(inner: Arc<dyn Connector>, rate: u64) -> Self {
-        let due = Arc::new(Mutex::new(Instant::now()));
-        Self { inner, rate, due }
+        Self {
+            inner,
+            rate,
+            limiter: Arc::default(),
+            begun: Instant::now(),
+        }
     }
 }
 
@@ -100,16 +106,17 @@ impl Connector for Paced {
         let (mut responses, mut to_store) = tokio::io::split(self.inner.connect(address).await?);
         let (near, far) = tokio::io::duplex(PIECE_BYTES);
         let (mut requests, mut to_client) = tokio::io::split(far);
-        let due = self.due.clone();
-        let rate = self.rate as f64;
+        let limiter = self.limiter.clone();
+        let rate = self.rate;
+        let begun = self.begun;
         let send = async move {
             let mut piece = vec![0; PIECE_BYTES];
             while let length @ 1.. = requests.read(&mut piece).await? {
                 let until = {
-                    let mut due = due.lock();
-                    *due = due.max(Instant::now() - TICK)
-                        + Duration::from_secs_f64(length as f64 / rate);
-                    *due
+                    // A sleep ends late, so the limiter may catch up by one tick.
+                    let mut limiter = limiter.lock();
+                    limiter.reserve(begun.elapsed().saturating_sub(TICK), length as u64, rate);
+                    begun + limiter.free_at(rate)
                 };
                 tokio::time::sleep_until(until).await;
                 to_store.write_all(&piece[..length]).await?;

@@ -17,6 +17,10 @@ use self::durable::DiskError;
 pub trait Disk: Send + Sync + 'static {
     /// Opens an existing file for reading and writing.
     fn open(&self, path: &Path) -> io::Result<Box<dyn DiskFile>>;
+    /// Opens an existing file only for reading. Some FUSE mounts support nothing else.
+    fn open_read_only(&self, path: &Path) -> io::Result<Box<dyn DiskFile>> {
+        self.open(path)
+    }
     /// Returns whether the kernel opens and closes cached files below `path` on its own. FUSE and
     /// network file systems ask a server, which can hang.
     fn is_local(&self, _path: &Path) -> bool {
@@ -81,6 +85,9 @@ pub trait Disk: Send + Sync + 'static {
 
     /// Keeps other users from a file, if the file system can.
     fn make_private(&self, _path: &Path) {}
+
+    /// Gives a file or directory the owner of its parent directory, if this process may do that.
+    fn inherit_owner(&self, _path: &Path) {}
 
     /// Drops the cached pages of `path`, so that the next read uses the disk.
     fn drop_cache(&self, path: &Path) -> io::Result<()>;

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use domain::backup::{BackupRef, LogPiece};
+use domain::offsite::TargetRecord;
 use domain::stripe::ClassUnit;
 use domain::{ChunkId, codec};
 use http::Method;
@@ -85,6 +86,10 @@ pub enum Pull {
         problem: Option<String>,
         is_continuous: bool,
     },
+    /// Returns the [`Expectations`] of the store. Release 0.6 refuses this request as invalid.
+    Expectations,
+    /// Stores the record of the target.
+    RecordTarget(TargetRecord),
 }
 
 /// A request of an operator.
@@ -117,6 +122,17 @@ pub struct StoreInfo {
     pub has_target: bool,
     /// Differs after each change by a user, and after an election.
     pub revision: (u64, u64),
+}
+
+/// What the key file, the target and the program of a backup must match.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Expectations {
+    /// SHA-256 of the text of [`KeyFile::key`].
+    pub key_digest: ChunkId,
+    /// `None` until a backup run has stored the record.
+    pub target: Option<TargetRecord>,
+    /// The [level](domain::level) that a program needs to read the metadata.
+    pub level: u32,
 }
 
 /// A state of the metadata.

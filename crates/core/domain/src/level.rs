@@ -13,7 +13,7 @@
 
 /// The highest level that this version knows. A new command raises it. So does a change of what an
 /// existing command does, and a feature that older gateways would ignore.
-pub const LEVEL: u32 = 16;
+pub const LEVEL: u32 = 17;
 
 /// The level that every version with this record format knows.
 pub const LOWEST_LEVEL: u32 = 1;
@@ -132,6 +132,10 @@ pub const SPREAD_LEVEL: u32 = 16;
 
 /// From this level on, another site can pull a backup of the whole store.
 pub const OFFSITE_LEVEL: u32 = 16;
+
+/// From this level on, the store keeps a [record](crate::offsite::TargetRecord) of the target of
+/// each backup.
+pub const TARGET_RECORD_LEVEL: u32 = 17;
 
 /// The longest name of a lease's holder, in characters, including its level.
 pub const MAX_HOLDER_CHARS: usize = 128;

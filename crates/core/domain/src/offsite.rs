@@ -64,6 +64,18 @@ pub struct Report {
     pub is_continuous: bool,
 }
 
+/// What the store remembers about the target of one backup. With this record, `kvfs backup run`
+/// notices a target that was exchanged, or that has lost its newest restore points.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TargetRecord {
+    /// The random id of the target.
+    pub id: u64,
+    /// The number of its newest restore point.
+    pub last_point: u64,
+    /// The time between two backup runs, if the owner has declared it.
+    pub interval_seconds: Option<u64>,
+}
+
 /// A change of the [`OffsiteRow`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Step {
@@ -93,6 +105,8 @@ pub enum Step {
     Filled,
     /// Clears [`OffsiteRow::is_paused`].
     Resume,
+    /// Stores the record of the target, which has a row of its own.
+    RecordTarget(TargetRecord),
 }
 
 impl Pin {

@@ -11,7 +11,7 @@ use domain::level::{
     AUTHOR_LEVEL, BOUND_LEVEL, ENCRYPTION_LEVEL, EVENTS_LEVEL, FALLBACK_LEVEL, FEED_LEVEL,
     FORK_LEVEL, HISTORY_LEVEL, IDENTITY_LEVEL, KEY_ID_LEVEL, KEYED_LEVEL, LOWEST_LEVEL,
     NAMED_LEVEL, OFFSITE_LEVEL, PASSES_LEVEL, REDUNDANCY_LEVEL, RETENTION_LEVEL, SCALE_LEVEL,
-    SIGN_OUT_LEVEL, USAGE_LEVEL,
+    SIGN_OUT_LEVEL, TARGET_RECORD_LEVEL, USAGE_LEVEL,
 };
 use domain::passes::{RehearsalRow, RowCursor};
 use domain::policy::StoragePolicy;
@@ -451,7 +451,12 @@ impl Command {
                 Change::Confirm { .. } | Change::PutBackup(_) | Change::PutBackupLog { .. }
             ),
             Self::Offsite { step, .. } => {
-                matches!(step, offsite::Step::Renew(_) | offsite::Step::Report(_))
+                matches!(
+                    step,
+                    offsite::Step::Renew(_)
+                        | offsite::Step::Report(_)
+                        | offsite::Step::RecordTarget(_)
+                )
             }
             Self::OpenLease { .. }
             | Self::RenewLease { .. }
@@ -593,6 +598,10 @@ impl Command {
             Self::SetFeed { .. } | Self::TrimFeed { .. } => FEED_LEVEL,
             Self::DropCopies { .. } => FALLBACK_LEVEL,
             Self::Fork { .. } => FORK_LEVEL,
+            Self::Offsite {
+                step: offsite::Step::RecordTarget(_),
+                ..
+            } => TARGET_RECORD_LEVEL,
             Self::Offsite { .. } => OFFSITE_LEVEL,
             Self::SaveHashCursor { .. } | Self::SaveRehearsal { .. } => PASSES_LEVEL,
             Self::PutCredential { access_key, .. } if has_further_characters(access_key) => {

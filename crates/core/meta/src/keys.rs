@@ -31,6 +31,8 @@ pub const HASH_CURSOR: &[u8] = b"hash-cursor";
 pub const REHEARSAL: &[u8] = b"rehearsal";
 /// Key of the backups at other sites in `cluster`.
 pub const OFFSITE: &[u8] = b"offsite";
+/// Key of the records of their targets in `cluster`.
+pub const OFFSITE_TARGETS: &[u8] = b"offsite-targets";
 
 /// The key of the highest [`Command::level`](crate::Command::level) in the log so far.
 pub const LEVEL: &[u8] = b"level";

@@ -7,9 +7,11 @@
 //! The collector usually waits for a pin, but a full disk or an operator can overrule it. So the
 //! release of such garbage breaks the pin, in the same transaction.
 
+use std::collections::BTreeMap;
+
 use domain::LogPosition;
 use domain::event::{Event, EventKind};
-pub use domain::offsite::{OffsiteRow, Pin, Report, Site, Step};
+pub use domain::offsite::{OffsiteRow, Pin, Report, Site, Step, TargetRecord};
 use domain::record::{RepairCause, UnitRow};
 
 use crate::command::Reply;
@@ -27,6 +29,11 @@ pub const ROUND_IS_OVER: &str =
 /// Returns the row.
 pub fn row(tables: &dyn Tables) -> Result<OffsiteRow, StorageError> {
     Ok(machine::get(tables, Table::Cluster, keys::OFFSITE)?.unwrap_or_default())
+}
+
+/// Returns the records of the targets, by the names of their backups.
+pub fn targets(tables: &dyn Tables) -> Result<BTreeMap<String, TargetRecord>, StorageError> {
+    Ok(machine::get(tables, Table::Cluster, keys::OFFSITE_TARGETS)?.unwrap_or_default())
 }
 
 /// Prepares tables that were restored from another site at `now_ms`. Unless the store
@@ -88,6 +95,11 @@ impl Machine<'_> {
             (_, None) => return Ok(Reply::NoSuch(format!("there is no backup {name:?}"))),
             (Step::Remove, _) => {
                 all.sites.remove(name);
+                // Below the level of these records, the row must not be written.
+                let mut records = targets(&*self.tables)?;
+                if records.remove(name).is_some() {
+                    self.put(Table::Cluster, keys::OFFSITE_TARGETS, &records)?;
+                }
                 self.record(event("removed"))?;
             }
             (Step::Begin(round), Some(site)) => {
@@ -110,6 +122,11 @@ impl Machine<'_> {
                 site.complete = ended.filter(|_| *is_complete).or(site.complete);
             }
             (Step::Report(report), Some(site)) => site.report = report.clone(),
+            (Step::RecordTarget(record), Some(_)) => {
+                let mut records = targets(&*self.tables)?;
+                records.insert(name.into(), *record);
+                self.put(Table::Cluster, keys::OFFSITE_TARGETS, &records)?;
+            }
         }
         self.put(Table::Cluster, keys::OFFSITE, &all)?;
         Ok(Reply::Done)

@@ -66,6 +66,11 @@ impl Disk for RealDisk {
         }
     }
 
+    fn open_read_only(&self, path: &Path) -> io::Result<Box<dyn DiskFile>> {
+        assert_may_block();
+        Ok(Box::new(RealFile::new(File::open(path)?)))
+    }
+
     fn is_local(&self, path: &Path) -> bool {
         assert_may_block();
         has_type(path, &LOCAL_FILE_SYSTEMS)
@@ -175,6 +180,14 @@ impl Disk for RealDisk {
         assert_may_block();
         // Some mounts have fixed modes. A server warns about those.
         fs::set_permissions(path, fs::Permissions::from_mode(0o600)).ok();
+    }
+
+    fn inherit_owner(&self, path: &Path) {
+        assert_may_block();
+        if let Some(Ok(parent)) = path.parent().map(fs::metadata) {
+            // Only root may give a file away, and some mounts have fixed owners.
+            std::os::unix::fs::lchown(path, Some(parent.uid()), Some(parent.gid())).ok();
+        }
     }
 
     fn drop_cache(&self, path: &Path) -> io::Result<()> {

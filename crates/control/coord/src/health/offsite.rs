@@ -40,14 +40,18 @@ pub(crate) fn report(
     // After the clock was set back, a time ahead of it must not look fresh.
     let age = |then_ms: u64| now_ms.abs_diff(then_ms) / 1000;
     let mut all = Vec::new();
+    let targets = meta::offsite::targets(tables)?;
     for (name, site) in row.sites {
+        let interval = targets
+            .get(&name)
+            .and_then(|target| target.interval_seconds);
         let info = OffsiteInfo {
             name,
             point_age_seconds: site.complete.map(|pin| age(pin.begun_ms)),
             check_age_seconds: site.report.checked_ms.map(age),
             problem: site.report.problem.clone(),
         };
-        if let Some(problem) = problem(&info, &site, age(site.added_ms)) {
+        if let Some(problem) = problem(&info, &site, age(site.added_ms), interval) {
             let text = format!("the backup {} {problem}", info.name);
             let step = Step::by_hand("read the output of `kvfs backup run` at the other site");
             warnings.push(Warning::new(Code::OffsiteBehind, &info.name, text).then(step));
@@ -57,12 +61,15 @@ pub(crate) fn report(
     Ok((all, warnings))
 }
 
-fn problem(info: &OffsiteInfo, site: &Site, own_age: u64) -> Option<String> {
-    let limit = if site.report.is_continuous {
-        CONTINUOUS_OVERDUE
-    } else {
-        DAILY_OVERDUE
+fn problem(info: &OffsiteInfo, site: &Site, own_age: u64, interval: Option<u64>) -> Option<String> {
+    let limit = match interval {
+        // A run may be late by a quarter of its interval, like a daily run.
+        Some(seconds) => seconds.saturating_add(seconds / 4).max(CONTINUOUS_OVERDUE),
+        None if site.report.is_continuous => CONTINUOUS_OVERDUE,
+        None => DAILY_OVERDUE,
     };
+    // Checks happen only during a run, and at most once a day.
+    let check_limit = limit.saturating_add(24 * HOUR).max(CHECK_OVERDUE);
     let point_age = info.point_age_seconds.unwrap_or(own_age);
     let check_age = info.check_age_seconds.unwrap_or(own_age);
     Some(match &info.problem {
@@ -70,7 +77,7 @@ fn problem(info: &OffsiteInfo, site: &Site, own_age: u64) -> Option<String> {
         None if point_age > limit => {
             format!("has had no complete point for {} h", point_age / HOUR)
         }
-        None if check_age > CHECK_OVERDUE => {
+        None if check_age > check_limit => {
             format!("has passed no check for {} h", check_age / HOUR)
         }
         None => return None,

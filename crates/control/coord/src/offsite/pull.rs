@@ -4,7 +4,7 @@ use std::sync::atomic::Ordering;
 
 use api::chunk_store::fetch::FETCH_WITHIN;
 use api::offsite::{
-    BATCH_BYTES, BATCH_CHUNKS, Chunk, Found, Moment, Page, Pull, StoreInfo, encode,
+    BATCH_BYTES, BATCH_CHUNKS, Chunk, Expectations, Found, Moment, Page, Pull, StoreInfo, encode,
 };
 use api::{AdminError, frames};
 use bootstrap::BackupKey;
@@ -59,6 +59,15 @@ pub(super) async fn serve(core: &Core, token_hash: &str, request: Pull) -> Outco
             return Ok(encode(&page, &[]));
         }
         Pull::Read(chunks) => return read_all(core, tables, chunks).await,
+        Pull::Expectations => {
+            let expectations = Expectations {
+                key_digest: ChunkId::of(backup_key(core, &tables)?.to_hex().as_bytes()),
+                target: meta::offsite::targets(&tables)?.remove(&name),
+                level: query::level(&tables)?,
+            };
+            return Ok(encode(&expectations, &[]));
+        }
+        Pull::RecordTarget(record) => Step::RecordTarget(record),
         Pull::Renew(round) => Step::Renew(round),
         Pull::End { round, is_complete } => Step::End { round, is_complete },
         Pull::Report {

@@ -22,6 +22,12 @@ pub fn stamp(ms: u64) -> String {
         + "Z"
 }
 
+/// Returns the number of whole months from January 1970 to these Unix milliseconds, in UTC.
+pub fn month_number(ms: u64) -> u64 {
+    let (year, month, _) = civil((ms / 86_400_000) as i64);
+    ((year - 1970) * 12 + month - 1).cast_unsigned()
+}
+
 /// Returns the date `days` after 1970-01-01. Source: Hinnant, "chrono-Compatible Low-Level Date
 /// Algorithms", 2021.
 fn civil(days: i64) -> (i64, i64, i64) {

@@ -1,7 +1,10 @@
 //! `kvfs backup`: a copy of the whole store at another site. `offsite` does the work.
 
+mod bucket;
 mod inspect;
+mod key_file;
 mod place;
+mod prune;
 mod restore;
 mod run;
 
@@ -37,6 +40,10 @@ pub enum Backup {
     List(inspect::List),
     /// Check that the newest point can be restored.
     Check(inspect::Check),
+    /// Apply a retention policy at once, or show which restore points it would keep.
+    Prune(prune::Prune),
+    /// Give up one restore point, such as a damaged one.
+    Forget(prune::Forget),
     /// Write the metadata of a point into a data directory. Needs KVFS_CLUSTER_SECRET.
     Restore(restore::Restore),
     /// Send a running store the chunks that its disks lack. Needs the admin token.
@@ -70,6 +77,8 @@ impl Backup {
             Self::Run(run) => run.run(session).await,
             Self::List(list) => list.run(session).await,
             Self::Check(check) => check.run(session).await,
+            Self::Prune(prune) => prune.run(session).await,
+            Self::Forget(forget) => forget.run(session).await,
             Self::Restore(restore) => restore.run(session).await,
             Self::Fill(fill) => fill.run(session).await,
         }

@@ -145,7 +145,10 @@ pub(crate) enum MustNotStop {
 /// The finding about a backup at another site. Its number is the exit code.
 #[derive(Clone, Copy, Debug, thiserror::Error)]
 pub(crate) enum BackupFault {
-    #[error("the target is damaged; the next round replaces what the store still has")]
+    #[error(
+        "the target is damaged; the next backup run replaces lost packs as far as the store still \
+         has their data, and `kvfs backup forget` gives up a restore point that stays damaged"
+    )]
     Damaged,
     #[error("the restore is unfinished while disks of its point are down")]
     DisksDown,

@@ -1,30 +1,34 @@
-//! Checks a target with the code of a restore.
+//! Checks a target, and records the result in it.
 //!
-//! A check *passes* if the newest complete point can be restored. It names all other damage too.
-//! Its note retires damaged packs, so that the next round fetches their chunks again.
+//! A check *passes* if its restore point passes a restore test. It also compares the chunk lists of
+//! all other points with the packs, and tests the points that may lack something. Its record marks
+//! damaged packs for deletion, so that the next backup run fetches their chunks again.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
-use anyhow::{Result, bail, ensure};
+use anyhow::{Result, bail};
 use api::AdminError;
 use domain::timestamp::rfc3339;
 use serde::Serialize;
 
 use crate::format::{MAX_NAMED_PACKS, Name, Note, PACKS};
+use crate::numbers::Numbers;
 use crate::packs::Packs;
-use crate::repository::{Listed, Repository};
-use crate::restore::{describe_loss, load};
+use crate::repository::{Listed, Repository, forget_advice};
+use crate::restore_test::{self, MAX_TESTS, Verdict};
+use crate::schedule::Slice;
 
-/// Number of days in which the daily checks read all packs.
-const CYCLE_DAYS: u64 = 30;
+/// The pause before a pack that seems damaged is read a second time.
+const CONFIRM_AFTER: Duration = Duration::from_secs(3);
 
 /// The packs whose contents a check reads.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Depth {
     /// None.
     Index,
-    /// This day's part.
-    Daily,
+    /// The next part of a cycle that reads all packs within this many days.
+    Daily(u32),
     /// All.
     Content,
 }
@@ -48,133 +52,297 @@ pub struct Checked {
     pub unrecorded: Option<String>,
 }
 
-/// Checks the target, and stores the result there.
+/// A check that is not recorded yet. Pruning continues with its packs.
+pub(crate) struct Examined {
+    pub checked: Checked,
+    pub note: Note,
+    pub packs: Packs,
+}
+
+/// What the lists and the restore tests say about all points.
+#[derive(Default)]
+struct Survey {
+    /// Why the point of the check cannot be restored.
+    failure: Option<String>,
+    /// The points that list a lost chunk, have lost a list, or have failed before.
+    suspects: Vec<Name>,
+    /// The other suspects that have failed a restore test.
+    failed: Vec<Name>,
+    /// The suspects that were not tested.
+    doubtful: Vec<(Name, Listed)>,
+}
+
+/// Checks the target with its newest complete restore point, and stores the result there.
 pub async fn check(repository: &mut Repository, depth: Depth) -> Result<Checked> {
+    let point = newest_complete(repository)?;
+    check_point(repository, point, depth).await
+}
+
+/// Like [`check`], with a restore point of the caller's choice.
+pub async fn check_point(
+    repository: &mut Repository,
+    point: Name,
+    depth: Depth,
+) -> Result<Checked> {
+    let Examined {
+        mut checked, note, ..
+    } = examine(repository, point, depth).await?;
+    let recorded = repository.add_note(note).await;
+    checked.unrecorded = recorded.err().map(|error| format!("{error:#}"));
+    Ok(checked)
+}
+
+/// Returns the point that a check tests by default. Without a complete point, that is the newest.
+pub fn newest_complete(repository: &Repository) -> Result<Name> {
     let newest = repository
         .points
         .iter()
         .max_by_key(|(_, point)| point.missing == 0);
-    let Some((point, time_ms)) = newest.map(|(name, point)| (*name, point.time_ms)) else {
+    let Some((name, _)) = newest else {
         let mut problems = repository.problems();
         problems.insert(0, "the target has no point".into());
         bail!(AdminError::NotFound(problems.join("; ")));
     };
+    Ok(*name)
+}
+
+/// Does the work of a check, and changes nothing.
+pub(crate) async fn examine(
+    repository: &Repository,
+    point: Name,
+    depth: Depth,
+) -> Result<Examined> {
+    let slice = slice_to_read(repository, depth);
     let mut packs = repository.packs().await?;
-    let read_bytes = read_packs(&mut packs, depth).await?;
+    let read_bytes = read_packs(&packs, slice).await?;
+
+    // The survey reads lists and metadata, so it can come across further damaged packs. It is then
+    // repeated, because it has relied on the other chunks of those packs.
+    let mut confirmed = BTreeSet::new();
+    confirm_damage(&mut packs, &mut confirmed).await?;
+    let survey = loop {
+        let survey = survey(repository, &packs, point).await?;
+        if !confirm_damage(&mut packs, &mut confirmed).await? {
+            break survey;
+        }
+    };
+
     let damaged = packs
         .all
         .iter()
         .filter(|pack| pack.is_damaged && pack.retired_ms.is_none());
-    let retired: Vec<_> = damaged
-        .map(|pack| pack.name)
-        .take(MAX_NAMED_PACKS)
-        .collect();
+    let damaged = damaged.map(|pack| (pack.name, "damaged"));
+    let missing = missing_packs(repository, &packs, &survey.suspects);
+    let missing = missing.into_iter().map(|name| (name, "missing"));
+    let bad = Vec::from_iter(damaged.chain(missing).take(MAX_NAMED_PACKS));
 
-    let mut problems = repository.problems();
-    problems.extend(
-        retired
-            .iter()
-            .map(|name| format!("{} is damaged", name.path(PACKS))),
+    // The status shows only the last problem, so the problems that need the owner come last.
+    let mut problems = Vec::from_iter(
+        bad.iter()
+            .map(|(name, how)| format!("{} is {how}", name.path(PACKS))),
     );
-    problems.extend(hurt_points(repository, &packs).await?);
-    let failure = match rehearse(repository, &packs, point).await {
-        // A missing key says nothing about the target.
-        Err(error) if matches!(error.downcast_ref(), Some(AdminError::Refused(_))) => {
-            return Err(error);
-        }
-        outcome => outcome.err().map(|error| format!("{error:#}")),
-    };
+    problems.extend(repository.problems());
+    problems.extend(survey.problems(repository));
 
+    let is_daily = matches!(depth, Depth::Daily(_));
     let note = Note {
         checked: Some(point),
-        failure: failure.clone(),
+        failure: survey.failure.clone(),
         problem: problems.last().cloned(),
-        is_daily: depth == Depth::Daily && failure.is_none(),
-        retired,
+        is_daily: is_daily && survey.failure.is_none(),
+        retired: bad.iter().map(|(name, _)| *name).collect(),
+        doubtful: Some(Numbers::of(
+            survey.doubtful.iter().map(|(name, _)| name.number),
+        )),
+        failed: survey.failed,
+        lost_notes: repository.lost_notes(),
+        read_until: is_daily.then(|| slice.end()),
         ..repository.next_note()
     };
-    let unrecorded = repository
-        .add_note(note)
-        .await
-        .err()
-        .map(|error| format!("{error:#}"));
-    let later = repository.points.range(point..).count() - 1;
+    let later = repository
+        .points
+        .range(newest_complete(repository)?..)
+        .count()
+        - 1;
     if later > 0 {
         problems.push(format!(
             "{later} later points are incomplete, because the store could not read chunks"
         ));
     }
-    let total_bytes = packs.all.iter().map(|pack| pack.size).sum();
-    Ok(Checked {
+    let checked = Checked {
         point,
-        time_ms,
-        failure,
+        time_ms: repository.points[&point].time_ms,
+        failure: survey.failure,
         problems,
         read_bytes,
-        total_bytes,
-        unrecorded,
+        total_bytes: packs.total_bytes(),
+        unrecorded: None,
+    };
+    Ok(Examined {
+        checked,
+        note,
+        packs,
     })
 }
 
-async fn read_packs(packs: &mut Packs, depth: Depth) -> Result<u64> {
-    let day = packs.files.context.clock.wall_ms() / 86_400_000;
-    let mut chosen = Vec::from_iter(0..packs.all.len());
-    chosen.retain(|nth| {
-        let pack = &packs.all[*nth];
-        let has_turn = pack.name.random as u64 % CYCLE_DAYS == day % CYCLE_DAYS;
-        pack.is_sound() && (depth == Depth::Content || (depth == Depth::Daily && has_turn))
-    });
-    let total = chosen.iter().map(|nth| packs.all[*nth].size).sum();
+fn slice_to_read(repository: &Repository, depth: Depth) -> Slice {
+    match depth {
+        Depth::Index => Slice::NONE,
+        Depth::Content => Slice::ALL,
+        Depth::Daily(cycle_days) => {
+            let now_ms = repository.context.clock.wall_ms();
+            let mut notes = repository.notes.values().rev();
+            let last = notes.find_map(|note| Some((note.read_until?, note.time_ms)));
+            let (start, then_ms) = last.unwrap_or((0, now_ms));
+            Slice::next(start, now_ms.saturating_sub(then_ms), cycle_days)
+        }
+    }
+}
+
+/// Reads the contents of the packs in a slice, and returns their bytes.
+async fn read_packs(packs: &Packs, slice: Slice) -> Result<u64> {
+    let mut chosen = Vec::from_iter(packs.all.iter().enumerate());
+    chosen.retain(|(_, pack)| pack.is_sound() && slice.contains(pack.name.random as u32));
+    let total = chosen.iter().map(|(_, pack)| pack.size).sum();
     let mut done = 0;
-    for nth in chosen {
-        packs.all[nth].is_damaged = !packs.is_intact(nth).await?;
-        done += packs.all[nth].size;
+    for (nth, pack) in chosen {
+        if !packs.is_intact(nth).await? {
+            packs.suspect(nth);
+        }
+        done += pack.size;
         packs.files.context.say_bytes("reading packs", done, total);
     }
     Ok(total)
 }
 
-/// Names the points that list lost chunks, and the packs that should have had these.
-async fn hurt_points(repository: &Repository, packs: &Packs) -> Result<Vec<String>> {
-    let all = Vec::from_iter(repository.points.keys().copied());
-    let mut hurt = repository.mark(packs, &all).await?;
-    hurt.retain(|_, state| *state >= Listed::Lost);
-    let points = Vec::from_iter(hurt.keys().map(|name| &repository.points[name]));
-    let (Some(first), Some(last)) = (points.first(), points.last()) else {
-        return Ok(Vec::new());
+/// Reads each pack again that has failed a read, and is not `confirmed` yet. Returns whether there
+/// was such a pack.
+///
+/// A pack that is wrongly called damaged would be fetched from the store again, and deleted.
+async fn confirm_damage(packs: &mut Packs, confirmed: &mut BTreeSet<usize>) -> Result<bool> {
+    let mut suspects = packs.suspects();
+    suspects.retain(|nth| packs.all[*nth].retired_ms.is_none() && confirmed.insert(*nth));
+    if suspects.is_empty() {
+        return Ok(false);
+    }
+    tokio::time::sleep(CONFIRM_AFTER).await;
+    for nth in suspects {
+        let is_intact = packs.is_intact(nth).await?;
+        let pack = &mut packs.all[nth];
+        if is_intact && !pack.has_index {
+            bail!(AdminError::Unavailable(format!(
+                "no check was possible, because {} could not be read for a while: repeat the check",
+                pack.name.path(PACKS)
+            )));
+        }
+        pack.is_damaged = !is_intact;
+    }
+    Ok(true)
+}
+
+async fn survey(repository: &Repository, packs: &Packs, point: Name) -> Result<Survey> {
+    let mut survey = Survey {
+        failure: test_with_lists(repository, packs, point).await?,
+        ..Survey::default()
     };
 
+    let all = Vec::from_iter(repository.points.keys().copied());
+    let states = repository.mark(packs, &all).await?;
+    let failures = repository
+        .notes
+        .values()
+        .filter(|note| note.failure.is_some());
+    let failed_before = BTreeSet::from_iter(failures.filter_map(|note| note.checked));
+    survey.suspects = all;
+    survey
+        .suspects
+        .retain(|name| states[name] >= Listed::Lost || failed_before.contains(name));
+
+    // A chain of lists also names chunks that only earlier points need, so a suspect can be whole.
+    // The oldest suspects come first, because the monthly points are among them.
+    let others = survey.suspects.iter().filter(|name| **name != point);
+    for (nth, &name) in others.enumerate() {
+        let verdict = if nth < MAX_TESTS {
+            restore_test::test_if_possible(repository, packs, name).await?
+        } else {
+            None
+        };
+        match verdict {
+            Some(Verdict::Passed { .. }) => {}
+            Some(Verdict::Failed(_)) => survey.failed.push(name),
+            None => survey.doubtful.push((name, states[&name])),
+        }
+    }
+    Ok(survey)
+}
+
+/// Tests a point, and compares its lists with its metadata. Returns why it has failed.
+async fn test_with_lists(
+    repository: &Repository,
+    packs: &Packs,
+    point: Name,
+) -> Result<Option<String>> {
+    let listed = repository.mark(packs, &[point]).await?[&point];
+    Ok(match restore_test::test(repository, packs, point).await? {
+        Verdict::Failed(why) => Some(why),
+        // The lists come from the store, and pruning trusts them whenever it can read them all.
+        Verdict::Passed {
+            unmarked: unmarked @ 1..,
+        } if listed.is_known() => Some(format!(
+            "the lists of the point lack {unmarked} of its chunks"
+        )),
+        Verdict::Passed { .. } => None,
+    })
+}
+
+impl Survey {
+    fn problems(&self, repository: &Repository) -> Vec<String> {
+        let time = |name: &Name| rfc3339(repository.points[name].time_ms);
+        let mut problems = Vec::new();
+        let hurt = Vec::from_iter(
+            self.doubtful
+                .iter()
+                .filter(|(_, listed)| listed.has_losses()),
+        );
+        if let (Some((first, _)), Some((last, _))) = (hurt.first(), hurt.last()) {
+            problems.push(format!(
+                "{} of the points from {} to {} may lack chunks, such as {}. {}",
+                hurt.len(),
+                time(first),
+                time(last),
+                first.id(),
+                forget_advice(&first.id())
+            ));
+        }
+        problems.extend(self.failed.iter().map(|name| {
+            format!(
+                "the point of {} lacks chunks. {}",
+                time(name),
+                forget_advice(&name.id())
+            )
+        }));
+        problems
+    }
+}
+
+/// Returns the packs that the `suspects` may need, and that have vanished without a record.
+fn missing_packs(repository: &Repository, packs: &Packs, suspects: &[Name]) -> BTreeSet<Name> {
+    if suspects.is_empty() {
+        return BTreeSet::new();
+    }
     let notes = || repository.notes.values();
-    let written = points.iter().flat_map(|point| &point.packs);
-    let mut missing = BTreeSet::from_iter(written.chain(notes().flat_map(|note| &note.written)));
+    // The packs of an older point may have been deleted with a record that has expired since.
+    let first_note = repository.next_note().first_note;
+    let points = suspects.iter().map(|name| &repository.points[name]);
+    let recent = points.filter(|point| point.last_note + 1 >= first_note);
+    let written = recent
+        .flat_map(|point| &point.packs)
+        .chain(notes().flat_map(|note| &note.written));
+
+    let mut missing = BTreeSet::from_iter(written.copied());
     let present = packs.all.iter().map(|pack| &pack.name);
     for name in present.chain(notes().flat_map(|note| &note.retired)) {
         missing.remove(name);
     }
-    let mut problems = Vec::from_iter(
-        missing
-            .iter()
-            .map(|name| format!("{} is missing", name.path(PACKS))),
-    );
-    problems.push(format!(
-        "{} of the points from {} to {} may lack chunks",
-        points.len(),
-        rfc3339(first.time_ms),
-        rfc3339(last.time_ms)
-    ));
-    Ok(problems)
-}
-
-async fn rehearse(repository: &Repository, packs: &Packs, point: Name) -> Result<()> {
-    let states = repository.mark(packs, &repository.chain(point)).await?;
-    let loaded = load(repository, packs, point).await?;
-    ensure!(loaded.lost.0 == 0, describe_loss(&loaded.lost));
-    // Pruning trusts the lists, which come from the store. Without all of them, it keeps all packs.
-    let is_listed = loaded.unmarked == 0 || states[&point] == Listed::Unknown;
-    ensure!(
-        is_listed,
-        "the lists of the point lack {} of its chunks",
-        loaded.unmarked
-    );
-    Ok(())
+    missing
 }

@@ -71,7 +71,7 @@ pub async fn fill(repository: &Repository, store: &Store) -> Result<Filled> {
     filled.is_paused = warns(WarningCode::FillNeeded) || warns(WarningCode::RulesPaused);
     if warns(WarningCode::FillNeeded) {
         store
-            .persist::<()>(&ORDER, encode(&Order::Filled, &[]))
+            .send_with_retries::<()>(&ORDER, encode(&Order::Filled, &[]))
             .await?;
     }
     // Any other hold has a reason that this command does not know.
@@ -152,7 +152,7 @@ async fn lacking(packs: &Packs, store: &Store) -> Result<(Vec<(Place, Lacking)>,
     let mut next = Some(Vec::new());
     while let Some(after) = next {
         let request = encode(&Order::ListLacking(after), &[]);
-        let (page, _): (Page<Lacking>, _) = store.persist(&ORDER, request).await?;
+        let (page, _): (Page<Lacking>, _) = store.send_with_retries(&ORDER, request).await?;
         count += page.items.len() as u64;
         let locate = |unit: Lacking| Some((packs.find(files(&unit).first()?)?, unit));
         wanted.extend(page.items.into_iter().filter_map(locate));
@@ -186,7 +186,7 @@ async fn send(packs: &Packs, store: &Store, batch: &[(Place, Lacking)]) -> Resul
     );
     let message = encode(&Order::Fill(units), &data);
     drop(data);
-    store.persist::<u64>(&ORDER, message).await?;
+    store.send_with_retries::<u64>(&ORDER, message).await?;
     Ok(sent)
 }
 

@@ -12,6 +12,7 @@
 #[cfg(test)]
 mod fuzz;
 
+use std::collections::BTreeSet;
 use std::fmt;
 
 use api::offsite::Chunk;
@@ -25,8 +26,17 @@ use domain::chunking::MAX_CHUNK_BYTES;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-/// The version of the format.
-pub const VERSION: u32 = 1;
+use crate::calendar::Calendar;
+use crate::numbers::Numbers;
+
+/// The format with which a target begins. Release 0.6 knows only this format.
+pub const FIRST_VERSION: u32 = 1;
+
+/// The highest format that this program knows. See [`Note::needs_format_2`].
+pub const VERSION: u32 = 2;
+
+/// The bytes of chunks in a full pack. Two packs are in memory during a backup run.
+pub const PACK_BYTES: u64 = 32 << 20;
 
 /// A record is this much longer than its content.
 pub const OVERHEAD: u32 = 20;
@@ -48,9 +58,11 @@ const ENTRY_BYTES: usize = 36;
 /// The associated data of records.
 pub const CHUNK: &[u8] = b"chunk";
 const INDEX: &[u8] = b"index";
-const DOCUMENT: &[u8] = b"document";
+pub const DOCUMENT: &[u8] = b"document";
 
-/// The folders.
+/// The folder with the keys of a target.
+pub const KEYS: &str = "keys";
+/// The other folders.
 pub const PACKS: &str = "packs";
 pub const POINTS: &str = "points";
 pub const NOTES: &str = "notes";
@@ -96,10 +108,16 @@ pub struct Point {
     pub last_note: u64,
     /// A list of backups as on a data node, with one entry, in hex.
     pub backup: String,
+    /// The id of its target. Release 0.6 wrote none.
+    pub target_id: Option<u64>,
+    /// The level that a program needs to read its metadata, or 0 if that is not known.
+    #[serde(default)]
+    pub level: u32,
 }
 
-/// The result of a check, or a decision of pruning.
-#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+/// A check record, or the record of a decision to delete something.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
 pub struct Note {
     pub time_ms: u64,
     /// The point that was checked. `None` for pruning.
@@ -110,16 +128,34 @@ pub struct Note {
     pub problem: Option<String>,
     /// Whether a day's pruning ran after this check.
     pub is_daily: bool,
-    /// The number of the checked point that has last let others expire.
+    /// The number of the point that is the retention boundary.
     pub anchor: u64,
     /// Points with lower numbers have expired.
     pub first_point: u64,
     /// So have notes with lower numbers.
     pub first_note: u64,
-    /// Packs on which no later point may rely.
+    /// The packs that are marked for deletion. No later point may rely on them.
     pub retired: Vec<Name>,
     /// The packs that replace them, for messages.
     pub written: Vec<Name>,
+    /// The other points that have failed a restore test in this check.
+    pub failed: Vec<Name>,
+    /// The points that may lack chunks, and were not tested. Release 0.6 did not record them.
+    pub doubtful: Option<Numbers>,
+    /// The records that were damaged or missing at this check.
+    pub lost_notes: Numbers,
+    /// The position at which the next daily check continues to read packs.
+    pub read_until: Option<u32>,
+    /// The highest number that any point has had, so that no number is used twice.
+    pub last_point: u64,
+    /// Further numbers of points that have expired.
+    pub expired: Numbers,
+    /// The points that the owner has given up. Their files can remain as bases of other points.
+    pub forgotten: BTreeSet<Name>,
+    /// The daily, weekly and monthly points that this target keeps.
+    pub calendar: Calendar,
+    /// Counts the changes of the calendar. The record with the highest count applies.
+    pub calendar_changes: u64,
 }
 
 /// The key of one file.
@@ -132,7 +168,25 @@ pub struct PackWriter {
     chunks: Vec<Chunk>,
 }
 
+impl Note {
+    /// Returns whether the points with this number have expired.
+    pub fn has_expired(&self, number: u64) -> bool {
+        number < self.first_point || self.expired.contains(number)
+    }
+
+    /// Returns whether release 0.6 would do harm by ignoring fields of this record. It would delete
+    /// the points of the calendar, and list forgotten points whose chunks are gone.
+    pub fn needs_format_2(&self) -> bool {
+        self.calendar_changes > 0 || !self.expired.is_empty() || !self.forgotten.is_empty()
+    }
+}
+
 impl Name {
+    /// Returns the id under which commands show and accept a restore point, such as `p12-3fa9`.
+    pub fn id(self) -> String {
+        format!("p{}-{:04x}", self.number, self.random >> 112)
+    }
+
     /// Returns its path in a folder.
     pub fn path(self, folder: &str) -> String {
         format!("{folder}/{self}")

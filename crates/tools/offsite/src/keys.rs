@@ -10,10 +10,10 @@ use domain::id::hex;
 use serde::{Deserialize, Serialize};
 
 use crate::context::Context;
-use crate::format::{self, Cipher, MAX_RECORD_BYTES, POINTS, Point, VERSION, unhex};
-
-/// The folder with the keys of a target.
-pub const KEYS: &str = "keys";
+use crate::format::{
+    self, Cipher, FIRST_VERSION, KEYS, MAX_RECORD_BYTES, POINTS, Point, VERSION, unhex,
+};
+use crate::reserve;
 
 const MAX_FILE_BYTES: u64 = 4096;
 
@@ -55,7 +55,11 @@ impl TargetKey {
 
     /// Returns `None` if the target has neither keys nor points.
     pub async fn find(context: &Context) -> Result<Option<Self>> {
-        let files = list(context).await?;
+        let mut files = list(context).await?;
+        if files.is_empty() && context.ensure_present().await.is_ok() {
+            // The target was away for a moment, or it has really lost its keys.
+            files = list(context).await?;
+        }
         let mut found = None;
         for given in &context.keys {
             if let Some(file) = files.iter().find(|file| file.0 == path(&given.id()))
@@ -74,11 +78,7 @@ impl TargetKey {
             .iter()
             .filter(|(_, size)| (1..=MAX_RECORD_BYTES).contains(size));
         for (path, size) in readable.take(TRIED_POINTS) {
-            let file = context
-                .target
-                .get(path, 0..*size)
-                .await?
-                .unwrap_or_default();
+            let file = context.read(path, 0..*size).await?.unwrap_or_default();
             for given in &context.keys {
                 let cipher = Self::derive(given, String::new()).cipher(path);
                 if let Some(point) = cipher.open_document::<Point>(&file) {
@@ -108,11 +108,11 @@ impl TargetKey {
         };
         let sealed = hex(&Cipher::new(given.expose(), &path(&salt)).seal_document(&content));
         let file = serde_json::to_vec(&KeyFile {
-            format: VERSION,
+            format: FIRST_VERSION,
             salt,
             sealed,
         })?;
-        context.target.put(&path(&given.id()), file.into()).await?;
+        reserve::put_record(context, &path(&given.id()), file.into()).await?;
         self.stored.push(given.id());
         Ok(())
     }
@@ -120,6 +120,28 @@ impl TargetKey {
     pub fn cipher(&self, path: &str) -> Cipher {
         Cipher::new(&self.key, path)
     }
+}
+
+/// Raises the target to the current format, after which release 0.6 refuses it.
+///
+/// A program only reads the file of its own key, so all files must change. The format is stored in
+/// clear, and so this needs none of the other keys.
+pub async fn raise_format(context: &Context) -> Result<()> {
+    let mut is_raised = false;
+    for (path, size) in list(context).await? {
+        // A damaged file opens the target for nobody, and its backup run replaces it.
+        let json = read_json(context, &path, size).await?;
+        if let Ok(mut file) = serde_json::from_value::<KeyFile>(json) {
+            if file.format < VERSION {
+                file.format = VERSION;
+                reserve::put_record(context, &path, serde_json::to_vec(&file)?.into()).await?;
+            }
+            is_raised = true;
+        }
+    }
+    let why = "the target has no intact file in its folder `keys`: `kvfs backup run` writes one";
+    ensure!(is_raised, AdminError::Conflict(why.into()));
+    Ok(())
 }
 
 pub fn path(id: &str) -> String {
@@ -137,16 +159,12 @@ async fn read(
     given: &BackupKey,
     (name, size): &(String, u64),
 ) -> Result<Option<TargetKey>> {
-    let bytes = context
-        .target
-        .get(name, 0..(*size).clamp(1, MAX_FILE_BYTES))
-        .await?;
-    let json: serde_json::Value =
-        serde_json::from_slice(&bytes.unwrap_or_default()).unwrap_or_default();
+    let json = read_json(context, name, *size).await?;
     let version = json["format"].as_u64().unwrap_or(0);
     ensure!(
         version <= VERSION.into(),
-        "{name} has format {version}, and this version of kvfs knows format {VERSION}: upgrade it"
+        "{name} has format {version}, and this version of kvfs knows format {VERSION}: upgrade \
+         this program"
     );
     let open = || {
         let file: KeyFile = serde_json::from_value(json).ok()?;
@@ -160,4 +178,13 @@ async fn read(
         })
     };
     Ok(open())
+}
+
+/// Returns `null` for a damaged file.
+async fn read_json(context: &Context, path: &str, size: u64) -> Result<serde_json::Value> {
+    let bytes = match size {
+        0 => None,
+        _ => context.read(path, 0..size.min(MAX_FILE_BYTES)).await?,
+    };
+    Ok(serde_json::from_slice(&bytes.unwrap_or_default()).unwrap_or_default())
 }

@@ -6,36 +6,55 @@
 //! | Module | Job |
 //! |---|---|
 //! | `format`, `keys` | the files of a target; see `docs/internals/backup-format.md` |
-//! | `packs`, `repository` | what a target contains |
-//! | `round` | pulls one point |
-//! | `check`, `prune` | verify a target, and delete what has expired |
-//! | `runner` | decides when each of these is due |
+//! | `target`, `reading`, `reserve` | access to those files, also on a failing or full target |
+//! | `packs`, `repository`, `selection` | what a target contains |
+//! | `identity`, `round` | a backup run, which adds one restore point |
+//! | `check`, `restore_test` | find out which points can be restored |
+//! | `schedule`, `retention`, `compaction` | pure decisions: what is due, and what stays |
+//! | `expiry`, `prune` | delete points and packs |
+//! | `runner`, `manual` | combine these steps for `run`, and for `prune` and `forget` |
 //! | `restore`, `fill` | bring back the metadata, and then the chunks |
 
+mod calendar;
 mod check;
+mod compaction;
 mod context;
+mod expiry;
 mod fill;
 mod format;
+mod identity;
 mod index;
 mod keys;
+mod manual;
+mod numbers;
 mod packs;
 mod prune;
+mod reading;
 mod repository;
+mod reserve;
 mod restore;
+mod restore_test;
+mod retention;
 mod round;
 mod runner;
+mod schedule;
+mod selection;
 mod source;
 mod target;
 
-pub use check::{Checked, Depth, check};
+pub use calendar::Calendar;
+pub use check::{Checked, Depth, check, check_point, newest_complete};
 pub use context::Context;
+pub use expiry::Policy;
 pub use fill::{Filled, fill};
-pub use format::{Name, Point};
-pub use keys::KEYS;
+pub use format::{KEYS, Name, Point};
+pub use manual::{Decision, Forgettable, PrunePlan};
 pub use prune::Pruned;
 pub use repository::Repository;
 pub use restore::{Restored, restore};
+pub use retention::Reason;
 pub use round::Pulled;
 pub use runner::{Options, Outcome, Runner};
+pub use selection::{PointId, Selector, State};
 pub use source::Store;
-pub use target::{Directory, Target};
+pub use target::{Deletion, Directory, Lock, Target, TargetFull, Unreadable};

@@ -1,9 +1,12 @@
 //! Reads and writes the chunks of a target.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use anyhow::Result;
 use api::offsite::{BATCH_BYTES, BATCH_CHUNKS, Chunk};
+use api::sync::Mutex;
 use async_trait::async_trait;
 use bytes::Bytes;
 use datapath::compute;
@@ -13,13 +16,16 @@ use futures_util::{Stream, StreamExt, TryStreamExt, stream};
 
 use crate::context::Context;
 use crate::format::{
-    self, CHUNK, MAX_PACK_BYTES, MAX_PACK_CHUNKS, Name, OVERHEAD, PACKS, PackWriter,
+    self, CHUNK, MAX_PACK_BYTES, MAX_PACK_CHUNKS, Name, OVERHEAD, PACK_BYTES, PACKS, PackWriter,
 };
 use crate::index::{Index, Place};
 use crate::keys::TargetKey;
 
-/// The bytes of chunks in a full pack. Two are in memory during a round.
-pub const PACK_BYTES: u64 = 32 << 20;
+/// The memory for chunk lists, which a check and the pruning after it both need.
+const CACHED_LIST_BYTES: usize = 16 << 20;
+
+/// The smallest range that a disk can lose.
+const SECTOR_BYTES: u64 = 512;
 
 /// Small requests to the target at the same time.
 pub const SMALL_READS: usize = 8;
@@ -55,6 +61,32 @@ pub struct Written {
 pub struct PackFiles {
     pub context: Context,
     pub key: TargetKey,
+    /// The paths of the packs that have failed a read, so that each costs only one pause.
+    failing: Arc<Mutex<BTreeMap<String, Failing>>>,
+}
+
+#[derive(Clone, Copy)]
+enum Failing {
+    Damaged,
+    Deleted,
+}
+
+/// Why a chunk of the metadata could not be read.
+pub enum ReadFailure {
+    /// No pack has this chunk intact.
+    Missing(ChunkId),
+    /// The target has failed, which says nothing about the chunk.
+    Target(anyhow::Error),
+}
+
+/// What the reads so far have found.
+#[derive(Default)]
+struct Findings {
+    /// The positions of the packs in which a record could not be read.
+    suspects: BTreeSet<usize>,
+    failure: Option<ReadFailure>,
+    lists: BTreeMap<ChunkId, Bytes>,
+    list_bytes: usize,
 }
 
 /// All packs of a target.
@@ -62,6 +94,8 @@ pub struct Packs {
     pub files: PackFiles,
     pub all: Vec<Pack>,
     pub index: Index,
+    findings: Mutex<Findings>,
+    is_marking: AtomicBool,
 }
 
 impl Pack {
@@ -72,6 +106,14 @@ impl Pack {
 }
 
 impl PackFiles {
+    pub fn new(context: Context, key: TargetKey) -> Self {
+        Self {
+            context,
+            key,
+            failing: Arc::default(),
+        }
+    }
+
     /// Writes a pack with those of the `planned` chunks that arrive. `None` if none does.
     pub async fn write(
         &self,
@@ -99,8 +141,13 @@ impl PackFiles {
 
     async fn index(&self, name: Name, size: u64) -> Result<Option<Vec<Chunk>>> {
         let path = name.path(PACKS);
-        let start = size.saturating_sub(TAIL_BYTES);
-        let tail = self.read(&path, start, size).await?;
+        let mut start = size.saturating_sub(TAIL_BYTES);
+        let mut tail = self.read(&path, start, size).await?;
+        if tail.is_empty() {
+            // The bad sector may lie before the index, so read no more than its offset.
+            start = size.saturating_sub(4);
+            tail = self.read(&path, start, size).await?;
+        }
         let Some(offset) = format::index_offset(size, &tail) else {
             return Ok(None);
         };
@@ -111,35 +158,63 @@ impl PackFiles {
         Ok(self.key.cipher(&path).open_index(offset, &end))
     }
 
+    /// Returns the chunks of a pack without an index, up to the first damage.
     async fn salvage(&self, name: Name, size: u64) -> Result<Vec<Chunk>> {
         let path = name.path(PACKS);
-        let file = self.read(&path, 0, size.min(MAX_PACK_BYTES)).await?;
+        let size = size.min(MAX_PACK_BYTES);
+        // One bad sector fails a whole read. Halving the length of the reads closes in on it.
+        let mut file = Vec::new();
+        let mut step = size.next_power_of_two().max(SECTOR_BYTES);
+        while step >= SECTOR_BYTES {
+            let start = file.len() as u64;
+            file.extend_from_slice(&self.read(&path, start, size.min(start + step)).await?);
+            step /= 2;
+        }
         Ok(self.key.cipher(&path).salvage(&file))
     }
 
     /// Returns no bytes if the file lacks the range.
     async fn read(&self, path: &str, start: u64, end: u64) -> Result<Bytes> {
-        if start == end {
-            return Ok(Bytes::new());
+        let failing = self.failing.lock().get(path).copied();
+        let bytes = match failing {
+            _ if start == end => return Ok(Bytes::new()),
+            Some(Failing::Deleted) => None,
+            Some(Failing::Damaged) => self.context.read_without_pause(path, start..end).await?,
+            None => self.context.read(path, start..end).await?,
+        };
+        if bytes.is_none() && failing.is_none() {
+            let exists = self
+                .context
+                .list(PACKS)
+                .await?
+                .iter()
+                .any(|file| file.0 == path);
+            let failing = if exists {
+                Failing::Damaged
+            } else {
+                Failing::Deleted
+            };
+            self.failing.lock().insert(path.into(), failing);
         }
-        Ok(self
-            .context
-            .target
-            .get(path, start..end)
-            .await?
-            .unwrap_or_default())
+        Ok(bytes.unwrap_or_default())
     }
 }
 
 impl Packs {
+    pub fn empty(files: PackFiles) -> Self {
+        Self {
+            files,
+            all: Vec::new(),
+            index: Index::default(),
+            findings: Mutex::default(),
+            is_marking: AtomicBool::new(false),
+        }
+    }
+
     /// Reads the index of each pack.
     pub async fn load(files: PackFiles, retired: &BTreeMap<Name, u64>) -> Result<Self> {
         let names = list(&files.context, PACKS).await?;
-        let mut packs = Self {
-            files: files.clone(),
-            all: Vec::new(),
-            index: Index::default(),
-        };
+        let mut packs = Self::empty(files.clone());
         let indexes = stream::iter(&names).map(|(name, size)| files.index(*name, *size));
         let mut indexes = indexes.buffered(SMALL_READS).zip(stream::iter(&names));
         while let Some((index, (&name, &size))) = indexes.next().await {
@@ -148,16 +223,90 @@ impl Packs {
                 None => (files.salvage(name, size).await?, false),
             };
             let pack = packs.add(Written { name, size, chunks });
-            pack.retired_ms = retired.get(&name).copied();
             pack.has_index = has_index;
             pack.is_damaged = !has_index;
+            if !has_index {
+                packs.suspect(packs.all.len() - 1);
+            }
             files.context.say(format!(
                 "reading the index: {} of {} packs",
                 packs.all.len(),
                 names.len()
             ));
         }
+        packs.set_retired(retired);
         Ok(packs)
+    }
+
+    /// Takes over the times at which packs were marked for deletion.
+    pub fn set_retired(&mut self, retired: &BTreeMap<Name, u64>) {
+        for pack in &mut self.all {
+            pack.retired_ms = retired.get(&pack.name).copied();
+        }
+    }
+
+    pub fn total_bytes(&self) -> u64 {
+        self.all.iter().map(|pack| pack.size).sum()
+    }
+
+    /// Looks for the oldest pack, the newest pack and a random pack. This notices a deleted folder
+    /// or a lifecycle rule, while a list of all packs would cost too much for each backup run.
+    pub async fn seem_present(&self) -> Result<bool> {
+        let context = &self.files.context;
+        let sound = Vec::from_iter(self.all.iter().filter(|pack| pack.is_sound()));
+        let random = sound.get(context.entropy.u64() as usize % sound.len().max(1));
+        for pack in [sound.first(), sound.last(), random].into_iter().flatten() {
+            if context
+                .target
+                .find(PACKS, &pack.name.to_string())
+                .await?
+                .is_empty()
+            {
+                return Ok(false);
+            }
+        }
+        Ok(true)
+    }
+
+    /// Notes that the pack at this position may be damaged.
+    pub fn suspect(&self, nth: usize) {
+        self.findings.lock().suspects.insert(nth);
+    }
+
+    pub fn suspects(&self) -> BTreeSet<usize> {
+        self.findings.lock().suspects.clone()
+    }
+
+    /// Returns why [`recovery::Archive::chunk`] has failed since the last call.
+    pub fn take_failure(&self) -> Option<ReadFailure> {
+        self.findings.lock().failure.take()
+    }
+
+    /// Sets whether each chunk that a restore test reads or looks for gets a mark in the index.
+    pub fn set_marking(&self, is_marking: bool) {
+        self.is_marking.store(is_marking, Ordering::Relaxed);
+    }
+
+    fn note_use(&self, id: &ChunkId) {
+        if self.is_marking.load(Ordering::Relaxed) {
+            self.index.mark(id);
+        }
+    }
+
+    /// Like [`Self::read_any`], for a chunk list that may be needed again soon.
+    pub async fn read_list(&self, id: &ChunkId) -> Result<Option<Bytes>> {
+        if let Some(list) = self.findings.lock().lists.get(id) {
+            return Ok(Some(list.clone()));
+        }
+        let list = self.read_any(id).await?;
+        let mut findings = self.findings.lock();
+        if let Some(list) = &list
+            && findings.list_bytes + list.len() <= CACHED_LIST_BYTES
+        {
+            findings.list_bytes += list.len();
+            findings.lists.insert(*id, list.clone());
+        }
+        Ok(list)
     }
 
     pub fn add(&mut self, Written { name, size, chunks }: Written) -> &mut Pack {
@@ -190,6 +339,7 @@ impl Packs {
 
     /// Returns whether a restore would find a chunk. Reads it only if its packs are in doubt.
     pub async fn has(&self, id: &ChunkId) -> Result<bool> {
+        self.note_use(id);
         Ok(self.has_sound(id) || self.read_any(id).await?.is_some())
     }
 
@@ -217,6 +367,7 @@ impl Packs {
             if let Some(bytes) = self.read_at(&[(*id, entry.place)]).await?.pop().flatten() {
                 return Ok(Some(bytes));
             }
+            self.suspect(entry.place.pack as usize);
         }
         Ok(None)
     }
@@ -272,17 +423,24 @@ impl Packs {
 #[async_trait]
 impl recovery::Archive for Packs {
     async fn chunk(&self, id: ChunkId) -> Result<Bytes, String> {
-        let read = self
-            .read_any(&id)
-            .await
-            .map_err(|error| format!("{error:#}"))?;
-        read.ok_or_else(|| format!("no pack has chunk {id} intact"))
+        self.note_use(&id);
+        let (text, failure) = match self.read_any(&id).await {
+            Ok(Some(bytes)) => return Ok(bytes),
+            Ok(None) => (
+                format!("no pack has chunk {id} intact"),
+                ReadFailure::Missing(id),
+            ),
+            Err(error) => (format!("{error:#}"), ReadFailure::Target(error)),
+        };
+        // The caller passes on only the text, but a check must know the kind of the failure.
+        self.findings.lock().failure.get_or_insert(failure);
+        Err(text)
     }
 }
 
 /// Returns the files of a folder, with their sizes.
 pub async fn list(context: &Context, folder: &str) -> Result<BTreeMap<Name, u64>> {
-    let files = context.target.list(folder).await?.into_iter();
+    let files = context.list(folder).await?.into_iter();
     let own = |(path, size): (String, u64)| {
         Some((
             Name::of_path(&path).filter(|name| name.path(folder) == path)?,

@@ -1,267 +1,396 @@
-//! Deletes what has expired, once a day and only after a check has passed.
+//! Deletes expired restore points, and the packs that no remaining point needs.
 //!
-//! Each rule prevents a way in which backups get lost (ADR 175):
+//! Each rule prevents a way in which backups get lost (ADR 175 and 178):
 //!
-//! - A point expires only when a later, checked one is itself old enough: the *anchor*.
-//! - The anchor moves by at most two daily checks, whatever the clock says.
-//! - While a point or a list cannot be read, no pack is deleted.
-//! - A pack is first *retired*. It is deleted a day later, after all lists were read again, and
-//!   the other copy of each chunk that they name.
+//! - Pruning only follows a check that has passed.
+//! - While the chunks of any point are unknown, no pack is deleted.
+//! - A pack is first *marked for deletion*, which the format calls `retired`. A backup run that
+//!   sees the mark no longer relies on the pack. One that has just missed the mark adds its point
+//!   long before the pack is deleted a day later, so this wait stands in for a lock.
+//! - Before that deletion, all lists are read again, and so is the other copy of each needed chunk.
+//! - Steps that free space come before steps that take space.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::Result;
 use api::offsite::Chunk;
+use domain::ChunkId;
 use futures_util::{StreamExt, stream};
 use serde::Serialize;
 
-use crate::format::{MAX_NAMED_PACKS, NOTES, Name, Note, OVERHEAD, PACKS, POINTS};
-use crate::packs::{BATCH, PACK, PACK_BYTES, Packs, groups};
-use crate::repository::{Listed, Repository};
+use crate::compaction::{self, Condition, Usage};
+use crate::expiry::Expiry;
+use crate::format::{MAX_NAMED_PACKS, NOTES, Name, Note, OVERHEAD, PACK_BYTES, PACKS, POINTS};
+use crate::index::Place;
+use crate::packs::{BATCH, PACK, Packs, groups};
+use crate::repository::{Repository, forget_advice};
+use crate::reserve;
+use crate::restore_test::mark_from_metadata;
+use crate::schedule::MIN_DAILY_INTERVAL_MS;
+use crate::target::{Deletion, Lock, TargetFull};
 
-/// A day, less an hour by which a daily timer may come early.
-pub const DAY_MS: u64 = 23 * 3_600_000;
-
-/// Small packs are joined when there are this many. Each round adds two.
-const SMALL_PACKS: usize = 64;
+/// Each pass enlarges the free space by at least a tenth, so this many turn the reserve into about
+/// a terabyte. The limit ends the work on a target that damages all that is written to it.
+const MAX_PASSES: usize = 100;
 
 /// The result of pruning.
-#[derive(Clone, Debug, Default, Serialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct Pruned {
     /// Number of points that have expired.
     pub points: usize,
     /// Bytes of the packs that were deleted.
     pub deleted_bytes: u64,
-    /// Bytes of the packs that will be in a day.
+    /// Bytes of the packs that were marked, and will be deleted in a day.
     pub retired_bytes: u64,
-    /// Whether all packs were kept, because a point or a list cannot be read.
+    /// Whether all packs were kept, because the chunks of a point are unknown.
     pub is_in_doubt: bool,
+    /// About how many daily prunings it will take until all old points have expired.
+    pub backlog_days: usize,
+    /// The free bytes that the next rewrite of a pack needs, if the target lacks them.
+    pub lacking_bytes: u64,
+    /// Number of deleted files that a bucket with versions still stores.
+    pub hidden_files: u64,
+    /// Number of files that the target has refused to delete.
+    pub refused_files: u64,
+    /// The target's reason for the last of those refusals.
+    pub refusal: Option<String>,
+    /// A problem that lets the target grow until its owner acts.
+    pub problem: Option<String>,
 }
 
-/// Prunes a target that was just opened. It must be opened again afterwards.
-pub async fn prune(mut repository: Repository, keep_ms: u64) -> Result<Pruned> {
-    let mut packs = repository.packs().await?;
-    let points = expire(&mut repository, &packs, keep_ms).await?;
-    let mut pruned = Pruned {
-        points,
-        ..Pruned::default()
+/// How badly space is needed.
+pub(crate) enum Urgency {
+    Routine,
+    /// The target is full, so pruning copies more to free space, and may use the reserve.
+    Full,
+    /// Like [`Self::Full`], and without the day's wait. The lock keeps out new restore points.
+    Immediate {
+        _lock: Lock,
+    },
+}
+
+/// A pruning in progress.
+struct Pruning<'a> {
+    repository: &'a mut Repository,
+    packs: Packs,
+    urgency: Urgency,
+    keep_ms: Option<u64>,
+    pruned: Pruned,
+}
+
+/// Needed chunks, each with the place from which it is copied.
+type Moving<'a> = Vec<(Place, &'a ChunkId)>;
+
+/// Prunes a target. `packs` are those of the check that has just passed.
+pub(crate) async fn prune(
+    repository: &mut Repository,
+    packs: Packs,
+    expiry: &Expiry,
+    urgency: Urgency,
+) -> Result<Pruned> {
+    // The record comes before the deletes, so that a crash leaves no point that seems to be lost.
+    expiry.record(repository, &packs).await?;
+    let mut pruning = Pruning {
+        repository,
+        packs,
+        urgency,
+        keep_ms: expiry.rules.keep_ms,
+        pruned: Pruned {
+            points: expiry
+                .leaving()
+                .filter(|point| point.state.is_some())
+                .count(),
+            backlog_days: expiry.backlog(),
+            ..Pruned::default()
+        },
     };
+    pruning.delete_expired(expiry).await?;
 
-    let kept = Vec::from_iter(repository.points.keys().copied());
-    let worst = repository.mark(&packs, &kept).await?.into_values().max();
-    if worst.is_none_or(|worst| worst == Listed::Unknown) || !repository.lost_points().is_empty() {
-        pruned.is_in_doubt = true;
-        return Ok(pruned);
+    // Another process may have added points or packs since the check began.
+    if pruning.repository.refresh().await? {
+        pruning.reload_packs().await?;
     }
-
-    // Deletes come first, because a rewrite needs room.
-    pruned.deleted_bytes = delete_retired(&mut packs, worst == Some(Listed::Lost)).await?;
-    let number = repository.next_point_number();
-    delete_unfinished(&repository, number).await?;
-
-    let leaving = wasteful(&packs, number);
-    let written = rewrite(&packs, number, &leaving).await?;
-    let leaving = leaving.iter().map(|nth| &packs.all[*nth]);
-    pruned.retired_bytes = leaving.clone().map(|pack| pack.size).sum();
-    let retired = Vec::from_iter(leaving.map(|pack| pack.name));
-    if !retired.is_empty() || !written.is_empty() {
-        repository
-            .add_note(Note {
-                retired,
-                written,
-                ..repository.next_note()
-            })
-            .await?;
+    // Without the day's wait, each pass deletes what the pass before it has marked.
+    let is_immediate = matches!(pruning.urgency, Urgency::Immediate { .. });
+    for _ in 0..MAX_PASSES {
+        if !(pruning.prune_packs().await? && is_immediate) {
+            break;
+        }
+        pruning.reload_packs().await?;
     }
-    Ok(pruned)
+    Ok(pruning.pruned)
 }
 
-/// Deletes expired points and notes. Returns the number of these points.
-async fn expire(repository: &mut Repository, packs: &Packs, keep_ms: u64) -> Result<usize> {
-    let mut note = repository.next_note();
-    if let Some(anchor) = next_anchor(repository, packs, keep_ms).await? {
-        note.anchor = anchor.number;
-        let mut first = anchor.number;
-        for (name, point) in repository.points.iter().rev() {
-            if name.number >= first
-                && let Some(base) = point.base
-            {
-                first = first.min(base.number);
-            }
-        }
-        note.first_point = note.first_point.max(first);
-
-        let present = BTreeSet::from_iter(packs.all.iter().map(|pack| pack.name));
-        let needed = repository.notes.iter().find(|(_, old)| {
-            old.checked.is_some_and(|point| point.number >= first)
-                || old.retired.iter().any(|name| present.contains(name))
+impl Pruning<'_> {
+    /// Deletes the files of expired points and records, and the temporary files of killed runs.
+    async fn delete_expired(&mut self, expiry: &Expiry) -> Result<()> {
+        let repository = &*self.repository;
+        let state = repository.next_note();
+        let points = repository.point_files.keys().filter(|name| {
+            let is_forgotten = state.forgotten.contains(name) && !expiry.kept.contains_key(name);
+            is_forgotten || state.has_expired(name.number)
         });
-        note.first_note = needed.map_or(note.first_note, |(name, _)| name.number);
-        // This comes first, so that a point is never listed without its base.
-        repository.add_note(note.clone()).await?;
-    }
+        let notes = repository
+            .note_files
+            .keys()
+            .filter(|name| name.number < state.first_note);
+        let mut paths = Vec::from_iter(points.map(|name| name.path(POINTS)));
+        paths.extend(notes.map(|name| name.path(NOTES)));
 
-    let before = repository.points.len();
-    repository
-        .points
-        .retain(|name, _| name.number >= note.first_point);
-    for (folder, files, first) in [
-        (POINTS, &repository.point_files, note.first_point),
-        (NOTES, &repository.note_files, note.first_note),
-    ] {
-        for name in files.keys().filter(|name| name.number < first) {
-            repository.context.say(format!("deleting expired {folder}"));
-            repository.context.target.delete(&name.path(folder)).await?;
-        }
-    }
-    Ok(before - repository.points.len())
-}
-
-/// Returns the checked point that lets further ones expire today.
-async fn next_anchor(repository: &Repository, packs: &Packs, keep_ms: u64) -> Result<Option<Name>> {
-    let Note {
-        anchor,
-        time_ms: now_ms,
-        ..
-    } = repository.next_note();
-    let daily = repository.notes.values().filter(|note| note.is_daily);
-    let checked = BTreeSet::from_iter(daily.filter_map(|note| note.checked));
-    // A point with a time ahead of the clock has no known age.
-    let ages = repository
-        .points
-        .iter()
-        .filter_map(|(name, point)| Some((*name, now_ms.checked_sub(point.time_ms)?)));
-    let old = ages
-        .take_while(|(_, age_ms)| *age_ms >= keep_ms)
-        .map(|(name, _)| name);
-    let candidates =
-        Vec::from_iter(old.filter(|name| name.number > anchor && checked.contains(name)));
-    let Some(last) = candidates.last() else {
-        return Ok(None);
-    };
-
-    let until_last = Vec::from_iter(repository.points.range(..=last).map(|(name, _)| *name));
-    let states = repository.mark(packs, &until_last).await?;
-    let whole = candidates
-        .into_iter()
-        .filter(|name| states[name] < Listed::Lost);
-    Ok(whole.take(2).last())
-}
-
-/// Deletes the packs that were retired a day ago, and whose listed chunks have intact copies.
-async fn delete_retired(packs: &mut Packs, has_losses: bool) -> Result<u64> {
-    let context = packs.files.context.clone();
-    let now_ms = context.clock.wall_ms();
-    // Each such pack, and those with the other copies.
-    let mut due = BTreeMap::<usize, BTreeSet<usize>>::new();
-    for (nth, pack) in packs.all.iter().enumerate() {
-        let is_old = pack
-            .retired_ms
-            .is_some_and(|since| since.abs_diff(now_ms) >= DAY_MS);
-        if is_old && (pack.has_index || !has_losses) {
-            due.insert(nth, BTreeSet::new());
-        }
-    }
-    for id in packs.index.marked() {
-        for copy in packs.index.copies(id) {
-            if let Some(heirs) = due.get_mut(&(copy.place.pack as usize)) {
-                heirs.extend(packs.find(id).map(|best| best.pack as usize));
+        // If a running process loses its temporary file, its write fails and is repeated.
+        let next_point = repository.next_point_number();
+        for (path, _) in repository.context.target.list(PACKS).await? {
+            let name = path.strip_suffix(".new").and_then(Name::of_path);
+            if name.is_some_and(|name| name.number < next_point || self.is_urgent()) {
+                paths.push(path);
             }
         }
-    }
-
-    for &heir in BTreeSet::from_iter(due.values().flatten()) {
-        context.say("verifying rewritten packs");
-        if packs.all[heir].is_sound() {
-            packs.all[heir].is_damaged = !packs.is_intact(heir).await?;
+        for (nth, path) in paths.iter().enumerate() {
+            self.repository
+                .context
+                .say(format!("deleting expired files: {nth} of {}", paths.len()));
+            self.delete(path).await?;
         }
+        Ok(())
     }
-    let mut bytes = 0;
-    for (nth, heirs) in due {
-        if heirs.iter().all(|heir| packs.all[*heir].is_sound()) {
-            context.say("deleting retired packs");
-            context
-                .target
-                .delete(&packs.all[nth].name.path(PACKS))
-                .await?;
-            bytes += packs.all[nth].size;
+
+    async fn reload_packs(&mut self) -> Result<()> {
+        // Two indexes at once would double the memory.
+        self.packs = Packs::empty(self.packs.files.clone());
+        self.packs = self.repository.packs().await?;
+        Ok(())
+    }
+
+    /// Deletes the packs that are due, and marks further ones. Returns whether it has marked any.
+    async fn prune_packs(&mut self) -> Result<bool> {
+        self.packs.set_retired(&self.repository.retired());
+        self.pruned.retired_bytes = 0;
+        self.pruned.lacking_bytes = 0;
+        let Some(has_losses) = self.mark_needed_chunks().await? else {
+            self.pruned.is_in_doubt = true;
+            return Ok(false);
+        };
+        self.delete_marked_packs(has_losses).await?;
+
+        let usage = self.usage();
+        let choice = compaction::choose(&usage, self.is_urgent());
+        // These packs get a record of their own, so that no failed rewrite can keep them.
+        self.mark_for_deletion(&choice.unneeded, Vec::new()).await?;
+        let (count, written) = self.rewrite(&choice.rewrites, &usage).await?;
+        let (done, left) = choice.rewrites.split_at(count);
+        self.pruned.lacking_bytes = left.first().map_or(0, |nth| usage[*nth].needed);
+        self.mark_for_deletion(done, written).await?;
+        Ok(self.pruned.retired_bytes > 0)
+    }
+
+    /// Marks each chunk that a point needs, and returns whether some of them are lost. Returns
+    /// `None` if the chunks of a point are unknown.
+    async fn mark_needed_chunks(&mut self) -> Result<Option<bool>> {
+        let repository = &*self.repository;
+        let mut points = Vec::from_iter(repository.points.keys().copied());
+        let mut doubt = repository.lost_points().pop();
+        if points.is_empty() {
+            doubt = Some("the target has no point".into());
         }
-    }
-    Ok(bytes)
-}
-
-/// Deletes the temporary files of killed rounds in a directory.
-async fn delete_unfinished(repository: &Repository, next_point: u64) -> Result<()> {
-    let target = &repository.context.target;
-    for (path, _) in target.list(PACKS).await? {
-        let name = path.strip_suffix(".new").and_then(Name::of_path);
-        if name.is_some_and(|name| name.number < next_point) {
-            target.delete(&path).await?;
+        let states = repository.mark(&self.packs, &points).await?;
+        points.retain(|name| !states[name].is_known());
+        if doubt.is_none()
+            && let Some(point) = mark_from_metadata(repository, &self.packs, &points).await?
+        {
+            doubt = Some(format!(
+                "the chunk lists of {} points are lost, such as those of {}. {}",
+                points.len(),
+                point.id(),
+                forget_advice(&point.id())
+            ));
         }
+        if let Some(doubt) = doubt {
+            self.pruned.problem = Some(format!("pruning keeps all packs, because {doubt}"));
+            return Ok(None);
+        }
+        Ok(Some(states.values().any(|state| state.has_losses())))
     }
-    Ok(())
-}
 
-/// Returns the packs that are damaged, small, or less than half needed. Those of a round without a
-/// point yet stay.
-fn wasteful(packs: &Packs, next_point: u64) -> BTreeSet<usize> {
-    let mut needed = vec![0; packs.all.len()];
-    for place in packs.index.marked().filter_map(|id| packs.find(id)) {
-        // Its entry in the index counts too, or a pack of tiny chunks would never be half needed.
-        needed[place.pack as usize] += u64::from(place.length + 3 * OVERHEAD);
+    /// Deletes the packs whose wait is over, and whose needed chunks have intact copies elsewhere.
+    async fn delete_marked_packs(&mut self, has_losses: bool) -> Result<()> {
+        let context = self.repository.context.clone();
+        let now_ms = context.clock.wall_ms();
+        let wait_ms = match self.urgency {
+            Urgency::Immediate { .. } => 0,
+            Urgency::Routine | Urgency::Full => MIN_DAILY_INTERVAL_MS,
+        };
+
+        // Find each such pack, and its heirs: the packs with the best copies of its needed chunks.
+        let packs = &mut self.packs;
+        let mut due = BTreeMap::<usize, BTreeSet<usize>>::new();
+        for (nth, pack) in packs.all.iter().enumerate() {
+            let is_over = pack
+                .retired_ms
+                .is_some_and(|since| since.abs_diff(now_ms) >= wait_ms);
+            // A pack without an index may hold the lost chunks, and a repair may bring them back.
+            if is_over && (pack.has_index || !has_losses) {
+                due.insert(nth, BTreeSet::new());
+            }
+        }
+        for id in packs.index.marked() {
+            for copy in packs.index.copies(id) {
+                if let Some(heirs) = due.get_mut(&(copy.place.pack as usize)) {
+                    heirs.extend(packs.find(id).map(|best| best.pack as usize));
+                }
+            }
+        }
+
+        for &heir in BTreeSet::from_iter(due.values().flatten()) {
+            context.say("verifying rewritten packs");
+            if packs.all[heir].is_sound() {
+                packs.all[heir].is_damaged = !packs.is_intact(heir).await?;
+            }
+        }
+        due.retain(|_, heirs| heirs.iter().all(|heir| packs.all[*heir].is_sound()));
+
+        let usage = self.usage();
+        for nth in due.into_keys() {
+            assert_eq!(
+                usage[nth].needed, 0,
+                "a pack with the best copy of a needed chunk must stay"
+            );
+            context.say("deleting packs");
+            let path = self.packs.all[nth].name.path(PACKS);
+            let waited_ms = self.packs.all[nth]
+                .retired_ms
+                .map_or(0, |since| now_ms.saturating_sub(since));
+            let is_overdue = self
+                .keep_ms
+                .is_some_and(|keep_ms| waited_ms.saturating_sub(wait_ms) > keep_ms);
+            match self.delete(&path).await? {
+                Deletion::Done | Deletion::Hidden => self.pruned.deleted_bytes += usage[nth].size,
+                // A lock that is shorter than the retention ends before this.
+                Deletion::Refused(why) if is_overdue => {
+                    self.pruned.problem = Some(format!(
+                        "the target has refused a delete for longer than --keep. Allow deletes, \
+                         or make --keep as long as the bucket's lock: {why}"
+                    ));
+                }
+                Deletion::Refused(_) => {}
+            }
+        }
+        Ok(())
     }
-    let all = packs.all.iter().enumerate();
-    let settled =
-        all.filter(|(_, pack)| pack.retired_ms.is_none() && pack.name.number < next_point);
-    let is_small = |size| size < PACK_BYTES / 16;
-    let joins = settled
-        .clone()
-        .filter(|(_, pack)| is_small(pack.size))
-        .count()
-        >= SMALL_PACKS;
-    let chosen = settled.filter(|(nth, pack)| {
-        pack.is_damaged || 2 * needed[*nth] < pack.size || (joins && is_small(pack.size))
-    });
-    chosen.map(|(nth, _)| nth).take(MAX_NAMED_PACKS).collect()
-}
 
-/// Copies the listed chunks out of the `leaving` and the retired packs. Returns the new packs.
-async fn rewrite(packs: &Packs, number: u64, leaving: &BTreeSet<usize>) -> Result<Vec<Name>> {
-    let listed = packs
-        .index
-        .marked()
-        .filter_map(|id| Some((packs.find(id)?, id)));
-    let mut moving = Vec::from_iter(listed.filter(|(place, _)| {
-        leaving.contains(&(place.pack as usize)) || !packs.pack(*place).is_sound()
-    }));
-    moving.sort_unstable();
-
-    let total = moving
-        .iter()
-        .map(|(place, _)| u64::from(place.length))
-        .sum();
-    let mut done = 0;
-    let mut names = Vec::new();
-    for group in groups(&moving, PACK, |(place, _)| place.length.into()) {
-        packs
-            .files
-            .context
-            .say_bytes("rewriting packs", done, total);
-        let planned = Vec::from_iter(group.iter().map(|(place, id)| Chunk {
-            id: **id,
-            length: place.length,
+    fn usage(&self) -> Vec<Usage> {
+        let next_point = self.repository.next_point_number();
+        let mut usage = Vec::from_iter(self.packs.all.iter().map(|pack| Usage {
+            size: pack.size,
+            needed: 0,
+            condition: match pack.retired_ms {
+                Some(_) => Condition::MarkedForDeletion,
+                None if pack.is_damaged => Condition::Damaged,
+                None if pack.name.number >= next_point => Condition::Pending,
+                None => Condition::Sound,
+            },
         }));
-        let batches = stream::iter(groups(&planned, BATCH, |chunk| chunk.length.into()));
-        let batches = batches.then(async |batch| {
-            packs
-                .read(&Vec::from_iter(batch.iter().map(|chunk| chunk.id)))
-                .await
-        });
-        if let Some(written) = packs.files.write(number, &planned, batches).await? {
-            done += written.size;
-            names.push(written.name);
+        for place in self
+            .packs
+            .index
+            .marked()
+            .filter_map(|id| self.packs.find(id))
+        {
+            // The entry in the index counts too, or a pack of tiny chunks would look like garbage.
+            usage[place.pack as usize].needed += u64::from(place.length + 3 * OVERHEAD);
         }
+        usage
     }
-    names.truncate(MAX_NAMED_PACKS);
-    Ok(names)
+
+    /// Copies the needed chunks out of the `leaving` packs, as far as there is space. Returns the
+    /// number of packs that are done, and the new packs.
+    async fn rewrite(&self, leaving: &[usize], usage: &[Usage]) -> Result<(usize, Vec<Name>)> {
+        let context = &self.repository.context;
+        let mut written = Vec::new();
+        // The copies must leave space for the record that follows them.
+        if leaving.is_empty() || TargetFull::caught(reserve::fill(context, 0).await)?.is_none() {
+            return Ok((0, written));
+        }
+        let mut moving = BTreeMap::from_iter(leaving.iter().map(|nth| (*nth, Moving::new())));
+        for id in self.packs.index.marked() {
+            if let Some(place) = self.packs.find(id)
+                && let Some(chunks) = moving.get_mut(&(place.pack as usize))
+            {
+                chunks.push((place, id));
+            }
+        }
+
+        let mut done = 0;
+        let mut at_once = leaving.len();
+        while let Some(group) = groups(&leaving[done..], (PACK_BYTES, at_once), |nth| {
+            usage[*nth].needed
+        })
+        .next()
+        {
+            context.say(format!("rewriting packs: {done} of {}", leaving.len()));
+            let mut chunks = Moving::from_iter(group.iter().flat_map(|nth| &moving[nth]).copied());
+            chunks.sort_unstable();
+            if TargetFull::caught(self.copy(&chunks, &mut written).await)?.is_some() {
+                done += group.len();
+            } else if group.len() > 1 {
+                at_once = group.len() / 2;
+            } else if !(self.is_urgent() && reserve::release_for_packs(context).await?) {
+                break;
+            }
+        }
+        Ok((done, written))
+    }
+
+    /// Writes those of the chunks that can be read into new packs, and adds these to `written`.
+    async fn copy(&self, chunks: &[(Place, &ChunkId)], written: &mut Vec<Name>) -> Result<()> {
+        let number = self.repository.next_point_number();
+        for group in groups(chunks, PACK, |(place, _)| place.length.into()) {
+            let planned = Vec::from_iter(group.iter().map(|(place, id)| Chunk {
+                id: **id,
+                length: place.length,
+            }));
+            let batches = stream::iter(groups(&planned, BATCH, |chunk| chunk.length.into()));
+            let batches = batches.then(async |batch| {
+                let ids = Vec::from_iter(batch.iter().map(|chunk| chunk.id));
+                self.packs.read(&ids).await
+            });
+            let pack = self.packs.files.write(number, &planned, batches).await?;
+            written.extend(pack.map(|pack| pack.name));
+        }
+        Ok(())
+    }
+
+    async fn mark_for_deletion(&mut self, leaving: &[usize], mut written: Vec<Name>) -> Result<()> {
+        let packs = leaving.iter().map(|nth| &self.packs.all[*nth]);
+        let packs = packs.filter(|pack| pack.retired_ms.is_none());
+        self.pruned.retired_bytes += packs.clone().map(|pack| pack.size).sum::<u64>();
+        let retired = Vec::from_iter(packs.map(|pack| pack.name));
+        if retired.is_empty() && written.is_empty() {
+            return Ok(());
+        }
+        written.truncate(MAX_NAMED_PACKS);
+        let note = Note {
+            retired,
+            written,
+            ..self.repository.next_note()
+        };
+        self.repository.add_note(note).await
+    }
+
+    /// Deletes a file. A refusal is only counted, because the lock of a bucket ends by itself.
+    async fn delete(&mut self, path: &str) -> Result<Deletion> {
+        let deletion = self.repository.context.target.delete(path).await?;
+        match &deletion {
+            Deletion::Done => {}
+            Deletion::Hidden => self.pruned.hidden_files += 1,
+            Deletion::Refused(why) => {
+                self.pruned.refused_files += 1;
+                self.pruned.refusal = Some(why.clone());
+            }
+        }
+        Ok(deletion)
+    }
+
+    fn is_urgent(&self) -> bool {
+        !matches!(self.urgency, Urgency::Routine)
+    }
 }

@@ -1,18 +1,38 @@
 //! The points and notes of a target, and the lists of the chunks that points need.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
+use std::time::Duration;
 
-use anyhow::{Context as _, Result};
+use anyhow::{Result, ensure};
 use api::AdminError;
+use api::retry::retry;
 use domain::ChunkId;
+use domain::level::LEVEL;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
+use crate::calendar::Calendar;
 use crate::context::Context;
-use crate::format::{MAX_RECORD_BYTES, NOTES, Name, Note, PACKS, POINTS, Point, listed_ids};
+use crate::format::{
+    DOCUMENT, MAX_RECORD_BYTES, NOTES, Name, Note, PACKS, POINTS, Point, listed_ids,
+};
 use crate::keys::{self, TargetKey};
+use crate::numbers::Numbers;
 use crate::packs::{self, PackFiles, Packs, SMALL_READS};
+use crate::reserve;
+use crate::target::Lock;
+
+/// A backup run holds the lock of the target only while it writes one small file.
+const LOCK_TIMEOUT: Duration = Duration::from_secs(10);
+const LOCK_PAUSE: Duration = Duration::from_millis(100);
+
+/// One point a minute reaches this number after 1,900 years.
+const MAX_EXPECTED_POINT: u64 = 1_000_000_000;
+
+/// Maximum number of ranges of missing files that are named.
+const MAX_NAMED_GAPS: usize = 100;
 
 /// An open target.
 pub struct Repository {
@@ -20,11 +40,20 @@ pub struct Repository {
     pub(crate) key: TargetKey,
     /// The points that have not expired, without their field `backup`.
     pub points: BTreeMap<Name, Point>,
+    /// The forgotten points whose files still exist. Other points may continue their lists.
+    pub(crate) forgotten: BTreeMap<Name, Point>,
     pub(crate) notes: BTreeMap<Name, Note>,
     /// All files of points and of notes with their sizes, damaged ones too.
     pub(crate) point_files: BTreeMap<Name, u64>,
     pub(crate) note_files: BTreeMap<Name, u64>,
+    /// The number of the newest point, according to the store.
+    expected_point: u64,
 }
+
+/// The file with this path cannot be read, although the target is there.
+#[derive(Debug, thiserror::Error)]
+#[error("{0} is missing or damaged")]
+pub(crate) struct DamagedFile(String);
 
 /// The state of the chunks that a point and its bases list, from good to bad.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -35,6 +64,27 @@ pub(crate) enum Listed {
     Lost,
     /// A list or a base is lost.
     Unknown,
+    /// A list or a base is lost, and so are chunks of the remaining lists.
+    UnknownAndLost,
+}
+
+impl Listed {
+    /// Returns whether all lists could be read.
+    pub fn is_known(self) -> bool {
+        self < Self::Unknown
+    }
+
+    pub fn has_losses(self) -> bool {
+        matches!(self, Self::Lost | Self::UnknownAndLost)
+    }
+
+    /// Returns the state of two sets of lists together.
+    fn and(self, other: Self) -> Self {
+        match (self.min(other), self.max(other)) {
+            (Self::Lost, Self::Unknown) => Self::UnknownAndLost,
+            (_, worse) => worse,
+        }
+    }
 }
 
 impl Repository {
@@ -47,35 +97,91 @@ impl Repository {
 
     pub(crate) async fn with_key(context: Context, key: TargetKey) -> Result<Self> {
         let mut this = Self {
-            note_files: packs::list(&context, NOTES).await?,
-            point_files: packs::list(&context, POINTS).await?,
             context,
             key,
             points: BTreeMap::new(),
+            forgotten: BTreeMap::new(),
             notes: BTreeMap::new(),
+            point_files: BTreeMap::new(),
+            note_files: BTreeMap::new(),
+            expected_point: 0,
         };
-        this.notes = this.read_all(NOTES, &this.note_files, |note| note).await?;
+        this.refresh().await?;
+        Ok(this)
+    }
+
+    /// Reads the keys, and all points and records again.
+    pub(crate) async fn read_again(&mut self) -> Result<()> {
+        *self = Self {
+            expected_point: self.expected_point,
+            ..Self::open(self.context.clone()).await?
+        };
+        Ok(())
+    }
+
+    /// Lists the points and records, and reads the new ones. Returns whether there were any.
+    pub(crate) async fn refresh(&mut self) -> Result<bool> {
+        // The records come first, so each point that a record names is in the second list.
+        let note_files = packs::list(&self.context, NOTES).await?;
+        let point_files = packs::list(&self.context, POINTS).await?;
+
+        let mut new_notes = note_files.clone();
+        new_notes.retain(|name, _| !self.note_files.contains_key(name));
+        let notes = self.read_all(NOTES, &new_notes, |note: Note| note).await?;
+        self.notes.extend(notes);
+        self.notes.retain(|name, _| note_files.contains_key(name));
+        self.note_files = note_files;
+
+        let state = self.next_note();
+        let mut new_points = point_files.clone();
+        new_points.retain(|name, _| {
+            !self.point_files.contains_key(name) && !state.has_expired(name.number)
+        });
         let short = |point| Point {
             backup: String::new(),
             ..point
         };
-        this.points = this.read_all(POINTS, &this.point_files, short).await?;
-        let first = this.next_note().first_point;
-        this.points.retain(|name, _| name.number >= first);
-        Ok(this)
+        let points = self.read_all(POINTS, &new_points, short).await?;
+        self.points.extend(points);
+        self.point_files = point_files;
+        self.hide_points();
+        Ok(!new_notes.is_empty() || !new_points.is_empty())
     }
 
-    /// Returns the newest point that has no change after this time.
-    pub fn point_at(&self, time_ms: u64) -> Option<Name> {
-        let found = self
-            .points
-            .iter()
-            .rfind(|(_, point)| point.time_ms <= time_ms);
-        found.map(|(name, _)| *name)
+    /// Removes the points from [`Self::points`] that have expired, were forgotten or have no file.
+    fn hide_points(&mut self) {
+        let state = self.next_note();
+        for name in &state.forgotten {
+            self.forgotten.extend(self.points.remove_entry(name));
+        }
+        for points in [&mut self.points, &mut self.forgotten] {
+            points.retain(|name, _| {
+                !state.has_expired(name.number) && self.point_files.contains_key(name)
+            });
+        }
+    }
+
+    /// Notes that the store has seen a point with this number. Returns whether the target knew
+    /// nothing of it. The point then counts as missing, and its number is not used again.
+    pub(crate) fn expect_point(&mut self, number: u64) -> bool {
+        let is_unknown = number >= self.next_point_number();
+        // A store that is taken over must not be able to use up the numbers of the format.
+        self.expected_point = number.min(MAX_EXPECTED_POINT);
+        is_unknown
+    }
+
+    /// Takes the lock of the target, if it has one.
+    pub(crate) async fn lock(&self) -> Result<Option<Lock>> {
+        let attempt = || self.context.target.lock();
+        retry(attempt, |error, failures| {
+            let is_early = failures.elapsed < LOCK_TIMEOUT;
+            if is_early { Ok(LOCK_PAUSE) } else { Err(error) }
+        })
+        .await
     }
 
     /// Returns whether the last check of a point has passed. `None` if it had none.
-    pub fn has_passed(&self, point: Name) -> Option<bool> {
+    pub(crate) fn has_passed(&self, point: Name) -> Option<bool> {
         let last = self
             .notes
             .values()
@@ -83,10 +189,13 @@ impl Repository {
         last.map(|note| note.failure.is_none())
     }
 
-    /// Returns the point of the last check, and the damage that this check has found.
-    pub fn last_damage(&self) -> Option<(Name, &str)> {
-        let last = self.notes.values().rfind(|note| note.checked.is_some())?;
-        last.checked.zip(last.problem.as_deref())
+    pub(crate) fn last_check(&self) -> Option<&Note> {
+        self.notes.values().rfind(|note| note.checked.is_some())
+    }
+
+    /// Returns the damage that the last check has found.
+    pub fn last_damage(&self) -> Option<&str> {
+        self.last_check()?.problem.as_deref()
     }
 
     /// Returns the bytes of all packs.
@@ -96,34 +205,82 @@ impl Repository {
 
     /// Names the files of keys, points and notes that are damaged or missing.
     pub fn problems(&self) -> Vec<String> {
-        let mut problems = self.lost_points();
-        let notes = self.next_note().first_note..self.next_note_number();
-        problems.extend(lost(NOTES, notes, &self.note_files, &self.notes));
+        let mut problems = self.newly_lost_notes();
         let used: BTreeSet<_> = self.points.values().map(|point| &point.key_id).collect();
         let given: BTreeSet<_> = self.context.keys.iter().map(|key| key.id()).collect();
         let bad = given
             .iter()
             .filter(|id| used.contains(id) && !self.key.stored.contains(id));
         problems.extend(bad.map(|id| format!("{} is missing or damaged", keys::path(id))));
+        problems.extend(self.lost_points());
         problems
     }
 
+    /// Names the records that were lost since the last check. Each record repeats the decisions of
+    /// the earlier ones, so such a loss needs no action, and one check reports it.
+    fn newly_lost_notes(&self) -> Vec<String> {
+        let reported = self
+            .last_check()
+            .map(|note| note.lost_notes.clone())
+            .unwrap_or_default();
+        let lost = self.lost_notes();
+        let new = lost.ranges().flat_map(|range| reported.gaps(range));
+        new.take(MAX_NAMED_GAPS)
+            .map(|gap| describe_gap(NOTES, &gap) + " or damaged")
+            .collect()
+    }
+
+    /// Returns the numbers of the records that are damaged or missing.
+    pub(crate) fn lost_notes(&self) -> Numbers {
+        let intact = Numbers::of(self.notes.keys().map(|name| name.number));
+        Numbers::from_iter(intact.gaps(self.next_note().first_note..self.next_note_number()))
+    }
+
+    /// Names the points whose files are damaged or missing.
     pub(crate) fn lost_points(&self) -> Vec<String> {
-        let expected = self.next_note().first_point..self.next_point_number();
-        lost(POINTS, expected, &self.point_files, &self.points)
+        let mut damaged = self.expected_point_files();
+        damaged.retain(|name| !self.points.contains_key(name));
+        let damaged = damaged
+            .iter()
+            .map(|name| (format!("{} is damaged", name.path(POINTS)), name.id()));
+        let missing = self.missing_points().into_iter().take(MAX_NAMED_GAPS);
+        let missing = missing.map(|gap| (describe_gap(POINTS, &gap), format!("p{}", gap.start)));
+        let lost = damaged.chain(missing);
+        lost.map(|(text, id)| format!("{text}. {}", forget_advice(&id)))
+            .collect()
+    }
+
+    /// Returns the files of the points that have neither expired nor been forgotten.
+    pub(crate) fn expected_point_files(&self) -> Vec<Name> {
+        let state = self.next_note();
+        let mut names = Vec::from_iter(self.point_files.keys().copied());
+        names.retain(|name| !state.has_expired(name.number) && !state.forgotten.contains(name));
+        names
+    }
+
+    /// Returns the numbers of the points whose files have vanished.
+    pub(crate) fn missing_points(&self) -> Vec<Range<u64>> {
+        let state = self.next_note();
+        let known = self.point_files.keys().chain(&state.forgotten);
+        let known = Numbers::of(known.map(|name| name.number)).with(state.expired.ranges());
+        known.gaps(state.first_point..self.next_point_number())
+    }
+
+    /// Returns the packs that are marked for deletion, each with the time of its mark.
+    pub(crate) fn retired(&self) -> BTreeMap<Name, u64> {
+        let notes = self.notes.values();
+        notes
+            .flat_map(|note| note.retired.iter().map(|name| (*name, note.time_ms)))
+            .collect()
     }
 
     pub(crate) async fn packs(&self) -> Result<Packs> {
-        let notes = self.notes.values();
-        let retired = notes.flat_map(|note| note.retired.iter().map(|name| (*name, note.time_ms)));
-        let files = PackFiles {
-            context: self.context.clone(),
-            key: self.key.clone(),
-        };
-        Packs::load(files, &retired.collect()).await
+        let files = PackFiles::new(self.context.clone(), self.key.clone());
+        Packs::load(files, &self.retired()).await
     }
 
-    /// Returns `false` if another process has checked or pruned, or the target was exchanged.
+    /// Returns `false` if another process has added a point, checked or pruned, or if the target
+    /// was exchanged.
     pub(crate) async fn is_current(&self) -> Result<bool> {
         let newest = self.points.keys().next_back().map(|name| name.path(POINTS));
         for path in self
@@ -137,14 +294,27 @@ impl Repository {
                 return Ok(false);
             }
         }
+        let next = format!("{:010}-", self.next_point_number());
+        let foreign = self.context.target.find(POINTS, &next).await?;
+        let has_foreign = foreign.iter().any(|path| Name::of_path(path).is_some());
+        Ok(!has_foreign && self.has_same_notes().await?)
+    }
+
+    /// Returns `false` if another process has checked, pruned or forgotten something.
+    pub(crate) async fn has_same_notes(&self) -> Result<bool> {
         Ok(packs::list(&self.context, NOTES).await? == self.note_files)
     }
 
     pub(crate) fn next_point_number(&self) -> u64 {
-        let checked = self.notes.values().flat_map(|note| &note.checked);
-        let last = self.point_files.keys().chain(checked).max();
-        last.map_or(1, |name| name.number + 1)
-            .max(self.next_note().first_point)
+        let recorded = self.notes.values().flat_map(|note| {
+            let checked = note.checked.map_or(0, |name| name.number);
+            [checked, note.last_point, note.first_point.saturating_sub(1)]
+        });
+        let listed = self.point_files.keys().next_back().map(|name| name.number);
+        recorded
+            .chain(listed)
+            .fold(self.expected_point, u64::max)
+            .saturating_add(1)
     }
 
     pub(crate) fn next_note_number(&self) -> u64 {
@@ -161,20 +331,47 @@ impl Repository {
     /// Returns a note that repeats what has expired, so that older notes can be deleted.
     pub(crate) fn next_note(&self) -> Note {
         let highest = |field: fn(&Note) -> u64| self.notes.values().map(field).max();
-        Note {
+        let notes = || self.notes.values();
+        let calendar = notes().max_by_key(|note| note.calendar_changes);
+        let mut next = Note {
             time_ms: self.context.clock.wall_ms(),
             anchor: highest(|note| note.anchor).unwrap_or(0),
             first_point: highest(|note| note.first_point).unwrap_or(1),
             first_note: highest(|note| note.first_note).unwrap_or(1),
+            last_point: self.next_point_number() - 1,
+            expired: notes().flat_map(|note| note.expired.ranges()).collect(),
+            calendar: calendar.map(|note| note.calendar).unwrap_or_default(),
+            calendar_changes: calendar.map_or(0, |note| note.calendar_changes),
             ..Note::default()
-        }
+        };
+        let forgotten = notes().flat_map(|note| &note.forgotten).copied();
+        next.forgotten = forgotten
+            .filter(|name| !next.has_expired(name.number))
+            .collect();
+        next
     }
 
     pub(crate) async fn add_note(&mut self, note: Note) -> Result<()> {
+        // Release 0.6 must refuse the target before it can see a record that it would misread.
+        if note.needs_format_2() && note.checked.is_none() {
+            keys::raise_format(&self.context).await?;
+        }
         let (name, size) = self.write(NOTES, self.next_note_number(), &note).await?;
         self.note_files.insert(name, size);
         self.notes.insert(name, note);
+        self.hide_points();
         Ok(())
+    }
+
+    /// Records the calendar of the target, if it has changed.
+    pub(crate) async fn set_calendar(&mut self, calendar: Calendar) -> Result<()> {
+        let mut note = self.next_note();
+        if note.calendar == calendar {
+            return Ok(());
+        }
+        note.calendar = calendar;
+        note.calendar_changes += 1;
+        self.add_note(note).await
     }
 
     pub(crate) async fn add_point(&mut self, mut point: Point) -> Result<Name> {
@@ -188,33 +385,53 @@ impl Repository {
     /// Reads all fields of a point.
     pub(crate) async fn whole_point(&self, name: Name) -> Result<Point> {
         let size = self.point_files.get(&name).copied().unwrap_or(0);
-        let point = self.read(&name.path(POINTS), size).await?;
-        point.with_context(|| format!("{} is missing or damaged", name.path(POINTS)))
+        let point = self.read::<Point>(&name.path(POINTS), size).await?;
+        let point = point.ok_or_else(|| DamagedFile(name.path(POINTS)))?;
+        ensure!(
+            point.level <= LEVEL && point.backup().is_some(),
+            too_new(&name.path(POINTS))
+        );
+        Ok(point)
+    }
+
+    /// Returns a point, also if it is forgotten and only serves as a base.
+    fn any_point(&self, name: &Name) -> Option<&Point> {
+        self.points.get(name).or_else(|| self.forgotten.get(name))
     }
 
     /// Returns a point and its bases as far as they exist, oldest first.
     pub(crate) fn chain(&self, newest: Name) -> Vec<Name> {
-        let base = |name: &Name| self.points.get(name)?.base.filter(|base| base < name);
-        let all = std::iter::successors(Some(newest), base);
-        let mut chain: Vec<_> = all.filter(|name| self.points.contains_key(name)).collect();
-        chain.reverse();
-        chain
+        self.with_bases(&[newest]).into_keys().collect()
     }
 
-    /// Marks exactly the chunks that these points list. Bases must come first.
+    fn with_bases(&self, names: &[Name]) -> BTreeMap<Name, &Point> {
+        let mut points = BTreeMap::new();
+        let mut pending = names.to_vec();
+        while let Some(name) = pending.pop() {
+            if let Some(point) = self.any_point(&name)
+                && points.insert(name, point).is_none()
+            {
+                pending.extend(point.base);
+            }
+        }
+        points
+    }
+
+    /// Marks exactly the chunks that these points and their bases list.
     pub(crate) async fn mark(
         &self,
         packs: &Packs,
-        points: &[Name],
+        names: &[Name],
     ) -> Result<BTreeMap<Name, Listed>> {
         packs.index.clear_marks();
-        let own = stream::iter(points).map(|name| mark_lists(packs, &self.points[name]));
-        let mut own = own.buffered(SMALL_READS).zip(stream::iter(points));
+        let points = self.with_bases(names);
+        let own = stream::iter(points.values()).map(|point| mark_lists(packs, point));
+        let mut own = own.buffered(SMALL_READS).zip(stream::iter(&points));
         let mut states = BTreeMap::new();
-        while let Some((state, name)) = own.next().await {
+        while let Some((state, (name, point))) = own.next().await {
             let of_base = |base| states.get(&base).copied().unwrap_or(Listed::Unknown);
-            let inherited = self.points[name].base.map_or(Listed::Sound, of_base);
-            states.insert(*name, inherited.max(state?));
+            let inherited = point.base.map_or(Listed::Sound, of_base);
+            states.insert(*name, inherited.and(state?));
             self.context.say(format!(
                 "reading lists: {} of {}",
                 states.len(),
@@ -238,8 +455,12 @@ impl Repository {
         let file = self.key.cipher(&path).seal_document(value);
         let size = file.len() as u64;
         let is_valid = size <= MAX_RECORD_BYTES && Name::of_path(&path).is_some();
-        anyhow::ensure!(is_valid, "{path} would exceed the limits of the format");
-        self.context.target.put(&path, file).await?;
+        ensure!(is_valid, "{path} would exceed the limits of the format");
+        if folder == NOTES {
+            reserve::put_record(&self.context, &path, file).await?;
+        } else {
+            self.context.target.put(&path, file).await?;
+        }
         Ok((name, size))
     }
 
@@ -247,8 +468,11 @@ impl Repository {
         if !(1..=MAX_RECORD_BYTES).contains(&size) {
             return Ok(None);
         }
-        let file = self.context.target.get(path, 0..size).await?;
-        Ok(file.and_then(|file| self.key.cipher(path).open_document(&file)))
+        let file = self.context.read(path, 0..size).await?;
+        let json = file.and_then(|file| self.key.cipher(path).open(DOCUMENT, 0, &file));
+        // The content is authentic, so it is not damaged even if this program cannot parse it.
+        let parsed = json.map(|json| serde_json::from_slice(&json)).transpose();
+        Ok(parsed.map_err(|_| too_new(path))?)
     }
 
     async fn read_all<T: DeserializeOwned>(
@@ -268,45 +492,46 @@ impl Repository {
     }
 }
 
+/// Returns the sentence that tells an owner how to end the warning about a damaged point.
+pub(crate) fn forget_advice(id: &str) -> String {
+    format!("To give it up, run `kvfs backup forget TARGET --at {id}`")
+}
+
+fn too_new(path: &str) -> AdminError {
+    AdminError::Refused(format!(
+        "{path} is intact, but comes from a newer release of kvfs: upgrade this program"
+    ))
+}
+
 async fn mark_lists(packs: &Packs, point: &Point) -> Result<Listed> {
     let mut state = Listed::Sound;
     for text in &point.lists {
         let own: ChunkId = text.parse()?;
-        let Some(list) = packs.read_any(&own).await? else {
-            state = Listed::Unknown;
+        let Some(list) = packs.read_list(&own).await? else {
+            state = state.and(Listed::Unknown);
             continue;
         };
         for id in listed_ids(&list).chain([own]) {
             packs.index.mark(&id);
-            if state < Listed::Lost && !packs.has_sound(&id) {
-                state = if packs.has(&id).await? {
+            if !state.has_losses() && !packs.has_sound(&id) {
+                let is_readable = packs.has(&id).await?;
+                state = state.and(if is_readable {
                     Listed::Weak
                 } else {
                     Listed::Lost
-                };
+                });
             }
         }
     }
     Ok(state)
 }
 
-/// Names the damaged files among the `expected` numbers, and the first missing ones.
-fn lost<T>(
-    folder: &str,
-    expected: std::ops::Range<u64>,
-    files: &BTreeMap<Name, u64>,
-    intact: &BTreeMap<Name, T>,
-) -> Vec<String> {
-    let damaged = files
-        .keys()
-        .filter(|name| expected.contains(&name.number) && !intact.contains_key(name));
-    let mut lost: Vec<_> = damaged
-        .map(|name| format!("{} is damaged", name.path(folder)))
-        .collect();
-    let present: BTreeSet<_> = files.keys().map(|name| name.number).collect();
-    let missing = expected
-        .filter(|number| !present.contains(number))
-        .take(100);
-    lost.extend(missing.map(|number| format!("{folder}/{number:010}-* is missing")));
-    lost
+fn describe_gap(folder: &str, gap: &Range<u64>) -> String {
+    match gap.end - gap.start {
+        1 => format!("{folder}/{:010}-* is missing", gap.start),
+        count => format!(
+            "a series of {count} files from {folder}/{:010}-* on is missing",
+            gap.start
+        ),
+    }
 }

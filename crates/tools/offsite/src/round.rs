@@ -1,4 +1,4 @@
-//! A round, which adds one point to the target.
+//! A backup run, which adds one restore point to the target. The protocol calls it a *round*.
 //!
 //! 1. The store pins the current state, and names a backup of its metadata.
 //! 2. It lists the chunks that this backup can need.
@@ -7,12 +7,13 @@
 //!
 //! A round can be killed at any step. Its packs count for the next one.
 
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
 use std::time::Duration;
 
 use anyhow::{Result, bail, ensure};
 use api::AdminError;
 use api::offsite::{Chunk, Found, Moment, PULL, Page, Pull, encode};
+use api::rate_limit::RateLimiter;
 use bytes::Bytes;
 use domain::ChunkId;
 use domain::backup::{BackupRef, encode_list};
@@ -24,7 +25,9 @@ use tokio::time::Instant;
 use crate::format::{MAX_NAMED_PACKS, Name, Point};
 use crate::packs::{BATCH, PACK, Packs, groups, verified};
 use crate::repository::Repository;
+use crate::schedule;
 use crate::source::Store;
+use crate::target::TargetFull;
 
 /// Packs in progress. One is written while the other is fetched.
 const PACKS_AT_ONCE: usize = 2;
@@ -64,24 +67,37 @@ pub struct Pulled {
     pub scanned_for: Duration,
 }
 
+/// The settings of a round.
+#[derive(Clone, Copy)]
+pub struct Settings {
+    /// Bytes per second from the store.
+    pub rate: Option<u64>,
+    pub keep_ms: Option<u64>,
+    /// See [`Point::target_id`].
+    pub target_id: u64,
+    /// See [`Point::level`].
+    pub level: u32,
+}
+
 /// A round in progress.
 pub struct Round<'a> {
     store: &'a Store,
     pub id: u64,
-    /// Bytes per second.
-    rate: Option<u64>,
-    next_read: Cell<Instant>,
+    settings: Settings,
+    begun: Instant,
+    limiter: RefCell<RateLimiter>,
     renewed_at: Cell<Instant>,
     has_deleted: Cell<bool>,
 }
 
 impl<'a> Round<'a> {
-    pub fn new(store: &'a Store, id: u64, rate: Option<u64>) -> Self {
+    pub fn new(store: &'a Store, id: u64, settings: Settings) -> Self {
         Self {
             store,
             id,
-            rate,
-            next_read: Cell::new(Instant::now()),
+            settings,
+            begun: Instant::now(),
+            limiter: RefCell::default(),
             renewed_at: Cell::new(Instant::now()),
             has_deleted: Cell::new(false),
         }
@@ -98,6 +114,14 @@ impl<'a> Round<'a> {
         context.say("the store backs up its metadata");
         let moment: Moment = self.store.pull(&Pull::Begin(self.id)).await?;
         let time_ms = context.clock.wall_ms();
+        let base = base.filter(|base| {
+            let calendar = repository.next_note().calendar;
+            let begun_ms = repository.points[&repository.chain(*base)[0]].time_ms;
+            !schedule::begins_chain(begun_ms, time_ms, self.settings.keep_ms, calendar)
+        });
+        if base.is_none() {
+            packs.index.clear_marks();
+        }
 
         let begun = Instant::now();
         let known = base
@@ -115,8 +139,11 @@ impl<'a> Round<'a> {
             bail!(AdminError::Unavailable(why.into()));
         }
         let lists = write_lists(packs, number, chunks).await?;
-        if !repository.is_current().await? {
-            let why = "the target was checked, pruned or unmounted during the round";
+
+        // The lock keeps `prune --now` from deleting packs between this look and the new point.
+        let _lock = repository.lock().await?;
+        if !repository.is_current().await? || !packs.seem_present().await? {
+            let why = "the target was changed by another process, or unmounted, during the round";
             bail!(AdminError::Unavailable(why.into()));
         }
 
@@ -146,6 +173,8 @@ impl<'a> Round<'a> {
                 .collect(),
             last_note: repository.next_note_number() - 1,
             backup: domain::id::hex(&encode_list(&[backup])),
+            target_id: Some(self.settings.target_id),
+            level: self.settings.level,
         };
         let before = repository.points.values().next_back();
         Ok(Pulled {
@@ -226,9 +255,17 @@ impl<'a> Round<'a> {
         });
         let mut writes = writes.buffer_unordered(PACKS_AT_ONCE);
         let mut missing = wanted.len();
-        while let Some(written) = writes.try_next().await? {
-            if let Some(written) = written {
+        let mut unwritten: u64 = total;
+        while let Some(mut written) = writes.next().await {
+            // The owner needs to know the space for the whole point, not for one pack.
+            if let Err(error) = &mut written
+                && let Some(TargetFull(bytes)) = error.downcast_mut()
+            {
+                *bytes = unwritten.max(*bytes);
+            }
+            if let Some(written) = written? {
                 missing -= written.chunks.len();
+                unwritten = unwritten.saturating_sub(written.size);
                 packs.add(written);
             }
         }
@@ -236,15 +273,17 @@ impl<'a> Round<'a> {
     }
 
     async fn read(&self, batch: &[Chunk]) -> Result<Vec<(ChunkId, Bytes)>> {
-        if let Some(rate) = self.rate {
-            let bytes: f64 = batch.iter().map(|chunk| f64::from(chunk.length)).sum();
-            let turn = self.next_read.get().max(Instant::now());
-            self.next_read
-                .set(turn + Duration::from_secs_f64(bytes / rate as f64));
-            tokio::time::sleep_until(turn).await;
+        if let Some(rate) = self.settings.rate {
+            let bytes = batch.iter().map(|chunk| u64::from(chunk.length)).sum();
+            let turn = self
+                .limiter
+                .borrow_mut()
+                .reserve(self.begun.elapsed(), bytes, rate);
+            tokio::time::sleep_until(self.begun + turn).await;
         }
         let request = encode(&Pull::Read(batch.to_vec()), &[]);
-        let (found, mut data): (Vec<Found>, _) = self.store.persist(&PULL, request).await?;
+        let (found, mut data): (Vec<Found>, _) =
+            self.store.send_with_retries(&PULL, request).await?;
         self.has_deleted
             .update(|before| before || found.contains(&Found::Deleted));
         let sent = batch
@@ -266,7 +305,7 @@ impl<'a> Round<'a> {
         if self.renewed_at.get().elapsed() >= RENEW_EVERY {
             self.renewed_at.set(Instant::now());
             self.store
-                .persist::<()>(&PULL, encode(&Pull::Renew(self.id), &[]))
+                .send_with_retries::<()>(&PULL, encode(&Pull::Renew(self.id), &[]))
                 .await?;
         }
         Ok(())

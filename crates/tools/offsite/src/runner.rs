@@ -1,44 +1,44 @@
-//! The schedule of `kvfs backup run`: rounds, the daily check, pruning, and reports to the store.
+//! One step of `kvfs backup run`: a backup run, a check and a pruning, as far as each is due, and
+//! then a report to the store. [`crate::schedule`] decides what is due.
 //!
-//! All state is in the target, so the process can be killed at any time.
+//! Everything that matters is in the target, so the process can be killed at any time. What the
+//! runner remembers only saves work.
 
 use std::time::Duration;
 
-use anyhow::{Result, bail};
+use anyhow::{Context as _, Result};
 use api::AdminError;
 use api::offsite::{Pull, StoreInfo};
+use domain::level::TARGET_RECORD_LEVEL;
+use domain::offsite::TargetRecord;
 use serde::Serialize;
 use tokio::time::Instant;
 
-use crate::check::{Checked, Depth, check};
+use crate::check::{Checked, Depth, Examined, examine, newest_complete};
 use crate::context::Context;
+use crate::expiry::{Expiry, Policy};
 use crate::format::{Name, Note};
-use crate::keys::TargetKey;
 use crate::packs::Packs;
-use crate::prune::{DAY_MS, Pruned, prune};
+use crate::prune::{Pruned, Urgency, prune};
 use crate::repository::{Listed, Repository};
-use crate::round::{Pulled, Round};
+use crate::round::{Pulled, Round, Settings};
+use crate::schedule::{self, DueCheck, Ending};
+use crate::selection::State;
 use crate::source::Store;
-
-/// The shortest pause between two steps.
-const PAUSE: Duration = Duration::from_secs(60);
-
-/// Scans of the store, and checks that fail, take at most a tenth of the time.
-const REST: u32 = 9;
-
-/// Interval between the points of a store without changes.
-const IDLE_MS: u64 = 3_600_000;
-
-/// Maximum time from one complete list to the next.
-const WEEK_MS: u64 = 7 * 86_400_000;
+use crate::target::TargetFull;
+use crate::{identity, reserve};
 
 /// The settings of a backup.
 #[derive(Clone, Copy, Debug)]
 pub struct Options {
-    /// Each moment within this time stays restorable. `None` deletes nothing.
-    pub keep: Option<Duration>,
+    /// Without [`Policy::keep`], nothing is deleted.
+    pub policy: Policy,
     /// Bytes per second from the store.
     pub rate: Option<u64>,
+    /// The time between two backup runs, if the owner has declared it.
+    pub interval: Option<Duration>,
+    /// The number of days in which the daily checks read all packs. With 0, they read none.
+    pub check_days: u32,
     /// Whether further steps will follow.
     pub is_continuous: bool,
 }
@@ -50,6 +50,8 @@ pub struct Outcome {
     pub round: Option<Pulled>,
     pub check: Option<Checked>,
     pub pruned: Option<Pruned>,
+    /// Findings that have not stopped the step.
+    pub warnings: Vec<String>,
 }
 
 /// A running backup.
@@ -57,24 +59,39 @@ pub struct Runner {
     context: Context,
     store: Store,
     options: Options,
-    /// `None` until the next step has read the target.
-    open: Option<Open>,
+    /// `None` until a step has read the target, and after a step has failed.
+    repository: Option<Repository>,
+    /// Belongs to the `repository`, and is dropped with it.
+    chain: Option<Chain>,
     /// The revision of the store before the last complete point.
     revision: Option<(u64, u64)>,
-    last_check: Option<Note>,
-    passed_ms: Option<u64>,
-    next_check: Instant,
-    /// Why the last pruning has failed. It lasts until the next one.
-    prune_error: Option<String>,
-    has_failed: bool,
-    pause: Duration,
+    checks: Checks,
+    /// The warning about a key file that belongs to another target.
+    other_target: Option<String>,
+    ending: Ending,
 }
 
-struct Open {
-    repository: Repository,
+/// What the next restore point can build on.
+struct Chain {
     packs: Packs,
     /// The newest point, if the next one can continue its lists. Their chunks are marked.
     base: Option<Name>,
+}
+
+/// The results of checks and prunings so far.
+#[derive(Default)]
+struct Checks {
+    last: Option<Note>,
+    passed_ms: Option<u64>,
+    /// Whether this process has seen a loss that the last check may not know.
+    suspects_loss: bool,
+    /// Number of checks in a row that have failed or were not possible.
+    failures: u32,
+    not_before: Option<Instant>,
+    /// Why the last check was not possible.
+    error: Option<String>,
+    /// The problem of the last pruning.
+    prune_problem: Option<String>,
 }
 
 impl Runner {
@@ -84,38 +101,48 @@ impl Runner {
             context,
             store,
             options,
-            open: None,
+            repository: None,
+            chain: None,
             revision: None,
-            last_check: None,
-            passed_ms: None,
-            next_check: Instant::now(),
-            prune_error: None,
-            has_failed: false,
-            pause: PAUSE,
+            checks: Checks::default(),
+            other_target: None,
+            ending: Ending::Done(Duration::ZERO),
         }
     }
 
     /// Returns the time until the next step.
     pub fn pause(&self) -> Duration {
-        self.pause
+        schedule::pause_after(self.ending, self.options.interval)
     }
 
     /// Does what is due, and tells the store. `outcome` also has the work before an error.
     pub async fn step(&mut self, outcome: &mut Outcome) -> Result<()> {
-        let done = self.work(outcome).await;
+        let done = Box::pin(self.work(outcome)).await;
         let error = done.as_ref().err();
-        let is_repeated = std::mem::replace(&mut self.has_failed, done.is_err());
-        // One failed round, as during an election, is no reason for a warning.
-        let is_transient = |error: &anyhow::Error| {
-            matches!(error.downcast_ref(), Some(AdminError::Unavailable(_)))
+        let was_working = matches!(self.ending, Ending::Done(_));
+        self.ending = match (error, &outcome.round) {
+            (Some(error), _) if error.is::<TargetFull>() => Ending::TargetFull,
+            (Some(_), _) => Ending::Failed,
+            (None, Some(round)) => Ending::Done(round.scanned_for),
+            (None, None) => Ending::Done(Duration::ZERO),
         };
-        if self.options.is_continuous && !is_repeated && error.is_some_and(is_transient) {
+
+        // One failed step, as during an election, is no reason for a warning.
+        let cause = error.and_then(|error| error.downcast_ref());
+        if self.options.is_continuous
+            && was_working
+            && matches!(cause, Some(AdminError::Unavailable(_)))
+        {
             return done;
         }
 
         let now_ms = self.context.clock.wall_ms();
+        let passed_ms = self
+            .checks
+            .passed_ms
+            .filter(|_| self.other_target.is_none());
         let report = Pull::Report {
-            check_age_ms: self.passed_ms.map(|then| now_ms.abs_diff(then)),
+            check_age_ms: passed_ms.map(|then_ms| now_ms.abs_diff(then_ms)),
             problem: error
                 .map(|error| format!("{error:#}"))
                 .or(self.problem(outcome)),
@@ -129,185 +156,334 @@ impl Runner {
         if let Some(round) = outcome.round.as_ref().filter(|round| round.missing > 0) {
             return Some(format!("the store could not read {} chunks", round.missing));
         }
-        let note = self.last_check.as_ref()?;
-        let damaged = note.retired.len();
-        let damage = (damaged > 0).then(|| format!("its last check found {damaged} damaged packs"));
-        let failure = note
-            .failure
-            .as_ref()
-            .map(|why| format!("its check failed: {why}"));
-        failure
-            .or(damage)
-            .or(note.problem.clone())
-            .or(self.prune_error.clone())
+        self.other_target.clone().or_else(|| self.checks.problem())
     }
 
     async fn work(&mut self, outcome: &mut Outcome) -> Result<()> {
+        // Ask the store first. The target must then have each point that the store knows of.
         let info: StoreInfo = self.store.pull(&Pull::Describe).await?;
-        let mut open = match self.open.take() {
-            Some(open) if open.repository.is_current().await? => open,
-            stale => {
-                drop(stale);
-                self.read_target(&info).await?
+        let expected = self.store.expectations().await?;
+        if let Some(expected) = &expected {
+            identity::ensure_same_key(&self.context, &info, expected)?;
+        }
+        let remembered = self.take_if_current().await?;
+        let is_remembered = remembered.is_some();
+        let mut repository = match remembered {
+            Some(repository) => repository,
+            None => identity::open_target(&self.context, &info).await?,
+        };
+        identity::ensure_same_store(&repository.key, &info)?;
+        self.checks.read(&repository);
+
+        let record = expected.as_ref().and_then(|expected| expected.target);
+        let settings = Settings {
+            rate: self.options.rate,
+            keep_ms: self.options.policy.keep_ms(),
+            target_id: identity::target_id(&repository, record),
+            level: expected.map_or(0, |expected| expected.level),
+        };
+        self.other_target = None;
+        match record {
+            Some(record) if record.id != settings.target_id => {
+                self.other_target = Some(identity::other_target_warning(&info.name));
             }
-        };
-        same_store(&open.repository.key, &info)?;
-
-        let now_ms = self.context.clock.wall_ms();
-        let is_fresh = |base| open.repository.points[&base].time_ms.abs_diff(now_ms) < IDLE_MS;
-        self.pause = PAUSE;
-        if self.revision != Some(info.revision) || !open.base.is_some_and(is_fresh) {
-            let pulled = self.round(&mut open).await?;
-            self.revision = (pulled.missing == 0).then_some(info.revision);
-            self.pause = PAUSE.max(pulled.scanned_for * REST);
-            outcome.round = Some(pulled);
+            Some(record) => self.checks.suspects_loss |= repository.expect_point(record.last_point),
+            None => {}
         }
+        let calendar = repository
+            .next_note()
+            .calendar
+            .changed_by(self.options.policy.calendar);
+        repository.set_calendar(calendar).await?;
 
-        let daily = open.repository.notes.values().rfind(|note| note.is_daily);
-        let is_daily = daily.is_none_or(|note| note.time_ms.abs_diff(now_ms) >= DAY_MS);
-        let has_failed = self
-            .last_check
-            .as_ref()
-            .is_some_and(|note| note.failure.is_some());
-        if (is_daily || has_failed) && Instant::now() >= self.next_check {
-            // The check must see the target, and not what this process remembers of it.
-            drop(open);
-            return self.maintain(is_daily, outcome).await;
-        }
-        self.open = Some(open);
-        Ok(())
-    }
-
-    async fn read_target(&mut self, info: &StoreInfo) -> Result<Open> {
-        let context = &self.context;
-        let mut key = match TargetKey::find(context).await? {
-            Some(key) => key,
-            None if info.has_target => bail!(AdminError::Conflict(format!(
-                "the target is empty, but the backup {:?} has one: mount it, or correct its name. \
-                A new target needs a new key file from `kvfs backup add`",
-                info.name
-            ))),
-            None => TargetKey::derive(&context.keys[0], format!("{:032x}", info.cluster_id)),
-        };
-        same_store(&key, info)?;
-        key.store(context, &context.keys[0]).await?;
-
-        let repository = Repository::with_key(context.clone(), key).await?;
-        self.note_checks(&repository);
-        let packs = repository.packs().await?;
-        let mut base = repository.points.keys().next_back().copied();
-        if let Some(newest) = base {
-            let chain = repository.chain(newest);
-            let is_sound = repository.mark(&packs, &chain).await?[&newest] == Listed::Sound;
-            // The store may have left chunks out of a list. But one complete list must be enough,
-            // or a check that fails for another reason would add one each minute.
-            let mut checks = repository
-                .notes
-                .values()
-                .rev()
-                .filter(|note| note.checked.is_some());
-            let has_just_failed = repository.has_passed(newest) == Some(false)
-                && checks.nth(1).is_none_or(|before| before.failure.is_none());
-            base.take_if(|_| !is_sound || has_just_failed);
-        }
-        Ok(Open {
-            repository,
-            packs,
-            base,
-        })
-    }
-
-    async fn round(&self, open: &mut Open) -> Result<Pulled> {
-        let Open {
-            repository,
-            packs,
-            base,
-        } = open;
-        // A chain expires as a whole, so its length adds to the time that is kept.
-        let longest = self.keep_ms().map_or(WEEK_MS, |keep| WEEK_MS.min(keep / 4));
-        base.take_if(|base| {
-            let first = &repository.points[&repository.chain(*base)[0]];
-            first.time_ms.abs_diff(self.context.clock.wall_ms()) >= longest
-        });
-        if base.is_none() {
-            packs.index.clear_marks();
-        }
-
-        let round = Round::new(&self.store, self.context.entropy.u64(), self.options.rate);
-        let pulled = round.run(repository, packs, *base).await;
-        let is_complete = pulled.as_ref().is_ok_and(|pulled| pulled.missing == 0);
-        let ended = self
-            .store
-            .pull::<()>(&Pull::End {
-                round: round.id,
-                is_complete,
-            })
+        // A full target must still be checked and pruned, because nothing else frees space.
+        let mut added = self
+            .add_point_if_due(&mut repository, &info, settings, outcome)
             .await;
-        let pulled = pulled?;
-        ended?;
-        *base = Some(pulled.point);
-        Ok(pulled)
-    }
-
-    async fn maintain(&mut self, is_daily: bool, outcome: &mut Outcome) -> Result<()> {
-        let begun = Instant::now();
-        let mut repository = Repository::open(self.context.clone()).await?;
-        let depth = if is_daily { Depth::Daily } else { Depth::Index };
-        let was_failing = self
-            .last_check
-            .as_ref()
-            .is_some_and(|note| note.failure.is_some());
-        let checked = outcome.check.insert(check(&mut repository, depth).await?);
-        self.note_checks(&repository);
-        if let Some(error) = &checked.unrecorded {
-            bail!("{error}");
+        let is_full = added.as_ref().is_err_and(|error| error.is::<TargetFull>());
+        if added.is_err() && !is_full {
+            return added;
         }
-        if checked.failure.is_some() {
-            // The first failure is usually damage, which the next round repairs.
-            let least = Duration::from_millis(if was_failing { IDLE_MS } else { 0 });
-            self.next_check = Instant::now() + least.max(begun.elapsed() * REST);
-        } else if let Some(keep_ms) = self.keep_ms().filter(|_| is_daily) {
-            drop(repository);
-            // Another process may have added points during the check.
-            let pruned = prune(Repository::open(self.context.clone()).await?, keep_ms).await;
-            self.prune_error = pruned
-                .as_ref()
-                .err()
-                .map(|error| format!("pruning failed: {error:#}"));
-            outcome.pruned = Some(pruned?);
+        if let Some(due) = self.due_check(&repository, outcome) {
+            self.chain = None;
+            if is_remembered {
+                // The check must see the target, and not what this process remembers of it.
+                repository.read_again().await?;
+            }
+            let maintained = self.maintain(&mut repository, due, is_full, outcome).await;
+            if is_full
+                && outcome
+                    .pruned
+                    .as_ref()
+                    .is_some_and(|pruned| pruned.deleted_bytes > 0)
+            {
+                added = self
+                    .add_point_if_due(&mut repository, &info, settings, outcome)
+                    .await;
+            }
+            added = added.and(maintained);
         }
+        added?;
+        self.repository = Some(repository);
         Ok(())
     }
 
-    fn note_checks(&mut self, repository: &Repository) {
+    /// Returns what the last step knew about the target, unless the target has changed since.
+    async fn take_if_current(&mut self) -> Result<Option<Repository>> {
+        let chain = self.chain.take();
+        let Some(repository) = self.repository.take() else {
+            return Ok(None);
+        };
+        if !repository.is_current().await? {
+            return Ok(None);
+        }
+        if let Some(chain) = chain
+            && chain.packs.seem_present().await?
+        {
+            self.chain = Some(chain);
+        }
+        Ok(Some(repository))
+    }
+
+    async fn read_chain(&mut self, repository: &Repository) -> Result<Chain> {
+        let packs = repository.packs().await?;
+        let Some(&newest) = repository.points.keys().next_back() else {
+            return Ok(Chain { packs, base: None });
+        };
+        let listed = repository.mark(&packs, &[newest]).await?[&newest];
+        self.checks.suspects_loss |= listed >= Listed::Lost;
+
+        // A failed check can mean that the store has left chunks out of a list. But one complete
+        // list must be enough, or a check that fails for another reason would add one each minute.
         let mut checks = repository
             .notes
             .values()
+            .rev()
             .filter(|note| note.checked.is_some());
-        self.last_check = checks.clone().next_back().cloned();
-        self.passed_ms = checks
-            .rfind(|note| note.failure.is_none())
-            .map(|note| note.time_ms);
+        let has_just_failed = repository.has_passed(newest) == Some(false)
+            && checks.nth(1).is_none_or(|before| before.failure.is_none());
+        // A forgotten point could never be deleted while new points continue its lists.
+        let has_forgotten = repository
+            .chain(newest)
+            .iter()
+            .any(|name| repository.forgotten.contains_key(name));
+        let is_usable = listed == Listed::Sound && !has_just_failed && !has_forgotten;
+        Ok(Chain {
+            packs,
+            base: is_usable.then_some(newest),
+        })
     }
 
-    fn keep_ms(&self) -> Option<u64> {
-        Some(
-            self.options
-                .keep?
-                .as_millis()
-                .try_into()
-                .unwrap_or(u64::MAX),
+    async fn add_point_if_due(
+        &mut self,
+        repository: &mut Repository,
+        info: &StoreInfo,
+        settings: Settings,
+        outcome: &mut Outcome,
+    ) -> Result<()> {
+        // A run that fails leaves marks of its own, so only a success puts the chain back.
+        let mut chain = match self.chain.take() {
+            Some(chain) => chain,
+            None => self.read_chain(repository).await?,
+        };
+        let now_ms = self.context.clock.wall_ms();
+        let age_ms = chain
+            .base
+            .map(|base| repository.points[&base].time_ms.abs_diff(now_ms));
+        let has_changed = self.revision != Some(info.revision) || self.checks.suspects_loss;
+        if schedule::is_run_due(has_changed, age_ms) {
+            let previous_ms = repository
+                .points
+                .values()
+                .next_back()
+                .map(|point| point.time_ms);
+            let pulled = self.run_round(repository, &mut chain, settings).await?;
+            self.revision = (pulled.missing == 0).then_some(info.revision);
+            chain.base = Some(pulled.point);
+            outcome.warnings = self.warnings(&pulled, previous_ms, settings);
+            outcome.round = Some(pulled);
+
+            // The reserve grows with the target. If it does not fit, the next run reports that.
+            TargetFull::caught(reserve::fill(&self.context, chain.packs.total_bytes()).await)?;
+        }
+        self.chain = Some(chain);
+        Ok(())
+    }
+
+    async fn run_round(
+        &self,
+        repository: &mut Repository,
+        chain: &mut Chain,
+        settings: Settings,
+    ) -> Result<Pulled> {
+        reserve::fill(&self.context, chain.packs.total_bytes()).await?;
+        let round = Round::new(&self.store, self.context.entropy.u64(), settings);
+        let pulled = round.run(repository, &mut chain.packs, chain.base).await;
+
+        // The pin must end after a failure too, because it keeps the store's garbage.
+        let is_own_target = self.other_target.is_none();
+        let end = Pull::End {
+            round: round.id,
+            is_complete: is_own_target && pulled.as_ref().is_ok_and(|pulled| pulled.missing == 0),
+        };
+        let ended = self.store.pull::<()>(&end).await;
+        let pulled = pulled?;
+        ended?;
+
+        if is_own_target && settings.level >= TARGET_RECORD_LEVEL {
+            let record = TargetRecord {
+                id: settings.target_id,
+                last_point: pulled.point.number,
+                interval_seconds: self.options.interval.map(|interval| interval.as_secs()),
+            };
+            self.store.pull::<()>(&Pull::RecordTarget(record)).await?;
+        }
+        Ok(pulled)
+    }
+
+    fn warnings(
+        &self,
+        pulled: &Pulled,
+        previous_ms: Option<u64>,
+        settings: Settings,
+    ) -> Vec<String> {
+        let mut warnings = Vec::from_iter(self.other_target.clone());
+        if let Some(previous_ms) = previous_ms.filter(|time_ms| *time_ms > pulled.time_ms) {
+            warnings.push(format!(
+                "the time has gone backwards: the restore point before this one is dated {}. \
+                 Check this machine's clock, and select these two points by their ids",
+                domain::timestamp::rfc3339(previous_ms)
+            ));
+        }
+        if self.options.interval.is_some() && settings.level < TARGET_RECORD_LEVEL {
+            warnings.push(
+                "the status ignores --interval until all servers run kvfs 0.7 or later".into(),
+            );
+        }
+        warnings
+    }
+
+    fn due_check(&self, repository: &Repository, outcome: &Outcome) -> Option<DueCheck> {
+        if self
+            .checks
+            .not_before
+            .is_some_and(|time| Instant::now() < time)
+        {
+            return None;
+        }
+        let current = repository.next_note();
+        let daily = repository.notes.values().rfind(|note| note.is_daily);
+        let is_outdated = self.checks.last.as_ref().is_some_and(|last| {
+            // A new point has fetched the lost chunks again, as far as the store still has them.
+            let has_hurt_points =
+                !last.failed.is_empty() || last.doubtful.iter().any(|numbers| !numbers.is_empty());
+            let is_repairable =
+                last.failure.is_some() || (has_hurt_points && !last.retired.is_empty());
+            let has_problem = last.failure.is_some() || last.problem.is_some();
+            let has_fewer_points =
+                (&last.forgotten, &last.expired) != (&current.forgotten, &current.expired);
+            (is_repairable && outcome.round.is_some()) || (has_problem && has_fewer_points)
+        });
+        let has_new_loss = self.checks.suspects_loss && outcome.round.is_some();
+        schedule::due_check(
+            daily.map(|note| note.time_ms.abs_diff(current.time_ms)),
+            is_outdated || has_new_loss || self.checks.error.is_some(),
         )
+    }
+
+    /// Checks the target, and prunes it after a daily check that has passed.
+    async fn maintain(
+        &mut self,
+        repository: &mut Repository,
+        due: DueCheck,
+        is_full: bool,
+        outcome: &mut Outcome,
+    ) -> Result<()> {
+        let begun = Instant::now();
+        let examined = self.check(repository, due).await;
+        self.checks.finish(repository, &examined, begun.elapsed());
+        let Examined {
+            checked,
+            note,
+            packs,
+        } = examined?;
+        let has_passed = repository.points.contains_key(&checked.point)
+            && repository.state(checked.point) == State::Checked;
+        outcome.check = Some(checked);
+        if !has_passed || due != DueCheck::Daily || self.options.policy.keep.is_none() {
+            return Ok(());
+        }
+
+        let pruning = async {
+            let mut expiry = Expiry::plan(repository, &note, self.options.policy, false);
+            let mut urgency = Urgency::Routine;
+            if is_full {
+                expiry.release_bases(repository, &packs).await?;
+                urgency = Urgency::Full;
+            }
+            prune(repository, packs, &expiry, urgency).await
+        };
+        let pruned = pruning.await.context("pruning failed");
+        self.checks.prune_problem = match &pruned {
+            Ok(pruned) => pruned.problem.clone(),
+            Err(error) => Some(format!("{error:#}")),
+        };
+        outcome.pruned = Some(pruned?);
+        Ok(())
+    }
+
+    async fn check(&self, repository: &mut Repository, due: DueCheck) -> Result<Examined> {
+        let depth = match due {
+            DueCheck::Daily => Depth::Daily(self.options.check_days),
+            DueCheck::Extra => Depth::Index,
+        };
+        let mut examined = examine(repository, newest_complete(repository)?, depth).await?;
+        // A check can take hours. Meanwhile, an operator may have forgotten a point or changed the
+        // calendar, and pruning must not act on the earlier state.
+        if repository.refresh().await? {
+            drop(examined.packs);
+            examined.packs = repository.packs().await?;
+        }
+        repository.add_note(examined.note.clone()).await?;
+        Ok(examined)
     }
 }
 
-fn same_store(key: &TargetKey, info: &StoreInfo) -> Result<()> {
-    let found = format!("{:032x}", info.cluster_id);
-    if found != key.cluster_id {
-        bail!(AdminError::Conflict(format!(
-            "the target belongs to the store {}, and this one is {found}: give it its own target",
-            key.cluster_id
-        )));
+impl Checks {
+    /// Takes over the results that are recorded in the target.
+    fn read(&mut self, repository: &Repository) {
+        let last = repository.last_check();
+        if self.last.as_ref().is_some_and(|old| old.problem.is_some())
+            && last.is_some_and(|new| new.problem.is_none())
+        {
+            // The damage that has held up the last pruning is gone.
+            self.prune_problem = None;
+        }
+        self.last = last.cloned();
+        let mut notes = repository.notes.values();
+        let passed = notes.rfind(|note| note.checked.is_some() && note.failure.is_none());
+        self.passed_ms = passed.map(|note| note.time_ms);
     }
-    Ok(())
+
+    fn finish(&mut self, repository: &Repository, result: &Result<Examined>, took: Duration) {
+        self.read(repository);
+        let has_passed = result
+            .as_ref()
+            .is_ok_and(|examined| examined.checked.failure.is_none());
+        self.failures = if has_passed { 0 } else { self.failures + 1 };
+        self.not_before = Some(Instant::now() + schedule::rest_after_check(self.failures, took));
+        self.error = result.as_ref().err().map(|error| format!("{error:#}"));
+        self.suspects_loss = false;
+    }
+
+    fn problem(&self) -> Option<String> {
+        let recorded = self.last.as_ref().and_then(|note| match &note.failure {
+            Some(why) => Some(format!("its check failed: {why}")),
+            None => note.problem.clone(),
+        });
+        self.error
+            .clone()
+            .or(recorded)
+            .or(self.prune_problem.clone())
+    }
 }

@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use api::AdminError;
 use api::endpoints::Route;
-use api::offsite::{self, ORDER, Order, PULL, Pull};
+use api::offsite::{self, Expectations, ORDER, Order, PULL, Pull};
+use api::retry::retry;
 use bytes::Bytes;
 use client::HttpAdmin;
 use serde::de::DeserializeOwned;
@@ -31,18 +32,25 @@ impl Store {
     }
 
     /// Repeats a message while the store is unavailable. Also returns the bytes after the record.
-    pub(crate) async fn persist<T: DeserializeOwned>(
+    pub(crate) async fn send_with_retries<T: DeserializeOwned>(
         &self,
         route: &Route,
         message: Bytes,
     ) -> Outcome<(T, Bytes)> {
-        for _ in 1..ATTEMPTS {
-            match self.send(route, message.clone()).await {
-                Err(AdminError::Unavailable(_)) => tokio::time::sleep(PAUSE).await,
-                done => return done,
-            }
+        let attempt = || self.send(route, message.clone());
+        retry(attempt, |error, failures| match error {
+            AdminError::Unavailable(_) if failures.count < ATTEMPTS => Ok(PAUSE),
+            error => Err(error),
+        })
+        .await
+    }
+
+    /// Returns `None` for a store of release 0.6, which does not know this request.
+    pub(crate) async fn expectations(&self) -> Outcome<Option<Expectations>> {
+        match self.pull(&Pull::Expectations).await {
+            Err(AdminError::Invalid(_)) => Ok(None),
+            response => response.map(Some),
         }
-        self.send(route, message).await
     }
 
     async fn send<T: DeserializeOwned>(

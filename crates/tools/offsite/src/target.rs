@@ -6,8 +6,9 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use anyhow::{Context, Result};
-use api::{Disk, disk, pages};
+use api::{AdminError, Disk, disk, pages};
 use async_trait::async_trait;
+use bootstrap::sizes::human;
 use bytes::Bytes;
 
 /// `EIO`, which has no kind in the standard library.
@@ -16,14 +17,64 @@ const BAD_SECTOR: Option<i32> = Some(5);
 /// Files with paths of the form `FOLDER/NAME`.
 #[async_trait]
 pub trait Target: Send + Sync {
-    /// Stores a file durably, whole or not at all.
+    /// Stores a file durably, whole or not at all. Without space, the error has a [`TargetFull`].
     async fn put(&self, path: &str, bytes: Bytes) -> Result<()>;
-    /// Returns a range that is not empty. `None` if the file is missing, shorter or unreadable.
+    /// Returns a range that is not empty. `None` if the file is missing, shorter or unreadable. An
+    /// error that may concern only this file has an [`Unreadable`].
     async fn get(&self, path: &str, range: Range<u64>) -> Result<Option<Bytes>>;
     /// Returns the paths and the sizes of the files in a folder.
     async fn list(&self, folder: &str) -> Result<Vec<(String, u64)>>;
+    /// Returns the paths of the files in a folder whose names begin with `prefix`.
+    async fn find(&self, folder: &str, prefix: &str) -> Result<Vec<String>> {
+        let start = format!("{folder}/{prefix}");
+        let paths = self.list(folder).await?.into_iter().map(|(path, _)| path);
+        Ok(paths.filter(|path| path.starts_with(&start)).collect())
+    }
     /// Deletes a file durably, if it exists.
-    async fn delete(&self, path: &str) -> Result<()>;
+    async fn delete(&self, path: &str) -> Result<Deletion>;
+    /// Locks the target, or fails if another process holds the lock. Returns `None` if the target
+    /// has no lock that is known to end with its process.
+    async fn lock(&self) -> Result<Option<Lock>> {
+        Ok(None)
+    }
+}
+
+/// Holds the lock of a target until it is dropped.
+pub type Lock = Box<dyn Send + Sync>;
+
+/// The result of a request to delete a file.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Deletion {
+    /// The file is gone, and its space is free.
+    Done,
+    /// A bucket with versions has only added a delete marker.
+    Hidden,
+    /// The target keeps the file for this reason, such as a lock on young objects.
+    Refused(String),
+}
+
+/// The target lacks the space for this many bytes.
+#[derive(Clone, Copy, Debug, thiserror::Error)]
+#[error(
+    "the target is full, and needs at least {} of free space. Enlarge it, shorten --keep, or \
+     run `kvfs backup prune TARGET --keep DURATION --now`",
+    human(*.0)
+)]
+pub struct TargetFull(pub u64);
+
+/// The file with this path could not be read, perhaps because it is damaged.
+#[derive(Clone, Debug, thiserror::Error)]
+#[error("reading {0}")]
+pub struct Unreadable(pub String);
+
+impl TargetFull {
+    /// Turns the error of a full target into `None`.
+    pub(crate) fn caught<T>(result: Result<T>) -> Result<Option<T>> {
+        match result {
+            Err(error) if error.is::<Self>() => Ok(None),
+            result => result.map(Some),
+        }
+    }
 }
 
 /// A target in a directory.
@@ -51,6 +102,7 @@ impl Directory {
 impl Target for Directory {
     async fn put(&self, path: &str, bytes: Bytes) -> Result<()> {
         let is_key = path.starts_with("keys/");
+        let length = bytes.len() as u64;
         let root = self.root.clone();
         let write = move |files: &dyn Disk, path: &Path| {
             let folder = path.parent().unwrap_or(path);
@@ -60,19 +112,30 @@ impl Target for Directory {
                     return Err(io::Error::other("the target is gone; is it mounted?"));
                 }
                 disk::make_dir(files, folder)?;
+                files.inherit_owner(folder);
             }
             disk::replace(files, path, &bytes).inspect_err(|_| {
                 // If this fails too, pruning removes it.
                 files.remove(&path.with_extension("new")).ok();
-            })
+            })?;
+            // After a command by root, the service must still be able to read all files.
+            files.inherit_owner(path);
+            Ok(())
         };
-        self.run("writing", path, write).await
+        match self.run("writing", path, write).await {
+            Err(error) if error.downcast_ref().is_some_and(disk::is_full) => {
+                Err(error.context(TargetFull(length)))
+            }
+            written => written,
+        }
     }
 
     async fn get(&self, path: &str, range: Range<u64>) -> Result<Option<Bytes>> {
         let read = move |files: &dyn Disk, path: &Path| {
             let length = (range.end - range.start) as usize;
-            match pages::filled(length, |out| files.open(path)?.read_at(out, range.start)) {
+            match pages::filled(length, |out| {
+                files.open_read_only(path)?.read_at(out, range.start)
+            }) {
                 Err(error) if error.kind() == ErrorKind::UnexpectedEof => Ok(None),
                 Err(error) if error.raw_os_error() == BAD_SECTOR => Ok(None),
                 read => unless_missing(read),
@@ -94,12 +157,33 @@ impl Target for Directory {
         self.run("listing", folder, list).await
     }
 
-    async fn delete(&self, path: &str) -> Result<()> {
+    async fn find(&self, folder: &str, prefix: &str) -> Result<Vec<String>> {
+        let names = |files: &dyn Disk, path: &Path| unless_missing(files.list(path));
+        let names = self
+            .run("listing", folder, names)
+            .await?
+            .unwrap_or_default();
+        let found = names.iter().filter(|name| name.starts_with(prefix));
+        Ok(found.map(|name| format!("{folder}/{name}")).collect())
+    }
+
+    async fn delete(&self, path: &str) -> Result<Deletion> {
         let delete = |files: &dyn Disk, path: &Path| {
             unless_missing(files.remove(path))?;
             files.sync_dir(path.parent().unwrap_or(path))
         };
-        self.run("deleting", path, delete).await
+        self.run("deleting", path, delete).await?;
+        Ok(Deletion::Done)
+    }
+
+    async fn lock(&self) -> Result<Option<Lock>> {
+        let lock = |files: &dyn Disk, root: &Path| {
+            files.is_local(root).then(|| files.lock(root)).transpose()
+        };
+        let busy = "the target cannot be locked; is `kvfs backup prune --now` running?";
+        self.run("locking", "", lock)
+            .await
+            .context(AdminError::Unavailable(busy.into()))
     }
 }
 

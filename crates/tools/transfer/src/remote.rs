@@ -26,6 +26,7 @@ use http::{HeaderMap, HeaderValue, Method, StatusCode};
 use s3::wire::xml::Element;
 
 pub use credentials::Credentials;
+pub use plain::Ranged;
 pub(crate) use request::Request;
 
 use crate::error::{Result, TransferError};
@@ -255,8 +256,16 @@ impl Remote {
         request: &Request<'_>,
         document: &[u8],
     ) -> Result<(HeaderMap, Bytes)> {
-        let payload = Payload::Bytes(Bytes::copy_from_slice(document));
-        let mut download = self.send(request, payload).await?;
+        self.exchange_bytes(request, Bytes::copy_from_slice(document))
+            .await
+    }
+
+    async fn exchange_bytes(
+        &self,
+        request: &Request<'_>,
+        bytes: Bytes,
+    ) -> Result<(HeaderMap, Bytes)> {
+        let mut download = self.send(request, Payload::Bytes(bytes)).await?;
         let body = download.bytes(MAX_DOCUMENT).await;
         let body = body.map_err(|error| self.failed(error))?;
         // A store that has sent status 200 can still fail.

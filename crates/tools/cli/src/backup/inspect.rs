@@ -4,18 +4,20 @@ use std::collections::BTreeMap;
 use std::io::{self, Write};
 
 use anyhow::{Result, ensure};
+use api::AdminError;
 use clap::Args;
 use offsite::{Checked, Depth, Repository};
 use serde::Serialize;
 use serde_json::json;
 
-use super::place::{Place, add_scratch, time};
+use super::place::{Place, add_scratch, select, time};
 use crate::errors::BackupFault;
 use crate::gate::amount;
 use crate::output::Column::{Left, Right};
 use crate::output::progress::Progress;
 use crate::output::terminal::OneLine;
 use crate::output::{Table, human};
+use crate::recovery::node_backups;
 use crate::session::Session;
 
 /// Of older points, the text shows the last of each day, and those around a change of state.
@@ -30,9 +32,15 @@ pub struct List {
 
 /// The arguments of `check`.
 #[derive(Args)]
-#[command(after_help = "The exit code is 11 if it cannot, and 10 for other damage.")]
+#[command(after_help = "\
+The exit code is 11 if the restore point cannot be restored, and 10 for other damage to the \
+target. Set KVFS_CLUSTER_SECRET to also test your copy of the secret, which a restore needs.")]
 pub struct Check {
-    /// Also read all packs.
+    /// Test the restore point with this id, or the last one until this time. The default is the
+    /// newest complete point.
+    #[arg(long, value_name = "ID|TIME")]
+    at: Option<String>,
+    /// Also read all data in the target, and compare it with its checksums.
     #[arg(long)]
     content: bool,
     #[command(flatten)]
@@ -41,6 +49,7 @@ pub struct Check {
 
 #[derive(Serialize)]
 struct Row {
+    id: String,
     time: String,
     objects: u64,
     state: &'static str,
@@ -65,15 +74,10 @@ impl List {
         let damage = repository.last_damage();
         let mut master_keys = BTreeMap::new();
         let rows = repository.points.iter().map(|(name, point)| Row {
+            id: name.id(),
             time: time(point.time_ms),
             objects: point.objects,
-            state: match repository.has_passed(*name) {
-                _ if point.missing > 0 => "incomplete",
-                Some(false) => "failed",
-                _ if damage.is_some_and(|(checked, _)| *name < checked) => "doubtful",
-                Some(true) => "checked",
-                None => "complete",
-            },
+            state: repository.state(*name).into(),
             generation: point.generation,
             secret: point.key_id.clone(),
             has_secret: given.contains(&point.key_id),
@@ -84,7 +88,8 @@ impl List {
         });
         let rows = Vec::from_iter(rows);
         let mut problems = repository.problems();
-        problems.extend(damage.map(|(_, found)| format!("at the last check, {found}")));
+        let damage = damage.filter(|found| problems.iter().all(|known| known != found));
+        problems.extend(damage.map(|found| format!("at the last check, {found}")));
         let value = json!({ "points": rows, "bytes": bytes, "problems": problems });
         session.show(&value, |out, _| {
             show_points(out, &rows)?;
@@ -110,9 +115,39 @@ impl Check {
         } else {
             Depth::Index
         };
-        let checked = offsite::check(&mut Repository::open(context).await?, depth).await?;
+        let mut repository = Repository::open(context).await?;
+        let point = match &self.at {
+            Some(at) => select(&repository, Some(at))?,
+            None => offsite::newest_complete(&repository)?,
+        };
+
+        // A key file opens the target too, so it would hide a wrong secret until the restore.
+        let secrets = node_backups::keys(session)?;
+        let needed = &repository.points[&point].key_id;
+        let has_secret = secrets.iter().any(|key| key.id() == *needed);
+        ensure!(
+            has_secret || secrets.is_empty(),
+            AdminError::Refused(format!(
+                "KVFS_CLUSTER_SECRET is not the secret that a restore of this point needs \
+                 ({needed}). Compare it with `kvfs cluster secret` on a server. If the secret has \
+                 changed since the point, set KVFS_OLD_CLUSTER_SECRET too"
+            ))
+        );
+
+        let checked = offsite::check_point(&mut repository, point, depth).await?;
         progress.end();
-        session.show(&checked, show_check)?;
+        let mut value = serde_json::to_value(&checked)?;
+        value["has_secret"] = has_secret.into();
+        session.show(&value, |out, _| {
+            if !has_secret {
+                writeln!(
+                    out,
+                    "note      a restore also needs the cluster secret; set KVFS_CLUSTER_SECRET to \
+                     test your copy"
+                )?;
+            }
+            show_check(out, &checked)
+        })?;
         verdict(&checked)
     }
 }
@@ -158,6 +193,7 @@ fn show_points(out: &mut dyn Write, rows: &[Row]) -> io::Result<()> {
         Right("GENERATION"),
         Left("SECRET"),
         Left("MASTER KEY"),
+        Left("ID"),
     ];
     let mut table = Table::new(&columns);
     for (nth, row) in rows.iter().enumerate() {
@@ -186,6 +222,7 @@ fn show_points(out: &mut dyn Write, rows: &[Row]) -> io::Result<()> {
             &row.generation,
             &secret,
             &master,
+            &row.id,
         ]);
     }
     table.write(out)

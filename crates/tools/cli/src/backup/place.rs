@@ -1,28 +1,26 @@
 //! The target and the keys of a command, from its arguments.
 
 use std::fs::{self, Permissions};
-use std::ops::Range;
 use std::os::unix::fs::{MetadataExt, PermissionsExt};
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use anyhow::{Context as _, Result, ensure};
-use api::Disk;
-use api::offsite::KeyFile;
-use async_trait::async_trait;
-use bootstrap::{BackupKey, RealDisk, SystemClock, SystemEntropy};
-use bytes::Bytes;
+use api::{Clock, Disk};
+use bootstrap::{RealDisk, SystemClock, SystemEntropy};
 use clap::Args;
-use offsite::{Context, Directory, Target};
+use domain::timestamp::parse_rfc3339_ms;
+use offsite::{Context, Directory, Name, Repository, Selector, Target};
 use recovery::Workspace;
-use transfer::remote::Remote;
 
+use super::bucket::Bucket;
+use super::key_file;
 use crate::errors::WrongUsage;
 use crate::history::Keys;
+use crate::history::moment::Moment;
 use crate::output::progress::Progress;
 use crate::recovery::node_backups;
 use crate::remotes::{OtherStore, split_url};
-use crate::secrets::read_key_file;
 use crate::session::Session;
 
 // The arguments of all commands that read a target.
@@ -38,14 +36,6 @@ pub(super) struct Place {
     other: OtherStore,
 }
 
-/// A target in a bucket.
-struct Bucket {
-    remote: Remote,
-    name: String,
-    /// Empty, or with a slash at its end.
-    prefix: String,
-}
-
 impl Place {
     /// Returns the context without a scratch directory, and the token of the first key file.
     pub async fn open(
@@ -53,7 +43,7 @@ impl Place {
         session: &Session<'_>,
         progress: &Progress,
     ) -> Result<(Context, Option<String>)> {
-        let files = self.key.iter().map(|path| read_key(path));
+        let files = self.key.iter().map(|path| key_file::read(path));
         let (mut keys, tokens): (Vec<_>, Vec<_>) = files.collect::<Result<_>>()?;
         keys.extend(node_backups::keys(session)?);
         let missing = "the target is encrypted: pass --key FILE, or set KVFS_CLUSTER_SECRET";
@@ -152,55 +142,17 @@ pub(super) fn time(ms: u64) -> String {
     format!("{}.{:03}Z", &seconds[..19], ms % 1000)
 }
 
-fn read_key(path: &Path) -> Result<(BackupKey, String)> {
-    let bytes = read_key_file(path)?;
-    let text = String::from_utf8_lossy(&bytes).replace('\r', "\n");
-    // The errors of the parsers would quote the secrets.
-    let file: Option<KeyFile> = toml::from_str(&text)
-        .ok()
-        .or_else(|| serde_json::from_str(&text).ok());
-    let key = file.and_then(|file| Some((BackupKey::from_hex(&file.key)?, file.token)));
-    let wrong = || {
-        WrongUsage(format!(
-            "{} is not the output of `kvfs backup add`",
-            path.display()
-        ))
+/// Returns the restore point that `--at` names by its id or by a time, or else the newest point.
+pub(super) fn select(repository: &Repository, at: Option<&str>) -> Result<Name> {
+    let selector = match at.map(|text| (text, text.parse())) {
+        None => Selector::Newest,
+        Some((_, Ok(id))) => Selector::Id(id),
+        Some((text, Err(_))) => {
+            let moment = Moment::parse(text, &time(SystemClock::new().wall_ms()));
+            let moment = moment.context("--at takes a time, or an id such as p12-3fa9")?;
+            let time_ms = parse_rfc3339_ms(&moment.utc).unwrap_or(0);
+            Selector::Until(time_ms.max(0).cast_unsigned())
+        }
     };
-    Ok(key.ok_or_else(wrong)?)
-}
-
-#[async_trait]
-impl Target for Bucket {
-    async fn put(&self, path: &str, bytes: Bytes) -> Result<()> {
-        let md5 = datapath::compute::md5(Default::default(), vec![bytes.clone()]).await;
-        let key = self.prefix.clone() + path;
-        Ok(self
-            .remote
-            .put(&self.name, &key, bytes, &md5.finish())
-            .await?)
-    }
-
-    async fn get(&self, path: &str, range: Range<u64>) -> Result<Option<Bytes>> {
-        Ok(self
-            .remote
-            .range(&self.name, &(self.prefix.clone() + path), range)
-            .await?)
-    }
-
-    async fn list(&self, folder: &str) -> Result<Vec<(String, u64)>> {
-        let all = self
-            .remote
-            .sizes(&self.name, &format!("{}{folder}/", self.prefix))
-            .await?;
-        let relative =
-            |(key, size): (String, u64)| Some((key.strip_prefix(&self.prefix)?.into(), size));
-        Ok(all.into_iter().filter_map(relative).collect())
-    }
-
-    async fn delete(&self, path: &str) -> Result<()> {
-        Ok(self
-            .remote
-            .remove(&self.name, &(self.prefix.clone() + path))
-            .await?)
-    }
+    repository.select(&selector)
 }

@@ -5,13 +5,11 @@ use std::path::PathBuf;
 
 use anyhow::{Result, ensure};
 use clap::Args;
-use domain::timestamp::parse_rfc3339_ms;
 use offsite::{Filled, Point, Repository, Restored, Store};
 
-use super::place::{Place, time};
-use crate::errors::{BackupFault, NotFound, WrongUsage};
+use super::place::{Place, select, time};
+use crate::errors::{BackupFault, WrongUsage};
 use crate::gate::{Ask, Loss, amount};
-use crate::history::moment::Moment;
 use crate::output::progress::Progress;
 use crate::output::terminal::OneLine;
 use crate::recovery::{REVOKE_AGAIN, node_backups, offline};
@@ -60,23 +58,12 @@ impl Restore {
         // A key file would hide a wrong secret until the start of the server.
         context.keys = secrets;
         context.scratch.clone_from(&scratch);
-        let until_ms = match &self.at {
-            Some(text) => {
-                let moment = Moment::parse(text, &time(context.clock.wall_ms()))?;
-                parse_rfc3339_ms(&moment.utc)
-                    .unwrap_or(0)
-                    .max(0)
-                    .cast_unsigned()
-            }
-            None => u64::MAX,
-        };
 
         let repository = Repository::open(context).await?;
         for problem in repository.problems() {
             progress.suspend(|| eprintln!("warning: {problem}"));
         }
-        let none = || NotFound("the target has no point until then; see `kvfs backup list`".into());
-        let name = repository.point_at(until_ms).ok_or_else(none)?;
+        let name = select(&repository, self.at.as_deref())?;
         let point = &repository.points[&name];
         if self.force && self.data_dir.join("meta").exists() {
             let mut loss = Loss::of(format!("give up all changes after {}", time(point.time_ms)));

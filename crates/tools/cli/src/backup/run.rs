@@ -10,10 +10,11 @@ use api::AdminError;
 use bootstrap::{SystemClock, durations, shutdown, sizes};
 use clap::Args;
 use client::{ExternalConnector, Http, HttpAdmin};
-use offsite::{Options, Outcome, Runner, Store};
+use offsite::{Calendar, Options, Outcome, Pruned, Runner, Store, TargetFull};
 
 use super::inspect::{show_check, verdict};
 use super::place::{Place, add_scratch, time};
+use super::prune::{Retention, show_pruned};
 use crate::errors::{BackupFault, WrongUsage, exit_code};
 use crate::gate::{Ask, Loss, counted};
 use crate::output::human;
@@ -41,9 +42,21 @@ pub struct Run {
     /// CA of the store, as a PEM file. Default: the CAs that this system trusts.
     #[arg(long, env = "KVFS_BACKUP_FROM_CA", value_name = "FILE")]
     from_ca: Option<PathBuf>,
-    /// Keep each point for at least this long. By default, no point expires.
-    #[arg(long, env = "KVFS_BACKUP_KEEP", value_name = "DURATION", value_parser = keep)]
-    keep: Option<Duration>,
+    #[command(flatten)]
+    retention: Retention,
+    /// Declare the time between two backup runs, such as 7d, so that `kvfs status` only warns when
+    /// a run is overdue. Without --once, the command also waits this long between its runs.
+    #[arg(long, env = "KVFS_BACKUP_INTERVAL", value_name = "DURATION", value_parser = interval)]
+    interval: Option<Duration>,
+    /// Let the daily checks read all data once within this many days. With 0, they read only the
+    /// metadata and the indexes, which saves download fees.
+    #[arg(
+        long,
+        env = "KVFS_BACKUP_CHECK_DAYS",
+        value_name = "N",
+        default_value_t = 30
+    )]
+    check_days: u32,
     /// Bytes per second from the store, such as 10MiB.
     #[arg(long, env = "KVFS_BACKUP_RATE", value_name = "SIZE", value_parser = rate)]
     rate: Option<u64>,
@@ -61,9 +74,17 @@ impl Run {
         let (mut context, token) = self.place.open(session, &progress).await?;
         let missing = || WrongUsage("pass the output of `kvfs backup add` with --key FILE".into());
         let store = self.store(token.ok_or_else(missing)?)?;
-        if let Some(keep) = self.keep {
+        let policy = self.retention.policy();
+        if let Some(keep) = policy.keep {
             let days = counted(keep.as_secs() / 86_400, "day");
-            let mut loss = Loss::of(format!("keep points for {days}, and prune older ones"));
+            let exception = if policy.calendar == Calendar::default() {
+                ""
+            } else {
+                " except the daily, weekly and monthly points"
+            };
+            let mut loss = Loss::of(format!(
+                "keep points for {days}, and prune older ones{exception}"
+            ));
             loss.store = Some(self.from.clone());
             loss.pass(session, Ask::Never)?;
         }
@@ -73,7 +94,9 @@ impl Run {
         }
         let _scratch = add_scratch(&mut context)?;
         let options = Options {
-            keep: self.keep,
+            policy,
+            interval: self.interval,
+            check_days: self.check_days,
             rate: self.rate,
             is_continuous: !self.once,
         };
@@ -101,6 +124,8 @@ impl Run {
                 has_begun = true;
                 progress.suspend(|| session.show_line(&outcome, show))?;
             }
+            // The service must stay, because its daily pruning frees a full target.
+            has_begun |= done.as_ref().is_err_and(|error| error.is::<TargetFull>());
             match done {
                 Ok(()) if self.once => {
                     ensure!(
@@ -155,12 +180,12 @@ impl Run {
     }
 }
 
-/// `6m` would be read as minutes, and is usually meant as months.
-fn keep(text: &str) -> Result<Duration, &'static str> {
+fn interval(text: &str) -> Result<Duration, &'static str> {
+    let allowed = 60..=366 * 86_400;
     let found = durations::parse(text)
         .ok()
-        .filter(|keep| keep.as_secs() >= 86_400);
-    found.ok_or("expected at least one day, such as 30d")
+        .filter(|interval| allowed.contains(&interval.as_secs()));
+    found.ok_or("expected a time between a minute and a year, such as 1h or 7d")
 }
 
 fn rate(text: &str) -> Result<u64, &'static str> {
@@ -201,23 +226,14 @@ fn show(out: &mut dyn Write, outcome: &Outcome) -> io::Result<()> {
             "          to get those, restore with --at before it expires"
         )?;
     }
+    for warning in &outcome.warnings {
+        writeln!(out, "warning   {}", OneLine(warning))?;
+    }
     if let Some(checked) = &outcome.check {
         show_check(out, checked)?;
     }
     match &outcome.pruned {
-        Some(pruned) if pruned.is_in_doubt => writeln!(
-            out,
-            "pruned    no pack, until the damaged points have expired"
-        ),
-        Some(pruned) if pruned.points as u64 + pruned.deleted_bytes + pruned.retired_bytes > 0 => {
-            writeln!(
-                out,
-                "pruned    {} and {}; {} follow in a day",
-                counted(pruned.points as u64, "point"),
-                human(pruned.deleted_bytes),
-                human(pruned.retired_bytes)
-            )
-        }
+        Some(pruned) if *pruned != Pruned::default() => show_pruned(out, pruned),
         _ => Ok(()),
     }
 }

@@ -10,7 +10,7 @@ use crate::session::Session;
 /// Commands that find out what will go, and then call the gate themselves.
 #[rustfmt::skip]
 pub const PLANNED: &[&str] = &[
-    "apply", "backup restore", "backup run",
+    "apply", "backup forget", "backup prune", "backup restore", "backup run",
     "bucket history", "bucket lifecycle", "bucket lock", "bucket remove",
     "coord members recover", "import", "mirror", "mv", "rb", "restore", "rm", "sync",
 ];

@@ -1,40 +1,75 @@
 //! Whole objects and their ranges, for callers that need no versions or metadata.
 
 use std::ops::Range;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::Bytes;
-use client::Payload;
+use client::{ErrorCode, Payload};
 use http::{Method, StatusCode};
 use s3::wire::xml::{Element, malformed};
 
-use super::{Remote, Request};
+use super::{Remote, Request, text};
 use crate::error::{Result, TransferError};
+
+/// The result of reading a range of an object.
+pub enum Ranged {
+    /// All bytes of the range.
+    Bytes(Bytes),
+    /// The store says that the object is missing or too short.
+    Absent,
+    /// The read has failed in a way that may concern only this object. Stores end the response or
+    /// report an internal error when a checksum fails, and refuse objects in an archive.
+    Failed(TransferError),
+}
 
 impl Remote {
     /// Stores an object whose bytes have this MD5.
     pub async fn put(&self, bucket: &str, key: &str, bytes: Bytes, md5: &[u8]) -> Result<()> {
         let request = Request::new(Method::PUT, bucket, key).with_md5(md5)?;
-        let attempt = || self.send(&request, Payload::Bytes(bytes.clone()));
+        let attempt = || self.exchange_bytes(&request, bytes.clone());
         self.retrying(attempt).await.map(drop)
     }
 
-    /// Returns a range that is not empty. `None` if the object is missing or too short.
-    pub async fn range(&self, bucket: &str, key: &str, range: Range<u64>) -> Result<Option<Bytes>> {
+    /// Reads a range that is not empty.
+    pub async fn range(&self, bucket: &str, key: &str, range: Range<u64>) -> Result<Ranged> {
         let header = format!("bytes={}-{}", range.start, range.end - 1);
         let request = Request::new(Method::GET, bucket, key).header("range", &header)?;
         let length = (range.end - range.start) as usize;
-        let attempt = || async {
+        let read = || async {
             let mut download = self.send(&request, Payload::Bytes(Bytes::new())).await?;
             download
                 .bytes(length)
                 .await
                 .map_err(|error| self.failed(error))
         };
-        match self.retrying(attempt).await {
-            Err(error) if error.is_not_found() => Ok(None),
-            Err(error) if error.status() == Some(StatusCode::RANGE_NOT_SATISFIABLE) => Ok(None),
-            bytes => Ok(Some(bytes?).filter(|bytes| bytes.len() == length)),
-        }
+        let has_failed = AtomicBool::new(false);
+        let attempt = || async {
+            let error = match read().await {
+                Ok(bytes) if bytes.len() == length => return Ok(Ranged::Bytes(bytes)),
+                Ok(_) => return Ok(Ranged::Absent),
+                Err(error) => error,
+            };
+            let is_throttled = error.is_one_of(&[ErrorCode::Other("SlowDown".into())]);
+            match error.status().map(|status| status.as_u16()) {
+                _ if error.is_one_of(&[ErrorCode::NoSuchKey]) => Ok(Ranged::Absent),
+                _ if error.is_one_of(&[ErrorCode::InvalidObjectState]) => Ok(Ranged::Failed(error)),
+                Some(416) => Ok(Ranged::Absent),
+                // A proxy sends a bare 404 while the store behind it is down.
+                _ if error.is_one_of(&[ErrorCode::Status(StatusCode::NOT_FOUND)]) => {
+                    Err(self.broken(format!("{request} got status 404 without an error of S3")))
+                }
+                // A damaged object fails each time, so the caller learns of it after two attempts.
+                None | Some(500..)
+                    if error.is_transient()
+                        && !is_throttled
+                        && has_failed.swap(true, Ordering::Relaxed) =>
+                {
+                    Ok(Ranged::Failed(error))
+                }
+                _ => Err(error),
+            }
+        };
+        self.retrying(attempt).await
     }
 
     /// Returns the keys with a prefix, and their sizes.
@@ -70,14 +105,14 @@ impl Remote {
         }
     }
 
-    /// Deletes an object, if it exists.
-    pub async fn remove(&self, bucket: &str, key: &str) -> Result<()> {
-        match self
-            .call(&Request::new(Method::DELETE, bucket, key), b"")
-            .await
-        {
-            Err(error) if !error.is_not_found() => Err(error),
-            _ => Ok(()),
+    /// Deletes an object, if it exists. Returns whether the store has only added a delete marker,
+    /// and so keeps the object's bytes as an old version.
+    pub async fn remove(&self, bucket: &str, key: &str) -> Result<bool> {
+        let request = Request::new(Method::DELETE, bucket, key);
+        match self.call(&request, b"").await {
+            Ok(headers) => Ok(text(&headers, "x-amz-delete-marker") == Some("true")),
+            Err(error) if error.is_one_of(&[ErrorCode::NoSuchKey]) => Ok(false),
+            Err(error) => Err(error),
         }
     }
 }

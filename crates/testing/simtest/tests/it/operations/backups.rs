@@ -3,8 +3,10 @@
 mod claims;
 mod drawn;
 mod faulty_target;
+mod mishaps;
 mod other_site;
 mod pruning;
+mod retention;
 
 use api::offsite::{Lacking, ORDER, Order, Page, encode};
 use offsite::Store;
@@ -12,7 +14,7 @@ use sim::cluster::on_one_thread;
 use sim::mounts::MountFault;
 use simtest::site::RESERVE_BYTES;
 
-use self::other_site::{OtherSite, step};
+use self::other_site::{OtherSite, options, step};
 use super::*;
 
 const ONE: Shape = Shape::of(&[1]);
@@ -123,7 +125,7 @@ fn check_names_each_damaged_file_and_the_next_round_repairs() {
         let image = far.disk.image();
         for path in &paths {
             for (nth, change) in changes.into_iter().enumerate() {
-                far.disk.restore(&image);
+                rewind(&far, &image).await;
                 let mut runner = far.runner();
                 step(&mut runner).await.unwrap();
                 match nth {
@@ -309,6 +311,46 @@ async fn delete(site: &Site, nth: u64) {
         .send(Method::DELETE, key.as_bytes(), "".into())
         .await
         .unwrap();
+}
+
+/// Does the work of `kvfs backup forget`.
+async fn forget(far: &OtherSite, id: &str) -> anyhow::Result<()> {
+    let mut repository = far.open().await;
+    let found = offsite::Forgettable::find(&repository, &id.parse().unwrap())?;
+    found.forget(&mut repository).await
+}
+
+/// Returns the warning of the status about a backup.
+async fn backup_warning(site: &Site) -> Option<String> {
+    let mut warnings = site.status(0).await.unwrap().warnings.into_iter();
+    let found = warnings.find(|warning| warning.code == WarningCode::OffsiteBehind);
+    found.map(|warning| warning.text)
+}
+
+/// Returns the id in the command `kvfs backup forget` that a warning names.
+fn id_to_forget(warning: &str) -> Option<&str> {
+    let (_, rest) = warning.split_once("`kvfs backup forget TARGET --at ")?;
+    rest.split('`').next()
+}
+
+/// Sets the target back to an image, together with the store's record of its newest point.
+async fn rewind(far: &OtherSite, image: &simio::sim_disk::SimDisk) {
+    use api::offsite::{Expectations, Pull};
+    far.disk.restore(image);
+    let expected: Expectations = far.store.pull(&Pull::Expectations).await.unwrap();
+    let mut record = expected.target.unwrap();
+    record.last_point = far.points().await.pop().unwrap().number;
+    far.store
+        .pull::<()>(&Pull::RecordTarget(record))
+        .await
+        .unwrap();
+}
+
+/// Limits the disk of the target, so that this many bytes are free.
+fn leave_free(far: &OtherSite, bytes: u64) {
+    far.disk.set_capacity(1 << 40);
+    let space = api::Disk::space(&far.disk, "/backup".as_ref()).unwrap();
+    far.disk.set_capacity(space.total - space.free + bytes);
 }
 
 async fn largest_pack(far: &OtherSite) -> String {

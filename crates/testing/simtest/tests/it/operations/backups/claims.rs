@@ -12,13 +12,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use api::Disk;
-use offsite::{Name, Options, Outcome, Repository, Runner};
+use offsite::{Depth, Name, Outcome, Selector, State};
 use sim::random::Random;
 use simio::entropy::first_seed;
 use simio::sim_disk::SimDisk;
 
 use super::faulty_target::{FaultyTarget, Outage};
-use super::other_site::DAY;
 use super::*;
 
 /// Number of backup runs during which faults happen.
@@ -165,9 +164,7 @@ impl History {
     }
 
     fn leave_free(&mut self, bytes: u64) {
-        self.far.disk.set_capacity(UNLIMITED);
-        let space = self.far.disk.space("/backup".as_ref()).unwrap();
-        self.far.disk.set_capacity(space.total - space.free + bytes);
+        leave_free(&self.far, bytes);
         self.log.push(format!("{bytes} bytes are free"));
     }
 
@@ -214,12 +211,10 @@ impl History {
 
     /// Does the work of `kvfs backup run --once`, and records the objects of its restore point.
     async fn run(&mut self) -> (Outcome, anyhow::Result<()>) {
-        let options = Options {
-            keep: Some(self.keep_days * DAY),
-            rate: None,
-            is_continuous: false,
-        };
-        let mut runner = Runner::new(self.far.context.clone(), self.far.store.clone(), options);
+        let mut options = options(self.keep_days);
+        // Damage to a monthly point does not expire during the test, so it needs the owner.
+        options.policy.calendar.monthly = (self.seed % 4 >= 2).then_some(3);
+        let mut runner = self.far.runner_with(options);
         let mut outcome = Outcome::default();
         let result = Box::pin(runner.step(&mut outcome)).await;
         self.target.end_outage();
@@ -252,16 +247,27 @@ impl History {
         let is_called_intact = checked.failure.is_none() && checked.problems.is_empty();
         let repository = self.far.open().await;
         for (&name, point) in &repository.points {
-            if repository.point_at(point.time_ms) != Some(name) {
+            let selectors = [
+                Selector::Until(point.time_ms),
+                Selector::Id(name.id().parse().unwrap()),
+            ];
+            if selectors
+                .iter()
+                .any(|selector| repository.select(selector).ok() != Some(name))
+            {
                 self.report(Violation::ListedTimeSelectsAnotherPoint, name.to_string());
             }
 
             let truth = Box::pin(self.restore(name)).await;
             let details = format!("the restore of {name} gives {truth:?}");
-            if listed_as_restorable(&repository, name).is_some_and(|claim| claim != truth.is_ok()) {
+            // So few points are all tested, and none may be left in doubt.
+            let state = repository.state(name);
+            if state == State::Doubtful || state.is_whole() != truth.is_ok() {
                 self.report(Violation::ListIsWrong, details.clone());
             }
-            if (name == checked.point && checked.failure.is_none() != truth.is_ok())
+            let own = offsite::check_point(&mut self.far.open().await, name, Depth::Index).await;
+            if own.unwrap().failure.is_none() != truth.is_ok()
+                || (name == checked.point && checked.failure.is_none() != truth.is_ok())
                 || (is_called_intact && truth.is_err())
             {
                 self.report(Violation::CheckIsWrong, details.clone());
@@ -313,7 +319,8 @@ impl History {
         result
     }
 
-    /// Runs the backup daily without further faults. Two of three targets begin full of garbage.
+    /// Runs the backup daily without further faults, and forgets each point for which the status
+    /// advises that. Two of three targets begin full of garbage.
     async fn heal(&mut self) {
         let allowed_bytes = match self.seed % 3 {
             0 => self.fill_with_garbage(0).await,
@@ -325,21 +332,26 @@ impl History {
             self.far.skip_days(1);
             let (outcome, result) = self.run().await;
             let bytes: u64 = self.far.files("packs").await.values().sum();
-            let mut warnings = self.site.status(0).await.unwrap().warnings;
-            warnings.retain(|warning| warning.code == WarningCode::OffsiteBehind);
+            let warning = backup_warning(&self.site).await;
+            if let Some(id) = warning.as_deref().and_then(id_to_forget) {
+                let forgotten = forget(&self.far, id).await;
+                self.log.push(format!("forget {id}: {forgotten:?}"));
+            }
             let violation = match outcome.round {
                 None => Violation::NoPointIsAddedAgain,
                 Some(_) if bytes > allowed_bytes => Violation::GarbageStays,
-                Some(_) if result.is_err() || !warnings.is_empty() => Violation::WarningStays,
+                Some(_) if result.is_err() || warning.is_some() => Violation::WarningStays,
                 Some(round) => {
                     if let Err(why) = Box::pin(self.restore(round.point)).await {
                         self.report(Violation::CheckIsWrong, why);
                     }
+                    // The prunings since the comparison must have hurt no point.
+                    self.far.assert_whole().await;
                     return;
                 }
             };
             if day == HEALING_DAYS {
-                self.report(violation, format!("{bytes} bytes, {warnings:?}"));
+                self.report(violation, format!("{bytes} bytes, {warning:?}"));
             }
         }
     }
@@ -347,6 +359,8 @@ impl History {
     /// Adds a pack of garbage, and a pack that needs a rewrite for which `free` bytes are too few.
     /// Returns a size that the target only reaches when both packs are gone.
     async fn fill_with_garbage(&mut self, free: u64) -> u64 {
+        // The garbage must not be part of the first whole point of a month.
+        self.run().await.1.ok();
         self.put(5, 500_000).await;
         self.put(6, 600_000).await;
         self.run().await.1.ok();
@@ -377,17 +391,5 @@ impl History {
 
     fn report(&mut self, violation: Violation, details: String) {
         self.violations.entry(violation).or_insert(details);
-    }
-}
-
-/// Returns what `kvfs backup list` says about a point. `None` stands for `doubtful`.
-fn listed_as_restorable(repository: &Repository, point: Name) -> Option<bool> {
-    let is_doubtful = repository
-        .last_damage()
-        .is_some_and(|(checked, _)| point < checked);
-    match repository.has_passed(point) {
-        Some(false) => Some(false),
-        _ if is_doubtful => None,
-        _ => Some(true),
     }
 }

@@ -8,7 +8,7 @@ use anyhow::{Result, bail};
 use api::sync::Mutex;
 use async_trait::async_trait;
 use bytes::Bytes;
-use offsite::{Directory, Target};
+use offsite::{Deletion, Directory, Target};
 use simio::sim_disk::SimDisk;
 
 /// How a target behaves during an outage.
@@ -30,6 +30,7 @@ pub struct Faults {
     pub outage: Option<(Outage, Range<u64>)>,
     /// The offset of a byte that cannot be read, by the path of its file.
     pub bad_sectors: BTreeMap<String, u64>,
+    pub refuses_deletes: bool,
 }
 
 pub struct FaultyTarget {
@@ -99,8 +100,11 @@ impl Target for FaultyTarget {
         target.list(folder).await
     }
 
-    async fn delete(&self, path: &str) -> Result<()> {
+    async fn delete(&self, path: &str) -> Result<Deletion> {
         let target = self.route(false)?;
+        if self.faults.lock().refuses_deletes {
+            return Ok(Deletion::Refused("the object is locked".into()));
+        }
         target.delete(path).await
     }
 }

@@ -12,7 +12,7 @@ use bootstrap::BackupKey;
 use client::{Http, HttpAdmin};
 use futures_util::FutureExt;
 use offsite::{
-    Checked, Context, Depth, Directory, Name, Options, Outcome, Repository, Runner, Store,
+    Checked, Context, Depth, Directory, Name, Options, Outcome, Policy, Repository, Runner, Store,
 };
 use sim::configs::SERVER_DIR;
 use sim::process_id::ProcessId::Server;
@@ -70,11 +70,10 @@ impl OtherSite {
 
     /// Returns a process that keeps three days.
     pub fn runner(&self) -> Runner {
-        let options = Options {
-            keep: Some(3 * DAY),
-            rate: None,
-            is_continuous: false,
-        };
+        self.runner_with(options(3))
+    }
+
+    pub fn runner_with(&self, options: Options) -> Runner {
         Runner::new(self.context.clone(), self.store.clone(), options)
     }
 
@@ -164,6 +163,20 @@ impl OtherSite {
         let last = site.running().pop().unwrap();
         let store = Store(site.clients[last].admin());
         offsite::fill(&self.open().await, &store).await.unwrap()
+    }
+}
+
+/// Returns the options of `--once` with this `--keep`.
+pub fn options(keep_days: u32) -> Options {
+    Options {
+        policy: Policy {
+            keep: Some(keep_days * DAY),
+            ..Policy::default()
+        },
+        rate: None,
+        interval: None,
+        check_days: 30,
+        is_continuous: false,
     }
 }
 

@@ -68,7 +68,7 @@ fn power_can_fail_in_each_step() {
         }
         let image = far.disk.image();
         for change in (0..).step_by(3) {
-            far.disk.restore(&image);
+            rewind(&far, &image).await;
             far.skip_days(1);
             far.disk.crash_at(1 + change);
             if let Ok(outcome) = far.run_once().await {

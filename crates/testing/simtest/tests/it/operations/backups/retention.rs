@@ -1,0 +1,345 @@
+//! Daily, weekly and monthly restore points, `kvfs backup forget`, and `kvfs backup prune`.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use domain::timestamp::rfc3339;
+use offsite::{Calendar, Name, Options, Policy, PrunePlan, Pruned};
+
+use super::*;
+
+const OBJECT_BYTES: usize = 100_000;
+
+#[test]
+fn calendar_keeps_what_the_dry_run_names() {
+    on_one_thread(Box::pin(run_for(100, [4, 2, 2])));
+}
+
+#[test]
+#[ignore = "soak test"]
+fn calendar_keeps_what_the_dry_run_names_soak() {
+    on_one_thread(Box::pin(run_for(3 * 365 + 1, [7, 5, 12])));
+}
+
+/// Replaces one object and runs the backup on each of these days, with `--keep 2d` and the counts
+/// of daily, weekly and monthly points.
+async fn run_for(days: u64, counts: [u32; 3]) {
+    let site = start(ONE).await;
+    let far = OtherSite::add(&site, 1).await;
+    let options = with_calendar(2, counts);
+    let mut history = BTreeMap::new();
+    let mut sizes = Vec::new();
+    for day in 0..days {
+        replace_object(&site, day).await;
+        far.skip_days(1);
+
+        // Add the day's point without pruning, make a dry run, and then repeat the day for real.
+        let mut named = None;
+        if day % 7 == 6 || day + 1 == days {
+            let image = far.disk.image();
+            let keeping_all = Options {
+                policy: Policy::default(),
+                ..options
+            };
+            step(&mut far.runner_with(keeping_all)).await.unwrap();
+            named = Some(dry_run(&far, options.policy).await);
+            rewind(&far, &image).await;
+        }
+        let outcome = step(&mut far.runner_with(options)).await.unwrap();
+        assert_eq!(outcome.check.unwrap().problems, [""; 0], "day {day}");
+        let round = outcome.round.unwrap();
+        history.insert(round.point.number, round.time_ms);
+
+        let kept = numbers(&far).await;
+        assert_eq!(kept, expected_numbers(&history, counts), "day {day}");
+        assert!(named.is_none_or(|named| named == kept), "day {day}");
+        let mut bytes = 0;
+        for folder in ["packs", "points", "notes", "reserve"] {
+            bytes += far.files(folder).await.values().sum::<u64>();
+        }
+        sizes.push(bytes);
+    }
+
+    // After a third of the time, all counts are reached. Only the store's own metadata still varies.
+    let thirds = sizes.chunks(sizes.len().div_ceil(3));
+    let peaks = Vec::from_iter(thirds.map(|third| *third.iter().max().unwrap()));
+    let points = far.points().await;
+    println!(
+        "{} points after {days} days; peak bytes of each third: {peaks:?}",
+        points.len()
+    );
+    assert!(peaks[2] <= peaks[1] + peaks[1] / 10, "{peaks:?}");
+    site.cluster.power_cut();
+    for point in points {
+        assert_restores(&far, point, point.number - 1).await;
+    }
+}
+
+/// Computes the points that must stay from the times of all points that were ever added.
+fn expected_numbers(history: &BTreeMap<u64, u64>, counts: [u32; 3]) -> Vec<u64> {
+    let begins_period: [fn(u64) -> bool; 3] = [
+        |_| true,
+        // 5 January 1970 was a Monday.
+        |time_ms| time_ms / 86_400_000 % 7 == 4,
+        |time_ms| rfc3339(time_ms).contains("-01T"),
+    ];
+    let mut kept = BTreeSet::from_iter(history.keys().rev().take(3).copied());
+    for (begins, count) in begins_period.into_iter().zip(counts) {
+        let firsts = history
+            .iter()
+            .filter(|(number, time_ms)| **number == 1 || begins(**time_ms));
+        kept.extend(firsts.rev().take(count as usize).map(|(number, _)| *number));
+    }
+    Vec::from_iter(kept)
+}
+
+#[test]
+fn target_remembers_its_calendar_and_raises_its_format() {
+    on_one_thread(async {
+        let (site, far) = start_backup(ONE).await;
+        run_days(&site, &far, 1..3, options(1)).await;
+        prune(&far, options(1).policy, false).await;
+        assert_eq!(
+            format_of(&far).await,
+            1,
+            "--keep alone leaves a target to release 0.6"
+        );
+
+        run_days(&site, &far, 3..4, with_calendar(1, [4, 0, 0])).await;
+        assert_eq!(format_of(&far).await, 2);
+        let (key, _) = far.files("keys").await.pop_first().unwrap();
+        far.context.target.delete(&key).await.unwrap();
+        run_days(&site, &far, 4..9, options(1)).await;
+        assert_eq!(numbers(&far).await, [6, 7, 8, 9]);
+        assert_eq!(
+            format_of(&far).await,
+            2,
+            "a replaced key has the format too"
+        );
+
+        run_days(&site, &far, 9..10, with_calendar(1, [0; 3])).await;
+        assert_eq!(numbers(&far).await, [9, 10]);
+        assert_eq!(far.check().await.problems, [""; 0]);
+    })
+}
+
+#[test]
+fn shorter_retention_says_that_it_is_slow_and_prune_is_not() {
+    on_one_thread(async {
+        let (site, far) = start_backup(ONE).await;
+        run_days(&site, &far, 1..12, options(30)).await;
+        run_days(&site, &far, 12..14, options(2)).await;
+        let pruned = run_days(&site, &far, 14..15, options(2)).await;
+        assert_eq!(pruned.backlog_days, 7);
+
+        let notes = far.files("notes").await;
+        assert_eq!(dry_run(&far, options(2).policy).await, [13, 14, 15]);
+        assert_eq!(far.files("notes").await, notes, "a dry run writes nothing");
+        let pruned = prune(&far, options(2).policy, false).await;
+        assert_eq!(numbers(&far).await, [13, 14, 15]);
+        assert!(pruned.retired_bytes > 1_000_000, "{pruned:?}");
+        let again = prune(&far, options(2).policy, false).await;
+        assert_eq!(again.deleted_bytes, 0, "marked packs wait for a day");
+        far.assert_whole().await;
+    })
+}
+
+#[test]
+fn forgotten_point_stays_as_a_base_and_the_last_checked_one_is_refused() {
+    on_one_thread(async {
+        let (site, far) = start_backup(ONE).await;
+        replace_object(&site, 1).await;
+        far.run_once().await.unwrap();
+        let refusal = forget(&far, "p1").await.unwrap_err().to_string();
+        assert!(
+            refusal.contains("no other restore point has passed"),
+            "{refusal}"
+        );
+        forget(&far, "p3").await.unwrap_err();
+        assert_eq!(format_of(&far).await, 1);
+
+        far.check().await;
+        forget(&far, "p1").await.unwrap();
+        forget(&far, "p2").await.unwrap_err();
+        assert_eq!((numbers(&far).await, format_of(&far).await), (vec![2], 2));
+        for _ in 0..2 {
+            prune(&far, Policy::default(), false).await;
+            far.skip_days(1);
+        }
+        assert_eq!(far.files("points").await.len(), 2);
+        assert_eq!(far.check().await.problems, [""; 0]);
+        assert_restores(&far, far.points().await[0], 1).await;
+    })
+}
+
+/// All points form one chain, whose lists name every version of the object.
+#[test]
+fn target_that_one_chain_has_filled_recovers() {
+    for is_manual in [false, true] {
+        on_one_thread(async {
+            let (site, far) = start_backup(ONE).await;
+            run_days(&site, &far, 1..7, options(30)).await;
+            leave_free(&far, 0);
+            replace_object(&site, 7).await;
+            far.skip_days(1);
+            step(&mut far.runner_with(options(30))).await.unwrap_err();
+            let warning = backup_warning(&site).await.unwrap();
+            assert!(
+                warning.contains("KiB of free space") && warning.contains("backup prune"),
+                "{warning}"
+            );
+            assert_eq!(
+                numbers(&far).await.len(),
+                7,
+                "a full target gives up no recent point"
+            );
+
+            if is_manual {
+                let pruned = prune(&far, options(1).policy, true).await;
+                assert!(pruned.deleted_bytes > 500_000, "{pruned:?}");
+                assert_restores(&far, far.points().await[0], 6).await;
+            }
+            let mut days = 0;
+            while let Err(error) = step(&mut far.runner_with(options(1))).await {
+                assert!(!is_manual && days < 4, "{error:#}");
+                far.assert_whole().await;
+                far.skip_days(1);
+                days += 1;
+            }
+            assert_eq!(backup_warning(&site).await, None);
+            assert_eq!(far.check().await.problems, [""; 0]);
+            far.assert_whole().await;
+        })
+    }
+}
+
+#[test]
+fn immediate_pruning_and_a_backup_run_exclude_each_other() {
+    on_one_thread(async {
+        let (site, far) = start_backup(ONE).await;
+        let lock = far.context.target.lock().await.unwrap();
+        replace_object(&site, 1).await;
+        far.run_once().await.unwrap_err();
+        let plan = PrunePlan::new(far.open().await, Policy::default(), true).await;
+        plan.unwrap().apply().await.unwrap_err();
+        drop(lock);
+
+        // This run relies on the pack of the failed run, which the pruning deletes under it.
+        let pruning = async {
+            let pruned = prune(&far, Policy::default(), true).await;
+            assert!(pruned.deleted_bytes > OBJECT_BYTES as u64, "{pruned:?}");
+        };
+        far.step_around(&mut far.runner(), pruning)
+            .await
+            .unwrap_err();
+        assert_eq!((numbers(&far).await, format_of(&far).await), (vec![1], 2));
+        far.run_once().await.unwrap();
+        far.assert_whole().await;
+    })
+}
+
+#[test]
+fn power_can_fail_in_each_step_of_an_immediate_pruning() {
+    on_one_thread(async {
+        let (site, far) = start_backup(ONE).await;
+        delete(&site, 0).await;
+        run_days(&site, &far, 1..5, options(30)).await;
+        let policy = with_calendar(1, [3, 0, 0]).policy;
+        let image = far.disk.image();
+        for change in (1..).step_by(3) {
+            far.disk.restore(&image);
+            let plan = PrunePlan::new(far.open().await, policy, true)
+                .await
+                .unwrap();
+            far.disk.crash_at(change);
+            if let Ok(pruned) = plan.apply().await {
+                assert!(pruned.deleted_bytes > 170_000, "{pruned:?}");
+                return;
+            }
+            far.disk.restart();
+            let checked = far.check().await;
+            assert!(
+                checked.failure.is_none() && checked.problems.is_empty(),
+                "{checked:?}"
+            );
+            assert!(numbers(&far).await.ends_with(&[3, 4, 5]));
+        }
+    })
+}
+
+fn with_calendar(keep_days: u32, counts: [u32; 3]) -> Options {
+    let [daily, weekly, monthly] = counts.map(Some);
+    let mut options = options(keep_days);
+    options.policy.calendar = Calendar {
+        daily,
+        weekly,
+        monthly,
+    };
+    options
+}
+
+async fn replace_object(site: &Site, day: u64) {
+    let body = content(100 + day, OBJECT_BYTES).into();
+    site.clients[0]
+        .send(Method::PUT, b"daily", body)
+        .await
+        .unwrap();
+    pass(12 * SECOND).await;
+}
+
+/// Returns the pruning of the last day.
+async fn run_days(site: &Site, far: &OtherSite, days: Range<u64>, options: Options) -> Pruned {
+    let mut pruned = None;
+    for day in days {
+        replace_object(site, day).await;
+        far.skip_days(1);
+        pruned = step(&mut far.runner_with(options)).await.unwrap().pruned;
+    }
+    pruned.unwrap()
+}
+
+async fn dry_run(far: &OtherSite, policy: Policy) -> Vec<u64> {
+    let plan = PrunePlan::new(far.open().await, policy, false)
+        .await
+        .unwrap();
+    let kept = plan
+        .decisions()
+        .into_iter()
+        .filter(|decision| !decision.reasons.is_empty());
+    kept.map(|decision| decision.point.number).collect()
+}
+
+async fn prune(far: &OtherSite, policy: Policy, is_immediate: bool) -> Pruned {
+    let plan = Box::pin(PrunePlan::new(far.open().await, policy, is_immediate)).await;
+    Box::pin(plan.unwrap().apply()).await.unwrap()
+}
+
+async fn numbers(far: &OtherSite) -> Vec<u64> {
+    far.points().await.iter().map(|name| name.number).collect()
+}
+
+async fn format_of(far: &OtherSite) -> u64 {
+    let (path, size) = far.files("keys").await.pop_first().unwrap();
+    let file = far
+        .context
+        .target
+        .get(&path, 0..size)
+        .await
+        .unwrap()
+        .unwrap();
+    let json: serde_json::Value = serde_json::from_slice(&file).unwrap();
+    json["format"].as_u64().unwrap()
+}
+
+/// Restores a point onto a new server, which must then have the object of this day.
+async fn assert_restores(far: &OtherSite, point: Name, day: u64) {
+    let site = Box::pin(far.start_restored(1, point, &[1])).await;
+    assert!(!Box::pin(far.fill(&site)).await.has_lost_objects, "{point}");
+    site.clients[0].until_serving().await.unwrap();
+    read(&site, 0, 0..5).await;
+    let found = site.clients[0].send(Method::GET, b"daily", "".into()).await;
+    assert!(
+        found.unwrap() == content(100 + day, OBJECT_BYTES),
+        "{point}"
+    );
+    site.cluster.power_cut();
+}

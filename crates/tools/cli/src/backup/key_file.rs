@@ -1,0 +1,57 @@
+//! Reads the key file that `kvfs backup add` prints.
+
+use std::path::Path;
+
+use anyhow::Result;
+use api::offsite::KeyFile;
+use bootstrap::BackupKey;
+
+use crate::errors::WrongUsage;
+use crate::secrets::read_key_file;
+
+/// Returns the key and the token in a key file.
+pub(super) fn read(path: &Path) -> Result<(BackupKey, String)> {
+    let bytes = read_key_file(path)?;
+    let wrong = |why| {
+        WrongUsage(format!(
+            "{} is not the output of `kvfs backup add`: {why}",
+            path.display()
+        ))
+    };
+    Ok(parse(&String::from_utf8_lossy(&bytes)).map_err(wrong)?)
+}
+
+/// The errors never quote the text, because it has secrets.
+fn parse(text: &str) -> Result<(BackupKey, String), String> {
+    let text = text.replace("\r\n", "\n").replace('\r', "\n");
+    let whole: Option<KeyFile> = toml::from_str(&text)
+        .ok()
+        .or_else(|| serde_json::from_str(&text).ok());
+    let (key, token) = match whole {
+        Some(file) => (file.key, file.token),
+        // A terminal, as with `ssh -t`, mixes the hints of the command into its output.
+        None => (field(&text, "key")?, field(&text, "token")?),
+    };
+    let key = BackupKey::from_hex(&key).ok_or("its field `key` must have 80 hex digits")?;
+    Ok((key, token))
+}
+
+/// Returns the value in the only line that sets the field `name`.
+fn field(text: &str, name: &str) -> Result<String, String> {
+    let sets_field = |line: &str| {
+        line.split_once('=')
+            .is_some_and(|(left, _)| left.trim() == name)
+    };
+    let mut lines = text.lines().zip(1..).filter(|(line, _)| sets_field(line));
+    let (line, number) = lines
+        .next()
+        .ok_or_else(|| format!("it has no field `{name}`"))?;
+    if let Some((_, second)) = lines.next() {
+        return Err(format!("the lines {number} and {second} both set `{name}`"));
+    }
+    let table = toml::from_str::<toml::Table>(line.trim()).unwrap_or_default();
+    let value = table.get(name).and_then(|value| value.as_str());
+    value
+        .map(String::from)
+        .ok_or_else(|| format!("line {number} must have the form {name} = \"VALUE\""))
+}

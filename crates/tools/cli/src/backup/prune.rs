@@ -1,0 +1,313 @@
+//! `kvfs backup prune` and `forget`, and the retention flags that `run` shares with them.
+
+use std::collections::BTreeSet;
+use std::io::{self, Write};
+use std::time::Duration;
+
+use anyhow::{Result, ensure};
+use bootstrap::durations;
+use clap::Args;
+use offsite::{Calendar, Forgettable, PointId, Policy, PrunePlan, Pruned, Reason, Repository};
+use serde::Serialize;
+use serde_json::json;
+
+use super::place::{Place, add_scratch, time};
+use crate::errors::BackupFault;
+use crate::gate::{Consent, Loss, counted};
+use crate::output::Column::Left;
+use crate::output::progress::Progress;
+use crate::output::terminal::OneLine;
+use crate::output::{Table, human};
+use crate::session::Session;
+
+/// A longer series of points with the same fate is shown by its first and its last point.
+const MAX_SERIES: usize = 4;
+
+// The flags of a retention policy.
+#[derive(Args)]
+pub(super) struct Retention {
+    /// Keep every restore point for at least this long, such as 30d. By default, no point expires.
+    #[arg(long, env = "KVFS_BACKUP_KEEP", value_name = "DURATION", value_parser = keep)]
+    keep: Option<Duration>,
+    /// Also keep the first point of each of the last N days that have one. The target remembers
+    /// this count and the next two until you give another, such as 0.
+    #[arg(
+        long,
+        env = "KVFS_BACKUP_KEEP_DAILY",
+        value_name = "N",
+        requires = "keep"
+    )]
+    keep_daily: Option<u32>,
+    /// Also keep the first point of each of the last N weeks that have one.
+    #[arg(
+        long,
+        env = "KVFS_BACKUP_KEEP_WEEKLY",
+        value_name = "N",
+        requires = "keep"
+    )]
+    keep_weekly: Option<u32>,
+    /// Also keep the first point of each of the last N months that have one.
+    #[arg(
+        long,
+        env = "KVFS_BACKUP_KEEP_MONTHLY",
+        value_name = "N",
+        requires = "keep"
+    )]
+    keep_monthly: Option<u32>,
+}
+
+/// The arguments of `prune`.
+#[derive(Args)]
+#[command(after_help = "\
+Without --keep, no restore point expires, and only data that no point needs is deleted. After the \
+first use of --now or of a daily, weekly or monthly count, kvfs 0.6 refuses the target.
+
+Examples:
+  kvfs backup prune /mnt/backup --key offsite.key --keep 7d --keep-monthly 12 --dry-run
+  kvfs backup prune /mnt/backup --key offsite.key --keep 2d --now")]
+pub struct Prune {
+    #[command(flatten)]
+    retention: Retention,
+    /// Free as much space as possible at once, instead of after a day. The target must be a local
+    /// directory to which no other machine writes.
+    #[arg(long)]
+    now: bool,
+    #[command(flatten)]
+    consent: Consent,
+    #[command(flatten)]
+    place: Place,
+}
+
+/// The arguments of `forget`.
+#[derive(Args)]
+#[command(after_help = "\
+The last restore point that has passed a check is refused. After this command, kvfs 0.6 refuses \
+the target.")]
+pub struct Forget {
+    /// The id of the restore point, from `kvfs backup list` or from a warning.
+    #[arg(long, value_name = "ID")]
+    at: PointId,
+    #[command(flatten)]
+    consent: Consent,
+    #[command(flatten)]
+    place: Place,
+}
+
+#[derive(Serialize)]
+struct Row {
+    id: String,
+    time: String,
+    is_kept: bool,
+    reasons: BTreeSet<Reason>,
+}
+
+impl Retention {
+    pub fn policy(&self) -> Policy {
+        Policy {
+            keep: self.keep,
+            calendar: Calendar {
+                daily: self.keep_daily,
+                weekly: self.keep_weekly,
+                monthly: self.keep_monthly,
+            },
+        }
+    }
+}
+
+impl Prune {
+    /// Runs the command.
+    pub async fn run(self, session: &mut Session<'_>) -> Result<()> {
+        let progress = Progress::of_text().delayed();
+        let (mut context, _) = self.place.open(session, &progress).await?;
+        let _scratch = add_scratch(&mut context)?;
+        let now = time(context.clock.wall_ms());
+        let repository = Repository::open(context).await?;
+        let plan = PrunePlan::new(repository, self.retention.policy(), self.now).await?;
+        let calendar = plan.calendar();
+        let rows = Vec::from_iter(plan.decisions().into_iter().map(|decision| Row {
+            id: decision.point.id(),
+            time: time(decision.time_ms),
+            is_kept: !decision.reasons.is_empty(),
+            reasons: decision.reasons,
+        }));
+
+        // The time is shown because this command trusts the clock, which the daily pruning does not.
+        let leaving = rows.iter().filter(|row| !row.is_kept).count();
+        let what = format!(
+            "delete {leaving} of {} as of {now}, and all data that no other point needs",
+            counted(rows.len() as u64, "restore point")
+        );
+        let mut loss = Loss::of(what.clone());
+        loss.store = Some(self.place.target.clone());
+        progress.suspend(|| loss.pass(session, self.consent.ask()))?;
+        let pruned = if self.consent.dry_run {
+            None
+        } else {
+            Some(plan.apply().await?)
+        };
+        progress.end();
+
+        let value = json!({ "points": rows, "calendar": calendar, "pruned": pruned });
+        session.show(&value, |out, _| {
+            show_plan(out, &rows, calendar)?;
+            match &pruned {
+                Some(pruned) => show_pruned(out, pruned),
+                None => writeln!(out, "would {what}"),
+            }
+        })?;
+        ensure!(
+            pruned.is_none_or(|pruned| !pruned.is_in_doubt),
+            BackupFault::Damaged
+        );
+        Ok(())
+    }
+}
+
+impl Forget {
+    /// Runs the command.
+    pub async fn run(self, session: &mut Session<'_>) -> Result<()> {
+        let progress = Progress::of_text().delayed();
+        let (context, _) = self.place.open(session, &progress).await?;
+        let mut repository = Repository::open(context).await?;
+        progress.end();
+
+        let found = Forgettable::find(&repository, &self.at)?;
+        let (id, count, what) = match &found {
+            Forgettable::Point(name) => {
+                let what = match repository.points.get(name) {
+                    Some(point) => {
+                        format!("the restore point {} of {}", name.id(), time(point.time_ms))
+                    }
+                    None => format!("the damaged restore point {}", name.id()),
+                };
+                (name.id(), 1, what)
+            }
+            Forgettable::Missing(numbers) => {
+                let id = format!("p{}", numbers.start);
+                let count = numbers.end - numbers.start;
+                let what = format!(
+                    "{}, beginning with {id}",
+                    counted(count, "missing restore point")
+                );
+                (id, count, what)
+            }
+        };
+        let mut loss = Loss::of(format!("give up {what} permanently"));
+        loss.store = Some(self.place.target.clone());
+        loss.pass(session, self.consent.ask())?;
+        let is_forgotten = !self.consent.dry_run;
+        if is_forgotten {
+            found.forget(&mut repository).await?;
+        }
+
+        let value = json!({ "id": id, "points": count, "is_forgotten": is_forgotten });
+        session.show(&value, |out, _| {
+            if is_forgotten {
+                writeln!(
+                    out,
+                    "forgot {what}; pruning deletes the data that no other point needs"
+                )
+            } else {
+                writeln!(out, "would forget {what}")
+            }
+        })
+    }
+}
+
+pub(super) fn show_pruned(out: &mut dyn Write, pruned: &Pruned) -> io::Result<()> {
+    write!(
+        out,
+        "pruned    {} and {}",
+        counted(pruned.points as u64, "point"),
+        human(pruned.deleted_bytes)
+    )?;
+    match pruned.retired_bytes {
+        0 => writeln!(out)?,
+        bytes => writeln!(out, "; {} follow in a day", human(bytes))?,
+    }
+    if pruned.backlog_days > 0 {
+        writeln!(
+            out,
+            "note      older points expire slowly, in case the clock is wrong, which takes about {}. \
+             `kvfs backup prune` deletes them at once",
+            counted(pruned.backlog_days as u64, "more day")
+        )?;
+    }
+    if pruned.lacking_bytes > 0 {
+        writeln!(
+            out,
+            "note      rewriting the next pack needs {} of free space; the next pruning tries again",
+            human(pruned.lacking_bytes)
+        )?;
+    }
+    if let Some(why) = &pruned.refusal {
+        let files = counted(pruned.refused_files, "file");
+        writeln!(
+            out,
+            "note      {files} could not be deleted; the next pruning tries again: {}",
+            OneLine(why)
+        )?;
+    }
+    if pruned.hidden_files > 0 {
+        writeln!(
+            out,
+            "warning   the bucket keeps deleted files as old versions, so pruning frees no space \
+             unless a lifecycle rule expires noncurrent versions and delete markers"
+        )?;
+    }
+    if let Some(problem) = &pruned.problem {
+        writeln!(out, "problem   {}", OneLine(problem))?;
+    }
+    Ok(())
+}
+
+fn show_plan(out: &mut dyn Write, rows: &[Row], calendar: Calendar) -> io::Result<()> {
+    let columns = [Left("ID"), Left("TIME"), Left("ACTION"), Left("REASON")];
+    let mut table = Table::new(&columns);
+    for series in rows.chunk_by(|row, next| row.reasons == next.reasons) {
+        let action = if series[0].is_kept { "keep" } else { "delete" };
+        let reasons =
+            Vec::<&str>::from_iter(series[0].reasons.iter().map(|reason| (*reason).into()))
+                .join(", ");
+        // The points of the calendar are few, and each of them matters.
+        let is_calendar = series[0]
+            .reasons
+            .range(Reason::Daily..=Reason::Monthly)
+            .next()
+            .is_some();
+        let is_short = is_calendar || series.len() <= MAX_SERIES;
+        for (nth, row) in series.iter().enumerate() {
+            if is_short || nth == 0 || nth + 1 == series.len() {
+                table.row(&[&row.id, &row.time, &action, &reasons]);
+            } else if nth == 1 {
+                table.row(&[
+                    &"...",
+                    &format!("{} more", series.len() - 2),
+                    &action,
+                    &reasons,
+                ]);
+            }
+        }
+    }
+    table.write(out)?;
+    if !calendar.is_empty() {
+        let Calendar {
+            daily,
+            weekly,
+            monthly,
+        } = calendar;
+        writeln!(
+            out,
+            "counts    {daily} daily, {weekly} weekly and {monthly} monthly points"
+        )?;
+    }
+    Ok(())
+}
+
+/// `6m` would be read as minutes, and is usually meant as months.
+fn keep(text: &str) -> Result<Duration, &'static str> {
+    let found = durations::parse(text)
+        .ok()
+        .filter(|keep| keep.as_secs() >= 86_400);
+    found.ok_or("expected at least one day, such as 30d")
+}

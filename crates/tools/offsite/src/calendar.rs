@@ -1,0 +1,60 @@
+//! The days, weeks and months for which a restore point is kept. All of them are in UTC.
+
+use serde::{Deserialize, Serialize};
+
+/// The length of a day.
+pub const DAY_MS: u64 = 86_400_000;
+
+/// The number of days, weeks and months that each keep one restore point.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[expect(missing_docs)]
+pub struct Calendar<Count = u32> {
+    pub daily: Count,
+    pub weekly: Count,
+    pub monthly: Count,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub enum Period {
+    Day,
+    Week,
+    Month,
+}
+
+impl Calendar {
+    /// Returns whether the calendar keeps nothing.
+    pub fn is_empty(&self) -> bool {
+        *self == Self::default()
+    }
+
+    /// Returns this calendar with the counts that a command has given.
+    pub fn changed_by(self, given: Calendar<Option<u32>>) -> Self {
+        Self {
+            daily: given.daily.unwrap_or(self.daily),
+            weekly: given.weekly.unwrap_or(self.weekly),
+            monthly: given.monthly.unwrap_or(self.monthly),
+        }
+    }
+
+    /// Returns the kinds of period that are in use, with their counts.
+    pub(crate) fn periods(self) -> impl Iterator<Item = (Period, u32)> {
+        let all = [
+            (Period::Day, self.daily),
+            (Period::Week, self.weekly),
+            (Period::Month, self.monthly),
+        ];
+        all.into_iter().filter(|(_, count)| *count > 0)
+    }
+}
+
+impl Period {
+    /// Returns a number for the period that contains this time. Later periods have higher numbers.
+    pub fn containing(self, time_ms: u64) -> u64 {
+        match self {
+            Self::Day => time_ms / DAY_MS,
+            // A week begins on Monday, and 1 January 1970 was a Thursday.
+            Self::Week => (time_ms / DAY_MS + 3) / 7,
+            Self::Month => domain::timestamp::month_number(time_ms),
+        }
+    }
+}

@@ -1,0 +1,121 @@
+//! Chooses the packs that pruning deletes or rewrites. The function is pure.
+
+use crate::format::{MAX_NAMED_PACKS, PACK_BYTES};
+
+/// Packs below this size are small. Each backup run usually adds two of them.
+const SMALL_BYTES: u64 = PACK_BYTES / 16;
+
+/// Small packs are joined when there are this many.
+const SMALL_PACKS: usize = 64;
+
+/// Less garbage than one block of a disk is never worth an urgent rewrite.
+const MIN_GARBAGE_BYTES: u64 = 4096;
+
+/// How much of a pack the restore points need.
+#[derive(Clone, Copy, Debug)]
+pub struct Usage {
+    pub size: u64,
+    /// The bytes of the needed chunks whose best copy is in this pack.
+    pub needed: u64,
+    pub condition: Condition,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Condition {
+    Sound,
+    /// No point was added after this pack, so an unfinished backup run may still want it.
+    Pending,
+    Damaged,
+    MarkedForDeletion,
+}
+
+/// Positions in the list of packs.
+#[derive(Debug, Default)]
+pub struct Choice {
+    /// The packs that can be marked for deletion without copying anything.
+    pub unneeded: Vec<usize>,
+    /// The packs whose needed chunks must move first. The pack that takes the least space for that
+    /// comes first, so that a nearly full target makes progress.
+    pub rewrites: Vec<usize>,
+}
+
+/// Usually, a pack is rewritten when half of it is garbage, so each copied byte frees another. If
+/// space `is_urgent`, a tenth is enough, and the packs of unfinished backup runs go too.
+pub fn choose(packs: &[Usage], is_urgent: bool) -> Choice {
+    let is_small = |pack: &Usage| pack.condition == Condition::Sound && pack.size < SMALL_BYTES;
+    let joins = packs.iter().filter(|pack| is_small(pack)).count() >= SMALL_PACKS;
+    let is_leaving = |pack: &Usage| {
+        let garbage = pack.size.saturating_sub(pack.needed);
+        match pack.condition {
+            Condition::Damaged => true,
+            Condition::MarkedForDeletion => pack.needed > 0,
+            Condition::Pending if !is_urgent => false,
+            _ if garbage > pack.needed => true,
+            _ if is_urgent => garbage >= MIN_GARBAGE_BYTES.max(pack.size / 10),
+            _ => joins && is_small(pack),
+        }
+    };
+
+    let mut leaving = Vec::from_iter((0..packs.len()).filter(|nth| is_leaving(&packs[*nth])));
+    leaving.sort_by_key(|nth| packs[*nth].needed);
+    leaving.truncate(MAX_NAMED_PACKS);
+    let (unneeded, rewrites) = leaving.into_iter().partition(|nth| packs[*nth].needed == 0);
+    Choice { unneeded, rewrites }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Condition::{Damaged, MarkedForDeletion, Pending, Sound};
+    use super::*;
+
+    fn pack(size_mib: u64, needed_mib: u64, condition: Condition) -> Usage {
+        Usage {
+            size: size_mib << 20,
+            needed: needed_mib << 20,
+            condition,
+        }
+    }
+
+    #[test]
+    fn garbage_decides_the_fate_of_a_pack() {
+        #[rustfmt::skip]
+        let cases = [
+            // MiB of 30  condition          usually    if urgent
+            (30,          Sound,             "stays",   "stays"),
+            (28,          Sound,             "stays",   "stays"),
+            (15,          Sound,             "stays",   "rewrite"),
+            (14,          Sound,             "rewrite", "rewrite"),
+            (0,           Sound,             "goes",    "goes"),
+            (0,           Pending,           "stays",   "goes"),
+            (30,          Pending,           "stays",   "stays"),
+            (30,          Damaged,           "rewrite", "rewrite"),
+            (0,           Damaged,           "goes",    "goes"),
+            (1,           MarkedForDeletion, "rewrite", "rewrite"),
+            (0,           MarkedForDeletion, "stays",   "stays"),
+        ];
+        for (needed, condition, usually, if_urgent) in cases {
+            let fates = [false, true].map(|is_urgent| {
+                let choice = choose(&[pack(30, needed, condition)], is_urgent);
+                ["stays", "goes", "rewrite"][choice.unneeded.len() + 2 * choice.rewrites.len()]
+            });
+            assert_eq!(fates, [usually, if_urgent], "{needed} MiB, {condition:?}");
+        }
+    }
+
+    #[test]
+    fn cheap_rewrites_come_first() {
+        let choice = choose(
+            &[12, 0, 1, 30, 5].map(|needed| pack(30, needed, Sound)),
+            false,
+        );
+        assert_eq!((choice.unneeded, choice.rewrites), (vec![1], vec![2, 4, 0]));
+    }
+
+    #[test]
+    fn many_small_packs_are_joined_unless_space_is_short() {
+        for (count, is_urgent, joined) in [(63, false, 0), (64, false, 64), (64, true, 0)] {
+            let packs = vec![pack(1, 1, Sound); count];
+            assert_eq!(choose(&packs, is_urgent).rewrites.len(), joined);
+        }
+    }
+}

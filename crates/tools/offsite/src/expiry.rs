@@ -1,0 +1,199 @@
+//! Applies a retention policy to the restore points of a target.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use anyhow::Result;
+
+use crate::calendar::Calendar;
+use crate::format::{Name, Note};
+use crate::numbers::Numbers;
+use crate::packs::Packs;
+use crate::repository::Repository;
+use crate::restore_test::mark_from_metadata;
+use crate::retention::{self, Facts, Kept, Rules};
+use crate::selection::State;
+
+/// The retention that a command asks for.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Policy {
+    /// Each moment within this time stays restorable. With `None`, no point expires.
+    pub keep: Option<Duration>,
+    /// For a count that is not given, the target's own count applies. So a command that lacks a
+    /// flag cannot delete years of monthly points.
+    pub calendar: Calendar<Option<u32>>,
+}
+
+/// The decision about all restore points of a target.
+pub(crate) struct Expiry {
+    pub rules: Rules,
+    pub points: Vec<Facts>,
+    pub kept: Kept,
+    boundary: u64,
+}
+
+impl Policy {
+    pub(crate) fn keep_ms(&self) -> Option<u64> {
+        Some(self.keep?.as_millis().try_into().unwrap_or(u64::MAX))
+    }
+}
+
+impl Expiry {
+    /// Decides which points stay, after the check with the record `check`.
+    pub fn plan(repository: &Repository, check: &Note, policy: Policy, is_manual: bool) -> Self {
+        let current = repository.next_note();
+        let rules = Rules {
+            now_ms: current.time_ms,
+            keep_ms: policy.keep_ms(),
+            calendar: current.calendar.changed_by(policy.calendar),
+            is_manual,
+        };
+        let daily = repository.notes.values().filter(|note| note.is_daily);
+        let daily = BTreeSet::from_iter(daily.filter_map(|note| note.checked));
+        let all = repository.points.iter().chain(&repository.forgotten);
+        let mut points = Vec::from_iter(all.map(|(&name, point)| {
+            Facts {
+                name,
+                time_ms: point.time_ms,
+                base: point.base,
+                state: repository
+                    .points
+                    .contains_key(&name)
+                    .then(|| repository.state_after(Some(check), name)),
+                has_daily_check: daily.contains(&name),
+            }
+        }));
+        points.sort_unstable_by_key(|point| point.name);
+
+        let boundary = retention::next_boundary(&points, &rules, current.anchor);
+        let chosen = retention::choose(&points, &rules, boundary);
+        let kept = retention::with_dependencies(&points, chosen, &rules, true);
+        Self {
+            rules,
+            points,
+            kept,
+            boundary,
+        }
+    }
+
+    /// Also lets the points expire that only stay as bases, if restore tests can replace them.
+    ///
+    /// A restore reads no base. Bases only tell pruning which chunks a point needs, and they also
+    /// list all chunks that were deleted during their chain. If one chain fills the target, no new
+    /// chain can begin, and the old one would stay for ever. The metadata of a point names its
+    /// chunks exactly, but reading it is only affordable for a few points.
+    pub async fn release_bases(&mut self, repository: &Repository, packs: &Packs) -> Result<()> {
+        let chosen = retention::choose(&self.points, &self.rules, self.boundary);
+        let fewer = retention::with_dependencies(&self.points, chosen, &self.rules, false);
+        if fewer.len() == self.kept.len() {
+            return Ok(());
+        }
+        let mut unlisted = BTreeSet::new();
+        for point in self
+            .points
+            .iter()
+            .filter(|point| fewer.contains_key(&point.name))
+        {
+            if point
+                .base
+                .is_some_and(|base| !fewer.contains_key(&base) || unlisted.contains(&base))
+            {
+                unlisted.insert(point.name);
+            }
+        }
+        let unlisted = Vec::from_iter(unlisted);
+        if mark_from_metadata(repository, packs, &unlisted)
+            .await?
+            .is_none()
+        {
+            self.kept = fewer;
+        }
+        Ok(())
+    }
+
+    /// Returns the points whose files can go. Forgotten points are among them.
+    pub fn leaving(&self) -> impl Iterator<Item = &Facts> {
+        self.points
+            .iter()
+            .filter(|point| !self.kept.contains_key(&point.name))
+    }
+
+    /// Returns the number of checked points that only the daily limit keeps from expiring.
+    pub fn backlog(&self) -> usize {
+        let manual = Rules {
+            is_manual: true,
+            ..self.rules
+        };
+        let overdue =
+            self.boundary + 1..=retention::next_boundary(&self.points, &manual, self.boundary);
+        let checked = self.points.iter().filter(|point| point.has_daily_check);
+        checked
+            .filter(|point| overdue.contains(&point.name.number))
+            .count()
+    }
+
+    /// Records the decision in the target, after which no command lists the expired points.
+    pub async fn record(&self, repository: &mut Repository, packs: &Packs) -> Result<()> {
+        let before = repository.next_note();
+        let mut note = before.clone();
+        if self.rules.keep_ms.is_some() {
+            note.anchor = self.boundary;
+            self.expire_numbers(&before, &mut note);
+            note.first_note =
+                before
+                    .first_note
+                    .max(first_needed_note(repository, packs, self.boundary));
+        }
+
+        let stays = |name: &Name| self.kept.contains_key(name);
+        assert!(
+            self.kept.keys().all(|name| !note.has_expired(name.number)),
+            "a restore point that stays must not expire"
+        );
+        assert!(
+            self.points
+                .iter()
+                .any(|point| point.state == Some(State::Checked) && stays(&point.name))
+                || self.leaving().all(|point| point.state.is_none()),
+            "restore points only expire while a checked one stays"
+        );
+        if note != before {
+            repository.add_note(note).await?;
+        }
+        Ok(())
+    }
+
+    fn expire_numbers(&self, before: &Note, note: &mut Note) {
+        let staying = Numbers::of(self.kept.keys().map(|name| name.number));
+        if self.rules.calendar.is_empty() {
+            let lowest = staying.ranges().next().map_or(0, |range| range.start);
+            note.first_point = before.first_point.max(lowest.min(self.boundary));
+            return;
+        }
+
+        // A point that cannot be read expires when the boundary passes it. If it was already
+        // behind the boundary, it may be a monthly point, so only its owner can give it up.
+        let passed = staying.gaps(before.anchor..self.boundary);
+        let leaving = self
+            .leaving()
+            .map(|point| &point.name)
+            .chain(&before.forgotten);
+        let leaving = Numbers::of(
+            leaving
+                .map(|name| name.number)
+                .filter(|number| !staying.contains(*number)),
+        );
+        note.expired = before.expired.with(passed).with(leaving.ranges());
+    }
+}
+
+/// Returns the number of the oldest record that still says something about a recent point, or
+/// about a pack that waits for its deletion.
+fn first_needed_note(repository: &Repository, packs: &Packs, boundary: u64) -> u64 {
+    let present = BTreeSet::from_iter(packs.all.iter().map(|pack| pack.name));
+    let needed = repository.notes.iter().find(|(_, note)| {
+        note.checked.is_some_and(|point| point.number >= boundary)
+            || note.retired.iter().any(|name| present.contains(name))
+    });
+    needed.map_or(0, |(name, _)| name.number)
+}

@@ -1,0 +1,170 @@
+//! The deletions that an operator asks for: `kvfs backup prune` and `kvfs backup forget`.
+//!
+//! Each has two steps. The plan changes nothing, so a command can show it and ask. The second step
+//! applies exactly that plan, and fails if another process has checked or pruned in between.
+
+use std::collections::BTreeSet;
+use std::ops::Range;
+
+use anyhow::{Result, bail, ensure};
+use api::AdminError;
+
+use crate::calendar::Calendar;
+use crate::check::{Depth, Examined, examine, newest_complete};
+use crate::expiry::{Expiry, Policy};
+use crate::format::Name;
+use crate::keys;
+use crate::prune::{Pruned, Urgency, prune};
+use crate::repository::{Repository, forget_advice};
+use crate::retention::Reason;
+use crate::selection::{PointId, State};
+
+/// What a pruning will do.
+pub struct PrunePlan {
+    repository: Repository,
+    examined: Examined,
+    expiry: Expiry,
+    is_immediate: bool,
+}
+
+/// The fate of one restore point in a [`PrunePlan`].
+#[derive(Clone, Debug)]
+#[expect(missing_docs)]
+pub struct Decision {
+    pub point: Name,
+    pub time_ms: u64,
+    /// Why the point stays. It expires if there is no reason.
+    pub reasons: BTreeSet<Reason>,
+}
+
+/// What `kvfs backup forget` gives up.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Forgettable {
+    /// A restore point whose file exists, intact or not.
+    Point(Name),
+    /// Consecutive numbers of restore points whose files are all missing.
+    Missing(Range<u64>),
+}
+
+impl PrunePlan {
+    /// Checks the target, and decides which points stay. If the pruning `is_immediate`, it frees
+    /// as much space as it can, and does not wait a day before it deletes a pack.
+    pub async fn new(repository: Repository, policy: Policy, is_immediate: bool) -> Result<Self> {
+        let point = newest_complete(&repository)?;
+        let examined = examine(&repository, point, Depth::Index).await?;
+        if repository.state_after(Some(&examined.note), point) != State::Checked {
+            let why = examined
+                .checked
+                .failure
+                .as_deref()
+                .unwrap_or("it is incomplete");
+            bail!(AdminError::Conflict(format!(
+                "nothing is pruned while the newest restore point fails its check: {why}. `kvfs \
+                 backup run` may repair it. {}",
+                forget_advice(&point.id())
+            )));
+        }
+        let mut expiry = Expiry::plan(&repository, &examined.note, policy, true);
+        if is_immediate {
+            expiry.release_bases(&repository, &examined.packs).await?;
+        }
+        Ok(Self {
+            repository,
+            examined,
+            expiry,
+            is_immediate,
+        })
+    }
+
+    /// Returns the counts that apply: the given ones, and otherwise those of the target.
+    pub fn calendar(&self) -> Calendar {
+        self.expiry.rules.calendar
+    }
+
+    /// Returns the fate of each restore point, in the order in which they were added.
+    pub fn decisions(&self) -> Vec<Decision> {
+        let points = self.repository.points.iter();
+        Vec::from_iter(points.map(|(name, point)| Decision {
+            point: *name,
+            time_ms: point.time_ms,
+            reasons: self.expiry.kept.get(name).cloned().unwrap_or_default(),
+        }))
+    }
+
+    /// Prunes the target.
+    pub async fn apply(self) -> Result<Pruned> {
+        let Self {
+            mut repository,
+            examined,
+            expiry,
+            is_immediate,
+        } = self;
+        let urgency = if is_immediate {
+            let Some(lock) = repository.lock().await? else {
+                bail!(AdminError::Conflict(
+                    "--now needs a target on a local file system, where a lock can keep other \
+                     backup runs out. Nothing was changed: prune without --now, and again in a day"
+                        .into()
+                ));
+            };
+            Urgency::Immediate { _lock: lock }
+        } else {
+            Urgency::Routine
+        };
+        ensure_unchanged(&repository).await?;
+        if is_immediate {
+            // Release 0.6 does not take the lock, so it must no longer write to this target.
+            keys::raise_format(&repository.context).await?;
+        }
+        repository.add_note(examined.note).await?;
+        repository.set_calendar(expiry.rules.calendar).await?;
+        prune(&mut repository, examined.packs, &expiry, urgency).await
+    }
+}
+
+impl Forgettable {
+    /// Finds what `id` names. Refuses the last restore point that has passed a check.
+    pub fn find(repository: &Repository, id: &PointId) -> Result<Self> {
+        let Some(name) = id.find(repository.expected_point_files().iter())? else {
+            let mut gaps = repository.missing_points().into_iter();
+            let gap = gaps.find(|gap| gap.contains(&id.number));
+            let none = "the target has no point with this id; see `kvfs backup list`";
+            return Ok(Self::Missing(gap.ok_or(AdminError::NotFound(none.into()))?));
+        };
+        if repository.points.contains_key(&name) {
+            let mut others = repository.points.keys().filter(|other| **other != name);
+            ensure!(
+                others.any(|other| repository.state(*other) == State::Checked),
+                AdminError::Conflict(format!(
+                    "{} must stay, because no other restore point has passed a check. First add a \
+                     point, or test another one with `kvfs backup check TARGET --at ID`",
+                    name.id()
+                ))
+            );
+        }
+        Ok(Self::Point(name))
+    }
+
+    /// Records that the point is given up. The next pruning deletes what only this point needed.
+    pub async fn forget(&self, repository: &mut Repository) -> Result<()> {
+        // Two operators must not each forget one of the last two checked points.
+        let _lock = repository.lock().await?;
+        ensure_unchanged(repository).await?;
+        let mut note = repository.next_note();
+        match self {
+            Self::Point(name) => note.forgotten.extend([*name]),
+            Self::Missing(numbers) => note.expired = note.expired.with(Some(numbers.clone())),
+        }
+        repository.add_note(note).await
+    }
+}
+
+async fn ensure_unchanged(repository: &Repository) -> Result<()> {
+    let why = "another process has checked or pruned the target meanwhile. Nothing was changed: \
+        run the command again";
+    ensure!(
+        repository.has_same_notes().await?,
+        AdminError::Unavailable(why.into())
+    );
+    Ok(())
+}

@@ -1,0 +1,97 @@
+//! Tells a damaged file from a target that is away.
+//!
+//! A single failed read proves nothing. An unmounted disk looks like an empty directory, a soft NFS
+//! mount reports a timeout like a bad sector, and an object store ends the connection both when it
+//! restarts and when a checksum fails. So a range only counts as unreadable if it fails repeatedly,
+//! and another file of the target can be read after each failure. Otherwise the command fails, and
+//! nothing is recorded about the file.
+
+use std::ops::Range;
+use std::time::Duration;
+
+use anyhow::Result;
+use api::AdminError;
+use bytes::Bytes;
+
+use crate::context::Context;
+use crate::format::{KEYS, NOTES, POINTS};
+use crate::target::Unreadable;
+
+/// The pause before the last attempt to read a file that was thought to be intact.
+const PAUSE: Duration = Duration::from_secs(1);
+
+/// Number of files in each folder that are tried as proof that the target is there.
+const PROBES: usize = 2;
+
+impl Context {
+    /// Reads a range of a file. Returns `None` if the file is missing, too short or damaged.
+    pub(crate) async fn read(&self, path: &str, range: Range<u64>) -> Result<Option<Bytes>> {
+        if let Some(bytes) = self.read_without_pause(path, range.clone()).await? {
+            return Ok(Some(bytes));
+        }
+        tokio::time::sleep(PAUSE).await;
+        self.read_once(path, range).await
+    }
+
+    /// Like [`Self::read`], for a file that is already known to have damage.
+    pub(crate) async fn read_without_pause(
+        &self,
+        path: &str,
+        range: Range<u64>,
+    ) -> Result<Option<Bytes>> {
+        match self.read_once(path, range.clone()).await? {
+            None => self.read_once(path, range).await,
+            bytes => Ok(bytes),
+        }
+    }
+
+    /// Lists a folder. An empty list is only returned if the target is there.
+    pub(crate) async fn list(&self, folder: &str) -> Result<Vec<(String, u64)>> {
+        for _ in 0..2 {
+            let files = self.target.list(folder).await?;
+            if !files.is_empty() {
+                return Ok(files);
+            }
+            self.ensure_present().await?;
+        }
+        Ok(Vec::new())
+    }
+
+    /// Fails unless some file of the target can be read.
+    pub(crate) async fn ensure_present(&self) -> Result<()> {
+        if self.can_read_any().await? {
+            Ok(())
+        } else {
+            Err(absent())
+        }
+    }
+
+    async fn read_once(&self, path: &str, range: Range<u64>) -> Result<Option<Bytes>> {
+        let cause = match self.target.get(path, range).await {
+            Ok(None) => absent(),
+            Err(error) if error.is::<Unreadable>() => error,
+            result => return result,
+        };
+        if self.can_read_any().await? {
+            Ok(None)
+        } else {
+            Err(cause)
+        }
+    }
+
+    async fn can_read_any(&self) -> Result<bool> {
+        for folder in [KEYS, NOTES, POINTS] {
+            for (path, _) in self.target.list(folder).await?.iter().take(PROBES) {
+                if let Ok(Some(_)) = self.target.get(path, 0..1).await {
+                    return Ok(true);
+                }
+            }
+        }
+        Ok(false)
+    }
+}
+
+fn absent() -> anyhow::Error {
+    let why = "no file of the target can be read at the moment; is it mounted?";
+    AdminError::Unavailable(why.into()).into()
+}

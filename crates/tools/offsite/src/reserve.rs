@@ -1,0 +1,73 @@
+//! Sets space aside, so that a full target can still be pruned.
+//!
+//! Freeing space takes space. Pruning must record its decisions before it deletes anything, and it
+//! must copy the needed chunks out of a pack before that pack can go. So the folder `reserve` holds
+//! files without meaning, which are deleted when one of those writes finds the target full. No
+//! backup run adds data until the files are back.
+
+use anyhow::{Context as _, Result};
+
+use crate::context::Context;
+use crate::format::PACK_BYTES;
+use crate::target::{Deletion, TargetFull};
+
+const RESERVE: &str = "reserve";
+
+/// The file whose space only records may use. It is enough for about 60 records on a disk with
+/// blocks of 4 KiB.
+const FOR_RECORDS: &str = "reserve/records";
+const RECORDS_BYTES: u64 = 256 << 10;
+
+/// The space for rewriting packs is at most this fraction of all packs.
+const SHARE: u64 = 32;
+
+/// Writes the missing files of the reserve, for a target whose packs have `pack_bytes`.
+pub async fn fill(context: &Context, pack_bytes: u64) -> Result<()> {
+    // The sizes double, so the reserve grows with the target although no file is ever replaced.
+    let limit = (pack_bytes / SHARE).min(PACK_BYTES);
+    let mut wanted = vec![(FOR_RECORDS.to_string(), RECORDS_BYTES)];
+    let mut size = RECORDS_BYTES;
+    while 2 * size <= limit {
+        wanted.push((format!("{RESERVE}/{size}"), size));
+        size *= 2;
+    }
+
+    let present = context.target.list(RESERVE).await?;
+    for (path, size) in wanted.iter().filter(|file| !present.contains(file)) {
+        // Zeros would take no space on a file system that compresses.
+        let mut bytes = vec![0; *size as usize];
+        context.entropy.fill(&mut bytes);
+        context.target.put(path, bytes.into()).await?;
+    }
+    Ok(())
+}
+
+/// Frees the space for rewriting packs. Returns whether there was any.
+pub async fn release_for_packs(context: &Context) -> Result<bool> {
+    let mut has_freed = false;
+    for (path, _) in context.target.list(RESERVE).await? {
+        let name = path.rsplit('/').next().unwrap_or_default();
+        if name.parse::<u64>().is_ok() {
+            has_freed |= context.target.delete(&path).await? == Deletion::Done;
+        }
+    }
+    Ok(has_freed)
+}
+
+/// Stores a small file that pruning depends on, with the whole reserve if the target is full.
+pub async fn put_record(context: &Context, path: &str, bytes: bytes::Bytes) -> Result<()> {
+    match context.target.put(path, bytes.clone()).await {
+        Err(error) if error.is::<TargetFull>() => {
+            release_for_packs(context).await?;
+            if !context.target.list(RESERVE).await?.is_empty() {
+                context.target.delete(FOR_RECORDS).await?;
+            }
+            let stored = TargetFull::caught(context.target.put(path, bytes).await)?;
+            stored.context(
+                "the target is full and has no reserve left, so nothing can be recorded or pruned. \
+                 Free 1 MiB by enlarging it, or by deleting files that are not part of the backup",
+            )
+        }
+        stored => stored,
+    }
+}

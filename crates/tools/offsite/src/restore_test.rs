@@ -1,0 +1,77 @@
+//! Tests one restore point with the code of a real restore, without starting a store.
+
+use anyhow::Result;
+use api::AdminError;
+
+use crate::format::Name;
+use crate::packs::{Packs, ReadFailure};
+use crate::repository::{DamagedFile, Repository};
+use crate::restore::{describe_loss, load};
+
+/// Maximum number of older restore points that one check or one pruning tests. Each test reads the
+/// whole metadata, and damage to a continuous backup can affect thousands of points. This number
+/// covers two whole chains of a daily backup.
+pub const MAX_TESTS: usize = 16;
+
+/// The result of a restore test.
+pub enum Verdict {
+    /// The target has all chunks of the point. `unmarked` of them have no mark in the index.
+    Passed { unmarked: u64 },
+    /// The target is there, and lacks something that the point needs.
+    Failed(String),
+}
+
+/// Tests a restore point. An error means that the test says nothing about the point.
+pub async fn test(repository: &Repository, packs: &Packs, point: Name) -> Result<Verdict> {
+    let loaded = load(repository, packs, point).await;
+    match (loaded, packs.take_failure()) {
+        (_, Some(ReadFailure::Target(error))) => Err(error),
+        (Ok(loaded), _) if loaded.lost.0 > 0 => Ok(Verdict::Failed(describe_loss(&loaded.lost))),
+        (Ok(loaded), _) => Ok(Verdict::Passed {
+            unmarked: loaded.unmarked,
+        }),
+        (Err(error), _) if error.is::<AdminError>() => Err(error),
+        (Err(error), _) if error.is::<DamagedFile>() => Ok(Verdict::Failed(error.to_string())),
+        (Err(_), Some(ReadFailure::Missing(id))) => Ok(Verdict::Failed(format!(
+            "the metadata of the point cannot be read, because no pack has chunk {id} intact"
+        ))),
+        // All bytes that were read are authentic, so the target is not the cause.
+        (Err(error), None) => Err(error.context(
+            "no check was possible, which says nothing about the backup. TMPDIR needs free space \
+             for the metadata. If the store runs a newer release, upgrade this program",
+        )),
+    }
+}
+
+/// Like [`test()`]. Returns `None` for a point that needs another key or a newer program.
+pub async fn test_if_possible(
+    repository: &Repository,
+    packs: &Packs,
+    point: Name,
+) -> Result<Option<Verdict>> {
+    match test(repository, packs, point).await {
+        Err(error) if matches!(error.downcast_ref(), Some(AdminError::Refused(_))) => Ok(None),
+        verdict => verdict.map(Some),
+    }
+}
+
+/// Marks the chunks that these points need, according to their metadata instead of their lists.
+/// Returns a point for which that was not possible.
+pub async fn mark_from_metadata(
+    repository: &Repository,
+    packs: &Packs,
+    points: &[Name],
+) -> Result<Option<Name>> {
+    if points.len() > MAX_TESTS {
+        return Ok(points.last().copied());
+    }
+    for point in points {
+        packs.set_marking(true);
+        let verdict = test_if_possible(repository, packs, *point).await;
+        packs.set_marking(false);
+        if !matches!(verdict?, Some(Verdict::Passed { unmarked: 0 })) {
+            return Ok(Some(*point));
+        }
+    }
+    Ok(None)
+}

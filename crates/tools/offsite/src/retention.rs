@@ -1,0 +1,314 @@
+//! Decides which restore points stay, and why. The functions are pure.
+//!
+//! With `--keep 30d`, the store can be restored as it was at any time in the last 30 days. That
+//! takes one point that is at least 30 days old, and all later ones. This point is the *retention
+//! boundary*. It must have passed a check, so points only ever expire behind a proven successor.
+//!
+//! Before the boundary, the calendar keeps the first whole point of each day, week and month. The
+//! first point is chosen because no later event can displace it, not even an attacker who empties
+//! the store. Only periods that have a whole point are counted, so neither a long pause nor a jump
+//! of the clock uses up the count.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::Serialize;
+
+use crate::calendar::{Calendar, Period};
+use crate::format::Name;
+use crate::selection::State;
+
+/// Without an operator, the boundary passes at most this many daily checks a day. If the clock
+/// jumps ahead by years, the owner loses one extra day of history each day, and not all of it.
+const DAILY_STEPS: usize = 2;
+
+/// A reason to keep a restore point.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[serde(into = "&str")]
+pub enum Reason {
+    /// No policy was given, so nothing expires.
+    NoPolicy,
+    /// The point is younger than `--keep`.
+    Recent,
+    /// The point is the retention boundary.
+    Boundary,
+    /// The point is older than `--keep`, but the boundary has not passed it yet.
+    Waiting,
+    /// The point stands for its day.
+    Daily,
+    /// The point stands for its week.
+    Weekly,
+    /// The point stands for its month.
+    Monthly,
+    /// The point is the newest that has passed a check.
+    LastChecked,
+    /// A point that stays builds on this point.
+    Base,
+}
+
+/// The restore points that stay, with the reasons for each.
+pub type Kept = BTreeMap<Name, BTreeSet<Reason>>;
+
+/// What retention needs to know about a restore point. Lists of these are ordered by name.
+#[derive(Clone, Copy, Debug)]
+pub struct Facts {
+    pub name: Name,
+    pub time_ms: u64,
+    pub base: Option<Name>,
+    /// `None` for a forgotten point, which only stays as the base of other points.
+    pub state: Option<State>,
+    pub has_daily_check: bool,
+}
+
+/// A retention policy at one moment.
+#[derive(Clone, Copy, Debug)]
+pub struct Rules {
+    pub now_ms: u64,
+    /// With `None`, nothing expires.
+    pub keep_ms: Option<u64>,
+    pub calendar: Calendar,
+    /// Whether an operator has asked for this pruning, and so vouches for the clock.
+    pub is_manual: bool,
+}
+
+/// Returns the number of the retention boundary, which was `before` so far.
+pub fn next_boundary(points: &[Facts], rules: &Rules, before: u64) -> u64 {
+    let Some(keep_ms) = rules.keep_ms else {
+        return before;
+    };
+    // A point is only old if all earlier points are old too, because its own clock may have been
+    // behind. A point whose time is ahead of the clock has no known age, and is skipped.
+    let dated = points
+        .iter()
+        .filter(|point| point.time_ms <= rules.now_ms && point.name.number >= before);
+    let last_old = dated
+        .take_while(|point| rules.now_ms - point.time_ms >= keep_ms)
+        .last();
+    let old = before + 1..=last_old.map_or(0, |point| point.name.number);
+
+    let candidates = points.iter().filter(|point| {
+        old.contains(&point.name.number)
+            && point.state == Some(State::Checked)
+            && (point.has_daily_check || rules.is_manual)
+    });
+    let steps = if rules.is_manual {
+        usize::MAX
+    } else {
+        DAILY_STEPS
+    };
+    candidates
+        .take(steps)
+        .last()
+        .map_or(before, |point| point.name.number)
+}
+
+/// Returns the points that stay for their own sake.
+pub fn choose(points: &[Facts], rules: &Rules, boundary: u64) -> Kept {
+    let mut kept = Kept::new();
+    let mut keep = |name: Name, reason| kept.entry(name).or_default().insert(reason);
+    for point in points.iter().filter(|point| point.state.is_some()) {
+        let age_ms = rules.now_ms.checked_sub(point.time_ms);
+        let reason = match (rules.keep_ms, point.name.number) {
+            (None, _) => Reason::NoPolicy,
+            (Some(keep_ms), _) if age_ms.is_some_and(|age_ms| age_ms < keep_ms) => Reason::Recent,
+            (_, number) if number < boundary => continue,
+            (_, number) if number == boundary => Reason::Boundary,
+            _ if age_ms.is_none() => Reason::Recent,
+            _ => Reason::Waiting,
+        };
+        keep(point.name, reason);
+    }
+    for (period, count) in rules.calendar.periods() {
+        let reason = match period {
+            Period::Day => Reason::Daily,
+            Period::Week => Reason::Weekly,
+            Period::Month => Reason::Monthly,
+        };
+        for name in representatives(points, period, count, rules.now_ms) {
+            keep(name, reason);
+        }
+    }
+    if let Some(point) = points
+        .iter()
+        .rfind(|point| point.state == Some(State::Checked))
+    {
+        keep(point.name, Reason::LastChecked);
+    }
+    kept
+}
+
+/// Adds the points that the `kept` points build on, if `keeps_bases` is set, and the points that
+/// cannot expire without them.
+///
+/// Points expire by their numbers, so two points with the same number stay together. Without a
+/// calendar, the target records only the lowest number that stays, as release 0.6 expects.
+pub fn with_dependencies(
+    points: &[Facts],
+    mut kept: Kept,
+    rules: &Rules,
+    keeps_bases: bool,
+) -> Kept {
+    let mut numbers = BTreeSet::from_iter(kept.keys().map(|name| name.number));
+    let mut bases = BTreeSet::new();
+    // A base has a lower number than the points that build on it, so one pass finds whole chains.
+    for point in points.iter().rev() {
+        let number = point.name.number;
+        let lowest = if rules.calendar.is_empty() { 0 } else { number };
+        let is_tied = point.state.is_some() && numbers.range(lowest..=number).next().is_some();
+        if !is_tied && !bases.contains(&point.name) {
+            continue;
+        }
+        kept.entry(point.name)
+            .or_insert_with(|| [Reason::Base].into());
+        if let Some(base) = point.base.filter(|_| keeps_bases) {
+            bases.insert(base);
+            numbers.insert(base.number);
+        }
+    }
+    kept
+}
+
+/// Returns one point for each of the last `count` periods that have a whole point.
+///
+/// Periods in between that have only damaged points keep one of those, because a damaged point
+/// still holds most objects. Periods after `now_ms` keep their point too, because the clock may be
+/// behind. Neither kind is counted.
+fn representatives(points: &[Facts], period: Period, mut count: u32, now_ms: u64) -> Vec<Name> {
+    let is_whole = |point: &Facts| point.state.is_some_and(State::is_whole);
+    let mut firsts = BTreeMap::<u64, &Facts>::new();
+    for point in points.iter().filter(|point| point.state.is_some()) {
+        let first = firsts
+            .entry(period.containing(point.time_ms))
+            .or_insert(point);
+        if !is_whole(first) && is_whole(point) {
+            *first = point;
+        }
+    }
+
+    let mut names = Vec::new();
+    for (number, point) in firsts.into_iter().rev() {
+        if count == 0 {
+            break;
+        }
+        names.push(point.name);
+        if is_whole(point) && number <= period.containing(now_ms) {
+            count -= 1;
+        }
+    }
+    names
+}
+
+impl From<Reason> for &str {
+    fn from(reason: Reason) -> Self {
+        match reason {
+            Reason::NoPolicy => "no-policy",
+            Reason::Recent => "recent",
+            Reason::Boundary => "boundary",
+            Reason::Waiting => "waiting",
+            Reason::Daily => "daily",
+            Reason::Weekly => "weekly",
+            Reason::Monthly => "monthly",
+            Reason::LastChecked => "last-checked",
+            Reason::Base => "base",
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::calendar::DAY_MS;
+
+    /// Reads points such as `3 4+ 5?`. Each is its day since 1970, and has passed a daily check
+    /// unless it is unchecked (`?`), failed (`!`) or forgotten (`x`). `+` builds on the one before.
+    fn points(text: &str) -> Vec<Facts> {
+        let name = |number| Name { number, random: 0 };
+        let point = |(word, number): (&str, u64)| Facts {
+            name: name(number),
+            time_ms: word
+                .trim_matches(['?', '!', 'x', '+'])
+                .parse::<u64>()
+                .unwrap()
+                * DAY_MS,
+            base: word.contains('+').then(|| name(number - 1)),
+            state: match word.chars().last() {
+                Some('?') => Some(State::Complete),
+                Some('!') => Some(State::Failed),
+                Some('x') => None,
+                _ => Some(State::Checked),
+            },
+            has_daily_check: !word.contains('?'),
+        };
+        text.split(' ').zip(1..).map(point).collect()
+    }
+
+    /// Returns the days of the points that stay with `--keep 2d`.
+    fn kept_days(text: &str, today: u64, counts: [u32; 3], is_manual: bool) -> String {
+        let [daily, weekly, monthly] = counts;
+        let rules = Rules {
+            now_ms: today * DAY_MS,
+            keep_ms: Some(2 * DAY_MS),
+            calendar: Calendar {
+                daily,
+                weekly,
+                monthly,
+            },
+            is_manual,
+        };
+        let points = points(text);
+        let chosen = choose(&points, &rules, next_boundary(&points, &rules, 0));
+        let kept = with_dependencies(&points, chosen, &rules, true);
+        let staying = points.iter().filter(|point| kept.contains_key(&point.name));
+        Vec::from_iter(staying.map(|point| (point.time_ms / DAY_MS).to_string())).join(" ")
+    }
+
+    #[test]
+    fn points_expire_behind_a_checked_boundary() {
+        #[rustfmt::skip]
+        let cases = [
+            // case                         points           today  daily run        by hand
+            ("all are recent",              "8 9",           9,     "8 9",           "8 9"),
+            ("two steps a day",             "4 5 6 7 8 9",   9,     "5 6 7 8 9",     "7 8 9"),
+            ("no unchecked boundary",       "5 6 7? 9",      9,     "6 7 9",         "6 7 9"),
+            ("no failed boundary",          "5 6! 7! 9",     9,     "5 6 7 9",       "5 6 7 9"),
+            ("a chain stays whole",         "4 5? 6+? 7+ 9", 9,     "5 6 7 9",       "5 6 7 9"),
+            ("the clock is ahead",          "5 6 7 8",       900,   "6 7 8",         "8"),
+            ("the clock is behind",         "50 51 52 3",    3,     "50 51 52 3",    "50 51 52 3"),
+            ("the clock was behind",        "50 51 3 52",    52,    "50 51 3 52",    "50 51 3 52"),
+            ("the clock is behind twice",   "50 51 52 3 9",  9,     "51 52 3 9",     "3 9"),
+            ("the clock was ahead",         "900 7 9",       9,     "7 9",           "7 9"),
+            ("a forgotten point goes",      "7 8x 9",        9,     "7 9",           "7 9"),
+            ("a forgotten base stays",      "7 8x 9+",       9,     "7 8 9",         "7 8 9"),
+        ];
+        for (case, text, today, daily, manual) in cases {
+            assert_eq!(kept_days(text, today, [0; 3], false), daily, "{case}");
+            assert_eq!(
+                kept_days(text, today, [0; 3], true),
+                manual,
+                "{case}, by hand"
+            );
+        }
+    }
+
+    /// The days 4, 11 and 18 are Mondays, and the days 31, 59 and 90 begin a month.
+    #[test]
+    fn calendar_keeps_the_first_whole_point_of_each_period() {
+        #[rustfmt::skip]
+        let cases = [
+            // case                        points               today  counts     kept
+            ("days",                       "1 2 2 3 3 7",       9,     [3, 0, 0], "2 3 7"),
+            ("weeks",                      "3 4 10 11 17 18",   20,    [0, 3, 0], "4 11 18"),
+            ("months",                     "30 31 58 59 60 90", 95,    [0, 0, 3], "31 59 90"),
+            ("the rules overlap",          "0 3 4 5 11 12 13",  20,    [2, 2, 1], "0 4 11 12 13"),
+            ("a pause uses up nothing",    "0 31 32 900",       999,   [0, 0, 3], "0 31 900"),
+            ("a whole point is preferred", "31! 32 33 59",      70,    [0, 0, 2], "32 59"),
+            ("damage is not counted",      "0 31! 32! 59",      70,    [0, 0, 2], "0 31 59"),
+            ("the future is not counted",  "0 31 900 59",       70,    [0, 0, 2], "31 900 59"),
+            ("the clock is behind",        "31 32 59 90 3",     9,     [0, 0, 1], "31 59 90 3"),
+            ("bases stay",                 "28 30 31+ 32+ 59",  70,    [0, 0, 2], "30 31 59"),
+            ("the first was forgotten",    "31x 32 33 59",      70,    [0, 0, 2], "32 59"),
+        ];
+        for (case, text, today, counts, kept) in cases {
+            assert_eq!(kept_days(text, today, counts, true), kept, "{case}");
+        }
+    }
+}

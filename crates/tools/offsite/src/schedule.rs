@@ -1,0 +1,228 @@
+//! Decides when a backup run, a complete list of chunks, or a check is due.
+//!
+//! These functions are pure. They get each age as the distance between two readings of the wall
+//! clock, in either direction, so that a clock that was set back never postpones work for years.
+
+use std::time::Duration;
+
+use crate::calendar::{Calendar, DAY_MS};
+
+/// The shortest time between two daily tasks: a day, less an hour by which a timer may come early.
+pub const MIN_DAILY_INTERVAL_MS: u64 = 23 * HOUR_MS;
+
+const HOUR_MS: u64 = 3_600_000;
+
+/// The shortest pause between two steps.
+const MIN_PAUSE: Duration = Duration::from_secs(60);
+
+/// Scans of the store, and checks that fail, take at most a tenth of the time.
+const REST: u32 = 9;
+
+/// Maximum time from one complete list to the next.
+const MAX_CHAIN_MS: u64 = 7 * DAY_MS;
+
+/// One check makes up for at most this many days without a check.
+const MAX_CATCH_UP_DAYS: u64 = 7;
+
+/// How a step has ended.
+#[derive(Clone, Copy, Debug)]
+pub enum Ending {
+    /// The step has succeeded, and the store has scanned its records for this long.
+    Done(Duration),
+    TargetFull,
+    Failed,
+}
+
+/// The reason for a check.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum DueCheck {
+    /// The check of the day, which reads a part of the data. Pruning follows it.
+    Daily,
+    /// A check that only brings the recorded result up to date.
+    Extra,
+}
+
+/// The packs whose contents a check reads. The random name of each pack gives it a position on a
+/// ring of 2³² positions, and each daily check continues where the last one has stopped.
+#[derive(Clone, Copy, Debug)]
+pub struct Slice {
+    start: u32,
+    length: u64,
+}
+
+/// Returns whether to add a restore point. `newest_age_ms` is `None` without a sound newest point.
+/// A store without changes gets one point an hour, which shows that its backup is alive.
+pub fn is_run_due(has_changed: bool, newest_age_ms: Option<u64>) -> bool {
+    has_changed || newest_age_ms.is_none_or(|age_ms| age_ms >= HOUR_MS)
+}
+
+/// Returns whether a new point gets a complete list, instead of continuing the chain of lists that
+/// began at `begun_ms`.
+///
+/// A point keeps its whole chain, so the length of a chain adds to the retention. For the same
+/// reason, a point that the calendar will keep for long begins a chain of its own.
+pub fn begins_chain(begun_ms: u64, now_ms: u64, keep_ms: Option<u64>, calendar: Calendar) -> bool {
+    let longest_ms = keep_ms.map_or(MAX_CHAIN_MS, |keep_ms| MAX_CHAIN_MS.min(keep_ms / 4));
+    let mut periods = calendar.periods();
+    begun_ms.abs_diff(now_ms) >= longest_ms
+        || periods.any(|(period, _)| period.containing(begun_ms) != period.containing(now_ms))
+}
+
+/// Returns the check that is due. `daily_age_ms` is the age of the last daily check that has
+/// passed, and `is_outdated` says that the recorded result may no longer be true.
+pub fn due_check(daily_age_ms: Option<u64>, is_outdated: bool) -> Option<DueCheck> {
+    if daily_age_ms.is_none_or(|age_ms| age_ms >= MIN_DAILY_INTERVAL_MS) {
+        return Some(DueCheck::Daily);
+    }
+    is_outdated.then_some(DueCheck::Extra)
+}
+
+/// Returns the time without checks after this many have failed in a row.
+pub fn rest_after_check(failures: u32, took: Duration) -> Duration {
+    match failures {
+        0 => Duration::ZERO,
+        // The first failure is usually damage, which the next backup run repairs.
+        1 => took * REST,
+        _ => Duration::from_millis(HOUR_MS).max(took * REST),
+    }
+}
+
+/// Returns the pause until the next step.
+pub fn pause_after(ending: Ending, interval: Option<Duration>) -> Duration {
+    match ending {
+        Ending::Done(scan) => interval.unwrap_or_default().max(MIN_PAUSE).max(scan * REST),
+        // Each attempt fetches whole packs before it learns that they do not fit.
+        Ending::TargetFull => 10 * MIN_PAUSE,
+        Ending::Failed => MIN_PAUSE,
+    }
+}
+
+impl Slice {
+    pub const NONE: Self = Self {
+        start: 0,
+        length: 0,
+    };
+    pub const ALL: Self = Self {
+        start: 0,
+        length: 1 << 32,
+    };
+
+    /// Returns the share of a cycle that belongs to the `elapsed_ms` since the last check. With a
+    /// cycle of 0 days, nothing is read.
+    pub fn next(start: u32, elapsed_ms: u64, cycle_days: u32) -> Self {
+        let days = (elapsed_ms.saturating_add(DAY_MS / 2) / DAY_MS).clamp(1, MAX_CATCH_UP_DAYS);
+        let length = match cycle_days {
+            0 => 0,
+            _ => (Self::ALL.length * days).div_ceil(cycle_days.into()),
+        };
+        Self { start, length }
+    }
+
+    pub fn contains(self, position: u32) -> bool {
+        u64::from(position.wrapping_sub(self.start)) < self.length
+    }
+
+    /// Returns the position at which the next slice starts.
+    pub fn end(self) -> u32 {
+        self.start.wrapping_add(self.length as u32)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::DueCheck::{Daily, Extra};
+    use super::*;
+
+    #[test]
+    fn runs_and_checks_are_due() {
+        #[rustfmt::skip]
+        let cases = [
+            // case                     changed  point     daily     outdated  run    check
+            ("an empty target",         false,   None,     None,     false,    true,  Some(Daily)),
+            ("nothing has happened",    false,   Some(0),  Some(5),  false,    false, None),
+            ("the store has changed",   true,    Some(0),  Some(5),  false,    true,  None),
+            ("an idle hour",            false,   Some(1),  Some(22), false,    true,  None),
+            ("a daily timer is early",  false,   Some(23), Some(23), false,    true,  Some(Daily)),
+            ("packs have vanished",     false,   None,     Some(5),  true,     true,  Some(Extra)),
+            ("the daily check is more", false,   Some(0),  Some(30), true,     false, Some(Daily)),
+        ];
+        let ms = |hours: Option<u64>| hours.map(|hours| hours * HOUR_MS);
+        for (case, has_changed, point, daily, is_outdated, run, check) in cases {
+            assert_eq!(is_run_due(has_changed, ms(point)), run, "{case}");
+            assert_eq!(due_check(ms(daily), is_outdated), check, "{case}");
+        }
+    }
+
+    #[test]
+    fn chains_are_short() {
+        #[rustfmt::skip]
+        let cases = [
+            // case                        begun  now  keep      monthly  begins
+            ("within a week",              10,    16,  None,     0,       false),
+            ("after a week",               10,    17,  Some(90), 0,       true),
+            ("a quarter of the retention", 10,    12,  Some(8),  0,       true),
+            ("the clock was set back",     90,    10,  None,     0,       true),
+            ("31 January",                 29,    30,  Some(90), 12,      false),
+            ("1 February",                 30,    31,  Some(90), 12,      true),
+            ("no month is kept",           30,    31,  Some(90), 0,       false),
+        ];
+        for (case, begun, now, keep, monthly, begins) in cases {
+            let calendar = Calendar {
+                monthly,
+                ..Calendar::default()
+            };
+            let keep_ms = keep.map(|days: u64| days * DAY_MS);
+            assert_eq!(
+                begins_chain(begun * DAY_MS, now * DAY_MS, keep_ms, calendar),
+                begins,
+                "{case}"
+            );
+        }
+    }
+
+    #[test]
+    fn pauses_follow_the_last_step() {
+        let seconds = Duration::from_secs;
+        #[rustfmt::skip]
+        let cases = [
+            // ending                   interval    pause
+            (Ending::Done(seconds(1)),  None,       60),
+            (Ending::Done(seconds(20)), None,       180),
+            (Ending::Done(seconds(20)), Some(3600), 3600),
+            (Ending::Failed,            Some(3600), 60),
+            (Ending::TargetFull,        None,       600),
+        ];
+        for (ending, interval, pause) in cases {
+            assert_eq!(
+                pause_after(ending, interval.map(seconds)),
+                seconds(pause),
+                "{ending:?}"
+            );
+        }
+        let rests = [0, 1, 2].map(|failures| rest_after_check(failures, seconds(10)).as_secs());
+        assert_eq!(rests, [0, 90, 3600]);
+    }
+
+    #[test]
+    fn slices_cover_all_packs_at_any_interval() {
+        for (days, cycle, checks) in [
+            (1, 30, 30),
+            (2, 30, 15),
+            (7, 30, 5),
+            (30, 30, 5),
+            (1, 1, 1),
+            (1, 90, 90),
+        ] {
+            let mut unread = Vec::from_iter((0..=u32::MAX).step_by(1 << 20));
+            let mut start = 3_000_000_000;
+            for _ in 0..checks {
+                assert!(!unread.is_empty(), "every {days} days: too much was read");
+                let slice = Slice::next(start, days * DAY_MS, cycle);
+                unread.retain(|position| !slice.contains(*position));
+                start = slice.end();
+            }
+            assert!(unread.is_empty(), "every {days} days");
+        }
+        assert!(!Slice::next(5, DAY_MS, 0).contains(5));
+    }
+}

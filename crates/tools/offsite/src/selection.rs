@@ -1,0 +1,203 @@
+//! Finds the restore point that a command names, and says what is known about it.
+
+use std::str::FromStr;
+
+use anyhow::{Result, bail};
+use api::AdminError;
+use serde::Serialize;
+
+use crate::format::{Name, Note};
+use crate::repository::Repository;
+
+/// A way to name a restore point.
+#[derive(Clone, Debug)]
+pub enum Selector {
+    /// The point that was added last, whatever the clock said.
+    Newest,
+    /// The point with the latest time up to this one, in Unix milliseconds.
+    Until(u64),
+    /// The point with this id.
+    Id(PointId),
+}
+
+/// The id of a restore point as an operator has typed it: `p12`, `p12-3fa9`, or the file's name.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct PointId {
+    pub(crate) number: u64,
+    /// The first hex digits of [`Name::random`].
+    digits: String,
+}
+
+/// What the checks have found out about a restore point.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[serde(into = "&str")]
+pub enum State {
+    /// The store could not read all chunks when the point was added.
+    Incomplete,
+    /// The last check has shown that the point cannot be restored completely.
+    Failed,
+    /// The point may need damaged files, and the last check has not tested it.
+    Doubtful,
+    /// The point has passed a restore test, and no later check has found damage to it.
+    Checked,
+    /// All its chunks were written, and no check has found damage to it.
+    Complete,
+}
+
+impl FromStr for PointId {
+    type Err = &'static str;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        let wrong = "expected the id of a restore point from `kvfs backup list`, such as p12-3fa9";
+        let text = text.trim().to_ascii_lowercase();
+        let text = Name::of_path(&text).map_or(text, |name| format!("p{name}"));
+        let rest = text.strip_prefix('p').ok_or(wrong)?;
+        let (number, digits) = rest.split_once('-').unwrap_or((rest, ""));
+        let is_hex = digits.bytes().all(|digit| digit.is_ascii_hexdigit());
+        Ok(Self {
+            number: number.parse().ok().filter(|_| is_hex).ok_or(wrong)?,
+            digits: digits.into(),
+        })
+    }
+}
+
+impl PointId {
+    /// Returns the only one of these names that has this id.
+    pub(crate) fn find<'a>(&self, names: impl Iterator<Item = &'a Name>) -> Result<Option<Name>> {
+        let mut found = names.filter(|name| {
+            name.number == self.number && format!("{:032x}", name.random).starts_with(&self.digits)
+        });
+        match (found.next(), found.next()) {
+            (Some(first), Some(second)) => bail!(AdminError::Invalid(format!(
+                "several restore points have this id: pass --at {first} or --at {second}"
+            ))),
+            (first, _) => Ok(first.copied()),
+        }
+    }
+}
+
+impl State {
+    /// Returns whether nothing speaks against a restore of the point.
+    pub fn is_whole(self) -> bool {
+        matches!(self, Self::Checked | Self::Complete)
+    }
+}
+
+impl From<State> for &str {
+    fn from(state: State) -> Self {
+        match state {
+            State::Incomplete => "incomplete",
+            State::Failed => "failed",
+            State::Doubtful => "doubtful",
+            State::Checked => "checked",
+            State::Complete => "complete",
+        }
+    }
+}
+
+impl Repository {
+    /// Returns the restore point that `selector` names.
+    pub fn select(&self, selector: &Selector) -> Result<Name> {
+        let (found, wanted) = match selector {
+            Selector::Newest => (self.newest(), "that can be read"),
+            Selector::Id(id) => (
+                id.find(self.points.keys())?,
+                "with this id that can be read",
+            ),
+            Selector::Until(time_ms) => {
+                // The latest time wins, not the highest number. Otherwise one point from a clock
+                // that was years behind would hide all points before it.
+                let early = self
+                    .points
+                    .iter()
+                    .filter(|(_, point)| point.time_ms <= *time_ms);
+                let latest = early.max_by_key(|(_, point)| point.time_ms);
+                (latest.map(|(name, _)| *name), "until then")
+            }
+        };
+        let none = format!("the target has no point {wanted}; see `kvfs backup list`");
+        Ok(found.ok_or(AdminError::NotFound(none))?)
+    }
+
+    /// Returns what the recorded checks say about a restore point.
+    pub fn state(&self, name: Name) -> State {
+        self.state_after(self.last_check(), name)
+    }
+
+    /// Returns the state of a restore point if `last` is the newest check.
+    pub(crate) fn state_after(&self, last: Option<&Note>, name: Name) -> State {
+        if self.points[&name].missing > 0 {
+            return State::Incomplete;
+        }
+        let Some(last) = last else {
+            return State::Complete;
+        };
+        let is_doubtful = match &last.doubtful {
+            Some(numbers) => numbers.contains(name.number),
+            // Release 0.6 did not record which points the damage affects.
+            None => last.problem.is_some() && Some(name) < last.checked,
+        };
+        if last.checked == Some(name) {
+            if last.failure.is_none() {
+                State::Checked
+            } else {
+                State::Failed
+            }
+        } else if last.failed.contains(&name) {
+            State::Failed
+        } else if is_doubtful {
+            State::Doubtful
+        } else {
+            match self.has_passed(name) {
+                Some(true) => State::Checked,
+                // Only release 0.6 does not test a failed point again in later checks.
+                Some(false) if last.doubtful.is_none() => State::Failed,
+                _ => State::Complete,
+            }
+        }
+    }
+
+    /// Returns the point with the highest number, unless both the store's log and the clock say
+    /// that another point is later. Two processes of release 0.6 could number points out of order.
+    fn newest(&self) -> Option<Name> {
+        let (highest, last) = self.points.last_key_value()?;
+        let later = self.points.iter().filter(|(_, point)| {
+            point.generation == last.generation
+                && point.index > last.index
+                && point.time_ms > last.time_ms
+        });
+        let latest = later.max_by_key(|(_, point)| point.index);
+        Some(latest.map_or(*highest, |(name, _)| *name))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn id_names_exactly_one_point() {
+        let name = |number, digits: u128| Name {
+            number,
+            random: digits << 112,
+        };
+        let names = [name(7, 0x0abc), name(12, 0x3fa9), name(12, 0x3f00)];
+        let find = |text: &str| text.parse::<PointId>().unwrap().find(names.iter()).ok();
+        for name in names {
+            for text in [
+                name.id(),
+                name.id().to_uppercase(),
+                name.to_string(),
+                name.path("points"),
+            ] {
+                assert_eq!(find(&text), Some(Some(name)), "{text}");
+            }
+        }
+        assert_eq!(find("p7"), Some(Some(names[0])));
+        assert_eq!(find("p7-3fa9"), Some(None));
+        assert_eq!(find("p12"), None, "two points have this number");
+        for other in ["", "p", "12", "2027-01", "2h ago", "p12-xyz"] {
+            assert!(other.parse::<PointId>().is_err(), "{other}");
+        }
+    }
+}

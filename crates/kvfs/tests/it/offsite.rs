@@ -29,6 +29,18 @@ fn backup_survives_mistakes_and_kills_soak() {
 }
 
 #[test]
+fn backup_copes_with_faulty_targets_and_deletes_with_care() {
+    // Only root has the permission to mount, and the script needs root to give files away.
+    let needs = [
+        BOTO3,
+        Need::Python("cryptography"),
+        Need::Tracing,
+        Need::Mounts,
+    ];
+    scenario::run(&needs, scripts::python("offsite.py targets"));
+}
+
+#[test]
 fn golden_target_restores_and_matches_its_description() {
     let needs = [BOTO3, Need::Python("cryptography")];
     scenario::run(&needs, scripts::python("offsite.py golden"));

@@ -1,4 +1,4 @@
-"""`kvfs backup` with real servers: `properties` or `mishaps`, each also `long`; `golden`; `write PATH`."""
+"""`kvfs backup` with real servers: `properties` or `mishaps`, each also `long`; `targets`; `golden`; `write PATH`."""
 import contextlib
 import http.client
 import json
@@ -411,16 +411,31 @@ def check_unreadable_chunk(server):
     server.until("the chunk is unreadable", lambda status: status["data"]["unreadable"] == 1, "status")
 
 
+def check_targets():
+    import offsite_targets
+
+    offsite_targets.check_all(Server("source", KVFS_BUCKETS="docs").start().ready())
+
+
 def write_golden():
+    """Writes a monthly point, an expired point, and a forgotten base of the newest point. It needs libfaketime."""
+
+    def pull(day):
+        clock = dict(LD_PRELOAD=str(next(Path("/usr/lib").rglob("libfaketimeMT.so.1"))), FAKETIME=f"@2026-12-{day}:00:00", FAKETIME_DONT_FAKE_MONOTONIC="1")
+        server.run(f"backup run ../target --from http://{server.place.s3} --key ../target.key --once", **clock)
+
     server = Server("writer", 6, KVFS_REDUNDANCY="4+2").start().ready()
     properties.create(server, "http://127.0.0.1:1/", 256 * 1024 + 1)
     assert server.run("status")["data"]["stripes"] > 0
     server.add()
-    server.pull(more="--keep 30d")
+    for day in ["02 10", "10 10", "18 10"]:
+        pull(day)
     properties.create_later(server)
     expected = properties.observe(server)
-    server.pull()
-    shutil.copytree("target", sys.argv[2])
+    pull("18 11")
+    server.backup("prune ../target --keep 1d --keep-monthly 12")
+    server.backup("forget ../target --at p3")
+    shutil.copytree("target", sys.argv[2], ignore=shutil.ignore_patterns("reserve"))
     Path(sys.argv[2], "expected.json").write_text(json.dumps(expected, indent=1) + "\n")
 
 
@@ -429,7 +444,7 @@ def check_golden():
 
     for golden in sorted(GOLDEN.iterdir()):
         target = Target(golden, SECRET)
-        first, last = target.points.values()
+        first, *_, last = target.points.values()
         assert b"first version" in target.listed(first)
         assert b"after the first point" in target.listed(last) - target.listed(first)
         assert noise("large", 1000) in {chunk[:1000] for chunk in target.listed(last)}
@@ -442,17 +457,21 @@ def check_golden():
         server.run("meta verify full")
         shutil.copytree(golden, f"{server.name}/target")
         assert server.backup("check target --content")["problems"] == []
+        kept = [f"p{int(name[:10])}-{name[11:15]}" for name in target.points if target.is_kept(name)]
+        plan = server.backup("prune target --keep 1d --dry-run")
+        assert [point["id"] for point in plan["points"]] == kept and len(kept) == 2, plan
+        assert ("monthly" in plan["points"][0]["reasons"]) == (target.format == 2), plan
         server.restore("target").fill("target")
         properties.compare(server, json.loads((golden / "expected.json").read_text()))
         server.kill()
         for pack in Path(server.name, "target/packs").iterdir():
             pack.unlink()
         server.backup("check target", 11)
-        assert [point["state"] for point in server.backup("list target")["points"]] == ["doubtful", "failed"]
+        assert [point["state"] for point in server.backup("list target")["points"]] == ["failed", "failed"]
         print(f"the target {golden.name} restores, and has {len(target.chunks)} chunks")
 
 
 os.mkdir("other-site")
 os.environ["TMPDIR"] = os.path.abspath("other-site")
 Path("master.key").write_text(MASTER_KEY)
-{"properties": check_properties, "mishaps": check_mishaps, "golden": check_golden, "write": write_golden}[sys.argv[1]]()
+{"properties": check_properties, "mishaps": check_mishaps, "targets": check_targets, "golden": check_golden, "write": write_golden}[sys.argv[1]]()

@@ -18,7 +18,8 @@ class Target:
         self.backup_key = HKDF(SHA256(), 32, b"kvfs cluster key", b"metadata backups on data nodes").derive(secret.encode())
         self.key_id = HKDF(SHA256(), 8, b"kvfs cluster key", b"backup key id").derive(secret.encode()).hex()
         file = json.loads((root / "keys" / self.key_id).read_text())
-        assert file["format"] == 1
+        self.format = file["format"]
+        assert self.format in (1, 2)
         key = bytes.fromhex(document(derive(self.backup_key, f"keys/{file['salt']}"), bytes.fromhex(file["sealed"]))["key"])
         assert key == derive(self.backup_key, "kvfs backup target")
 
@@ -27,6 +28,11 @@ class Target:
 
         self.points, self.notes = read("points", document), read("notes", document)
         self.chunks = dict(chunk for chunks in read("packs", pack).values() for chunk in chunks)
+
+    def is_kept(self, name):
+        """Returns whether a point has neither expired nor been forgotten."""
+        number = int(name[:10])
+        return not any(number < note["first_point"] or name in note.get("forgotten", []) or any(number in range(*pair) for pair in note.get("expired", [])) for note in self.notes.values())
 
     def listed(self, point):
         """Returns the chunks in the lists of a point and of its bases."""

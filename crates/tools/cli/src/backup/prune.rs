@@ -131,7 +131,7 @@ impl Prune {
             reasons: decision.reasons,
         }));
 
-        // The time is shown because this command trusts the clock, which the daily pruning does not.
+        // The time is shown because this command trusts the clock, unlike the daily pruning.
         let leaving = rows.iter().filter(|row| !row.is_kept).count();
         let what = format!(
             "delete {leaving} of {} as of {now}, and all data that no other point needs",
@@ -228,15 +228,16 @@ pub(super) fn show_pruned(out: &mut dyn Write, pruned: &Pruned) -> io::Result<()
     if pruned.backlog_days > 0 {
         writeln!(
             out,
-            "note      older points expire slowly, in case the clock is wrong, which takes about {}. \
-             `kvfs backup prune` deletes them at once",
+            "note      older points expire slowly, in case the clock is wrong, which takes about \
+             {}. `kvfs backup prune` deletes them at once",
             counted(pruned.backlog_days as u64, "more day")
         )?;
     }
     if pruned.lacking_bytes > 0 {
         writeln!(
             out,
-            "note      rewriting the next pack needs {} of free space; the next pruning tries again",
+            "note      rewriting the next pack needs {} of free space; the next pruning tries \
+             again",
             human(pruned.lacking_bytes)
         )?;
     }

@@ -59,7 +59,7 @@ async fn run_for(days: u64, counts: [u32; 3]) {
         sizes.push(bytes);
     }
 
-    // After a third of the time, all counts are reached. Only the store's own metadata still varies.
+    // After a third of the time, all counts are reached. Only the metadata still varies.
     let thirds = sizes.chunks(sizes.len().div_ceil(3));
     let peaks = Vec::from_iter(thirds.map(|third| *third.iter().max().unwrap()));
     let points = far.points().await;

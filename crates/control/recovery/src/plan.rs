@@ -12,6 +12,7 @@ use api::recovery::{RecoveryOptions, RecoveryPlan, RecoverySource};
 use api::warning::WarningCode;
 use bootstrap::seal::Sealer;
 use consensus::Group;
+use domain::hold::HoldCause;
 use domain::registry::{NodeRow, Witness};
 use membership::names;
 use meta::{Table, Tables, query};
@@ -395,7 +396,7 @@ fn is_empty(survey: &Survey, address: &str) -> bool {
 /// Returns whether an interrupted recovery has put deletes on hold. Its plan was accepted already.
 fn is_own_hold(tables: &dyn Tables) -> Result<bool> {
     let hold = query::cluster(tables)?.and_then(|cluster| cluster.hold_deletes);
-    Ok(hold.is_some_and(|reason| reason.contains("kvfs cluster recover")))
+    Ok(hold.as_deref().map(HoldCause::parse) == Some(HoldCause::ClusterRecovery))
 }
 
 /// Returns whether the disks were in use for longer after this metadata than working backups

@@ -20,6 +20,7 @@ pub mod event;
 pub mod fallback;
 pub mod feed;
 pub mod former;
+pub mod hold;
 pub mod id;
 mod joined_crc;
 pub mod keys_version;

@@ -13,6 +13,7 @@ use api::warning::{Step, WarningCode};
 use coord::{Coordinator, Survey};
 use domain::Scheme;
 use domain::capacity::Layout;
+use domain::hold::HoldCause;
 use domain::registry::NodeState;
 use membership::advice::Advice;
 use membership::losses::Losses;
@@ -245,29 +246,17 @@ fn urgency(code: WarningCode) -> u8 {
 
 /// Returns the step that allows deletes again, after a recovery, a restore or a rollback.
 fn end_of_hold(status: &ClusterStatus) -> Option<Step> {
-    let hold = status.hold_deletes.as_ref()?;
-    if hold.contains("kvfs backup fill") {
-        return Some(Step::run(
-            "to allow deletes again, run",
-            "kvfs meta release-hold",
-        ));
-    }
-    if hold.contains("kvfs cluster recover") {
-        return Some(Step::run(
-            "to complete the recovery, run",
-            "kvfs cluster recover",
-        ));
-    }
-    let is_loss = ["restored", "recovered", "a rollback"]
-        .iter()
-        .any(|prefix| hold.starts_with(prefix));
-    is_loss.then(|| {
-        Step::run(
+    let (advice, command) = match HoldCause::parse(status.hold_deletes.as_ref()?) {
+        HoldCause::BackupRestore => ("to allow deletes again, run", "kvfs meta release-hold"),
+        HoldCause::ClusterRecovery => ("to complete the recovery, run", "kvfs cluster recover"),
+        HoldCause::MetadataRestore | HoldCause::LostChanges => (
             "deletes are on hold, and `kvfs cluster recover --dry-run` shows what this metadata \
              lacks. To give that up, run",
             "kvfs cluster recover --force",
-        )
-    })
+        ),
+        HoldCause::OutdatedMetadata | HoldCause::Other => return None,
+    };
+    Some(Step::run(advice, command))
 }
 
 /// Returns the step that completes a removal whose command was interrupted.

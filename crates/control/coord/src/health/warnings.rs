@@ -8,6 +8,7 @@ use api::repair::DataReport;
 use api::warning::{Step, Warning, WarningCode as Code};
 use consensus::MemberStatus;
 use domain::NodeId;
+use domain::hold::HoldCause;
 use domain::record::{ClusterRow, Paused};
 use domain::registry::{NodeRow, NodeState};
 use domain::sizing::limits::Size;
@@ -242,8 +243,8 @@ fn of_restores(
             "the last restore left out changes that the disks still have, up to {}",
             recovery::describe(backup)
         );
-        let advice = match &cluster.hold_deletes {
-            Some(hold) if hold.contains("kvfs backup fill") => {
+        let advice = match cluster.hold_deletes.as_deref().map(HoldCause::parse) {
+            Some(HoldCause::BackupRestore) => {
                 "`kvfs backup fill` says how to finish the rollback; only to undo it, run"
             }
             _ => "to restore them, give this option to `kvfs meta restore`, or on a server run",

@@ -1,0 +1,73 @@
+//! The reasons why a store puts its deletes on hold.
+//!
+//! The cluster's row stores the reason as a sentence for the operator, and every release must be
+//! able to read that row. So the sentence stays the stored form, and [`HoldCause::parse`] is the
+//! only code that looks inside it.
+
+/// Why deletes are on hold. The cause decides which command ends the hold.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum HoldCause {
+    /// `kvfs backup restore` has restored the metadata from a restore point.
+    BackupRestore,
+    /// `kvfs cluster recover` has replaced the metadata, and has not finished yet.
+    ClusterRecovery,
+    /// `kvfs meta restore` or `kvfs coord members recover` has replaced the metadata.
+    MetadataRestore,
+    /// A rollback has lost changes, and a server has saved them in a file that needs their chunks.
+    LostChanges,
+    /// The disks were used with newer metadata than the store has.
+    OutdatedMetadata,
+    /// Any other reason, such as rows of the metadata that contradict each other.
+    Other,
+}
+
+impl HoldCause {
+    /// Returns the cause of a stored reason.
+    ///
+    /// The first words decide, because the rest of a reason can mention any command as advice, and
+    /// can contain names that users have chosen.
+    pub fn parse(reason: &str) -> Self {
+        match reason.split(' ').next() {
+            Some("restored") if reason.contains("`kvfs backup fill") => Self::BackupRestore,
+            Some("recovered") if reason.contains("`kvfs cluster recover") => Self::ClusterRecovery,
+            Some("restored" | "recovered") => Self::MetadataRestore,
+            _ if reason.starts_with("a rollback ") => Self::LostChanges,
+            _ if reason.starts_with("data node ") => Self::OutdatedMetadata,
+            _ => Self::Other,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::HoldCause::{self, *};
+
+    #[test]
+    fn reasons_of_all_releases_have_their_cause() {
+        #[rustfmt::skip]
+        let cases = [
+            (BackupRestore, "restored from the point of 2026-12-29T12:05:37Z: `kvfs backup fill` \
+                allows deletes again"),
+            (ClusterRecovery, "recovered 2026-12-29T12:05:37Z: `kvfs cluster recover` looks for \
+                every copy, and then allows deletes again"),
+            (MetadataRestore, "recovered 2026-12-29T12:05:37Z from one coordinator: `kvfs meta \
+                release-hold` looks for every copy, and then allows deletes again"),
+            (MetadataRestore, "restored 2026-12-29T12:05:37Z from a backup of \
+                2026-12-28T00:00:00Z: `kvfs meta release-hold` looks for every copy, and then \
+                allows deletes again"),
+            (LostChanges, "a rollback has lost changes, whose backup needs their chunks"),
+            (OutdatedMetadata, "data node n1 was used with newer metadata than these: this \
+                coordinator was started from an old copy of its directory"),
+            (OutdatedMetadata, "data node n1 was used with newer metadata than this: this \
+                coordinator was started from an old copy of its directory"),
+            (OutdatedMetadata, "data node n1 was used with newer metadata than this: the data \
+                directory is an old copy. Mount the newest one, or run `kvfs cluster recover`"),
+            (Other, "the metadata contradicts itself at log position 7: `kvfs backup fill`"),
+            (Other, "chunk 0a counts no references, and an object refers to it: the counts are \
+                wrong"),
+        ];
+        for (cause, reason) in cases {
+            assert_eq!(HoldCause::parse(reason), cause, "{reason}");
+        }
+    }
+}

@@ -7,8 +7,9 @@
 //! | It finds | It does |
 //! |---|---|
 //! | a disk that is in both generations | refuses the later one for good: that is a copy |
+//! | a restore of a backup on new machines | refuses it too, until an operator chooses it |
 //! | that it still serves clients | stops, until an operator chooses |
-//! | a change that the recovery lacks | the same |
+//! | a change that the recovery lacks | stops, until an operator chooses |
 //! | none of these | joins the later one |
 //!
 //! Example: a copy of the disk of `c` is recovered, and gets a network. `a` sees that the real `c`
@@ -39,6 +40,8 @@ pub struct Lineage {
     pub disks: Vec<Incarnation>,
     /// The recoveries that have led to it, once its tables are open.
     pub successions: Option<BTreeMap<u64, Succession>>,
+    /// The result of [`first_on_new_machines`]. It is known as soon as `successions` is.
+    pub first_on_new_machines: Option<u64>,
     /// The generations that it ignores.
     pub refused: BTreeSet<u64>,
     /// The generations that ignore it.
@@ -50,7 +53,29 @@ pub struct Lineage {
     pub needs_choice: bool,
 }
 
+/// Returns the generation that the last restore on new machines has begun, if there was one.
+///
+/// A succession is recorded under the generation that it has replaced. So the generation that it
+/// has begun is the next one among the `ancestors`, or else the `current` one.
+pub fn first_on_new_machines(
+    successions: &BTreeMap<u64, Succession>,
+    ancestors: &BTreeMap<u64, u64>,
+    current: u64,
+) -> Option<u64> {
+    let (replaced, _) = successions
+        .iter()
+        .rfind(|(_, succession)| **succession == Succession::ON_NEW_MACHINES)?;
+    let next = ancestors.keys().find(|ancestor| *ancestor > replaced);
+    Some(next.copied().unwrap_or(current))
+}
+
 impl Lineage {
+    /// Returns whether this store was restored on new machines, and `other` is not one of those.
+    pub fn was_restored_apart_from(&self, other: &Self) -> bool {
+        self.first_on_new_machines
+            .is_some_and(|first| other.generation < first)
+    }
+
     /// Returns whether it has metadata of a later generation than `other`.
     pub fn is_after(&self, other: &Self) -> bool {
         self.has_metadata && (1..self.generation).contains(&other.generation)
@@ -124,6 +149,29 @@ mod tests {
             has_metadata: word.contains('+'),
             refused: word.contains('!').then_some(7).into_iter().collect(),
             ..Lineage::default()
+        }
+    }
+
+    #[test]
+    fn later_recoveries_do_not_count_as_restores_on_new_machines() {
+        #[rustfmt::skip]
+        let table = [
+            // case                              restored from  ancestors      expected
+            ("only a recovery",                  vec![],        vec![1],       None),
+            ("a restore",                        vec![1],       vec![1],       Some(9)),
+            ("a recovery after a restore",       vec![1],       vec![1, 5],    Some(5)),
+            ("a drill of the restored store",    vec![1, 7],    vec![1, 5, 7], Some(9)),
+        ];
+        for (case, restored, ancestors, expected) in table {
+            let record = |replaced: &u64| {
+                let cutoff_ms = if restored.contains(replaced) { 0 } else { 100 };
+                let disks = Vec::new();
+                (*replaced, Succession { cutoff_ms, disks })
+            };
+            let successions = ancestors.iter().map(record).collect();
+            let ancestors = ancestors.iter().map(|ancestor| (*ancestor, 0)).collect();
+            let found = first_on_new_machines(&successions, &ancestors, 9);
+            assert_eq!(found, expected, "{case}");
         }
     }
 

@@ -190,6 +190,15 @@ pub struct Succession {
     pub disks: Vec<Incarnation>,
 }
 
+impl Succession {
+    /// The record of `kvfs backup restore` on new machines. Such a restore has used no disk of the
+    /// old servers, and has given up none of their changes. A recovery never has this cutoff.
+    pub const ON_NEW_MACHINES: Self = Self {
+        cutoff_ms: 0,
+        disks: Vec::new(),
+    };
+}
+
 /// Encodes the list that nodes store.
 pub fn encode_list(backups: &[BackupRef]) -> Vec<u8> {
     let mut record = codec::encode(&backups);

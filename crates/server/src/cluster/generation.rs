@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use anyhow::Result;
 use api::warning::{Step, Warning, WarningCode};
 use futures_util::future::join_all;
-use membership::generations::{Lineage, MAX_REFUSED};
+use membership::generations::{Lineage, MAX_REFUSED, first_on_new_machines};
 use membership::gossip::{Gossip, Responses};
 use membership::names;
 
@@ -30,14 +30,11 @@ pub fn refresh(state: &State) {
         .filter_map(|slot| mounts::stamp(state, slot))
         .collect();
     let group = state.process.group();
-    let successions = state.gossiper.lineage().successions.or_else(|| {
-        // The tables of a new member are empty until it has a snapshot.
-        let tables = group.as_ref()?.stale_read().ok()?;
-        meta::query::cluster(&tables)
-            .ok()?
-            .filter(|row| row.cluster_id != 0)?;
-        meta::successions(&tables).ok()
-    });
+    let known = state.gossiper.lineage();
+    let origin = match known.successions {
+        Some(_) => known,
+        None => read_origin(state).unwrap_or_default(),
+    };
 
     let relatives = relatives(state);
     let mut report = state.gossiper.report.lock();
@@ -61,11 +58,29 @@ pub fn refresh(state: &State) {
         generation,
         has_metadata: of_metadata.is_some(),
         disks: disks.map(|stamp| stamp.incarnation).collect(),
-        successions,
+        successions: origin.successions,
+        first_on_new_machines: origin.first_on_new_machines,
         refused: decided.refused,
         rival,
         needs_choice: rival.is_some() && (decided.was_serving || before.needs_choice),
     });
+}
+
+/// Returns a lineage with only the recoveries and restores that have led to this metadata.
+/// Returns `None` while the tables cannot be read, and the next round of gossip tries again.
+fn read_origin(state: &State) -> Option<Lineage> {
+    let tables = state.process.group()?.stale_read().ok()?;
+    // The tables of a new member are empty until it has a snapshot.
+    let cluster = meta::query::cluster(&tables)
+        .ok()?
+        .filter(|row| row.cluster_id != 0)?;
+    let successions = meta::successions(&tables).ok()?;
+    let ancestors = meta::ancestors(&tables).ok()?;
+    Some(Lineage {
+        first_on_new_machines: first_on_new_machines(&successions, &ancestors, cluster.generation),
+        successions: Some(successions),
+        ..Lineage::default()
+    })
 }
 
 /// Decides about the later generations that this server has met. Returns whether it must restart.
@@ -77,18 +92,34 @@ pub async fn judge(state: &State, responses: &Responses) -> Result<bool> {
         .flat_map(|peer| peer.refused);
     refuse(state, known.filter(|refused| *refused > own.generation))?;
 
-    let own = state.gossiper.lineage();
-    let decided = state.layout.lock().generations.clone();
+    // A restore on new machines may be a drill, and in any case lacks the changes after its restore
+    // point. So this server neither stops for it nor joins it, unless the operator chooses that.
     let mut later: Vec<_> = relatives(state)
         .iter()
         .map(|(_, other)| Lineage::of(other))
+        .filter(|other| other.is_after(&own))
         .collect();
-    later.retain(|other| other.is_after(&own) && !own.refused.contains(&other.generation));
-    let met = || later.iter().map(|other| other.generation);
-    if let Some(chosen) = met().find(|generation| decided.chosen == Some(*generation)) {
-        return join(state, chosen);
+    let restored = later
+        .iter()
+        .filter(|other| other.was_restored_apart_from(&own));
+    refuse(state, restored.map(|other| other.generation))?;
+
+    let own = state.gossiper.lineage();
+    let decided = state.layout.lock().generations.clone();
+    later.retain(|other| !own.refused.contains(&other.generation));
+    let is_chosen = |other: &&Lineage| decided.chosen == Some(other.generation);
+    if let Some(chosen) = later.iter().find(is_chosen) {
+        return join(state, chosen.generation);
     }
-    let Some(rival) = met().max().or(own.rival) else {
+
+    // Until the other server has opened its tables, it cannot say whether it is such a restore.
+    // It serves no client until then either, so a stop or a join can wait for the next round.
+    let has_started = state.gossiper.report.lock().has_started;
+    if has_started || !own.has_metadata {
+        later.retain(|other| other.successions.is_some());
+    }
+    let latest = later.iter().map(|other| other.generation).max();
+    let Some(rival) = latest.or(own.rival) else {
         return Ok(false);
     };
     later.retain(|other| other.generation == rival);
@@ -214,7 +245,18 @@ pub fn choose(state: &State, generation: u64) -> Result<bool> {
 pub fn warning(state: &State, own: &Lineage, address: &str, other: &Gossip) -> Option<Warning> {
     let server = format!("the server {} at {address}", other.profile.name);
     let other = Lineage::of(other);
-    let (problem, step) = if own.refused.contains(&other.generation) {
+    let is_ignored = own.refused.contains(&other.generation);
+    let (problem, step) = if is_ignored && other.was_restored_apart_from(own) {
+        (
+            format!("{server} was restored from a backup of this store, and is ignored"),
+            Step::by_hand(format!(
+                "after a drill, stop the server at {address}. If the restored store has replaced \
+                 this one, copy out the objects that it lacks, and then run \
+                 `kvfs cluster choose {}` here, which gives up all changes after the restore point",
+                other.generation
+            )),
+        )
+    } else if is_ignored {
         (
             format!("{server} has recovered a copy of this store, and is ignored"),
             Step::by_hand(format!(

@@ -31,7 +31,8 @@ impl Coordinator {
                 Order::Forward(hash, request) => return pull::serve(core, &hash, request).await,
                 Order::Add(name) => return Ok(offsite::encode(&add(core, name).await?, &[])),
                 Order::ListLacking(after) => {
-                    return Ok(offsite::encode(&fill::lacking(core, after).await?, &[]));
+                    let (page, space) = fill::lacking(core, after).await?;
+                    return Ok(offsite::encode(&page, &[offsite::encode(&space, &[])]));
                 }
                 Order::Fill(units) => {
                     return Ok(offsite::encode(&fill::store(core, units, data).await?, &[]));

@@ -8,6 +8,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use domain::backup::{BackupRef, LogPiece};
 use domain::offsite::TargetRecord;
+use domain::record::UnitRow;
 use domain::stripe::ClassUnit;
 use domain::{ChunkId, codec};
 use http::Method;
@@ -99,7 +100,8 @@ pub enum Order {
     Add(String),
     /// Removes one.
     Remove(String),
-    /// Returns a [`Page`] of the [`Lacking`] units after this position.
+    /// Returns a [`Page`] of the [`Lacking`] units after this position. Since 0.7, a second record
+    /// follows with the [`SpaceNeeded`] by each unit, which older commands do not read.
     ListLacking(Vec<u8>),
     /// Stores units. Their data follow, with these lengths.
     Fill(Vec<(ClassUnit, u32)>),
@@ -175,6 +177,37 @@ pub struct Lacking {
     pub at: ClassUnit,
     /// The data shards of a stripe. Empty for a chunk.
     pub shards: Box<[ChunkId]>,
+}
+
+/// The disk space that chunks and stripes take when a data restore writes them.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SpaceNeeded {
+    /// The bytes with all parity shards, but with only one copy of each chunk.
+    pub minimum_bytes: u64,
+    /// The bytes with all parity shards and all copies.
+    pub full_bytes: u64,
+}
+
+impl SpaceNeeded {
+    /// Returns the space for this number of `files` of a record, in a store with so many `disks`.
+    pub fn of(row: &UnitRow, files: usize, disks: usize) -> Self {
+        let minimum_bytes = u64::from(row.file_bytes) * files as u64;
+        let copies = match row.scheme {
+            Some(_) => 1,
+            None => row.copies().min(disks).max(1),
+        };
+        Self {
+            minimum_bytes,
+            full_bytes: minimum_bytes * copies as u64,
+        }
+    }
+}
+
+impl std::ops::AddAssign for SpaceNeeded {
+    fn add_assign(&mut self, other: Self) {
+        self.minimum_bytes += other.minimum_bytes;
+        self.full_bytes += other.full_bytes;
+    }
 }
 
 /// The output of `kvfs backup add`.

@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use api::chunk_store::HUNG_DISK;
-use api::offsite::{BATCH_CHUNKS, Lacking, Page};
+use api::offsite::{BATCH_CHUNKS, Lacking, Page, SpaceNeeded};
 use api::pages::Gathered;
 use api::{AdminError, ChunkError, MetaError};
 use bytes::Bytes;
@@ -35,16 +35,30 @@ const BUSY_PAUSE: Duration = Duration::from_millis(20);
 
 type Outcome<T> = Result<T, AdminError>;
 
-/// Returns units that are in use, and have too few files on the disks that respond.
-pub(super) async fn lacking(core: &Core, after: Vec<u8>) -> Outcome<Page<Lacking>> {
+/// Returns units that are in use, and have too few files on the disks that respond. Also returns
+/// the space that the missing files of each unit will take.
+pub(super) async fn lacking(
+    core: &Core,
+    after: Vec<u8>,
+) -> Outcome<(Page<Lacking>, Vec<SpaceNeeded>)> {
     let tables = core.read().await?;
     let layout = working_layout(core, &tables)?;
-    let add = |at, row: UnitRow, units: &mut Vec<Lacking>| {
-        let held = row.files.iter().filter(|file| is_held(file, &layout));
-        if row.count > 0 && held.count() < row.data() {
+    let nodes = &core.view.get().nodes;
+    let disks = nodes
+        .iter()
+        .filter(|node| node.health != Health::Down)
+        .count();
+    let add = |at, row: UnitRow, units: &mut Vec<(Lacking, SpaceNeeded)>| {
+        let held = row
+            .files
+            .iter()
+            .filter(|file| is_held(file, &layout))
+            .count();
+        if row.count > 0 && held < row.data() {
             let shards = row.files.iter().take(row.scheme.map_or(0, Scheme::data));
             let shards = shards.map(|file| file.id).collect();
-            units.push(Lacking { at, shards });
+            let space = SpaceNeeded::of(&row, row.files.len() - held, disks);
+            units.push((Lacking { at, shards }, space));
         }
     };
     let mut page = scan::page(&tables, after, add).await?;
@@ -54,9 +68,16 @@ pub(super) async fn lacking(core: &Core, after: Vec<u8>) -> Outcome<Page<Lacking
         for body in meta::backups::bodies(&tables)? {
             own.extend(query::units_of_body(&tables, body)?);
         }
-        page.items.retain(|unit| !own.contains(&unit.at));
+        page.items.retain(|(unit, _)| !own.contains(&unit.at));
     }
-    Ok(page)
+    let (items, space) = page.items.into_iter().unzip();
+    Ok((
+        Page {
+            items,
+            next: page.next,
+        },
+        space,
+    ))
 }
 
 /// Writes and records all files of these units. Returns their number.

@@ -333,6 +333,7 @@ async fn compare(
         }
     }
     let is_on_hold = query::cluster(&tables)?.is_none_or(|row| row.hold_deletes.is_some());
+    let awaits_data_restore = meta::offsite::row(&tables)?.needs_fill;
     let (mut useful, mut unrecorded) = (Vec::new(), Unrecorded::new());
     for (id, held) in held {
         if recorded.contains_key(&id) {
@@ -385,7 +386,13 @@ async fn compare(
         forget_unrecorded(core, node, first);
         return Ok((found, Unrecorded::new()));
     }
-    let delay = sweep_delay(core);
+    // `kvfs backup fill` ends the hold only when it has finished. So here the operator has given
+    // up the chunks from after the restore point, and the data restore is waiting for their space.
+    let delay = if awaits_data_restore {
+        Duration::ZERO
+    } else {
+        sweep_delay(core)
+    };
     let now = core.clock.monotonic();
     let mut audits = core.audits.lock();
     let due = audits.first_seen.due((node, first), unrecorded, now, delay);

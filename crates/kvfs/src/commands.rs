@@ -7,6 +7,7 @@ mod lost_drive;
 pub mod manual;
 pub mod minio;
 pub mod owner;
+pub mod restore;
 pub mod serve;
 pub mod server;
 pub mod version;

@@ -25,7 +25,7 @@ use clap::{ArgMatches, FromArgMatches};
 use cli::terminal::Filter;
 
 use crate::args::{CertsVerb, Cli, ConfigVerb, LogFormat, Verb};
-use crate::commands::{config_show, demo, lab, manual, owner, serve, server};
+use crate::commands::{config_show, demo, lab, manual, owner, restore, serve, server};
 use crate::legacy::{certs, processes, roles, up};
 use crate::settings::Read;
 use crate::variables::ignored;
@@ -66,7 +66,9 @@ fn start() -> anyhow::Result<ExitCode> {
         });
     }
 
-    let is_minio = minio::launch::NAMES.iter().any(|known| name == *known);
+    // `minio backup …` is `kvfs backup …`, so that a restore is the same command in both images.
+    let has_minio_name = minio::launch::NAMES.iter().any(|known| name == *known);
+    let is_minio = has_minio_name && words.first().is_none_or(|word| word != "backup");
     if let Some(text) = help::of_all(&words).filter(|_| !is_minio) {
         // `kvfs help --all | head` closes the pipe early. That is not an error.
         std::io::stdout().write_all(text.as_bytes()).ok();
@@ -90,6 +92,15 @@ fn start() -> anyhow::Result<ExitCode> {
 
     if matches!(cli.verb, Verb::Client(_)) {
         variables::warn_client(&words);
+    }
+    if let Verb::Client(client) = &mut cli.verb
+        && let Some(destination) = client.restore_destination()
+    {
+        let owner = restore::locate(destination, cli.config.as_deref(), has_minio_name)?;
+        let outcome = runtime::block_on(command(cli, &matches));
+        // A restore that fails can have created directories too.
+        owner.hand_over();
+        return outcome;
     }
     if role(&cli.verb).is_none() {
         return runtime::block_on(command(cli, &matches));

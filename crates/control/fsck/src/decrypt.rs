@@ -7,13 +7,14 @@ use aws_lc_rs::hmac;
 const PACKET: usize = 65_536 + 16;
 
 /// Takes the stored bytes of one body, in order.
-pub(crate) struct Decryptor {
+pub struct Decryptor {
     key: LessSafeKey,
     number: u128,
     rest: Vec<u8>,
 }
 
 impl Decryptor {
+    /// Begins a body that was encrypted below this parent key, with the salt of its envelope.
     pub fn new(parent: &[u8; 32], salt: &[u8; 32]) -> Self {
         // These are the two steps of HKDF, for one block.
         let mac =

@@ -22,6 +22,7 @@ use api::NodeDirectory;
 use domain::NodeId;
 
 pub use check::{Report, Verdict, check};
+pub use decrypt::Decryptor;
 pub use records::{Records, RecordsReader};
 pub use recover::{ParentKeys, Recovered, recover};
 

@@ -5,7 +5,7 @@
 //! inherit its user. The settings are in memory by then, so files with secrets can belong to root.
 
 use std::fs;
-use std::os::unix::fs::{MetadataExt, chown};
+use std::os::unix::fs::{MetadataExt, chown, lchown};
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, anyhow, bail, ensure};
@@ -98,6 +98,72 @@ pub fn check_modes(data_dir: &Path) -> Option<String> {
             data_dir.display()
         )
     })
+}
+
+/// The user who must own the files that root restores into a data directory. Otherwise the server
+/// of an image would stay root, and the server of the package could not open them.
+pub struct RestoreOwner {
+    /// `None` if the files keep the owner who has written them.
+    user: Option<User>,
+    data_dir: PathBuf,
+    /// The data directory, or the nearest directory above it that existed before the restore.
+    existing: PathBuf,
+}
+
+impl RestoreOwner {
+    /// Finds the user that the server runs as. Call this before the restore writes anything.
+    pub fn of(data_dir: &Path, drops_root: bool) -> Self {
+        let existing = nearest_existing(data_dir);
+        let secrets = DataDir::real(data_dir).secrets();
+        let user = match User::of(nearest_existing(&secrets)) {
+            Ok(User { id: 0, .. }) => (drops_root && is_empty_of_root(existing)).then_some(NOBODY),
+            // Outside of the image, the owner of a directory further up need not be the server.
+            Ok(user) => (drops_root || existing == data_dir).then_some(user),
+            // The restore reports a directory that cannot be read.
+            Err(_) => None,
+        };
+        Self {
+            user: user.filter(|_| geteuid().is_root()),
+            data_dir: data_dir.into(),
+            existing: existing.into(),
+        }
+    }
+
+    /// Gives the restored metadata and its new directories to that user, or prints a warning.
+    pub fn hand_over(self) {
+        let Some(user) = self.user else { return };
+        let mut directories = self
+            .data_dir
+            .ancestors()
+            .take_while(|path| path.starts_with(&self.existing));
+        let given = give_tree(&DataDir::real(&self.data_dir).meta(), user)
+            .and_then(|()| directories.try_for_each(|path| give(path, user)));
+        if let Err(error) = given {
+            eprintln!(
+                "warning: root still owns the restored files ({error}). Unless the server runs as \
+                 root, run `chown -R {user} {}`",
+                self.data_dir.display()
+            );
+        }
+    }
+}
+
+/// Gives away a directory after its contents, so that its new owner cannot change it meanwhile.
+fn give_tree(path: &Path, user: User) -> std::io::Result<()> {
+    if path.symlink_metadata().is_ok_and(|found| found.is_dir()) {
+        for entry in fs::read_dir(path)? {
+            give_tree(&entry?.path(), user)?;
+        }
+    }
+    give(path, user)
+}
+
+/// Gives away a file or a directory, if it exists and belongs to root. Follows no link.
+fn give(path: &Path, user: User) -> std::io::Result<()> {
+    if path.symlink_metadata().is_ok_and(|found| found.uid() == 0) {
+        lchown(path, Some(user.id), Some(user.group))?;
+    }
+    Ok(())
 }
 
 /// The user and the group that get an empty volume of root.

@@ -15,7 +15,7 @@ use domain::view::Health;
 use server::data_dir::DataDir;
 use server::{Exit, Handle, Peers};
 
-use super::{lost_drive, owner, serve};
+use super::{lost_drive, owner, restore, serve};
 use crate::runtime;
 use crate::settings::start_check::Content;
 use crate::settings::tls::Tls;
@@ -32,6 +32,7 @@ pub fn prepare(sources: Sources, settings_file: Option<&Path>) -> Read {
     if let Some(path) = settings_file {
         settings.inputs.add("--config", path, Content::Settings);
     }
+    restore::ensure_not_missed(&settings)?;
     if settings.drops_root {
         owner::drop_root(&mut settings)?;
     }

@@ -87,6 +87,17 @@ pub fn has_label(disk: &Path) -> bool {
     disk.join("kvfs.label").exists()
 }
 
+/// Returns whether a restore has written metadata here, and no server has started with it yet.
+pub fn is_newly_restored(path: &Path) -> bool {
+    let data_dir = DataDir::real(path);
+    let of_server = [
+        data_dir.server_file(),
+        data_dir.client_file(),
+        data_dir.secrets(),
+    ];
+    data_dir.meta().join("tables.redb").exists() && !of_server.iter().any(|file| file.exists())
+}
+
 const DATA_DIR: &str = "KVFS_DATA_DIR";
 const DISKS: &str = "KVFS_DISKS";
 
@@ -174,7 +185,7 @@ impl Given {
 
         // MinIO's settings add no disk to a store that was made without them.
         if self.disks.is_empty() {
-            if Contents::of(&data_dir) == Contents::Nothing {
+            if Contents::of(&data_dir) == Contents::Nothing || is_newly_restored(&data_dir) {
                 self.of_minio.clone()?;
             } else if !responding(&disks)
                 .iter()

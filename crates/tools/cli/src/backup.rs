@@ -1,8 +1,10 @@
 //! `kvfs backup`: a copy of the whole store at another site. `offsite` does the work.
 
 mod bucket;
+mod get;
 mod inspect;
 mod key_file;
+mod ls;
 mod place;
 mod prune;
 mod restore;
@@ -14,6 +16,7 @@ use clap::Subcommand;
 use offsite::Store;
 use serde_json::json;
 
+pub use self::restore::Destination;
 use crate::session::Session;
 
 /// The commands.
@@ -46,6 +49,10 @@ pub enum Backup {
     Forget(prune::Forget),
     /// Write the metadata of a point into a data directory. Needs KVFS_CLUSTER_SECRET.
     Restore(restore::Restore),
+    /// List the buckets or objects of a restore point, or the changes between two points.
+    Ls(ls::Ls),
+    /// Copy an object, a version or a folder out of a restore point. Needs no running store.
+    Get(get::Get),
     /// Send a running store the chunks that its disks lack. Needs the admin token.
     Fill(restore::Fill),
     /// Resume webhooks and lifecycle rules after a restore.
@@ -80,6 +87,8 @@ impl Backup {
             Self::Prune(prune) => prune.run(session).await,
             Self::Forget(forget) => forget.run(session).await,
             Self::Restore(restore) => restore.run(session).await,
+            Self::Ls(ls) => ls.run(session).await,
+            Self::Get(get) => get.run(session).await,
             Self::Fill(fill) => fill.run(session).await,
         }
     }

@@ -32,6 +32,7 @@ use anyhow::Result;
 use clap::Subcommand;
 use futures_util::future::LocalBoxFuture;
 
+pub use backup::Destination;
 pub use cluster::recover::recover_if_complete;
 pub use errors::{exit_code, hint};
 pub use identities::vault::{Vault, VaultOptions};
@@ -197,6 +198,15 @@ pub enum Command {
 }
 
 impl Command {
+    /// Returns where `kvfs backup restore` writes, or `None` for any other command. The caller
+    /// knows the settings of a server, and so fills in the data directory.
+    pub fn restore_destination(&mut self) -> Option<&mut Destination> {
+        match self {
+            Command::Backup(backup::Backup::Restore(restore)) => Some(&mut restore.destination),
+            _ => None,
+        }
+    }
+
     /// Runs the command.
     pub fn run<'a>(self, session: &'a mut Session<'_>) -> LocalBoxFuture<'a, Result<()>> {
         Box::pin(async move {

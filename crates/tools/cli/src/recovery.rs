@@ -5,7 +5,7 @@ pub(crate) mod fsck;
 pub(crate) mod meta;
 pub(crate) mod node_backups;
 pub(crate) mod offline;
-mod recovery_keys;
+pub(crate) mod recovery_keys;
 pub(crate) mod restore;
 
 /// Older metadata lacks the revocations since then, and nothing else would show that.

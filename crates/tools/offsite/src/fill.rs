@@ -1,4 +1,11 @@
-//! Sends a store the chunks and stripes that its disks lack, in the order of the packs.
+//! The data restore, `kvfs backup fill`: sends a store the chunks and stripes that its disks lack,
+//! in the order of the packs.
+//!
+//! A data restore can take days. Meanwhile the target can be disconnected, or a backup run can move
+//! chunks to other packs. So a chunk counts as lost only if it is still missing after the indexes
+//! were read again, from a target that is present. Until then, a restored store stays unready.
+
+mod space;
 
 use std::time::Duration;
 
@@ -8,10 +15,11 @@ use api::admin::ClusterStatus;
 use api::endpoints::requests::Force;
 use api::endpoints::{AUDIT_HOLD, HOLD, RELEASE_HOLD, STATUS};
 use api::meta_admin::{AuditState, HoldAudit};
-use api::offsite::{Lacking, ORDER, Order, Page, encode};
+use api::offsite::{Lacking, ORDER, Order, Page, SpaceNeeded, decode, encode};
 use api::repair::Reason;
 use api::warning::WarningCode;
 use domain::ChunkId;
+use domain::hold::HoldCause;
 use domain::stripe::Unit;
 use domain::view::Health;
 use futures_util::{StreamExt, TryStreamExt, stream};
@@ -22,6 +30,7 @@ use crate::context::Context;
 use crate::index::Place;
 use crate::packs::{BATCH, Packs, groups};
 use crate::repository::Repository;
+use crate::restore::ensure_present;
 use crate::source::Store;
 
 /// Requests at the same time.
@@ -29,6 +38,10 @@ const REQUESTS: usize = 6;
 
 /// The copies that a backup of the metadata has in flight, with a margin.
 const FEW_COPIES: u64 = 64;
+
+/// Maximum number of times that the indexes are read. A target is pruned only once a day, and each
+/// pass sends only what the last one has missed, so three passes are usually the most.
+const MAX_PASSES: u32 = 10;
 
 const LOOK_EVERY: Duration = Duration::from_millis(100);
 
@@ -52,6 +65,21 @@ pub struct Filled {
     pub hold: Option<String>,
     /// Whether webhooks and lifecycle rules wait for `kvfs backup resume`.
     pub is_paused: bool,
+    /// Whether the store was waiting for its data after `kvfs backup restore`.
+    pub completes_restore: bool,
+    /// The store's description of that restore, which names the time of its restore point.
+    pub restore: Option<String>,
+}
+
+/// The chunks and stripes that a store lacks.
+#[derive(Default)]
+struct Missing {
+    /// Those that the target knows, each with the place of its first chunk.
+    available: Vec<(Place, Lacking)>,
+    /// The space that the available ones need. It is zero if the leader is too old to say.
+    space: SpaceNeeded,
+    /// The number of all.
+    count: u64,
 }
 
 /// Fills a store, and lets it become ready. Can be interrupted and repeated.
@@ -63,46 +91,86 @@ pub async fn fill(repository: &Repository, store: &Store) -> Result<Filled> {
             first start of the server, with an empty data directory and empty disks";
         bail!(AdminError::Conflict(why.into()));
     }
-    let packs = repository.packs().await?;
-    let mut filled = Filled::default();
-    send_lacking(&packs, store, &mut filled).await?;
-
     let warns = |code| status.warnings.iter().any(|warning| warning.code == code);
-    filled.is_paused = warns(WarningCode::FillNeeded) || warns(WarningCode::RulesPaused);
-    if warns(WarningCode::FillNeeded) {
+    let completes_restore = warns(WarningCode::FillNeeded);
+    // Any other hold has a reason that this command does not know.
+    let own_hold = status
+        .hold_deletes
+        .as_deref()
+        .filter(|hold| HoldCause::parse(hold) == HoldCause::BackupRestore);
+    let without_advice = own_hold.and_then(|hold| hold.split(": ").next());
+    let mut filled = Filled {
+        completes_restore,
+        restore: without_advice
+            .filter(|_| completes_restore)
+            .map(String::from),
+        is_paused: completes_restore || warns(WarningCode::RulesPaused),
+        ..Filled::default()
+    };
+
+    send_all(repository, store, &mut filled).await?;
+    if completes_restore || own_hold.is_some() {
+        verify_disks(repository, store, &mut filled).await?;
+    }
+    if completes_restore {
         store
             .send_with_retries::<()>(&ORDER, encode(&Order::Filled, &[]))
             .await?;
     }
-    // Any other hold has a reason that this command does not know.
-    if status
-        .hold_deletes
-        .is_some_and(|hold| hold.contains("kvfs backup fill"))
-    {
-        release_hold(&packs, store, &mut filled).await?;
+    if own_hold.is_some() {
+        // The store refuses if objects are lost, or if its disks have chunks from after the point.
+        match store.0.query(&RELEASE_HOLD, &Force::from(false)).await {
+            Err(AdminError::Conflict(why)) => {
+                filled.hold = why.split(". ").next().map(String::from)
+            }
+            released => drop(released?),
+        }
     }
     filled.disks_down = disks_down(store).await?;
     Ok(filled)
 }
 
-async fn send_lacking(packs: &Packs, store: &Store, filled: &mut Filled) -> Result<()> {
-    let (mut wanted, count) = lacking(packs, store).await?;
-    wanted.sort_unstable_by_key(|(place, _)| *place);
+/// Sends until the store lacks nothing, or until the target has provably nothing more to give.
+async fn send_all(repository: &Repository, store: &Store, filled: &mut Filled) -> Result<()> {
+    for pass in 0..MAX_PASSES {
+        let packs = repository.packs().await?;
+        let sent_before = filled.sent;
+        send_lacking(&packs, store, filled).await?;
+        if filled.lacking == 0 {
+            return Ok(());
+        }
+        if pass > 0 && filled.sent == sent_before {
+            return ensure_present(&packs).await;
+        }
+    }
+    bail!(AdminError::Unavailable(
+        "the target or the disks of the store keep changing; run the command again".into()
+    ))
+}
 
-    let total = wanted.iter().map(data_bytes).sum();
+/// Sends what the store lacks and these packs have, once.
+async fn send_lacking(packs: &Packs, store: &Store, filled: &mut Filled) -> Result<()> {
+    let context = &packs.files.context;
+    let mut missing = list_missing(packs, store).await?;
+    // A restored store is of no use until it has everything, so fail before hours of work. In a
+    // store that has only lost disks, each object that still fits is a gain.
+    if filled.completes_restore {
+        space::ensure_free(context, store, missing.space).await?;
+    }
+    missing.available.sort_unstable_by_key(|(place, _)| *place);
+
+    let total = missing.available.iter().map(data_bytes).sum();
     let before = filled.bytes;
-    filled.lacking = count;
-    let sends =
-        stream::iter(groups(&wanted, BATCH, data_bytes)).map(|batch| send(packs, store, batch));
-    let mut sends = sends.buffer_unordered(REQUESTS);
+    filled.lacking = missing.count;
+    let batches = stream::iter(groups(&missing.available, BATCH, data_bytes));
+    let mut sends = batches
+        .map(|batch| send(packs, store, batch))
+        .buffer_unordered(REQUESTS);
     while let Some((units, bytes)) = sends.try_next().await? {
         filled.sent += units;
         filled.lacking -= units;
         filled.bytes += bytes;
-        packs
-            .files
-            .context
-            .say_bytes("filling", filled.bytes - before, total);
+        context.say_bytes("filling", filled.bytes - before, total);
     }
     filled.has_lost_objects = filled.lacking > 0;
     Ok(())
@@ -145,23 +213,31 @@ async fn until_audited(context: &Context, store: &Store) -> Result<ClusterStatus
     }
 }
 
-/// Returns the lacking units that the target knows, with their first place, and the number of all.
-async fn lacking(packs: &Packs, store: &Store) -> Result<(Vec<(Place, Lacking)>, u64)> {
-    let mut wanted = Vec::new();
-    let mut count = 0;
+async fn list_missing(packs: &Packs, store: &Store) -> Result<Missing> {
+    let mut missing = Missing::default();
     let mut next = Some(Vec::new());
     while let Some(after) = next {
         let request = encode(&Order::ListLacking(after), &[]);
-        let (page, _): (Page<Lacking>, _) = store.send_with_retries(&ORDER, request).await?;
-        count += page.items.len() as u64;
-        let locate = |unit: Lacking| Some((packs.find(files(&unit).first()?)?, unit));
-        wanted.extend(page.items.into_iter().filter_map(locate));
+        let (page, rest): (Page<Lacking>, _) = store.send_with_retries(&ORDER, request).await?;
+        let spaces: Vec<SpaceNeeded> = if rest.is_empty() {
+            Vec::new()
+        } else {
+            decode(&rest)?.0
+        };
+        missing.count += page.items.len() as u64;
+        for (nth, unit) in page.items.into_iter().enumerate() {
+            if let Some(place) = files(&unit).first().and_then(|id| packs.find(id)) {
+                missing.available.push((place, unit));
+                missing.space += spaces.get(nth).copied().unwrap_or_default();
+            }
+        }
         packs.files.context.say(format!(
-            "listing: the store lacks {count} chunks and stripes"
+            "listing: the store lacks {} chunks and stripes",
+            missing.count
         ));
         next = page.next;
     }
-    Ok((wanted, count))
+    Ok(missing)
 }
 
 /// Sends the units that can be read. Returns their number and bytes.
@@ -203,9 +279,10 @@ async fn compare_disks(context: &Context, store: &Store) -> Result<HoldAudit> {
     Ok(audit)
 }
 
-/// Allows deletes, unless objects are lost or the disks have chunks that are newer than the point.
-async fn release_hold(packs: &Packs, store: &Store, filled: &mut Filled) -> Result<()> {
-    let (context, begun) = (&packs.files.context, Instant::now());
+/// Lets the store compare its disks with its records, and sends whatever that finds missing.
+async fn verify_disks(repository: &Repository, store: &Store, filled: &mut Filled) -> Result<()> {
+    let context = &repository.context;
+    let begun = Instant::now();
     let mut is_first = true;
     let audit = loop {
         let audit = compare_disks(context, store).await?;
@@ -215,7 +292,7 @@ async fn release_hold(packs: &Packs, store: &Store, filled: &mut Filled) -> Resu
         let before = filled.sent;
         if audit.chunks_lost + audit.chunks_unseen > 0 {
             // The comparison may have been the first look at a disk.
-            send_lacking(packs, store, filled).await?;
+            send_all(repository, store, filled).await?;
         }
         let may_change = (is_starting || has_few_unknown) && begun.elapsed() < START_WITHIN;
         if filled.sent == before && !may_change {
@@ -226,10 +303,6 @@ async fn release_hold(packs: &Packs, store: &Store, filled: &mut Filled) -> Resu
     };
     if audit.state == AuditState::Done {
         filled.has_lost_objects = audit.objects_hurt + audit.chunks_unseen > 0;
-    }
-    match store.0.query(&RELEASE_HOLD, &Force::from(false)).await {
-        Err(AdminError::Conflict(why)) => filled.hold = why.split(". ").next().map(String::from),
-        released => drop(released?),
     }
     Ok(())
 }

@@ -14,8 +14,10 @@
 //! | `expiry`, `prune` | delete points and packs |
 //! | `runner`, `manual` | combine these steps for `run`, and for `prune` and `forget` |
 //! | `restore`, `fill` | bring back the metadata, and then the chunks |
+//! | `catalog` | lists and reads the objects of a point, without a store |
 
 mod calendar;
+mod catalog;
 mod check;
 mod compaction;
 mod context;
@@ -43,6 +45,7 @@ mod source;
 mod target;
 
 pub use calendar::Calendar;
+pub use catalog::{Catalog, Change, Difference, Item, Selection, Unreadable, Version};
 pub use check::{Checked, Depth, check, check_point, newest_complete};
 pub use context::Context;
 pub use expiry::Policy;

@@ -6,19 +6,21 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use anyhow::{Context as _, Result, bail, ensure};
+use api::offsite::SpaceNeeded;
 use api::{AdminError, disk};
 use async_trait::async_trait;
 use bootstrap::sizes::human;
 use consensus::snapshot::Summary;
+use domain::backup::Succession;
 use domain::timestamp::rfc3339;
 use meta::{Table, Tables, TablesMut, query};
 use recovery::{Backups, Candidate, DataNode, Workspace, losses};
 use serde::Serialize;
 
 use crate::context::Context;
-use crate::format::Name;
-use crate::packs::Packs;
-use crate::repository::Repository;
+use crate::format::{Name, PACKS};
+use crate::packs::{self, Packs, ReadFailure};
+use crate::repository::{Listed, Repository};
 
 /// Maximum number of lost chunks and stripes whose objects are looked for.
 const MAX_LOST: usize = 1 << 20;
@@ -30,6 +32,9 @@ pub(crate) struct Loaded {
     pub lost: (u64, Vec<String>),
     /// Number of chunks that the metadata needs, and that have no mark.
     pub unmarked: u64,
+    /// The bytes of all chunks that are in use, without copies and parity.
+    data_bytes: u64,
+    space: SpaceNeeded,
 }
 
 /// The result of a restore.
@@ -39,6 +44,8 @@ pub struct Restored {
     pub objects: u64,
     /// Bytes of their chunks, without copies and parity.
     pub bytes: u64,
+    /// The space that they take on the disks.
+    pub space: SpaceNeeded,
     /// Number of objects and versions of which the target lacks a chunk.
     pub lost_objects: u64,
     /// The first of their names.
@@ -63,14 +70,10 @@ pub async fn restore(
     let Loaded {
         mut candidate,
         lost,
+        data_bytes,
+        space,
         ..
-    } = load(repository, &repository.packs().await?, point).await?;
-    if lost.0 > 0 && !force {
-        bail!(AdminError::Conflict(format!(
-            "{}. Choose another point with --at, or accept that with --force",
-            describe_loss(&lost)
-        )));
-    }
+    } = load_restorable(repository, point, force).await?;
 
     let now_ms = context.clock.wall_ms();
     let time_ms = repository.points[&point].time_ms;
@@ -88,6 +91,12 @@ pub async fn restore(
             let progress = |done| context.say(format!("giving up the old disks: {done} records"));
             meta::offsite::prepare_fill(tables, at, is_in_place, &progress)
                 .map_err(io::Error::other)?;
+            if !is_in_place {
+                // The old servers may still exist. This record tells them to ignore the new store.
+                let replaced = summary.header.generation;
+                meta::add_succession(tables, replaced, Succession::ON_NEW_MACHINES)
+                    .map_err(io::Error::other)?;
+            }
             let time = rfc3339(time_ms);
             Ok(format!(
                 "restored from the point of {time}: `kvfs backup fill` allows deletes again"
@@ -99,7 +108,8 @@ pub async fn restore(
             consensus::restore_rows(&settings, &context.disk, &how, backup, progress, change)?;
         Ok(Restored {
             objects: tables.count(Table::Objects)?,
-            bytes: meta::totals::totals(&tables)?.unique_bytes,
+            bytes: data_bytes,
+            space,
             lost_objects: lost.0,
             lost_names: lost.1,
             is_in_place,
@@ -107,6 +117,26 @@ pub async fn restore(
         })
     };
     disk::run(&*repository.context.disk, move || Ok({ write }())).await?
+}
+
+/// Reads the metadata of a restore point. Fails if objects are lost, unless `accepts_loss` is set.
+async fn load_restorable(
+    repository: &Repository,
+    point: Name,
+    accepts_loss: bool,
+) -> Result<Loaded> {
+    let packs = repository.packs().await?;
+    let error = match load(repository, &packs, point).await {
+        Ok(loaded) if loaded.lost.0 == 0 => return Ok(loaded),
+        Ok(loaded) if accepts_loss => return ensure_present(&packs).await.map(|()| loaded),
+        Ok(loaded) => AdminError::Conflict(format!(
+            "{}. Choose another point with --at, or accept that with --force",
+            describe_loss(&loaded.lost)
+        ))
+        .into(),
+        Err(error) => error,
+    };
+    Err(with_alternative(repository, &packs, point, error).await)
 }
 
 /// Returns whether the directory is that of a server of this store. Fails before any long work.
@@ -145,20 +175,90 @@ pub(crate) fn describe_loss((count, names): &(u64, Vec<String>)) -> String {
     format!("the target lacks chunks of {count} objects or versions, such as {first:?}")
 }
 
-/// Reads the metadata of a point into temporary tables, and looks for each of its chunks.
-pub(crate) async fn load(repository: &Repository, packs: &Packs, name: Name) -> Result<Loaded> {
+/// Says which restore point to use instead, if `error` comes from chunks that the target lacks.
+///
+/// The usual cause is a copy of a target that was made while backup runs were adding to it. Such a
+/// copy has the files of the newest restore points, but not their packs.
+pub(crate) async fn with_alternative(
+    repository: &Repository,
+    packs: &Packs,
+    point: Name,
+    error: anyhow::Error,
+) -> anyhow::Error {
+    let problem = match (packs.take_failure(), error.downcast_ref()) {
+        (Some(ReadFailure::Target(cause)), _) => return cause,
+        (_, Some(AdminError::Conflict(lost_objects))) => lost_objects.clone(),
+        (Some(ReadFailure::Missing(_)), None) => "a pack with the metadata of this restore point \
+            is missing or damaged. If the target is a copy, finish copying it"
+            .into(),
+        _ => return error,
+    };
+    if let Err(gone) = ensure_present(packs).await {
+        return gone;
+    }
+    let all = Vec::from_iter(repository.points.keys().copied());
+    // If the lists cannot be read either, the first error is the best explanation.
+    let Ok(states) = repository.mark(packs, &all).await else {
+        return error;
+    };
+    let is_whole = |name: &Name| {
+        *name != point
+            && states.get(name).is_some_and(|state| *state < Listed::Lost)
+            && repository.points[name].missing == 0
+    };
+
+    // The operator may have chosen this point to get behind an attack, so an earlier one is safer.
+    let whole = || all.iter().copied().filter(is_whole);
+    let earlier = whole().rfind(|name| *name < point);
+    let advice = match earlier.or_else(|| whole().next()) {
+        Some(name) => format!(
+            "The nearest restore point that has all its packs is that of {}: pass --at {}",
+            rfc3339(repository.points[&name].time_ms),
+            name.id()
+        ),
+        None => "No other restore point has all its packs".into(),
+    };
+    let text = format!("{problem}. {advice}");
+    // Lost objects are a refusal that --force overrules, and so have another exit code.
+    if error.is::<AdminError>() {
+        AdminError::Conflict(text).into()
+    } else {
+        anyhow::anyhow!(text)
+    }
+}
+
+/// Fails unless the target is still there, with all packs whose indexes were read. Only then does a
+/// chunk that could not be read prove a loss.
+pub(crate) async fn ensure_present(packs: &Packs) -> Result<()> {
+    let context = &packs.files.context;
+    context.ensure_present().await?;
+    let present = packs::list(context, PACKS).await?;
+    let has_packs = packs
+        .all
+        .iter()
+        .all(|pack| present.contains_key(&pack.name));
+    if !has_packs {
+        bail!(AdminError::Unavailable(
+            "the target was disconnected or pruned while this command was reading it. Check that \
+             the target is mounted, and run the command again"
+                .into()
+        ));
+    }
+    Ok(())
+}
+
+/// Reads the metadata of a restore point into temporary tables in the directory `scratch`.
+pub(crate) async fn read_metadata(
+    repository: &Repository,
+    packs: &Packs,
+    name: Name,
+    scratch: &Path,
+) -> Result<Candidate> {
     let context = &repository.context;
     let point = repository.whole_point(name).await?;
-    if context.keys.iter().all(|key| key.id() != point.key_id) {
-        bail!(AdminError::Refused(format!(
-            "this point needs the cluster secret of its time ({}): set KVFS_OLD_CLUSTER_SECRET too",
-            point.key_id
-        )));
-    }
     let backup = point
         .backup()
         .context("a later version of kvfs has written this point")?;
-    let scratch = &context.scratch;
     context
         .disk
         .create_dir_all(scratch)
@@ -171,6 +271,14 @@ pub(crate) async fn load(repository: &Repository, packs: &Packs, name: Name) -> 
     };
     let backups = Backups::find(vec![DataNode::Archive(packs, backup)]).await?;
     let read = backups.read(&context.keys, &workspace).await;
+    // The keys are tried first, because release 0.6 could record a mistyped id with the right key.
+    let is_complete = read.as_ref().is_ok_and(|read| !read.lacks_changes);
+    if !is_complete && context.keys.iter().all(|key| key.id() != point.key_id) {
+        bail!(AdminError::Refused(format!(
+            "this point needs the cluster secret of its time ({}): set KVFS_OLD_CLUSTER_SECRET too",
+            point.key_id
+        )));
+    }
     let mut read = read.context("the metadata of the point cannot be read")?;
     ensure!(
         !read.lacks_changes,
@@ -178,8 +286,18 @@ pub(crate) async fn load(repository: &Repository, packs: &Packs, name: Name) -> 
         read.skipped.join("; ")
     );
 
-    let tables = read.candidate.tables()?;
-    meta::check_level(&tables)?;
+    meta::check_level(&read.candidate.tables()?)?;
+    Ok(read.candidate)
+}
+
+/// Reads the metadata of a point into temporary tables, and looks for each of its chunks.
+pub(crate) async fn load(repository: &Repository, packs: &Packs, name: Name) -> Result<Loaded> {
+    let context = &repository.context;
+    let mut candidate = read_metadata(repository, packs, name, &context.scratch).await?;
+    let tables = candidate.tables()?;
+    let disks = query::nodes(&tables)?.len();
+    let mut data_bytes = 0;
+    let mut space = SpaceNeeded::default();
     let mut lost = BTreeSet::new();
     let mut unmarked = 0;
     let mut done = 0;
@@ -187,6 +305,8 @@ pub(crate) async fn load(repository: &Repository, packs: &Packs, name: Name) -> 
     while let Some(after) = next.filter(|_| lost.len() < MAX_LOST) {
         let page = query::unit_page(&tables, Some(&after), 1024)?;
         for (at, row) in page.rows.iter().filter(|(_, row)| row.count > 0) {
+            data_bytes += row.data_bytes();
+            space += SpaceNeeded::of(row, row.files.len(), disks);
             for file in row.files.iter().take(row.data()) {
                 if !packs.has(&file.id).await? {
                     lost.insert(*at);
@@ -201,7 +321,9 @@ pub(crate) async fn load(repository: &Repository, packs: &Packs, name: Name) -> 
     }
     let lost = losses::objects_with(&tables, &lost).await?;
     Ok(Loaded {
-        candidate: read.candidate,
+        candidate,
+        data_bytes,
+        space,
         lost,
         unmarked,
     })

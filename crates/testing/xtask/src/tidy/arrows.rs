@@ -31,7 +31,7 @@ const TABLE: &[(&str, &[&str])] = &[
     ("admin", &["s3", "web", "client"]),
     ("server", &["dn", "coord", "edge", "admin", "membership"]),
     ("cli", &["minio", "offsite", "fsck", "simio"]),
-    ("offsite", &["recovery", "datapath"]),
+    ("offsite", &["recovery", "datapath", "fsck"]),
     ("minio", &["server", "transfer"]),
     ("transfer", &["client", "bootstrap", "s3"]),
     ("demos", &["client", "bootstrap"]),

@@ -1,15 +1,17 @@
 //! `kvfs backup restore` and `fill`.
 
 use std::io::{self, Write};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
-use anyhow::{Result, ensure};
+use anyhow::{Context, Result, ensure};
 use clap::Args;
+use fsck::Verdict;
 use offsite::{Filled, Point, Repository, Restored, Store};
 
 use super::place::{Place, select, time};
-use crate::errors::{BackupFault, WrongUsage};
+use crate::errors::{BackupFault, Incomplete, WrongUsage};
 use crate::gate::{Ask, Loss, amount};
+use crate::output::human;
 use crate::output::progress::Progress;
 use crate::output::terminal::OneLine;
 use crate::recovery::{REVOKE_AGAIN, node_backups, offline};
@@ -17,23 +19,40 @@ use crate::session::Session;
 
 /// The arguments of `restore`.
 #[derive(Args)]
+#[command(after_help = "\
+Run this while the server is stopped, with the same variables and volumes as the server. The \
+command then finds the same data directory.
+
+Examples:
+  kvfs backup restore /mnt/backup                      for a new server
+  kvfs backup restore /backup /data1 /data2            in a container that runs `server /data1 /data2`
+  kvfs backup restore /mnt/backup --at p12 --force     roll an existing store back")]
 pub struct Restore {
-    /// Use the last point until this time, such as "2h ago". Default: the newest.
-    #[arg(long, value_name = "TIME")]
+    /// Use the restore point with this id, or the last one until a time such as "2h ago". The
+    /// default is the newest point.
+    #[arg(long, value_name = "ID|TIME")]
     at: Option<String>,
-    /// The data directory of the first server, which must not run.
-    #[arg(
-        long,
-        env = "KVFS_DATA_DIR",
-        value_name = "DIR",
-        default_value = "kvfs-data"
-    )]
-    data_dir: PathBuf,
-    /// Move existing metadata aside, and accept a point that lacks objects.
-    #[arg(long)]
-    force: bool,
     #[command(flatten)]
     place: Place,
+    #[command(flatten)]
+    pub destination: Destination,
+}
+
+/// The server whose metadata `kvfs backup restore` writes.
+#[derive(Args)]
+pub struct Destination {
+    /// The disks of the server, exactly as on its command line. In a container, the data directory
+    /// is often on one of them.
+    #[arg(value_name = "DISK")]
+    pub disks: Vec<String>,
+    /// Write into this data directory. The default is the directory that `kvfs server` would use,
+    /// which is ./kvfs-data outside of a container.
+    #[arg(long, env = "KVFS_DATA_DIR", value_name = "DIR")]
+    pub data_dir: Option<PathBuf>,
+    /// Roll an existing store back, by moving its metadata aside. Also accept a restore point that
+    /// lacks some objects.
+    #[arg(long)]
+    pub force: bool,
 }
 
 /// The arguments of `fill`.
@@ -47,6 +66,9 @@ pub struct Fill {
 impl Restore {
     /// Runs the command.
     pub async fn run(self, session: &mut Session<'_>) -> Result<()> {
+        let force = self.destination.force;
+        let data_dir = self.destination.data_dir.as_deref();
+        let data_dir = data_dir.context("name the data directory with --data-dir")?;
         let secrets = node_backups::keys(session)?;
         let missing =
             "set KVFS_CLUSTER_SECRET to the secret of the store, which the server needs too";
@@ -54,7 +76,7 @@ impl Restore {
         let progress = Progress::of_text().delayed();
         let (mut context, _) = self.place.open(session, &progress).await?;
         offline::keep_private();
-        let scratch = self.data_dir.join("meta.restoring");
+        let scratch = data_dir.join("meta.restoring");
         // A key file would hide a wrong secret until the start of the server.
         context.keys = secrets;
         context.scratch.clone_from(&scratch);
@@ -65,32 +87,54 @@ impl Restore {
         }
         let name = select(&repository, self.at.as_deref())?;
         let point = &repository.points[&name];
-        if self.force && self.data_dir.join("meta").exists() {
+        if force && data_dir.join("meta").exists() {
             let mut loss = Loss::of(format!("give up all changes after {}", time(point.time_ms)));
-            loss.store = Some(self.data_dir.display().to_string());
+            loss.store = Some(data_dir.display().to_string());
             progress.suspend(|| loss.pass(session, Ask::IfSeen))?;
         }
 
-        let restored = offsite::restore(&repository, name, &self.data_dir, self.force).await;
+        let restored = offsite::restore(&repository, name, data_dir, force).await;
         // After an early error, it does not exist.
         std::fs::remove_dir_all(scratch).ok();
         progress.end();
         let restored = restored?;
         let mut value = serde_json::to_value(&restored)?;
         value["time"] = time(point.time_ms).into();
-        session.show(&value, |out, _| self.show(out, point, &restored))?;
+        value["id"] = name.id().into();
+        value["data_dir"] = data_dir.display().to_string().into();
+        session.show(&value, |out, _| self.show(out, data_dir, point, &restored))?;
         ensure!(restored.lost_objects == 0, BackupFault::Lost);
         Ok(())
     }
 
-    fn show(&self, out: &mut dyn Write, point: &Point, restored: &Restored) -> io::Result<()> {
+    fn show(
+        &self,
+        out: &mut dyn Write,
+        data_dir: &Path,
+        point: &Point,
+        restored: &Restored,
+    ) -> io::Result<()> {
         let contents = amount(restored.objects, "object", restored.bytes);
-        let dir = self.data_dir.display();
+        let dir = data_dir.display();
         writeln!(
             out,
             "restored  the metadata of {} into {dir}: {contents}",
             time(point.time_ms)
         )?;
+        if !restored.is_in_place {
+            writeln!(
+                out,
+                "space     the new disks need {} for all copies and parity, and a single disk needs {}",
+                human(restored.space.full_bytes),
+                human(restored.space.minimum_bytes)
+            )?;
+        }
+        if self.destination.force && !restored.is_in_place {
+            writeln!(
+                out,
+                "note      no server has used {dir}, so no store was rolled back"
+            )?;
+        }
         if restored.lost_objects > 0 {
             writeln!(
                 out,
@@ -139,7 +183,7 @@ impl Fill {
         let filled = offsite::fill(&Repository::open(context).await?, &store).await?;
         progress.end();
         session.show(&filled, show_fill)?;
-        ensure!(!filled.has_lost_objects, BackupFault::Lost);
+        ensure!(!filled.has_lost_objects, Incomplete(Verdict::Unreadable));
         ensure!(
             filled.hold.is_none() || filled.disks_down.is_empty(),
             BackupFault::DisksDown
@@ -154,11 +198,30 @@ fn show_fill(out: &mut dyn Write, filled: &Filled) -> io::Result<()> {
         "filled    {}",
         amount(filled.sent, "chunk", filled.bytes)
     )?;
+    if filled.completes_restore {
+        let restore = filled.restore.as_deref().unwrap_or("restored");
+        writeln!(out, "restore   the store is now {}", OneLine(restore))?;
+    } else {
+        writeln!(
+            out,
+            "restore   no restore was waiting for its data, so the store keeps its current objects"
+        )?;
+    }
     if filled.has_lost_objects {
         writeln!(
             out,
-            "lost      the target lacks {} more; `kvfs status` names the objects",
+            "missing   {} chunks are neither on the disks nor in the target; `kvfs status` names \
+             their objects",
             filled.lacking
+        )?;
+    }
+    if filled.has_lost_objects && !filled.completes_restore {
+        // A data restore matches chunks by their ids, and a rewrite gives an object other chunks.
+        writeln!(
+            out,
+            "next      if an object was rewritten or overwritten after the last restore point, the \
+             target still has its earlier form. Copy it out with `kvfs backup get`, or return to \
+             that point with `kvfs backup restore`"
         )?;
     }
     if !filled.disks_down.is_empty() {

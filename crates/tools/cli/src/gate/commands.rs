@@ -49,7 +49,7 @@ pub const NAMED: &[(&str, Option<&str>, &str)] = &[
 #[rustfmt::skip]
 pub const HARMLESS: &[&str] = &[
     "account list", "anti-entropy repair", "anti-entropy run", "auto", "backup add", "backup check",
-    "backup fill", "backup list", "bench chunking",
+    "backup fill", "backup get", "backup list", "backup ls", "bench chunking",
     "bench erasure", "bench hash", "bench meta", "bench native", "bench placement", "bench s3",
     "bench s3-front", "bench urlkey", "bucket access", "bucket cors", "bucket create",
     "bucket encrypt", "bucket fork", "bucket info", "bucket limit", "bucket list", "bucket notify",

@@ -38,7 +38,7 @@ pub struct Ls {
 
 /// Writes objects as they arrive, so that long lists need little memory. In JSON, they form one
 /// array.
-struct Rows<'a> {
+pub(crate) struct Rows<'a> {
     out: &'a mut dyn Write,
     output: Output,
     is_long: bool,
@@ -60,12 +60,7 @@ impl Ls {
         if self.folders {
             target.key = target.folder().into();
         }
-        let mut rows = Rows {
-            output: session.output,
-            out: &mut *session.out,
-            is_long: self.long || self.versions || std::io::stdout().is_terminal(),
-            has_begun: false,
-        };
+        let mut rows = Rows::new(session, self.long || self.versions);
         let listed = match &store {
             Store::Native(native) => native_objects(native, &target, &mut rows).await,
             Store::S3(store) => self.s3_objects(store, &target, &mut rows).await,
@@ -76,10 +71,7 @@ impl Ls {
             }
             other => other?,
         }
-        if rows.output == Output::Json {
-            writeln!(rows.out, "{}\n]", if rows.has_begun { "" } else { "[" })?;
-        }
-        Ok(())
+        rows.finish()
     }
 
     async fn buckets(&self, session: &mut Session<'_>, store: &Store) -> Result<()> {
@@ -144,9 +136,7 @@ impl Ls {
         };
         while let Some(object) = next {
             if self.folders && object.key.ends_with('/') && object.key.len() > target.key.len() {
-                let json = json!({ "key": object.key, "is_folder": true });
-                let details = format!("{:>10}  {}", "folder", " ".repeat(rfc3339(0).len()));
-                rows.add(&json, &details, &object.key)?;
+                rows.add_folder(&object.key)?;
             } else {
                 rows.add_listed(&object)?;
             }
@@ -179,8 +169,32 @@ async fn native_objects(native: &Native, target: &RemotePath, rows: &mut Rows<'_
     Ok(())
 }
 
-impl Rows<'_> {
-    fn add_listed(&mut self, object: &Listed) -> Result<()> {
+impl<'a> Rows<'a> {
+    /// Begins a list. Sizes and times are shown if `is_long` is set, and always on a terminal.
+    pub fn new(session: &'a mut Session<'_>, is_long: bool) -> Self {
+        Self {
+            output: session.output,
+            out: &mut *session.out,
+            is_long: is_long || std::io::stdout().is_terminal(),
+            has_begun: false,
+        }
+    }
+
+    /// Closes the JSON array.
+    pub fn finish(self) -> Result<()> {
+        if self.output == Output::Json {
+            writeln!(self.out, "{}\n]", if self.has_begun { "" } else { "[" })?;
+        }
+        Ok(())
+    }
+
+    pub fn add_folder(&mut self, key: &str) -> Result<()> {
+        let json = json!({ "key": key, "is_folder": true });
+        let details = format!("{:>10}  {}", "folder", " ".repeat(rfc3339(0).len()));
+        self.add(&json, &details, key)
+    }
+
+    pub fn add_listed(&mut self, object: &Listed) -> Result<()> {
         let time = rfc3339(object.modified_ms);
         let size = if object.is_marker {
             "deleted".into()
@@ -206,7 +220,7 @@ impl Rows<'_> {
         self.add(&json, &details, &object.key)
     }
 
-    fn add(&mut self, json: &impl Serialize, details: &str, key: &str) -> Result<()> {
+    pub fn add(&mut self, json: &impl Serialize, details: &str, key: &str) -> Result<()> {
         match self.output {
             Output::Json => {
                 let start = if self.has_begun { "," } else { "[" };

@@ -17,7 +17,7 @@ use crate::errors::Incomplete;
 use crate::output::human;
 use crate::output::terminal::OneLine;
 use crate::recovery::node_backups;
-use crate::recovery::recovery_keys::RecoveryKeys;
+use crate::recovery::recovery_keys::{KeyOptions, RecoveryKeys};
 use crate::session::Session;
 
 /// A store that does not run.
@@ -71,14 +71,8 @@ pub struct Recover {
     /// An empty directory for the files.
     #[arg(long, value_name = "DIR")]
     to: PathBuf,
-    /// Decrypt objects whose master key is in this file.
-    #[arg(long, value_name = "FILE")]
-    master_key_file: Option<PathBuf>,
-    /// Decrypt objects of SSE-C with this key: 32 bytes, raw or in base64. Can be repeated.
-    #[arg(long = "client-key-file", value_name = "FILE")]
-    client_key_files: Vec<PathBuf>,
     #[command(flatten)]
-    vault: crate::VaultOptions,
+    keys: KeyOptions,
 }
 
 /// The opened files of a store. The directories of its nodes are locked.
@@ -210,17 +204,9 @@ fn show(out: &mut dyn Write, report: &Report) -> std::io::Result<()> {
 impl Recover {
     /// Runs the command.
     pub async fn run(self, session: &mut Session<'_>) -> Result<()> {
-        let vault = self
-            .vault
-            .check()
-            .map_err(|expected| anyhow::anyhow!("expected {expected}"))?;
-        let masters = match (&self.master_key_file, vault) {
-            (Some(path), _) => crate::read_master_keys(path)?,
-            (None, Some(vault)) => vault.master_keys().await?,
-            (None, None) => Default::default(),
-        };
+        let given = self.keys.read(session).await?;
         let store = self.store.open(session).await?;
-        let keys = RecoveryKeys::read(session, &store.records, &masters, &self.client_key_files)?;
+        let keys = RecoveryKeys::open(given, &store.records.config);
         let recovered = fsck::recover(
             &store.records,
             &store.nodes,

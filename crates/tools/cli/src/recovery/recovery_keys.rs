@@ -1,4 +1,4 @@
-//! The keys with which `kvfs recover` decrypts objects.
+//! The keys with which `kvfs recover` and `kvfs backup get` decrypt objects.
 
 use std::path::{Path, PathBuf};
 
@@ -7,9 +7,9 @@ use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use bootstrap::Secret;
 use bootstrap::seal::{Purpose, Sealer};
+use clap::Args;
 use domain::config::{Config, ConfigRow, Value};
 use domain::encryption::{ClientKey, Encryption, Envelope, Parent};
-use fsck::Records;
 use objects::encryption::{KeyError, Keyring, MasterKeys};
 
 use crate::secrets::read_key_file;
@@ -21,16 +21,53 @@ pub struct RecoveryKeys {
     of_clients: Vec<ClientKey>,
 }
 
+// The arguments that name keys. The cluster secret comes from the environment.
+#[derive(Args)]
+pub struct KeyOptions {
+    /// Decrypt objects whose master key is in this file.
+    #[arg(long, value_name = "FILE")]
+    master_key_file: Option<PathBuf>,
+    /// Decrypt objects of SSE-C with this key: 32 bytes, raw or in base64. Can be repeated.
+    #[arg(long = "client-key-file", value_name = "FILE")]
+    client_key_files: Vec<PathBuf>,
+    #[command(flatten)]
+    vault: crate::VaultOptions,
+}
+
+/// The keys that the user has given.
+pub struct GivenKeys {
+    secrets: Vec<Secret>,
+    masters: MasterKeys,
+    of_clients: Vec<ClientKey>,
+}
+
+impl KeyOptions {
+    /// Reads the keys. Call this first, so that a wrong path fails before any long work.
+    pub async fn read(self, session: &Session<'_>) -> Result<GivenKeys> {
+        let vault = self
+            .vault
+            .check()
+            .map_err(|expected| anyhow::anyhow!("expected {expected}"))?;
+        let masters = match (&self.master_key_file, vault) {
+            (Some(path), _) => crate::read_master_keys(path)?,
+            (None, Some(vault)) => vault.master_keys().await?,
+            (None, None) => MasterKeys::default(),
+        };
+        let files = self.client_key_files.iter();
+        Ok(GivenKeys {
+            secrets: crate::recovery::node_backups::secrets(session)?,
+            masters,
+            of_clients: files
+                .map(|file| read_client_key(file))
+                .collect::<Result<_>>()?,
+        })
+    }
+}
+
 impl RecoveryKeys {
-    /// Opens the keys with the roots that are given.
-    pub fn read(
-        session: &Session<'_>,
-        records: &Records,
-        masters: &MasterKeys,
-        client_files: &[PathBuf],
-    ) -> Result<Self> {
-        let secrets = crate::recovery::node_backups::secrets(session)?;
-        let sealer = Sealer::new(secrets.iter().map(Secret::expose));
+    /// Opens the KMS keys in the configuration of a store, as far as the given keys can.
+    pub fn open(given: GivenKeys, rows: &[(String, ConfigRow)]) -> Self {
+        let sealer = Sealer::new(given.secrets.iter().map(Secret::expose));
         let open = |(path, row): &(String, ConfigRow)| {
             let sealed = row.value.secret.as_ref();
             let value = Value {
@@ -42,15 +79,12 @@ impl RecoveryKeys {
         };
         let config = Config {
             revision: 0,
-            rows: records.config.iter().map(open).collect(),
+            rows: rows.iter().map(open).collect(),
         };
-        Ok(Self {
-            named: Keyring::open(config, masters),
-            of_clients: client_files
-                .iter()
-                .map(|file| read_client_key(file))
-                .collect::<Result<_>>()?,
-        })
+        Self {
+            named: Keyring::open(config, &given.masters),
+            of_clients: given.of_clients,
+        }
     }
 
     /// Returns the parent key of a body, or what is missing.

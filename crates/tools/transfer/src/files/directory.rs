@@ -66,7 +66,7 @@ impl Directory {
     }
 
     /// Returns whether the user has named a device or a pipe, or a link such as `/dev/stdout`.
-    pub(super) fn is_stream(&self, name: &[u8]) -> bool {
+    pub fn is_stream(&self, name: &[u8]) -> bool {
         let path = self.path_of(name);
         let is_special = || {
             path.metadata()
@@ -85,7 +85,7 @@ impl Directory {
     }
 
     /// Creates the directory `folder`, which is empty or ends with a slash.
-    pub(super) fn create_folder(&self, folder: &[u8]) -> Result<()> {
+    pub fn create_folder(&self, folder: &[u8]) -> Result<()> {
         // Any file in it has this directory as its parent.
         self.parent(&[folder, b"file"].concat(), true)?;
         Ok(())

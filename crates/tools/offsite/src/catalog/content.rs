@@ -1,0 +1,132 @@
+//! Puts the content of an object together from the chunks in a target.
+//!
+//! The body of an object is a list of chunks or of stripes, or, after a multipart upload, a list of
+//! other bodies. A target has the data shards of each stripe, which are the plain bytes followed by
+//! padding. So no erasure code has to be decoded here.
+//!
+//! **Guarantee:** each chunk is compared with its SHA-256 before any of its bytes is written, and a
+//! read succeeds only if it has written exactly the size of the object.
+
+use anyhow::{Context as _, Result, ensure};
+use bytes::Bytes;
+use domain::located::LocatedExtent;
+use domain::record::{BodyKind, ObjectRow};
+use domain::{ChunkId, LogPosition};
+use fsck::{Decryptor, ParentKeys};
+use meta::query;
+use tokio::io::{AsyncWrite, AsyncWriteExt};
+
+use super::Catalog;
+use crate::packs::verified;
+
+/// Why one object cannot be read. Other objects of the restore point may still be readable.
+#[derive(Debug, thiserror::Error)]
+pub enum Unreadable {
+    /// The target lacks a chunk of the object, or has only damaged copies of it.
+    #[error("its chunk {0} is missing or damaged in the target")]
+    Lost(ChunkId),
+    /// The object has server-side encryption, and this key was not given.
+    #[error("it is encrypted, and {0}")]
+    Locked(String),
+}
+
+impl Catalog {
+    /// Writes the content of an object to `out`, with one chunk in memory at a time. The error is
+    /// an [`Unreadable`] if it concerns only this object.
+    pub async fn read(
+        &self,
+        object: &ObjectRow,
+        keys: ParentKeys<'_>,
+        out: &mut (dyn AsyncWrite + Unpin),
+        progress: &dyn Fn(u64),
+    ) -> Result<()> {
+        let mut written = 0;
+        let mut write = async |bytes: Bytes| {
+            written += bytes.len() as u64;
+            progress(bytes.len() as u64);
+            Ok(out.write_all(&bytes).await?)
+        };
+
+        // The next body is at the end of this stack.
+        let mut bodies = vec![object.body];
+        while let Some(id) = bodies.pop() {
+            let body = query::body(&self.tables, id)?;
+            let body = body.with_context(|| format!("the metadata lacks the body {id}"))?;
+            if body.kind == BodyKind::Parts {
+                let parts = query::parts_of_body(&self.tables, id, &body)?;
+                bodies.extend(parts.iter().rev().map(|part| part.body));
+            } else {
+                self.read_body(id, body.extents, keys, &mut write).await?;
+            }
+        }
+        ensure!(
+            written == object.size,
+            "its chunks have {written} bytes, but its metadata says {}",
+            object.size
+        );
+        Ok(out.flush().await?)
+    }
+
+    /// Reads a body of chunks or stripes. Each such body is encrypted with a key of its own.
+    async fn read_body(
+        &self,
+        id: LogPosition,
+        extents: u32,
+        keys: ParentKeys<'_>,
+        write: &mut impl AsyncFnMut(Bytes) -> Result<()>,
+    ) -> Result<()> {
+        let mut decryptor = match query::envelope(&self.tables, id)? {
+            Some(envelope) => {
+                let parent = keys(&envelope).map_err(Unreadable::Locked)?;
+                Some(Decryptor::new(&parent, &envelope.salt))
+            }
+            None => None,
+        };
+        let mut decrypt = |stored: Bytes, is_last| match &mut decryptor {
+            Some(decryptor) => decryptor
+                .push(&stored, is_last)
+                .map(Bytes::from)
+                .context("its content does not match its encryption key"),
+            None => Ok(stored),
+        };
+
+        let layout = query::layout(&self.tables)?;
+        for index in 0..extents {
+            let extent = query::extent(&self.tables, &layout, id, index)?;
+            let extent = extent.with_context(|| format!("the body {id} lacks extent {index}"))?;
+            for (chunk, length) in data_chunks(extent) {
+                let read = verified(self.packs.read(&[chunk]).await?).await.pop();
+                let (_, mut stored) = read.ok_or(Unreadable::Lost(chunk))?;
+                stored.truncate(length as usize);
+                write(decrypt(stored, false)?).await?;
+            }
+        }
+        // The last packet of an encrypted body is usually short, and is still in the decryptor.
+        write(decrypt(Bytes::new(), true)?).await
+    }
+}
+
+/// Returns the chunks or data shards of an extent in order, each with its length without padding.
+fn data_chunks(extent: LocatedExtent) -> Vec<(ChunkId, u32)> {
+    let mut found = Vec::new();
+    match extent {
+        LocatedExtent::Chunks(chunks) => {
+            found.extend(
+                chunks
+                    .iter()
+                    .map(|located| (located.chunk.id, located.chunk.length)),
+            );
+        }
+        LocatedExtent::Stripes(stripes) => {
+            for located in stripes {
+                let mut left = located.stripe.length;
+                for shard in located.shards.iter().take(located.scheme.data()) {
+                    let length = left.min(located.shard_bytes);
+                    left -= length;
+                    found.extend((length > 0).then_some((shard.id, length)));
+                }
+            }
+        }
+    }
+    found
+}

@@ -45,6 +45,8 @@ mirrors: []
 # either the URL `to` of a bucket or an `existingClaim`. Its `existingSecret` is mounted at /secret. That
 # has the key file in backup.key, and for a bucket AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY.
 #   - { name: a, from: "https://site-a:9000", existingClaim: a, existingSecret: a, args: [--keep, 30d] }
+# For a release without servers of its own, set `replicas` to 0 and leave the top-level
+# `existingSecret` empty.
 backups: []
 
 # An empty storageClass means the default one. Later changes need the steps in

@@ -7,6 +7,14 @@ app.kubernetes.io/instance: {{ .Release.Name }}
 {{ required "set existingSecret to a Secret with the key KVFS_CLUSTER_SECRET" .Values.existingSecret }}
 {{- end }}
 
+{{/*
+Empty for a release that only pulls backups. A store that is scaled to 0 still has its Secret, and
+so keeps its StatefulSet and its Services.
+*/}}
+{{- define "kvfs.hasServers" -}}
+{{- if or (int .Values.replicas) .Values.existingSecret (not .Values.backups) }}true{{ end }}
+{{- end }}
+
 {{/* The first three pods create the cluster together. */}}
 {{- define "kvfs.join" -}}
 {{- range $nth := until (int (min 3 .Values.replicas)) -}}

@@ -1,3 +1,4 @@
+{{- if include "kvfs.hasServers" . }}
 # Settings of the servers that both the Secret and `env` can replace.
 apiVersion: v1
 kind: ConfigMap
@@ -12,5 +13,6 @@ data:
 {{- range include "kvfs.serverEnv" . | fromYamlArray }}
 {{- if hasKey ($.Values.env | default dict) .name }}
   {{ .name }}: {{ get $.Values.env .name | include "kvfs.text" | default (quote "") }}
+{{- end }}
 {{- end }}
 {{- end }}

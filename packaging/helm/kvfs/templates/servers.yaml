@@ -1,3 +1,4 @@
+{{- if include "kvfs.hasServers" . }}
 {{- $tls := (.Values.tls).existingSecret }}
 {{- $scheme := empty $tls | ternary "HTTP" "HTTPS" }}
 {{- $preStop := hasKey .Values "preStopSeconds" | ternary .Values.preStopSeconds 5 | int }}
@@ -171,4 +172,5 @@ kind: ServiceAccount
 metadata:
   name: {{ quote $accountName }}
   annotations: {{ $account.annotations | default dict | toJson }}
+{{- end }}
 {{- end }}

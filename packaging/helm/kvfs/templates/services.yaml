@@ -1,3 +1,4 @@
+{{- if include "kvfs.hasServers" . }}
 apiVersion: v1
 kind: Service
 metadata:
@@ -89,4 +90,5 @@ spec:
         credentials:
           name: {{ include "kvfs.secret" . }}
           key: KVFS_METRICS_TOKEN
+{{- end }}
 {{- end }}

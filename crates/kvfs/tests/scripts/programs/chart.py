@@ -13,6 +13,7 @@ EVERYTHING = {
 }
 TLS = {"tls": {"existingSecret": "certificate"}}
 BACKUP = {"name": "a", "from": "https://a.test", "existingSecret": "backup", "args": ["--keep", "30d"]}
+ONLY_BACKUPS = {"replicas": 0, "existingSecret": "", "apply": "", "mirrors": [], "backups": [BACKUP | {"existingClaim": "a"}]}
 MASTER_KEY = {"extraVolumes": [{"name": "master", "secret": {"secretName": "key"}}], "extraVolumeMounts": [{"name": "master", "mountPath": "/key"}]}
 
 
@@ -36,6 +37,8 @@ for values, version, counts in [
     (MASTER_KEY, "1.35.0", {'"name":"master"': 2}),
     ({"backups": [BACKUP | {"existingClaim": "a"}]}, "1.35.0", {"/target": 2, "claimName": 1, "/scratch": 2, '"--keep","30d"': 1, "key: AWS_": 0}),
     ({"backups": [BACKUP | {"to": "https://s3.test/b"}]}, "1.35.0", {"/target": 0, '"run","https://s3.test/b"': 1, "key: AWS_": 2}),
+    (ONLY_BACKUPS, "1.35.0", {"\nkind: ": 1, "kind: Deployment": 1}),
+    (ONLY_BACKUPS | {"existingSecret": "secret"}, "1.35.0", {"kind: StatefulSet": 1}),
     ({"zones": True}, "1.35.0", {"topologySpreadConstraints": 1, "KVFS_DOMAIN": 1}),
     ({"buckets": ["lost"], "env": {"KVFS_BUCKETS": "a", "KVFS_JOIN": ""}}, "1.35.0", {"KVFS_BUCKETS": 2, 'KVFS_BUCKETS: "a"': 1, "KVFS_JOIN": 2, 'KVFS_JOIN: ""': 1, "lost": 0}),
     (TLS | {"zones": True, "env": {"KVFS_TLS_DIR": "/a", "KVFS_DOMAIN": "a"}}, "1.35.0", {"KVFS_TLS_DIR": 2, 'KVFS_TLS_DIR: "/a"': 1, "name: KVFS_DOMAIN": 1, "fieldRef": 0}),
@@ -54,7 +57,7 @@ for values, version, counts in [
     found = {text: done.stdout.count(text) for text in counts}
     assert found == counts, (values, found)
 
-for values, word in [({"replica": 5}, "replica"), ({"disks": {"count": "two"}}, "count"), ({"zones": True}, "1.35"), ({"backups": [BACKUP]}, "backups")]:
+for values, word in [({"replica": 5}, "replica"), ({"disks": {"count": "two"}}, "count"), ({"zones": True}, "1.35"), ({"backups": [BACKUP]}, "backups"), (ONLY_BACKUPS | {"replicas": 3}, "existingSecret")]:
     done = render(values, "1.34.0")
     assert done.returncode != 0 and word in done.stderr, done
 print("the chart renders its values, and refuses wrong ones")

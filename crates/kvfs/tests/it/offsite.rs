@@ -18,6 +18,24 @@ fn restored_store_has_all_properties_soak() {
 }
 
 #[test]
+fn objects_are_listed_and_copied_without_a_store() {
+    scenario::run(&[BOTO3], scripts::python("offsite_get.py"));
+}
+
+const CONTAINERS: &[Need] = &[Need::Mounts, Need::Namespaces, Need::Program("pgrep")];
+
+#[test]
+fn restores_reach_the_server_of_each_image() {
+    scenario::run_isolated(CONTAINERS, scripts::python("container_restores.py"));
+}
+
+#[test]
+#[ignore = "soak test"]
+fn restores_reach_the_server_of_each_image_soak() {
+    scenario::run_isolated(CONTAINERS, scripts::python("container_restores.py long"));
+}
+
+#[test]
 fn backup_survives_mistakes_and_kills() {
     scenario::run(&[BOTO3], scripts::python("offsite.py mishaps"));
 }

@@ -41,6 +41,7 @@ const PORTS: usize = 100;
 /// Scripts that start all the stores that they use.
 const WITHOUT_SERVER: &[&str] = &[
     "chart.py",
+    "container_restores.py",
     "container_users.py",
     "container_volumes.py",
     "ended_access.py",
@@ -64,6 +65,7 @@ const WITHOUT_SERVER: &[&str] = &[
     "mirror_live.py",
     "mirror_recovery.py",
     "offsite.py",
+    "offsite_get.py",
     "one_server.py",
     "reports.py",
     "rollout.py",

@@ -69,7 +69,7 @@ class Container:
 
     def pid(self) -> int:
         """Returns the id of the server outside of the container, or 0 if it does not run."""
-        found = subprocess.run(["pgrep", "--parent", str(self.process.pid), "--exact", "kvfs"], capture_output=True, check=False)
+        found = subprocess.run(["pgrep", "--parent", str(self.process.pid), "--exact", "kvfs|minio"], capture_output=True, check=False)
         return int(found.stdout or 0)
 
     def exec(self, line: str, stdin: str = "") -> subprocess.CompletedProcess[str]:
@@ -101,11 +101,17 @@ class Container:
 
 
 class Image:
-    """A binary, with what the last stage of a Dockerfile says about it."""
+    """A binary, with what a stage of a Dockerfile says about it. The default is the last stage."""
 
-    def __init__(self, binary: str = os.environ["KVFS"], dockerfile: Path = DOCKERFILE) -> None:
-        self.variables = Stage(dockerfile=dockerfile).variables()
+    def __init__(self, binary: str = os.environ["KVFS"], dockerfile: Path = DOCKERFILE, stage: str = "", shares_network: bool = False) -> None:
+        instructions = Stage(stage, dockerfile)
+        self.variables = instructions.variables()
+        self.entrypoint = instructions.words("ENTRYPOINT")
+        self.links = [words[-1] for words in instructions.commands("ln -s kvfs ")]
+        self.network = [] if shares_network else ["--net"]
         (self.make_data,) = [it[:-1] for it in Stage("build", dockerfile).commands("install -d") if it[-1] == "/image/data"]
+        if stage:
+            (self.make_data,) = [words[:-1] for words in instructions.commands("install -d")]
         # The last two do the engine's part.
         programs = {"kvfs": binary, "setpriv": str(shutil.which("setpriv")), "env": str(shutil.which("env"))}
         libraries = re.findall(r"\s(/\S+) \(", subprocess.check_output(["ldd", *programs.values()], text=True))
@@ -130,15 +136,17 @@ class Image:
             point.parent.mkdir(parents=True, exist_ok=True)
             (point.mkdir if source.is_dir() else point.touch)()
             steps.append(["mount", "--bind", source, point])
+        for link in self.links:
+            (root / link[1:]).symlink_to("kvfs")
         environment = [f"{key}={value}" for key, value in (self.variables | variables).items()]
-        entry = ["/usr/bin/setpriv", *rights.split(), "/usr/bin/env", "-i", *environment, "kvfs"]
-        steps += [["mount", "-t", "proc", "proc", root / "proc"], ["exec", "unshare", "--root", root, *entry, *line.split()]]
+        entry = ["/usr/bin/setpriv", *rights.split(), "/usr/bin/env", "-i", *environment]
+        steps += [["mount", "-t", "proc", "proc", root / "proc"], ["exec", "unshare", "--root", root, *entry, *self.entrypoint, *line.split()]]
         script = " && ".join(shlex.join(map(str, step)) for step in steps)
 
         log = root.with_suffix(".log")
-        command = ["unshare", "--mount", "--net", "--uts", "--pid", "--kill-child", "sh", "-c", script]
+        command = ["unshare", "--mount", *self.network, "--uts", "--pid", "--kill-child", "sh", "-c", script]
         with log.open("w") as file, subprocess.Popen(command, stdout=file, stderr=file) as process:
-            container = Container(process, log, entry)
+            container = Container(process, log, [*entry, "kvfs"])
             try:
                 yield container
                 if pid := container.pid():

@@ -461,6 +461,8 @@ def check_golden():
         plan = server.backup("prune target --keep 1d --dry-run")
         assert [point["id"] for point in plan["points"]] == kept and len(kept) == 2, plan
         assert ("monthly" in plan["points"][0]["reasons"]) == (target.format == 2), plan
+        server.backup("get target docs/large large")
+        assert Path(server.name, "large").read_bytes() == noise("large", 256 * 1024 + 1)
         server.restore("target").fill("target")
         properties.compare(server, json.loads((golden / "expected.json").read_text()))
         server.kill()

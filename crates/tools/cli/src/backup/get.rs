@@ -42,8 +42,8 @@ const MAX_PROBLEMS: usize = 1000;
 #[derive(Args)]
 #[command(after_help = "\
 The command unpacks the metadata of the restore point into TMPDIR. The key file is enough, unless \
-an object has server-side encryption. Such an object also needs KVFS_CLUSTER_SECRET and the \
-store's master key if it has one, or the client's key for SSE-C.
+an object has server-side encryption. Such an object also needs the store's master key, or \
+KVFS_CLUSTER_SECRET if the store has none. An object with SSE-C needs the client's key.
 
 The exit code is 11 if the target has lost an object, and 10 if an object was left out for another \
 reason, such as an existing file or a missing encryption key.

@@ -7,6 +7,7 @@ mod mishaps;
 mod other_site;
 mod pruning;
 mod retention;
+mod restores;
 
 use api::offsite::{Lacking, ORDER, Order, Page, encode};
 use offsite::Store;

@@ -1,0 +1,118 @@
+"""The manual's restore and rollback work in both images. With `long`, also for their clusters.
+
+Each command runs in a new container, so only the named volumes last from one command to the next.
+"""
+import contextlib
+import os
+import secrets
+import subprocess
+import sys
+from pathlib import Path
+
+from image import Image, isolate, until, volume
+
+isolate()
+IS_LONG = "long" in sys.argv
+COMMON = dict(KVFS_CLUSTER_SECRET=secrets.token_hex(32), KVFS_ROOT_USER="app", KVFS_ROOT_PASSWORD="a long password", KVFS_ALLOW_SHARED_DISK="true")
+PLAIN, MINIO = Image(shares_network=True), Image(stage="minio", shares_network=True)
+
+
+class Service:
+    """A service of a Compose file: an image, the disks on its command line, its volumes and its variables."""
+
+    def __init__(self, image, disks, mounts, **variables):
+        self.image, self.disks, self.mounts, self.variables = image, disks, mounts, COMMON | variables
+        self.volumes = {}
+
+    def new_volumes(self, target):
+        self.volumes = {path: self.image.data_volume() if path == "/data" else volume() for path in self.mounts} | {"/backup": target}
+
+    def up(self):
+        return self.image.run(f"server {self.disks}", self.volumes, **self.variables)
+
+    def run(self, line, code=0):
+        """Works like `docker compose run --rm`, and returns the output."""
+        with self.image.run(line, self.volumes, **self.variables) as container:
+            assert container.process.wait(120) == code
+            return container.log.read_text()
+
+
+@contextlib.contextmanager
+def running(services):
+    with contextlib.ExitStack() as stack:
+        yield [stack.enter_context(service.up()) for service in services]
+
+
+def back_up(services):
+    """Returns a target with one restore point, which has the object demo/a."""
+    target = volume()
+    for service in services:
+        service.new_volumes(target)
+    with running(services) as servers:
+        first, *_ = [server.ready() for server in servers]
+        first.kvfs("put - demo/a", "hello")
+        Path("offsite.key").write_text(first.kvfs("backup add offsite"))
+        subprocess.run([os.environ["KVFS"], "backup", "run", target, "--from", "http://127.0.0.1:9000", "--key", "offsite.key", "--once"], check=True, capture_output=True)
+        assert "no restore was waiting" in first.kvfs("backup fill /backup")
+    return target
+
+
+def complete_restore(services):
+    """Starts the servers, restores the data, and reads the object through each server."""
+    with running(services) as servers:
+        for server in servers:
+            until(lambda server=server: server.process.poll() is not None or "backup fill" in server.exec("ready").stderr)
+        assert "restored from the point of" in servers[0].kvfs("backup fill /backup")
+        for service, server in zip(services, servers, strict=True):
+            assert server.ready().kvfs("get demo/a -") == "hello"
+            assert server.users() == ({10001} if service.image is PLAIN else {0})
+
+
+def check_rollback_and_restore(*services):
+    first = services[0]
+    target = back_up(services)
+    with running(services) as servers:
+        servers[0].ready().kvfs("rm demo/a")
+    first.run(f"backup restore /backup {first.disks} --force")
+    complete_restore(services)
+
+    for service in services:
+        service.new_volumes(target)
+    first.run(f"backup restore /backup {first.disks}")
+    complete_restore(services)
+    print(f"rolled back and restored: {len(services)} x {first.image.entrypoint[0]} server {first.disks}", flush=True)
+    return target
+
+
+def check_wrong_places(target):
+    # Without the disks, the command could only write into the anonymous volume of the image.
+    for image in [PLAIN, MINIO]:
+        service = Service(image, "/export", ["/export"])
+        service.new_volumes(target)
+        assert "name its disks" in service.run("backup restore /backup", 2)
+
+    # Here the wrong place lasts, so it is the server that has to notice the mistake.
+    service = Service(MINIO, "/data/d{1...2}", ["/data"])
+    service.new_volumes(target)
+    assert "no store that --force could roll back" in service.run("backup restore /backup --force", 2)
+    service.run("backup restore /backup")
+    assert "--data-dir /data/d1/.kvfs" in service.run(f"server {service.disks}", 4)
+    service.run("backup restore /backup --data-dir /data/d1/.kvfs")
+    complete_restore([service])
+
+    service = Service(MINIO, "/data", ["/data"])
+    service.new_volumes(target)
+    assert "into /data/.kvfs:" in service.run("backup restore /backup --data-dir /data")
+
+
+DRIVES = ["/data1", "/data2"]
+check_wrong_places(check_rollback_and_restore(Service(PLAIN, "", ["/data"])))
+check_rollback_and_restore(Service(MINIO, "/data{1...2}", DRIVES))
+if IS_LONG:
+    check_rollback_and_restore(Service(MINIO, "", ["/data"]))
+    check_rollback_and_restore(Service(PLAIN, "/data1 /data2", DRIVES))
+    check_rollback_and_restore(Service(PLAIN, "/data1 /data2", ["/data", *DRIVES], KVFS_DATA_DIR="/data"))
+    join = ",".join(f"127.0.0.1:90{nth}2" for nth in range(3))
+    check_rollback_and_restore(*(Service(PLAIN, "", ["/data"], KVFS_NAME=f"s{nth}", KVFS_ADDR=f":90{nth}0", KVFS_CLUSTER_ADDR=f":90{nth}2", KVFS_JOIN=join) for nth in range(3)))
+    urls = " ".join(f"http://127.0.0.1:90{nth}0/data{{1...2}}" for nth in range(4))
+    check_rollback_and_restore(*(Service(MINIO, urls, DRIVES, MINIO_ADDRESS=f":90{nth}0") for nth in range(4)))

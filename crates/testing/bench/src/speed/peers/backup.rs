@@ -77,10 +77,11 @@ async fn growth() -> Result<()> {
     for objects in [most / 10, most] {
         let mut store = Source::filled(objects, TINY).await?;
         let backup = store.back_up().await?;
+        let get = store.get_one().await?;
         let [restore, fill] = store.bring_back().await?;
-        runs.push([backup, restore, fill]);
+        runs.push([backup, get, restore, fill]);
     }
-    for (nth, name) in ["backup", "restore", "fill"].into_iter().enumerate() {
+    for (nth, name) in ["backup", "get", "restore", "fill"].into_iter().enumerate() {
         let (seconds, mib) = runs[1][nth];
         let factor = seconds / runs[0][nth].0;
         goal(
@@ -155,6 +156,13 @@ impl Source {
             &format!("backup run target --once --key key --from http://{from}"),
         )
         .await
+    }
+
+    /// Returns the cost of copying the first object out of the target.
+    async fn get_one(&self) -> Result<Cost> {
+        let name = testkit::entropy::split_mix(&mut 0);
+        let line = format!("backup get target bench/{}/objects/{name:016x}", self.size);
+        self.time("kvfs", &line).await
     }
 
     /// Returns the costs of the restore and the fill on an empty machine.

@@ -1,7 +1,7 @@
 //! Lists and reads the objects of a restore point without a store, for `kvfs backup ls` and `get`.
 //!
 //! A restore point contains the complete metadata of the store. A [`Catalog`] unpacks that into
-//! temporary tables, and answers from them with the same queries as a running store.
+//! temporary tables, and reads them with the same queries as a running store.
 //!
 //! **Cost:** opening a catalog reads the index of each pack and all of the metadata, however few
 //! objects are wanted. After that, an object costs only its own chunks. The tables are in a file,

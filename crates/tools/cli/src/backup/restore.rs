@@ -25,7 +25,7 @@ command then finds the same data directory.
 
 Examples:
   kvfs backup restore /mnt/backup                      for a new server
-  kvfs backup restore /backup /data1 /data2            in a container that runs `server /data1 /data2`
+  kvfs backup restore /backup /data1 /data2            for a container with `server /data1 /data2`
   kvfs backup restore /mnt/backup --at p12 --force     roll an existing store back")]
 pub struct Restore {
     /// Use the restore point with this id, or the last one until a time such as "2h ago". The
@@ -124,7 +124,8 @@ impl Restore {
         if !restored.is_in_place {
             writeln!(
                 out,
-                "space     the new disks need {} for all copies and parity, and a single disk needs {}",
+                "space     the new disks need {} for all copies and parity, and a single \
+                 disk needs {}",
                 human(restored.space.full_bytes),
                 human(restored.space.minimum_bytes)
             )?;

@@ -28,7 +28,7 @@ pub struct Difference {
 }
 
 impl Catalog {
-    /// Calls `report` for each key with this prefix that differs from the `earlier` point, in order.
+    /// Calls `report` in order for each key with this prefix that differs from `earlier`.
     pub fn compare(
         &self,
         earlier: &Self,

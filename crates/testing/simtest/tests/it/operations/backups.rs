@@ -6,8 +6,8 @@ mod faulty_target;
 mod mishaps;
 mod other_site;
 mod pruning;
-mod retention;
 mod restores;
+mod retention;
 
 use api::offsite::{Lacking, ORDER, Order, Page, encode};
 use offsite::Store;

@@ -137,6 +137,10 @@ pub const OFFSITE_LEVEL: u32 = 16;
 /// failure domains first, and prefers a storage class only where that costs no protection.
 pub const DOMAINS_FIRST_LEVEL: u32 = 17;
 
+/// From this level on, the store keeps a [record](crate::offsite::TargetRecord) of the target of
+/// each backup.
+pub const TARGET_RECORD_LEVEL: u32 = 17;
+
 /// The longest name of a lease's holder, in characters, including its level.
 pub const MAX_HOLDER_CHARS: usize = 128;
 

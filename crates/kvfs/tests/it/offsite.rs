@@ -18,6 +18,24 @@ fn restored_store_has_all_properties_soak() {
 }
 
 #[test]
+fn objects_are_listed_and_copied_without_a_store() {
+    scenario::run(&[BOTO3], scripts::python("offsite_get.py"));
+}
+
+const CONTAINERS: &[Need] = &[Need::Mounts, Need::Namespaces, Need::Program("pgrep")];
+
+#[test]
+fn restores_reach_the_server_of_each_image() {
+    scenario::run_isolated(CONTAINERS, scripts::python("container_restores.py"));
+}
+
+#[test]
+#[ignore = "soak test"]
+fn restores_reach_the_server_of_each_image_soak() {
+    scenario::run_isolated(CONTAINERS, scripts::python("container_restores.py long"));
+}
+
+#[test]
 fn backup_survives_mistakes_and_kills() {
     scenario::run(&[BOTO3], scripts::python("offsite.py mishaps"));
 }
@@ -26,6 +44,18 @@ fn backup_survives_mistakes_and_kills() {
 #[ignore = "soak test"]
 fn backup_survives_mistakes_and_kills_soak() {
     scenario::run(&[BOTO3], scripts::python("offsite.py mishaps long"));
+}
+
+#[test]
+fn backup_copes_with_faulty_targets_and_deletes_with_care() {
+    // Only root has the permission to mount, and the script needs root to give files away.
+    let needs = [
+        BOTO3,
+        Need::Python("cryptography"),
+        Need::Tracing,
+        Need::Mounts,
+    ];
+    scenario::run(&needs, scripts::python("offsite.py targets"));
 }
 
 #[test]

@@ -1,7 +1,12 @@
 //! `kvfs backup`: a copy of the whole store at another site. `offsite` does the work.
 
+mod bucket;
+mod get;
 mod inspect;
+mod key_file;
+mod ls;
 mod place;
+mod prune;
 mod restore;
 mod run;
 
@@ -11,6 +16,7 @@ use clap::Subcommand;
 use offsite::Store;
 use serde_json::json;
 
+pub use self::restore::Destination;
 use crate::session::Session;
 
 /// The commands.
@@ -37,8 +43,16 @@ pub enum Backup {
     List(inspect::List),
     /// Check that the newest point can be restored.
     Check(inspect::Check),
+    /// Apply a retention policy at once, or show which restore points it would keep.
+    Prune(prune::Prune),
+    /// Give up one restore point, such as a damaged one.
+    Forget(prune::Forget),
     /// Write the metadata of a point into a data directory. Needs KVFS_CLUSTER_SECRET.
     Restore(restore::Restore),
+    /// List the buckets or objects of a restore point, or the changes between two points.
+    Ls(ls::Ls),
+    /// Copy an object, a version or a folder out of a restore point. Needs no running store.
+    Get(get::Get),
     /// Send a running store the chunks that its disks lack. Needs the admin token.
     Fill(restore::Fill),
     /// Resume webhooks and lifecycle rules after a restore.
@@ -70,7 +84,11 @@ impl Backup {
             Self::Run(run) => run.run(session).await,
             Self::List(list) => list.run(session).await,
             Self::Check(check) => check.run(session).await,
+            Self::Prune(prune) => prune.run(session).await,
+            Self::Forget(forget) => forget.run(session).await,
             Self::Restore(restore) => restore.run(session).await,
+            Self::Ls(ls) => ls.run(session).await,
+            Self::Get(get) => get.run(session).await,
             Self::Fill(fill) => fill.run(session).await,
         }
     }

@@ -23,7 +23,7 @@ use meta::query;
 use recovery::Candidate;
 
 pub use self::compare::{Change, Difference};
-pub use self::content::Unreadable;
+pub use self::content::UnreadableObject;
 use crate::format::Name;
 use crate::packs::Packs;
 use crate::repository::Repository;

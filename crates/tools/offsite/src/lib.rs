@@ -45,7 +45,7 @@ mod source;
 mod target;
 
 pub use calendar::Calendar;
-pub use catalog::{Catalog, Change, Difference, Item, Selection, Unreadable, Version};
+pub use catalog::{Catalog, Change, Difference, Item, Selection, UnreadableObject, Version};
 pub use check::{Checked, Depth, check, check_point, newest_complete};
 pub use context::Context;
 pub use expiry::Policy;

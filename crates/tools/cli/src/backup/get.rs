@@ -15,7 +15,7 @@ use domain::encryption::Envelope;
 use domain::record::ObjectRow;
 use domain::version::VersionId;
 use futures_util::{StreamExt, stream};
-use offsite::{Catalog, Repository, Unreadable};
+use offsite::{Catalog, Repository, UnreadableObject};
 use serde::Serialize;
 use tokio::io::AsyncWrite;
 use transfer::files::Directory;
@@ -261,11 +261,14 @@ impl Copier {
             report.bytes += bytes;
             return Ok(());
         };
-        if !error.is::<Unreadable>() && !error.is::<NoFile>() {
+        if !error.is::<UnreadableObject>() && !error.is::<NoFile>() {
             return Err(error.context(format!("copying {}", OneLine(name))));
         }
         report.left_out += 1;
-        report.lost += u64::from(matches!(error.downcast_ref(), Some(Unreadable::Lost(_))));
+        report.lost += u64::from(matches!(
+            error.downcast_ref(),
+            Some(UnreadableObject::Lost(_))
+        ));
         let problem = format!("{name}: {error}");
         self.progress
             .suspend(|| eprintln!("left out {}", OneLine(&problem)));

@@ -21,7 +21,7 @@ use crate::packs::verified;
 
 /// Why one object cannot be read. Other objects of the restore point may still be readable.
 #[derive(Debug, thiserror::Error)]
-pub enum Unreadable {
+pub enum UnreadableObject {
     /// The target lacks a chunk of the object, or has only damaged copies of it.
     #[error("its chunk {0} is missing or damaged in the target")]
     Lost(ChunkId),
@@ -32,7 +32,7 @@ pub enum Unreadable {
 
 impl Catalog {
     /// Writes the content of an object to `out`, with one chunk in memory at a time. The error is
-    /// an [`Unreadable`] if it concerns only this object.
+    /// an [`UnreadableObject`] if it concerns only this object.
     pub async fn read(
         &self,
         object: &ObjectRow,
@@ -77,7 +77,7 @@ impl Catalog {
     ) -> Result<()> {
         let mut decryptor = match query::envelope(&self.tables, id)? {
             Some(envelope) => {
-                let parent = keys(&envelope).map_err(Unreadable::Locked)?;
+                let parent = keys(&envelope).map_err(UnreadableObject::Locked)?;
                 Some(Decryptor::new(&parent, &envelope.salt))
             }
             None => None,
@@ -96,7 +96,7 @@ impl Catalog {
             let extent = extent.with_context(|| format!("the body {id} lacks extent {index}"))?;
             for (chunk, length) in data_chunks(extent) {
                 let read = verified(self.packs.read(&[chunk]).await?).await.pop();
-                let (_, mut stored) = read.ok_or(Unreadable::Lost(chunk))?;
+                let (_, mut stored) = read.ok_or(UnreadableObject::Lost(chunk))?;
                 stored.truncate(length as usize);
                 write(decrypt(stored, false)?).await?;
             }

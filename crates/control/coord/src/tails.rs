@@ -232,11 +232,12 @@ impl Tails {
         }
 
         let tables = core.group.stale_read().map_err(failed)?;
+        let is_replicating = matches!(self.replica_set, ReplicaSet::Replicating(_));
         if let Some(backup) = backups::newest_state(&tables)?
             && backup.generation == self.last_id.generation
             && backup.index + 1 >= core.group.first_entry()
             // The only copy of a new store's first backup can be lost with the data directory.
-            && (matches!(self.replica_set, ReplicaSet::Replicating(_)) || !node_backups::lacks_copies(&tables, 2)?)
+            && (is_replicating || !node_backups::lacks_copies(&tables, 2)?)
         {
             self.saved.store(backup.index, Ordering::SeqCst);
             self.hold.keep_from(backup.index);

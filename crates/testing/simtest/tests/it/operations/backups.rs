@@ -130,7 +130,7 @@ fn check_names_each_damaged_file_and_the_next_round_repairs() {
                 let mut runner = far.runner();
                 step(&mut runner).await.unwrap();
                 match nth {
-                    0 => far.context.target.delete(path).await.unwrap(),
+                    0 => _ = far.context.target.delete(path).await.unwrap(),
                     _ => alter(&far, path, change),
                 }
                 let problems = far.check().await.problems.join("; ");

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU32, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::time::Duration;
 
 use api::sync::Mutex;
@@ -68,14 +68,23 @@ pub(crate) enum ExchangeOutcome {
     Refused,
 }
 
-/// Counts the gossip messages of a server that have timed out in a row. Clones share the number.
+/// What gossip has shown about the way to a server. Clones share the state.
 #[derive(Clone, Default)]
-pub(crate) struct Link(Arc<AtomicU32>);
+pub(crate) struct Link {
+    /// The number of gossip messages that have timed out in a row.
+    timeouts: Arc<AtomicU32>,
+    is_separate_store: Arc<AtomicBool>,
+}
 
 impl Link {
     /// Returns whether nothing but gossip may be sent.
     pub fn is_closed(&self) -> bool {
-        self.0.load(Ordering::Relaxed) >= MAX_TIMEOUTS
+        self.timeouts.load(Ordering::Relaxed) >= MAX_TIMEOUTS
+    }
+
+    /// Returns whether the address of the server now belongs to a separate copy of the store.
+    pub fn is_separate_store(&self) -> bool {
+        self.is_separate_store.load(Ordering::Relaxed)
     }
 }
 
@@ -196,12 +205,24 @@ impl AddressBook {
         entry.profile = profile;
         entry.address = address.into();
         entry.seen = Some(Instant::now());
+        entry.link.is_separate_store.store(false, Ordering::Relaxed);
         let silent = others.iter().min_by_key(|(_, entry)| entry.seen);
         if let Some(name) = silent
             .map(|oldest| oldest.0.clone())
             .filter(|_| others.len() > MAX_SERVERS)
         {
             others.remove(&name);
+        }
+    }
+
+    /// Records that a separate copy of the store responds at this address, until [`Self::note`].
+    ///
+    /// A restored server can have the name, the address and the secret of the former leader. A
+    /// request that is redirected to that leader would otherwise change the wrong store.
+    pub(crate) fn note_separate_store(&self, address: &str) {
+        let others = self.others.lock();
+        for entry in others.values().filter(|entry| entry.address == address) {
+            entry.link.is_separate_store.store(true, Ordering::Relaxed);
         }
     }
 
@@ -232,7 +253,7 @@ impl AddressBook {
             .iter_mut()
             .filter(|(_, entry)| entry.address == address)
         {
-            let timeouts = &entry.link.0;
+            let timeouts = &entry.link.timeouts;
             match outcome {
                 ExchangeOutcome::Responded { is_long: false } => {}
                 ExchangeOutcome::Responded { is_long: true } => {

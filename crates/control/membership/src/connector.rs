@@ -65,6 +65,10 @@ impl Connector for ByName {
 }
 
 fn check(link: &Link) -> io::Result<()> {
+    if link.is_separate_store() {
+        let text = "a restored or recovered copy of the store has the address of this server";
+        return Err(io::Error::new(io::ErrorKind::HostUnreachable, text));
+    }
     if link.is_closed() {
         let text = "the server is timing out; if it is running, check the network and its MTU";
         return Err(io::Error::new(io::ErrorKind::HostUnreachable, text));

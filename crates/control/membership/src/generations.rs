@@ -76,6 +76,14 @@ impl Lineage {
             .is_some_and(|first| other.generation < first)
     }
 
+    /// Returns whether both generations keep serving, because one of them ignores the other.
+    pub fn runs_beside(&self, other: &Self) -> bool {
+        let ignores = |one: &Self, other: &Self| {
+            one.refused.contains(&other.generation) || other.was_restored_apart_from(one)
+        };
+        ignores(self, other) || ignores(other, self)
+    }
+
     /// Returns whether it has metadata of a later generation than `other`.
     pub fn is_after(&self, other: &Self) -> bool {
         self.has_metadata && (1..self.generation).contains(&other.generation)

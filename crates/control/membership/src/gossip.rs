@@ -195,6 +195,9 @@ impl Gossiper {
         {
             format!("{address} has the name of another server")
         } else if self.lineage().is_apart_from(&Lineage::of(message)) {
+            if self.lineage().runs_beside(&Lineage::of(message)) {
+                self.address_book.note_separate_store(address);
+            }
             format!("{address} has another generation of the metadata")
         } else {
             self.strangers.lock().remove(address);

@@ -31,6 +31,9 @@ fn old_servers_keep_their_later_objects_until_the_operator_chooses() {
         site.switch_all_on();
         pass(40 * SECOND).await;
         read(&site, 1, 0..8).await;
+        // The old servers remember the name of the restored server as that of their leader.
+        let disks = site.status(0).await.unwrap().nodes;
+        assert_eq!(disks.len(), 1, "old disks were added to the restored store");
         until_printed(&site, 0, "kvfs cluster choose").await;
         let printed = until_printed(&site, 1, "was restored from a backup").await;
         let choose = printed
@@ -93,9 +96,11 @@ fn unfinished_copy_of_a_target_names_a_whole_point() {
 fn rollback_of_a_full_store_names_the_commands_that_free_space() {
     on_one_thread(async {
         let site = start(ONE).await;
-        store_chunks_as_files(&site).await;
-        let size = MountFault::Small(RESERVE_BYTES + 1_800_000);
-        site.mounts(0).fail("/mnt/d1".as_ref(), size);
+        // Large chunks are files, whose space is free as soon as they are deleted.
+        site.cluster
+            .configure(Server(0), |config| config.nodes.segments = None);
+        site.restart(0).await;
+        site.clients[0].until_serving().await.unwrap();
         let far = OtherSite::add(&site, 1).await;
         for seed in [1, 2] {
             let large = content(seed, 1_000_000);
@@ -114,6 +119,17 @@ fn rollback_of_a_full_store_names_the_commands_that_free_space() {
         restore_first(&far, &site, 0, true).await;
         site.switch_on(0);
         pass(15 * SECOND).await;
+
+        // Shrink the disk until it has space for only half of the object.
+        let resize = |bytes| {
+            site.mounts(0)
+                .fail("/mnt/d1".as_ref(), MountFault::Small(bytes))
+        };
+        resize(1 << 30);
+        pass(10 * SECOND).await;
+        let free_bytes = site.status(0).await.unwrap().nodes[0].room_bytes.unwrap();
+        resize((1 << 30) - free_bytes + 500_000);
+        pass(10 * SECOND).await;
 
         let error = fill_from(far.context.clone(), &site)
             .await

@@ -89,8 +89,8 @@ const COORDINATOR: &[Setting] = &[
         "Maximum bytes per second that repair and rebalancing read and write on each disk; 0 \
         switches both off"),
     setting("REPAIR_CONCURRENCY", "", "8",
-        "Number of files that repairs create on each disk at the same time, 1 to 32. Each file \
-        needs up to 32 MiB of memory on the server that receives it"),
+        "Number of files that repairs create on each disk at the same time, 1 to 32. They are \
+        fewer while the server that receives them is short of memory"),
     setting("REBALANCE_CONCURRENCY", "", "2",
         "Number of files that rebalancing creates on each disk at the same time, 1 to 32"),
     setting("GC_INTERVAL", "", "5s", "Interval between garbage collections"),
@@ -113,8 +113,7 @@ const COORDINATOR: &[Setting] = &[
     setting("WAL_PATH", "wal-path", "", "File for the metadata change log, in lines of JSON"),
 ];
 
-/// Largest value of `REPAIR_CONCURRENCY` and `REBALANCE_CONCURRENCY`. It limits their memory to
-/// 1 GiB for each disk.
+/// Largest value of `REPAIR_CONCURRENCY` and `REBALANCE_CONCURRENCY`. A data node accepts no more.
 pub const MAX_CONCURRENCY: usize = 32;
 
 /// The timers of a group of coordinators.

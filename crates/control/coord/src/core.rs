@@ -66,6 +66,8 @@ pub(crate) struct Core {
     pub probes: Mutex<BTreeMap<NodeId, Probe>>,
     /// Held while a node gets the number in its stamp.
     pub renumbering: tokio::sync::Mutex<()>,
+    /// Held from the check of a drain or a removal until the view shows its result.
+    pub node_leaves: tokio::sync::Mutex<()>,
     pub gc: Mutex<GcReport>,
     pub repair: Mutex<Repair>,
     /// Notified when there may be new work in the queue of repairs.

@@ -69,6 +69,7 @@ impl Coordinator {
                 leader_term: watch::Sender::new(None),
                 probes: Mutex::default(),
                 renumbering: tokio::sync::Mutex::default(),
+                node_leaves: tokio::sync::Mutex::default(),
                 gc: Mutex::default(),
                 repair: Mutex::default(),
                 work: Notify::new(),

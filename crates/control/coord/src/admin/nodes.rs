@@ -181,7 +181,7 @@ impl Coordinator {
     pub async fn remove_node(&self, addr: &str) -> Result<(), AdminError> {
         let (_, nodes) = self.core.registered().await?;
         find(&nodes, addr)?;
-        self.core.must_keep_write_quorum(addr)?;
+        let _turn = self.core.must_keep_write_quorum(addr).await?;
         let command = Command::RemoveNode {
             addr: addr.to_string(),
             copies: self.core.settings.fewest_nodes(),
@@ -221,9 +221,11 @@ impl Coordinator {
 
     /// Moves everything away from a node, or stops that.
     pub async fn drain_node(&self, addr: &str, drain: bool) -> Result<NodeInfo, AdminError> {
-        if drain {
-            self.core.must_keep_write_quorum(addr)?;
-        }
+        let _turn = if drain {
+            Some(self.core.must_keep_write_quorum(addr).await?)
+        } else {
+            None
+        };
         let command = Command::DrainNode {
             addr: addr.to_string(),
             drain,
@@ -355,7 +357,15 @@ impl Core {
     ///
     /// The state machine cannot check this, because only the leader knows which nodes are down. If
     /// none is down, a store that becomes smaller than its write quorum lowers the quorum.
-    fn must_keep_write_quorum(&self, addr: &str) -> Result<(), AdminError> {
+    ///
+    /// The caller holds the returned guard until its change is committed. Otherwise two requests at
+    /// the same time could each count on the node that the other one takes away.
+    async fn must_keep_write_quorum(
+        &self,
+        addr: &str,
+    ) -> Result<tokio::sync::MutexGuard<'_, ()>, AdminError> {
+        let turn = self.node_leaves.lock().await;
+        self.refresh_view().await?;
         let view = self.view.get();
         let probes = self.probes.lock();
         let counted = view.nodes.iter().filter(|node| node.counts_for_quorum());
@@ -366,7 +376,7 @@ impl Core {
 
         let quorum = usize::from(self.settings.write_quorum);
         if down.is_empty() || up.len() != quorum || up.iter().all(|node| node.addr != addr) {
-            return Ok(());
+            return Ok(turn);
         }
         let down: Vec<_> = down.iter().map(|node| node.addr.as_str()).collect();
         Err(AdminError::Conflict(format!(

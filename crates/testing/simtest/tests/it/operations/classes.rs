@@ -11,7 +11,14 @@ fn stripes_and_copies_survive_the_server_with_all_ssds() {
         let site = with_ssds_in_the_first_server(&[6, 2, 2], LEVEL).await;
         put(&site, 0, 0..10).await;
         assert!(put_large(&site, 0).await);
-        expect(&site, 0, "kvfs inspect data/large-0", 0, "4+2").await;
+        expect(
+            &site,
+            0,
+            "kvfs inspect data/large-0",
+            0,
+            "4 data and 2 parity",
+        )
+        .await;
 
         site.cluster.kill(Server(0));
         pass(10 * SECOND).await;

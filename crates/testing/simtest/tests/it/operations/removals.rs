@@ -2,7 +2,8 @@
 
 use api::AdminError;
 use api::admin::CoordChange;
-use api::endpoints::CHANGE_MEMBERS;
+use api::endpoints::requests::NodeDrain;
+use api::endpoints::{CHANGE_MEMBERS, DRAIN_NODE};
 use sim::cluster::on_one_thread;
 use sim::mounts::MountFault;
 use simtest::site::REPAIR_AFTER;
@@ -103,5 +104,24 @@ fn disk_is_not_drained_while_puts_need_it() {
         expect(&site, 0, remove, 0, "one disk is left").await;
         put(&site, 0, 6..7).await;
         read(&site, 0, 0..7).await;
+    })
+}
+
+#[test]
+fn only_one_of_two_simultaneous_drains_takes_the_spare_disk() {
+    on_one_thread(async {
+        let site = start(Shape::of(&[2, 1, 1])).await;
+        site.mounts(0).fail("/mnt/d2".as_ref(), MountFault::Dead);
+        pass(15 * SECOND).await;
+        let leader = with_role(&site.status(0).await.unwrap(), ServerRole::Leader)[0];
+        let drain = async |address: &str| {
+            let admin = site.clients[leader].admin();
+            admin
+                .send(&DRAIN_NODE, &NodeDrain::new(address, true))
+                .await
+        };
+        let (one, other) = tokio::join!(drain("1.server2.kvfs:9002"), drain("1.server3.kvfs:9002"));
+        assert_ne!(one.is_ok(), other.is_ok(), "{one:?}, {other:?}");
+        put(&site, 0, 5..6).await;
     })
 }

@@ -419,7 +419,8 @@ fn write_class(store: &LegacyCluster) -> Request {
         let record: Value =
             serde_json::from_slice(&kvfs("inspect pairs/fast --output json")).unwrap();
         if record["class"] == "ssd" {
-            return command("get pairs/fast -");
+            let signed = kvfs(&format!("sign GET pairs/fast --ttl {URL_TTL}"));
+            return Request::Url(String::from_utf8(signed).unwrap().trim().into());
         }
         assert!(deadline.pause(), "{record}");
     }

@@ -21,6 +21,24 @@ use super::*;
 const ONE: Shape = Shape::of(&[1]);
 
 #[test]
+fn backup_waits_for_its_share_of_memory_while_clients_go_on() {
+    on_one_thread(async {
+        let site = start(Shape::of(&[3])).await;
+        let far = OtherSite::add(&site, 1).await;
+        let objects = site.cluster.handle(Server(0)).unwrap().objects().unwrap();
+        let taken = objects.reserve_for_backup(usize::MAX).await.unwrap();
+        assert!(put_large(&site, 0).await);
+
+        let mut run = Box::pin(far.run_once());
+        assert!(tokio::time::timeout(8 * SECOND, &mut run).await.is_err());
+        read_large(&site, 0, 0..1).await;
+        drop(taken);
+        let ended = tokio::time::timeout(4 * SECOND, run).await;
+        ended.expect("only the memory was missing").unwrap();
+    })
+}
+
+#[test]
 fn pin_keeps_garbage_unless_the_store_is_short_of_room() {
     for (overrule, seconds) in [("", 120), ("gc", 0), ("room", 100), ("silence", 3700)] {
         on_one_thread(async {

@@ -142,7 +142,12 @@ pub(crate) async fn examine(
             .map(|(name, how)| format!("{} is {how}", name.path(PACKS))),
     );
     problems.extend(repository.problems());
-    problems.extend(survey.problems(repository));
+    // The next backup run fetches lost chunks again, which can repair old points too. Until it has
+    // tried, nobody must be told to give a point up.
+    let newest = newest_complete(repository)?;
+    let awaits_repair =
+        !bad.is_empty() || survey.failure.is_some() || survey.failed.contains(&newest);
+    problems.extend(survey.problems(repository, awaits_repair));
 
     let is_daily = matches!(depth, Depth::Daily(_));
     let note = Note {
@@ -159,11 +164,7 @@ pub(crate) async fn examine(
         read_until: is_daily.then(|| slice.end()),
         ..repository.next_note()
     };
-    let later = repository
-        .points
-        .range(newest_complete(repository)?..)
-        .count()
-        - 1;
+    let later = repository.points.range(newest..).count() - 1;
     if later > 0 {
         problems.push(format!(
             "{later} later points are incomplete, because the store could not read chunks"
@@ -296,7 +297,14 @@ async fn test_with_lists(
 }
 
 impl Survey {
-    fn problems(&self, repository: &Repository) -> Vec<String> {
+    fn problems(&self, repository: &Repository, awaits_repair: bool) -> Vec<String> {
+        let advice = |name: &Name| {
+            if awaits_repair {
+                "The next `kvfs backup run` fetches them again if the store still has them".into()
+            } else {
+                forget_advice(&name.id())
+            }
+        };
         let time = |name: &Name| rfc3339(repository.points[name].time_ms);
         let mut problems = Vec::new();
         let hurt = Vec::from_iter(
@@ -311,16 +319,14 @@ impl Survey {
                 time(first),
                 time(last),
                 first.id(),
-                forget_advice(&first.id())
+                advice(first)
             ));
         }
-        problems.extend(self.failed.iter().map(|name| {
-            format!(
-                "the point of {} lacks chunks. {}",
-                time(name),
-                forget_advice(&name.id())
-            )
-        }));
+        problems.extend(
+            self.failed
+                .iter()
+                .map(|name| format!("the point of {} lacks chunks. {}", time(name), advice(name))),
+        );
         problems
     }
 }

@@ -10,7 +10,7 @@ use crate::format::{Name, Note};
 use crate::numbers::Numbers;
 use crate::packs::Packs;
 use crate::repository::Repository;
-use crate::restore_test::mark_from_metadata;
+use crate::restore_test::{MAX_TESTS, mark_from_metadata};
 use crate::retention::{self, Facts, Kept, Rules};
 use crate::selection::State;
 
@@ -102,10 +102,7 @@ impl Expiry {
             }
         }
         let unlisted = Vec::from_iter(unlisted);
-        if mark_from_metadata(repository, packs, &unlisted)
-            .await?
-            .is_none()
-        {
+        if unlisted.len() <= MAX_TESTS && mark_from_metadata(repository, packs, &unlisted).await? {
             self.kept = fewer;
         }
         Ok(())

@@ -113,6 +113,12 @@ pub struct Point {
     /// The level that a program needs to read its metadata, or 0 if that is not known.
     #[serde(default)]
     pub level: u32,
+    /// The calendar of the target, so that the loss of all records lets no monthly point expire.
+    #[serde(default)]
+    pub calendar: Calendar,
+    /// The number of changes that have led to that calendar.
+    #[serde(default)]
+    pub calendar_changes: u64,
 }
 
 /// A check record, or the record of a decision to delete something.

@@ -18,6 +18,7 @@ use crate::prune::{Pruned, Urgency, prune};
 use crate::repository::{Repository, forget_advice};
 use crate::retention::Reason;
 use crate::selection::{PointId, State};
+use crate::target::Lock;
 
 /// What a pruning will do.
 pub struct PrunePlan {
@@ -50,6 +51,10 @@ impl PrunePlan {
     /// Checks the target, and decides which points stay. If the pruning `is_immediate`, it frees
     /// as much space as it can, and does not wait a day before it deletes a pack.
     pub async fn new(repository: Repository, policy: Policy, is_immediate: bool) -> Result<Self> {
+        if is_immediate {
+            // A target without a lock is refused before the long check, and in a dry run too.
+            drop(require_lock(&repository).await?);
+        }
         let point = newest_complete(&repository)?;
         let examined = examine(&repository, point, Depth::Index).await?;
         if repository.state_after(Some(&examined.note), point) != State::Checked {
@@ -100,14 +105,9 @@ impl PrunePlan {
             is_immediate,
         } = self;
         let urgency = if is_immediate {
-            let Some(lock) = repository.lock().await? else {
-                bail!(AdminError::Conflict(
-                    "--now needs a target on a local file system, where a lock can keep other \
-                     backup runs out. Nothing was changed: prune without --now, and again in a day"
-                        .into()
-                ));
-            };
-            Urgency::Immediate { _lock: lock }
+            Urgency::Immediate {
+                _lock: require_lock(&repository).await?,
+            }
         } else {
             Urgency::Routine
         };
@@ -157,6 +157,15 @@ impl Forgettable {
         }
         repository.add_note(note).await
     }
+}
+
+async fn require_lock(repository: &Repository) -> Result<Lock> {
+    let why = "--now needs a target on a local file system, where a lock can keep other backup \
+        runs out. Nothing was changed: prune without --now, and again in a day";
+    Ok(repository
+        .lock()
+        .await?
+        .ok_or(AdminError::Conflict(why.into()))?)
 }
 
 async fn ensure_unchanged(repository: &Repository) -> Result<()> {

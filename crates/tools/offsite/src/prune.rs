@@ -23,9 +23,10 @@ use crate::expiry::Expiry;
 use crate::format::{MAX_NAMED_PACKS, NOTES, Name, Note, OVERHEAD, PACK_BYTES, PACKS, POINTS};
 use crate::index::Place;
 use crate::packs::{BATCH, PACK, Packs, groups};
-use crate::repository::{Repository, forget_advice};
+use crate::repository::Repository;
 use crate::reserve;
-use crate::restore_test::mark_from_metadata;
+use crate::restore_test::{MAX_TESTS, mark_from_metadata};
+use crate::retention::Rules;
 use crate::schedule::MIN_DAILY_INTERVAL_MS;
 use crate::target::{Deletion, Lock, TargetFull};
 
@@ -74,7 +75,7 @@ struct Pruning<'a> {
     repository: &'a mut Repository,
     packs: Packs,
     urgency: Urgency,
-    keep_ms: Option<u64>,
+    rules: Rules,
     pruned: Pruned,
 }
 
@@ -94,7 +95,7 @@ pub(crate) async fn prune(
         repository,
         packs,
         urgency,
-        keep_ms: expiry.rules.keep_ms,
+        rules: expiry.rules,
         pruned: Pruned {
             points: expiry
                 .leaving()
@@ -161,7 +162,7 @@ impl Pruning<'_> {
         Ok(())
     }
 
-    /// Deletes the packs that are due, and marks further ones. Returns whether it has marked any.
+    /// Deletes the packs that are due, and marks further ones. Returns whether more can go later.
     async fn prune_packs(&mut self) -> Result<bool> {
         self.packs.set_retired(&self.repository.retired());
         self.pruned.retired_bytes = 0;
@@ -179,8 +180,9 @@ impl Pruning<'_> {
         let (count, written) = self.rewrite(&choice.rewrites, &usage).await?;
         let (done, left) = choice.rewrites.split_at(count);
         self.pruned.lacking_bytes = left.first().map_or(0, |nth| usage[*nth].needed);
+        let has_copied = !written.is_empty();
         self.mark_for_deletion(done, written).await?;
-        Ok(self.pruned.retired_bytes > 0)
+        Ok(has_copied || self.pruned.retired_bytes > 0)
     }
 
     /// Marks each chunk that a point needs, and returns whether some of them are lost. Returns
@@ -194,14 +196,17 @@ impl Pruning<'_> {
         }
         let states = repository.mark(&self.packs, &points).await?;
         points.retain(|name| !states[name].is_known());
+        // No backup run can start during the daily pruning, but an operator can choose to wait.
+        let is_affordable = self.rules.is_manual || points.len() <= MAX_TESTS;
         if doubt.is_none()
-            && let Some(point) = mark_from_metadata(repository, &self.packs, &points).await?
+            && !(is_affordable && mark_from_metadata(repository, &self.packs, &points).await?)
         {
             doubt = Some(format!(
-                "the chunk lists of {} points are lost, such as those of {}. {}",
+                "{} points from {} on have no chunk lists. This ends when they expire. Until then, \
+                 run `kvfs backup prune TARGET`, which reads their metadata instead. If the \
+                 cluster secret has changed since, also pass the old --key",
                 points.len(),
-                point.id(),
-                forget_advice(&point.id())
+                points[0].id()
             ));
         }
         if let Some(doubt) = doubt {
@@ -260,6 +265,7 @@ impl Pruning<'_> {
                 .retired_ms
                 .map_or(0, |since| now_ms.saturating_sub(since));
             let is_overdue = self
+                .rules
                 .keep_ms
                 .is_some_and(|keep_ms| waited_ms.saturating_sub(wait_ms) > keep_ms);
             match self.delete(&path).await? {

@@ -332,7 +332,14 @@ impl Repository {
     pub(crate) fn next_note(&self) -> Note {
         let highest = |field: fn(&Note) -> u64| self.notes.values().map(field).max();
         let notes = || self.notes.values();
-        let calendar = notes().max_by_key(|note| note.calendar_changes);
+        let newest = self.points.values().next_back();
+        let copied = newest.map(|point| (point.calendar, point.calendar_changes));
+        let calendars = copied
+            .into_iter()
+            .chain(notes().map(|note| (note.calendar, note.calendar_changes)));
+        let (calendar, calendar_changes) = calendars
+            .max_by_key(|(_, changes)| *changes)
+            .unwrap_or_default();
         let mut next = Note {
             time_ms: self.context.clock.wall_ms(),
             anchor: highest(|note| note.anchor).unwrap_or(0),
@@ -340,8 +347,8 @@ impl Repository {
             first_note: highest(|note| note.first_note).unwrap_or(1),
             last_point: self.next_point_number() - 1,
             expired: notes().flat_map(|note| note.expired.ranges()).collect(),
-            calendar: calendar.map(|note| note.calendar).unwrap_or_default(),
-            calendar_changes: calendar.map_or(0, |note| note.calendar_changes),
+            calendar,
+            calendar_changes,
             ..Note::default()
         };
         let forgotten = notes().flat_map(|note| &note.forgotten).copied();
@@ -497,7 +504,8 @@ pub(crate) fn forget_advice(id: &str) -> String {
     format!("To give it up, run `kvfs backup forget TARGET --at {id}`")
 }
 
-fn too_new(path: &str) -> AdminError {
+/// Returns the error for a file or a point that this program is too old to read.
+pub(crate) fn too_new(path: &str) -> AdminError {
     AdminError::Refused(format!(
         "{path} is intact, but comes from a newer release of kvfs: upgrade this program"
     ))

@@ -286,7 +286,11 @@ pub(crate) async fn read_metadata(
         read.skipped.join("; ")
     );
 
-    meta::check_level(&read.candidate.tables()?)?;
+    let level = query::level(&read.candidate.tables()?)?;
+    ensure!(
+        level <= domain::level::LEVEL,
+        crate::repository::too_new(&name.id())
+    );
     Ok(read.candidate)
 }
 

@@ -8,7 +8,7 @@ use crate::packs::{Packs, ReadFailure};
 use crate::repository::{DamagedFile, Repository};
 use crate::restore::{describe_loss, load};
 
-/// Maximum number of older restore points that one check or one pruning tests. Each test reads the
+/// Maximum number of older restore points that a check or a daily pruning tests. A test reads the
 /// whole metadata, and damage to a continuous backup can affect thousands of points. This number
 /// covers two whole chains of a daily backup.
 pub const MAX_TESTS: usize = 16;
@@ -56,22 +56,19 @@ pub async fn test_if_possible(
 }
 
 /// Marks the chunks that these points need, according to their metadata instead of their lists.
-/// Returns a point for which that was not possible.
+/// Returns whether that was possible for all of them.
 pub async fn mark_from_metadata(
     repository: &Repository,
     packs: &Packs,
     points: &[Name],
-) -> Result<Option<Name>> {
-    if points.len() > MAX_TESTS {
-        return Ok(points.last().copied());
-    }
+) -> Result<bool> {
     for point in points {
         packs.set_marking(true);
         let verdict = test_if_possible(repository, packs, *point).await;
         packs.set_marking(false);
         if !matches!(verdict?, Some(Verdict::Passed { unmarked: 0 })) {
-            return Ok(Some(*point));
+            return Ok(false);
         }
     }
-    Ok(None)
+    Ok(true)
 }

@@ -6,8 +6,8 @@
 //!
 //! Before the boundary, the calendar keeps the first whole point of each day, week and month. The
 //! first point is chosen because no later event can displace it, not even an attacker who empties
-//! the store. Only periods that have a whole point are counted, so neither a long pause nor a jump
-//! of the clock uses up the count.
+//! the store. Only periods that have a whole point are counted, so a long pause costs no point,
+//! and a clock that jumps ahead by years costs one point of each kind.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -167,30 +167,32 @@ pub fn with_dependencies(
     kept
 }
 
-/// Returns one point for each of the last `count` periods that have a whole point.
+/// Returns the points that stand for the last `count` periods that have a whole point.
 ///
-/// Periods in between that have only damaged points keep one of those, because a damaged point
-/// still holds most objects. Periods after `now_ms` keep their point too, because the clock may be
-/// behind. Neither kind is counted.
+/// If the first point of a period is damaged, it stays beside the first whole one. It still holds
+/// most of its objects, so only its owner may give it up. Periods after `now_ms` keep their points
+/// without being counted, because the clock may be behind.
 fn representatives(points: &[Facts], period: Period, mut count: u32, now_ms: u64) -> Vec<Name> {
-    let is_whole = |point: &Facts| point.state.is_some_and(State::is_whole);
-    let mut firsts = BTreeMap::<u64, &Facts>::new();
-    for point in points.iter().filter(|point| point.state.is_some()) {
-        let first = firsts
+    // The first point of each period, and its first whole point.
+    let mut periods = BTreeMap::<u64, (Name, Option<Name>)>::new();
+    for point in points {
+        let Some(state) = point.state else { continue };
+        let (_, whole) = periods
             .entry(period.containing(point.time_ms))
-            .or_insert(point);
-        if !is_whole(first) && is_whole(point) {
-            *first = point;
+            .or_insert((point.name, None));
+        if state.is_whole() {
+            whole.get_or_insert(point.name);
         }
     }
 
     let mut names = Vec::new();
-    for (number, point) in firsts.into_iter().rev() {
+    for (number, (first, whole)) in periods.into_iter().rev() {
         if count == 0 {
             break;
         }
-        names.push(point.name);
-        if is_whole(point) && number <= period.containing(now_ms) {
+        names.push(first);
+        names.extend(whole);
+        if whole.is_some() && number <= period.containing(now_ms) {
             count -= 1;
         }
     }
@@ -300,7 +302,7 @@ mod tests {
             ("months",                     "30 31 58 59 60 90", 95,    [0, 0, 3], "31 59 90"),
             ("the rules overlap",          "0 3 4 5 11 12 13",  20,    [2, 2, 1], "0 4 11 12 13"),
             ("a pause uses up nothing",    "0 31 32 900",       999,   [0, 0, 3], "0 31 900"),
-            ("a whole point is preferred", "31! 32 33 59",      70,    [0, 0, 2], "32 59"),
+            ("damage adds a whole point",  "31! 32 33 59",      70,    [0, 0, 2], "31 32 59"),
             ("damage is not counted",      "0 31! 32! 59",      70,    [0, 0, 2], "0 31 59"),
             ("the future is not counted",  "0 31 900 59",       70,    [0, 0, 2], "31 900 59"),
             ("the clock is behind",        "31 32 59 90 3",     9,     [0, 0, 1], "31 59 90 3"),

@@ -22,7 +22,7 @@ use futures_util::{StreamExt, TryStreamExt, stream};
 use serde::Serialize;
 use tokio::time::Instant;
 
-use crate::format::{MAX_NAMED_PACKS, Name, Point};
+use crate::format::{MAX_NAMED_PACKS, Name, Note, Point};
 use crate::packs::{BATCH, PACK, Packs, groups, verified};
 use crate::repository::Repository;
 use crate::schedule;
@@ -114,8 +114,12 @@ impl<'a> Round<'a> {
         context.say("the store backs up its metadata");
         let moment: Moment = self.store.pull(&Pull::Begin(self.id)).await?;
         let time_ms = context.clock.wall_ms();
+        let Note {
+            calendar,
+            calendar_changes,
+            ..
+        } = repository.next_note();
         let base = base.filter(|base| {
-            let calendar = repository.next_note().calendar;
             let begun_ms = repository.points[&repository.chain(*base)[0]].time_ms;
             !schedule::begins_chain(begun_ms, time_ms, self.settings.keep_ms, calendar)
         });
@@ -175,6 +179,8 @@ impl<'a> Round<'a> {
             backup: domain::id::hex(&encode_list(&[backup])),
             target_id: Some(self.settings.target_id),
             level: self.settings.level,
+            calendar,
+            calendar_changes,
         };
         let before = repository.points.values().next_back();
         Ok(Pulled {

@@ -143,16 +143,22 @@ impl Runner {
             .filter(|_| self.other_target.is_none());
         let report = Pull::Report {
             check_age_ms: passed_ms.map(|then_ms| now_ms.abs_diff(then_ms)),
-            problem: error
-                .map(|error| format!("{error:#}"))
-                .or(self.problem(outcome)),
+            problem: self.problem(error, outcome),
             is_continuous: self.options.is_continuous,
         };
         let reported = self.store.pull(&report).await;
         done.and(reported.map_err(Into::into))
     }
 
-    fn problem(&self, outcome: &Outcome) -> Option<String> {
+    /// Returns the problem that the owner must solve first, because the status shows only one.
+    fn problem(&self, error: Option<&anyhow::Error>, outcome: &Outcome) -> Option<String> {
+        if let Some(error) = error {
+            return Some(match (self.ending, &self.checks.prune_problem) {
+                // A shorter retention frees nothing while pruning is held up.
+                (Ending::TargetFull, Some(blocker)) => format!("the target is full, and {blocker}"),
+                _ => format!("{error:#}"),
+            });
+        }
         if let Some(round) = outcome.round.as_ref().filter(|round| round.missing > 0) {
             return Some(format!("the store could not read {} chunks", round.missing));
         }

@@ -81,6 +81,8 @@ def age(target, days):
 
 def put(server, key, seed):
     server.store().s3.put_object(Bucket="docs", Key=key, Body=noise(seed, 200_000))
+    # Otherwise the next restore point would also need the replaced version.
+    server.run("gc --apply")
 
 
 def on_terminal(server, line, typed=b""):
@@ -114,7 +116,7 @@ def check_bucket(server):
     put(server, "a", "second")
     for refusal in [error(507, "XMinioStorageFull"), error(403, "QuotaExceeded")]:
         bucket.fault = for_packs("PUT", [refusal])
-        assert "the target is full" in server.pull(url, "mock", code=1 if refusal[0] == 507 else 4)
+        assert "the target is full" in server.pull(url, "mock", code=5 if refusal[0] == 507 else 4)
     server.pull(url, "mock")
 
     # One object cannot be read, because it is archived or its checksum fails. The check names it.

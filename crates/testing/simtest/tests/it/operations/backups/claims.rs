@@ -64,7 +64,7 @@ struct History {
 
 #[test]
 fn claims_equal_the_truth() {
-    run_seeds(3);
+    run_seeds(4);
 }
 
 #[test]

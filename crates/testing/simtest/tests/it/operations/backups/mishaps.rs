@@ -208,6 +208,27 @@ fn lost_points_warn_until_the_named_command_is_run() {
 }
 
 #[test]
+fn nobody_is_told_to_forget_a_point_that_the_next_run_repairs() {
+    on_one_thread(async {
+        let (_site, far) = start_backup(ONE).await;
+        far.run_once().await.unwrap();
+        alter(&far, &largest_pack(&far).await, |bytes| bytes[40_000] ^= 1);
+        for _ in 0..2 {
+            let problems = far.check().await.problems.join("; ");
+            assert!(
+                problems.contains("lacks chunks") && id_to_forget(&problems).is_none(),
+                "{problems}"
+            );
+        }
+        assert_eq!(
+            far.run_once().await.unwrap().check.unwrap().problems,
+            [""; 0]
+        );
+        far.assert_whole().await;
+    })
+}
+
+#[test]
 fn weekly_backup_warns_only_when_it_is_overdue() {
     on_one_thread(async {
         let (site, far) = start_backup(ONE).await;

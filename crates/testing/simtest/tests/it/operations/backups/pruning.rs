@@ -26,7 +26,8 @@ fn target_keeps_its_days_and_stops_growing() {
         // Four points, and one object in a retired pack.
         let bytes = far.open().await.size().await.unwrap();
         assert!((2_000_000..2_400_000).contains(&bytes), "{bytes}");
-        assert!(far.files("notes").await.len() <= 12);
+        // Each of the four days records its check, its expiry, unneeded packs and rewritten packs.
+        assert!(far.files("notes").await.len() <= 4 * 4);
         assert_eq!(far.check().await.problems, [""; 0]);
         far.assert_whole().await;
     })

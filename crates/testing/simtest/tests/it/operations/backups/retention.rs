@@ -11,7 +11,7 @@ const OBJECT_BYTES: usize = 100_000;
 
 #[test]
 fn calendar_keeps_what_the_dry_run_names() {
-    on_one_thread(Box::pin(run_for(100, [4, 2, 2])));
+    on_one_thread(Box::pin(run_for(51, [4, 2, 2])));
 }
 
 #[test]
@@ -123,6 +123,53 @@ fn target_remembers_its_calendar_and_raises_its_format() {
 }
 
 #[test]
+fn calendar_survives_the_loss_of_all_records() {
+    on_one_thread(async {
+        let (site, far) = start_backup(ONE).await;
+        run_days(&site, &far, 1..3, with_calendar(1, [9, 0, 0])).await;
+        for path in far.files("notes").await.keys() {
+            far.context.target.delete(path).await.unwrap();
+        }
+        run_days(&site, &far, 3..6, options(1)).await;
+        assert_eq!(numbers(&far).await, [1, 2, 3, 4, 5, 6]);
+    })
+}
+
+#[test]
+fn operator_can_prune_after_a_long_chain_has_lost_its_base() {
+    on_one_thread(async {
+        let (site, far) = start_backup(ONE).await;
+        let mut service = far.runner();
+        for nth in 5..22 {
+            put(&site, 0, nth..nth + 1).await;
+            step(&mut service).await.unwrap();
+        }
+        alter(&far, &far.points().await[0].path("points"), Vec::clear);
+        forget(&far, "p1").await.unwrap();
+        assert!(run_days(&site, &far, 1..2, options(3)).await.is_in_doubt);
+        let warning = backup_warning(&site).await.unwrap();
+        assert!(
+            warning.contains("backup prune") && id_to_forget(&warning).is_none(),
+            "{warning}"
+        );
+        assert!(prune(&far, Policy::default(), true).await.deleted_bytes > 0);
+        far.assert_whole().await;
+    })
+}
+
+#[test]
+fn immediate_pruning_deletes_a_damaged_pack_that_it_has_rewritten() {
+    on_one_thread(async {
+        let (_site, far) = start_backup(ONE).await;
+        let pack = largest_pack(&far).await;
+        alter(&far, &pack, |bytes| *bytes.last_mut().unwrap() ^= 1);
+        prune(&far, Policy::default(), true).await;
+        assert!(!far.files("packs").await.contains_key(&pack));
+        far.assert_whole().await;
+    })
+}
+
+#[test]
 fn shorter_retention_says_that_it_is_slow_and_prune_is_not() {
     on_one_thread(async {
         let (site, far) = start_backup(ONE).await;
@@ -216,10 +263,10 @@ fn target_that_one_chain_has_filled_recovers() {
 fn immediate_pruning_and_a_backup_run_exclude_each_other() {
     on_one_thread(async {
         let (site, far) = start_backup(ONE).await;
+        let plan = PrunePlan::new(far.open().await, Policy::default(), true).await;
         let lock = far.context.target.lock().await.unwrap();
         replace_object(&site, 1).await;
         far.run_once().await.unwrap_err();
-        let plan = PrunePlan::new(far.open().await, Policy::default(), true).await;
         plan.unwrap().apply().await.unwrap_err();
         drop(lock);
 

@@ -15,12 +15,12 @@ use domain::backup::Succession;
 use domain::timestamp::rfc3339;
 use meta::{Table, Tables, TablesMut, query};
 use recovery::{Backups, Candidate, DataNode, Workspace, losses};
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
 use crate::context::Context;
 use crate::format::{Name, PACKS};
 use crate::packs::{self, Packs, ReadFailure};
-use crate::repository::{Listed, Repository};
+use crate::repository::{DamagedFile, Listed, Repository};
 
 /// Maximum number of lost chunks and stripes whose objects are looked for.
 const MAX_LOST: usize = 1 << 20;
@@ -74,6 +74,9 @@ pub async fn restore(
         space,
         ..
     } = load_restorable(repository, point, force).await?;
+    if is_in_place {
+        ensure_server_of_point(&context, data_dir, &candidate.tables()?)?;
+    }
 
     let now_ms = context.clock.wall_ms();
     let time_ms = repository.points[&point].time_ms;
@@ -162,12 +165,48 @@ fn inspect(repository: &Repository, data_dir: &Path, force: bool) -> Result<bool
     let is_server = files.exists(&data_dir.join("server.toml"));
     if is_server && !force {
         return refuse(format!(
-            "{shown} belongs to a server: choose another --data-dir, or roll its store back \
-            with --force"
+            "{shown} belongs to a server: roll its store back with --force. For a drill or a \
+            restore on new machines, use an empty --data-dir and empty disks instead"
         ));
     }
     disk::make_dir(files, data_dir).with_context(|| format!("making {shown}"))?;
     Ok(is_server)
+}
+
+/// Fails if the server of `data_dir` has none of the disks of the restore point.
+///
+/// That is so on the machine of an earlier drill. A rollback there would wait for the disks of the
+/// real servers, and would stop those servers if it reached them.
+fn ensure_server_of_point(context: &Context, data_dir: &Path, tables: &dyn Tables) -> Result<()> {
+    #[derive(Deserialize)]
+    struct ServerFile {
+        #[serde(default)]
+        disks: Vec<ServerDisk>,
+    }
+    #[derive(Deserialize)]
+    struct ServerDisk {
+        incarnation: Option<String>,
+    }
+
+    let path = data_dir.join("server.toml");
+    let reading = || format!("reading {}", path.display());
+    let bytes = disk::read(&*context.disk, &path).with_context(reading)?;
+    let file: ServerFile =
+        toml::from_str(&String::from_utf8_lossy(&bytes)).with_context(reading)?;
+    let own = BTreeSet::from_iter(file.disks.into_iter().filter_map(|disk| disk.incarnation));
+    let mut of_point = query::nodes(tables)?
+        .into_iter()
+        .filter_map(|(_, node)| node.incarnation);
+    // A file that names no incarnation proves nothing, and must not prevent a real rollback.
+    if own.is_empty() || of_point.any(|disk| own.contains(&disk.to_string())) {
+        return Ok(());
+    }
+    bail!(AdminError::Conflict(format!(
+        "the server of {} has none of the disks that the store had at this restore point, so it \
+         cannot be rolled back. Run this command on a server that has such a disk, or restore as \
+         on new machines, with an empty data directory and empty disks",
+        data_dir.display()
+    )))
 }
 
 pub(crate) fn describe_loss((count, names): &(u64, Vec<String>)) -> String {
@@ -191,6 +230,13 @@ pub(crate) async fn with_alternative(
         (Some(ReadFailure::Missing(_)), None) => "a pack with the metadata of this restore point \
             is missing or damaged. If the target is a copy, finish copying it"
             .into(),
+        (None, None) if !error.is::<DamagedFile>() && !error.is::<meta::StorageError>() => {
+            return error.context(format!(
+                "unpacking the metadata into {} has failed, although the target could be read. \
+                 Check the free space there; TMPDIR sets this place for `ls` and `get`",
+                repository.context.scratch.display()
+            ));
+        }
         _ => return error,
     };
     if let Err(gone) = ensure_present(packs).await {

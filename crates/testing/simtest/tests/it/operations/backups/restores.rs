@@ -68,6 +68,41 @@ fn store_ignores_a_drill_with_its_own_settings() {
 }
 
 #[test]
+fn second_drill_on_one_machine_is_no_rollback() {
+    on_one_thread(async {
+        let (_real, far) = start_backup(ONE).await;
+        let point = far.points().await[0];
+        let spare = far.start_restored(1, point, &[1]).await;
+        spare.cluster.stop(Server(0)).await;
+        let refusal = far
+            .restore_to(spare.files(0), point, true)
+            .await
+            .unwrap_err();
+        assert!(
+            refusal.to_string().contains("none of the disks"),
+            "{refusal}"
+        );
+    })
+}
+
+#[test]
+fn failing_scratch_directory_is_not_blamed_on_the_target() {
+    on_one_thread(async {
+        let (_site, far) = start_backup(ONE).await;
+        let disk = SimDisk::new(0);
+        disk.crash();
+        let context = Context {
+            disk: Arc::new(disk),
+            ..far.context.clone()
+        };
+        let repository = Repository::open(context).await.unwrap();
+        let opened = Catalog::open(&repository, far.points().await[0]).await;
+        let error = opened.map(drop).unwrap_err();
+        assert!(error.to_string().contains("TMPDIR"), "{error:#}");
+    })
+}
+
+#[test]
 fn unfinished_copy_of_a_target_names_a_whole_point() {
     on_one_thread(async {
         let (site, far) = start_backup(ONE).await;

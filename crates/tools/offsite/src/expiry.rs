@@ -11,7 +11,7 @@ use crate::numbers::Numbers;
 use crate::packs::Packs;
 use crate::repository::Repository;
 use crate::restore_test::{MAX_TESTS, mark_from_metadata};
-use crate::retention::{self, Facts, Kept, Rules};
+use crate::retention::{self, Facts, Kept, Reason, Rules};
 use crate::selection::State;
 
 /// The retention that a command asks for.
@@ -84,6 +84,14 @@ impl Expiry {
     /// chunks exactly, but reading it is only affordable for a few points.
     pub async fn release_bases(&mut self, repository: &Repository, packs: &Packs) -> Result<()> {
         let chosen = retention::choose(&self.points, &self.rules, self.boundary);
+        // The points of the calendar keep their bases. They stay for years, and after a change of
+        // the cluster secret, the service could no longer read their metadata.
+        let calendar = BTreeSet::from([Reason::Daily, Reason::Weekly, Reason::Monthly]);
+        let mut lasting = chosen.clone();
+        lasting.retain(|_, reasons| !reasons.is_disjoint(&calendar));
+        let lasting = retention::with_dependencies(&self.points, lasting, &self.rules, true);
+        let chosen = Kept::from_iter(lasting.into_iter().chain(chosen));
+
         let fewer = retention::with_dependencies(&self.points, chosen, &self.rules, false);
         if fewer.len() == self.kept.len() {
             return Ok(());

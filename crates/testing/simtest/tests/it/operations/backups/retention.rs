@@ -290,7 +290,16 @@ fn power_can_fail_in_each_step_of_an_immediate_pruning() {
         let (site, far) = start_backup(ONE).await;
         delete(&site, 0).await;
         run_days(&site, &far, 1..5, options(30)).await;
-        let policy = with_calendar(1, [3, 0, 0]).policy;
+        // All five points form one chain. A daily point keeps its bases, and a recent one does not.
+        let daily = with_calendar(1, [1, 0, 0]).policy;
+        let plan = PrunePlan::new(far.open().await, daily, true).await.unwrap();
+        assert!(
+            plan.decisions()
+                .iter()
+                .all(|decision| !decision.reasons.is_empty())
+        );
+
+        let policy = with_calendar(1, [0, 0, 1]).policy;
         let image = far.disk.image();
         for change in (1..).step_by(3) {
             far.disk.restore(&image);
@@ -308,7 +317,8 @@ fn power_can_fail_in_each_step_of_an_immediate_pruning() {
                 checked.failure.is_none() && checked.problems.is_empty(),
                 "{checked:?}"
             );
-            assert!(numbers(&far).await.ends_with(&[3, 4, 5]));
+            let kept = numbers(&far).await;
+            assert!(kept == [1, 2, 3, 4, 5] || kept == [1, 4, 5], "{kept:?}");
         }
     })
 }

@@ -448,7 +448,8 @@ def check_golden():
         assert b"first version" in target.listed(first)
         assert b"after the first point" in target.listed(last) - target.listed(first)
         assert noise("large", 1000) in {chunk[:1000] for chunk in target.listed(last)}
-        assert any(note["checked"] == last["base"] and note["failure"] is None for note in target.notes.values())
+        checked = last["base"] if target.format == 1 else max(target.points)
+        assert any(note["checked"] == checked and note["failure"] is None for note in target.notes.values())
         full, log = target.metadata(last)
         assert any(b"later" in commands for commands in log.values())
 

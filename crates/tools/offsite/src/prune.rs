@@ -313,7 +313,9 @@ impl Pruning<'_> {
         let context = &self.repository.context;
         let mut written = Vec::new();
         // The copies must leave space for the record that follows them.
-        if leaving.is_empty() || TargetFull::caught(reserve::fill(context, 0).await)?.is_none() {
+        if leaving.is_empty()
+            || TargetFull::caught(reserve::fill_for_records(context).await)?.is_none()
+        {
             return Ok((0, written));
         }
         let mut moving = BTreeMap::from_iter(leaving.iter().map(|nth| (*nth, Moving::new())));

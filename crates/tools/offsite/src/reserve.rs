@@ -2,8 +2,8 @@
 //!
 //! Freeing space takes space. Pruning must record its decisions before it deletes anything, and it
 //! must copy the needed chunks out of a pack before that pack can go. So the folder `reserve` holds
-//! files without meaning, which are deleted when one of those writes finds the target full. No
-//! backup run adds data until the files are back.
+//! files without meaning, which are deleted when one of those writes finds the target full.
+//! Backup runs put the files back before they add data.
 
 use anyhow::{Context as _, Result};
 
@@ -18,13 +18,25 @@ const RESERVE: &str = "reserve";
 const FOR_RECORDS: &str = "reserve/records";
 const RECORDS_BYTES: u64 = 256 << 10;
 
-/// The space for rewriting packs is at most this fraction of all packs.
+/// Beyond its minimum, the reserve is at most this fraction of all packs.
 const SHARE: u64 = 32;
 
 /// Writes the missing files of the reserve, for a target whose packs have `pack_bytes`.
 pub async fn fill(context: &Context, pack_bytes: u64) -> Result<()> {
+    fill_to(
+        context,
+        (pack_bytes / SHARE).clamp(2 * RECORDS_BYTES, PACK_BYTES),
+    )
+    .await
+}
+
+/// Sets only the space for records aside.
+pub async fn fill_for_records(context: &Context) -> Result<()> {
+    fill_to(context, RECORDS_BYTES).await
+}
+
+async fn fill_to(context: &Context, limit: u64) -> Result<()> {
     // The sizes double, so the reserve grows with the target although no file is ever replaced.
-    let limit = (pack_bytes / SHARE).min(PACK_BYTES);
     let mut wanted = vec![(FOR_RECORDS.to_string(), RECORDS_BYTES)];
     let mut size = RECORDS_BYTES;
     while 2 * size <= limit {
@@ -42,7 +54,7 @@ pub async fn fill(context: &Context, pack_bytes: u64) -> Result<()> {
     Ok(())
 }
 
-/// Frees the space for rewriting packs. Returns whether there was any.
+/// Frees the space for writing packs. Returns whether there was any.
 pub async fn release_for_packs(context: &Context) -> Result<bool> {
     let mut has_freed = false;
     for (path, _) in context.target.list(RESERVE).await? {

@@ -73,6 +73,8 @@ pub struct Settings {
     /// Bytes per second from the store.
     pub rate: Option<u64>,
     pub keep_ms: Option<u64>,
+    /// Whether the new packs may take the space of the target's reserve.
+    pub uses_reserve: bool,
     /// See [`Point::target_id`].
     pub target_id: u64,
     /// See [`Point::level`].

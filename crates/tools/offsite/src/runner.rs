@@ -185,6 +185,7 @@ impl Runner {
         let settings = Settings {
             rate: self.options.rate,
             keep_ms: self.options.policy.keep_ms(),
+            uses_reserve: false,
             target_id: identity::target_id(&repository, record),
             level: expected.map_or(0, |expected| expected.level),
         };
@@ -217,12 +218,7 @@ impl Runner {
                 repository.read_again().await?;
             }
             let maintained = self.maintain(&mut repository, due, is_full, outcome).await;
-            if is_full
-                && outcome
-                    .pruned
-                    .as_ref()
-                    .is_some_and(|pruned| pruned.deleted_bytes > 0)
-            {
+            if is_full && let Some(settings) = second_attempt(&repository, outcome, settings) {
                 added = self
                     .add_point_if_due(&mut repository, &info, settings, outcome)
                     .await;
@@ -322,7 +318,12 @@ impl Runner {
         chain: &mut Chain,
         settings: Settings,
     ) -> Result<Pulled> {
-        reserve::fill(&self.context, chain.packs.total_bytes()).await?;
+        if settings.uses_reserve {
+            reserve::release_for_packs(&self.context).await?;
+            reserve::fill_for_records(&self.context).await?;
+        } else {
+            reserve::fill(&self.context, chain.packs.total_bytes()).await?;
+        }
         let round = Round::new(&self.store, self.context.entropy.u64(), settings);
         let pulled = round.run(repository, &mut chain.packs, chain.base).await;
 
@@ -453,6 +454,29 @@ impl Runner {
         repository.add_note(examined.note.clone()).await?;
         Ok(examined)
     }
+}
+
+/// Returns the settings for another backup run after the pruning of a full target, if that run has
+/// a chance.
+fn second_attempt(
+    repository: &Repository,
+    outcome: &Outcome,
+    settings: Settings,
+) -> Option<Settings> {
+    let pruned = outcome.pruned.as_ref()?;
+    let newest = repository.points.values().next_back()?;
+    let age_ms = repository
+        .context
+        .clock
+        .wall_ms()
+        .saturating_sub(newest.time_ms);
+    // The newest point only expires behind a successor. If the store has shrunk since, a small new
+    // point is the only way to free space, so it may use the reserve when nothing else can expire.
+    let uses_reserve = pruned.points == 0 && !pruned.is_in_doubt && age_ms >= settings.keep_ms?;
+    (uses_reserve || pruned.deleted_bytes > 0).then_some(Settings {
+        uses_reserve,
+        ..settings
+    })
 }
 
 impl Checks {

@@ -260,6 +260,24 @@ fn target_that_one_chain_has_filled_recovers() {
 }
 
 #[test]
+fn target_that_its_only_point_has_filled_recovers_after_the_store_shrinks() {
+    on_one_thread(async {
+        let (site, far) = start_backup(ONE).await;
+        leave_free(&far, 0);
+        delete(&site, 0).await;
+        pass(12 * SECOND).await;
+        let mut has_run = Vec::new();
+        for _ in 0..6 {
+            far.skip_days(1);
+            has_run.push(step(&mut far.runner_with(options(1))).await.is_ok());
+        }
+        assert!(has_run.ends_with(&[true; 2]), "{has_run:?}");
+        assert!(far.open().await.size().await.unwrap() < 70_000);
+        far.assert_whole().await;
+    })
+}
+
+#[test]
 fn immediate_pruning_and_a_backup_run_exclude_each_other() {
     on_one_thread(async {
         let (site, far) = start_backup(ONE).await;

@@ -81,8 +81,6 @@ def age(target, days):
 
 def put(server, key, seed):
     server.store().s3.put_object(Bucket="docs", Key=key, Body=noise(seed, 200_000))
-    # Otherwise the next restore point would also need the replaced version.
-    server.run("gc --apply")
 
 
 def on_terminal(server, line, typed=b""):
@@ -114,6 +112,8 @@ def check_bucket(server):
 
     first = max(Path("mock/packs").iterdir(), key=lambda path: path.stat().st_size)
     put(server, "a", "second")
+    # Otherwise the next restore point would also need the replaced version.
+    server.run("gc --apply")
     for refusal in [error(507, "XMinioStorageFull"), error(403, "QuotaExceeded")]:
         bucket.fault = for_packs("PUT", [refusal])
         assert "the target is full" in server.pull(url, "mock", code=5 if refusal[0] == 507 else 4)
@@ -166,7 +166,9 @@ def check_commands(server):
         code, shown = on_terminal(server, f"backup {line} --key ../disk.key", b"n\n")
         assert code == 1 and b"[y/N]" in shown and ids() == before, shown
     assert on_terminal(server, f"backup forget ../disk --at {before[2]} --key ../disk.key", b"y\n")[0] == 0
-    assert server.backup("prune ../disk --keep 1d --now")["pruned"]["deleted_bytes"] > 400_000
+    sizes = {path: path.stat().st_size for path in Path("disk/packs").iterdir()}
+    pruned = server.backup("prune ../disk --keep 1d --now")["pruned"]
+    assert pruned["deleted_bytes"] == sum(size for path, size in sizes.items() if not path.exists()) > 0 and pruned["retired_bytes"] == 0, pruned
     assert ids() == [before[1], before[3]]
     assert server.backup("check ../disk --content")["problems"] == []
 

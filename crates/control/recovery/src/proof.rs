@@ -141,7 +141,8 @@ fn check_disk(
     }
 
     let is_replica = record.holders.contains(&header.incarnation);
-    if is_replica && disk.has_damaged_end {
+    // A replica disk always keeps its newest record, so one without any has lost files.
+    if is_replica && (disk.has_damaged_end || disk.records.is_empty()) {
         // A response waits only for the faster replica, so the other one need not have the entry.
         return Err(Doubt::DamagedReplica(name.into()));
     }

@@ -74,7 +74,7 @@ impl Tail {
                 tail.marker = frames::decode(&tail.read(MARKER)?).values.pop();
             } else if let Ok(number) = name.parse() {
                 let content = tail.read(&name)?;
-                let records = frames::decode::<TailRecord>(&content);
+                let records = decode_records(&content);
                 let info = FileInfo {
                     bytes: content.len() as u64,
                     end: records.values.last().map(|last| last.end),
@@ -96,7 +96,11 @@ impl Tail {
     }
 
     pub fn records(&self, file: u64) -> io::Result<Frames<TailRecord>> {
-        Ok(frames::decode(&self.read(&file.to_string())?))
+        if !self.files.contains_key(&file) {
+            // A backup has made the file unnecessary since the caller learned its number.
+            return Ok(frames::decode(&[]));
+        }
+        Ok(decode_records(&self.read(&file.to_string())?))
     }
 
     /// Adds a record durably. `has_room` says whether the disk takes a file of this length.
@@ -260,6 +264,14 @@ impl Tail {
         or_empty(self.disk.remove(&temporary)).map_err(DiskError::Io)?;
         durable::write(&*self.disk, &temporary, &self.path.join(name), bytes)
     }
+}
+
+/// Decodes a file of records. Such a file is created at its full length, so it was truncated if it
+/// is too short, or ends within a block.
+fn decode_records(content: &[u8]) -> Frames<TailRecord> {
+    let mut records = frames::decode(content);
+    records.has_damaged_end |= (content.len() as u64) < MIN_FILE_BYTES || !content.len().is_multiple_of(BLOCK);
+    records
 }
 
 fn or_empty<T: Default>(result: io::Result<T>) -> io::Result<T> {

@@ -222,7 +222,7 @@ impl Disks {
         let current = Stored::Degraded(record.id);
         let is_needed = |disk: &Target| match disk.stored {
             Stored::Replicas(_) => true,
-            stored => must_contradict && stored != current && disk.location != Location::SameDevice,
+            stored => must_contradict && stored != current,
         };
         self.send_record(record, is_needed).await;
         debug_assert!(

@@ -7,6 +7,7 @@ use api::Disk;
 use api::tail::TailState;
 use sim::cluster::on_one_thread;
 use sim::mounts::MountFault;
+use simio::sim_disk::SimDisk;
 
 use super::tails::{COMPLETE, RECOVER, delete, holders, lose_data_dir, until_state};
 use super::*;
@@ -156,22 +157,53 @@ fn moved_data_directory_leaves_no_record_of_replicas_behind() {
 }
 
 #[test]
-fn damaged_end_of_a_log_replica_is_reported() {
+fn disk_with_the_data_directory_records_degraded_mode() {
     on_one_thread(async {
-        let site = start(Shape::of(&[1])).await;
-        put(&site, 0, 5..9).await;
-        lose_data_dir(&site).await;
-        expect(&site, 0, &format!("{RECOVER} --dry-run"), 0, COMPLETE).await;
+        let site = start(Shape::of(&[2])).await;
+        let moved = Path::new("/mnt/d1/.kvfs");
+        site.cluster.stop(Server(0)).await;
+        site.move_data_dir(0, moved);
+        // In `kvfs:minio`, the disk with the data directory has never had a record.
+        site.files(0).remove_all("/mnt/d1/kvfs/tail".as_ref()).unwrap();
+        site.switch_on(0);
+        site.clients[0].until_serving().await.unwrap();
+        until_state(&site, TailState::OtherDevice).await;
 
-        let files = site.files(0);
-        for path in files.files() {
-            if path.starts_with("/mnt/d1/kvfs/tail") && !path.ends_with("marker") {
-                let content = api::disk::read(files, &path).unwrap();
-                files.corrupt(&path, content.iter().rposition(|byte| *byte != 0).unwrap());
-            }
-        }
-        expect(&site, 0, &format!("{RECOVER} --force"), 0, "is damaged").await;
+        site.mounts(0).fail("/mnt/d2".as_ref(), MountFault::Hanging);
+        delete(&site, 4).await;
+        site.take_away(0, moved);
+        site.mounts(0).mend();
+        site.switch_on(0);
+        pass(15 * SECOND).await;
+        expect(&site, 0, &format!("{RECOVER} --force"), 0, "may lack  the last changes").await;
     })
+}
+
+#[test]
+fn damaged_end_of_a_log_replica_is_reported() {
+    let flip: fn(&SimDisk, &Path) = |files, path| {
+        let content = api::disk::read(files, path).unwrap();
+        files.corrupt(path, content.iter().rposition(|byte| *byte != 0).unwrap());
+    };
+    let truncate: fn(&SimDisk, &Path) = |files, path| files.open(path).unwrap().set_len(0).unwrap();
+    let remove: fn(&SimDisk, &Path) = |files, path| files.remove(path).unwrap();
+    for damage in [flip, truncate, remove] {
+        on_one_thread(async {
+            let site = start(Shape::of(&[1])).await;
+            put(&site, 0, 5..9).await;
+            lose_data_dir(&site).await;
+            expect(&site, 0, &format!("{RECOVER} --dry-run"), 0, COMPLETE).await;
+
+            site.cluster.kill(Server(0));
+            for path in site.files(0).files() {
+                if path.starts_with("/mnt/d1/kvfs/tail") && !path.ends_with("marker") {
+                    damage(site.files(0), &path);
+                }
+            }
+            lose_data_dir(&site).await;
+            expect(&site, 0, &format!("{RECOVER} --force"), 0, "is damaged").await;
+        })
+    }
 }
 
 /// Sets the first of two servers back to a snapshot, and lets it accept puts without the second.

@@ -341,7 +341,14 @@ fn of_servers(
     let warnings = reports.flat_map(|report| &report.notices.warnings);
     obstacles.extend(
         warnings
-            .filter(|warning| warning.code == WarningCode::ChangesLost)
+            // With two histories, the plan has a blocker of its own, which explains both choices.
+            .filter(|warning| {
+                warning.code == WarningCode::ChangesLost
+                    && source
+                        .other_history
+                        .as_ref()
+                        .is_none_or(|other| other.is_given_up)
+            })
             .map(|warning| warning.text.clone()),
     );
 

@@ -77,7 +77,8 @@ pub fn warnings(state: &State) -> impl Iterator<Item = Warning> {
                        back to an old copy";
         let step = Step::by_hand(format!(
             "{} has saved these changes in {}. `kvfs cluster recover --dry-run` shows whether a \
-             recovery can bring them back. To give them up for good, move that file away",
+             recovery can bring them back. If a recovery has done that, or if you want to give \
+             them up for good, move that file away",
             state.name,
             path.display()
         ));

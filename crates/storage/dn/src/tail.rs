@@ -270,7 +270,8 @@ impl Tail {
 /// is too short, or ends within a block.
 fn decode_records(content: &[u8]) -> Frames<TailRecord> {
     let mut records = frames::decode(content);
-    records.has_damaged_end |= (content.len() as u64) < MIN_FILE_BYTES || !content.len().is_multiple_of(BLOCK);
+    records.has_damaged_end |=
+        (content.len() as u64) < MIN_FILE_BYTES || !content.len().is_multiple_of(BLOCK);
     records
 }
 

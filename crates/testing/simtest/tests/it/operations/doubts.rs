@@ -164,7 +164,9 @@ fn disk_with_the_data_directory_records_degraded_mode() {
         site.cluster.stop(Server(0)).await;
         site.move_data_dir(0, moved);
         // In `kvfs:minio`, the disk with the data directory has never had a record.
-        site.files(0).remove_all("/mnt/d1/kvfs/tail".as_ref()).unwrap();
+        site.files(0)
+            .remove_all("/mnt/d1/kvfs/tail".as_ref())
+            .unwrap();
         site.switch_on(0);
         site.clients[0].until_serving().await.unwrap();
         until_state(&site, TailState::OtherDevice).await;
@@ -175,7 +177,14 @@ fn disk_with_the_data_directory_records_degraded_mode() {
         site.mounts(0).mend();
         site.switch_on(0);
         pass(15 * SECOND).await;
-        expect(&site, 0, &format!("{RECOVER} --force"), 0, "may lack  the last changes").await;
+        expect(
+            &site,
+            0,
+            &format!("{RECOVER} --force"),
+            0,
+            "may lack  the last changes",
+        )
+        .await;
     })
 }
 

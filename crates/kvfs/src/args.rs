@@ -126,7 +126,7 @@ is lost"
     Edge(Flags<EdgeCommand>),
     /// A command for a running store.
     #[command(flatten)]
-    Client(cli::Command),
+    Client(Box<cli::Command>),
     /// Create certificates for TLS.
     Certs {
         /// The command.

@@ -92,7 +92,7 @@ pub enum Command {
     Rb(bucket::Rb),
     /// Sign a URL: prints `path?query`, which permits METHOD on PATH without other credentials.
     Sign(objects::sign::Sign),
-    /// Plan a cluster, and list, check, replace, remove or recover its servers.
+    /// List, check, replace, remove or recover servers, or plan a cluster.
     #[command(subcommand)]
     Cluster(cluster::Cluster),
     /// List, drain and replace disks.

@@ -28,7 +28,7 @@ pub struct Settings {
     pub begins_small: bool,
     /// Interval between two probes of a node.
     pub probe_every: Duration,
-    /// Interval between two witnesses for a node's directory.
+    /// Interval at which the rollback counter of each disk advances.
     pub witness_every: Duration,
     /// The same while nothing changes, if it is longer.
     pub idle_witness_every: Duration,

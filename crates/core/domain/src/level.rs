@@ -13,7 +13,7 @@
 
 /// The highest level that this version knows. A new command raises it. So does a change of what an
 /// existing command does, and a feature that older gateways would ignore.
-pub const LEVEL: u32 = 17;
+pub const LEVEL: u32 = 18;
 
 /// The level that every version with this record format knows.
 pub const LOWEST_LEVEL: u32 = 1;

@@ -22,6 +22,8 @@ use std::path::{Path, PathBuf};
 use api::sync::Mutex;
 use domain::capacity;
 
+use crate::mounts::Mounts;
+
 /// Returns the [pool](capacity::pool) of `path`, which no other machine has. `file_system` is the
 /// id from `statvfs`.
 pub(crate) fn id(path: &Path, file_system: u64) -> u64 {
@@ -54,8 +56,9 @@ fn volume(path: &Path) -> Option<PathBuf> {
         return Some(device);
     }
 
-    let mounts = fs::read_to_string("/proc/self/mountinfo").ok()?;
-    match mount_of(&mounts, &fs::canonicalize(path).ok()?)? {
+    let mounts = Mounts::of_process();
+    let mount = mounts.containing(path)?;
+    match (mount.kind.as_str(), mount.source.as_str()) {
         ("zfs", dataset) => Some(format!("zfs:{}", dataset.split('/').next()?).into()),
         (_, source) if source.starts_with("/dev/") => {
             // A container may lack the device's file. Its name is still that of the host.
@@ -86,23 +89,6 @@ fn disks(device: &Path) -> BTreeSet<PathBuf> {
     }
 }
 
-/// Returns the type and the source of the mount that contains `path`.
-fn mount_of<'a>(mountinfo: &'a str, path: &Path) -> Option<(&'a str, &'a str)> {
-    let mount = |line: &'a str| {
-        let (place, kind) = line.split_once(" - ")?;
-        let point = place.split(' ').nth(4)?.replace("\\040", " ");
-        let mut kind = kind.split(' ');
-        let found = (point.len(), (kind.next()?, kind.next()?));
-        path.starts_with(point).then_some(found)
-    };
-    // Of several mounts at one place, the last one is visible.
-    let innermost = mountinfo
-        .lines()
-        .filter_map(mount)
-        .max_by_key(|mount| mount.0);
-    innermost.map(|(_, found)| found)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -121,22 +107,6 @@ mod tests {
 
         for (device, disk) in [("sda/sda1", "sda"), ("dm-0", "sda"), ("sdb", "sdb")] {
             assert_eq!(disks(&sys.join(device)), [sys.join(disk)].into());
-        }
-    }
-
-    #[test]
-    fn the_innermost_mount_counts() {
-        let mounts = "\
-            1 0 8:1 / / rw - ext4 /dev/sda1 rw\n\
-            2 1 0:40 /a /my\\040data rw shared:1 - btrfs /dev/sdb rw\n\
-            3 1 0:41 / /tank/one rw - zfs tank/one rw\n";
-        let cases = [
-            ("/my data/dn1", ("btrfs", "/dev/sdb")),
-            ("/tank/one", ("zfs", "tank/one")),
-            ("/tank/one2", ("ext4", "/dev/sda1")),
-        ];
-        for (path, expected) in cases {
-            assert_eq!(mount_of(mounts, Path::new(path)), Some(expected));
         }
     }
 }

@@ -1,9 +1,10 @@
-//! The mounts of a container, and which of them outlast it.
+//! The mount table: which file system contains a path, whether a file system of `/etc/fstab` is
+//! missing, and which mounts outlast a container. No other module parses these tables.
 //!
 //! An engine mounts an anonymous volume at each `VOLUME` of an image for which the user names none.
 //! Inside the container, only its source tells it from the user's: engines name it by a random id.
 //!
-//! The format is that of `/proc/PID/mountinfo` in proc(5).
+//! The format is that of `/proc/PID/mountinfo` in proc(5), and that of fstab(5).
 
 use std::path::{Path, PathBuf};
 
@@ -21,9 +22,20 @@ pub enum Lifetime {
     Temporary,
 }
 
-struct Mount {
-    point: PathBuf,
-    lifetime: Lifetime,
+/// One line of the mount table.
+#[derive(Debug)]
+pub struct Mount {
+    /// The directory at which the file system is mounted.
+    pub point: PathBuf,
+    /// The directory of the file system that appears at the mount point. It is `/` if the whole
+    /// file system is mounted, and another path for a bind mount or a btrfs subvolume.
+    pub root: String,
+    /// The device number as `MAJOR:MINOR`. All mounts of one file system have the same number.
+    pub device: String,
+    /// The type of the file system, such as `ext4` or `tmpfs`.
+    pub kind: String,
+    /// What was mounted, such as `/dev/sda1` or the name of a ZFS dataset.
+    pub source: String,
 }
 
 impl Mounts {
@@ -43,46 +55,132 @@ impl Mounts {
         self.0.into_iter().map(|mount| mount.point)
     }
 
+    /// Returns the mount that contains an absolute path, which need not exist.
+    pub fn containing(&self, path: &Path) -> Option<&Mount> {
+        let path = resolve_links(path);
+        let above = self.0.iter().filter(|mount| path.starts_with(&mount.point));
+        // Of several mounts at one point, the last is visible, and `max_by_key` returns the last.
+        above.max_by_key(|mount| mount.point.components().count())
+    }
+
     /// Returns the lifetime of an absolute path, which need not exist.
     pub fn lifetime(&self, path: &Path) -> Lifetime {
-        let path = path.canonicalize().unwrap_or_else(|_| path.into());
-        let above = self.0.iter().filter(|mount| path.starts_with(&mount.point));
-        let nearest = above.max_by_key(|mount| mount.point.components().count());
-        nearest.map_or(Lifetime::Unknown, |mount| mount.lifetime)
+        self.containing(path)
+            .map_or(Lifetime::Unknown, Mount::lifetime)
     }
+
+    /// Returns the mount point of `fstab` that should contain `path`, if it is not mounted.
+    fn missing_from(&self, fstab: &str, path: &Path) -> Option<PathBuf> {
+        let lines = fstab.lines().filter(|line| !line.trim().starts_with('#'));
+        let expected = lines
+            .filter_map(|line| line.split_whitespace().nth(1))
+            .map(|point| resolve_links(Path::new(&unescape(point))))
+            .filter(|point| path.starts_with(point))
+            .max()?;
+        (!self.containing(path)?.point.starts_with(&expected)).then_some(expected)
+    }
+}
+
+/// Returns the mount point of `/etc/fstab` that should contain a directory, if nothing is mounted
+/// there. A table that cannot be read is no evidence of a missing mount.
+pub fn missing_for(directory: &Path) -> Option<PathBuf> {
+    // Look at the directory before reading the table, because that starts an automatic mount.
+    let directory = resolve_links(directory);
+    let fstab = std::fs::read_to_string("/etc/fstab").ok()?;
+    Mounts::of_process().missing_from(&fstab, &directory)
 }
 
 impl Mount {
     fn parse(line: &str) -> Option<Self> {
-        let (fields, file_system) = line.split_once(" - ")?;
-        let mut fields = fields.split(' ');
-        let source = fields.nth(3)?;
-        let point = fields.next()?.replace("\\040", " ");
+        let (place, file_system) = line.split_once(" - ")?;
+        // The first two fields are the ids of the mount and of its parent.
+        let mut place = place.split(' ').skip(2);
+        let mut file_system = file_system.split(' ');
+        Some(Self {
+            device: place.next()?.into(),
+            root: unescape(place.next()?),
+            point: unescape(place.next()?).into(),
+            kind: file_system.next()?.into(),
+            source: unescape(file_system.next().unwrap_or_default()),
+        })
+    }
 
+    fn lifetime(&self) -> Lifetime {
         let is_id =
             |name: &str| name.len() == 64 && name.bytes().all(|byte| byte.is_ascii_hexdigit());
-        let name = source.trim_end_matches("/_data").rsplit('/').next()?;
-        let is_temporary = point == "/"
-            || is_id(name)
-            || source.contains("/kubernetes.io~empty-dir/")
-            || (source == "/" && file_system.starts_with("tmpfs "));
-        let lifetime = if is_temporary {
+        let name = self.root.trim_end_matches("/_data").rsplit('/').next();
+        let is_temporary = self.point == Path::new("/")
+            || name.is_some_and(is_id)
+            || self.root.contains("/kubernetes.io~empty-dir/")
+            || (self.root == "/" && self.kind == "tmpfs");
+        if is_temporary {
             Lifetime::Temporary
-        } else if source == "/" || source.split(['/', '-']).any(is_id) {
+        } else if self.root == "/" || self.root.split(['/', '-']).any(is_id) {
             // Sandboxes and volume drivers show any volume as a whole file system.
             Lifetime::Unknown
         } else {
             Lifetime::Lasting
-        };
-        let point = point.into();
-        Some(Self { point, lifetime })
+        }
     }
+}
+
+/// Decodes the four characters that both tables write in octal. The backslash comes last, so that
+/// a decoded backslash cannot begin another escape.
+fn unescape(field: &str) -> String {
+    field
+        .replace("\\040", " ")
+        .replace("\\011", "\t")
+        .replace("\\012", "\n")
+        .replace("\\134", "\\")
+}
+
+/// Follows the symbolic links in the part of a path that exists.
+fn resolve_links(path: &Path) -> PathBuf {
+    let found = path.ancestors().find_map(|above| {
+        let mut real = above.canonicalize().ok()?;
+        real.extend(path.strip_prefix(above).ok()?);
+        Some(real)
+    });
+    found.unwrap_or_else(|| path.into())
 }
 
 #[cfg(test)]
 mod tests {
     use super::Lifetime::*;
     use super::*;
+
+    const TABLE: &str = "\
+        1 0 8:1 / / rw - ext4 /dev/sda1 rw\n\
+        2 1 0:40 /a /my\\040data rw shared:1 - btrfs /dev/sdb rw\n\
+        3 1 0:41 / /tank/one rw - tmpfs hidden rw\n\
+        4 3 0:42 / /tank/one rw - zfs tank/one rw\n";
+
+    #[test]
+    fn the_innermost_visible_mount_contains_a_path() {
+        let mounts = Mounts::parse(TABLE);
+        for (path, expected) in [
+            ("/my data/dn1", ["0:40", "/a", "btrfs", "/dev/sdb"]),
+            ("/tank/one", ["0:42", "/", "zfs", "tank/one"]),
+            ("/tank/one2", ["8:1", "/", "ext4", "/dev/sda1"]),
+        ] {
+            let mount = mounts.containing(Path::new(path)).unwrap();
+            let found = [&mount.device, &mount.root, &mount.kind, &mount.source];
+            assert_eq!(found.map(String::as_str), expected, "{path}");
+        }
+    }
+
+    #[test]
+    fn a_line_of_fstab_without_a_mount_is_missing() {
+        let fstab = "a / ext4\nb /my\\040data btrfs\nc /tank/two xfs\n#d /tank/three xfs\n";
+        for (path, expected) in [
+            ("/my data/minio", None),
+            ("/tank/two/minio", Some("/tank/two")),
+            ("/tank/three", None),
+        ] {
+            let found = Mounts::parse(TABLE).missing_from(fstab, Path::new(path));
+            assert_eq!(found, expected.map(PathBuf::from), "{path}");
+        }
+    }
 
     #[test]
     fn only_a_source_with_a_name_is_lasting() {

@@ -3,13 +3,12 @@
 //! With one directory, the whole store is in its `.kvfs`. So no name of a bucket is taken, and
 //! MinIO's files can stay beside it. With several drives of MinIO, each has a disk in [`ON_DRIVE`].
 
-mod mounts;
-
 use std::fs;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, bail, ensure};
+use bootstrap::mounts;
 use rustix::fs::{Access, access};
 use server::data_dir::DataDir;
 

@@ -37,6 +37,7 @@ pub mod packets;
 pub mod passes;
 pub mod peer_auth;
 pub mod placement;
+pub mod plural;
 pub mod policy;
 pub mod quorum;
 pub mod record;

@@ -29,7 +29,11 @@ pub async fn report_start(handle: Handle) {
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
                 tokio::time::sleep(SEND_EVERY).await;
             }
-            Err(error) => return tracing::warn!(%error, ?socket, "failed to use NOTIFY_SOCKET"),
+            Err(error) => {
+                return tracing::warn!(%error, ?socket,
+                    "failed to notify systemd through NOTIFY_SOCKET, so systemd may time out and \
+                     restart this server");
+            }
         }
         let ready = tokio::time::timeout(SEND_EVERY, handle.until_ready());
         is_ready = ready.await.is_ok();

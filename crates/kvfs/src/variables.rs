@@ -74,7 +74,10 @@ pub fn warn_client(words: &[String]) {
             && let Some(nearest) = nearest(name, &known)
         {
             let name = name.escape_debug();
-            eprintln!("warning: {name} is no setting; the nearest name is {nearest}");
+            eprintln!(
+                "warning: {name} is not a setting of kvfs, and is ignored; the nearest name is \
+                 {nearest}"
+            );
         }
     }
 }

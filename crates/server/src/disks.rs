@@ -101,7 +101,11 @@ impl Slot {
                     .take_if(|problem| *problem == OpenProblem::Hangs);
             } else if stuck_for >= HUNG_OPENING && self.report(OpenProblem::Hangs) {
                 let address = &self.location.address;
-                tracing::error!(address, "a disk hangs while it is being opened");
+                tracing::error!(
+                    address,
+                    "a disk hangs while it is being opened, so the server cannot use it yet; look \
+                     for I/O errors in the kernel log"
+                );
             }
         }
     }

@@ -269,7 +269,11 @@ impl Process {
             return std::future::pending().await;
         };
         let reason = mode.failed().await;
-        tracing::error!(reason, "the metadata failed; stopping");
+        tracing::error!(
+            reason,
+            "the metadata failed, so this process is stopping; check the disk of the data \
+             directory"
+        );
         Exit::Failed
     }
 
@@ -303,7 +307,9 @@ impl Process {
             if let Some(flush) = flush
                 && let Err(error) = flush.await
             {
-                tracing::warn!(%error, "the last changes were not backed up to the disks");
+                tracing::warn!(%error,
+                    "the last changes were not backed up to the disks, so keep the data \
+                     directory: a recovery from the disks alone may lack them");
             }
             // A lease that is not returned delays deletes until it expires.
             tokio::time::timeout(STEP_TIMEOUT, objects.close())
@@ -360,7 +366,11 @@ impl Process {
             // One bad disk must not end a recovery. Its marker keeps it read-only.
             (end @ Exit::Restart, _) | (end, None) => Ok(end),
             (_, Some(reason)) => {
-                tracing::error!(reason, "a sync of a data node failed");
+                tracing::error!(
+                    reason,
+                    "a sync of a data node failed, so its last writes may not be on the disk; \
+                     check that disk before you restart"
+                );
                 Ok(Exit::Poisoned)
             }
         }

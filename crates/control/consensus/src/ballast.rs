@@ -63,7 +63,9 @@ impl Ballast {
     /// There was too little space after all. Removes the incomplete ballast. This is not a storage
     /// failure.
     fn give_up(&self, disk: &dyn Disk, error: io::Error) -> io::Result<()> {
-        tracing::warn!(%error, "no room for the ballast");
+        tracing::warn!(%error,
+            "failed to create the reserve file that lets the metadata accept deletes on a full \
+             disk; free up space in the data directory");
         disk.remove(&self.path())?;
         disk.sync_dir(&self.dir)
     }

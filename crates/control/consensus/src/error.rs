@@ -16,10 +16,9 @@ pub enum ConsensusError {
     },
     /// A write or sync failed in an earlier process, so the contents of the disk cannot be trusted.
     #[error(
-        "a write failed here before ({reason}): what this machine shows may not be what its disk \
-        has. \
-         Check the disk, reboot or unmount it so that nothing is left in memory, then remove {} \
-         and start again",
+        "a write failed here before ({reason}), so the page cache may show data that never \
+         reached the disk. Check the disk, and reboot the machine or unmount the disk to clear \
+         that cache. Then remove {} and start again",
         marker.display()
     )]
     Poisoned {
@@ -110,7 +109,10 @@ pub enum ProposeError {
     OutcomeUnknown(String),
     /// Storage failed, for example because the disk is full. The group has stopped, and the process
     /// must exit. The commands may survive the restart.
-    #[error("storage failed and the group stopped: {0}; the next start says what to do")]
+    #[error(
+        "storage failed and the group stopped: {0}; check the disk of the data directory, and \
+         start this process again to see the recovery steps"
+    )]
     Failed(String),
 }
 
@@ -121,6 +123,9 @@ pub enum ReadError {
     #[error("this process cannot serve reads now: {0}; try the leader")]
     Unavailable(String),
     /// Storage failed. The group has stopped, and the process must exit.
-    #[error("storage failed and the group stopped: {0}; the next start says what to do")]
+    #[error(
+        "storage failed and the group stopped: {0}; check the disk of the data directory, and \
+         start this process again to see the recovery steps"
+    )]
     Failed(String),
 }

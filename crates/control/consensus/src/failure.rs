@@ -97,7 +97,9 @@ impl Failure {
         }
         let marker = Marker::named(&self.0.directory, DAMAGED);
         if let Err(error) = blocking(|| marker.leave(self.0.disk.as_ref(), reason)) {
-            tracing::error!(%error, "failed to mark the tables as damaged");
+            tracing::error!(%error,
+                "failed to mark the tables as damaged, so the next start may not notice the \
+                 damage; check the disk of the data directory before you restart");
         }
         self.note(self.damage_error(reason.into()).to_string());
     }
@@ -129,7 +131,9 @@ impl Failure {
             if first.is_some() {
                 return false;
             }
-            tracing::error!(%why, "storage failed; the group stops and this process must exit");
+            tracing::error!(%why,
+                "the storage of the metadata has failed, so this process must exit; check the \
+                 disk of the data directory");
             *first = Some(why);
             true
         });
@@ -170,8 +174,10 @@ impl Failure {
                     .leave(self.0.disk.as_ref(), &format!("{doing}: {error}"))
             })
         {
-            tracing::error!(%marking, "could not leave a marker: keep this process from starting \
-            again");
+            tracing::error!(%marking,
+                "failed to record the disk failure, so the next start would trust data that may \
+                 not be on the disk; do not restart this process until you have checked the disk \
+                 and rebooted");
         }
 
         result

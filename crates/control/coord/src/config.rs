@@ -95,7 +95,11 @@ impl Core {
         let secret = secret.and_then(|sealed| {
             let opened = self.settings.sealer.open(Purpose::Config, path, &sealed);
             opened
-                .inspect_err(|error| tracing::error!(path, %error, "a secret cannot be opened"))
+                .inspect_err(|error| {
+                    tracing::error!(path, %error,
+                    "a stored secret cannot be decrypted; if the cluster secret was changed, set \
+                     KVFS_OLD_CLUSTER_SECRET to the previous one")
+                })
                 .ok()
         });
         Value { document, secret }

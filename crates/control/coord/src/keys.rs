@@ -31,8 +31,10 @@ impl Core {
                 created_ms: row.created_ms,
             }),
             Err(error) => {
-                tracing::error!(kid, %error, "a URL key cannot be opened; what it signed is \
-                refused");
+                tracing::error!(kid, %error,
+                    "a URL key cannot be decrypted, so the URLs that it has signed are refused; \
+                     if the cluster secret was changed, set KVFS_OLD_CLUSTER_SECRET to the \
+                     previous one");
                 None
             }
         };
@@ -56,7 +58,10 @@ impl Core {
                     user: row.user,
                 }),
                 Err(error) => {
-                    tracing::error!(id, %error, "an access key cannot be opened");
+                    tracing::error!(id, %error,
+                        "an access key cannot be decrypted, so its requests are refused; if the \
+                         cluster secret was changed, set KVFS_OLD_CLUSTER_SECRET to the previous \
+                         one");
                     None
                 }
             }
@@ -100,7 +105,11 @@ impl Core {
                     })
                     .await?,
                 ),
-                Err(error) => tracing::error!(kid, %error, "a URL key cannot be opened"),
+                Err(error) => {
+                    tracing::error!(kid, %error,
+                        "a URL key cannot be decrypted; if the cluster secret was changed, set \
+                         KVFS_OLD_CLUSTER_SECRET to the previous one")
+                }
             }
         }
 

@@ -82,7 +82,8 @@ async fn lead(core: &Arc<Core>, term: u64) {
             tokio::time::sleep(FOLLOW_EVERY).await;
             continue;
         }
-        tracing::warn!(%error, term, "elected, but not ready to lead yet, will retry");
+        tracing::warn!(%error, term,
+            "this coordinator was elected, but is not ready to lead yet, will retry");
         tokio::time::sleep(RETRY).await;
     }
 
@@ -201,7 +202,10 @@ async fn refuse_foreign_nodes(core: &Core) -> Result<(), MetaError> {
     let before = std::mem::replace(&mut *core.refusal.lock(), reason.clone());
     let Some(reason) = reason else { return Ok(()) };
     if before.as_ref() != Some(&reason) {
-        tracing::error!(reason, "not creating a new cluster");
+        tracing::error!(
+            reason,
+            "not creating a new cluster, because the data nodes already belong to one"
+        );
     }
     Err(MetaError::Unavailable { reason })
 }
@@ -233,8 +237,8 @@ impl Core {
             } else {
                 tracing::warn!(
                     addr,
-                    "a node has moved away from this address of the settings; `kvfs node add` \
-                    registers another one there"
+                    "the settings name an address from which a data node has moved away; correct \
+                     the settings, or register a new node there with `kvfs node add`"
                 );
             }
         }
@@ -250,7 +254,11 @@ impl Core {
         self.unregistered.lock().clear();
         for reply in proposed.replies {
             if let Reply::Refused(reason) = reply {
-                tracing::warn!(reason, "a node of the settings was not registered");
+                tracing::warn!(
+                    reason,
+                    "failed to register a data node that the settings name, so the store does not \
+                     use it"
+                );
             }
         }
 

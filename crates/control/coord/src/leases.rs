@@ -23,7 +23,9 @@ pub(crate) async fn run(core: Arc<Core>) {
     loop {
         tokio::time::sleep(LOOK_EVERY).await;
         if let Err(error) = expire(&core, &mut renewals).await {
-            tracing::warn!(%error, "failed to check the leases");
+            tracing::warn!(%error,
+                "failed to look for expired leases of gateways, which can delay garbage \
+                 collection, will retry");
         }
     }
 }

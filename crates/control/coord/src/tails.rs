@@ -448,7 +448,11 @@ impl Tails {
             && before.state != now.state
             && let Some(problem) = now.problem
         {
-            tracing::warn!(problem, "new changes have fewer copies than usual");
+            tracing::warn!(
+                problem,
+                "new changes have fewer copies than usual, because a replica of the metadata log \
+                 is missing; `kvfs status` shows the next step"
+            );
         }
     }
 }

@@ -178,7 +178,9 @@ impl<'a> Check<'a> {
             if !is_replica && !is_shard && !self.records.backups.contains(id) {
                 self.report.unrecorded_files += 1;
                 let name = self.records.node_name(*node);
-                self.problem(|| format!("{name}: no record places chunk {id} here"));
+                self.problem(|| format!(
+                    "{name}: chunk {id} is an orphan, because the metadata does not place it on \
+                     this disk"));
             }
         }
     }
@@ -278,7 +280,9 @@ impl<'a> Check<'a> {
         {
             self.report.false_records += 1;
             let name = self.records.node_name(node);
-            self.problem(|| format!("{name}: a record counts chunk {id}, which has no good file"));
+            self.problem(|| format!(
+                "{name}: the metadata places chunk {id} on this disk, but it has no intact file \
+                 there"));
         }
     }
 

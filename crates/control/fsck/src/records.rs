@@ -127,8 +127,8 @@ impl Records {
     pub fn owner(&self, directory: &dyn NodeDirectory, path: &str) -> Result<NodeId, FsckError> {
         let Some(identity) = directory.identity() else {
             return Err(FsckError::Foreign(format!(
-                "{path} has no stamp: it is not the directory of a node, or the node was never \
-                added"
+                "{path} has no disk header (the file `stamp`): it is not the directory of a node, \
+                 or the node was never added"
             )));
         };
         if identity.cluster_id != self.cluster_id {

@@ -272,7 +272,10 @@ impl<'a> Backups<'a> {
             .retain(|(backup, _)| backup.newest().index == entry);
         if self.found.is_empty() && !all.is_empty() {
             let all = all.join(", ");
-            let text = format!("no backup of entry {entry} is on these nodes; they have {all}");
+            let text = format!(
+                "no backup of entry {entry} is on these nodes; choose one of these with --entry: \
+                 {all}"
+            );
             return Err(AdminError::NotFound(text).into());
         }
         Ok(())

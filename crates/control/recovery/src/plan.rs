@@ -139,8 +139,8 @@ pub async fn make(
         .filter(|_| options.entry.is_none())
     {
         obstacles.push(format!(
-            "an earlier restore left out changes up to {}: `kvfs cluster recover --entry {}` \
-            restores them",
+            "an earlier restore left out changes up to {}. To restore those changes, run `kvfs \
+             cluster recover --entry {}`",
             crate::describe(other),
             other.newest().index
         ));
@@ -156,8 +156,8 @@ pub async fn make(
         && (is_unchecked || is_far_behind(planner, survey, &nodes))
     {
         obstacles.push(format!(
-            "the store went on after this metadata, and {unknown_chunks} chunks of later objects \
-            would be deleted: look for a newer data directory or backup"
+            "the store accepted writes after this metadata was saved, and {unknown_chunks} chunks \
+             of later objects would be deleted: look for a newer data directory or backup"
         ));
     }
     Ok(plan)
@@ -208,9 +208,9 @@ fn add_lost_keys(planner: &Planner<'_>, source: &Source, plan: &mut RecoveryPlan
     });
     if !locked.is_empty() {
         plan.obstacles.push(
-            "the secret does not open all keys, so their clients and encrypted objects would be \
-            locked out. If you have it, start the servers with it in KVFS_CLUSTER_SECRET, or in \
-            KVFS_OLD_CLUSTER_SECRET after a change"
+            "the secret does not decrypt all keys, so their clients and encrypted objects would \
+             be locked out. If you have it, start the servers with it in KVFS_CLUSTER_SECRET, or \
+             in KVFS_OLD_CLUSTER_SECRET after a change"
                 .into(),
         );
     }
@@ -393,7 +393,8 @@ fn of_servers(
         });
         if up.count() > voters.len() / 2 {
             obstacles.push(
-                "most voters respond, so they should elect a leader: wait, or read their logs"
+                "most voters respond, so they should elect a leader without a recovery: wait for \
+                 the election, or read their logs to see why it fails"
                     .into(),
             );
         }

@@ -196,7 +196,10 @@ impl ClusterStatus {
             let Some(problem) = &key.problem else {
                 continue;
             };
-            let reason = format!("this gateway cannot open the key {}: {problem}", key.name);
+            let reason = format!(
+                "this gateway cannot decrypt the key {}: {problem}",
+                key.name
+            );
             if !self.data.reasons.contains(&reason) {
                 self.data.reasons.push(reason);
             }

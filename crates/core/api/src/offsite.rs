@@ -232,8 +232,13 @@ pub fn encode(record: &impl Serialize, chunks: &[Bytes]) -> Bytes {
 
 /// Returns the record of a message, and the bytes after it.
 pub fn decode<T: DeserializeOwned>(message: &Bytes) -> Result<(T, Bytes), AdminError> {
-    let invalid =
-        |_| AdminError::Invalid("this version knows no such message about backups".into());
+    let invalid = |_| {
+        AdminError::Invalid(
+            "this version of kvfs does not know this backup request; run the same release on the \
+             servers and at the backup site"
+                .into(),
+        )
+    };
     let (record, rest) = codec::decode_first(message).map_err(invalid)?;
     Ok((record, message.slice_ref(rest)))
 }

@@ -66,7 +66,9 @@ impl Marker {
         match disk::read(disk, &self.0) {
             Ok(text) => Some(String::from_utf8_lossy(&text).trim().to_owned()),
             Err(error) if error.kind() == ErrorKind::NotFound => None,
-            Err(error) => Some(format!("a marker that cannot be read: {error}")),
+            Err(error) => Some(format!(
+                "the file that records the failure cannot be read: {error}"
+            )),
         }
     }
 

@@ -266,8 +266,8 @@ impl RestorePlan {
     /// A new object can be the last copy of one that does not come back, as after a rename.
     fn against_deletes(&self) -> Option<RevertError> {
         let deletes = self.allowed().any(|key| key.action == Action::Delete);
-        let message = "other objects cannot come back, so no new ones are deleted: remove that \
-            obstacle, or leave out --delete-new";
+        let message = "some objects cannot be restored, so no new objects are deleted: solve the \
+            problem of those objects, or leave out --delete-new";
         (deletes && self.keys.iter().any(PlannedKey::stops_deletes)).then(|| RevertError {
             code: "OperationAborted".into(),
             message: message.into(),

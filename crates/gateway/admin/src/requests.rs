@@ -91,7 +91,10 @@ pub async fn why(call: Call, which: WhichRequest, _: Nothing) -> Outcome<Explana
 
     let Some(request) = found.requests.pop() else {
         let whose = if sees_all { "" } else { " of yours" };
-        let mut text = format!("no server remembers such a request{whose}: send it again");
+        let mut text = format!(
+            "no server remembers such a request{whose}, because only recent requests are kept: \
+             send the request again, and repeat this command"
+        );
         if !found.unreachable.is_empty() {
             text += &format!(". No response from {}", found.unreachable.join(", "));
         }

@@ -130,7 +130,11 @@ impl Cluster {
 
 /// Returns the error for an outcome that does not belong to its change.
 fn unexpected(outcome: &Outcome) -> S3Error {
-    tracing::error!(?outcome, "the outcome belongs to another change");
+    tracing::error!(
+        ?outcome,
+        "the coordinator's reply does not match the change that was sent, which is a bug; the \
+         request fails"
+    );
     Code::InternalError.into()
 }
 

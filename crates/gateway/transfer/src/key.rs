@@ -17,7 +17,7 @@ use crate::properties::{BYPASS, Kind, Properties};
 use crate::report::{Report, push};
 
 /// Why a version here is kept.
-const NOT_OURS: &str = "a client or another import has changed it here";
+const NOT_OURS: &str = "a client or another import has changed it in kvfs";
 
 /// The work on one key.
 pub(crate) struct KeyWork<'a> {
@@ -67,7 +67,8 @@ impl KeyWork<'_> {
             && (self.here.last().is_some_and(is_clients) || self.is_deleted_here().await?);
         if is_blocked && !plan.missing.is_empty() {
             self.written_here(format_args!(
-                "{NOT_OURS}, and the source has another version; --overwrite copies that"
+                "{NOT_OURS}, and the source has another version; pass --overwrite to copy the \
+                 source's version"
             ));
             return Ok(());
         }
@@ -80,7 +81,8 @@ impl KeyWork<'_> {
 
         self.miss(
             plan.gaps.len(),
-            "older than a version that is here; --delete copies them in order",
+            "older than a version that is already in kvfs; an import with --delete copies the \
+             versions again in their order",
         );
         if self.job.has_versions || self.source.is_empty() || self.report.missing == 0 {
             for at in &plan.foreign {
@@ -233,7 +235,7 @@ impl KeyWork<'_> {
                 new.encryption = Some(job.other_encryption());
                 let written = job.copy(&new).await.map_err(|_| error.clone())?;
                 let message = self.named(format_args!(
-                    "it is encrypted with the default key here, because {error}"
+                    "it is encrypted with the default key of kvfs, because {error}"
                 ));
                 push(&mut self.report.not_carried, message);
                 written
@@ -271,7 +273,8 @@ impl KeyWork<'_> {
         let (job, options) = (self.job, &self.job.transfer.options);
         if options.compares_content && !job.is_same_content(self.key, version, copy, false).await? {
             self.differ(
-                "has other bytes, metadata or encryption here; delete it here, and import again",
+                "has other bytes, metadata or encryption in kvfs; delete it from kvfs, and import \
+                 again",
             );
         }
         let mut copy = copy.clone();
@@ -294,7 +297,8 @@ impl KeyWork<'_> {
             let name = kind.name();
             if is_changed && !options.overwrites {
                 self.written_here(format_args!(
-                    "other {name}; a client has changed it here, and --overwrite undoes that"
+                    "other {name}; a client has changed it in kvfs, and an import with \
+                     --overwrite undoes that change"
                 ));
                 continue;
             }
@@ -330,9 +334,9 @@ impl KeyWork<'_> {
             .iter()
             .any(|pair| self.source[pair.0].identity() == mark.id);
         let obstacle = if mark.is_changed && !options.overwrites {
-            format!("{NOT_OURS}, so only --delete --overwrite removes it")
+            format!("{NOT_OURS}, so only an import with --delete --overwrite removes it")
         } else if !(self.repairs && options.deletes) {
-            "--delete removes it here".into()
+            "an import with --delete removes it from kvfs".into()
         } else {
             let deleted = async {
                 if !has_twin && !self.is_gone(&mark.id).await? {

@@ -109,7 +109,8 @@ pub(crate) async fn begin(
         _ if job.skips(Skipped::Versions) => String::new(),
         Err(error) if !error.is_transient() => {
             report.differ(format!(
-                "{bucket}: its versioning cannot be read: {error}; --skip versions accepts that"
+                "{bucket}: its versioning cannot be read: {error}; pass --skip versions to import \
+                 only the current objects"
             ));
             String::new()
         }
@@ -122,7 +123,7 @@ pub(crate) async fn begin(
 
     match versioning(&transfer.target, bucket).await {
         Err(error) if error.is_not_found() && transfer.options.only_compares => {
-            report.differ(format!("{bucket}: the bucket does not exist here"));
+            report.differ(format!("{bucket}: the bucket does not exist in kvfs"));
         }
         Err(error) if error.is_not_found() => {
             let create = job
@@ -202,8 +203,8 @@ impl Job {
             && self.setting_here(LOCK.subresource).await?.is_empty()
         {
             report.differ(format!(
-                "{}: it has no object lock here, so the copies are not locked; \
-                 --skip locks accepts that",
+                "{}: it has no object lock in kvfs, so the copies are not locked; pass --skip \
+                 locks to import without locks",
                 self.bucket
             ));
             return Ok(false);
@@ -231,8 +232,8 @@ impl Job {
             return Ok(false);
         }
         report.differ(format!(
-            "{}: no objects are copied, because it is public here and not in the source; \
-             change its policy, or pass --skip policy",
+            "{}: no objects are copied, because the bucket is public in kvfs but not in the \
+             source; change its policy, or pass --skip policy",
             self.bucket
         ));
         Ok(true)
@@ -261,7 +262,9 @@ impl Job {
         target.call(&about(Method::DELETE), b"").await?;
         if seen.is_ok_and(|document| Element::parse(&document, "ListPartsResult").is_ok()) {
             return Err(TransferError::Invalid(
-                "--from names this store itself".into(),
+                "--from names this store itself; give the address of the store that you want to \
+                 copy from"
+                    .into(),
             ));
         }
         Ok(())
@@ -283,13 +286,13 @@ impl Job {
                 self.leave_behind("versioning", report);
             } else if self.transfer.options.only_compares {
                 report.differ(format!(
-                    "{}: its versioning is not {status} here",
+                    "{}: its versioning is not {status} in kvfs",
                     self.bucket
                 ));
             } else if self.earlier_versioning == "Enabled" && !self.replaces_settings() {
                 report.differ(format!(
-                    "{}: its versioning is enabled here, and --overwrite suspends it \
-                     for a whole bucket",
+                    "{}: its versioning is enabled in kvfs; to suspend it, import the whole \
+                     bucket with --overwrite",
                     self.bucket
                 ));
             } else {
@@ -315,7 +318,7 @@ impl Job {
                     name.into()
                 }
                 Err(error) if error.is_one_of(&[ErrorCode::AccessDenied]) => {
-                    format!("{name}, if any: the key may not read that")
+                    format!("{name}, if any: the access key has no permission to read this setting")
                 }
                 _ => continue,
             };
@@ -348,7 +351,8 @@ impl Job {
             Err(error) => {
                 let (bucket, name) = (&self.bucket, setting.name);
                 report.differ(format!(
-                    "{bucket}: its {name}: {error}; --skip {option} accepts that"
+                    "{bucket}: its {name}: {error}; pass --skip {option} to import without this \
+                     setting"
                 ));
             }
             Ok(()) => {}
@@ -358,7 +362,7 @@ impl Job {
 
     fn leave_behind(&self, name: &str, report: &mut Report) {
         let message = format!(
-            "{}: {name}: the bucket here keeps its settings",
+            "{}: {name}: the bucket in kvfs keeps its settings",
             self.bucket
         );
         push(&mut report.not_carried, message);
@@ -393,7 +397,7 @@ impl Job {
                 }
                 return Ok(());
             }
-            _ if options.only_compares => return invalid("not the same here"),
+            _ if options.only_compares => return invalid("not the same in kvfs as in the source"),
             _ if self.lacks_block && setting.skipped.0 == Skipped::Policy => {
                 return invalid(
                     "not copied without the public access block, unless you pass \
@@ -402,7 +406,8 @@ impl Job {
             }
             _ if replaces && !self.replaces_settings() => {
                 return invalid(
-                    "not the same here, and --overwrite replaces it for a whole bucket",
+                    "not the same in kvfs as in the source; to replace it, import the whole \
+                     bucket with --overwrite",
                 );
             }
             _ => {}

@@ -45,7 +45,7 @@ async fn examine(job: &Job) -> Result<Option<Report>> {
 
     let bucket = &job.bucket;
     let state = if is_public {
-        ", which is public here"
+        ", which is public in kvfs"
     } else {
         ""
     };

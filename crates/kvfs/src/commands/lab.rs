@@ -34,7 +34,7 @@ pub async fn run(address: &str, verb: Option<LabVerb>, out: &mut dyn Write) -> R
     ensure!(
         is_loopback(address),
         "{address} can be reached by others: the lab has no users and no passwords, so it only \
-         serves this machine"
+         serves this machine; choose an address on 127.0.0.1"
     );
     let stop = shutdown::on_signals()?;
     let server = Server::bind(address).await;

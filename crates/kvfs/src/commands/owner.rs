@@ -225,7 +225,7 @@ fn hand_over<'a>(settings: &'a Settings, given: &mut Vec<(&'a Path, u32)>) -> Re
         .any(|disk| data_dir.parent() == Some(disk))
     {
         fs::create_dir_all(data_dir)
-            .with_context(|| format!("it cannot make {}", data_dir.display()))?;
+            .with_context(|| format!("it cannot create {}", data_dir.display()))?;
     }
     let secrets = DataDir::real(data_dir.clone()).secrets();
     let place = nearest_existing(&secrets);
@@ -242,8 +242,12 @@ fn hand_over<'a>(settings: &'a Settings, given: &mut Vec<(&'a Path, u32)>) -> Re
     for path in settings.responding_disks.iter().chain([data_dir]) {
         if is_empty_of_root(path) {
             let former = User::of(path)?;
-            chown(path, Some(user.id), Some(user.group))
-                .with_context(|| format!("it cannot give {} to user {user}", path.display()))?;
+            chown(path, Some(user.id), Some(user.group)).with_context(|| {
+                format!(
+                    "it cannot change the owner of {} to user {user}",
+                    path.display()
+                )
+            })?;
             given.push((path, former.group));
         }
     }

@@ -54,10 +54,12 @@ pub async fn run(sources: Sources) -> Result<ExitCode> {
     }
 
     let secrets = data_dir.prepare(&*platform.entropy)?;
-    let _lock = platform
-        .disk
-        .lock(&data_dir.path)
-        .with_context(|| format!("another process runs in {}", data_dir.path.display()))?;
+    let _lock = platform.disk.lock(&data_dir.path).with_context(|| {
+        format!(
+            "another process runs in {}; stop it, or choose another --data-dir",
+            data_dir.path.display()
+        )
+    })?;
     let ports = Ports::of(&data_dir, settings.config.disks.len() as u32)?;
     let plan = Plan {
         binary: std::env::current_exe()?,
@@ -127,7 +129,9 @@ async fn serve(
             news = supervisor.news.1.recv() => match news {
                 Some(News::Again(line)) => println!("  {line}"),
                 Some(News::Poisoned(name)) => {
-                    tracing::error!(name, "its disk failed; it is not started again");
+                    tracing::error!(name,
+                        "the disk of a process has failed, so the process is not started again; \
+                         check the disk");
                     // The store works without a node, but not without the coordinator or the
                     // gateway.
                     if !name.starts_with("node-") {

@@ -148,8 +148,8 @@ pub fn coord(sources: Sources) -> Read {
     config.secrets.url_key = reader.reader.secret("EDGE_URLKEY_SECRET");
     let member = member(&mut reader, ("COORD_PEER_TLS_CA", tls), &mut coordinator);
     if member.is_some() && config.secrets.cluster.is_none() {
-        let remedy = "KVFS_CLUSTER_SECRET set in every process: what one coordinator seals with \
-        it, the others must be able to open";
+        let remedy = "KVFS_CLUSTER_SECRET set in every process: each coordinator must be able to \
+            decrypt the keys that the others have stored";
         reader.problem("SELF_URL", "", remedy);
     }
 

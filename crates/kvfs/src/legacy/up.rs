@@ -132,8 +132,8 @@ impl Up {
             .context("reading the URL keys")?;
         let Some(key) = keys.into_iter().find(|key| key.primary) else {
             bail!(
-                "no URL key can be opened with these secrets: stop kvfs and put the old ones back \
-                 into {}",
+                "no URL key can be decrypted with the current secrets: stop kvfs, and put the \
+                 previous secrets back into {}",
                 self.data_dir.secrets().display()
             );
         };
@@ -187,7 +187,7 @@ pub async fn self_test(platform: &Platform, client: &ClientFile) -> Result<()> {
     }
     if found != bytes {
         bail!(
-            "{} bytes were put, and {} others came back",
+            "the test wrote {} bytes, but read back {} bytes that differ",
             bytes.len(),
             found.len()
         );

@@ -174,7 +174,7 @@ impl Given {
                         name: DATA_DIR.into(),
                         value: String::new(),
                         expected: format!(
-                            "a data directory for a start without {}, which hangs and may have \
+                            "an explicit data directory, because the disk {} hangs and may have \
                              the metadata",
                             show(&hanging)
                         ),

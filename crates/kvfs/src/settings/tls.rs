@@ -116,7 +116,9 @@ impl Tls {
             .chain(links.map(|tls| tls.reload()));
         let wrong: Vec<_> = read.filter_map(Result::err).collect();
         for error in &wrong {
-            tracing::error!(%error, "a TLS file cannot be used; the old one stays in use");
+            tracing::error!(%error,
+                "a changed TLS file cannot be used, so the old one stays in use; correct the file \
+                 before the next restart");
         }
         if wrong.is_empty() {
             tracing::info!("the TLS files were read again; new connections use them");

@@ -20,7 +20,8 @@ pub fn report(read: Read, all: BTreeMap<String, String>) -> Read {
     for ignored in find(&resolved, all) {
         if ignored.protects_data && settings.is_minio {
             anyhow::bail!(
-                "{}. It protects data, so the server does not start with it",
+                "{}. This setting is meant to protect data, so the server does not start until \
+                 you correct or remove it",
                 ignored.text
             );
         } else if ignored.protects_data {

@@ -276,7 +276,10 @@ fn a_restored_store_deletes_nothing_until_released() {
         text.contains("b/deleted") && text.contains(&chunk) && !text.contains("b/kept"),
         "{text}"
     );
-    assert!(text.contains("3 copies that no record names"), "{text}");
+    assert!(
+        text.contains("3 copies that the metadata does not know"),
+        "{text}"
+    );
     put(&store, "new", b"written in the new life");
     // The fourth is what `up` put and removed at its start, to try itself.
     assert_eq!(copies(&store), 12, "nothing was deleted");

@@ -145,7 +145,10 @@ pub fn reserve(
         })),
         _ if audit.is_required => Err(Unwritable),
         _ => {
-            tracing::warn!("the audit log cannot be written, a line was lost");
+            tracing::warn!(
+                "the audit log cannot be written, a line was lost; check the free space and the \
+                 permissions of its directory"
+            );
             Ok(None)
         }
     }

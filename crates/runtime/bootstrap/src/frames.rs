@@ -85,7 +85,8 @@ pub fn accept<F: Future<Output = Result<(), FrameError>> + Send + 'static>(
             shutdown,
         };
         if let Err(error) = serve(opened, log).await {
-            tracing::warn!(%error, "a connection for frames was closed");
+            tracing::warn!(%error,
+                "a connection from another process of the cluster was closed after an error");
         }
     });
 

@@ -42,18 +42,19 @@ pub enum Purpose {
 pub enum SealError {
     /// There is neither a cluster secret nor a `cluster.key`.
     #[error(
-        "this coordinator has no key to seal secrets with: set KVFS_CLUSTER_SECRET, or let it keep \
-        a cluster.key"
+        "this coordinator has no key with which to encrypt secrets: set KVFS_CLUSTER_SECRET, or \
+         let it keep the file cluster.key in its directory"
     )]
     NoKey,
     /// Another key has sealed it.
     #[error(
-        "it is sealed with another cluster's key: give every coordinator the same \
-        KVFS_CLUSTER_SECRET, or bring cluster.key along"
+        "it is encrypted with another cluster's key: give every coordinator the same \
+         KVFS_CLUSTER_SECRET, or copy the original file cluster.key into this coordinator's \
+         directory"
     )]
     OtherKey,
     /// The bytes are damaged, or were sealed under another name.
-    #[error("its sealed bytes are damaged")]
+    #[error("its encrypted bytes are damaged")]
     Damaged,
 }
 

@@ -91,7 +91,8 @@ pub fn allowed_connections(configured: usize) -> usize {
         tracing::warn!(
             configured,
             allowed,
-            "lowered the limit of connections; raise the limit of open files"
+            "lowered the limit of connections, because this process may open too few files; raise \
+             the limit of open files with `ulimit -n`, or with LimitNOFILE in systemd"
         );
     }
     configured.min(allowed)
@@ -245,7 +246,8 @@ impl Server {
             {
                 tracing::warn!(
                     left = connections.len(),
-                    "aborted requests that did not finish before the drain timeout"
+                    "aborted requests that were still running when the time for the shutdown (the \
+                     drain timeout) had passed"
                 );
                 cut.cancel();
                 connections.wait().await;

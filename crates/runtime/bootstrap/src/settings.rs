@@ -258,7 +258,8 @@ impl Reader {
             self.problem(
                 name,
                 value,
-                "it in the environment or the settings file, because all users can see arguments",
+                "this secret in the environment or the settings file, because all users can see \
+                 arguments",
             );
         }
 

@@ -68,7 +68,8 @@ impl Watchdog {
                     stopping += LOOK_EVERY;
                 }
                 if stopping >= STOP_WITHIN {
-                    tracing::error!(deadline = ?STOP_WITHIN, "the shutdown did not end; exiting");
+                    tracing::error!(deadline = ?STOP_WITHIN,
+                        "the shutdown did not end in time; exiting without waiting for it");
                     exit();
                 }
             }

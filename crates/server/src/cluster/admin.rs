@@ -29,7 +29,7 @@ use super::recovery::Recovery;
 use super::state::State;
 use super::{check, generation, next_start, redundancy, seed, status};
 
-const NO_LEADER: &str = "no server is the leader";
+const NO_LEADER: &str = "no server is the leader at the moment; `kvfs status` shows why";
 
 type Outcome<T> = Result<T, AdminError>;
 type Shared<T> = extract::State<Arc<T>>;
@@ -152,7 +152,9 @@ async fn confirm_secret(state: Arc<State>, copy: WhichSecret, _: Nothing) -> Out
     if let Some(copy) = copy.fingerprint
         && !own.any(|own| own == copy)
     {
-        let why = "this is not the secret of the store: run `kvfs cluster secret` on a server";
+        let why = "this is not the secret of the store, so nothing was confirmed. Compare your \
+            copy with KVFS_CLUSTER_SECRET in the settings of a server or, if kvfs has generated \
+            the secret, with the output of `kvfs cluster secret` there";
         return Err(AdminError::Conflict(why.into()));
     }
     let changed = seed::confirm_secret(&state).await.map_err(unavailable)?;

@@ -199,7 +199,12 @@ pub async fn find_leader(state: &State) -> Result<(String, Vec<CoordInfo>)> {
         .iter()
         .find(|member| member.leader)
         .and_then(|member| names::server(&member.addr));
-    Ok((leader.context("no server is the leader")?.into(), members))
+    Ok((
+        leader
+            .context("no server is the leader at the moment; `kvfs status` shows why")?
+            .into(),
+        members,
+    ))
 }
 
 /// Returns whether a server has a version that knows no calls.

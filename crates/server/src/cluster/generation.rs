@@ -378,7 +378,9 @@ fn decide(state: &State, change: impl FnOnce(&mut Generations)) -> Result<()> {
         change(&mut layout.generations);
         has_changed = layout.generations != before;
         if layout.generations.refused != before.refused {
-            tracing::warn!(generations = ?layout.generations.refused, "ignoring recovered copies");
+            tracing::warn!(generations = ?layout.generations.refused,
+                "ignoring servers that run a recovered copy of this store; `kvfs status` names \
+                 them");
         }
         if has_changed && state.data_dir.exists(&state.data_dir.server_file()) {
             layout.save(&state.data_dir)?;

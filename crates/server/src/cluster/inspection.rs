@@ -97,7 +97,9 @@ impl Inspection {
 }
 
 fn fault_of(path: &Path, error: &io::Error) -> DiskCondition {
-    tracing::error!(path = %path.display(), %error, "a disk cannot be read; starting without it");
+    tracing::error!(path = %path.display(), %error,
+        "a disk cannot be read; starting without it. Check that the disk is mounted, and that \
+         this user may read it");
     if error.kind() == ErrorKind::TimedOut {
         DiskCondition::Hanging
     } else {

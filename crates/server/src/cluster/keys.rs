@@ -68,8 +68,9 @@ impl Given {
             (None, None) if is_new => (Secret::generate(entropy), Origin::New),
             (None, None) => {
                 bail!(
-                    "set KVFS_CLUSTER_SECRET; the other servers have it in their settings, or \
-                    print it with `kvfs cluster token`"
+                    "this server has no cluster secret: set KVFS_CLUSTER_SECRET. Copy the value \
+                     from the settings of another server, or print it there with `kvfs cluster \
+                     token`"
                 )
             }
         };

@@ -134,10 +134,12 @@ impl Layout {
         for path in disks.iter().chain([&data_dir.path]) {
             ensure!(
                 !has_minio(path),
-                "{0} has the data of MinIO. Start the image kvfs:minio on it; `kvfs server` works \
-                 once that has served clients, and you have removed MinIO's directories. Or use \
-                 an empty directory, and copy the buckets: kvfs import --from-dir {0} s3://, or \
-                 from the running MinIO: kvfs import --from http://minio:9000 s3://",
+                "{0} has the data of MinIO, which `kvfs server` cannot serve directly. To convert \
+                 the data in place, start the image kvfs:minio on it; `kvfs server` works once \
+                 that image has served clients, and you have removed MinIO's directories. Or \
+                 start on an empty directory, and copy the buckets with `kvfs import --from-dir \
+                 {0} s3://`, or from the running MinIO with `kvfs import --from http://minio:9000 \
+                 s3://`",
                 path.display()
             );
         }
@@ -243,7 +245,8 @@ impl Layout {
             }
             ensure!(
                 name == self.name,
-                "{} belongs to the server {name}, and this is {}",
+                "{} belongs to the server {name}, and this is {}; check that the right disk is \
+                 mounted there",
                 path.display(),
                 self.name
             );
@@ -253,7 +256,8 @@ impl Layout {
                 .any(|disk| disk.slot == slot && (disk.is_used || disk.path.is_none()));
             ensure!(
                 !is_taken,
-                "{} is disk {slot} once more; name each disk once",
+                "{} is disk {slot} of this server, and so is another of the given paths; name \
+                 each disk once",
                 path.display()
             );
             self.slot(slot, Some(path), true);
@@ -349,7 +353,11 @@ impl Layout {
     /// Returns the slot for a new disk, unless it cannot be used.
     fn new_slot(&self, found: &Inspections, path: &Path, allows_shared: bool) -> Result<u32> {
         let device = found[path].file_system.with_context(|| {
-            format!("the disk {} must be an existing directory", path.display())
+            format!(
+                "the disk {} must be an existing directory; mount the disk, or create the \
+                 directory",
+                path.display()
+            )
         })?;
         let mut used = self
             .disks
@@ -398,11 +406,13 @@ impl Layout {
         let name = &self.name;
         ensure!(
             names::is_name(name),
-            "{name:?} cannot be the name of a server; set KVFS_NAME"
+            "{name:?} cannot be the name of a server; set KVFS_NAME to a name of up to 63 \
+             letters, digits and dashes"
         );
         ensure!(
             settings.name.as_ref().is_none_or(|wanted| wanted == name),
-            "this server has the name {name}, and KVFS_NAME cannot change it"
+            "this server has the name {name}, and KVFS_NAME cannot change it; remove that \
+             setting, or the flag --name"
         );
         Ok(())
     }

@@ -42,7 +42,9 @@ pub fn install(data_dir: &DataDir, clock: &dyn Clock) -> Result<()> {
             let time = domain::timestamp::stamp(clock.wall_ms());
             let kept = meta.with_extension(format!("before-{time}"));
             data_dir.disk.rename(&meta, &kept)?;
-            tracing::warn!(path = %kept.display(), "kept the former metadata");
+            tracing::warn!(path = %kept.display(),
+                "the metadata of this server was replaced, and the former metadata was kept in \
+                 another directory");
         }
         data_dir.disk.rename(&next, &meta)?;
         data_dir.disk.sync_dir(&data_dir.path)

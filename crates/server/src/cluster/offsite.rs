@@ -64,7 +64,11 @@ pub async fn is_filled(state: &State) -> Result<()> {
 }
 
 async fn pull(state: Shared, headers: HeaderMap, body: Body) -> Outcome {
-    let missing = || AdminError::Refused("this needs the token of `kvfs backup add`".into());
+    let missing = || {
+        AdminError::Refused(
+            "this request needs the token in the key file that `kvfs backup add` prints".into(),
+        )
+    };
     let hash = ChunkId::of(bearer::token(&headers).ok_or_else(missing)?).to_hex();
     let (request, _) = offsite::decode(&read(body, MAX_PULL_BYTES).await?)?;
     let chunk_bytes = match &request {
@@ -81,8 +85,8 @@ async fn pull(state: Shared, headers: HeaderMap, body: Body) -> Outcome {
 
 async fn order(state: Shared, headers: HeaderMap, body: Body) -> Outcome {
     if !bearer::has_token(&headers, &state.keys.admin) {
-        let why = "only the admin token may do this, and no access key: run the command on a \
-            server, or set KVFS_ADMIN_TOKEN";
+        let why = "only the admin token may do this, so an access key is not enough: run the \
+            command on a server, or set KVFS_ADMIN_TOKEN";
         return Err(AdminError::Refused(why.into()).into());
     }
     let _reservation = reserve(&state, body.size_hint().lower()).await?;

@@ -30,7 +30,7 @@ impl UnreadyReason {
     pub fn set(&self, reason: impl Into<String>) {
         let reason = reason.into();
         if std::mem::replace(&mut *self.0.lock(), reason.clone()) != reason {
-            tracing::warn!(reason, "not ready yet");
+            tracing::warn!(reason, "this server is not ready yet");
         }
     }
 

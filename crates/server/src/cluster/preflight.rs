@@ -267,9 +267,9 @@ impl Start<'_> {
             _ if is_change => self.layout.can_stretch || self.layout.servers.is_empty(),
             Evidence::Keys(_) | Evidence::Directory(_) => bail!(self.other_secret()),
             _ if is_encrypted && self.given.origin == Origin::New => bail!(
-                "the disks belong to a store whose data directory is not {}. Mount that, or set \
-                KVFS_CLUSTER_SECRET to the secret of the store, start again, and run `kvfs cluster \
-                recover`. Nothing was changed",
+                "the disks belong to a store whose data directory is not {}. Mount the data \
+                 directory of that store. If it is lost, set KVFS_CLUSTER_SECRET to the secret of \
+                 the store, start again, and run `kvfs cluster recover`. Nothing was changed",
                 self.data_dir.path.display()
             ),
             Evidence::Disks(_) if is_encrypted => bail!(self.other_secret()),

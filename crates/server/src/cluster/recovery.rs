@@ -128,7 +128,11 @@ impl Recovery {
                 .join(", ")
                 .as_str()
             {
-                "" => "no responding server is waiting for this choice".into(),
+                "" => {
+                    "no responding server is waiting for this choice, so nothing was changed; see \
+                     `kvfs status`"
+                        .into()
+                }
                 names => format!("chose generation {chosen} for {names}"),
             },
             ..RecoveryState::default()
@@ -408,20 +412,22 @@ impl Job {
             .is_some_and(|at| at.elapsed() < VALID_FOR);
         ensure!(
             is_fresh,
-            "this plan is invalid or has expired; create a new one"
+            "this recovery plan is invalid or has expired; run `kvfs cluster recover` again"
         );
         ensure!(
             !works || self.options.entry.is_some(),
             "the store works again, so nothing was changed"
         );
-        tracing::warn!(options = ?self.options, "recovering the metadata; starting again");
+        tracing::warn!(options = ?self.options,
+            "this server restarts to continue with the recovered metadata");
         Ok(self.generation)
     }
 
     fn check(&self, id: &RecoveryJob) -> Result<()> {
         ensure!(
             self.shown.job == *id,
-            "another recovery or a restart has ended this one"
+            "another recovery or a restart has interrupted this recovery; `kvfs status` shows \
+             whether the store still needs one"
         );
         Ok(())
     }

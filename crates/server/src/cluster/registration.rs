@@ -298,7 +298,9 @@ impl State {
             && let Err(error) =
                 inspection::on_disk(&self.machine, &disk.directory(&self.data_dir), write).await
         {
-            tracing::warn!(slot = disk.slot, %error, "a disk could not be labelled");
+            tracing::warn!(slot = disk.slot, %error,
+                "failed to write the label that identifies a disk; check that the disk is \
+                 writable and has free space");
         }
     }
 }

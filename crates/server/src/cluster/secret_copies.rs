@@ -95,7 +95,10 @@ impl SecretCopies {
             match written.await {
                 Ok(result) => drop(self.known.insert(disk.slot, result)),
                 Err(error) => {
-                    tracing::warn!(slot = disk.slot, %error, "failed to update kvfs.secret");
+                    tracing::warn!(slot = disk.slot, %error,
+                        "failed to update the file kvfs.secret on a disk, which holds a copy of \
+                         the cluster secret until you confirm your own copy; check that the disk \
+                         is writable");
                 }
             }
         }

@@ -46,8 +46,10 @@ pub async fn register(state: &State) -> Result<()> {
         .await?
         .into_iter()
         .find(|key| key.primary);
-    let url_key = url_key
-        .context("the keys are sealed with another cluster secret; set KVFS_OLD_CLUSTER_SECRET")?;
+    let url_key = url_key.context(
+        "the stored keys are encrypted with another cluster secret; set KVFS_OLD_CLUSTER_SECRET \
+         to the previous secret",
+    )?;
     state.change_layout(|layout| {
         layout.secret_fingerprint = Some(fingerprint(&state.keys.cluster))
     })?;
@@ -271,7 +273,8 @@ async fn command_key(state: &State) -> Result<Option<String>> {
             .await?;
         tracing::warn!(
             replaced,
-            "replaced the access key that was derived from the old secret"
+            "replaced the access key that was derived from the old secret; give its clients the \
+             new key, which `kvfs keys env` prints"
         );
     }
     if stored.as_ref() != Some(&key) {

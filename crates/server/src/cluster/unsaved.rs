@@ -79,7 +79,9 @@ async fn mark(state: &State, first: u64, last: u64) -> Result<()> {
             disk_labels::write_unsaved(node, change.index)
         });
         if let Err(error) = written.await {
-            tracing::warn!(slot = disk.slot, %error, "a failed backup could not be recorded");
+            tracing::warn!(slot = disk.slot, %error,
+                "failed to record that the last changes have no metadata backup, so a recovery \
+                 might not warn about their loss");
         }
     }))
     .await;

@@ -31,7 +31,9 @@ impl State {
                 Ok(false) => continue,
                 Ok(true) => self.membership_changed.notify_one(),
                 Err(error) => {
-                    tracing::warn!(%error, "the coordinators were not changed, will retry")
+                    tracing::warn!(%error,
+                        "failed to change the set of servers that replicate the metadata, will \
+                         retry")
                 }
             }
             // The round that is in progress has begun before the change.
@@ -112,7 +114,8 @@ impl State {
             if since.get_or_insert_with(Instant::now).elapsed() >= BETTER_FOR {
                 tracing::warn!(
                     node,
-                    "handing over the leadership to a server that more others reach"
+                    "handing over the leadership to a server that more of the other servers can \
+                     reach; check the network of this server"
                 );
                 coordinator.group().hand_over_to(node).await;
                 since = None;

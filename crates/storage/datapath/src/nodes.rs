@@ -136,8 +136,8 @@ impl Nodes {
         if !peer.stats.mark_slow() {
             return;
         }
-        tracing::warn!(node = %peer.addr, "node does not respond; others are asked first until it \
-        does");
+        tracing::warn!(node = %peer.addr,
+            "a data node does not respond, so requests go to other nodes first until it does");
         let peer = Arc::downgrade(peer);
         tokio::spawn(async move {
             loop {

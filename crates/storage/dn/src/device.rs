@@ -89,7 +89,11 @@ impl Device {
             error.as_ref().map(ToString::to_string),
         );
         match (before, error) {
-            (None, Some(error)) => tracing::error!(%error, "the disk of this node has failed"),
+            (None, Some(error)) => {
+                tracing::error!(%error,
+                    "the disk of this node has failed; look for I/O errors in the kernel log, and \
+                     see `kvfs status` for the next step")
+            }
             (Some(_), None) => tracing::warn!("the disk of this node works again"),
             _ => {}
         }

@@ -41,5 +41,5 @@ pub enum OpenError {
 
 /// Returns the error of a disk that does not return what it has stored.
 pub(crate) fn wrong_bytes() -> std::io::Error {
-    std::io::Error::other("the disk returns other bytes than were written")
+    std::io::Error::other("the disk returns different bytes from those that were written")
 }

@@ -138,7 +138,11 @@ impl Layout {
         {
             match trouble {
                 // Segments work without it, only slower.
-                DiskError::Io(error) => tracing::warn!(%error, "a segment could not be prepared"),
+                DiskError::Io(error) => {
+                    tracing::warn!(%error,
+                        "failed to prepare a segment file for small chunks; check the free space \
+                         of the disk")
+                }
                 failed_sync => return Err(failed_sync),
             }
         }

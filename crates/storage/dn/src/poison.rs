@@ -47,11 +47,14 @@ impl Poison {
             first
         });
         if first {
-            tracing::error!(reason, marker = %self.marker.path().display(), "a sync failed: this \
-            store accepts no more writes");
+            tracing::error!(reason, marker = %self.marker.path().display(),
+                "a sync failed, so this disk accepts no more writes; look for I/O errors in the \
+                 kernel log, and see `kvfs status` for the next step");
             if let Err(error) = self.marker.leave(disk, &reason) {
-                tracing::error!(%error, "could not leave a marker: keep this process from starting \
-                again");
+                tracing::error!(%error,
+                    "failed to record the disk failure, so the next start would trust data that \
+                     may not be on the disk; do not restart this process until you have checked \
+                     the disk and rebooted");
             }
         }
         ChunkError::Poisoned {
@@ -61,7 +64,11 @@ impl Poison {
 
     /// Lets the store serve reads only, until the next start.
     pub fn set_for_now(&self, reason: String) {
-        tracing::error!(reason, "this store accepts no writes");
+        tracing::error!(
+            reason,
+            "this disk accepts no writes until the next start; correct the reported cause, and \
+             restart the server"
+        );
         self.reason.send_replace(Some(reason));
     }
 

@@ -89,7 +89,8 @@ impl StampFile {
         // With an older witness in the other slot, damage to this one would look like a rollback.
         match layout.overwrite(&path, offset(next + 1), &slot) {
             Err(DiskError::Io(error)) => {
-                tracing::warn!(%error, "failed to write the second slot of the stamp");
+                tracing::warn!(%error,
+                    "failed to write the second copy of the disk header; check the disk");
                 Ok(())
             }
             written => written,

@@ -227,7 +227,7 @@ impl FilesStore {
             .identity
             .ok_or_else(|| ChunkError::NotThisNode {
                 reason: format!(
-                    "{} is unformatted; its cluster stamps it when it is added",
+                    "{} is unformatted; the cluster formats it when the node is added",
                     self.layout.root().display()
                 ),
             })
@@ -429,7 +429,9 @@ impl FilesStore {
         if is_known
             && let Err(error @ (ChunkError::Damaged { .. } | ChunkError::Disk { .. })) = &verified
         {
-            tracing::warn!(chunk = %id, %error, "a copy is damaged");
+            tracing::warn!(chunk = %id, %error,
+                "a copy is damaged, so this disk does not serve it; if this happens often, check \
+                 the disk");
             self.device.distrust(id);
         }
         verified.map(drop)

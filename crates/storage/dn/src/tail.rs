@@ -197,7 +197,8 @@ impl Tail {
         let bytes = bytes.next_multiple_of(BLOCK as u64);
         if all + bytes > MAX_TAIL_BYTES {
             return Err(DiskError::Io(io::Error::other(format!(
-                "its tail has reached {} MiB, because the backups of the metadata are behind",
+                "its log replica has reached {} MiB, because the backups of the metadata are \
+                 behind",
                 MAX_TAIL_BYTES >> 20
             ))));
         }
@@ -240,7 +241,9 @@ impl Tail {
         let mut content = vec![0; usize::try_from(file.len()?).map_err(io::Error::other)?];
         if let Err(error) = file.read_at(&mut content, 0) {
             let path = self.path.join(name);
-            tracing::warn!(path = %path.display(), %error, "a log replica has a bad sector");
+            tracing::warn!(path = %path.display(), %error,
+                "a log replica has a bad sector, so a recovery may not be able to read all its \
+                 changes; check the disk");
             for (number, block) in content.chunks_mut(BLOCK).enumerate() {
                 if file.read_at(block, (number * BLOCK) as u64).is_err() {
                     // Zeros would look like the regular end of the file.

@@ -405,7 +405,8 @@ impl ObjectReader {
 
         let (counter, name) = (objects.clone(), self.request.name.clone());
         let forged = move || {
-            tracing::error!(object = ?name.to_string(), "a packet has a wrong tag");
+            tracing::error!(object = ?name.to_string(),
+                "a part of an encrypted object failed its integrity check, so the download fails");
             counter.inner.forged.fetch_add(1, Ordering::Relaxed);
             ObjectError::Forged
         };

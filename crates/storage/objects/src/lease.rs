@@ -165,7 +165,10 @@ impl LeaseKeeper {
         loop {
             self.open(meta, holder).await;
             self.renew_while_it_lives(meta).await;
-            tracing::warn!("the lease is gone: its requests will fail; opening a new one");
+            tracing::warn!(
+                "the lease is gone, so the running requests of this gateway will fail; opening a \
+                 new lease"
+            );
         }
     }
 
@@ -249,7 +252,9 @@ impl LeaseKeeper {
                     return;
                 }
                 Err(error @ MetaError::Refused { .. }) if !is_reported => {
-                    tracing::warn!(%error, "the coordinator refuses a lease, will retry");
+                    tracing::warn!(%error,
+                        "the coordinator refuses a lease, without which this gateway cannot serve \
+                         requests, will retry");
                     is_reported = true;
                 }
                 Err(error) => tracing::debug!(%error, "no lease yet"),
@@ -288,7 +293,11 @@ impl LeaseKeeper {
                     return;
                 }
                 // The lease may still exist. The next renewal will show it.
-                Err(error) => tracing::warn!(%error, "the lease was not renewed"),
+                Err(error) => {
+                    tracing::warn!(%error,
+                        "the lease was not renewed, so this gateway's requests will fail if the \
+                         leader stays unreachable, will retry")
+                }
             }
         }
     }

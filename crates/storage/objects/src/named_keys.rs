@@ -116,7 +116,9 @@ impl Objects {
                 return self.keyring(true).await;
             }
         }
-        Err(ObjectError::NotReady("the keys keep changing".into()))
+        Err(ObjectError::NotReady(
+            "the KMS keys were changed by other requests at the same time; try again".into(),
+        ))
     }
 
     /// Fails unless all coordinators and gateways know encryption, and keeps older ones out.

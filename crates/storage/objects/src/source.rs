@@ -168,7 +168,8 @@ impl Source {
     }
 
     fn report(&self, unit: Unit, part: &WantedPart, copies: Vec<BadCopy>) {
-        tracing::warn!(%unit, ?copies, "found bad copies, used others");
+        tracing::warn!(%unit, ?copies,
+            "some copies of a chunk are missing or damaged, so the read has used other copies");
         let report = Change::Report {
             class: part.place.span.class,
             unit,
@@ -228,7 +229,8 @@ impl Source {
             Err(ObjectError::NotFound) if extent == 0 => {}
             Err(error) => {
                 let object = self.name.to_string();
-                tracing::warn!(?object, extent, %error, "failed to fetch an extent");
+                tracing::warn!(?object, extent, %error,
+                    "failed to fetch a part of an object's chunk list from the metadata");
             }
             Ok(_) => {}
         }

@@ -47,8 +47,8 @@ pub(crate) struct NowhereToKeep;
 impl std::fmt::Display for NowhereToKeep {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str(
-            "no client file keeps the new secret: name --secret-file FILE, which is generated \
-        if it is not there",
+            "there is no client file in which to save the new secret: pass --secret-file FILE, \
+             and kvfs generates that file if it does not exist",
         )
     }
 }
@@ -150,7 +150,10 @@ pub(crate) enum BackupFault {
          has their data, and `kvfs backup forget` gives up a restore point that stays damaged"
     )]
     Damaged,
-    #[error("the restore is unfinished while disks of its point are down")]
+    #[error(
+        "the restore is unfinished, because some disks of its restore point are down; bring them \
+         back, and run `kvfs backup fill` again"
+    )]
     DisksDown,
     #[error("not all objects can be restored from the target")]
     Lost,
@@ -204,7 +207,9 @@ pub fn hint(error: &anyhow::Error) -> Option<String> {
             status: StatusCode::UNAUTHORIZED,
             ..
         }) => Some(
-            "the key in the client file or EDGE_URLKEY_SECRET is not one of this store's".into(),
+            "this store does not know the URL key in the client file or in EDGE_URLKEY_SECRET; \
+             check that the key and the address belong to the same store"
+                .into(),
         ),
         _ => None,
     }

@@ -9,6 +9,7 @@ pub(crate) mod recovery_keys;
 pub(crate) mod restore;
 
 /// Older metadata lacks the revocations since then, and nothing else would show that.
-pub(crate) const REVOKE_AGAIN: &str = "access that was ended since then works again; end it again: \
-    removed or disabled access keys, URL keys and KMS keys, changed secrets, removed users, \
-    accounts and OIDC providers, revoked sessions, and tightened policies and ACLs";
+pub(crate) const REVOKE_AGAIN: &str = "access that was ended since then works again, so revoke it \
+    again. This applies to removed or disabled access keys, URL keys and KMS keys, changed \
+    secrets, removed users, accounts and OIDC providers, revoked sessions, and tightened policies \
+    and ACLs";

@@ -233,7 +233,7 @@ impl Extension for Compatibility {
         if key.is_some_and(|key| key.secret == DEFAULT_KEY.as_bytes()) {
             store.warn(format!(
                 "everybody knows the root key {DEFAULT_KEY} with the password {DEFAULT_KEY}; set \
-                 MINIO_ROOT_USER and MINIO_ROOT_PASSWORD to others"
+                 MINIO_ROOT_USER and MINIO_ROOT_PASSWORD to values of your own"
             ));
         }
         Ok(())

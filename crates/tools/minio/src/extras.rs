@@ -161,9 +161,13 @@ impl Extras {
                 Ok(all) if all.is_empty() && !self.options.deletes => {}
                 Ok(all) => users::carry(self, &all, &mut report).await,
                 Err(error) if is_denied(&error) => {
-                    report.leave_behind("users, if any: the key may not read them");
+                    report.leave_behind(
+                        "users, if any: the access key has no permission to read them",
+                    );
                 }
-                Err(error) => report.differ(format!("users: {error:#}; --skip users accepts that")),
+                Err(error) => report.differ(format!(
+                    "users: {error:#}; pass --skip users to import without them"
+                )),
             }
         }
         if let Source::Volume(volume) = &self.source
@@ -186,7 +190,8 @@ impl Extras {
             && let Err(error) = quota::set(&self.admin, bucket, Some(bytes)).await
         {
             report.differ(format!(
-                "{bucket}: its quota is off; repeat the import: {error}"
+                "{bucket}: its quota was switched off for the import, and could not be set again; \
+                 repeat the import: {error}"
             ));
         }
         report
@@ -220,7 +225,7 @@ impl Extras {
                     report.leave_behind(format!("{bucket}: its quota, if any: {error:#}"));
                 }
                 Err(error) => report.differ(format!(
-                    "{bucket}: its quota: {error:#}; --skip quotas accepts that"
+                    "{bucket}: its quota: {error:#}; pass --skip quotas to import without quotas"
                 )),
             }
         }
@@ -283,7 +288,7 @@ impl Extras {
         }
         anyhow::ensure!(
             !self.options.only_compares && (ours.is_none() || self.options.overwrites),
-            "not the same here, and --overwrite replaces it"
+            "not the same in kvfs as in the source; pass --overwrite to replace it in kvfs"
         );
         quota::set(&self.admin, bucket, theirs).await?;
         if ours.is_some() {

@@ -118,8 +118,9 @@ impl FirstStart {
 
     /// Returns `false` for a store that is in use. Fails if that may not start.
     async fn needs_copy(&self, store: &Store) -> Result<bool> {
-        const IN_USE: &str = "--prepare: this store has served clients, and may have the only copy \
-            of their changes. Keep each .kvfs. To prepare another move, put them in a safe place";
+        const IN_USE: &str = "--prepare: this store has served clients, and may have the only \
+            copy of their changes. Keep the directory .kvfs of each drive. To prepare another \
+            migration, first move these directories to a safe place";
         if let Some(then) = store.mark(COMPLETE).await? {
             ensure!(!self.only_prepares, IN_USE);
             if let Some(problem) = self.blocking(Self::problem_with_proxies).await? {

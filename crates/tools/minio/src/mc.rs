@@ -238,7 +238,7 @@ impl Mc {
         {
             Ok(_) => ensure!(
                 self.has(&["p", "ignore-existing"]) || !folder.is_empty(),
-                "you already own it; --ignore-existing accepts that"
+                "you already own it; pass --ignore-existing to treat that as a success"
             ),
             Err(NativeError::Refused { .. }) => {
                 drop(s3.send_request(Method::PUT, path, headers, "").await?)

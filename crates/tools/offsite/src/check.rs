@@ -100,7 +100,10 @@ pub fn newest_complete(repository: &Repository) -> Result<Name> {
         .max_by_key(|(_, point)| point.missing == 0);
     let Some((name, _)) = newest else {
         let mut problems = repository.problems();
-        problems.insert(0, "the target has no point".into());
+        problems.insert(
+            0,
+            "the target has no restore point; `kvfs backup run` creates one".into(),
+        );
         bail!(AdminError::NotFound(problems.join("; ")));
     };
     Ok(*name)
@@ -167,7 +170,7 @@ pub(crate) async fn examine(
     let later = repository.points.range(newest..).count() - 1;
     if later > 0 {
         problems.push(format!(
-            "{later} later points are incomplete, because the store could not read chunks"
+            "{later} later restore points are incomplete, because the store could not read chunks"
         ));
     }
     let checked = Checked {
@@ -290,7 +293,7 @@ async fn test_with_lists(
         Verdict::Passed {
             unmarked: unmarked @ 1..,
         } if listed.is_known() => Some(format!(
-            "the lists of the point lack {unmarked} of its chunks"
+            "the chunk lists of the restore point lack {unmarked} of its chunks"
         )),
         Verdict::Passed { .. } => None,
     })
@@ -314,7 +317,7 @@ impl Survey {
         );
         if let (Some((first, _)), Some((last, _))) = (hurt.first(), hurt.last()) {
             problems.push(format!(
-                "{} of the points from {} to {} may lack chunks, such as {}. {}",
+                "{} of the restore points from {} to {} may lack chunks, such as {}. {}",
                 hurt.len(),
                 time(first),
                 time(last),
@@ -322,11 +325,13 @@ impl Survey {
                 advice(first)
             ));
         }
-        problems.extend(
-            self.failed
-                .iter()
-                .map(|name| format!("the point of {} lacks chunks. {}", time(name), advice(name))),
-        );
+        problems.extend(self.failed.iter().map(|name| {
+            format!(
+                "the restore point of {} lacks chunks. {}",
+                time(name),
+                advice(name)
+            )
+        }));
         problems
     }
 }

@@ -87,8 +87,8 @@ pub async fn fill(repository: &Repository, store: &Store) -> Result<Filled> {
     let context = &repository.context;
     let status = until_audited(context, store).await?;
     if status.cluster_id != repository.key.cluster_id {
-        let why = "this is not the store of the target: run `kvfs backup restore` before the \
-            first start of the server, with an empty data directory and empty disks";
+        let why = "this store was not restored from this target: run `kvfs backup restore` before \
+            the first start of the server, with an empty data directory and empty disks";
         bail!(AdminError::Conflict(why.into()));
     }
     let warns = |code| status.warnings.iter().any(|warning| warning.code == code);

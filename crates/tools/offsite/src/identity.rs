@@ -29,8 +29,9 @@ pub async fn open_target(context: &Context, info: &StoreInfo) -> Result<Reposito
     let mut key = match TargetKey::find(context).await? {
         Some(key) => key,
         None if info.has_target => bail!(AdminError::Conflict(format!(
-            "the target is empty, but the backup {:?} has one: mount it, or correct its name. \
-            A new target needs a new key file from `kvfs backup add`",
+            "the target is empty, but the backup {:?} has already written restore points: mount \
+             the target, or correct its name. A new target needs a new key file from `kvfs backup \
+             add`",
             info.name
         ))),
         None => TargetKey::derive(&context.keys[0], format!("{:032x}", info.cluster_id)),
@@ -51,7 +52,8 @@ pub fn ensure_same_store(key: &TargetKey, info: &StoreInfo) -> Result<()> {
     ensure!(
         found == key.cluster_id,
         AdminError::Conflict(format!(
-            "the target belongs to the store {}, and this one is {found}: give it its own target",
+            "the target belongs to the store {}, but the store to back up is {found}: give each \
+             store its own target",
             key.cluster_id
         ))
     );

@@ -128,7 +128,7 @@ impl Forgettable {
         let Some(name) = id.find(repository.expected_point_files().iter())? else {
             let mut gaps = repository.missing_points().into_iter();
             let gap = gaps.find(|gap| gap.contains(&id.number));
-            let none = "the target has no point with this id; see `kvfs backup list`";
+            let none = "the target has no restore point with this id; see `kvfs backup list`";
             return Ok(Self::Missing(gap.ok_or(AdminError::NotFound(none.into()))?));
         };
         if repository.points.contains_key(&name) {
@@ -137,7 +137,8 @@ impl Forgettable {
                 others.any(|other| repository.state(*other) == State::Checked),
                 AdminError::Conflict(format!(
                     "{} must stay, because no other restore point has passed a check. First add a \
-                     point, or test another one with `kvfs backup check TARGET --at ID`",
+                     restore point with `kvfs backup run`, or test another one with `kvfs backup \
+                     check TARGET --at ID`",
                     name.id()
                 ))
             );

@@ -427,7 +427,7 @@ impl recovery::Archive for Packs {
         let (text, failure) = match self.read_any(&id).await {
             Ok(Some(bytes)) => return Ok(bytes),
             Ok(None) => (
-                format!("no pack has chunk {id} intact"),
+                format!("no pack file in the target has an intact copy of chunk {id}"),
                 ReadFailure::Missing(id),
             ),
             Err(error) => (format!("{error:#}"), ReadFailure::Target(error)),

@@ -192,7 +192,7 @@ impl Pruning<'_> {
         let mut points = Vec::from_iter(repository.points.keys().copied());
         let mut doubt = repository.lost_points().pop();
         if points.is_empty() {
-            doubt = Some("the target has no point".into());
+            doubt = Some("the target has no restore point; `kvfs backup run` creates one".into());
         }
         let states = repository.mark(&self.packs, &points).await?;
         points.retain(|name| !states[name].is_known());
@@ -202,9 +202,9 @@ impl Pruning<'_> {
             && !(is_affordable && mark_from_metadata(repository, &self.packs, &points).await?)
         {
             doubt = Some(format!(
-                "{} points from {} on have no chunk lists. This ends when they expire. Until then, \
-                 run `kvfs backup prune TARGET`, which reads their metadata instead. If the \
-                 cluster secret has changed since, also pass the old --key",
+                "{} restore points from {} on have no chunk lists. Until they expire, run `kvfs \
+                 backup prune TARGET`, which reads their metadata instead. If the cluster secret \
+                 has changed since, also pass the old --key",
                 points.len(),
                 points[0].id()
             ));

@@ -133,7 +133,8 @@ async fn load_restorable(
         Ok(loaded) if loaded.lost.0 == 0 => return Ok(loaded),
         Ok(loaded) if accepts_loss => return ensure_present(&packs).await.map(|()| loaded),
         Ok(loaded) => AdminError::Conflict(format!(
-            "{}. Choose another point with --at, or accept that with --force",
+            "{}. Choose another restore point with --at, or pass --force to restore without these \
+             objects",
             describe_loss(&loaded.lost)
         ))
         .into(),
@@ -159,7 +160,7 @@ fn inspect(repository: &Repository, data_dir: &Path, force: bool) -> Result<bool
     if identity.is_some_and(|own| format!("{:032x}", own.key.cluster) != repository.key.cluster_id)
     {
         return refuse(format!(
-            "{shown} belongs to another store: use an empty one, and empty disks"
+            "{shown} belongs to another store: use an empty data directory and empty disks"
         ));
     }
     let is_server = files.exists(&data_dir.join("server.toml"));
@@ -304,7 +305,7 @@ pub(crate) async fn read_metadata(
     let point = repository.whole_point(name).await?;
     let backup = point
         .backup()
-        .context("a later version of kvfs has written this point")?;
+        .context("a later version of kvfs has written this restore point; upgrade this program")?;
     context
         .disk
         .create_dir_all(scratch)
@@ -321,14 +322,15 @@ pub(crate) async fn read_metadata(
     let is_complete = read.as_ref().is_ok_and(|read| !read.lacks_changes);
     if !is_complete && context.keys.iter().all(|key| key.id() != point.key_id) {
         bail!(AdminError::Refused(format!(
-            "this point needs the cluster secret of its time ({}): set KVFS_OLD_CLUSTER_SECRET too",
+            "this restore point needs the cluster secret of its time ({}): set \
+             KVFS_OLD_CLUSTER_SECRET to the secret that the store had then",
             point.key_id
         )));
     }
-    let mut read = read.context("the metadata of the point cannot be read")?;
+    let mut read = read.context("the metadata of the restore point cannot be read")?;
     ensure!(
         !read.lacks_changes,
-        "the metadata of the point lacks {}",
+        "the metadata of the restore point lacks {}",
         read.skipped.join("; ")
     );
 

@@ -33,7 +33,8 @@ pub async fn test(repository: &Repository, packs: &Packs, point: Name) -> Result
         (Err(error), _) if error.is::<AdminError>() => Err(error),
         (Err(error), _) if error.is::<DamagedFile>() => Ok(Verdict::Failed(error.to_string())),
         (Err(_), Some(ReadFailure::Missing(id))) => Ok(Verdict::Failed(format!(
-            "the metadata of the point cannot be read, because no pack has chunk {id} intact"
+            "the metadata of the restore point cannot be read, because no pack file in the target \
+             has an intact copy of chunk {id}"
         ))),
         // All bytes that were read are authentic, so the target is not the cause.
         (Err(error), None) => Err(error.context(

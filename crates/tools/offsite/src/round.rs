@@ -113,7 +113,7 @@ impl<'a> Round<'a> {
         base: Option<Name>,
     ) -> Result<Pulled> {
         let context = repository.context.clone();
-        context.say("the store backs up its metadata");
+        context.say("waiting while the store backs up its metadata");
         let moment: Moment = self.store.pull(&Pull::Begin(self.id)).await?;
         let time_ms = context.clock.wall_ms();
         let Note {
@@ -140,8 +140,8 @@ impl<'a> Round<'a> {
         let old_packs = packs.all.len();
         let missing = self.fetch(packs, number, &chunks).await?;
         if self.has_deleted.get() {
-            let why =
-                "the store has deleted chunks of this round: it is nearly full, or ran `kvfs gc`";
+            let why = "the store has deleted chunks that this backup run needs, because it is \
+                nearly full or somebody ran `kvfs gc`; run the backup again";
             bail!(AdminError::Unavailable(why.into()));
         }
         let lists = write_lists(packs, number, chunks).await?;
@@ -149,7 +149,8 @@ impl<'a> Round<'a> {
         // The lock keeps `prune --now` from deleting packs between this look and the new point.
         let _lock = repository.lock().await?;
         if !repository.is_current().await? || !packs.seem_present().await? {
-            let why = "the target was changed by another process, or unmounted, during the round";
+            let why = "the target was changed by another process, or unmounted, during the backup \
+                run; check that it is mounted, and run the backup again";
             bail!(AdminError::Unavailable(why.into()));
         }
 

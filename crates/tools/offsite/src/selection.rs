@@ -115,7 +115,7 @@ impl Repository {
                 (latest.map(|(name, _)| *name), "until then")
             }
         };
-        let none = format!("the target has no point {wanted}; see `kvfs backup list`");
+        let none = format!("the target has no restore point {wanted}; see `kvfs backup list`");
         Ok(found.ok_or(AdminError::NotFound(none))?)
     }
 

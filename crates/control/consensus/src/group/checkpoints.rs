@@ -46,7 +46,9 @@ impl Checkpoints {
         loop {
             self.until_due().await;
             if let Err(error) = self.once().await {
-                tracing::error!(%error, "no checkpoint");
+                tracing::error!(%error,
+                    "failed to write a checkpoint of the metadata, so this coordinator stops; \
+                     check the disk of the data directory");
                 return;
             }
         }

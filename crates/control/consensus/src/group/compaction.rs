@@ -53,7 +53,9 @@ impl Compaction {
             match self.once(row_bytes).await {
                 Ok(measured) => row_bytes = measured,
                 Err(error) => {
-                    tracing::warn!(%error, "the file of the tables was not compacted, will retry");
+                    tracing::warn!(%error,
+                        "failed to compact the metadata file, so it keeps its size for now, will \
+                         retry");
                     spare::remove(&*self.disk, &self.path());
                     tokio::time::sleep(RETRY).await;
                 }
@@ -97,7 +99,9 @@ impl Compaction {
         let (disk, path) = (self.disk.clone(), self.path());
         let free = disk.space(&self.settings.dir)?.free;
         if free < 2 * bytes + self.settings.reserve_bytes {
-            return Err(io::Error::other("the disk has no room for a copy"));
+            return Err(io::Error::other(
+                "the disk has too little free space for a compacted copy",
+            ));
         }
         let failure = Failure::new(&path, disk.clone());
         let hold = self.log.holds.hold();

@@ -204,7 +204,8 @@ impl Group {
                 .count();
             if member.voter && others == 0 {
                 return Err(MembersError::Refused(format!(
-                    "coordinator {node} is the only voter: without it there is no group"
+                    "coordinator {node} is the only voter, and the metadata needs at least one; \
+                     add another voter first"
                 )));
             }
 

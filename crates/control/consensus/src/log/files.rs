@@ -113,7 +113,9 @@ impl Directory {
     /// Like [`Directory::prepare`]. Without a spare file, commits only take longer.
     fn try_to_prepare(&self, bytes: u64) {
         if let Err(error) = self.prepare(bytes) {
-            tracing::warn!(%error, "the next file of the log could not be prepared");
+            tracing::warn!(%error,
+                "failed to prepare the next file of the metadata log; check the free space in the \
+                 data directory");
         }
     }
 }
@@ -254,7 +256,9 @@ impl Files {
             )));
         }
         if scan.is_torn {
-            tracing::warn!(path = %path.display(), "removing an incomplete write from the log");
+            tracing::warn!(path = %path.display(),
+                "removing an incomplete write from the log, which is normal after a crash or a \
+                 power failure");
             file.write_at(&vec![0; bytes.len() - end], end as u64)?;
             file.sync_data()?;
         }

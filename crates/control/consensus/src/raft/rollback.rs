@@ -111,7 +111,8 @@ impl Followers {
             tracing::error!(
                 node,
                 why,
-                "a coordinator has less than it acknowledged before"
+                "a coordinator lacks log entries that it had acknowledged, so its data directory \
+                 may be an old copy; `kvfs status` shows the next step"
             );
         }
     }
@@ -249,7 +250,11 @@ impl RolledBack {
         save: impl FnOnce(&dyn Disk) -> io::Result<()> + Send + 'static,
     ) -> PeerResponse {
         if self.why.send_replace(Some(why.clone())).is_none() {
-            tracing::error!(why, "this coordinator no longer participates");
+            tracing::error!(
+                why,
+                "this coordinator no longer participates in the replication of the metadata; \
+                 `kvfs status` shows the next step"
+            );
             let marker = Marker::named(&self.dir, MARKER);
             let files = self.disk.clone();
             let text = why.clone();

@@ -76,7 +76,8 @@ impl StallCheck {
             if changed && hangs {
                 tracing::error!(
                     ?waited,
-                    "the disk does not respond; this coordinator serves no requests until it does"
+                    "the disk does not respond; this coordinator serves no requests until it \
+                     does. Check the disk of the data directory"
                 );
             } else if changed {
                 tracing::warn!("the disk responds again");
@@ -87,7 +88,11 @@ impl StallCheck {
             if !hangs {
                 handed_over = false;
             } else if !handed_over && let Some(to) = successor(&self.raft) {
-                tracing::warn!(to, "handing the leadership over");
+                tracing::warn!(
+                    to,
+                    "handing the leadership over to another voter, because the disk of the data \
+                     directory does not respond"
+                );
                 handed_over = self.raft.trigger().transfer_leader(to).await.is_ok();
             }
         }

@@ -130,7 +130,9 @@ impl AuditLog {
                 .find(|name| disk.len(name).is_err())
                 .unwrap_or_default();
             disk.rename(path, &kept)?;
-            tracing::warn!(path = %kept.display(), "kept the audit log of earlier metadata");
+            tracing::warn!(path = %kept.display(),
+                "the existing audit log belongs to earlier metadata, so it was kept under another \
+                 name");
         }
         let file = match disk.open(path) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => disk.create(path)?,

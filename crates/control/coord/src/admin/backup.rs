@@ -135,8 +135,8 @@ impl Coordinator {
         let room = self.core.backups.room.clone().try_acquire_owned();
         room.map_err(|_| {
             AdminError::Conflict(format!(
-                "{BACKUPS_AT_A_TIME} reads of all metadata are in progress; wait for one to \
-                end"
+                "{BACKUPS_AT_A_TIME} reads of all metadata are in progress; try again when one of \
+                 them has finished"
             ))
         })
     }

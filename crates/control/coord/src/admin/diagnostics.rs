@@ -179,7 +179,10 @@ impl Coordinator {
             found.ok_or_else(|| AdminError::NotFound(format!("there is no object {name}")))?;
         let body = query::body(&tables, row.body)?;
         let body = body.ok_or_else(|| MetaError::Failed {
-            reason: format!("{name} points at a body that is not there"),
+            reason: format!(
+                "the metadata of {name} refers to content that has no record, so the metadata is \
+                 inconsistent"
+            ),
         })?;
         let address = |id: NodeId| {
             let node = nodes.iter().find(|(node, _)| *node == id);

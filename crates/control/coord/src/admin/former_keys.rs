@@ -26,16 +26,16 @@ impl Coordinator {
             return Ok(());
         }
         let problem = if query::has_identities(&tables, name)? {
-            "has no key, but it still has users, roles or policies, which would work again; \
-             `kvfs account list` shows them"
+            "has no key, but it still has users, roles or policies, which this key would make \
+             usable again; `kvfs account list` shows them"
         } else if query::was_removed(&tables, name)? {
             "was removed, and its buckets and the permissions for its name would pass to this key"
         } else {
             return Ok(());
         };
         Err(AdminError::Conflict(format!(
-            "the account {name} {problem}. Choose another name, or take all that over with \
-             `kvfs keys create {name} --inherit`"
+            "the account {name} {problem}. Choose another name, or let the new key inherit the \
+             account with `kvfs keys create {name} --inherit`"
         )))
     }
 
@@ -62,7 +62,7 @@ impl Coordinator {
                 Err(error) => return Err(error.into()),
             }
         }
-        let why = "users and keys keep changing; try again";
+        let why = "users or keys were changed by other requests at the same time; try again";
         Err(AdminError::Conflict(why.into()))
     }
 

@@ -237,8 +237,11 @@ async fn forget(core: &Core, bucket: &BucketName, key: &str) -> Result<(), Admin
         tokio::task::yield_now().await;
     }
 
-    let missing =
-        || AdminError::NotFound(format!("the history of {bucket} keeps nothing of {key:?}"));
+    let missing = || {
+        AdminError::NotFound(format!(
+            "the history of {bucket} has no stored version of {key:?}"
+        ))
+    };
     has_found.then_some(()).ok_or_else(missing)
 }
 

@@ -77,7 +77,7 @@ pub(crate) async fn release(core: &Core, force: bool) -> Result<HoldAudit, Admin
         hold,
         force,
         objects_hurt = report.objects_hurt,
-        "the hold on deletes is lifted"
+        "the hold on deletes is lifted, so garbage collection can delete unused chunks again"
     );
     self::report(core).await
 }
@@ -85,15 +85,23 @@ pub(crate) async fn release(core: &Core, force: bool) -> Result<HoldAudit, Admin
 /// Returns the reason why the hold must stay, if there is one.
 fn objection(report: &HoldAudit, hold: &str, force: bool) -> Option<String> {
     match report.state {
-        AuditState::Running => return Some("the audit has not finished: wait for it".into()),
+        AuditState::Running => return Some(
+            "the comparison of the disks with the metadata has not finished; try again when it \
+             has"
+            .into(),
+        ),
         AuditState::Done if report.audited_hold.as_deref() == Some(hold) => {}
         AuditState::Failed => {
             return Some(format!(
-                "the audit was interrupted: {}",
-                report.failure.as_deref().unwrap_or("begin it again")
+                "the comparison of the disks with the metadata was interrupted: {}",
+                report.failure.as_deref().unwrap_or("run the command again")
             ));
         }
-        _ => return Some("no audit has run for this hold: start one first".into()),
+        _ => return Some(
+            "the disks have not been compared with the metadata since deletes were put on hold; \
+             `kvfs meta release-hold` starts that comparison"
+                .into(),
+        ),
     }
 
     if force {
@@ -101,9 +109,9 @@ fn objection(report: &HoldAudit, hold: &str, force: bool) -> Option<String> {
     }
     if report.objects_hurt > 0 {
         return Some(format!(
-            "{} objects lack chunks that no node has. Restore a later backup, or remove them; \
-            --force lifts the hold anyway: they stay \
-             unreadable, and chunks that no record knows are then deleted permanently",
+            "{} objects lack chunks that no node has. Restore a later backup, or remove these \
+             objects. With --force, deletes are allowed anyway: the objects stay unreadable, and \
+             all chunks that the metadata does not know are deleted permanently",
             report.objects_hurt
         ));
     }
@@ -120,8 +128,8 @@ fn objection(report: &HoldAudit, hold: &str, force: bool) -> Option<String> {
 
     (!report.silent_nodes.is_empty()).then(|| {
         format!(
-            "{} nodes did not respond: {}. Bring them back and audit again; --force lifts the hold \
-            without knowing what they have",
+            "{} nodes did not respond: {}. Bring them back, and run this command again. With \
+             --force, deletes are allowed without a check of the files on these nodes",
             report.silent_nodes.len(),
             report.silent_nodes.join(", ")
         )
@@ -140,7 +148,9 @@ async fn run(core: &Arc<Core>) {
     match outcome {
         Ok(()) => report.state = AuditState::Done,
         Err(error) => {
-            tracing::warn!(%error, "the audit before the end of a hold was interrupted");
+            tracing::warn!(%error,
+                "the comparison of the disks with the metadata was interrupted, so deletes stay \
+                 on hold; run `kvfs meta release-hold` again");
             (report.state, report.failure) = (AuditState::Failed, Some(error.to_string()));
         }
     }

@@ -243,7 +243,11 @@ impl Coordinator {
     ) -> Result<Vec<AccessKeyInfo>, AdminError> {
         let rows = query::credentials(&self.core.read().await?, None, usize::MAX)?;
         let found = rows.into_iter().find(|(found, _)| found == id);
-        let missing = || AdminError::NotFound(format!("there is no access key {id:?}"));
+        let missing = || {
+            AdminError::NotFound(format!(
+                "there is no access key {id:?}; `kvfs keys list` shows the existing keys"
+            ))
+        };
         let (access_key, row) = found.ok_or_else(missing)?;
         let command = Command::PutCredential {
             access_key,

@@ -122,7 +122,10 @@ async fn replace(coordinator: Coordinator, _: Nothing, which: WhichNode) -> Outc
 }
 
 async fn relocate(coordinator: Coordinator, _: Nothing, asked: NodeMove) -> Outcome<NodeInfo> {
-    let to = required("to: where the node is now", &asked.to)?;
+    let to = required(
+        "the parameter `to` must have the new address of the node",
+        &asked.to,
+    )?;
     coordinator
         .move_node(required("addr", &asked.addr)?, to)
         .await
@@ -281,7 +284,8 @@ impl Coordinator {
         let status = status.map_err(|error| AdminError::Unavailable(format!("{addr}: {error}")))?;
         if known.compare(&status) == Recognition::Itself {
             return Err(AdminError::Conflict(format!(
-                "{addr} is node {node} as it was stamped; there is nothing to replace"
+                "{addr} still has the directory that is registered for node {node}, so there is \
+                 nothing to replace"
             )));
         }
 
@@ -443,7 +447,7 @@ fn with_present_problem(lost: Option<String>, now: Option<String>) -> Option<Str
 fn few_inodes(status: &NodeStatus) -> Option<String> {
     status.is_short_of_inodes().then(|| {
         format!(
-            "its file system has {} free inodes left, and {} are kept",
+            "its file system has {} free inodes left, and {} are kept in reserve",
             status.free_inodes, status.reserve_inodes
         )
     })
@@ -455,5 +459,9 @@ fn find<'a>(
     addr: &str,
 ) -> Result<&'a (NodeId, NodeRow), AdminError> {
     let found = nodes.iter().find(|(_, row)| row.addr == addr);
-    found.ok_or_else(|| AdminError::NotFound(format!("no data node is registered as {addr}")))
+    found.ok_or_else(|| {
+        AdminError::NotFound(format!(
+            "no data node is registered as {addr}; `kvfs node list` shows the addresses"
+        ))
+    })
 }

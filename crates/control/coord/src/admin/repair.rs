@@ -113,8 +113,11 @@ impl Coordinator {
     pub async fn lose_node(&self, addr: &str, force: bool) -> Result<(), AdminError> {
         let (cluster, nodes) = self.core.registered().await?;
         let found = nodes.iter().find(|(_, row)| row.addr == addr);
-        let (id, row) = found
-            .ok_or_else(|| AdminError::NotFound(format!("no data node is registered as {addr}")))?;
+        let (id, row) = found.ok_or_else(|| {
+            AdminError::NotFound(format!(
+                "no data node is registered as {addr}; `kvfs node list` shows the addresses"
+            ))
+        })?;
         let health = self
             .core
             .probes

@@ -19,9 +19,11 @@ pub(super) fn render_backup(
     backup: Outcome<impl Stream<Item = Outcome<Bytes>> + Send + 'static>,
 ) -> Response {
     let pieces = match backup {
-        Ok(pieces) => {
-            pieces.inspect_err(|error| tracing::warn!(%error, "a backup was interrupted"))
-        }
+        Ok(pieces) => pieces.inspect_err(|error| {
+            tracing::warn!(%error,
+                "the download of a metadata backup was interrupted, so the client has no complete \
+                 backup")
+        }),
         Err(error) => return render::<()>(Err(error)),
     };
     let headers = [

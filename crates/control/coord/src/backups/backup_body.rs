@@ -261,7 +261,7 @@ impl<'a> Upload<'a> {
                 begun += rest;
             }
         }
-        Err(failed("the backup has too many pieces"))
+        Err(failed("the backup has too many segments"))
     }
 
     /// Stores a piece on the nodes. With a key and its place, it is encrypted.
@@ -299,7 +299,7 @@ impl<'a> Upload<'a> {
             hold: Arc::new(()),
         };
         let late = self.late_sender.as_ref();
-        let late = late.ok_or_else(|| failed("a piece follows the last one"))?;
+        let late = late.ok_or_else(|| failed("the backup continues after its last segment"))?;
         let written = self.nodes.write(request, late).await;
         written.map_err(|error| MetaError::Unavailable {
             reason: error.to_string(),

@@ -64,7 +64,11 @@ pub(crate) async fn run(core: Arc<Core>) {
         let problem = rehearse(&core).await.err();
         core.backups.rehearsal.lock().problem.clone_from(&problem);
         if let Some(problem) = problem {
-            tracing::warn!(problem, "the rehearsal of a restore failed, will retry");
+            tracing::warn!(
+                problem,
+                "the restore test of the metadata backup failed, so a recovery from the disks may \
+                 not work, will retry"
+            );
             save(&core, None).await;
             tokio::time::sleep(backoff).await;
             backoff = (backoff * 2).min(EVERY / 24);

@@ -54,8 +54,9 @@ async fn once(core: &Core, schedule: &BackupSchedule) {
             runs.last_good_ms = Some(now_ms);
         }
         Err(error) => {
-            tracing::error!(%error, dir = %schedule.dir.display(), "the metadata could not be \
-            backed up");
+            tracing::error!(%error, dir = %schedule.dir.display(),
+                "the metadata could not be backed up to the backup directory; check that the \
+                 directory is writable and has free space");
             runs.errors += 1;
             runs.last_error = Some(error.to_string());
         }

@@ -107,6 +107,8 @@ pub(crate) async fn delete(core: &Core, doomed: Vec<(NodeId, ChunkId, Token)>) {
     let failed: Vec<_> = outcomes.filter_map(std::future::ready).collect().await;
     if let Some((node, error)) = failed.first() {
         let files = failed.len();
-        tracing::warn!(files, %node, %error, "files were not deleted, an audit will find them");
+        tracing::warn!(files, %node, %error,
+            "failed to delete unused files; they take up space until a later inventory check \
+             finds them");
     }
 }

@@ -111,7 +111,9 @@ pub(crate) async fn all(core: &Arc<Core>) -> Result<(), MetaError> {
         while empty_trash(core).await? {}
         until = core.read().await?.index() + 1;
         if let Err(error) = log_backups::flush(core).await {
-            tracing::warn!(%error, "deleting garbage although the log could not be backed up");
+            tracing::warn!(%error,
+                "deleting garbage although the log could not be backed up, so the newest metadata \
+                 backup may refer to deleted chunks; see `kvfs status`");
         }
         until = until.min(UnsavedRewrites::default().limit(core).await?);
     }

@@ -130,7 +130,11 @@ fn count(tables: &dyn Tables, at: ClassUnit) -> Result<u64, MetaError> {
 async fn hold_deletes(core: &Core, (_, unit): ClassUnit) -> Result<(), MetaError> {
     let reason =
         format!("{unit} counts no references, and an object refers to it: the counts are wrong");
-    tracing::error!(reason, "deletes are on hold");
+    tracing::error!(
+        reason,
+        "deletes are on hold, because a reference count is wrong and garbage collection could \
+         delete live data; see `kvfs status`"
+    );
     core.propose_in_term(Command::HoldDeletes {
         reason: Some(reason.clone()),
     })

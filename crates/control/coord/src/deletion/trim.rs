@@ -15,7 +15,9 @@ const LOOK_EVERY: Duration = Duration::from_secs(5);
 pub(crate) async fn run(core: Arc<Core>) {
     loop {
         let has_more = trim_all(&core).await.unwrap_or_else(|error| {
-            tracing::warn!(%error, "trimming the feeds failed, will retry");
+            tracing::warn!(%error,
+                "failed to remove expired changes from the histories and change feeds of buckets, \
+                 will retry");
             false
         });
         if !has_more {

@@ -32,7 +32,7 @@ pub(crate) async fn run(core: Arc<Core>) {
     loop {
         tokio::time::sleep(core.settings.probe_every).await;
         if let Err(error) = round(&core).await {
-            tracing::warn!(%error, "a round of probes failed");
+            tracing::warn!(%error, "failed to check the health of the disks, will retry");
         }
         measure_room(&core).await;
         if core.full.load(Ordering::Relaxed)
@@ -43,7 +43,8 @@ pub(crate) async fn run(core: Arc<Core>) {
         {
             tracing::warn!(
                 to = next.address,
-                "handing over the leadership, because the disk is full"
+                "handing over the leadership, because the disk of the data directory is full; \
+                 free up space there"
             );
             core.group.hand_over_to(next.node).await;
         }
@@ -321,8 +322,9 @@ async fn mark_outdated(core: &Arc<Core>, known: &Known, witness: u64) -> Result<
         coord members recover` on it first. If there is none, recover this one, or use `kvfs meta \
         restore`"
     );
-    tracing::error!(node = %known.id, addr, witness, "this metadata is not the newest: no change \
-    is accepted, nothing is deleted");
+    tracing::error!(node = %known.id, addr, witness,
+        "this metadata is not the newest, so the store accepts no changes and deletes nothing; \
+         `kvfs status` shows the next step");
     core.propose(Command::MarkOutdated { reason })
         .await
         .map(drop)

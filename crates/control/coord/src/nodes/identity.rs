@@ -269,7 +269,8 @@ async fn stamp(
     }
     if let Err(error) = give_witness(core, known, store, identity).await {
         // The node shows at the next probe which witness it has, and gets the missing one then.
-        tracing::warn!(node = %id, error, "the data node has not stored its witness, will retry");
+        tracing::warn!(node = %id, error,
+            "the data node has not stored its rollback counter, will retry");
     }
 
     core.probes.lock().entry(id).or_default().witnessed = Some(core.clock.monotonic());
@@ -415,10 +416,13 @@ async fn take_back(core: &Core, known: &Known) {
             tracing::info!(%node, "a data node is back, its replicas count again")
         }
         Ok((_, reply)) => {
-            tracing::warn!(%node, ?reply, "a data node is back, and was not accepted")
+            tracing::warn!(%node, ?reply,
+                "a data node responds again, but the store has refused to use it; `kvfs status` \
+                 shows why")
         }
         Err(error) => {
-            tracing::warn!(%node, %error, "a data node is back, and was not accepted yet")
+            tracing::warn!(%node, %error,
+                "a data node responds again, but its return could not be recorded yet, will retry")
         }
     }
 }
@@ -450,7 +454,10 @@ fn accept_replacement(
         };
         match accepted {
             Ok(()) => tracing::info!(%node, "accepted a directory that is newer than the metadata"),
-            Err(error) => tracing::warn!(%node, error, "a directory was not accepted yet"),
+            Err(error) => {
+                tracing::warn!(%node, error,
+                    "failed to accept the directory of a data node, will retry")
+            }
         }
         if let Some(probe) = core.probes.lock().get_mut(&node) {
             probe.stamping = false;
@@ -463,8 +470,9 @@ pub(crate) async fn lose(core: &Core, known: &Known, cause: LossCause) {
     let Some(incarnation) = row.incarnation else {
         return;
     };
-    tracing::error!(node = %id, addr = row.addr, %cause, "the directory of a data node is lost, \
-    its replicas count as missing");
+    tracing::error!(node = %id, addr = row.addr, %cause,
+        "the directory of a data node is lost, so its replicas count as missing; `kvfs status` \
+         shows the repair");
     if let Err(error) = core
         .propose(Command::LoseNode {
             node: *id,

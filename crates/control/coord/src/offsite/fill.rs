@@ -89,7 +89,7 @@ pub(super) async fn store(
     let bytes: u64 = units.iter().map(|(_, length)| u64::from(*length)).sum();
     if units.len() > BATCH_CHUNKS || bytes != data.len() as u64 {
         return Err(AdminError::Invalid(
-            "the data do not match their list".into(),
+            "the chunks in the request do not match the list that describes them".into(),
         ));
     }
     let tables = core.read().await?;
@@ -136,7 +136,11 @@ async fn verified_files(
     row: &UnitRow,
     mut data: Bytes,
 ) -> Outcome<Vec<Bytes>> {
-    let mismatch = || AdminError::Invalid(format!("these are not the bytes of {unit}"));
+    let mismatch = || {
+        AdminError::Invalid(format!(
+            "the bytes that were sent do not match the hash of {unit}"
+        ))
+    };
     if data.len() as u64 != row.data_bytes() {
         return Err(mismatch());
     }
@@ -182,7 +186,8 @@ async fn write(
     let copies = row.copies();
     let mut order = layout.order(&unit, PlacementRequest { class, copies });
     let mut late = Vec::new();
-    let mut problem = "the store has no disk that works".to_string();
+    let mut problem =
+        "the store has no disk that works; `kvfs status` shows the state of each disk".to_string();
     loop {
         let places = places(&row, layout, &order);
         if places.is_empty() {
@@ -215,7 +220,7 @@ async fn write(
         return Ok(late);
     }
     Err(AdminError::Unavailable(format!(
-        "no disk takes {unit}: {problem}"
+        "no disk accepts {unit}: {problem}"
     )))
 }
 

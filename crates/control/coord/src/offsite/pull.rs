@@ -88,7 +88,8 @@ pub(super) async fn serve(core: &Core, token_hash: &str, request: Pull) -> Outco
 /// Returns the key of the metadata backups, or the reason why there can be no point.
 pub(super) fn backup_key(core: &Core, tables: &dyn Tables) -> Outcome<BackupKey> {
     if core.settings.node_backups.is_zero() {
-        let why = "KVFS_NODE_BACKUPS is 0s, so the store has no backups of its metadata to send";
+        let why = "KVFS_NODE_BACKUPS is 0s, so the store has no backups of its metadata to send; \
+            remove that setting, and restart the servers";
         return Err(AdminError::Conflict(why.into()));
     }
     let why = "a restore needs the cluster secret. Save the output of `kvfs cluster secret` at \
@@ -109,12 +110,15 @@ fn describe(core: &Core, tables: &dyn Tables, name: String, site: &Site) -> Outc
     if backup_key(core, tables)?.id() != site.key_id {
         return Err(AdminError::Conflict(format!(
             "the cluster secret has changed. Run `kvfs backup remove {name}` and `kvfs backup add \
-            {name} > new.key`, and then once `kvfs backup run` with --key new.key --key OLD"
+             {name} > new.key`, and then run `kvfs backup run` once with both key files: --key \
+             new.key --key OLD"
         )));
     }
     if meta::offsite::row(tables)?.needs_fill {
         return Err(AdminError::Conflict(
-            "the store waits for `kvfs backup fill`".into(),
+            "the store is being restored, and cannot be backed up until `kvfs backup fill` has \
+             copied its data back"
+                .into(),
         ));
     }
     Ok(StoreInfo {
@@ -129,7 +133,8 @@ fn intact_pin(site: &Site, round: u64) -> Outcome<Pin> {
     let why = match site.pin.filter(|pin| pin.round == round) {
         Some(pin) if !pin.is_broken => return Ok(pin),
         Some(_) => {
-            "the store has deleted garbage of this round: it is nearly full, or ran `kvfs gc`"
+            "the store has deleted garbage that this backup run may need, because it is nearly \
+             full or somebody ran `kvfs gc`; run the backup again"
         }
         None => ROUND_IS_OVER,
     };

@@ -101,14 +101,17 @@ pub(crate) async fn run(core: Arc<Core>) {
                     let core = core.clone();
                     deletions.spawn(async move {
                         if let Err(error) = delete_unrecorded(&core, doomed).await {
-                            tracing::warn!(%error, "files without a record were not deleted, will \
-                                retry");
+                            tracing::warn!(%error,
+                                "failed to delete orphans (files that the metadata does not \
+                                 know), will retry");
                         }
                     });
                 }
                 Ok(_) => {}
                 Err(error) => {
-                    tracing::warn!(%error, "an audit was interrupted, will retry");
+                    tracing::warn!(%error,
+                        "the inventory check, which compares a disk with the metadata, was \
+                         interrupted, will retry");
                     has_failed = true;
                 }
             }
@@ -240,7 +243,10 @@ impl Inventories for Sides<'_> {
     async fn sums_on_disk(&mut self, first: u8) -> Result<Vec<HoldingRow>, MetaError> {
         let sums = self.store.tally(first).await.map_err(unavailable)?;
         if sums.is_empty() {
-            return Err(unavailable(format!("node {} sent no sums", self.node)));
+            return Err(unavailable(format!(
+                "node {} sent no checksums of its inventory",
+                self.node
+            )));
         }
         Ok(sums)
     }

@@ -61,7 +61,9 @@ async fn run(core: &Arc<Core>) {
                 MetaError::Unavailable { reason } => reason,
                 other => other.to_string(),
             };
-            tracing::warn!(%error, "a check is incomplete");
+            tracing::warn!(%error,
+                "a check of the stored files is incomplete, so damage may have gone unnoticed; \
+                 run the check again");
             (report.state, report.failure) = (CheckState::Failed, Some(error));
         }
     }

@@ -388,8 +388,9 @@ impl Batch<'_> {
                 && repair.relayed.insert(node, now).is_none()
                 && !store.is_local()
             {
-                tracing::warn!(%node, problem, "a node could not fetch a file, so the leader \
-                    copies its files for a minute");
+                tracing::warn!(%node, problem,
+                    "a data node could not fetch a file from another node, so its repairs pass \
+                     through the leader for a minute; check the network between the servers");
             }
         }
         Some(fetched)

@@ -77,7 +77,7 @@ const AVOID_FOR: Duration = Duration::from_secs(60);
 /// Works on the queue until it is dropped.
 pub(crate) async fn run(core: Arc<Core>) {
     if core.settings.repair_rate == 0 {
-        tracing::warn!("repairs are switched off by the settings");
+        tracing::warn!("repairs are switched off by the settings, so lost copies are not rebuilt");
         return;
     }
     let mut reconciler = Reconciler::new(&core);
@@ -397,7 +397,8 @@ impl Reconciler {
             }
             Ok(_) => self.postpone(done.at),
             Err(problem) => {
-                tracing::warn!(%unit, problem, "could not be repaired, will retry");
+                tracing::warn!(%unit, problem,
+                    "a chunk or stripe could not be repaired, will retry");
                 self.core.repair.lock().report.last_error = Some(format!("{unit}: {problem}"));
                 self.postpone(done.at);
             }
@@ -445,7 +446,7 @@ impl Reconciler {
             return;
         };
         let mut good = released.unwrap_or_else(|error| {
-            tracing::warn!(%error, "additional copies could not be released, will retry");
+            tracing::warn!(%error, "failed to delete surplus copies, will retry");
             Vec::new()
         });
         good.sort_unstable();

@@ -45,7 +45,8 @@ pub(crate) async fn run(core: Arc<Core>) {
     let mut view = core.view.subscribe();
     loop {
         if let Err(error) = complete(&core).await {
-            tracing::warn!(%error, "the placement scan was interrupted, will continue");
+            tracing::warn!(%error,
+                "the search for missing or misplaced copies was interrupted, will continue");
             tokio::time::sleep(LOOK_EVERY).await;
             continue;
         }

@@ -149,7 +149,9 @@ async fn step(core: &Core, scan: &ScanRow, is_paced: bool) -> Result<ScanRow, Me
             if copies.is_empty() {
                 continue;
             }
-            tracing::warn!(%unit, copies = copies.len(), "damage was found, and will be repaired");
+            tracing::warn!(%unit, copies = copies.len(),
+                "damage was found in a stored file, and will be repaired; if this happens often, \
+                 check the disk");
             reports.push(Change::Report {
                 class,
                 unit,

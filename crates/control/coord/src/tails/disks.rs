@@ -148,7 +148,8 @@ impl Disks {
         };
         tracing::error!(
             addr,
-            "a tail is newer than this metadata: no change is accepted"
+            "a log replica on a disk is newer than this metadata, so the store accepts no \
+             changes; `kvfs status` shows the next step"
         );
         let reason = format!(
             "data node {addr} was used with newer metadata than this: the data directory is an \

@@ -38,7 +38,7 @@ impl Backups<'_> {
             let next = info.index + 1;
             let content = if piece.first > next {
                 Err(RecoveryError::Unreadable(format!(
-                    "no piece that can be read names entry {next}"
+                    "no readable backup segment has entry {next}"
                 )))
             } else {
                 self.content(backup, piece, keys).await

@@ -97,7 +97,8 @@ fn decode<T: DeserializeOwned + Default>(bytes: &[u8]) -> Result<T> {
 }
 
 fn damaged(error: &dyn std::fmt::Display) -> S3Error {
-    tracing::error!(%error, "stored attributes cannot be read");
+    tracing::error!(%error,
+        "the stored attributes of an object cannot be read, so the request fails");
     S3Error::new(
         Code::InternalError,
         format!("Its stored attributes cannot be read: {error}."),

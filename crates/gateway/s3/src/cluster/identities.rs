@@ -148,7 +148,8 @@ impl Cluster {
             .is_ok()
             && let Err(error) = self.remove_unused_names(now_ms).await
         {
-            tracing::warn!(error = %error.message, "failed to remove former names, will retry");
+            tracing::warn!(error = %error.message,
+                "failed to remove the tombstones of deleted users and roles, will retry");
         }
     }
 

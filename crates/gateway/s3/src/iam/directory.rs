@@ -161,7 +161,8 @@ impl Directory {
             if next.learn(&path, &value).is_none() {
                 tracing::error!(
                     path,
-                    "a row of an identity cannot be read, and gives no permissions"
+                    "the stored record of a user, group, role or policy cannot be read, so it \
+                     gives no permissions"
                 );
             }
             next.rows.insert(path.into(), Arc::new(value));

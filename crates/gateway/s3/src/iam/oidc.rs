@@ -213,7 +213,12 @@ impl Providers {
                     known.published = Some((Arc::new(published), self.clock.monotonic()))
                 }
                 Err(why) => {
-                    tracing::warn!(url, why, "failed to fetch the keys of an OIDC provider");
+                    tracing::warn!(
+                        url,
+                        why,
+                        "failed to fetch the keys of an OIDC provider, so sign-ins with it may \
+                         fail; check that this server can reach the provider"
+                    );
                     known.asked = Some((self.clock.monotonic(), why));
                 }
             }

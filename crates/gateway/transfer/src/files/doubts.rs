@@ -41,7 +41,10 @@ impl Plan {
         }
         for text in filter.matching(&[b"/", name].concat()) {
             if deletes && let Some(bare) = text.strip_prefix("*/") {
-                let doubt = format!("'{text}' does not match at the top; add '{bare}'");
+                let doubt = format!(
+                    "'{text}' does not match at the top level of the folder; add '{bare}' to \
+                     match there too"
+                );
                 self.warnings.insert(doubt);
             }
         }

@@ -63,7 +63,9 @@ impl Store {
     pub(super) fn s3(&self) -> Result<&Remote> {
         match self {
             Self::S3(store) => Ok(store),
-            Self::Native(_) => Err(TransferError::Invalid("this needs an access key".into())),
+            Self::Native(_) => Err(TransferError::Invalid(
+                "this needs an access key: sign in with `kvfs login URL`".into(),
+            )),
         }
     }
 

@@ -104,7 +104,10 @@ impl Uploader {
         let send = move |(at, part): (usize, Result<Part<'a>>)| async move {
             if at as u64 == MAX_PARTS {
                 let most = (MAX_PARTS * USUAL_PART) >> 30;
-                let message = format!("a pipe can have at most {most} GiB; store a file");
+                let message = format!(
+                    "a pipe can have at most {most} GiB; save the data in a file, and upload that \
+                     file"
+                );
                 return Err(TransferError::Invalid(message));
             }
             Ok(self.send(upload.part(at), part?).await?.etag)

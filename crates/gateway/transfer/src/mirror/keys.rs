@@ -25,8 +25,8 @@ const NEWER: &str = "the copy is kept, because the source was restored or replac
 const ONLY_COPY: &str = "only the target has it, and the source was restored or replaced and may \
     have lost it; import the copy, or accept that with --once --overwrite, which keeps it unless \
     you add --prune";
-const PLAINTEXT: &str =
-    "it is encrypted, and the target does not encrypt; --allow-plaintext accepts that";
+const PLAINTEXT: &str = "it is encrypted, and the target does not encrypt; pass --allow-plaintext \
+    to store the copy unencrypted";
 const NO_TAGS: &str = "if the target has no tags, pass --no-tags";
 
 /// The work on a key.

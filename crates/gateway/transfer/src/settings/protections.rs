@@ -77,7 +77,9 @@ impl Job {
         }
         let mut listing = Listing::new(&self.transfer.target, &self.bucket, "", false);
         if !self.transfer.options.is_alone && listing.next().await?.is_some() {
-            return Err(TransferError::Invalid("it is already in use here".into()));
+            return Err(TransferError::Invalid(
+                "it is already in use in kvfs".into(),
+            ));
         }
         self.add_to_block(&[IGNORE_ACLS]).await
     }
@@ -143,7 +145,9 @@ impl Job {
 
     async fn tighten(&self, subresource: &str, document: &str) -> Result<()> {
         if self.transfer.options.only_compares {
-            return Err(TransferError::Invalid("not the same here".into()));
+            return Err(TransferError::Invalid(
+                "not the same in kvfs as in the source".into(),
+            ));
         }
         // A setting that the key may not read could be stricter than the new one.
         self.setting(&self.transfer.target, subresource).await?;
@@ -169,11 +173,14 @@ impl Job {
         }
         if self.transfer.source.has_sent(&error) && error.is_one_of(&[ErrorCode::AccessDenied]) {
             // This exposes nothing: each object names its encryption, and no policy is copied.
-            let message = format!("{bucket}: {name}, if any: the key may not read that");
+            let message = format!(
+                "{bucket}: {name}, if any: the access key has no permission to read this setting"
+            );
             push(&mut report.not_carried, message);
         } else {
             report.differ(format!(
-                "{bucket}: its {name}: {error}; --skip {option} accepts that"
+                "{bucket}: its {name}: {error}; pass --skip {option} to import without this \
+                 setting"
             ));
         }
         Ok(())

@@ -143,7 +143,7 @@ async fn generated_secret(old: &Path) -> Result<()> {
     servers.stop().await?;
 
     lose_data_dirs(&mut servers).await?;
-    obstacle(&servers[0], "does not open all keys").await?;
+    obstacle(&servers[0], "does not decrypt all keys").await?;
     let plan = recover(&servers[0], &["--force"]).await?;
     number("objects in the recovered metadata", &plan["objects"]);
     servers.start().await?;

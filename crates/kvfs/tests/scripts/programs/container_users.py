@@ -54,7 +54,7 @@ subprocess.run([os.environ["KVFS"], "certs", "dev", private / "tls"], check=True
 tls = {"/tls/tls.crt": private / "tls/server.pem", "/tls/tls.key": private / "tls/server.key"}
 stays_root(image.store("server --tls-dir /tls", tls), "user 10001:10001 cannot use /tls/")
 
-stays_root(image.store("server /export", {"/export": share("--chown-deny")}), "it cannot give /export")
+stays_root(image.store("server /export", {"/export": share("--chown-deny")}), "it cannot change the owner of /export")
 _, log = image.survives("server /export", {"/export": share("--perms=0777", "--force-user=0", "--chmod-ignore", "--chown-ignore")})
 assert log.count("has fixed modes") == 2, log
 print("the server starts without capabilities, with secrets of root, and on shares with fixed modes or owners")

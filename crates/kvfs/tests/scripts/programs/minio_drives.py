@@ -66,7 +66,7 @@ shutil.rmtree(ROOT / "a1")
 (ROOT / "a1").mkdir()
 code, text = checked()
 assert code == 0 and all(it in text for it in ("8 versions", "1 of MinIO's 8 drives", "a2/.kvfs.", "survives 0", "needed", "about")), text
-for drives, message in (A, "with 2 pools"), (A + B, "0 of its 2 drives"), (A + A, "once more"):
+for drives, message in (A, "with 2 pools"), (A + B, "0 of its 2 drives"), (A + A, "is the same drive"):
     code, text = checked(drives)
     assert code and message in text, text
 

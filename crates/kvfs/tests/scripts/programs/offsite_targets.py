@@ -158,7 +158,7 @@ def check_commands(server):
 
     before = ids()
     assert server.backup(f"check ../disk --at {before[1]}")["point"].startswith("0000000002-")
-    assert "no point" in server.backup("check ../disk --at p9", 3)
+    assert "no restore point" in server.backup("check ../disk --at p9", 3)
     assert "--keep" in server.backup("prune ../disk --keep-daily 3", 2)
     plan = server.backup("prune ../disk --keep 1d --keep-daily 1 --dry-run")["points"]
     assert [point["reasons"] for point in plan] == [[], [], ["boundary"], ["recent", "daily", "last-checked"]], plan

@@ -105,7 +105,8 @@ impl ExternalConnector {
             .map(Path::to_path_buf)
             .or(named)
             .or_else(bootstrap::tls::system_cas);
-        let missing = "found no certificates of public authorities; name --ca FILE";
+        let missing = "found no certificates of public authorities; install the package \
+            ca-certificates, or pass --ca FILE";
         let ca = ca.ok_or_else(|| io::Error::other(missing))?;
         let tls = ClientTls::open(ClientFiles { ca, pair: None });
         let tls = tls.map_err(io::Error::other)?;

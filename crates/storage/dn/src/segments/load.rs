@@ -37,7 +37,9 @@ impl Segments {
             }
             if !scanned.is_complete {
                 let path = path(&self.dir, number);
-                tracing::warn!(path = %path.display(), "a segment has unreadable blocks");
+                tracing::warn!(path = %path.display(),
+                    "a segment file has unreadable blocks, so some of its chunks may need a \
+                     repair from other disks; check this disk");
                 index.keep(number);
             }
             opening.lock().done += 1;
@@ -46,7 +48,12 @@ impl Segments {
             let length = self.file_length(segment)?;
             if length < expected {
                 let chunks = index.cut(segment, length);
-                tracing::error!(segment, chunks, "a segment was cut off or removed");
+                tracing::error!(
+                    segment,
+                    chunks,
+                    "a segment file was truncated or removed, so its missing chunks need a repair \
+                     from other disks; check this disk"
+                );
             }
             opening.lock().done += 1;
         }
@@ -69,7 +76,12 @@ impl Segments {
         writer.open.take_if(|open| open.number == segment);
         let chunks = self.index()?.cut(segment, length);
         if chunks > 0 {
-            tracing::error!(segment, chunks, "a segment was cut off or removed");
+            tracing::error!(
+                segment,
+                chunks,
+                "a segment file was truncated or removed, so its missing chunks need a repair \
+                 from other disks; check this disk"
+            );
         }
         Ok(chunks)
     }

@@ -125,7 +125,10 @@ impl Segments {
         if writer.failure.is_some() || self.is_full.swap(true, Ordering::Relaxed) {
             return false;
         }
-        tracing::warn!("the disk is full; using the ballast for deletes and compaction");
+        tracing::warn!(
+            "the disk is full, so deletes and compaction now use its reserved space; delete \
+             objects or add a disk"
+        );
         if let Err(error) = remove(&*self.disk, &self.dir.join(SPARE)) {
             tracing::warn!(%error, "failed to remove the spare segment");
         }
@@ -143,7 +146,10 @@ impl Segments {
         let shorten = || self.disk.open(&self.dir.join(BALLAST))?.set_len(left);
         let is_shortened = present > 0 && shorten().is_ok();
         if is_shortened && left == 0 {
-            tracing::error!("the ballast is used up; deletes fail until this disk has room");
+            tracing::error!(
+                "the reserved space of this full disk is used up, so even deletes fail; enlarge \
+                 its file system, or remove files that do not belong to kvfs"
+            );
         }
         is_shortened
     }

@@ -24,7 +24,8 @@ impl FilesStore {
         let own = self.identity()?.incarnation;
         let backups = decode_list(list).unwrap_or_default();
         if let Err(error) = self.with_tail(|tail| tail.cut(&backups, own).map_err(DiskError::Io)) {
-            tracing::warn!(%error, "failed to cut the tail of the log, will retry");
+            tracing::warn!(%error,
+                "failed to remove old entries from the log replica on this disk, will retry");
         }
         Ok(())
     }

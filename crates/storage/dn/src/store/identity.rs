@@ -29,8 +29,9 @@ impl FilesStore {
         let files = self.state.lock().unstamped;
         if files > 0 {
             let reason = format!(
-                "{} contains {files} chunk files and no stamp, which may be the only copies of \
-                another store: keep them, and give the node another directory",
+                "{} contains {files} chunk files and no disk header (the file `stamp`). These \
+                 files may be the only copies of another store: keep them, and give the node \
+                 another directory",
                 self.layout.root().display()
             );
             return Err(ChunkError::NotThisNode { reason });

@@ -110,9 +110,9 @@ impl MasterKeys {
     pub fn warning(&self) -> Option<String> {
         let what = self.all().find_map(flaw)?;
         Some(format!(
-            "a line of the master key file is {what}, so others may be able to open the keys that \
-             it encrypts; begin the file with a line from `openssl rand -hex 32`, restart, run \
-             `kvfs kms rewrap --root file`, and then remove the old lines"
+            "a line of the master key file is {what}, so others may be able to decrypt the keys \
+             that it encrypts; begin the file with a line from `openssl rand -hex 32`, restart, \
+             run `kvfs kms rewrap --root file`, and then remove the old lines"
         ))
     }
 

@@ -288,7 +288,9 @@ impl<'a> Job<'a> {
                 Err(error) if !error.is_about_object() => return Err(error),
                 Err(error) => {
                     let object = name.to_string();
-                    tracing::warn!(?object, %error, "an object was not rewritten");
+                    tracing::warn!(?object, %error,
+                        "an object was not rewritten, so it keeps its former redundancy and \
+                         encryption");
                     progress.failed += 1;
                     progress.last_error = Some(format!("{name}: {error}"));
                 }

@@ -128,9 +128,9 @@ impl Check {
         ensure!(
             has_secret || secrets.is_empty(),
             AdminError::Refused(format!(
-                "KVFS_CLUSTER_SECRET is not the secret that a restore of this point needs \
-                 ({needed}). Compare it with `kvfs cluster secret` on a server. If the secret has \
-                 changed since the point, set KVFS_OLD_CLUSTER_SECRET too"
+                "KVFS_CLUSTER_SECRET is not the secret that this restore point needs ({needed}). \
+                 Compare it with `kvfs cluster secret` on a server. If the secret has changed \
+                 since the restore point was made, set KVFS_OLD_CLUSTER_SECRET too"
             ))
         );
 
@@ -163,7 +163,8 @@ pub(super) fn show_check(out: &mut dyn Write, checked: &Checked) -> io::Result<(
     if let Some(why) = &checked.unrecorded {
         writeln!(
             out,
-            "note      `run` will not learn of this check: {}",
+            "note      the result could not be saved in the target, so `kvfs backup run` will not \
+             learn of this check: {}",
             OneLine(why)
         )?;
     }

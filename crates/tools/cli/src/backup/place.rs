@@ -106,7 +106,10 @@ pub(super) fn add_scratch(context: &mut Context) -> Result<impl Sized + use<>> {
         .prefix(PREFIX)
         .permissions(Permissions::from_mode(0o700))
         .tempdir();
-    let scratch = made.context("making a directory for the check; set TMPDIR")?;
+    let scratch = made.context(
+        "failed to create a temporary directory for the metadata; set TMPDIR to a writable \
+         directory",
+    )?;
     let lock = RealDisk.lock(scratch.path())?;
     context.scratch = scratch.path().join(TABLES);
     fs::create_dir(&context.scratch)?;

@@ -134,7 +134,7 @@ impl Prune {
         // The time is shown because this command trusts the clock, unlike the daily pruning.
         let leaving = rows.iter().filter(|row| !row.is_kept).count();
         let what = format!(
-            "delete {leaving} of {} as of {now}, and all data that no other point needs",
+            "delete {leaving} of {} as of {now}, and all data that no other restore point needs",
             counted(rows.len() as u64, "restore point")
         );
         let mut loss = Loss::of(what.clone());
@@ -205,7 +205,7 @@ impl Forget {
             if is_forgotten {
                 writeln!(
                     out,
-                    "forgot {what}; pruning deletes the data that no other point needs"
+                    "forgot {what}; pruning deletes the data that no other restore point needs"
                 )
             } else {
                 writeln!(out, "would forget {what}")
@@ -228,8 +228,8 @@ pub(super) fn show_pruned(out: &mut dyn Write, pruned: &Pruned) -> io::Result<()
     if pruned.backlog_days > 0 {
         writeln!(
             out,
-            "note      older points expire slowly, in case the clock is wrong, which takes about \
-             {}. `kvfs backup prune` deletes them at once",
+            "note      older restore points expire slowly, in case the clock is wrong. This takes \
+             about {}, but `kvfs backup prune` deletes them at once",
             counted(pruned.backlog_days as u64, "more day")
         )?;
     }

@@ -236,7 +236,8 @@ fn show_fill(out: &mut dyn Write, filled: &Filled) -> io::Result<()> {
         writeln!(out, "note      deletes stay on hold: {}", OneLine(why))?;
         writeln!(
             out,
-            "          to give that up, run `kvfs meta release-hold --force`"
+            "          to accept that loss and allow deletes, run `kvfs meta release-hold \
+             --force`"
         )?;
     }
     if filled.is_paused {

@@ -89,7 +89,8 @@ impl Run {
             loss.pass(session, Ask::Never)?;
         }
         if self.place.key.len() > 1 && context.target.list(offsite::KEYS).await?.is_empty() {
-            let why = "the target is empty, so it needs no old key: mount it, or correct its name";
+            let why = "the target is empty, although a second --key suggests that it has earlier \
+                 backups: mount the target, or correct its name. A new target needs no old key";
             bail!(AdminError::Conflict(why.into()));
         }
         let _scratch = add_scratch(&mut context)?;
@@ -219,11 +220,12 @@ fn show(out: &mut dyn Write, outcome: &Outcome) -> io::Result<()> {
     if outcome.round.as_ref().is_some_and(|round| round.is_behind) {
         writeln!(
             out,
-            "warning   the point before is of a restored store, whose changes this one lacks"
+            "warning   the previous restore point came from a restored store, whose changes this \
+             store lacks"
         )?;
         writeln!(
             out,
-            "          to get those, restore with --at before it expires"
+            "          to get those changes, restore that point with --at before it expires"
         )?;
     }
     for warning in &outcome.warnings {

@@ -64,7 +64,8 @@ async fn all(session: &Session<'_>) -> Result<Vec<AccountInfo>> {
 async fn remove(session: &mut Session<'_>, name: String) -> Result<()> {
     // These checks come first, so that a refusal removes no key.
     if name == NATIVE_OWNER {
-        let why = format!("the account {name} is that of the operator, and cannot be removed");
+        let why =
+            format!("the account {name} belongs to the store's operator, and cannot be removed");
         return Err(AdminError::Invalid(why).into());
     }
     let is_known = all(session)
@@ -73,7 +74,10 @@ async fn remove(session: &mut Session<'_>, name: String) -> Result<()> {
         .any(|account| account.name == name);
     let buckets = users::buckets_of(session, &name).await?;
     if !is_known && buckets.is_empty() {
-        return Err(AdminError::NotFound(format!("there is no account {name:?}")).into());
+        return Err(AdminError::NotFound(format!(
+            "there is no account {name:?}; `kvfs account list` shows the existing accounts"
+        ))
+        .into());
     }
 
     let admin = session.admin()?;

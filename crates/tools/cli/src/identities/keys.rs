@@ -89,7 +89,11 @@ impl Keys {
             Self::Rotate { id } => {
                 let keys = session.admin()?.fetch(&ACCESS_KEYS).await?;
                 let old = keys.into_iter().find(|key| key.id == id);
-                let missing = || AdminError::NotFound(format!("there is no access key {id:?}"));
+                let missing = || {
+                    AdminError::NotFound(format!(
+                        "there is no access key {id:?}; `kvfs keys list` shows the existing keys"
+                    ))
+                };
                 create(
                     session,
                     old.ok_or_else(missing)?.user,

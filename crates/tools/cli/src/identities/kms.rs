@@ -127,10 +127,13 @@ pub(crate) fn about_roots(keys: &NamedKeys) -> Option<String> {
         (false, true) => "the master key",
         (true, true) => "the cluster secret, and the master key",
     };
-    let mut text =
-        format!("the KMS keys are encrypted with {roots}; without that, the objects are lost");
+    let mut text = format!(
+        "the KMS keys are encrypted with {roots}; keep a copy, because encrypted objects cannot \
+         be read without it"
+    );
     if has(Root::Cluster) && keys.is_secret_with_data {
-        text += "; the secret is in the data directory, so whoever has that can read them";
+        text += "; the secret is in the data directory, so anybody who can read that directory can \
+             decrypt the objects";
     }
     if has(Root::Cluster) && keys.has_master_key {
         text += "; `kvfs kms rewrap --root file` switches to the master key";

@@ -133,11 +133,11 @@ async fn rotate(
     let Some(path) = kept_in else { return Ok(()) };
     let file = path.display();
     keep(path, rotation)
-        .with_context(|| format!("the key is registered, but not kept in {file}"))?;
+        .with_context(|| format!("the key is registered, but could not be saved in {file}"))?;
     if session.output == Output::Text {
         writeln!(
             session.out,
-            "{file} has it: clients here sign with it from now on"
+            "the key is saved in {file}, so the commands on this machine sign with it from now on"
         )?;
     }
     Ok(())

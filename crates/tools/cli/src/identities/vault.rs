@@ -147,7 +147,7 @@ impl Vault {
             .context("Vault sent no ciphertext")?;
         ensure!(
             self.decrypt(line).await? == key,
-            "Vault returned another key"
+            "Vault returned a different key from the one that it was asked to encrypt"
         );
         Ok(line.into())
     }

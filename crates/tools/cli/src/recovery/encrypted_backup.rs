@@ -117,7 +117,7 @@ impl<R: Read> Decrypted<R> {
             .find_map(|key| key.open(self.number, packet.clone()));
         self.number += 1;
         plain
-            .context("it has another key, or it is damaged")
+            .context("it was encrypted with another key, or it is damaged")
             .map(Some)
     }
 }

@@ -137,16 +137,16 @@ async fn history(session: &mut Session<'_>) -> Result<()> {
         } else {
             writeln!(
                 out,
-                "no backups to a directory: set KVFS_SNAPSHOT_DIR (or COORD_, EDGE_, UP_) \
-                 and restart"
+                "no backups to a directory are scheduled: to get them, set KVFS_SNAPSHOT_DIR, and \
+                 restart the server"
             )?;
         }
         match &history.on_nodes {
             Some(on_nodes) => show_on_nodes(out, on_nodes),
             None => writeln!(
                 out,
-                "no backups to the data nodes: set KVFS_NODE_BACKUPS (or COORD_, EDGE_, UP_) \
-                 and restart"
+                "no backups to the data nodes are scheduled: to get them, set KVFS_NODE_BACKUPS \
+                 to an interval such as 5m, and restart the server"
             ),
         }
     })
@@ -267,7 +267,7 @@ fn show_audit(out: &mut dyn Write, audit: &HoldAudit) -> io::Result<()> {
     )?;
     writeln!(
         out,
-        "unknown    {} copies that no record names",
+        "unknown    {} copies that the metadata does not know",
         audit.copies_unknown
     )?;
 

@@ -40,7 +40,8 @@ pub async fn backup(
     let now = timestamp::stamp(SystemClock::new().wall_ms());
     let file = file.unwrap_or_else(|| format!("kvfs-meta-snapshot-{now}.kvfs").into());
     let mut stream = session.admin()?.backup().await?;
-    let early = "the coordinator ended the backup early: ask again, and see its log";
+    let early = "the coordinator ended the backup early: run the command again, and see the \
+        coordinator's log for the cause";
     let next = async || Ok(stream.next().await?);
     let (summary, hash) = save(&file, keys.as_ref(), next, early).await?;
     show(session, &file, &summary, hash)
@@ -213,7 +214,7 @@ pub fn recover(
             cluster.generation
         )?;
         if let Some(kept) = &recovered.kept {
-            writeln!(out, "what was there before is in {}", kept.display())?;
+            writeln!(out, "the former metadata was moved to {}", kept.display())?;
         }
         if own.as_deref().and_then(membership::names::server).is_some() {
             writeln!(
@@ -229,7 +230,7 @@ pub fn recover(
         }
         writeln!(
             out,
-            "until `kvfs meta release-hold` is done nothing is deleted on any node"
+            "no chunk is deleted from any disk until `kvfs meta release-hold` has finished"
         )
     })
 }

@@ -358,13 +358,16 @@ impl Restore {
         writeln!(out, "changes after that time are lost")?;
         writeln!(out, "{}", super::REVOKE_AGAIN)?;
         if let Some(kept) = &restored.kept {
-            writeln!(out, "what was there before is in {}", kept.display())?;
+            writeln!(out, "the former metadata was moved to {}", kept.display())?;
         }
         writeln!(
             out,
             "next: start the coordinator on it, then run `kvfs meta release-hold`"
         )?;
-        writeln!(out, "until that is done nothing is deleted on any node")
+        writeln!(
+            out,
+            "no chunk is deleted from any disk until that command has finished"
+        )
     }
 }
 
@@ -403,8 +406,12 @@ fn show_others(out: &mut dyn Write, others: &[BackupRef], done: &Done) -> io::Re
     for backup in others {
         let relation = match backup.info.generation.cmp(&restored) {
             Ordering::Equal => "a later backup of this metadata",
-            Ordering::Less => "from before an earlier restore: it may have what that one left out",
-            Ordering::Greater => "from after another restore: it may lack what this one has",
+            Ordering::Less => {
+                "from before an earlier restore: it may have changes which that restore left out"
+            }
+            Ordering::Greater => {
+                "from after another restore: it may lack changes that the restored backup has"
+            }
         };
         let entry = backup.newest().index;
         writeln!(

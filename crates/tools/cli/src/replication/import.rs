@@ -36,7 +36,7 @@ const UNLISTED: &str = "MinIO with several drives does not list a key such as k/
     docs/operations/start/import-from-another-store.md#keys-that-minio-does-not-list";
 
 /// The permissions that no setting of an imported bucket can take away.
-const ACLS: &str = "They can give permissions with ACLs, as in new buckets, unless the servers \
+const ACLS: &str = "Users can give permissions with ACLs, as in new buckets, unless the servers \
     have KVFS_IGNORE_ACL_HEADERS=true and KVFS_ACL_GRANTS=false";
 
 /// Copy buckets from another S3 store, such as MinIO, AWS, Garage or Ceph.
@@ -327,7 +327,10 @@ async fn warn(extras: &Extras, source: &Remote, buckets: &[&str], has_users: boo
             .problem_with_proxies(source, buckets, has_users)
             .await
     {
-        eprintln!("warning: {problem}: on all servers, and for this command to end the warning");
+        eprintln!(
+            "warning: {problem}. Set the variable on all servers, and also for this command to \
+             end the warning"
+        );
     }
 }
 

@@ -73,7 +73,10 @@ impl Login {
             .iter()
             .find(|source| !source.starts_with("the profile"))
         {
-            eprintln!("warning: {other} comes first here; add `--store {name}` to commands");
+            eprintln!(
+                "warning: {other} takes precedence over this login; add `--store {name}` to \
+                 commands to use the login"
+            );
         }
         let shown = json!({ "url": profile.url, "profile": path, "caller": caller });
         session.show(&shown, |out, _| {

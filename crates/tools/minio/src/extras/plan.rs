@@ -173,7 +173,7 @@ impl<'a> Planner<'a> {
             .filter_map(|policy| self.source.policies.get(*policy));
         if local != name && documents.any(depends_on_name) {
             return Err(Refusal::invalid(
-                "it needs another name here, and one of its policies depends on the name",
+                "it needs another name in kvfs, and one of its policies depends on the name",
             ));
         }
         let mut key = Key {
@@ -216,7 +216,7 @@ impl<'a> Planner<'a> {
         if let Some(limit) = key.policy.take() {
             if user.as_ref().is_some_and(|local| local != parent) && depends_on_name(&limit) {
                 return Err(Refusal::invalid(
-                    "its policy depends on the name of its user, which is another one here",
+                    "its policy depends on the name of its user, who has a different name in kvfs",
                 ));
             }
             let mut documents = self.parts(Kind::Key, id, &limit)?;

@@ -50,7 +50,7 @@ pub(super) async fn carry(extras: &Extras, source: &Identities, report: &mut Rep
     let plan = Plan::new(source, &extras.skips, extras.root.as_deref());
     for obstacle in &plan.obstacles {
         report.differ(format!(
-            "{obstacle}; --skip-item {} accepts that",
+            "{obstacle}; pass --skip-item {} to leave it out",
             obstacle.item()
         ));
     }
@@ -99,11 +99,14 @@ impl Work<'_> {
             Ok(Outcome::Replaced) => report.replaced.push(what.into()),
             Ok(Outcome::Differs) => {
                 report.differ(format!(
-                    "{what}: not the same here, and --overwrite replaces it"
+                    "{what}: not the same in kvfs as in the source; pass --overwrite to replace \
+                     it in kvfs"
                 ));
             }
             Err(error) if error.is_taken() => report.leave_behind(format!("{what}: {error}")),
-            Err(error) => report.differ(format!("{what}: {error}; --skip users accepts that")),
+            Err(error) => report.differ(format!(
+                "{what}: {error}; pass --skip users to import without users"
+            )),
         }
         !matches!(outcome, Ok(Outcome::Differs) | Err(_))
     }
@@ -112,9 +115,9 @@ impl Work<'_> {
     /// exists.
     fn decide(&self, path: Option<&str>) -> Result<Outcome> {
         match path {
-            Some(path) if !path.starts_with(IMPORTED) => {
-                Err(Refusal::taken("another one with this name was made here"))
-            }
+            Some(path) if !path.starts_with(IMPORTED) => Err(Refusal::taken(
+                "another one with this name was created in kvfs",
+            )),
             None | Some(BEGUN) if self.options.only_compares => {
                 Err(Refusal::invalid("not copied yet"))
             }
@@ -184,7 +187,7 @@ impl Work<'_> {
             .find(|group| !self.groups.contains(group.as_str()))
         {
             return Err(Refusal::invalid(format!(
-                "its group {group} is not the same here"
+                "its group {group} is not the same in kvfs as in the source"
             )));
         }
         let arns = if name == OF_ROOT {
@@ -218,8 +221,11 @@ impl Work<'_> {
     fn arns(&self, policies: &[String]) -> Result<Vec<String>> {
         let arn = |name: &String| {
             let own = self.policies.get(name.as_str()).cloned();
-            own.unwrap_or_else(|| canned_arn(name))
-                .ok_or_else(|| Refusal::invalid(format!("its policy {name} is not the same here")))
+            own.unwrap_or_else(|| canned_arn(name)).ok_or_else(|| {
+                Refusal::invalid(format!(
+                    "its policy {name} is not the same in kvfs as in the source"
+                ))
+            })
         };
         policies.iter().map(arn).collect()
     }
@@ -311,7 +317,8 @@ impl Work<'_> {
                 self.report.deleted += 1;
             } else {
                 self.report.differ(format!(
-                    "the user {name} is not in the source, or skipped; --delete removes it here"
+                    "the user {name} is not in the source, or was skipped; an import with \
+                     --delete removes it from kvfs"
                 ));
             }
         }

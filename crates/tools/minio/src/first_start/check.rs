@@ -115,8 +115,8 @@ impl FirstStart {
         ensure!(
             self.volume.drives.last_write()
                 <= Some(changed.duration_since(UNIX_EPOCH)?.as_millis()),
-            "MinIO may have run since the store in {} was made. If that has served clients, the \
-             start copies nothing: see docs/operations/start/replace-minio.md#the-way-back",
+            "MinIO may have run since the store in {} was made. If that store has served clients, \
+             the start copies nothing: see docs/operations/start/replace-minio.md#the-way-back",
             self.target.data_dir.display()
         );
         Ok(())

@@ -63,11 +63,12 @@ impl FirstStart {
     /// Fails unless the user prefers the copy of the volume `id` to the files of `written`.
     pub(super) fn check_choice(&self, id: &str, written: u128) -> Result<()> {
         let other = if id == self.volume.drives.id {
-            "to copy its volume again, if none of its files were removed, move each .kvfs and any \
-             other KVFS_DATA_DIR to a safe place. They have the only copy of what was written to \
-             kvfs"
+            "to copy its volume again, if none of its files were removed, move the directory \
+             .kvfs of each drive and any other KVFS_DATA_DIR to a safe place. They have the only \
+             copy of what was written to kvfs"
         } else {
-            "this is not the volume that was copied, so keep each .kvfs: it may have the only copy"
+            "this is not the volume that was copied, so keep each .kvfs directory: it may have \
+             the only copy of your objects"
         };
         ensure!(
             self.kept == Some(written.to_string()),
@@ -85,8 +86,9 @@ impl FirstStart {
         // Without `--skip`, a removed user or a public policy would come back.
         format!(
             "MinIO may have run on {root} since the import. `kvfs import --from-dir {drives} \
-             --skip users,settings s3://` copies its objects that are missing here, also \
-             deleted ones. While MinIO's files are there, the next start may ask for {KEEP}"
+             --skip users,settings s3://` copies its objects that are missing in kvfs, including \
+             those that clients have deleted from kvfs. While MinIO's files are there, the next \
+             start may ask for {KEEP}"
         )
     }
 

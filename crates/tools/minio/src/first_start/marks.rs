@@ -103,7 +103,7 @@ impl NoVolume {
                 ensure!(
                     self.kept.as_deref() == Some(INCOMPLETE),
                     "the copy of MinIO's volume is not complete, and its {SYSTEM} is gone or \
-                     unreadable; put that back. {}\n{}",
+                     unreadable; put that directory back. {}\n{}",
                     last_resort(),
                     self.problem.as_deref().unwrap_or_default()
                 );
@@ -136,8 +136,9 @@ pub(crate) async fn check_plain_start(store: &Store) -> Result<()> {
 /// Returns the advice for an incomplete copy whose source may be lost.
 pub(super) fn last_resort() -> String {
     format!(
-        "Keep each .kvfs, which may have the only copy. If MinIO's files are lost, kvfs:minio \
-         serves what it has after one start without {SYSTEM} and with {KEEP}={INCOMPLETE}"
+        "Keep the directory .kvfs of each drive, which may have the only copy of your objects. If \
+         MinIO's files are lost, kvfs:minio serves what it has after one start without {SYSTEM} \
+         and with {KEEP}={INCOMPLETE}"
     )
 }
 

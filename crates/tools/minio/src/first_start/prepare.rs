@@ -62,7 +62,7 @@ impl FirstStart {
             if let Some(error) = &report.failure
                 && self.volume.buckets()?.contains(&bucket)
             {
-                bail!("{bucket}: {error}; another --prepare continues the copy");
+                bail!("{bucket}: {error}; run --prepare again to continue the copy");
             }
             passed_over += report.differences() + self.volume.notes(&bucket, "").len() as u64;
             let lines = report.problems.iter().chain(&report.differences);

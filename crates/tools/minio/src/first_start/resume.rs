@@ -21,8 +21,8 @@ use crate::account::{Account, Holder, IMPORTED};
 use crate::extras::quota;
 use crate::obstacle::Kind;
 
-const START_AGAIN: &str = "If MinIO has all its data, move each .kvfs to a safe place, and the \
-    next start copies the volume again";
+const START_AGAIN: &str = "If MinIO still has all its data, move the directory .kvfs of each \
+    drive to a safe place, and the next start copies the volume again";
 
 /// A bucket of the new store.
 struct Bucket<'a> {
@@ -38,7 +38,7 @@ impl FirstStart {
         };
         ensure!(
             id.is_empty() || id == self.volume.drives.id,
-            "the copy has begun with another volume of MinIO; put that back. {}",
+            "the copy has begun with another volume of MinIO; mount that volume again. {}",
             marks::last_resort()
         );
         ensure!(
@@ -95,7 +95,7 @@ impl FirstStart {
                     may_drop || !note.starts_with(&prefixes[0]) || !bucket.has(&key).await?,
                     "the key {key:?} of {name} is damaged in MinIO, and .kvfs may have its only \
                      intact copy. Save a copy of each .kvfs, and then start once with \
-                     KVFS_IMPORT_KEEP=source, which drops it"
+                     KVFS_IMPORT_KEEP=source, which drops that key from kvfs"
                 );
                 bucket.delete_of_versions(Some(&key), None).await?;
             }

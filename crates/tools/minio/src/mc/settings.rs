@@ -92,7 +92,7 @@ impl Mc {
                 if old.iter().any(|rule| is_same_rule(rule, &new)) {
                     ensure!(
                         self.has(&["p", "ignore-existing"]),
-                        "this rule exists; --ignore-existing accepts that"
+                        "this rule exists; pass --ignore-existing to treat that as a success"
                     );
                 } else {
                     rules.push(new);

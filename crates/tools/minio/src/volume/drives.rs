@@ -77,7 +77,8 @@ impl Drives {
             );
             ensure!(
                 seen.insert(&format.xl.this),
-                "{shown} is a drive of MinIO once more; name each drive once"
+                "{shown} is the same drive of MinIO as another of the given paths; name each \
+                 drive once"
             );
             pools.insert(&format.xl.sets);
             for members in &format.xl.sets {
@@ -118,7 +119,7 @@ impl Drives {
         let read = self
             .roots()
             .try_for_each(|root| Format::read(root).map(drop));
-        read.context("a drive has gone during the copy; repeat it")
+        read.context("a drive has disappeared during the copy; mount it, and repeat the copy")
     }
 
     /// Returns when MinIO has last started or written, in Unix milliseconds. It prepares each file

@@ -186,7 +186,10 @@ fn find(volume: &Volume, bucket: &str, key: &str, id: Option<&str>) -> Result<Op
     let found = all.find(|version| id.is_none_or(|id| id == version.id));
     let name = format!("{bucket}/{key}");
     if let Some(obstacle) = found.as_ref().and_then(|version| version.obstacle(&name)) {
-        bail!("{obstacle}; --skip-item {} accepts that", obstacle.item());
+        bail!(
+            "{obstacle}; pass --skip-item {} to leave it out",
+            obstacle.item()
+        );
     }
     Ok(found)
 }

@@ -156,9 +156,17 @@ fn join(set: &Set, mut copies: Vec<Version>, lacking: usize) -> Version {
             "only {having} drives have it, and it needs {needed}"
         ))
     } else if having <= lacking {
-        Some("half of the drives lack it, so it may be deleted; leave out a stale drive".into())
+        Some(
+            "half of the drives lack it, so it may be deleted; if one of the drives is outdated, \
+             repeat the copy without that stale drive"
+                .into(),
+        )
     } else if best.is_none() {
-        Some("the drives differ in its tags or locks; leave out a stale drive".into())
+        Some(
+            "the drives differ in its tags or locks; if one of the drives is outdated, repeat the \
+             copy without that stale drive"
+                .into(),
+        )
     } else {
         None
     };

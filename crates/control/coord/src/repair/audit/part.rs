@@ -81,7 +81,9 @@ pub(super) async fn read(
             });
         }
     }
-    Err(unavailable(format!("node {node} does not name its files")))
+    Err(unavailable(format!(
+        "node {node} did not send the list of its files"
+    )))
 }
 
 /// Calls `page` until it returns `false`. Rows may not be in memory, so each call is a disk job.

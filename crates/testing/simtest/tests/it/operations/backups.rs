@@ -218,7 +218,7 @@ fn check_and_status_name_the_faults_of_other_points() {
         far.run_once().await.unwrap();
         let problems = far.check().await.problems.join("; ");
         assert!(
-            problems.contains("1 later points are incomplete"),
+            problems.contains("1 later restore points are incomplete"),
             "{problems}"
         );
     })

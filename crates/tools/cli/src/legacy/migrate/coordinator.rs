@@ -97,8 +97,8 @@ fn convert(dir: &Path, progress: &mut dyn FnMut(Step)) -> Result<State> {
         let kept = dir.join(KEPT).join(name);
         ensure!(
             !kept.exists(),
-            "{} is left from an earlier conversion: move it back if you went back without it, or \
-            else move it away",
+            "{} is left from an earlier conversion. If you returned to the old version without \
+             these files, move them back; otherwise move the directory away",
             kept.display()
         );
     }

@@ -502,12 +502,13 @@ pub fn sources(config: Option<&Path>) -> Result<Sources> {
             expected: format!("a settings file that can be read: {error}"),
         }])
     })?;
-    Ok(sources.with_file(&text).map_err(|wrong| {
-        SettingsError(vec![Problem {
-            name: path.display().to_string(),
-            ..wrong
-        }])
-    })?)
+    let sources = Sources {
+        file_name: path.display().to_string(),
+        ..sources
+    };
+    Ok(sources
+        .with_file(&text)
+        .map_err(|problem| SettingsError(vec![problem]))?)
 }
 
 #[cfg(test)]

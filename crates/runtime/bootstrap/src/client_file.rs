@@ -60,8 +60,10 @@ impl ClientFile {
 
     /// Parses the text of a file.
     pub fn parse(text: &str) -> Result<Self> {
-        toml::from_str(text)
-            .map_err(|error| Error::other(format!("it is not a client file: {error}")))
+        toml::from_str(text).map_err(|error| {
+            let problem = crate::text::toml_problem(text, &error);
+            Error::other(format!("it is not a client file: {problem}"))
+        })
     }
 
     /// Returns the text of the file.

@@ -37,6 +37,10 @@ pub struct Sources {
     pub env: Lookup,
     /// Settings file, by the name of the setting.
     pub file: BTreeMap<String, String>,
+    /// What error messages call the settings file, usually its path.
+    pub file_name: String,
+    /// The keys as they are written in the file, such as `edge.addr`, by the name of the setting.
+    pub file_keys: BTreeMap<String, String>,
 }
 
 impl Sources {
@@ -46,6 +50,8 @@ impl Sources {
             flags: BTreeMap::new(),
             env: Box::new(|_| None),
             file: BTreeMap::new(),
+            file_name: "the settings file".into(),
+            file_keys: BTreeMap::new(),
         }
     }
 
@@ -61,12 +67,64 @@ impl Sources {
     /// by `_` and in upper case.
     pub fn with_file(mut self, text: &str) -> Result<Self, Problem> {
         let table: toml::Table = text.parse().map_err(|error: toml::de::Error| Problem {
-            name: "settings file".into(),
+            name: self.file_name.clone(),
             value: String::new(),
-            expected: format!("TOML: {}", error.to_string().trim().replace('\n', " ")),
+            expected: format!("TOML, but {}", crate::text::toml_problem(text, &error)),
         })?;
-        flatten("", table, &mut self.file)?;
+        self.add_table("", "", table)?;
         Ok(self)
+    }
+
+    /// Adds the settings of a table, whose names and keys begin with the two prefixes.
+    fn add_table(
+        &mut self,
+        name_prefix: &str,
+        key_prefix: &str,
+        table: toml::Table,
+    ) -> Result<(), Problem> {
+        for (key, value) in table {
+            let name = format!("{name_prefix}{}", key.to_uppercase());
+            let key = format!("{key_prefix}{key}");
+            let text = match value {
+                toml::Value::Table(inner) => {
+                    self.add_table(&format!("{name}_"), &format!("{key}."), inner)?;
+                    continue;
+                }
+                toml::Value::String(text) => text,
+                toml::Value::Array(items) => {
+                    let texts = items.into_iter().map(|item| {
+                        item.as_str()
+                            .map_or_else(|| item.to_string(), str::to_owned)
+                    });
+                    texts.collect::<Vec<_>>().join(",")
+                }
+                other => other.to_string(),
+            };
+            if let Some(other) = self.file_keys.insert(name.clone(), key.clone()) {
+                return Err(Problem {
+                    name: self.file_name.clone(),
+                    value: String::new(),
+                    expected: format!("one value for {name}, but {other:?} and {key:?} set it"),
+                });
+            }
+            self.file.insert(name, text);
+        }
+
+        Ok(())
+    }
+
+    /// Returns the name of a setting for an error message. If the value in the file is the one in
+    /// effect, the result also names the file and the key.
+    fn locate(&self, name: &str) -> String {
+        let Some(key) = self.file_keys.get(name) else {
+            return name.into();
+        };
+        let variable = (self.env)(name).filter(|text| !text.is_empty());
+        let overriding = self.flags.get(name).or(variable.as_ref());
+        if overriding.is_some() && overriding != self.file.get(name) {
+            return name.into();
+        }
+        format!("{}, key {key:?}: {name}", self.file_name)
     }
 }
 
@@ -74,40 +132,6 @@ impl Default for Sources {
     fn default() -> Self {
         Self::new()
     }
-}
-
-fn flatten(
-    prefix: &str,
-    table: toml::Table,
-    into: &mut BTreeMap<String, String>,
-) -> Result<(), Problem> {
-    for (key, value) in table {
-        let name = format!("{prefix}{}", key.to_uppercase());
-        let text = match value {
-            toml::Value::Table(inner) => {
-                flatten(&format!("{name}_"), inner, into)?;
-                continue;
-            }
-            toml::Value::String(text) => text,
-            toml::Value::Array(items) => {
-                let texts = items.into_iter().map(|item| {
-                    item.as_str()
-                        .map_or_else(|| item.to_string(), str::to_owned)
-                });
-                texts.collect::<Vec<_>>().join(",")
-            }
-            other => other.to_string(),
-        };
-        if let Some(value) = into.insert(name.clone(), text) {
-            return Err(Problem {
-                name,
-                value,
-                expected: "one value, but the settings file contains two".into(),
-            });
-        }
-    }
-
-    Ok(())
 }
 
 /// Source of a value.
@@ -146,16 +170,27 @@ pub struct Resolved {
 }
 
 /// An invalid setting.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{name}={value:?}: expected {expected}")]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Problem {
-    /// Name of the setting.
+    /// Name of the setting. If its value comes from the file, the file and the key precede it.
     pub name: String,
     /// The invalid value. Never contains a secret.
     pub value: String,
     /// Description of valid values.
     pub expected: String,
 }
+
+impl Display for Problem {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.name)?;
+        if !self.value.is_empty() {
+            write!(f, "={:?}", self.value)?;
+        }
+        write!(f, ": expected {}", self.expected)
+    }
+}
+
+impl std::error::Error for Problem {}
 
 /// All errors in the settings.
 #[derive(Debug)]
@@ -305,7 +340,7 @@ impl Reader {
     /// other.
     pub fn problem(&mut self, name: &str, value: &str, expected: &str) {
         self.problems.push(Problem {
-            name: name.into(),
+            name: self.sources.locate(name),
             value: value.into(),
             expected: expected.into(),
         });
@@ -320,11 +355,15 @@ impl Reader {
             .cloned()
             .collect();
         for name in unknown {
-            self.problem(
-                &name,
-                "",
-                "a setting of this role, but it has none with this name",
-            );
+            let mut expected =
+                "a known setting, but this command has none with this name".to_owned();
+            let distance = |known: &&String| strsim::osa_distance(&name, known);
+            if let Some(nearest) = self.known.iter().min_by_key(distance) {
+                let key = nearest.to_lowercase().replacen('_', ".", 1);
+                expected += &format!("; the nearest key is {key:?}");
+            }
+            // The value is left out, because a misspelled key can hold a secret.
+            self.problem(&name, "", &expected);
         }
 
         if self.problems.is_empty() {
@@ -435,7 +474,9 @@ mod tests {
             .iter()
             .map(|problem| problem.name.as_str())
             .collect();
-        assert_eq!(names, ["N", "WAIT", "F", "S", "T", "TYPO"]);
+        let wait = "the settings file, key \"wait\": WAIT";
+        let typo = "the settings file, key \"typo\": TYPO";
+        assert_eq!(names, ["N", wait, "F", "S", "T", typo]);
         assert_eq!(problems[0].to_string(), "N=\"many\": expected a number");
         assert!(
             !format!("{problems:?}").contains("short\""),

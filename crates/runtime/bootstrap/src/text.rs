@@ -64,6 +64,26 @@ pub fn decode(bytes: Vec<u8>) -> io::Result<String> {
     text.ok_or_else(|| invalid("it is not valid UTF-16".into()))
 }
 
+/// Describes an error in the TOML file `text` by its line number. The parser's own description
+/// quotes the line, which may contain a secret.
+pub fn toml_problem(text: &str, error: &toml::de::Error) -> String {
+    let message = error.message().trim();
+    // These two kinds of message quote the value.
+    let message = if message.starts_with("invalid type") || message.starts_with("invalid value") {
+        "the value has the wrong type; put text in quotes"
+    } else {
+        message
+    };
+    match error.span() {
+        Some(span) => {
+            let before = text.bytes().take(span.start);
+            let line = before.filter(|byte| *byte == b'\n').count() + 1;
+            format!("line {line} is invalid: {message}")
+        }
+        None => format!("it is invalid: {message}"),
+    }
+}
+
 /// Appends an IP address. The log and the trace show one for each request, and `Display` is slow.
 pub fn push_address(text: &mut String, address: std::net::IpAddr) {
     let std::net::IpAddr::V4(address) = address else {

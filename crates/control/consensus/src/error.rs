@@ -29,10 +29,12 @@ pub enum ConsensusError {
     },
     /// The tables are damaged, or differ from those of the other members.
     #[error(
-        "the metadata in {} is damaged: {reason}. Keep this directory until the store works again. \
-        If other coordinators work, start this one on a new directory, and run `kvfs coord members \
-        replace ADDR ADDR` with its address. Otherwise run `kvfs meta restore --force` with \
-        --from-nodes or with a backup file",
+        "the metadata in {} is damaged: {reason}. Keep this directory until the store works \
+         again. For `kvfs server`, move the directory aside and start again; if no other server \
+         has the metadata, then run `kvfs cluster recover`. For the separate roles: if other \
+         coordinators work, start this one on a new directory, and run `kvfs coord members \
+         replace ADDR ADDR` with its address. Otherwise run `kvfs meta restore --force` with \
+         --from-nodes or with a backup file",
         dir.display()
     )]
     Damaged {

@@ -365,6 +365,9 @@ impl Formation {
         let config = &self.inner.config;
         let verdict = if config.peers.contains(&config.own) {
             self.may_initialize().await
+        } else if config.peers.is_empty() {
+            // A joining `kvfs server` has no list. The leader adds it without an operator's help.
+            Err("it has not been added to the group yet".into())
         } else {
             Err("it is not an initial member; add it with `kvfs coord members add`".into())
         };

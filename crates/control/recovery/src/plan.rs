@@ -14,6 +14,7 @@ use api::warning::WarningCode;
 use bootstrap::seal::Sealer;
 use consensus::Group;
 use domain::hold::HoldCause;
+use domain::plural::{counted, counted_as};
 use domain::registry::{NodeRow, Witness};
 use membership::names;
 use meta::{Table, Tables, query};
@@ -118,7 +119,8 @@ pub async fn make(
     let obstacles = &mut plan.obstacles;
     if unreadable_objects > 0 {
         obstacles.push(format!(
-            "{unreadable_objects} objects lack chunks: mount all disks, and start all servers"
+            "{} chunks: mount all disks, and start all servers",
+            counted_as(unreadable_objects, "object lacks", "objects lack")
         ));
     }
     if !plan.is_complete || unreadable_objects > 0 {
@@ -292,8 +294,9 @@ async fn of_later_changes(
         let (count, names) = losses::later_objects(&source.tables, &own).await?;
         obstacles.extend(names.first().map(|first| {
             format!(
-                "the newest backup lacks {count} objects that {} has, such as {first}: stop any \
+                "the newest backup lacks {} that {} has, such as {first}: stop any \
                 copy of this store, and copy these objects first",
+                counted(count, "object"),
                 planner.name
             )
         }));
@@ -317,8 +320,9 @@ async fn of_older_backup(source: &Source, replaced: &Source) -> Result<Vec<Strin
     let (count, names) = losses::later_objects(tables, &replaced.tables).await?;
     obstacles.extend(names.first().map(|first| {
         format!(
-            "this backup lacks {count} objects of the newest metadata, such as {first}: \
-            copy them first"
+            "this backup lacks {} of the newest metadata, such as {first}: \
+            copy them first",
+            counted(count, "object")
         )
     }));
     Ok(obstacles)

@@ -9,6 +9,12 @@ use crate::verdict::Verdict;
 /// that, so these words must not change.
 pub const OLDER_LEADER: &str = "has an older version";
 
+/// Returns the error for a check that the leader is too old to make.
+pub fn older_leader_error(leader: &str) -> crate::AdminError {
+    let why = format!("the leader {leader} {OLDER_LEADER}; use `kvfs ready` until it is upgraded");
+    crate::AdminError::Coded(crate::AdminCode::OlderLeader, why)
+}
+
 /// A server, as the one that responds sees it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]

@@ -38,6 +38,14 @@ impl HoldCause {
     }
 }
 
+/// Returns the reason that a recovery at `time` stores. Release 0.6 searches it for the command.
+pub fn cluster_recovery_reason(time: &str) -> String {
+    format!(
+        "recovered {time}: `kvfs cluster recover` looks for every copy, and then allows deletes \
+         again"
+    )
+}
+
 #[cfg(test)]
 mod tests {
     use super::HoldCause::{self, *};

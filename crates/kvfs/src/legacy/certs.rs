@@ -7,7 +7,7 @@
 
 use std::collections::BTreeMap;
 use std::fs::OpenOptions;
-use std::io::Write;
+use std::io::{self, IsTerminal, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 
@@ -134,15 +134,25 @@ fn say(session: &mut Session<'_>, dir: &Path, names: &[String]) -> Result<()> {
             "# Sign in with: kvfs login URL --ca {}",
             quoted(&file("ca.pem"))
         )?;
-        writeln!(
-            out,
-            "# Good for {}. Settings for the separate roles:",
-            names.join(", ")
-        )?;
-        settings
-            .iter()
-            .try_for_each(|(name, value)| writeln!(out, "export {name}={}", quoted(value)))
+        writeln!(out, "# The certificate is valid for {}.", names.join(", "))?;
+        write_variables(out, &settings, io::stdout().is_terminal())
     })
+}
+
+/// Writes the variables of the separate roles for a script that evaluates the output. A person at
+/// a terminal usually runs `kvfs server`, which needs none of them.
+fn write_variables(
+    out: &mut dyn Write,
+    settings: &[(String, String)],
+    is_terminal: bool,
+) -> io::Result<()> {
+    if is_terminal {
+        return Ok(());
+    }
+    writeln!(out, "# Only the separate roles need these settings:")?;
+    settings
+        .iter()
+        .try_for_each(|(name, value)| writeln!(out, "export {name}={}", quoted(value)))
 }
 
 /// Quotes text for a shell, if necessary.
@@ -154,5 +164,20 @@ fn quoted(text: &str) -> String {
         text.to_owned()
     } else {
         format!("'{}'", text.replace('\'', "'\\''"))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_scripts_get_the_variables_of_the_separate_roles() {
+        let settings = [("DN_TLS_KEY".to_owned(), "/a b".to_owned())];
+        let mut out = Vec::new();
+        write_variables(&mut out, &settings, true).unwrap();
+        assert!(out.is_empty());
+        write_variables(&mut out, &settings, false).unwrap();
+        assert!(out.ends_with(b"\nexport DN_TLS_KEY='/a b'\n"));
     }
 }

@@ -62,4 +62,5 @@ mod traces;
 mod vault;
 mod web;
 mod websites;
+mod wording;
 mod workload;

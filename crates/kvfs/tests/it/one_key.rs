@@ -22,7 +22,7 @@ impl Laptop {
         Self::new(server, &json!({ "id": ROOT_USER, "secret": ROOT_PASSWORD }))
     }
 
-    fn new(server: &Machine, key: &Value) -> Self {
+    pub fn new(server: &Machine, key: &Value) -> Self {
         let laptop = Self(tempfile::tempdir().unwrap());
         laptop.write("file", key["secret"].as_str().unwrap());
         let id = key["id"].as_str().unwrap();

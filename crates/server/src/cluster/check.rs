@@ -10,7 +10,6 @@ use std::time::Duration;
 use anyhow::{Result, bail};
 use api::servers::Check;
 use api::sync::Mutex;
-use api::{AdminCode, AdminError};
 use axum::Router;
 use axum::extract::Request;
 use axum::http::StatusCode;
@@ -43,11 +42,7 @@ const PUBLIC_WITHIN: Duration = Duration::from_secs(10);
 pub async fn ask(state: &State, stop_query: StopQuery) -> Result<Result<Check, UnknownName>> {
     let (leader, _) = calls::find_leader(state).await?;
     if calls::is_older(state, &leader) {
-        let why = format!(
-            "the leader {leader} {}; use `kvfs ready` until it is upgraded",
-            api::servers::OLDER_LEADER
-        );
-        bail!(AdminError::Coded(AdminCode::OlderLeader, why));
+        bail!(api::servers::older_leader_error(&leader));
     }
     calls::send(state, &leader, calls::Request::Check(stop_query)).await
 }

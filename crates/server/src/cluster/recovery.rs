@@ -356,10 +356,7 @@ impl Recovery {
                 meta::add_succession(tables, replaced.generation, replaced.succession)
                     .map_err(std::io::Error::other)?;
                 let time = domain::timestamp::rfc3339(now_ms);
-                Ok(format!(
-                    "recovered {time}: `kvfs cluster recover` looks for every copy, and then \
-                    allows deletes again"
-                ))
+                Ok(domain::hold::cluster_recovery_reason(&time))
             };
             let disk = &state.platform.disk;
             let backup = candidate.backup(now_ms)?;

@@ -335,6 +335,18 @@ struct Sockets {
     cluster: Server,
 }
 
+/// Returns a function that adds advice to the error of a listener, whose address is in `setting`.
+fn set_by(setting: &'static str) -> impl Fn(std::io::Error) -> std::io::Error {
+    move |error| {
+        let advice = if error.kind() == ErrorKind::AddrInUse {
+            "Stop the program that uses this port, or choose another port"
+        } else {
+            "Choose another address"
+        };
+        std::io::Error::new(error.kind(), format!("{error}. {advice} with {setting}"))
+    }
+}
+
 impl Sockets {
     async fn bind(
         machine: &Platform,
@@ -343,17 +355,30 @@ impl Sockets {
         is_alone: bool,
     ) -> Result<Self> {
         let listeners = &machine.listeners;
-        let public = listeners.bind(&config.addr).await.context("KVFS_ADDR")?;
+        let public = listeners
+            .bind(&config.addr)
+            .await
+            .map_err(set_by("--addr or KVFS_ADDR"))?;
         let websites = match config
             .gateway
             .as_ref()
             .and_then(|gateway| gateway.website_addr.as_ref())
         {
-            Some(address) => Some(listeners.bind(address).await.context("KVFS_WEBSITE_ADDR")?),
+            Some(address) => Some(
+                listeners
+                    .bind(address)
+                    .await
+                    .map_err(set_by("KVFS_WEBSITE_ADDR"))?,
+            ),
             None => None,
         };
         let second = match &settings.second_addr {
-            Some(address) => Some(listeners.bind(address).await.context("KVFS_UI_ADDR")?),
+            Some(address) => Some(
+                listeners
+                    .bind(address)
+                    .await
+                    .map_err(set_by("KVFS_UI_ADDR"))?,
+            ),
             None => None,
         };
         let may_move = is_alone && settings.may_move_cluster_port;
@@ -367,7 +392,7 @@ impl Sockets {
             }
             bound => bound,
         };
-        let cluster = cluster.context("KVFS_CLUSTER_ADDR")?;
+        let cluster = cluster.map_err(set_by("--cluster-addr or KVFS_CLUSTER_ADDR"))?;
         let plain = match machine.tls {
             Some(_) => Some(listeners.bind("127.0.0.1:0").await?),
             None => None,

@@ -204,10 +204,19 @@ fn secret(session: &Session<'_>) -> Result<String> {
         bootstrap::secrets::read(&path.join("cluster")).ok()
     };
     let secret = stored().or(session.cluster_secret()?);
-    let secret = secret.context(
-        "this data directory has no generated secret: run this on a server, or use the value of \
-         KVFS_CLUSTER_SECRET",
-    )?;
+    // A client file lies in the data directory of its server, unless somebody has copied it.
+    let client_file = session.store.client_path();
+    let is_on_server = client_file.is_some_and(|path| {
+        path.with_file_name("server.toml").exists()
+            && !path.with_file_name("secrets").join("cluster").exists()
+    });
+    let secret = secret.context(if is_on_server {
+        "this server gets the cluster secret from its settings, so its data directory has no copy. \
+         Set KVFS_CLUSTER_SECRET to the value in those settings, and run this command again"
+    } else {
+        "this command cannot read the cluster secret from here: run this on a server, with \
+         `--client DATA-DIR/client.toml`"
+    })?;
     Ok(String::from_utf8_lossy(secret.expose()).into())
 }
 

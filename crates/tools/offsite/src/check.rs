@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use anyhow::{Result, bail};
 use api::AdminError;
+use domain::plural::counted_as;
 use domain::timestamp::rfc3339;
 use serde::Serialize;
 
@@ -170,7 +171,8 @@ pub(crate) async fn examine(
     let later = repository.points.range(newest..).count() - 1;
     if later > 0 {
         problems.push(format!(
-            "{later} later restore points are incomplete, because the store could not read chunks"
+            "{} incomplete, because the store could not read chunks",
+            counted_as(later, "later restore point is", "later restore points are")
         ));
     }
     let checked = Checked {

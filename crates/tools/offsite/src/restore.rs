@@ -12,6 +12,7 @@ use async_trait::async_trait;
 use bootstrap::sizes::human;
 use consensus::snapshot::Summary;
 use domain::backup::Succession;
+use domain::plural::counted_as;
 use domain::timestamp::rfc3339;
 use meta::{Table, Tables, TablesMut, query};
 use recovery::{Backups, Candidate, DataNode, Workspace, losses};
@@ -212,7 +213,8 @@ fn ensure_server_of_point(context: &Context, data_dir: &Path, tables: &dyn Table
 
 pub(crate) fn describe_loss((count, names): &(u64, Vec<String>)) -> String {
     let first = &names[..names.len().min(3)];
-    format!("the target lacks chunks of {count} objects or versions, such as {first:?}")
+    let lost = counted_as(count, "object or version", "objects or versions");
+    format!("the target lacks chunks of {lost}, such as {first:?}")
 }
 
 /// Says which restore point to use instead, if `error` comes from chunks that the target lacks.

@@ -11,6 +11,7 @@ use api::AdminError;
 use api::offsite::{Pull, StoreInfo};
 use domain::level::TARGET_RECORD_LEVEL;
 use domain::offsite::TargetRecord;
+use domain::plural::counted;
 use serde::Serialize;
 use tokio::time::Instant;
 
@@ -160,7 +161,10 @@ impl Runner {
             });
         }
         if let Some(round) = outcome.round.as_ref().filter(|round| round.missing > 0) {
-            return Some(format!("the store could not read {} chunks", round.missing));
+            return Some(format!(
+                "the store could not read {}",
+                counted(round.missing, "chunk")
+            ));
         }
         self.other_target.clone().or_else(|| self.checks.problem())
     }

@@ -121,9 +121,12 @@ fn with_way_back(error: io::Error, dir: &Path) -> io::Error {
         return error;
     }
     damaged(format!(
-        "{error}. If other coordinators work, replace this one with `kvfs coord members replace`. \
-        Otherwise `kvfs coord members recover --data-dir {} --accept-loss` continues with its \
-        tables and the log up to the damage. Later changes are lost, unless the tables have them",
+        "{error}. For `kvfs server`, move the folder `meta` of the data directory aside and start \
+         again; if no other server has the metadata, then run `kvfs cluster recover`. For the \
+         separate roles: if other coordinators work, replace this one with `kvfs coord members \
+         replace`. Otherwise `kvfs coord members recover --data-dir {} --accept-loss` continues \
+         with its tables and the log up to the damage. Later changes are lost, unless the tables \
+         have them",
         dir.display()
     ))
 }

@@ -14,6 +14,7 @@ use std::sync::Arc;
 
 use api::meta_admin::{AuditState, HoldAudit};
 use api::{AdminError, MetaError};
+use domain::plural::{counted, counted_as};
 use domain::repair;
 use domain::{ChunkId, NodeId};
 use meta::query::FileUse;
@@ -109,28 +110,28 @@ fn objection(report: &HoldAudit, hold: &str, force: bool) -> Option<String> {
     }
     if report.objects_hurt > 0 {
         return Some(format!(
-            "{} objects lack chunks that no node has. Restore a later backup, or remove these \
+            "{} chunks that no node has. Restore a later backup, or remove these \
              objects. With --force, deletes are allowed anyway: the objects stay unreadable, and \
              all chunks that the metadata does not know are deleted permanently",
-            report.objects_hurt
+            counted_as(report.objects_hurt, "object lacks", "objects lack")
         ));
     }
 
     if report.copies_unknown > 0 {
         return Some(format!(
-            "{} copies belong to no object of this metadata. They were written after the backup, \
+            "{} to no object of this metadata. They were written after the backup, \
             for objects or for other backups. If objects are missing, look for a later backup \
             with `kvfs meta restore --from-nodes` and all nodes. Otherwise --force lifts the hold, \
             and these copies are deleted permanently",
-            report.copies_unknown
+            counted_as(report.copies_unknown, "copy belongs", "copies belong")
         ));
     }
 
     (!report.silent_nodes.is_empty()).then(|| {
         format!(
-            "{} nodes did not respond: {}. Bring them back, and run this command again. With \
+            "{} did not respond: {}. Bring them back, and run this command again. With \
              --force, deletes are allowed without a check of the files on these nodes",
-            report.silent_nodes.len(),
+            counted(report.silent_nodes.len(), "node"),
             report.silent_nodes.join(", ")
         )
     })

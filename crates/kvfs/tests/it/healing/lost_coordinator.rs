@@ -176,7 +176,7 @@ async fn complete(group: &mut LegacyCluster, home: &Path) -> Result<()> {
     let release = ["meta", "release-hold", "--coord", &own];
     eventually("the hold is released", || async {
         match group.kvfs(&release).await {
-            Err(error) if error.to_string().contains("belong to no object") => {
+            Err(error) if error.to_string().contains("to no object of this metadata") => {
                 group.kvfs(&[&release[..], &["--force"]].concat()).await
             }
             released => released,

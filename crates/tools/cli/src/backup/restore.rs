@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, ensure};
 use clap::Args;
+use domain::plural::counted_as;
 use fsck::Verdict;
 use offsite::{Filled, Point, Repository, Restored, Store};
 
@@ -139,8 +140,12 @@ impl Restore {
         if restored.lost_objects > 0 {
             writeln!(
                 out,
-                "lost      {} objects or versions, such as:",
-                restored.lost_objects
+                "lost      {}, such as:",
+                counted_as(
+                    restored.lost_objects,
+                    "object or version",
+                    "objects or versions"
+                )
             )?;
         }
         for name in restored.lost_names.iter().take(10) {
@@ -211,9 +216,9 @@ fn show_fill(out: &mut dyn Write, filled: &Filled) -> io::Result<()> {
     if filled.has_lost_objects {
         writeln!(
             out,
-            "missing   {} chunks are neither on the disks nor in the target; `kvfs status` names \
-             their objects",
-            filled.lacking
+            "missing   {} neither on the disks nor in the target; `kvfs status` names \
+             the affected objects",
+            counted_as(filled.lacking, "chunk is", "chunks are")
         )?;
     }
     if filled.has_lost_objects && !filled.completes_restore {

@@ -43,6 +43,13 @@ pub struct Notify {
 impl Notify {
     /// Runs the command.
     pub async fn run(self, session: &mut Session<'_>) -> Result<()> {
+        ensure!(
+            self.target
+                .as_ref()
+                .is_none_or(|name| !name.contains("://")),
+            "--target takes the name of a webhook, not its URL. First register the webhook with \
+             `kvfs target add NAME URL`, and then pass --target NAME"
+        );
         let s3 = session.s3()?;
         let bucket = &self.bucket;
         let settings = Settings::of(&s3, bucket);

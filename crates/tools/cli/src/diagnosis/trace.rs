@@ -9,6 +9,7 @@ use api::endpoints::{TRACE, WHY};
 use api::trace::{MAX_REQUESTS, TraceQuery, TracedRequest, WhichRequest};
 use bootstrap::durations;
 use clap::Args;
+use domain::plural::{counted, counted_as};
 
 use crate::output::terminal::OneLine;
 use crate::session::Session;
@@ -89,11 +90,14 @@ impl Trace {
             }
             if trace.lost > 0 && query.after.is_some() {
                 eprintln!(
-                    "warning: {} requests arrived too fast, and are not shown",
-                    trace.lost
+                    "warning: {} arrived too fast to be shown",
+                    counted(trace.lost, "request")
                 );
             } else if trace.lost > 0 {
-                eprintln!("{} earlier requests are not shown; see --limit", trace.lost);
+                eprintln!(
+                    "{} not shown; see --limit",
+                    counted_as(trace.lost, "earlier request is", "earlier requests are")
+                );
             } else if trace.requests.is_empty() && !self.follow {
                 eprintln!("no server remembers such a request; --follow waits for new ones");
             }

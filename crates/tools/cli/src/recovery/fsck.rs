@@ -9,6 +9,7 @@ use anyhow::{Context, Result};
 use api::{Disk, NodeDirectory};
 use bootstrap::RealDisk;
 use clap::Args;
+use domain::plural::{counted, counted_as};
 use domain::timestamp;
 use fsck::{Nodes, Records, RecordsReader, Report, Verdict};
 use recovery::{Backups, DataNode};
@@ -188,11 +189,12 @@ fn show(out: &mut dyn Write, report: &Report) -> std::io::Result<()> {
     };
     writeln!(
         out,
-        "{verdict:<10} {} files of {} chunks and {} stripes are good; {} missing, {} damaged, {} \
+        "{verdict:<10} {} of {} and {} {} good; {} missing, {} damaged, {} \
         unrecorded, {} false records, {} wrong counts",
-        report.good_files,
-        report.chunks,
-        report.stripes,
+        counted(report.good_files, "file"),
+        counted(report.chunks, "chunk"),
+        counted(report.stripes, "stripe"),
+        if report.good_files == 1 { "is" } else { "are" },
         report.missing,
         report.damaged_files,
         report.unrecorded_files,
@@ -223,21 +225,19 @@ impl Recover {
             let (objects, bytes) = (recovered.objects, human(recovered.bytes));
             writeln!(
                 out,
-                "saved {objects} objects, {bytes}, in {}",
+                "saved {}, {bytes}, in {}",
+                counted(objects, "object"),
                 self.to.display()
             )?;
             if recovered.old_versions > 0 {
-                let old = recovered.old_versions;
-                writeln!(
-                    out,
-                    "that size includes {old} old versions, which are in _versions"
-                )?;
+                let old = counted(recovered.old_versions, "old version");
+                writeln!(out, "that size includes {old}, in _versions")?;
             }
             if recovered.unnamed > 0 {
-                let unnamed = recovered.unnamed;
+                let unnamed = counted_as(recovered.unnamed, "object has", "objects have");
                 writeln!(
                     out,
-                    "{unnamed} of them have keys that cannot be file names; see unnamed.txt"
+                    "{unnamed} a key that cannot be a file name; see unnamed.txt"
                 )?;
             }
             Ok(())

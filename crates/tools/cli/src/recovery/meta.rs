@@ -10,6 +10,7 @@ use api::endpoints::requests::Force;
 use api::endpoints::{AUDIT_HOLD, BACKUP_HISTORY, HOLD, META_INFO, RELEASE_HOLD, STATE_HASH};
 use api::meta_admin::{AuditState, BackupHistory, HoldAudit, NodeBackups};
 use clap::Subcommand;
+use domain::plural::{counted, counted_as};
 
 use crate::objects::stat::bytes;
 use crate::output::human;
@@ -166,8 +167,9 @@ fn show_directory(out: &mut dyn Write, history: &BackupHistory) -> io::Result<()
     writeln!(out, "last run   {}", or_never(&history.last_run))?;
     writeln!(
         out,
-        "since start {} runs, {} failed",
-        history.total_runs, history.total_errors
+        "since start {}, {} failed",
+        counted(history.total_runs, "run"),
+        history.total_errors
     )?;
 
     if let Some(error) = &history.last_err {
@@ -262,20 +264,21 @@ fn show_audit(out: &mut dyn Write, audit: &HoldAudit) -> io::Result<()> {
     )?;
     writeln!(
         out,
-        "missing    {} copies; {} chunks have no copy at all",
-        audit.copies_missing, audit.chunks_lost
+        "missing    {}; {} no copy at all",
+        counted_as(audit.copies_missing, "copy", "copies"),
+        counted_as(audit.chunks_lost, "chunk has", "chunks have")
     )?;
     writeln!(
         out,
-        "unknown    {} copies that the metadata does not know",
-        audit.copies_unknown
+        "unknown    {} that the metadata does not know",
+        counted_as(audit.copies_unknown, "copy", "copies")
     )?;
 
     if audit.chunks_unseen > 0 {
         writeln!(
             out,
-            "unchecked  {} chunks whose disks did not respond",
-            audit.chunks_unseen
+            "unchecked  {} whose disks did not respond",
+            counted(audit.chunks_unseen, "chunk")
         )?;
     }
 
@@ -285,7 +288,11 @@ fn show_audit(out: &mut dyn Write, audit: &HoldAudit) -> io::Result<()> {
         .try_for_each(|node| writeln!(out, "no response {node}"))?;
 
     if audit.objects_hurt > 0 {
-        writeln!(out, "{} objects lack chunks:", audit.objects_hurt)?;
+        writeln!(
+            out,
+            "{} chunks:",
+            counted_as(audit.objects_hurt, "object lacks", "objects lack")
+        )?;
         let line = |hurt: &api::meta_admin::DamagedObject| {
             format!(
                 "{}  {} missing, {}",

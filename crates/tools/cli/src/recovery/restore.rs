@@ -360,10 +360,12 @@ impl Restore {
         if let Some(kept) = &restored.kept {
             writeln!(out, "the former metadata was moved to {}", kept.display())?;
         }
-        writeln!(
-            out,
-            "next: start the coordinator on it, then run `kvfs meta release-hold`"
-        )?;
+        let start = if self.data_dir.join("../server.toml").exists() {
+            "start only this server. When `kvfs status` responds, start the other servers"
+        } else {
+            "start the coordinator on it"
+        };
+        writeln!(out, "next: {start}, then run `kvfs meta release-hold`")?;
         writeln!(
             out,
             "no chunk is deleted from any disk until that command has finished"

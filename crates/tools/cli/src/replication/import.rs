@@ -14,6 +14,7 @@ use bootstrap::text::variable;
 use clap::Args;
 use clap::builder::{PossibleValuesParser, TypedValueParser};
 use client::Endpoint;
+use domain::plural::{counted, counted_as};
 use minio::extras::{Extras, FOR_EVERYONE, Source, USERS};
 use minio::obstacle::Skips;
 use minio::volume::{Scan, Volume};
@@ -183,7 +184,7 @@ impl Import {
                 kvfs.of_bucket(&mut report, &transfer.options.skipped).await;
             }
             if is_text {
-                progress.suspend(|| show(session.out, &report))?;
+                progress.suspend(|| show(session.out, &report, self.compare))?;
             }
             reports.push(report);
         }
@@ -193,7 +194,7 @@ impl Import {
             let surplus = transfer::surplus_buckets(&transfer, &present).await?;
             for report in surplus.into_iter().chain(of_server) {
                 if is_text {
-                    show(session.out, &report)?;
+                    show(session.out, &report, self.compare)?;
                 }
                 reports.push(report);
             }
@@ -350,7 +351,7 @@ async fn copy(transfer: &Transfer, extras: Option<&Extras>, bucket: &str, prefix
     report
 }
 
-fn show(out: &mut dyn Write, report: &Report) -> std::io::Result<()> {
+fn show(out: &mut dyn Write, report: &Report, only_compares: bool) -> std::io::Result<()> {
     for (label, lines) in [
         ("not copied", &report.problems),
         ("check this", &report.differences),
@@ -361,44 +362,70 @@ fn show(out: &mut dyn Write, report: &Report) -> std::io::Result<()> {
             .iter()
             .try_for_each(|line| writeln!(out, "{label}: {}", OneLine(line)))?;
     }
+    writeln!(out, "{}", summary(report, only_compares))
+}
+
+/// Returns the line with the counts of a report. A comparison copies nothing, so its line does not
+/// mention copies.
+fn summary(report: &Report, only_compares: bool) -> String {
     if report.bucket == USERS {
-        let Report {
-            copied,
-            equal,
-            deleted,
-            ..
-        } = report;
-        return writeln!(
-            out,
-            "users, groups and policies: copied {copied}, {equal} are equal, {deleted} were deleted"
+        let equal = counted_as(report.equal, "is", "are");
+        let counts = if only_compares {
+            format!("{equal} equal in both stores")
+        } else {
+            let deleted = counted_as(report.deleted, "was", "were");
+            format!("copied {}, {equal} equal, {deleted} deleted", report.copied)
+        };
+        return format!("users, groups and policies: {counts}");
+    }
+
+    let mut line = format!("{}: ", OneLine(&report.bucket));
+    if !only_compares {
+        let copied = counted(report.copied, "version");
+        line += &format!("copied {copied} ({}), ", human(report.copied_bytes));
+    }
+    line += &counted_as(report.equal, "key is", "keys are");
+    line += " equal in both stores";
+    #[rustfmt::skip]
+    let counts = [
+        (report.updated,    "tag or lock was",      "tags or locks were",     "updated"),
+        (report.deleted,    "version was",          "versions were",          "deleted from kvfs"),
+        (report.skipped,    "archived version was", "archived versions were", "skipped"),
+        (report.newer_here, "key was",              "keys were",              "changed in kvfs"),
+        (report.missing,    "version is",           "versions are",           "missing in kvfs"),
+        (report.surplus,    "version is",           "versions are",     "gone from the source"),
+        (report.different,  "other difference was", "other differences were", "found"),
+    ];
+    for (count, singular, plural, what) in counts {
+        if count > 0 {
+            line += &format!(", {} {what}", counted_as(count, singular, plural));
+        }
+    }
+    if report.failure.is_some() {
+        line += "; ended early";
+    }
+    line
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn summary_says_which_store_was_changed() {
+        let mut report = Report::new("photos");
+        report.equal = 3;
+        assert_eq!(
+            summary(&report, true),
+            "photos: 3 keys are equal in both stores"
+        );
+
+        report.copied = 1;
+        report.deleted = 1;
+        assert_eq!(
+            summary(&report, false),
+            "photos: copied 1 version (0 B), 3 keys are equal in both stores, 1 version was \
+             deleted from kvfs"
         );
     }
-    let (bucket, size) = (OneLine(&report.bucket), human(report.copied_bytes));
-    write!(
-        out,
-        "{bucket}: copied {} versions ({size}), {} keys are equal",
-        report.copied, report.equal
-    )?;
-    for (count, what) in [
-        (report.updated, "tags or locks were updated"),
-        (report.deleted, "versions were deleted"),
-        (report.skipped, "archived versions were skipped"),
-        (report.newer_here, "keys were changed here"),
-        (report.missing, "versions are missing"),
-        (report.surplus, "versions are gone from the source"),
-        (report.different, "other differences"),
-    ] {
-        if count > 0 {
-            write!(out, ", {count} {what}")?;
-        }
-    }
-    writeln!(
-        out,
-        "{}",
-        if report.failure.is_some() {
-            "; ended early"
-        } else {
-            ""
-        }
-    )
 }

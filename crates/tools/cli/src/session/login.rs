@@ -4,6 +4,7 @@ use std::io::{self, IsTerminal};
 use std::path::PathBuf;
 
 use anyhow::{Context, Result, ensure};
+use api::AdminError;
 use api::caller::{AdminRight, CallerInfo};
 use api::endpoints::CALLER;
 use bootstrap::text::{trimmed, variable};
@@ -63,7 +64,7 @@ impl Login {
         let caller = admin_client(Found::of_profile(name, profile.clone()))?
             .fetch(&CALLER)
             .await;
-        let caller = caller.with_context(|| format!("signing in to {}", profile.url))?;
+        let caller = caller.map_err(|error| explain_failure(error, &profile))?;
         profile.region = Some(caller.region.clone());
         let path = profile.write(name)?;
 
@@ -84,6 +85,20 @@ impl Login {
             writeln!(out, "saved in {}", path.display())
         })
     }
+}
+
+/// Puts the likely cause of a failed sign-in before the server's own message.
+fn explain_failure(error: AdminError, profile: &Profile) -> anyhow::Error {
+    let url = &profile.url;
+    let id = &profile.access_key_id;
+    // The admin API passes on the message of an S3 error, but not its code.
+    let summary = match &error {
+        AdminError::Refused(why) if why.contains("signature does not match") => {
+            format!("wrong password (secret access key) for {id:?} at {url}")
+        }
+        _ => format!("failed to sign in to {url} as {id:?}"),
+    };
+    anyhow::Error::new(error).context(summary)
 }
 
 /// Removes a profile. Its key stays valid.

@@ -218,7 +218,7 @@ fn check_and_status_name_the_faults_of_other_points() {
         far.run_once().await.unwrap();
         let problems = far.check().await.problems.join("; ");
         assert!(
-            problems.contains("1 later restore points are incomplete"),
+            problems.contains("1 later restore point is incomplete"),
             "{problems}"
         );
     })
@@ -237,6 +237,9 @@ fn restored_store_is_unready_and_takes_only_its_own_bytes() {
             let why = site.clients[0].probe(path).await.unwrap_err();
             assert!(why.contains("kvfs backup fill"), "{why}");
         }
+        // Release 0.6 searches the stored reason for this command.
+        let hold = site.status(0).await.unwrap().hold_deletes.unwrap();
+        assert!(hold.contains("kvfs backup fill"), "{hold}");
         let next = site.status(0).await.unwrap().verdict.unwrap().next.unwrap();
         assert!(next.text.contains("kvfs backup fill"), "{next:?}");
 

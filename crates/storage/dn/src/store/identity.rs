@@ -29,7 +29,7 @@ impl FilesStore {
         let files = self.state.lock().unstamped;
         if files > 0 {
             let reason = format!(
-                "{} contains {files} chunk files and no disk header (the file `stamp`). These \
+                "{} contains {files} chunk files and no stamp (the disk header). These \
                  files may be the only copies of another store: keep them, and give the node \
                  another directory",
                 self.layout.root().display()

@@ -458,6 +458,7 @@ fn adds_rows(change: &Change) -> bool {
             | Change::SetVersion(_)
             | Change::BeginUpload { .. }
             | Change::PutPart(_)
+            | Change::Replica(_)
             | Change::Rewrite(_)
             | Change::Feed(
                 FeedChange::Put(..)

@@ -7,6 +7,7 @@ mod body;
 pub mod dated;
 pub mod guarded;
 mod of_feed;
+pub mod replica;
 pub mod rewrite;
 
 pub use self::of_feed::{FeedChange, Forecast};
@@ -16,6 +17,7 @@ use serde::{Deserialize, Serialize};
 pub use self::body::{EncryptedContent, NewBody};
 use self::dated::DatedChange;
 use self::guarded::BucketChange;
+use self::replica::ReplicaChange;
 use self::rewrite::Rewrite;
 use crate::backup::{BackupInfo, LogPiece};
 pub use crate::condition::Precondition;
@@ -23,7 +25,7 @@ use crate::feed;
 use crate::keys_version::KeysVersion;
 use crate::level::{
     DATED_LEVEL, ENCRYPTION_LEVEL, ENFORCING_LEVEL, FALLBACK_LEVEL, FEED_LEVEL, LOWEST_LEVEL,
-    SCALE_LEVEL, VERSIONS_LEVEL,
+    REPLICA_LEVEL, SCALE_LEVEL, VERSIONS_LEVEL,
 };
 use crate::record::{BodyKind, ChunkRef, ObjectName, RepairCause};
 use crate::stripe::{StripeRef, Unit, rows_of};
@@ -413,6 +415,8 @@ pub enum Change {
         /// The change.
         change: DatedChange,
     },
+    /// Stores a [replica] of a version from another site.
+    Replica(ReplicaChange),
 }
 
 impl Change {
@@ -458,6 +462,7 @@ impl Change {
             }
             Change::Guarded { change, .. } => change.unguarded().objects(),
             Change::Dated { change, .. } => change.undated().objects(),
+            Change::Replica(change) => vec![change.name().clone()],
             Change::Feed(FeedChange::Put(_, put)) => vec![put.put.name.clone()],
             Change::Feed(FeedChange::RevertAs { bucket, key, .. }) => vec![ObjectName {
                 bucket: bucket.clone(),
@@ -489,6 +494,7 @@ impl Change {
             } => Some(&put.body),
             Change::PutBackup(put) => Some(&put.body),
             Change::Feed(FeedChange::Put(_, put))
+            | Change::Replica(ReplicaChange::Put(_, put))
             | Change::Dated {
                 change: DatedChange::Put(put),
                 ..
@@ -508,6 +514,7 @@ impl Change {
     /// Returns the level that a coordinator must have to apply the change.
     pub fn level(&self) -> u32 {
         match self {
+            Change::Replica(_) => REPLICA_LEVEL,
             Change::Dated { .. } => DATED_LEVEL,
             Change::Feed(change) if change.level() > FEED_LEVEL => change.level(),
             Change::Convert { .. }

@@ -141,6 +141,10 @@ pub const DOMAINS_FIRST_LEVEL: u32 = 17;
 /// each backup.
 pub const TARGET_RECORD_LEVEL: u32 = 17;
 
+/// From this level on, a bucket can have [clock numbers](crate::version::number), and store the
+/// versions of another site. Gateways need it as soon as one bucket does.
+pub const REPLICA_LEVEL: u32 = 18;
+
 /// The longest name of a lease's holder, in characters, including its level.
 pub const MAX_HOLDER_CHARS: usize = 128;
 

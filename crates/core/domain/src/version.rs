@@ -5,9 +5,14 @@
 //! Versions that were written while versioning was off or suspended have the id `null`, and a key
 //! has at most one of these.
 //!
+//! In a replicated bucket, a [clock number](number) takes the place of that position. So the
+//! position of a version only gives its rank, and [`VersionRow::origin`] tells when it was written.
+//!
 //! The state machine interprets only what decides whether a change is possible. Everything else
 //! that a gateway stores with a bucket or object is in `attributes`, which only gateways read.
 
+pub mod number;
+mod origin;
 mod packed;
 
 use std::fmt;
@@ -15,6 +20,7 @@ use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
 
+pub use self::origin::{AttributeClocks, Origin};
 use crate::codec::{self, CodecError};
 use crate::condition::Precondition;
 use crate::record::ObjectRow;
@@ -112,7 +118,7 @@ pub struct VersionInfo {
     pub changed_at: LogPosition,
     /// Its protection.
     pub lock: Lock,
-    /// Attributes for gateways.
+    /// Attributes for gateways, which can follow an [`Origin`]: see [`Self::gateway_attributes`].
     pub attributes: Vec<u8>,
 }
 
@@ -288,7 +294,7 @@ pub enum Entry {
     Version {
         /// The key.
         key: Vec<u8>,
-        /// Its position in the log.
+        /// Its position in the log, or its clock number.
         at: LogPosition,
         /// The version.
         row: Box<VersionRow>,

@@ -96,7 +96,7 @@ pub fn kept(row: &ChangeRow) -> Result<Option<VersionRow>, StorageError> {
 
 fn summary((at, row): &(LogPosition, VersionRow)) -> Summary {
     Summary {
-        state: row.info.changed_at.max(*at),
+        state: row.origin(*at).changed_at,
         size: row.object.size,
         etag: row.object.etag.clone(),
     }

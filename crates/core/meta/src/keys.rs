@@ -180,6 +180,11 @@ pub fn bucket_encryption(name: &BucketName) -> Vec<u8> {
     [name.as_str().as_bytes(), &[0, 2]].concat()
 }
 
+/// The clock of a bucket whose versions have clock numbers.
+pub fn bucket_clock(name: &BucketName) -> Vec<u8> {
+    [name.as_str().as_bytes(), b"\0clock"].concat()
+}
+
 /// A multipart upload. Those of a key are in the order in which they began.
 pub fn upload(name: &ObjectName, id: LogPosition) -> Vec<u8> {
     let mut key = versions_of(&name.bucket, name.key.as_bytes());

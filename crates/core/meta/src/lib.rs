@@ -49,6 +49,7 @@ mod locks;
 pub mod lost_secrets;
 mod machine;
 pub mod mem_tables;
+mod numbering;
 pub mod objects;
 pub mod offsite;
 pub mod passes;

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use domain::change::Refusal;
+use domain::change::replica::Replica;
 use domain::fallback::CodedExtent;
 use domain::layout::Layout;
 use domain::level::SCALE_LEVEL;
@@ -277,6 +278,8 @@ pub(crate) struct Machine<'a> {
     pub now_ms: u64,
     /// The time of new versions. It is `now_ms`, except during a dated change.
     pub version_ms: u64,
+    /// The number and the time of the new version, while a command stores a replica.
+    pub replica: Option<Replica>,
     /// Cluster ticks of the entry. The row of the cluster has them in whole seconds.
     pub ticks_ms: u64,
     /// The row of the cluster, with the changes of this entry.
@@ -311,6 +314,7 @@ impl<'a> Machine<'a> {
             at,
             now_ms,
             version_ms: now_ms,
+            replica: None,
             ticks_ms: cluster.ticks_ms,
             cluster,
             totals,

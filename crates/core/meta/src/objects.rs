@@ -95,6 +95,7 @@ impl Machine<'_> {
                 self.version_ms = self.now_ms;
                 return outcome;
             }
+            Change::Replica(change) => return self.receive_replica(lease, change),
             Change::Confirm { late } => {
                 within("late answers", late.len(), MAX_CONFIRM)?;
                 self.confirm(late)?;
@@ -138,6 +139,7 @@ impl Machine<'_> {
         self.delete(Table::Settings, &keys::bucket_attributes(bucket))?;
         self.delete(Table::Settings, &keys::bucket_lock(bucket))?;
         self.set_encryption(bucket, &[])?;
+        self.remove_bucket_clock(bucket)?;
         self.remove_usage(bucket)?;
         self.delete(Table::Cluster, &keys::rewrite(bucket))?;
         self.delete(Table::Cluster, &keys::fork(bucket))?;

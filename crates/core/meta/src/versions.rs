@@ -16,13 +16,15 @@
 //!
 //! Each of these changes costs the same, however many versions a key has.
 
+mod received;
+
 use domain::change::{Outcome, PutVersion, Refusal, SetVersion};
 use domain::feed::ChangeKind;
 use domain::record::{ObjectName, ObjectRow};
 use domain::usage::Usage;
 use domain::version::{
-    BucketInfo, Deleted, Deletion, MAX_ATTRIBUTES, MAX_DELETIONS, VersionId, VersionInfo,
-    VersionRow, Versioning,
+    AttributeClocks, BucketInfo, Deleted, Deletion, MAX_ATTRIBUTES, MAX_DELETIONS, Origin,
+    VersionId, VersionInfo, VersionRow, Versioning,
 };
 use domain::{BucketName, LogPosition};
 
@@ -221,9 +223,20 @@ impl Machine<'_> {
 
     /// Changes what is stored with a version.
     pub fn set_version(&mut self, set: &SetVersion, kind: ChangeKind) -> Result<(), CommandError> {
+        self.set_attributes(set, kind, None)
+    }
+
+    /// Like [`Self::set_version`]. A change from another site brings its own `clocks`.
+    fn set_attributes(
+        &mut self,
+        set: &SetVersion,
+        kind: ChangeKind,
+        clocks: Option<AttributeClocks>,
+    ) -> Result<(), CommandError> {
         within("bytes of attributes", set.attributes.len(), MAX_ATTRIBUTES)?;
         let found = at_any_position(&*self.tables, &set.name, set.at)?;
         let mut found = found.ok_or(Refusal::NoSuchObject)?;
+        let origin = found.row.origin(set.at);
         let info = &mut found.row.info;
         if info.changed_at != set.seen {
             return Err(Refusal::Changed.into());
@@ -232,6 +245,14 @@ impl Machine<'_> {
         info.lock = self.relocked(info.lock, set.lock)?;
         info.attributes = set.attributes.clone();
         let feed = self.feed_with_room(&set.name, Needs::of_version(found.table))?;
+
+        let origin = match clocks {
+            Some(clocks) => Some(Origin { clocks, ..origin }),
+            None => self.number_change(&set.name.bucket, origin, kind, set.lock.is_held)?,
+        };
+        if let Some(origin) = origin {
+            found.row.info.set_origin(&origin);
+        }
         self.recorded(feed, &set.name, kind.into(), |machine| {
             machine.put_version(found.table, &keys::object(&set.name, set.at), &found.row)?;
             Ok(found.row.id(set.at))
@@ -239,28 +260,48 @@ impl Machine<'_> {
         Ok(())
     }
 
-    /// Makes `row` the current version of a key. Returns its id. `row.info.has_id` is set here.
+    /// Adds a version or a delete marker, which becomes the newest one of its key unless it is a
+    /// replica. Returns its id. `row.info.has_id` is set here.
     pub fn add_version(
         &mut self,
         name: &ObjectName,
         mut row: VersionRow,
     ) -> Result<VersionId, CommandError> {
-        self.retire_current(name)?;
+        if let Some(replica) = self.replica {
+            return self.insert_replica(name, replica, row);
+        }
         let versioning = bucket_info(&*self.tables, &name.bucket)?.versioning;
         row.info.has_id = versioning == Versioning::Enabled;
-        self.insert_current(name, &row)?;
-        Ok(row.id(self.at))
+        let at = match versioning {
+            // Replication needs versioning, so such a bucket has no clock to look up.
+            Versioning::Never => self.at,
+            Versioning::Enabled | Versioning::Suspended => self.number_version(name, &mut row)?,
+        };
+
+        self.retire_current(name)?;
+        self.insert_row(name, at, &row, true)?;
+        Ok(row.id(at))
     }
 
-    /// Writes and counts the current version of a key that has none.
-    pub(crate) fn insert_current(
+    /// Writes and counts a new row. If it `is_newest`, its key must have no current version.
+    pub(crate) fn insert_row(
         &mut self,
         name: &ObjectName,
+        at: LogPosition,
         row: &VersionRow,
+        is_newest: bool,
     ) -> Result<(), CommandError> {
+        if row.info.is_marker {
+            self.put_in_history(name, at, row)?;
+            return self.add_unsized(&name.bucket, Unsized::Marker);
+        }
         self.count_logical(signed(row.object.size))?;
-        self.count_version(name, self.at, Usage::plus, row.object.size)?;
-        self.put_version(Table::Objects, &keys::object(name, self.at), row)
+        self.count_version(name, at, Usage::plus, row.object.size)?;
+        if is_newest {
+            self.put_version(Table::Objects, &keys::object(name, at), row)
+        } else {
+            self.put_in_history(name, at, row)
+        }
     }
 
     /// Removes the current version from `objects`. Unless versioning is enabled, the version
@@ -298,7 +339,8 @@ impl Machine<'_> {
     fn drop_version(&mut self, name: &ObjectName, found: &FoundRow) -> Result<(), CommandError> {
         self.take_out(name, found)?;
         if found.row.info.is_marker {
-            return self.remove_unsized(&name.bucket, Unsized::Marker, found.at);
+            let written_at = found.row.origin(found.at).written_at;
+            return self.remove_unsized(&name.bucket, Unsized::Marker, written_at);
         }
         self.count_logical(-signed(found.row.object.size))?;
         self.count_version(name, found.at, Usage::minus, found.row.object.size)?;
@@ -409,7 +451,9 @@ impl Machine<'_> {
             });
         }
 
-        if machine::current(&*self.tables, name)?.is_none() {
+        // The marker of an existing object always fits. A replica need not hide the object, so any
+        // number of them could use that exception.
+        if self.replica.is_some() || machine::current(&*self.tables, name)?.is_none() {
             self.check_unsized(&name.bucket, Unsized::Marker)?;
         }
         let marker = VersionRow {
@@ -423,17 +467,13 @@ impl Machine<'_> {
                 created_ms: self.version_ms,
             },
             info: VersionInfo {
-                has_id: versioning == Versioning::Enabled,
                 is_marker: true,
                 attributes: attributes.to_vec(),
                 ..VersionInfo::default()
             },
         };
         let id = self.recorded(feed, name, label, |machine| {
-            machine.retire_current(name)?;
-            machine.put_in_history(name, machine.at, &marker)?;
-            machine.add_unsized(&name.bucket, Unsized::Marker)?;
-            Ok(marker.id(machine.at))
+            machine.add_version(name, marker)
         })?;
         Ok(Deleted {
             version: Some(id),

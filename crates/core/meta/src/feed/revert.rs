@@ -131,7 +131,7 @@ impl Machine<'_> {
         let lock = Some(info.lock).filter(|lock| self.is_retained(lock));
         let info = VersionInfo {
             lock: lock.unwrap_or(without_retention),
-            attributes: info.attributes,
+            attributes: info.gateway_attributes().to_vec(),
             ..VersionInfo::default()
         };
         let label = Label {

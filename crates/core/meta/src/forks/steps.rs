@@ -142,7 +142,7 @@ impl Machine<'_> {
         VersionRow { object, info }: VersionRow,
         owner: &str,
     ) -> Result<(), CommandError> {
-        let attributes = private_attributes(&info.attributes, owner).map_err(|error| {
+        let attributes = private_attributes(info.gateway_attributes(), owner).map_err(|error| {
             Problem::Invalid.because(format!("cannot read the attributes of an object: {error}"))
         })?;
         let info = VersionInfo {
@@ -152,7 +152,8 @@ impl Machine<'_> {
         let bucket = fork.target.clone();
         fork.usage = fork.usage.plus(Usage::of_version(object.size));
         self.add_use(object.body)?;
-        self.insert_current(&ObjectName { bucket, key }, &VersionRow { object, info })
+        let row = VersionRow { object, info };
+        self.insert_row(&ObjectName { bucket, key }, self.at, &row, true)
     }
 
     fn remove_from_fork(&mut self, fork: &mut ForkRow, key: ObjectKey) -> Result<(), CommandError> {

@@ -1,0 +1,75 @@
+//! Changes that store the versions of another site, which are called *replicas*.
+//!
+//! A replica keeps its [number](crate::version::number), so it need not become the current version.
+//! It never replaces anything: if its key has a version with the same number or the same id, the
+//! change is refused with [`Refusal::Precondition`](super::Refusal::Precondition).
+
+use serde::{Deserialize, Serialize};
+
+use super::{PutVersion, SetVersion};
+use crate::LogPosition;
+use crate::record::ObjectName;
+use crate::version::number::VersionNumber;
+use crate::version::{AttributeClocks, VersionId};
+
+/// The facts that a version keeps at all sites, and that a commit would otherwise choose.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Replica {
+    /// Its rank among the versions of its key.
+    pub number: VersionNumber,
+    /// Whether its id is its number. Otherwise, its id is `null`.
+    pub has_id: bool,
+    /// The time that clients see, in Unix milliseconds.
+    pub created_ms: u64,
+    /// The order of the changes of its attributes.
+    pub clocks: AttributeClocks,
+}
+
+impl Replica {
+    /// Returns the id that clients see.
+    pub fn id(&self) -> VersionId {
+        if self.has_id {
+            VersionId::Number(self.number.0)
+        } else {
+            VersionId::Null
+        }
+    }
+}
+
+/// The changes that [`Change::Replica`](super::Change::Replica) can contain.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum ReplicaChange {
+    /// Adds a version with content.
+    Put(Replica, Box<PutVersion>),
+    /// Adds a delete marker.
+    Marker {
+        /// The marker's number and time.
+        replica: Replica,
+        /// Bucket and key.
+        name: ObjectName,
+        /// The position of the settings with which the gateway has allowed the change.
+        settings: Option<LogPosition>,
+        /// Attributes for gateways.
+        attributes: Vec<u8>,
+    },
+    /// Stores the tags and the lock that a gateway has merged with those of another site.
+    Merge {
+        /// The merged attributes.
+        set: SetVersion,
+        /// The position of the settings with which the gateway has allowed the change.
+        settings: Option<LogPosition>,
+        /// The clocks that belong to the merged attributes.
+        clocks: AttributeClocks,
+    },
+}
+
+impl ReplicaChange {
+    /// Returns the object that the change concerns.
+    pub fn name(&self) -> &ObjectName {
+        match self {
+            Self::Put(_, put) => &put.put.name,
+            Self::Marker { name, .. } => name,
+            Self::Merge { set, .. } => &set.name,
+        }
+    }
+}

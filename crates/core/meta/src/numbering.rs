@@ -1,0 +1,143 @@
+//! Chooses the numbers of new versions, and of changes of their attributes.
+//!
+//! A bucket uses log positions until its first replication rule or its first replica. From then on
+//! it uses [clock numbers](domain::version::number). It keeps them after its last rule is removed,
+//! because a log position would sort below the versions that the bucket already has.
+
+use domain::feed::{ChangeKind, Now, Problem};
+use domain::level::REPLICA_LEVEL;
+use domain::record::ObjectName;
+use domain::version::number::{BucketClock, VersionNumber, site_bits};
+use domain::version::{Origin, VersionRow};
+use domain::{BucketName, LogPosition};
+
+use crate::command::Reply;
+use crate::keys;
+use crate::machine::{self, CommandError, Machine};
+use crate::tables::Table;
+
+impl Machine<'_> {
+    /// Gives clock numbers to all later versions of a bucket.
+    pub(crate) fn use_clock_numbers(&mut self, bucket: &BucketName) -> Result<(), CommandError> {
+        if self.bucket_clock(bucket)?.is_some() {
+            return Ok(());
+        }
+        // An older gateway could not read the origins of the versions.
+        if let Reply::Refused(why) = self.require_gateways(REPLICA_LEVEL)? {
+            return Err(Problem::OldGateway.because(why).into());
+        }
+        let clock = BucketClock::new(self.both_clocks());
+        self.put(Table::Settings, &keys::bucket_clock(bucket), &clock)
+    }
+
+    /// Removes the clock of a bucket that is being deleted.
+    pub(crate) fn remove_bucket_clock(&mut self, bucket: &BucketName) -> Result<(), CommandError> {
+        if self.bucket_clock(bucket)?.is_none() {
+            return Ok(());
+        }
+        self.delete(Table::Settings, &keys::bucket_clock(bucket))
+    }
+
+    /// Refuses a number from another site that is too far in the future.
+    pub(crate) fn check_foreign_number(
+        &self,
+        bucket: &BucketName,
+        number: VersionNumber,
+    ) -> Result<(), CommandError> {
+        let now = self.both_clocks();
+        let clock = self.bucket_clock(bucket)?.unwrap_or(BucketClock::new(now));
+        if clock.accepts(number, now) {
+            return Ok(());
+        }
+        let why = "the version is more than a day ahead of the target's clock: check the clocks of \
+            both sites";
+        Err(Problem::Invalid.because(why).into())
+    }
+
+    /// Returns the greatest number among the versions and delete markers of a key, or else 0.
+    pub(crate) fn newest_number(&self, name: &ObjectName) -> Result<VersionNumber, CommandError> {
+        let newest = match machine::current(&*self.tables, name)? {
+            None => machine::newest(&*self.tables, Table::History, name)?,
+            current => current,
+        };
+        Ok(VersionNumber(newest.map_or(0, |(at, _)| at.0)))
+    }
+
+    /// Returns the number of a version that a client of this site writes. If that is a clock
+    /// number, the row gets its origin.
+    pub(crate) fn number_version(
+        &mut self,
+        name: &ObjectName,
+        row: &mut VersionRow,
+    ) -> Result<LogPosition, CommandError> {
+        let Some(clock_ms) = self.read_bucket_clock(&name.bucket)? else {
+            return Ok(self.at);
+        };
+        row.info.set_origin(&Origin {
+            written_at: self.at,
+            arrived_ms: row.object.created_ms,
+            ..Origin::default()
+        });
+        let newest = self.newest_number(name)?;
+        Ok(self.number_after(newest, clock_ms).position())
+    }
+
+    /// Returns the origin of a version after a client of this site has changed an attribute.
+    /// Returns `None` if the bucket has no clock numbers, and so stores no origins.
+    pub(crate) fn number_change(
+        &mut self,
+        bucket: &BucketName,
+        mut origin: Origin,
+        kind: ChangeKind,
+        is_held: bool,
+    ) -> Result<Option<Origin>, CommandError> {
+        let Some(clock_ms) = self.read_bucket_clock(bucket)? else {
+            return Ok(None);
+        };
+        let clocks = &mut origin.clocks;
+        match kind {
+            ChangeKind::Tags | ChangeKind::NoTags => {
+                clocks.tags = self.number_after(clocks.tags, clock_ms);
+            }
+            ChangeKind::LegalHold if is_held => {
+                clocks.legal_hold = self.number_after(clocks.legal_hold, clock_ms);
+            }
+            ChangeKind::LegalHold | ChangeKind::Retention => {}
+            // The other attributes, such as the ACL, are not replicated.
+            _ => return Ok(Some(origin)),
+        }
+        origin.has_local_change = true;
+        Ok(Some(origin))
+    }
+
+    fn number_after(&self, seen: VersionNumber, clock_ms: u64) -> VersionNumber {
+        let site = site_bits(self.cluster.cluster_id, self.cluster.generation, self.at);
+        let number = seen.next(clock_ms, site);
+        debug_assert!(number > seen, "{number:?} does not sort above {seen:?}");
+        number
+    }
+
+    /// Returns the time for a new number, if the bucket uses clock numbers.
+    fn read_bucket_clock(&mut self, bucket: &BucketName) -> Result<Option<u64>, CommandError> {
+        let Some(stored) = self.bucket_clock(bucket)? else {
+            return Ok(None);
+        };
+        let mut clock = stored;
+        let clock_ms = clock.read(self.both_clocks());
+        if clock != stored {
+            self.put(Table::Settings, &keys::bucket_clock(bucket), &clock)?;
+        }
+        Ok(Some(clock_ms))
+    }
+
+    fn bucket_clock(&self, bucket: &BucketName) -> Result<Option<BucketClock>, CommandError> {
+        self.get(Table::Settings, &keys::bucket_clock(bucket))
+    }
+
+    fn both_clocks(&self) -> Now {
+        Now {
+            wall_ms: self.now_ms,
+            ticks_ms: self.ticks_ms,
+        }
+    }
+}

@@ -393,6 +393,8 @@ async fn dispatch(
         | DeleteBucketLifecycle => buckets::lifecycle(call).await,
         GetObjectLockConfiguration | PutObjectLockConfiguration => buckets::lock(call).await,
         GetObjectRetention | PutObjectRetention => properties::retention(call).await,
+        GetReplicaTarget => Box::pin(operations::replicas::describe_target(call)).await,
+        PutReplicas => Box::pin(operations::replicas::receive(call)).await,
         PutObjectSource => properties::source(call).await,
         GetObjectLegalHold | PutObjectLegalHold => properties::legal_hold(call).await,
     }

@@ -11,6 +11,7 @@ pub mod cluster;
 pub mod diagnostics;
 pub mod front;
 pub mod iam;
+pub mod replicas;
 pub mod store;
 pub mod website;
 pub mod wire;

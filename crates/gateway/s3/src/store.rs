@@ -3,8 +3,10 @@
 
 use bytes::Bytes;
 use domain::change::Precondition;
+use domain::change::replica::Replica;
 use domain::encryption::{BucketEncryption, Encryption, Envelope};
 use domain::record::ObjectName;
+use domain::version::Origin;
 pub use domain::version::{Deleted, Deletion, ListRequest, Listed, VersionId, Versioning};
 use domain::{BucketName, LogPosition, ObjectKey};
 use futures_util::stream::BoxStream;
@@ -179,6 +181,9 @@ pub struct Attributes {
     /// Whether a new object comes from a form. Only its event says so.
     #[serde(skip)]
     pub is_from_form: bool,
+    /// The number and the time that a new version keeps, if another site has sent it.
+    #[serde(skip)]
+    pub replica: Option<Box<Replica>>,
 }
 
 /// Names the version in another store from which a version was copied.
@@ -285,9 +290,11 @@ pub struct ObjectPart {
 pub struct Object {
     /// Its id.
     pub version: VersionId,
-    /// The number of the change that wrote it. It is higher for later versions, and distinguishes
-    /// those with the id `null`.
+    /// Its rank, which is higher for later versions, and distinguishes those with the id `null`.
+    /// It need not be a log position: `origin` has that.
     pub number: u64,
+    /// Where it comes from, and when this store has committed it.
+    pub origin: Origin,
     /// Length in bytes.
     pub size: u64,
     /// ETag, without quotes.
@@ -372,8 +379,10 @@ pub enum Entry {
         key: Vec<u8>,
         /// The id of the marker.
         version: VersionId,
-        /// The number of the change that wrote it.
+        /// See [`Object::number`].
         number: u64,
+        /// See [`Object::origin`].
+        origin: Origin,
         /// Wall clock of the delete, in milliseconds.
         modified_ms: u64,
         /// The user who deleted the object.
@@ -495,6 +504,8 @@ pub struct Completion {
     pub source: Option<SourceMark>,
     /// See [`Attributes::original_ms`].
     pub original_ms: Option<u64>,
+    /// The attributes of a replica. They replace those from the start of its upload.
+    pub replica: Option<Box<Attributes>>,
     /// The object is written only if this holds.
     pub when: Precondition,
     /// The settings that have allowed it.

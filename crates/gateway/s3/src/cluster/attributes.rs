@@ -84,7 +84,7 @@ impl StoredAttributes {
 
     /// Returns what is stored with a version. Nothing is stored by the native API.
     pub fn of(row: &VersionRow) -> Result<Self> {
-        decode(&row.info.attributes)
+        decode(row.info.gateway_attributes())
     }
 }
 
@@ -205,6 +205,7 @@ pub(super) fn object(at: LogPosition, row: &VersionRow) -> Result<Object> {
     Ok(Object {
         version: row.id(at),
         number: at.0,
+        origin: row.origin(at),
         size: *size,
         etag: shown_etag(&row.object.etag),
         checksum: stored.checksum,
@@ -223,6 +224,7 @@ pub(super) fn object(at: LogPosition, row: &VersionRow) -> Result<Object> {
             decided_at: None,
             encryption: None,
             is_from_form: false,
+            replica: None,
         },
     })
 }
@@ -331,6 +333,7 @@ pub(super) fn page(listing: Listing) -> Result<Page> {
                 key,
                 version: row.id(at),
                 number: at.0,
+                origin: row.origin(at),
                 modified_ms: row.object.created_ms,
                 owner: StoredAttributes::of(&row)?.acl.owner,
                 source: StoredAttributes::of(&row)?.request_and_source().1,

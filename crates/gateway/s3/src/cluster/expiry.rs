@@ -12,6 +12,10 @@
 //!
 //! Rules only count time that the cluster ticks confirm (see [`domain::clock_history`]). So no wall
 //! clock can make them delete early, be it that of a gateway or that of the leader.
+//!
+//! The age of a replica counts from its arrival, because its own time comes from another site,
+//! which could otherwise make this site delete early. A version that a replication rule has not
+//! copied yet is spared until a later pass.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Weak;
@@ -25,7 +29,7 @@ use bootstrap::audit::{Action, Audit, LogSlot, NamedKey, reserve};
 use domain::clock_history::ClockHistory;
 use domain::level::PASSES_LEVEL;
 use domain::record::ObjectName;
-use domain::version::{Deletion, ListRequest, Listed, MAX_DELETIONS, VersionId};
+use domain::version::{Deletion, ListRequest, Listed, MAX_DELETIONS, Origin, VersionId};
 use domain::{BucketName, LogPosition, ObjectKey};
 use tokio::time::Instant;
 
@@ -79,7 +83,9 @@ impl Pass {
 struct Listing {
     id: VersionId,
     at: LogPosition,
-    modified_ms: u64,
+    origin: Origin,
+    /// Whether a replication rule has yet to copy the version.
+    is_unreplicated: bool,
     /// `None` for a delete marker.
     size: Option<u64>,
     tags: Tags,
@@ -107,6 +113,8 @@ struct ListedKey {
     newer: usize,
     /// If all its versions expire, the deletions of the current one.
     last: Vec<Deletion>,
+    /// Whether one of its versions so far waits for replication.
+    has_unreplicated: bool,
 }
 
 /// The deletions that a pass has found, and not yet made.
@@ -244,7 +252,14 @@ impl Cluster {
                 found.first.extend(Self::expired(bucket, &mut key, pass));
                 key.newer += key.versions.drain(..key.versions.len() - 1).count();
             }
-            key.versions.extend(listing(entry));
+            if let Some(mut version) = listing(entry) {
+                let changed_at = version.origin.changed_at;
+                version.is_unreplicated = self
+                    .is_unreplicated(name, bucket, &key.name, changed_at)
+                    .await;
+                key.has_unreplicated |= version.is_unreplicated;
+                key.versions.push(version);
+            }
             if found.first.len() + found.last.len() >= PAGE {
                 self.delete_found(name, bucket, &mut found, pass).await?;
                 found.kept.retain(|kept| kept.as_bytes() == key.name);
@@ -262,7 +277,17 @@ impl Cluster {
             return Vec::new();
         };
         let versions = &listed.versions;
-        let due = Self::due(bucket, listed, pass);
+        let mut due = Self::due(bucket, listed, pass);
+        due.retain(|due| match *due {
+            Due::Object => !versions[0].is_unreplicated,
+            Due::Version(at) => !versions[at].is_unreplicated,
+            Due::AllVersions => !listed.has_unreplicated,
+        });
+        if listed.has_unreplicated {
+            // An earlier page of this key may have decided that all versions expire.
+            listed.last.clear();
+        }
+
         let removal = |version: &Listing| version.deletion(&key, Some(version.id));
         let deletion = |due: &Due| match *due {
             Due::Object => versions[0].deletion(&key, None),
@@ -283,17 +308,28 @@ impl Cluster {
 
     fn due(bucket: &Bucket, listed: &ListedKey, pass: &Pass) -> Vec<Due> {
         let versions = &listed.versions;
-        let seen = versions.iter().map(|version| Seen {
-            modified_ms: pass.confirmed(version.at, version.modified_ms),
-            size: version.size,
-            tags: &version.tags,
-        });
-        let seen: Vec<Seen<'_>> = seen.collect();
+        // The age of an old version counts from the time of the next newer one. A replica can arrive
+        // long after that, so no version counts as older than the replicas below it.
+        let mut last_arrival_ms = 0;
+        let mut seen = Vec::with_capacity(versions.len());
+        for version in versions.iter().rev() {
+            let own_ms = pass.confirmed(version.origin.written_at, version.origin.arrived_ms);
+            if version.origin.is_replica {
+                last_arrival_ms = own_ms.max(last_arrival_ms);
+            }
+            seen.push(Seen {
+                modified_ms: own_ms.max(last_arrival_ms),
+                size: version.size,
+                tags: &version.tags,
+            });
+        }
+        seen.reverse();
+
         // A date has come if the ticks confirm it both since the rule and since the version were
         // stored. Either one may have been stored under a wrong clock.
         let stored_at = [
             bucket.lifecycle_at.or(bucket.changed_at),
-            versions.first().map(|version| version.at),
+            versions.first().map(|version| version.origin.written_at),
         ];
         let unconfirmed = stored_at
             .into_iter()
@@ -432,19 +468,21 @@ fn listing(entry: Entry) -> Option<Listing> {
         Entry::Object { object, .. } => Some(Listing {
             id: object.version,
             at: LogPosition(object.number),
-            modified_ms: object.modified_ms,
+            origin: object.origin,
+            is_unreplicated: false,
             size: Some(object.size),
             tags: object.attributes.tags,
         }),
         Entry::Marker {
             version,
             number,
-            modified_ms,
+            origin,
             ..
         } => Some(Listing {
             id: version,
             at: LogPosition(number),
-            modified_ms,
+            origin,
+            is_unreplicated: false,
             size: None,
             tags: Vec::new(),
         }),

@@ -8,6 +8,7 @@ use api::reads::NO_SETTINGS;
 use api::sync::Mutex;
 use domain::change::dated::DatedChange;
 use domain::change::guarded::BucketChange;
+use domain::change::replica::ReplicaChange;
 use domain::change::{
     Change, FeedChange, NewBody, Outcome, Precondition, PutObject, PutVersion, Refusal, SetVersion,
 };
@@ -361,6 +362,9 @@ pub(super) fn new_version(
         attributes: StoredAttributes::new(attributes, summary.checksum.clone(), upload).encode(),
         settings: attributes.decided_at,
     };
+    if let Some(replica) = &attributes.replica {
+        return Change::Replica(ReplicaChange::Put(**replica, Box::new(put)));
+    }
     match attributes.original_ms {
         None => Change::PutVersion(put),
         time => DatedChange::Put(Box::new(put)).at(time),

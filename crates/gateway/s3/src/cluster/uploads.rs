@@ -142,10 +142,14 @@ impl Cluster {
             summary,
             source,
             original_ms,
+            replica,
             when,
             decided_at,
         } = completion;
         let mut upload = self.upload(&name, &id).await?;
+        if let Some(attributes) = replica {
+            upload.attributes = *attributes;
+        }
         // The decision to complete it is new, and based on the current settings.
         upload.attributes.decided_at = decided_at;
         upload.attributes.source = source;

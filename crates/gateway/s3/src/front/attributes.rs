@@ -36,6 +36,7 @@ pub(super) fn attributes(call: &RequestContext<'_>, bucket: &Bucket) -> Result<A
         decided_at: bucket.changed_at,
         encryption: encryption::of_new(call, bucket)?,
         is_from_form: false,
+        replica: None,
     })
 }
 

@@ -72,7 +72,7 @@ const OF_SIGNATURE: [&str; 8] = [
 ];
 
 /// The last date that a header can contain: the end of the year 9999, in Unix milliseconds.
-const LAST_DATE: u64 = 253_402_300_799_999;
+pub(super) const LAST_DATE: u64 = 253_402_300_799_999;
 
 /// Returns the headers of a request, together with those in its query. The author of a URL
 /// can put headers such as `x-amz-acl` there, so that its user does not have to send them.

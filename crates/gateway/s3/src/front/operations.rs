@@ -12,6 +12,7 @@ pub(super) mod list_metadata;
 pub(super) mod notifications;
 pub(super) mod objects;
 pub(super) mod properties;
+pub(super) mod replicas;
 pub(super) mod revert;
 pub(super) mod uploads;
 pub(super) mod website;

@@ -75,6 +75,8 @@ operations! {
     GetObjectRetention,
     GetObjectTagging,
     GetPublicAccessBlock,
+    /// Describes a bucket to a site that replicates into it. Only kvfs has this operation.
+    GetReplicaTarget,
     HeadBucket,
     HeadObject,
     ListBuckets,
@@ -111,6 +113,8 @@ operations! {
     PutObjectSource,
     PutObjectTagging,
     PutPublicAccessBlock,
+    /// Stores the versions of another site. Only kvfs has this operation.
+    PutReplicas,
     /// Gives keys an earlier state. Only kvfs has this operation.
     RevertChanges,
     UploadPart,
@@ -174,6 +178,7 @@ const CHANGES: &[&str] = &[
     "prefix", "after", "since", "snapshot", "last", "history", "wait",
 ];
 const MIRROR: &[&str] = &["mirror", "step", "prefix", "to", "missed", "problem"];
+const REPLICAS: &[&str] = &["prefix", "digest", "length"];
 const VERSION: &[&str] = &["versionId"];
 /// A reader can choose the headers of the response, for example the name of the downloaded file.
 #[rustfmt::skip]
@@ -203,6 +208,8 @@ const ROUTES: &[Route] = &[
     (Method::GET, On::Bucket, "changes", Operation::ListChanges, CHANGES),
     (Method::PUT, On::Bucket, "changes", Operation::MoveMirror, MIRROR),
     (Method::POST, On::Bucket, "revert", Operation::RevertChanges, &["prefix"]),
+    (Method::GET, On::Bucket, "kvfs-replicas", Operation::GetReplicaTarget, &["prefix"]),
+    (Method::POST, On::Bucket, "kvfs-replicas", Operation::PutReplicas, REPLICAS),
     (Method::GET, On::Bucket, "events", Operation::ListenBucketNotification, &[]),
     (Method::GET, On::Bucket, "notification", Operation::GetBucketNotificationConfiguration, &[]),
     (Method::PUT, On::Bucket, "notification", Operation::PutBucketNotificationConfiguration, &[]),

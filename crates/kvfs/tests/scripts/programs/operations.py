@@ -41,7 +41,7 @@ def supported():
     """Returns the names of the operations in the manual."""
     manual = (pathlib.Path(os.environ["MANUAL"]) / "s3.md").read_text()
     names = re.findall(r"^\| `[A-Z]+ /[^|]*\| (\w+) \|", manual, re.M)
-    return sorted({*names, "CopyObject", "UploadPartCopy"} - {"PostObject", "PutObjectSource", "ListChanges", "MoveMirror", "RevertChanges", "ListenBucketNotification"})
+    return sorted({*names, "CopyObject", "UploadPartCopy"} - {"PostObject", "PutObjectSource", "GetReplicaTarget", "PutReplicas", "ListChanges", "MoveMirror", "RevertChanges", "ListenBucketNotification"})
 
 
 def lock(**period):

@@ -15,6 +15,7 @@ use serde_json::json;
 
 use super::grants::{self, Grant};
 use super::key_format::NewKey;
+use super::replicate::ReplicationPermissions;
 use crate::bucket_settings::Settings;
 use crate::identities::iam::Iam;
 use crate::identities::iam::rights::{self, BUCKETS, BucketRights, Holder};
@@ -35,6 +36,7 @@ Examples:
   kvfs user add ci --policy policy.json
   kvfs user add backup --write backups --format rclone --expires 90d
   kvfs user add me --policy admin --policy operator            for all daily tasks
+  kvfs user add site-a --replicate photos                      for another site
   kvfs user add app --write data --id ID --secret-file FILE    a key from another store")]
     Add(Add),
     /// List the users with their groups, permissions and keys.
@@ -105,6 +107,8 @@ pub struct Add {
     /// Let the user list, read, store and delete in this bucket, or BUCKET/FOLDER/.
     #[arg(long, value_name = "BUCKET")]
     write: Vec<String>,
+    #[command(flatten)]
+    replication: ReplicationPermissions,
     /// Add the user to this group, which is created if necessary.
     #[arg(long)]
     group: Vec<String>,
@@ -211,6 +215,7 @@ impl Add {
     async fn run(self, session: &mut Session<'_>, mut iam: Iam) -> Result<()> {
         // Read everything first, so that a mistake leaves no half-made user.
         let new_rights = rights::bucket_rights(&self.read, &self.write)?;
+        let replication = self.replication.policies()?;
         let is_file = |name: &&String| name.ends_with(".json") || name.contains('/');
         let (files, names): (Vec<&String>, Vec<&String>) = self.policy.iter().partition(is_file);
         let inline = files.into_iter().map(|file| inline_policy(Path::new(file)));
@@ -247,7 +252,7 @@ impl Add {
                 holder.create(&mut iam).await?;
                 created.extend((iam.changes.len() > before).then_some(holder));
             }
-            for (name, text) in &inline {
+            for (name, text) in inline.iter().chain(&replication) {
                 user.set_inline(&mut iam, name, Some(text)).await?;
             }
             user.attach(&mut iam, &attached).await?;

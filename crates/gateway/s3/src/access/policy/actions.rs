@@ -35,7 +35,7 @@ const TABLE: &[(Support, On, &[&str])] = &[
         "s3:GetObjectVersionAcl", "s3:GetObjectVersionAttributes", "s3:GetObjectVersionTagging",
         "s3:ListMultipartUploadParts", "s3:PutObject", "s3:PutObjectAcl", "s3:PutObjectLegalHold",
         "s3:PutObjectRetention", "s3:PutObjectTagging", "s3:PutObjectVersionAcl",
-        "s3:PutObjectVersionTagging", "s3:ReplicateObject",
+        "s3:PutObjectVersionTagging", "s3:ReplicateDelete", "s3:ReplicateObject",
     ]),
     (Checked, Bucket, &[
         "s3:DeleteBucket", "s3:DeleteBucketPolicy", "s3:GetBucketAcl", "s3:GetBucketCORS",
@@ -59,7 +59,7 @@ const TABLE: &[(Support, On, &[&str])] = &[
         "s3:GetObjectVersionAnnotationForReplication", "s3:GetObjectVersionForReplication",
         "s3:GetObjectVersionTorrent", "s3:InitiateReplication", "s3:ListObjectAnnotations",
         "s3:ListObjectVersionAnnotations", "s3:ObjectOwnerOverrideToBucketOwner",
-        "s3:PutObjectAnnotation", "s3:PutObjectVersionAnnotation", "s3:ReplicateDelete",
+        "s3:PutObjectAnnotation", "s3:PutObjectVersionAnnotation",
         "s3:ReplicateObjectAnnotation", "s3:ReplicateTags", "s3:RestoreObject",
         "s3:UpdateObjectEncryption",
     ]),

@@ -206,7 +206,7 @@ mod tests {
             ("Allow", "s3:*",               "b*",  ""),
             ("Allow", "s3:GetObject",       "b/*", ""),
             ("Deny",  "s3:DeleteObject",    "b*",  ""),
-            ("Deny",  "s3:ReplicateDelete", "b/*", ""),
+            ("Deny",  "s3:ReplicateTags", "b/*", ""),
             ("Deny",  "iam:Create*",        "*",   ""),
             ("Allow", "admin:ServerInfo",   "*",   ""),
         ];

@@ -189,7 +189,7 @@ impl Delivery<'_> {
             return Ok(());
         };
         let object = &opened.object;
-        if object.number > row.at.0 {
+        if object.origin.written_at > row.at {
             return Ok(());
         }
 

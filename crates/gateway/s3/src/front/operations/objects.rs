@@ -217,7 +217,7 @@ pub(in crate::front) async fn get(call: &RequestContext<'_>) -> Result<Response>
     encryption::describe(&mut response, encryption.as_ref());
     if call.version()?.is_none() && !bucket.lifecycle.is_empty() {
         let seen = Seen {
-            modified_ms: object.modified_ms,
+            modified_ms: object.origin.arrived_ms,
             size: Some(object.size),
             tags: &tags,
         };

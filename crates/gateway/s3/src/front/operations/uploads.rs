@@ -250,6 +250,7 @@ pub(in crate::front) async fn complete(call: &RequestContext<'_>) -> Result<Resp
                 summary,
                 source: crate::front::source_marks::sent(call, &bucket)?,
                 original_ms: crate::front::source_marks::original_ms(call, &bucket)?,
+                replica: None,
                 when: call.precondition().await?,
                 decided_at: bucket.changed_at,
             };

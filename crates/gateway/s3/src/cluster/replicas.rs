@@ -1,0 +1,174 @@
+//! Reads versions in the form that other sites get, and stores the versions of other sites.
+//!
+//! [`crate::replicas`] describes the protocol. A replica with content goes through
+//! [`Cluster::put`] or [`Cluster::complete`], like the object of a client.
+
+use api::Query;
+use api::reads::NO_SETTINGS;
+use domain::change::replica::{Replica, ReplicaChange};
+use domain::change::{Change, SetVersion};
+use domain::level::REPLICA_LEVEL;
+use domain::record::ObjectName;
+use domain::version::number::VersionNumber;
+use domain::version::{Entry, Origin, VersionRow};
+use domain::{BucketName, LogPosition, ObjectKey};
+
+use super::attributes::{self, StoredAttributes};
+use super::{Cluster, Reader, refused};
+use crate::replicas::Version;
+use crate::store::{Bucket, DecidedAt, ListRequest, NewMarker, VersionId};
+use crate::wire::error::{Code, Result, S3Error};
+
+/// A version or a delete marker of this store, as replication sees it.
+pub struct LocalVersion {
+    /// Its key.
+    pub key: ObjectKey,
+    /// Its number and its time.
+    pub replica: Replica,
+    /// Where it comes from.
+    pub origin: Origin,
+    /// Its description, or `None` for a delete marker.
+    pub version: Option<Version>,
+    row: VersionRow,
+}
+
+impl LocalVersion {
+    fn new(key: ObjectKey, at: LogPosition, row: VersionRow, is_encrypted: bool) -> Result<Self> {
+        let object = attributes::object(at, &row)?;
+        let origin = object.origin;
+        let replica = Replica {
+            number: VersionNumber(at.0),
+            has_id: row.info.has_id,
+            created_ms: object.modified_ms,
+            clocks: origin.clocks,
+        };
+        let version = Version {
+            replica,
+            size: object.size,
+            etag: object.etag,
+            checksum: object.checksum,
+            headers: object.attributes.headers,
+            tags: object.attributes.tags,
+            lock: object.attributes.lock,
+            is_encrypted,
+            lifts_hold: false,
+        };
+        Ok(Self {
+            key,
+            replica,
+            origin,
+            version: (!row.info.is_marker).then_some(version),
+            row,
+        })
+    }
+}
+
+impl Cluster {
+    /// Returns a text that changes whenever a bucket may have lost versions without a delete: when
+    /// the bucket is created again, or when its store is replaced, restored or recovered.
+    pub async fn bucket_identity(&self, name: &BucketName, bucket: &Bucket) -> Result<String> {
+        // The view can lag behind a recovery, so ask the coordinators for the generation.
+        let keys = self.objects.keys_version().await.map_err(refused)?;
+        let cluster_id = self.objects.view().cluster_id;
+        Ok(format!(
+            "{cluster_id:x}-{:x}-{:x}-{name}",
+            keys.generation, bucket.created_ms
+        ))
+    }
+
+    /// Returns a version with its content, if it exists.
+    pub async fn local_version(
+        &self,
+        name: &ObjectName,
+        id: VersionId,
+    ) -> Result<Option<(LocalVersion, Reader)>> {
+        let opened = self.objects.open_version(name, Some(id), Some(NO_SETTINGS));
+        let Some(opened) = opened.await.map_err(refused)?.version else {
+            return Ok(None);
+        };
+        let content = Reader(opened.reader);
+        let is_encrypted = content.envelope().is_some();
+        let local = LocalVersion::new(name.key.clone(), opened.at, opened.row, is_encrypted)?;
+        Ok(Some((local, content)))
+    }
+
+    /// Returns a page of versions, and whether there are more. A list does not show encryption.
+    pub async fn local_versions(
+        &self,
+        bucket: &BucketName,
+        request: &ListRequest,
+    ) -> Result<(Vec<LocalVersion>, bool)> {
+        let query = Query::browse(bucket.clone(), request.clone());
+        let page = self.query(query).await?;
+        let mut versions = Vec::with_capacity(page.entries.len());
+        for entry in page.entries {
+            if let Entry::Version { key, at, row, .. } = entry {
+                let key = ObjectKey::parse(&key).map_err(|_| Code::InternalError)?;
+                versions.push(LocalVersion::new(key, at, *row, false)?);
+            }
+        }
+        Ok((versions, page.more))
+    }
+
+    /// Fails while a coordinator is too old to store replicas.
+    pub(crate) async fn check_replica_level(&self) -> Result<()> {
+        if self.has_level(REPLICA_LEVEL).await? {
+            return Ok(());
+        }
+        let message = "This store accepts replicas once all its servers run kvfs 0.7.0 or later.";
+        Err(S3Error::new(Code::ServiceUnavailable, message))
+    }
+
+    /// Stores the delete marker of another site. It belongs to the owner of the bucket.
+    pub(crate) async fn put_replica_marker(
+        &self,
+        name: &ObjectName,
+        bucket: &Bucket,
+        replica: Replica,
+    ) -> Result<()> {
+        let change = Change::Replica(ReplicaChange::Marker {
+            replica,
+            name: name.clone(),
+            settings: bucket.changed_at,
+            attributes: attributes::of_marker(NewMarker {
+                owner: bucket.acl.owner.clone(),
+                ..NewMarker::default()
+            }),
+        });
+        self.objects.commit(change).await.map(drop).map_err(refused)
+    }
+
+    /// Gives a version the tags and the lock of `merged`. Fails with `OperationAborted` if the
+    /// version has changed since it was read as `local`.
+    pub(crate) async fn store_merged(
+        &self,
+        name: &ObjectName,
+        local: &LocalVersion,
+        merged: Version,
+        decided_at: DecidedAt,
+    ) -> Result<()> {
+        let at = local.replica.number.position();
+        let upload = StoredAttributes::of(&local.row)?.upload;
+        let mut object = attributes::object(at, &local.row)?;
+        object.attributes.tags = merged.tags;
+        object.attributes.lock = merged.lock;
+        // An import must not undo this change, just as if a client of this site had made it.
+        if let Some(source) = &mut object.attributes.source {
+            source.is_changed = true;
+        }
+
+        let stored = StoredAttributes::new(&object.attributes, object.checksum, upload);
+        let change = Change::Replica(ReplicaChange::Merge {
+            set: SetVersion {
+                name: name.clone(),
+                at,
+                seen: local.row.info.changed_at,
+                lock: attributes::lock(&merged.lock),
+                attributes: stored.encode(),
+            },
+            settings: decided_at,
+            clocks: merged.replica.clocks,
+        });
+        self.objects.commit(change).await.map(drop).map_err(refused)
+    }
+}

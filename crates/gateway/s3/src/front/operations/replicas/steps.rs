@@ -1,0 +1,286 @@
+//! Executes one item of another site. A repeated item changes nothing.
+
+use domain::change::Precondition;
+use domain::change::replica::Replica;
+use domain::encryption::Encryption;
+
+use super::checks::{REPLICATE, Receiver, check_content};
+use crate::cluster::Content;
+use crate::replicas::merge::merged;
+use crate::replicas::{Action, Reply, Version};
+use crate::store::{
+    Body, Completion, Deletion, Entry, Incoming, ListRequest, Listed, NewMarker, ObjectPart, Part,
+    Summary, Upload, VersionId,
+};
+use crate::wire::error::{Code, Result, S3Error};
+
+/// The ETag of each part of a replica, and the start of its upload's initiator. No client's part or
+/// upload can have this text, so the two kinds of uploads never mix.
+const MARK: &str = "(replica)";
+
+/// The number of a key's unfinished uploads among which an earlier attempt is searched.
+const SEARCHED_UPLOADS: usize = 100;
+
+impl Receiver<'_> {
+    /// Executes a step. `content` has the bytes that follow its item.
+    pub async fn execute(self, action: Action, content: Body) -> Result<Reply> {
+        self.require(REPLICATE)?;
+        let store = self.call.store();
+        match action {
+            Action::Marker(replica) => {
+                self.allow_marker(replica)?;
+                let stored = store.put_replica_marker(&self.name, self.bucket, replica);
+                self.settle(stored.await, replica, None).await
+            }
+            Action::Offer(version) => self.merge(version.replica, Some(&version)).await,
+            Action::Put(version) => {
+                let attributes = self.allow_version(&version).await?;
+                let content = incoming(content, version.size, summary(&version));
+                let stored = store.put(&self.name, attributes, content, Precondition::default());
+                let stored = stored.await.map(drop);
+                self.settle(stored, version.replica, Some(&version)).await
+            }
+            Action::BeginUpload(version) => self.begin_upload(&version).await,
+            Action::Part {
+                upload,
+                number,
+                part,
+            } => self.put_part(&upload, number, part, content).await,
+            Action::Complete(version, upload) => {
+                let stored = self.complete(&version, &upload).await;
+                self.settle(stored, version.replica, Some(&version)).await
+            }
+            Action::Delete(id) => self.delete(id).await,
+        }
+    }
+
+    /// Converts the result of a write. If the number was taken, the item is usually a repeat, which
+    /// can still bring newer attributes.
+    async fn settle(
+        &self,
+        stored: Result<()>,
+        replica: Replica,
+        theirs: Option<&Version>,
+    ) -> Result<Reply> {
+        match stored {
+            Err(error) if error.code == Code::PreconditionFailed => {
+                match self.merge(replica, theirs).await? {
+                    // The version with this number has another id.
+                    Reply::Missing => Err(conflict(replica.id())),
+                    reply => Ok(reply),
+                }
+            }
+            stored => stored.map(|()| Reply::Done),
+        }
+    }
+
+    /// Merges the sender's attributes into the version with the same id, if there is one. `theirs`
+    /// is `None` for a delete marker.
+    async fn merge(&self, replica: Replica, theirs: Option<&Version>) -> Result<Reply> {
+        let store = self.call.store();
+        let Some((local, _)) = store.local_version(&self.name, replica.id()).await? else {
+            return Ok(Reply::Missing);
+        };
+        let (ours, theirs) = match (&local.version, theirs) {
+            (None, None) => return Ok(Reply::Done),
+            (Some(ours), Some(theirs)) if ours.etag == theirs.etag && ours.size == theirs.size => {
+                (ours, theirs)
+            }
+            _ => return Err(conflict(replica.id())),
+        };
+
+        let new = merged(ours, theirs);
+        if new != *ours {
+            self.allow_merge(ours, &new)?;
+            let stored = store.store_merged(&self.name, &local, new, self.bucket.changed_at);
+            stored.await.map_err(explain_lock)?;
+        }
+        Ok(Reply::Done)
+    }
+
+    /// Continues the upload of an earlier attempt if there is one, so that an interruption neither
+    /// repeats the finished parts nor leaves them behind.
+    async fn begin_upload(&self, version: &Version) -> Result<Reply> {
+        let store = self.call.store();
+        let attributes = self.allow_version(version).await?;
+        let initiator = initiator(version);
+        let request = ListRequest {
+            what: Listed::Uploads,
+            prefix: self.name.key.as_bytes().to_vec(),
+            delimiter: Vec::new(),
+            after: Vec::new(),
+            after_place: None,
+            limit: SEARCHED_UPLOADS,
+        };
+        for entry in store.browse(&self.name.bucket, &request).await?.entries {
+            let Entry::Upload { key, upload } = entry else {
+                continue;
+            };
+            if key != request.prefix || upload.initiator != initiator {
+                continue;
+            }
+            if encryption(&upload) == attributes.encryption {
+                let parts = self.received_parts(&upload.id).await?;
+                let numbers = parts.iter().map(|part| part.number).collect();
+                return Ok(Reply::Upload(upload.id, numbers));
+            }
+            // The default encryption of the bucket has changed, so these parts are of no use.
+            store
+                .abort(&self.name, &upload.id, self.bucket.changed_at)
+                .await?;
+        }
+
+        let id = store.begin_upload(&self.name, &initiator, None, attributes);
+        Ok(Reply::Upload(id.await?, Vec::new()))
+    }
+
+    async fn put_part(
+        &self,
+        id: &str,
+        number: u16,
+        part: ObjectPart,
+        content: Body,
+    ) -> Result<Reply> {
+        check_content(part.size, part.checksum.as_ref())?;
+        let store = self.call.store();
+        let upload = store.upload(&self.name, id).await?;
+        if !upload.initiator.starts_with(MARK) {
+            return Err(Code::NoSuchUpload.into());
+        }
+
+        let summary = Summary {
+            etag: MARK.into(),
+            checksum: part.checksum,
+        };
+        let content = incoming(content, part.size, summary);
+        let encryption = encryption(&upload);
+        let decided_at = self.bucket.changed_at;
+        store
+            .put_part(
+                &self.name,
+                id,
+                number,
+                content,
+                encryption.as_ref(),
+                decided_at,
+            )
+            .await?;
+        Ok(Reply::Done)
+    }
+
+    async fn complete(&self, version: &Version, id: &str) -> Result<()> {
+        let store = self.call.store();
+        let attributes = self.allow_version(version).await?;
+        if store.upload(&self.name, id).await?.initiator != initiator(version) {
+            return Err(Code::NoSuchUpload.into());
+        }
+        let parts = self.received_parts(id).await?;
+        if parts.is_empty() || parts.iter().map(|part| part.size).sum::<u64>() != version.size {
+            return Err(Code::InvalidPart.into());
+        }
+
+        let completion = Completion {
+            name: self.name.clone(),
+            id: id.into(),
+            parts: parts
+                .into_iter()
+                .map(|part| (part.number, part.etag))
+                .collect(),
+            summary: summary(version),
+            source: None,
+            original_ms: None,
+            replica: Some(Box::new(attributes)),
+            when: Precondition::default(),
+            decided_at: self.bucket.changed_at,
+        };
+        let stored = store.complete(completion).await.map(drop);
+        if matches!(&stored, Err(error) if error.code == Code::PreconditionFailed) {
+            // Another sender was faster, so no later attempt would end this upload.
+            store.abort(&self.name, id, self.bucket.changed_at).await?;
+        }
+        stored
+    }
+
+    async fn received_parts(&self, upload: &str) -> Result<Vec<Part>> {
+        let mut parts = self.call.store().parts(&self.name, upload).await?;
+        parts.retain(|part| part.etag == MARK);
+        Ok(parts)
+    }
+
+    async fn delete(&self, id: VersionId) -> Result<Reply> {
+        let store = self.call.store();
+        let Some((local, _)) = store.local_version(&self.name, id).await? else {
+            return Ok(Reply::Done);
+        };
+        // Only a clock number means the same version at all sites. With the id `null` or a log
+        // position, the sender may have deleted a different version than the one written here.
+        let is_unique = local.replica.has_id && local.replica.number.clock_ms().is_some();
+        if !is_unique && !local.origin.is_replica {
+            return Ok(Reply::Done);
+        }
+
+        self.allow_destruction(id)?;
+        let deletions = vec![Deletion {
+            key: self.name.key.clone(),
+            version: Some(id),
+            when: Precondition::default(),
+            seen: Some(local.replica.number.position()),
+            bypass: false,
+        }];
+        let decided_at = self.bucket.changed_at;
+        let deleted = store.delete(
+            &self.name.bucket,
+            NewMarker::default(),
+            deletions,
+            decided_at,
+        );
+        for result in deleted.await? {
+            result.map_err(explain_lock)?;
+        }
+        Ok(Reply::Done)
+    }
+}
+
+/// Returns content that keeps the ETag and the checksum of its original.
+fn incoming(bytes: Body, length: u64, summary: Summary) -> Content {
+    Content::New(Incoming {
+        length: Some(length),
+        algorithm: summary.checksum.as_ref().map(|checksum| checksum.algorithm),
+        bytes,
+        hash: None,
+        summary: Box::new(move || summary),
+    })
+}
+
+fn summary(version: &Version) -> Summary {
+    Summary {
+        etag: version.etag.clone(),
+        checksum: version.checksum.clone(),
+    }
+}
+
+/// Returns the initiator by which the upload of a version is found again.
+fn initiator(version: &Version) -> String {
+    format!("{MARK} {} {}", version.replica.id(), version.etag)
+}
+
+fn encryption(upload: &Upload) -> Option<Encryption> {
+    Encryption::of(upload.envelope.as_ref()?, None)
+}
+
+fn conflict(id: VersionId) -> S3Error {
+    let message = format!(
+        "The target keeps a different version of its own in the place of version {id}. Copy the \
+        object to a new version if you need it, and then delete version {id} at the source."
+    );
+    S3Error::new(Code::InvalidRequest, message)
+}
+
+/// The permissions were checked before the commit, so only a lock can have denied the access.
+fn explain_lock(error: S3Error) -> S3Error {
+    if error.code != Code::AccessDenied {
+        return error;
+    }
+    let message = "A retention or a legal hold protects the version at the target.";
+    S3Error::new(Code::AccessDenied, message)
+}

@@ -1,0 +1,176 @@
+//! The protocol with which one kvfs store sends versions to another.
+//!
+//! A *replica* is a version that keeps its id, its time and its ETag at another site. The requests
+//! of S3 cannot say all that, and would cost a round trip for each small object. So the sender
+//! posts [`Item`]s to `/BUCKET?kvfs-replicas`, and gets one [`Reply`] for each. A request has one
+//! of two forms:
+//!
+//! - A *batch* has up to [`MAX_ITEMS`] items, each followed by its content, if it has any.
+//! - A *stream* has one item, whose size is in the parameter `length`. Content of any length
+//!   follows, and then its checksum (see [`stream`]).
+//!
+//! The parameter `digest` has the SHA-256 of the batch, or of the stream's item. That way, the
+//! signature of the request covers the items. Each item can be repeated without harm.
+//!
+//! The sites are upgraded separately, so these records follow the format rule of ADR 121: a field
+//! never changes, and new variants go to the end.
+
+pub mod merge;
+pub mod stream;
+
+use domain::change::replica::Replica;
+use domain::id::hex;
+use domain::sha256::Sha256;
+use domain::version::VersionId;
+use domain::{ObjectKey, codec};
+use serde::{Deserialize, Serialize};
+
+use crate::access::lock::ObjectLock;
+use crate::store::{ObjectPart, StoredChecksum, Tags};
+use crate::wire::error::{Code, Result, S3Error};
+
+/// The parameter that selects the operations of this protocol.
+pub const SUBRESOURCE: &str = "kvfs-replicas";
+
+/// The root of the document with which a bucket describes itself as a target.
+pub const TARGET_DOCUMENT: &str = "ReplicaTarget";
+
+/// Maximum number of items in a batch. The receiver works on all of them at once.
+pub const MAX_ITEMS: usize = 64;
+
+/// Maximum size of a batch, in bytes. It stays below the default limit of common proxies.
+pub const MAX_BATCH_BYTES: usize = 1_000_000;
+
+/// Maximum size of an item without its content, in bytes. The longest key, headers and tags fit.
+pub const MAX_ITEM_BYTES: usize = 64 << 10;
+
+/// One step for one key.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Item {
+    /// The key.
+    pub key: ObjectKey,
+    /// The step.
+    pub action: Action,
+}
+
+/// A step that the sender asks for.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Action {
+    /// Stores a delete marker.
+    Marker(Replica),
+    /// Merges the tags and the lock of a version, or else replies [`Reply::Missing`].
+    Offer(Version),
+    /// Stores a version. Its content follows the item.
+    Put(Version),
+    /// Begins the multipart upload of a version, or finds the one that an earlier attempt began.
+    BeginUpload(Version),
+    /// Stores a part. Its content follows the item.
+    Part {
+        /// The id from [`Reply::Upload`].
+        upload: String,
+        /// The number of the part, from 1.
+        number: u16,
+        /// Its length and its checksum.
+        part: ObjectPart,
+    },
+    /// Stores a version whose content is all parts of the upload with this id.
+    Complete(Version, String),
+    /// Deletes a version or a delete marker permanently.
+    Delete(VersionId),
+}
+
+/// Everything about a version that is the same at all sites, apart from its bytes.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Version {
+    /// Its number, its time, and the clocks of its attributes.
+    pub replica: Replica,
+    /// Length in bytes.
+    pub size: u64,
+    /// ETag, without quotes.
+    pub etag: String,
+    /// The checksum that its client has sent.
+    pub checksum: Option<StoredChecksum>,
+    /// The headers that readers get back.
+    pub headers: Vec<(String, String)>,
+    /// Its tags.
+    pub tags: Tags,
+    /// Its retention and its legal hold.
+    pub lock: ObjectLock,
+    /// Whether the receiver must encrypt the content. An offer need not say so.
+    pub is_encrypted: bool,
+    /// Whether the sender's rule passes on that a legal hold was lifted.
+    pub lifts_hold: bool,
+}
+
+/// The result of an item.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Reply {
+    /// The step is committed, or was not necessary.
+    Done,
+    /// The receiver lacks the version that was offered.
+    Missing,
+    /// The id of an upload, and the numbers of the parts that it has already.
+    Upload(String, Vec<u16>),
+    /// The step was refused, for this reason.
+    Refused(String),
+}
+
+impl Action {
+    /// Returns the length of the content that follows the item.
+    pub fn content_bytes(&self) -> u64 {
+        match self {
+            Self::Put(version) => version.size,
+            Self::Part { part, .. } => part.size,
+            _ => 0,
+        }
+    }
+
+    /// Returns the id of the version that the step concerns. A part does not name it.
+    pub fn version_id(&self) -> Option<VersionId> {
+        match self {
+            Self::Marker(replica) => Some(replica.id()),
+            Self::Offer(version)
+            | Self::Put(version)
+            | Self::BeginUpload(version)
+            | Self::Complete(version, _) => Some(version.replica.id()),
+            Self::Delete(id) => Some(*id),
+            Self::Part { .. } => None,
+        }
+    }
+}
+
+/// Returns the value of the parameter `digest` for these bytes.
+pub fn digest(bytes: &[u8]) -> String {
+    hex(&Sha256::digest(bytes))
+}
+
+/// Returns the items of a batch, each with its content.
+pub fn parse_batch(mut bytes: &[u8]) -> Result<Vec<(Item, &[u8])>> {
+    let mut items = Vec::new();
+    while !bytes.is_empty() {
+        if items.len() == MAX_ITEMS {
+            let message = format!("A batch can have at most {MAX_ITEMS} replicas.");
+            return Err(S3Error::new(Code::InvalidRequest, message));
+        }
+        let (item, rest) = parse_item(bytes)?;
+        let length = usize::try_from(item.action.content_bytes()).unwrap_or(usize::MAX);
+        let (content, rest) = rest.split_at_checked(length).ok_or(Code::IncompleteBody)?;
+        items.push((item, content));
+        bytes = rest;
+    }
+    Ok(items)
+}
+
+/// Returns the first item in `bytes`, and the bytes that follow it.
+pub fn parse_item(bytes: &[u8]) -> Result<(Item, &[u8])> {
+    let invalid = |why: String| {
+        let message = format!("The description of a replica cannot be read: {why}.");
+        S3Error::new(Code::InvalidRequest, message)
+    };
+    let first = &bytes[..bytes.len().min(MAX_ITEM_BYTES)];
+    let (item, rest) =
+        codec::decode_first::<Item>(first).map_err(|error| invalid(error.to_string()))?;
+    // Decoding does not check the length of a key.
+    ObjectKey::parse(item.key.as_bytes()).map_err(|error| invalid(error.to_string()))?;
+    Ok((item, &bytes[first.len() - rest.len()..]))
+}

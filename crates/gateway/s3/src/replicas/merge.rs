@@ -1,0 +1,54 @@
+//! Merges the tags and the lock that one version has at two sites.
+//!
+//! Each attribute has a total order, and a merge keeps the greater value. A maximum does not depend
+//! on the order of its arguments or on repeats. So all sites end with the same attributes, however
+//! the messages were delayed or retried. This is a state-based conflict-free replicated data type.
+//!
+//! | Attribute | The greater value is |
+//! |---|---|
+//! | tags | the set that was written later |
+//! | retention | the retention that ends later, so a merge never shortens one |
+//! | legal hold | the hold that was set later; of the same hold, the state after it was lifted |
+//!
+//! There is one deliberate exception: a site keeps its legal hold unless the sender's rule passes
+//! on deletes of versions. Otherwise, an intruder at one site could unlock the other site's data.
+//!
+//! Source: Shapiro et al., "Conflict-free Replicated Data Types", 2011.
+
+use super::Version;
+use crate::access::lock::Mode;
+
+/// Returns `ours` with each attribute of `theirs` that is greater.
+pub fn merged(ours: &Version, theirs: &Version) -> Version {
+    let mut merged = ours.clone();
+    let their_clocks = theirs.replica.clocks;
+
+    // The tags themselves decide only between changes from before the bucket had clock numbers.
+    if (their_clocks.tags, &theirs.tags) > (ours.replica.clocks.tags, &ours.tags) {
+        merged.tags.clone_from(&theirs.tags);
+        merged.replica.clocks.tags = their_clocks.tags;
+    }
+
+    let retention = |version: &Version| {
+        let retention = version.lock.retention?;
+        Some((retention.until_ms, retention.mode == Mode::Compliance))
+    };
+    if retention(theirs) > retention(ours) {
+        merged.lock.retention = theirs.lock.retention;
+    }
+
+    let hold = |version: &Version| {
+        let is_lifted = version.lock.legal_hold.map(|is_held| !is_held);
+        (version.replica.clocks.legal_hold, is_lifted)
+    };
+    if hold(theirs) > hold(ours) && (theirs.lifts_hold || !ends_hold(ours, theirs)) {
+        merged.lock.legal_hold = theirs.lock.legal_hold;
+        merged.replica.clocks.legal_hold = their_clocks.legal_hold;
+    }
+    merged
+}
+
+/// Returns whether `before` has a legal hold, and `after` has none.
+pub fn ends_hold(before: &Version, after: &Version) -> bool {
+    before.lock.legal_hold == Some(true) && after.lock.legal_hold != Some(true)
+}

@@ -1,0 +1,181 @@
+//! The requests that carry items to another kvfs store.
+
+use bytes::Bytes;
+use domain::{ObjectKey, codec};
+use futures_util::future::BoxFuture;
+use futures_util::stream::FuturesUnordered;
+use futures_util::{StreamExt, TryStreamExt, stream};
+use http::{HeaderMap, Method};
+use s3::replicas::stream::{CHECKSUM_BYTES, with_checksum};
+use s3::replicas::{
+    Action, Item, MAX_BATCH_BYTES, MAX_ITEMS, Reply, SUBRESOURCE, TARGET_DOCUMENT, digest,
+};
+use s3::store::Body;
+use s3::wire::xml::Element;
+
+use crate::error::{Result, TransferError};
+use crate::remote::{Request, text};
+use crate::replication::Link;
+
+/// An item of a batch, with the content that follows it.
+pub(super) struct Outgoing {
+    pub item: Item,
+    pub content: Vec<u8>,
+}
+
+impl Outgoing {
+    pub fn new(key: ObjectKey, action: Action) -> Self {
+        Self {
+            item: Item { key, action },
+            content: Vec::new(),
+        }
+    }
+}
+
+/// Returns the identity of the target's bucket, or `None` if it takes only current objects.
+pub(in crate::replication) async fn probe(link: &Link) -> Result<Option<String>> {
+    // Other stores ignore the unknown parameter, and respond with a list of keys.
+    let request = request(link, Method::GET).with("max-keys", "1");
+    let target = &link.job.transfer.target;
+    let (headers, body) = target.retrying(|| target.exchange(&request, b"")).await?;
+    if Element::parse(&body, "ListBucketResult").is_ok() {
+        if !is_from_kvfs(&headers) {
+            return Ok(None);
+        }
+        let why = "the target runs a release of kvfs that cannot store replicas: upgrade it to \
+            0.7.0 or later";
+        return Err(TransferError::Invalid(why.into()));
+    }
+
+    let identity = identity_in(&body).map_err(|_| {
+        target.broken("its response is not one of an S3 store: check the target's address".into())
+    })?;
+    let source = link.store.bucket(&link.bucket).await?;
+    if identity == Some(link.store.bucket_identity(&link.bucket, &source).await?) {
+        let why = "the target is the source bucket itself: check the target's address";
+        return Err(TransferError::Invalid(why.into()));
+    }
+    Ok(identity)
+}
+
+/// Sends items in as few batches as possible. Returns each item with its reply, in order.
+pub(super) async fn send_batches(link: &Link, all: Vec<Outgoing>) -> Result<Vec<(Item, Reply)>> {
+    let mut items = Vec::with_capacity(all.len());
+    let mut replies = Vec::with_capacity(all.len());
+    let mut batch = Vec::new();
+    for Outgoing { item, content } in all {
+        let record = codec::encode(&item);
+        let count = items.len() - replies.len();
+        if count == MAX_ITEMS || batch.len() + record.len() + content.len() > MAX_BATCH_BYTES {
+            replies.extend(send_batch(link, &batch, count).await?);
+            batch.clear();
+        }
+        batch.extend(record);
+        batch.extend(content);
+        items.push(item);
+    }
+    let count = items.len() - replies.len();
+    if count > 0 {
+        replies.extend(send_batch(link, &batch, count).await?);
+    }
+    Ok(items.into_iter().zip(replies).collect())
+}
+
+/// Sends one item that has no content.
+pub(super) async fn send_item(link: &Link, item: &Item) -> Result<Reply> {
+    Ok(send_batch(link, &codec::encode(item), 1).await?.remove(0))
+}
+
+/// Sends one item with content of any length, in one attempt.
+pub(super) async fn send_stream(link: &Link, item: &Item, content: Body) -> Result<Reply> {
+    let record = codec::encode(item);
+    let length = item.action.content_bytes() + (record.len() + CHECKSUM_BYTES) as u64;
+    let request = request(link, Method::POST)
+        .with("digest", digest(&record))
+        .with("length", record.len().to_string())
+        .header("content-length", &length.to_string())?;
+
+    let target = &link.job.transfer.target;
+    let mut response = target.upload(&request, framed(record, content)).await?;
+    let body = response.bytes(MAX_BATCH_BYTES).await;
+    let body = body.map_err(|error| target.failed(error))?;
+    Ok(parse_replies(link, &body, 1)?.remove(0))
+}
+
+/// Fails unless the target has confirmed a step.
+pub(super) fn expect_done(reply: Reply) -> Result<()> {
+    match reply {
+        Reply::Done => Ok(()),
+        other => Err(refusal(other)),
+    }
+}
+
+/// Returns the error for a reply that is not the expected one.
+pub(super) fn refusal(reply: Reply) -> TransferError {
+    TransferError::Invalid(match reply {
+        Reply::Refused(reason) => reason,
+        _ => "the target has sent a reply that does not fit the request".into(),
+    })
+}
+
+/// Runs at most `limit` of the futures at a time, until the first error. The results have no order.
+pub(super) async fn run_limited<T>(
+    futures: Vec<BoxFuture<'_, Result<T>>>,
+    limit: usize,
+) -> Result<Vec<T>> {
+    let mut results = Vec::with_capacity(futures.len());
+    let mut running = FuturesUnordered::new();
+    for future in futures {
+        running.push(future);
+        if running.len() == limit {
+            results.extend(running.next().await.transpose()?);
+        }
+    }
+    while let Some(result) = running.next().await {
+        results.push(result?);
+    }
+    Ok(results)
+}
+
+async fn send_batch(link: &Link, batch: &[u8], count: usize) -> Result<Vec<Reply>> {
+    let request = request(link, Method::POST).with("digest", digest(batch));
+    let target = &link.job.transfer.target;
+    let (_, body) = target.retrying(|| target.exchange(&request, batch)).await?;
+    parse_replies(link, &body, count)
+}
+
+/// Returns exactly `count` replies. The status 200 alone, as from a proxy, confirms nothing.
+fn parse_replies(link: &Link, body: &[u8], count: usize) -> Result<Vec<Reply>> {
+    match codec::decode::<Vec<Reply>>(body) {
+        Ok(replies) if replies.len() == count => Ok(replies),
+        _ => {
+            let why = "its response does not confirm the versions that were sent";
+            Err(link.job.transfer.target.broken(why.into()))
+        }
+    }
+}
+
+fn framed(record: Vec<u8>, content: Body) -> stream::BoxStream<'static, Result<Bytes>> {
+    let unreadable = |why| TransferError::Invalid(format!("the version cannot be read: {why}"));
+    let content = with_checksum(content).map_err(unreadable);
+    stream::iter([Ok(Bytes::from(record))])
+        .chain(content)
+        .boxed()
+}
+
+fn request(link: &Link, method: Method) -> Request<'_> {
+    // Some stores refuse an unknown parameter unless it has a value.
+    let request = link.job.request(method, "").with(SUBRESOURCE, "1");
+    request.with("prefix", &link.rule.prefix)
+}
+
+fn identity_in(document: &[u8]) -> s3::wire::error::Result<Option<String>> {
+    let root = Element::parse(document, TARGET_DOCUMENT)?;
+    Ok(root.text_of("Identity")?.map(String::from))
+}
+
+/// Returns whether a response comes from kvfs, which sends one request id under three names.
+fn is_from_kvfs(headers: &HeaderMap) -> bool {
+    let id = text(headers, "x-request-id");
+    id.is_some() && id == text(headers, "x-amz-request-id") && id == text(headers, "x-amz-id-2")
+}

@@ -1,0 +1,147 @@
+//! Copies the versions that do not fit into a batch, without holding them in memory.
+//!
+//! A version that was uploaded in parts is sent in the same parts. So readers at the target can ask
+//! for the same part numbers and checksums, and an interrupted copy continues with the next part.
+
+use std::collections::BTreeSet;
+
+use domain::ObjectKey;
+use domain::encryption::Parent;
+use domain::record::ObjectName;
+use domain::version::VersionId;
+use futures_util::FutureExt;
+use s3::cluster::{LocalVersion, Reader};
+use s3::replicas::{Action, Item, Reply, Version};
+use s3::store::ObjectPart;
+use tokio::sync::Semaphore;
+
+use super::requests::{expect_done, probe, refusal, run_limited, send_item, send_stream};
+use crate::error::{Result, TransferError};
+use crate::replication::Link;
+
+/// The number of versions and parts in flight. Each of them holds a few chunks of the memory that
+/// the gateway has for all its readers, so a slow target must not get many.
+const STREAMS: usize = 4;
+
+/// The copy of one version.
+struct Copying<'a> {
+    link: &'a Link,
+    streams: &'a Semaphore,
+    key: ObjectKey,
+}
+
+/// Copies versions. Returns the keys of those that have failed, with the reasons.
+pub(super) async fn copy_all(
+    link: &Link,
+    versions: Vec<(ObjectKey, VersionId)>,
+) -> Result<Vec<(ObjectKey, String)>> {
+    let streams = &Semaphore::new(STREAMS);
+    let mut copies = Vec::new();
+    for (key, id) in versions {
+        copies.push(Copying { link, streams, key }.run(id).boxed());
+    }
+    let failures = run_limited(copies, STREAMS).await?;
+    Ok(failures.into_iter().flatten().collect())
+}
+
+/// Looks up a version in the source.
+pub(super) async fn open(
+    link: &Link,
+    key: &ObjectKey,
+    id: VersionId,
+) -> Result<Option<(LocalVersion, Reader)>> {
+    let name = ObjectName {
+        bucket: link.bucket.clone(),
+        key: key.clone(),
+    };
+    Ok(link.store.local_version(&name, id).await?)
+}
+
+impl Copying<'_> {
+    async fn run(self, id: VersionId) -> Result<Option<(ObjectKey, String)>> {
+        let Err(error) = self.copy(id).await else {
+            return Ok(None);
+        };
+        // If both stores respond, the cause lies in this version, and the others must not wait.
+        if error.is_transient() {
+            probe(self.link).await?;
+        }
+        Ok(Some((self.key, error.to_string())))
+    }
+
+    async fn copy(&self, id: VersionId) -> Result<()> {
+        let found = open(self.link, &self.key, id).await?;
+        let found = found.and_then(|(local, content)| Some((local.version?, content)));
+        let Some((mut version, content)) = found else {
+            return Ok(());
+        };
+        let parent = content.envelope().map(|envelope| &envelope.parent);
+        if matches!(parent, Some(Parent::Client { .. })) {
+            let why =
+                "an object with SSE-C cannot be replicated, because only its client has the key";
+            return Err(TransferError::Invalid(why.into()));
+        }
+
+        version.lifts_hold = self.link.rule.deletes_versions;
+        let parts = content.parts().await?;
+        if parts.is_empty() {
+            self.stream(Action::Put(version), &content, 0).await
+        } else {
+            self.copy_parts(version, &content, parts).await
+        }
+    }
+
+    async fn copy_parts(
+        &self,
+        version: Version,
+        content: &Reader,
+        parts: Vec<ObjectPart>,
+    ) -> Result<()> {
+        let begin = self.item(Action::BeginUpload(version.clone()));
+        let (upload, received) = match send_item(self.link, &begin).await? {
+            Reply::Upload(id, numbers) => (id, BTreeSet::from_iter(numbers)),
+            other => return Err(refusal(other)),
+        };
+
+        let mut sends = Vec::new();
+        let mut offset = 0;
+        for (number, part) in (1..=u16::MAX).zip(parts) {
+            let start = offset;
+            offset += part.size;
+            if !received.contains(&number) {
+                let upload = upload.clone();
+                let action = Action::Part {
+                    upload,
+                    number,
+                    part,
+                };
+                sends.push(self.stream(action, content, start).boxed());
+            }
+        }
+        run_limited(sends, STREAMS).await?;
+
+        let complete = self.item(Action::Complete(version, upload));
+        expect_done(send_item(self.link, &complete).await?)
+    }
+
+    /// Sends an item with its content, which begins at the byte `start` of the version.
+    async fn stream(&self, action: Action, content: &Reader, start: u64) -> Result<()> {
+        // The semaphore is never closed, so this cannot fail.
+        let _permit = self.streams.acquire().await;
+        let item = self.item(action);
+        let target = &self.link.job.transfer.target;
+        let attempt = || self.attempt(&item, content, start).boxed();
+        expect_done(target.retrying(attempt).await?)
+    }
+
+    async fn attempt(&self, item: &Item, content: &Reader, start: u64) -> Result<Reply> {
+        let end = start + item.action.content_bytes();
+        let bytes = content.read(start..end).await?;
+        send_stream(self.link, item, bytes).await
+    }
+
+    fn item(&self, action: Action) -> Item {
+        let key = self.key.clone();
+        Item { key, action }
+    }
+}

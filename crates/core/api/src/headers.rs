@@ -26,6 +26,13 @@ impl Named for HeaderMap {
     }
 }
 
+/// Returns whether a request demands, with `Cache-Control: no-cache`, that no cache serves it.
+pub fn forbids_cache(headers: &HeaderMap) -> bool {
+    let values = headers.get_all(http::header::CACHE_CONTROL).into_iter();
+    let mut directives = values.flat_map(|value| value.as_bytes().split(|byte| *byte == b','));
+    directives.any(|directive| directive.trim_ascii().eq_ignore_ascii_case(b"no-cache"))
+}
+
 fn key_of<'a>(headers: &'a HeaderMap, name: &str) -> Option<&'a http::HeaderName> {
     headers.keys().find(|key| {
         let key = key.as_str();

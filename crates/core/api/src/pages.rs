@@ -32,6 +32,10 @@ const ROUNDS_FROM: usize = 64 << 20;
 /// Length of the shortest buffers in the pool.
 const SHORTEST: usize = 128 << 10;
 
+/// An unused buffer that has not fitted this many requests for new memory makes way for the next.
+/// A lower number would free buffers again and again while two sizes take turns.
+const STALE_AFTER_MISSES: u8 = 4;
+
 static POOL: Pool = Pool(Mutex::new(Vec::new()));
 
 /// Limits the unused memory of this process's pool to a quarter of its budget for bodies.
@@ -43,6 +47,8 @@ pub fn fit_pool(budget_bytes: usize) {
 struct Buffer {
     map: MmapMut,
     usable: Range<usize>,
+    /// The number of buffers that had to be mapped since this one was last used.
+    misses: u8,
 }
 
 impl Buffer {
@@ -52,6 +58,7 @@ impl Buffer {
             return Ok(Self {
                 map,
                 usable: 0..bytes,
+                misses: 0,
             });
         }
         let map = MmapMut::map_anon(bytes + HUGE_PAGE)?;
@@ -63,11 +70,18 @@ impl Buffer {
         Ok(Self {
             map,
             usable: start..start + bytes,
+            misses: 0,
         })
     }
 
     fn len(&self) -> usize {
         self.usable.len()
+    }
+}
+
+impl AsRef<[u8]> for Buffer {
+    fn as_ref(&self) -> &[u8] {
+        &self.map[self.usable.clone()]
     }
 }
 
@@ -83,7 +97,19 @@ impl Pool {
         if let Some(at) = idle.iter().rposition(fits) {
             return Ok(idle.remove(at));
         }
+        // When the load changes, for example from downloads to uploads, the buffers of the old size
+        // would otherwise stay in memory beside those of the new size.
+        let mut freed = 0;
+        let is_stale = |buffer: &mut Buffer| {
+            buffer.misses = buffer.misses.saturating_add(1);
+            let is_stale = buffer.misses > STALE_AFTER_MISSES && freed < bytes;
+            freed += if is_stale { buffer.len() } else { 0 };
+            is_stale
+        };
+        let stale: Vec<_> = idle.extract_if(.., is_stale).collect();
         drop(idle);
+        drop(stale);
+
         let has_room = MAX_IDLE_BYTES.load(Ordering::Relaxed) >= ROUNDS_FROM;
         if has_room && bytes % HUGE_PAGE >= HUGE_PAGE / 2 {
             return Buffer::new(bytes.next_multiple_of(HUGE_PAGE));
@@ -91,7 +117,8 @@ impl Pool {
         Buffer::new(bytes)
     }
 
-    fn put_back(&self, buffer: Buffer) {
+    fn put_back(&self, mut buffer: Buffer) {
+        buffer.misses = 0;
         let mut idle = self.0.lock();
         idle.push(buffer);
         let mut unused: usize = idle.iter().map(|buffer| buffer.len()).sum();
@@ -169,6 +196,24 @@ pub fn aligned(length: usize, fill: impl FnOnce(&mut [u8]) -> io::Result<()>) ->
     let mut pages = Pages::take(length.max(SHORTEST))?;
     fill(&mut pages[..length])?;
     Ok(pages.finish(length))
+}
+
+/// Returns a copy of `bytes` that may be kept for long. Unlike a buffer of the pool, the copy takes
+/// no more memory than its length, and that memory returns to the system when the copy is dropped.
+pub fn lasting_copy(bytes: &[u8]) -> io::Result<Bytes> {
+    let mut buffer = Buffer::new(bytes.len())?;
+    // One call is cheaper than a fault for each page. Linux before 5.14 refuses it.
+    #[cfg(target_os = "linux")]
+    buffer
+        .map
+        .advise_range(
+            memmap2::Advice::PopulateWrite,
+            buffer.usable.start,
+            bytes.len(),
+        )
+        .ok();
+    buffer.map[buffer.usable.clone()].copy_from_slice(bytes);
+    Ok(Bytes::from_owner(buffer))
 }
 
 /// A buffer of the pool that a connection fills.
@@ -359,6 +404,17 @@ mod tests {
         assert_eq!(pool.0.lock().len(), 64);
         pool.take(4 << 20).unwrap();
         assert_eq!(pool.0.lock().len(), 64, "stripes and shards take turns");
+    }
+
+    #[test]
+    fn buffers_of_an_unused_size_make_way_for_new_ones() {
+        let pool = Pool(Mutex::default());
+        for _ in 0..32 {
+            pool.put_back(Buffer::new(2 << 20).unwrap());
+        }
+        let uploads: Vec<_> = (0..16).map(|_| pool.take(4 << 20).unwrap()).collect();
+        let mapped: usize = pool.0.lock().iter().chain(&uploads).map(Buffer::len).sum();
+        assert_eq!(mapped >> 20, 80);
     }
 
     #[test]

@@ -21,7 +21,7 @@ pub(crate) async fn get(edge: &Edge, name: ObjectName, parts: &Parts) -> Result<
     let usual = edge.objects.policy(&name.bucket).read_quorum.unwrap_or(1);
     let read_quorum = quorum::parse("X-KVFS-R", wanted, u8::MAX, usual)
         .map_err(|error| bad_argument(error.to_string()))?;
-    let reader = edge.objects.open(GetRequest { name, read_quorum }).await?;
+    let mut reader = edge.objects.open(GetRequest { name, read_quorum }).await?;
     let head = reader.head();
 
     if usize::from(read_quorum) > head.fewest_copies {
@@ -66,6 +66,9 @@ pub(crate) async fn get(edge: &Edge, name: ObjectName, parts: &Parts) -> Result<
     let mut response = if parts.method == Method::HEAD {
         Response::new(Body::empty())
     } else {
+        if !api::headers::forbids_cache(&parts.headers) {
+            reader.allow_cache();
+        }
         Response::new(Body::from_stream(reader.read(range.clone()).await?))
     };
 

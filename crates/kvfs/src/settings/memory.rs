@@ -2,7 +2,8 @@
 //!
 //! Bodies get up to half, and the cache of the metadata a quarter. The write buffers of the
 //! metadata and background work get an eighth each. Unused buffers (`api::pages`) have no share of
-//! their own, because they are what bodies and background work have released.
+//! their own, because they are what bodies and background work have released. The read cache
+//! uses the part of the first half that bodies do not need at the moment.
 
 use bootstrap::{sizes, system};
 use dn::BackgroundMemory;
@@ -21,9 +22,18 @@ const BODIES_OF_A_DISK: u64 = 256 * MIB;
 /// their chunks in groups that are too small. Its writes have no timeout of the network.
 const LEAST_DISKS_ALONE: usize = 3;
 
-/// Reads `KVFS_MEMORY`, and derives the settings of its parts unless they are given. Returns the
-/// part for background work, which has no setting.
-pub fn divide(reader: &mut RoleReader, disks: usize) -> BackgroundMemory {
+/// A smaller read cache would hold too little to be worth the memory of a small container.
+const LEAST_READ_CACHE: u64 = 256 * MIB;
+
+/// The parts of the memory that have no setting of their own.
+pub struct Derived {
+    pub background: BackgroundMemory,
+    /// The limit for the read cache and the bodies together, or 0 if there is no read cache.
+    pub cache_limit_bytes: usize,
+}
+
+/// Reads `KVFS_MEMORY`, and derives the settings of its parts unless they are given.
+pub fn divide(reader: &mut RoleReader, disks: usize) -> Derived {
     let variable = reader.role.variable("MEMORY");
     let usual = default_of(system::usable_memory().unwrap_or(1024 * MIB));
     if reader.given("MEMORY").is_none() {
@@ -39,13 +49,25 @@ pub fn divide(reader: &mut RoleReader, disks: usize) -> BackgroundMemory {
         Some(_) => disks,
         None => disks.max(LEAST_DISKS_ALONE),
     };
+    let given_budget = reader
+        .given("BODY_BUDGET")
+        .and_then(|text| sizes::parse(&text).ok());
     for (name, bytes) in shares(memory, disks) {
         if reader.given(name).is_none() {
             let name = reader.role.variable(name);
             reader.reader.inherit(&name, bytes.to_string(), &variable);
         }
     }
-    BackgroundMemory::new((memory / 8) as usize)
+    Derived {
+        background: BackgroundMemory::new((memory / 8) as usize),
+        cache_limit_bytes: cache_limit(memory, given_budget) as usize,
+    }
+}
+
+/// An operator who has limited the memory for bodies does not expect a cache to exceed that limit.
+fn cache_limit(memory: u64, given_budget: Option<u64>) -> u64 {
+    let limit = (memory / 2).min(given_budget.unwrap_or(u64::MAX));
+    if limit < LEAST_READ_CACHE { 0 } else { limit }
 }
 
 /// Returns the default for a machine or container. Most of a large one stays for the page cache.
@@ -62,6 +84,22 @@ fn shares(memory: u64, disks: usize) -> [(&'static str, u64); 2] {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn small_containers_have_no_read_cache() {
+        // (MiB of the machine, of a given body budget, and of the read cache)
+        for (usable, budget, expected) in [
+            (256, None, 0),
+            (1000, None, 0),
+            (1024, None, 256),
+            (32 << 10, None, 2048),
+            (32 << 10, Some(300), 300),
+            (32 << 10, Some(128), 0),
+        ] {
+            let limit = cache_limit(default_of(usable * MIB), budget.map(|mib| mib * MIB));
+            assert_eq!(limit / MIB, expected, "{usable} MiB, {budget:?}");
+        }
+    }
 
     #[test]
     fn shares_follow_the_memory_and_the_disks() {

@@ -50,9 +50,12 @@ pub fn read(sources: Sources) -> Read {
     if !has_own_redundancy && reader.given("REDUNDANCY").is_some() && places.has_store() {
         warnings.extend(ignore_invalid_storage_class(&mut reader));
     }
-    let background_memory = memory::divide(&mut reader, places.disks.len());
+    let memory = memory::divide(&mut reader, places.disks.len());
     let mut settings = read_all(&mut reader, names, places);
-    settings.config.nodes.background_memory = background_memory;
+    settings.config.nodes.background_memory = memory.background;
+    if let Some(objects) = &mut settings.config.objects {
+        objects.cache_limit_bytes = memory.cache_limit_bytes;
+    }
     if let Some(vault) = super::vault::read(&mut reader) {
         inputs.add_vault(vault.clone());
         settings.config.secrets.key_service = Some(vault);

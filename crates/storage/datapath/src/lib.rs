@@ -13,6 +13,7 @@ pub mod compute;
 mod extra_puts;
 mod fetch;
 mod hedges;
+mod local_parity;
 mod nodes;
 mod put;
 mod read;

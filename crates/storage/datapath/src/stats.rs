@@ -114,6 +114,11 @@ impl NodeStats {
         Asked(self)
     }
 
+    /// Returns the number of unfinished reads.
+    pub fn queue(&self) -> usize {
+        self.0.lock().asked
+    }
+
     /// Records the duration of a read of `bytes`.
     pub fn get_took(&self, bytes: usize, took: Duration) {
         self.0.lock().gets(bytes).add(took);

@@ -8,6 +8,9 @@
 //! after the 95th percentile, within the limit, and another request after 50 ms without a response,
 //! or 250 ms for a long shard.
 //!
+//! A read of a whole stripe with long shards [prefers local parity](crate::local_parity) to the
+//! data shards of other servers.
+//!
 //! Each shard is compared with the CRC-32C in the metadata, and so are shards that were rebuilt
 //! completely.
 
@@ -30,6 +33,7 @@ use futures_util::future::BoxFuture;
 use tokio::time::{Instant, timeout_at};
 
 use crate::bad_copies::BadCopies;
+use crate::local_parity::{self, Holder};
 use crate::nodes::{Nodes, Peer, doubt};
 use crate::read::{
     DEADLINE, Part, PendingRead, ReadError, Requests, SILENT_AFTER, hedge_after, listen_on,
@@ -58,7 +62,8 @@ pub struct StripePart {
 pub struct StripeBytes {
     /// The range of each requested shard, in order.
     pub shards: Vec<Bytes>,
-    /// Number of shards that had to be computed.
+    /// Number of shards that had to be computed. Those that local parity has replaced by choice
+    /// do not count.
     pub rebuilt: usize,
 }
 
@@ -94,6 +99,8 @@ struct Reading<'a> {
     /// For each shard, the nodes to ask, best first. A node is removed when it is asked.
     candidates: Vec<VecDeque<(NodeView, Arc<Peer>)>>,
     tried: ShardSet,
+    /// The healthy data shards in whose place local parity was requested.
+    skipped: ShardSet,
     asked: Requests<Fetched>,
     /// Pending requests, except those to nodes that did not respond in time.
     waiting: Vec<PendingRead>,
@@ -133,6 +140,7 @@ impl<'a> Reading<'a> {
                 .map(|shard| rank(&shard.nodes))
                 .collect(),
             tried: ShardSet::default(),
+            skipped: ShardSet::default(),
             asked: Requests::new(),
             waiting: vec![],
             on_time: vec![],
@@ -144,8 +152,9 @@ impl<'a> Reading<'a> {
 
     async fn run(&mut self) -> Result<StripeBytes, ReadError> {
         let deadline = Instant::now() + DEADLINE;
-        let trusted: Vec<_> = self
-            .wanted
+        let first = self.first_choice();
+        self.skipped = self.wanted.without(first);
+        let trusted: Vec<_> = first
             .iter()
             .filter(|index| self.is_trusted(*index))
             .collect();
@@ -163,7 +172,10 @@ impl<'a> Reading<'a> {
                 .all(|index| self.have.contains_key(&index))
                 || self.have.len() >= self.needed()
             {
-                return self.finish().await;
+                match self.finish().await {
+                    Err(error) if !self.skipped.is_empty() => self.read_skipped(&error),
+                    outcome => return outcome,
+                }
             }
             if self.asked.is_empty() && !self.widen(self.lacking()) {
                 return Err(self.failure());
@@ -181,6 +193,34 @@ impl<'a> Reading<'a> {
                 Err(_) => self.handle_timeout(),
             }
         }
+    }
+
+    /// Returns the shards to request first.
+    fn first_choice(&self) -> ShardSet {
+        let is_whole = self.part == Part::Whole && self.wanted.len() == self.needed();
+        if !is_whole || (self.stripe.shard_bytes as usize) < LONG_BYTES {
+            return self.wanted;
+        }
+        let all = ShardSet::all(self.stripe.shards.len());
+        let trusted = all.iter().filter(|shard| self.is_trusted(*shard));
+        let holders = trusted.filter_map(|shard| {
+            let (_, peer) = self.candidates[usize::from(shard)].front()?;
+            Some(Holder {
+                shard,
+                is_local: peer.store.is_local(),
+                queue: peer.stats.queue(),
+            })
+        });
+        local_parity::choose(self.wanted, holders.collect())
+    }
+
+    /// Requests the data shards that local parity should have replaced, after that has failed.
+    fn read_skipped(&mut self, error: &ReadError) {
+        tracing::error!(%error, "the parity of a stripe does not match its data, so the data shards \
+            are read instead; upload the object again to restore its protection");
+        self.skipped = ShardSet::default();
+        self.have.retain(|index, _| self.wanted.contains(*index));
+        self.widen(self.lacking());
     }
 
     fn needed(&self) -> usize {
@@ -335,7 +375,7 @@ impl<'a> Reading<'a> {
             .collect();
         Ok(StripeBytes {
             shards,
-            rebuilt: missing.len(),
+            rebuilt: missing.without(self.skipped.without(self.tried)).len(),
         })
     }
 

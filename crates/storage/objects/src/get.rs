@@ -76,6 +76,7 @@ pub struct ObjectReader {
     request: GetRequest,
     /// The key in the request, for SSE-C.
     client_key: Option<ClientKey>,
+    may_use_cache: bool,
 }
 
 /// The result of a search for a version.
@@ -111,6 +112,7 @@ impl Objects {
                 guard: Arc::new(guard),
                 request,
                 client_key: None,
+                may_use_cache: false,
             })
         })
     }
@@ -176,6 +178,7 @@ impl Objects {
                 found: found.into(),
                 guard: Arc::new(guard),
                 client_key: None,
+                may_use_cache: false,
                 request: GetRequest {
                     name: name.clone(),
                     read_quorum: policy.read_quorum.unwrap_or(1),
@@ -242,6 +245,14 @@ impl ObjectReader {
     /// Returns the envelope of the body, if it is encrypted.
     pub fn envelope(&self) -> Option<&Envelope> {
         self.found.envelope.as_ref()
+    }
+
+    /// Lets this reader use the gateway's read cache. Only the plain gets of clients should do so,
+    /// because a cached piece says nothing about the state of the disks. A read with a quorum
+    /// bypasses the cache in any case.
+    pub fn allow_cache(&mut self) {
+        self.may_use_cache =
+            self.request.read_quorum <= 1 && self.objects.inner.read_cache.is_enabled();
     }
 
     /// Returns a reader with the client's key of SSE-C.

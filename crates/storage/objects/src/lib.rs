@@ -33,6 +33,7 @@ mod policy;
 mod put;
 mod put_stripes;
 mod quotas;
+mod read_cache;
 #[cfg(test)]
 mod read_faults;
 mod reserve;
@@ -50,4 +51,5 @@ pub use keys::FollowedKeys;
 pub use part_lists::PartList;
 pub use policy::ResolvedPolicy;
 pub use put::{Api, BodyHash, BodyRequest, PutDone, PutRequest, StoredBody};
+pub use read_cache::ReadCacheUse;
 pub use service::{Objects, Settings};

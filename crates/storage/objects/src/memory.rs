@@ -136,6 +136,11 @@ impl Memory {
         self.shares().map(ByteBudget::free).sum()
     }
 
+    /// Returns the reserved bytes of all shares.
+    pub fn used(&self) -> usize {
+        self.shares().map(ByteBudget::capacity).sum::<usize>() - self.free()
+    }
+
     /// Returns the number of waiting requests.
     pub fn waiting(&self) -> usize {
         self.shares().map(ByteBudget::waiting).sum::<usize>() + self.steps.waiting()

@@ -104,7 +104,11 @@ impl Stored {
             first: LocatedExtent::Chunks(located),
         });
         let connect = Arc::new(InMemory(nodes.to_vec()));
-        let objects = Objects::start(meta.clone(), connect, Settings::default());
+        let settings = Settings {
+            cache_limit_bytes: 256 * MIB,
+            ..Settings::default()
+        };
+        let objects = Objects::start(meta.clone(), connect, settings);
         objects.until_ready(false).await;
         Self {
             bytes,
@@ -115,11 +119,14 @@ impl Stored {
     }
 
     async fn open(&self) -> ObjectReader {
+        self.open_with_quorum(1).await
+    }
+
+    async fn open_with_quorum(&self, read_quorum: u8) -> ObjectReader {
         let name = ObjectName {
             bucket: BucketName::parse("b").expect("a bucket"),
             key: ObjectKey::parse(b"k").expect("a key"),
         };
-        let read_quorum = 1;
         let request = GetRequest { name, read_quorum };
         self.objects.open(request).await.expect("the object exists")
     }
@@ -207,4 +214,37 @@ async fn wrong_bytes_end_the_download() {
         received += piece.len();
     }
     assert!(received < 4 * MIB);
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_readers_that_ask_for_the_cache_can_miss_damage() {
+    let stored = Stored::new(&[4 * MIB, MIB + 300_000]).await;
+    let size = stored.bytes.len();
+    let read = async |reader: ObjectReader, range: Range<usize>| {
+        let mut body = reader.read(range.start as u64..range.end as u64).await?;
+        let mut all = Vec::new();
+        while let Some(piece) = body.next().await {
+            all.extend_from_slice(&piece?);
+        }
+        assert!(all == stored.bytes[range.clone()], "{range:?}");
+        Ok::<_, ObjectError>(())
+    };
+    read(stored.open().await, 0..size).await.unwrap();
+    assert_eq!(stored.objects.read_cache_use().bytes, 0);
+
+    let ranges = [0..size, 5..MIB / 2 + 5, 6..MIB / 2 + 6, MIB..3 * MIB];
+    for fault in [Fault::None, Fault::WrongBytes] {
+        for node in &stored.nodes {
+            node.set_fault(fault.clone());
+        }
+        for range in ranges.clone() {
+            let mut reader = stored.open().await;
+            reader.allow_cache();
+            read(reader, range).await.unwrap();
+        }
+    }
+    assert!(read(stored.open().await, 0..size).await.is_err());
+    let mut with_quorum = stored.open_with_quorum(2).await;
+    with_quorum.allow_cache();
+    assert!(read(with_quorum, MIB..2 * MIB).await.is_err());
 }

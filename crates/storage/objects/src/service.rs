@@ -30,6 +30,7 @@ use crate::lease::{ChangeNumber, FloorGuard, LeaseKeeper};
 use crate::lookups::Lookups;
 use crate::memory::Memory;
 use crate::part_lists::PartLists;
+use crate::read_cache::{ReadCache, ReadCacheUse};
 use crate::reserve::IntoReserve;
 use crate::unfinished::{MAX_UNFINISHED, Unfinished, abort_unfinished};
 
@@ -67,6 +68,8 @@ pub struct Settings {
     pub shard_bytes: Option<u32>,
     /// Limit for the bytes of all bodies in memory.
     pub budget_bytes: usize,
+    /// Limit for the read cache and those bodies together. 0 disables the cache.
+    pub cache_limit_bytes: usize,
     /// Time limit of a lookup or commit, including repeated requests.
     pub deadline: Duration,
     /// Time limit for waiting for memory, and for a body without progress.
@@ -92,6 +95,7 @@ impl Default for Settings {
             prefer: None,
             shard_bytes: None,
             budget_bytes: 256 << 20,
+            cache_limit_bytes: 0,
             deadline: Duration::from_secs(10),
             stall_timeout: Duration::from_secs(30),
             lookup_ttl: Duration::ZERO,
@@ -126,6 +130,7 @@ pub(crate) struct Inner {
     pub nodes: Nodes,
     pub nodes_with_reserve: Nodes,
     pub memory: Memory,
+    pub read_cache: ReadCache,
     pub keeper: LeaseKeeper,
     pub lookups: Lookups,
     pub part_lists: PartLists,
@@ -191,6 +196,7 @@ impl Objects {
             meta,
             nodes,
             nodes_with_reserve,
+            read_cache: ReadCache::new(settings.cache_limit_bytes, memory.clone()),
             memory,
             keeper,
             lookups,
@@ -313,11 +319,19 @@ impl Objects {
     ) -> Result<datapath::KeepAlive, ObjectError> {
         let limit = self.inner.settings.stall_timeout;
         match tokio::time::timeout(limit, self.inner.memory.backup(bytes)).await {
-            Ok(reservations) => Ok(Arc::new(reservations)),
+            Ok(reservations) => {
+                self.inner.read_cache.yield_to_requests();
+                Ok(Arc::new(reservations))
+            }
             Err(_) => Err(ObjectError::Busy {
                 waited_s: limit.as_secs(),
             }),
         }
+    }
+
+    /// Returns the size of the read cache, and its hits and misses.
+    pub fn read_cache_use(&self) -> ReadCacheUse {
+        self.inner.read_cache.usage()
     }
 
     /// Returns the reserved bytes of the body budget, and the number of waiting requests.

@@ -9,6 +9,7 @@ use api::request_id;
 use api::sync::Mutex;
 use bytes::Bytes;
 use datapath::{Part, ReadError, Reservation, StripePart};
+use domain::NodeId;
 use domain::change::{BadCopy, Change};
 use domain::located::{LocatedChunk, LocatedStripe};
 use domain::record::ObjectName;
@@ -17,6 +18,7 @@ use domain::stripe::Unit;
 use crate::error::ObjectError;
 use crate::lease::FloorGuard;
 use crate::parts::{BodySpan, Wanted, WantedPart};
+use crate::read_cache::{Origin, PieceKey};
 use crate::service::Objects;
 
 /// The bytes of a piece, divided for the response.
@@ -29,6 +31,7 @@ pub(crate) struct Source {
     pub read_quorum: u8,
     /// `true` if at most [`crate::memory::SMALL_BYTES`] are read in total.
     pub is_small: bool,
+    pub may_use_cache: bool,
     /// Protects the body from deletion.
     pub _guard: Arc<FloorGuard>,
     pub request_id: Option<Arc<str>>,
@@ -64,9 +67,15 @@ impl Source {
         part: WantedPart,
         mut room: Reservation,
     ) -> Result<Buffers, ObjectError> {
-        let buffers = match self.read(&part).await {
+        // The boxes keep the future of a small read small.
+        let read = if self.is_small {
+            self.read(&part).await
+        } else {
+            Box::pin(self.read_through_cache(&part)).await
+        };
+        let buffers = match read {
             Ok(buffers) => buffers,
-            Err(error) => self.read_elsewhere(part, error).await?,
+            Err(error) => Box::pin(self.read_elsewhere(part, error)).await?,
         };
 
         if self.is_small {
@@ -77,6 +86,44 @@ impl Source {
             .into_iter()
             .map(|bytes| holding(room.split(bytes.len()), bytes));
         Ok(held.collect())
+    }
+
+    /// Takes a part from the read cache if that is allowed, and otherwise from its nodes. A hit
+    /// holds a reservation like any other read, because it may be evicted while it is being sent.
+    async fn read_through_cache(&self, part: &WantedPart) -> Result<Vec<Bytes>, ReadError> {
+        let cache = &self.objects.inner.read_cache;
+        cache.yield_to_requests();
+        let Some(key) = PieceKey::of(&part.wanted).filter(|_| self.may_use_cache) else {
+            return self.read(part).await;
+        };
+        if let Some(buffers) = cache.get(&key) {
+            return Ok(buffers);
+        }
+        let buffers = self.read(part).await?;
+        cache
+            .offer(key, &buffers, self.origin_of(&part.wanted))
+            .await;
+        Ok(buffers)
+    }
+
+    fn origin_of(&self, wanted: &Wanted) -> Origin {
+        let nodes = &self.objects.inner.nodes;
+        let has_local = |holders: &[NodeId]| {
+            let mut stores = holders.iter().filter_map(|id| nodes.store(*id));
+            stores.any(|store| store.is_local())
+        };
+        let is_local = match wanted {
+            Wanted::Chunk(chunk, _) => has_local(&chunk.nodes),
+            Wanted::Stripe(stripe, part, _) => {
+                let mut shards = part.shards.clone();
+                shards.all(|index| has_local(&stripe.shards[usize::from(index)].nodes))
+            }
+        };
+        if is_local {
+            Origin::LocalDisks
+        } else {
+            Origin::OtherServers
+        }
     }
 
     /// Looks up a part that could not be read, and reads it if it is on other nodes now.

@@ -53,6 +53,11 @@ pub enum Content {
 pub struct Reader(pub(super) ObjectReader);
 
 impl Reader {
+    /// Lets it use the gateway's read cache, which only the plain get of a client may do.
+    pub fn allow_cache(&mut self) {
+        self.0.allow_cache();
+    }
+
     /// Returns some of its bytes.
     pub async fn read(&self, range: Range<u64>) -> Result<Body> {
         let body = self.0.read(range).await.map_err(refused)?;

@@ -637,3 +637,61 @@ async fn slow_stripe_has_few_extra_shards_and_none_in_silent_domains() {
         assert_eq!(cluster.copies().await, files, "{domains:?}");
     }
 }
+
+/// Writes a stripe with shards of 1 MiB, and makes the nodes of its parity local. Returns the
+/// stripe's bytes too.
+async fn with_local_parity() -> (Cluster, LocatedStripe, Vec<u8>) {
+    let cluster = Cluster::plain(6).await;
+    let bytes: Vec<u8> = (0..4 << 20).map(|at| (at % 251) as u8).collect();
+    let stripe = cluster
+        .nodes
+        .cut_stripe(scheme(), gathered(&bytes), 1 << 20);
+    let request = StripeWrite {
+        stripe: stripe.await.unwrap(),
+        class: ClassId(0),
+        spread: Spread::IfPossible,
+        room: Arc::new(()),
+        hold: Arc::new(()),
+    };
+    let written = cluster.nodes.write_stripe(request, &cluster.late).await;
+    let at = located(&written.unwrap());
+    for shard in &at.shards[4..] {
+        cluster.stores[shard.nodes[0].0 as usize].set_local();
+    }
+    (cluster, at, bytes)
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_whole_stripe_is_read_from_local_parity_without_counting_as_degraded() {
+    // (shards that are wanted, shards that are damaged, how many of those the read meets, rebuilt)
+    for (shards, damaged, met, rebuilt) in [
+        (0..4, 2..4, 0, 0),
+        (0..4, 4..6, 2, 0),
+        (0..4, 0..1, 1, 1),
+        (0..3, 4..6, 0, 0),
+    ] {
+        let (cluster, at, bytes) = with_local_parity().await;
+        for shard in &at.shards[damaged.clone()] {
+            cluster.fault(shard.nodes[0].0 as usize, Fault::WrongBytes);
+        }
+        let part = StripePart {
+            shards,
+            stretch: 0..at.shard_bytes,
+        };
+        let (read, bad) = cluster.read(&at, &part).await;
+        let read = read.unwrap();
+        assert!(read.shards.concat() == bytes[..part.shards.len() << 20]);
+        assert_eq!((bad.len(), read.rebuilt), (met, rebuilt), "{damaged:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn wrong_parity_with_a_valid_checksum_does_not_fail_a_read_of_good_data() {
+    let (cluster, mut at, bytes) = with_local_parity().await;
+    at.shards.swap(4, 5);
+    let part = StripePart {
+        shards: 0..4,
+        stretch: 0..at.shard_bytes,
+    };
+    assert!(cluster.read(&at, &part).await.0.unwrap().shards.concat() == bytes);
+}

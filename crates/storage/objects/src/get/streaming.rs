@@ -41,6 +41,7 @@ impl ObjectReader {
             name: self.request.name.clone(),
             read_quorum: self.request.read_quorum,
             is_small,
+            may_use_cache: self.may_use_cache,
             _guard: self.guard.clone(),
             request_id: request_id::current(),
             moved: Mutex::default(),

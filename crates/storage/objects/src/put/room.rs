@@ -150,6 +150,7 @@ impl Upload<'_> {
         &mut self,
         reserve: impl Fn() -> Option<T>,
     ) -> Result<Option<T>, ObjectError> {
+        self.objects.inner.read_cache.yield_to_requests();
         let limit = match (self.api, self.scheme) {
             (Api::Native, _) => IN_FLIGHT,
             (Api::S3, None) => CHUNKS_IN_FLIGHT,

@@ -181,7 +181,7 @@ pub(in crate::front) async fn get(call: &RequestContext<'_>) -> Result<Response>
     let encryption = encryption::unlock(call, &mut opened, TARGET)?;
     let Opened {
         mut object,
-        content,
+        mut content,
     } = opened;
     // Lifecycle rules can depend on tags that the caller may not read.
     let tags = object.attributes.tags.clone();
@@ -206,6 +206,9 @@ pub(in crate::front) async fn get(call: &RequestContext<'_>) -> Result<Response>
     let mut response = if call.operation == Operation::HeadObject {
         empty(StatusCode::OK)
     } else {
+        if !api::headers::forbids_cache(call.headers) {
+            content.allow_cache();
+        }
         let bytes = content.read(range.clone()).await?;
         // The client notices an error, because the body is shorter than announced.
         Response::new(Body::from_stream(

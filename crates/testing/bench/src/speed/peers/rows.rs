@@ -250,7 +250,7 @@ impl Run<'_> {
         if self.wants_any(&gets) || self.wants_any(&[Row::LargePut, Row::ColdGet]) {
             let mut puts = self.load(Put, LARGE, 8);
             puts.count = (16, 16);
-            let (large, measured) = self.write(Row::LargePut, puts).await?;
+            let (large, measured) = self.write(Row::LargePut, puts.clone()).await?;
             let mut once = self.load(Get, LARGE, 8);
             once.count = (measured.count, measured.count);
             if self.wants_any(&gets) {
@@ -260,8 +260,16 @@ impl Run<'_> {
                     .await?;
             }
             if self.wants_any(&[Row::ColdGet]) {
+                // Nothing empties the read cache of a gateway, so these objects must be new.
+                let mut unread = large;
+                if self.wants_any(&gets) {
+                    unread = self.next..self.next + measured.count;
+                    self.next = unread.end;
+                    puts.objects = unread.clone();
+                    puts.run(&self.store.endpoint).await?;
+                }
                 self.store.drop_cache().await?;
-                self.row(Row::ColdGet, once, &large).await?;
+                self.row(Row::ColdGet, once, &unread).await?;
             }
         }
         self.write_if_wanted(Row::Stream, self.load(Put, LARGE, 1))
@@ -311,8 +319,9 @@ impl Run<'_> {
         let value = measured.per_second * factor as f64;
         println!(
             "     {:<12} {name:<32} {value:>7.0} {unit:<5} {each_ms:>8.3} ms of processor and \
-             {each_kb:.0} KB written each",
-            self.program.name()
+             {each_kb:.0} KB written each, {:.0} MiB for a server",
+            self.program.name(),
+            self.store.memory_mib()?
         );
         self.values.insert(row, value);
         if factor > 1 {

@@ -1,0 +1,316 @@
+//! Keeps verified pieces of popular objects in the gateway's memory (ADR 187).
+//!
+//! A chunk or stripe is named by its content, so a cached piece is never stale. A hit needs no
+//! disk, no checksum and no other server. The cache holds the bytes as the disks store them, and
+//! each get still looks up its object. So permissions and encryption keys are checked as without
+//! the cache.
+//!
+//! To enter the cache, a piece must be copied into new memory, which takes nearly as much
+//! processor time as a read from a local SSD. So a piece is only admitted when it is read for the
+//! second time. The exception is a piece from another server, which is admitted at once if the
+//! cache has free space, because fetching it again would cost several times as much as the copy.
+//! The library `quick_cache` chooses what to evict, with a variant of CLOCK-Pro that resists scans.
+//!
+//! The cache shares its memory with the bodies of requests, and shrinks when they need more.
+
+use std::collections::BTreeSet;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use api::pages;
+use api::sync::Mutex;
+use bytes::Bytes;
+use datapath::{Part, compute};
+use domain::stripe::Unit;
+use quick_cache::Weighter;
+use quick_cache::unsync::Cache;
+
+use crate::memory::{Memory, SHORT_PIECE_BYTES};
+use crate::parts::Wanted;
+
+/// Names a range of the bytes of a chunk or stripe.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub(crate) struct PieceKey {
+    unit: Unit,
+    offset: u64,
+    length: usize,
+}
+
+impl PieceKey {
+    /// Returns the key of a piece, or `None` if the piece is too short for the cache. The page
+    /// cache of the data nodes already keeps short pieces.
+    pub fn of(wanted: &Wanted) -> Option<Self> {
+        let (unit, offset, length) = match wanted {
+            Wanted::Chunk(located, part) => {
+                let range = match part {
+                    Part::Whole => 0..located.chunk.length,
+                    Part::Range(range) => range.clone(),
+                };
+                (
+                    Unit::Chunk(located.chunk.id),
+                    range.start.into(),
+                    range.len(),
+                )
+            }
+            Wanted::Stripe(located, part, length) => {
+                let shard_start = u64::from(part.shards.start) * u64::from(located.shard_bytes);
+                let offset = shard_start + u64::from(part.stretch.start);
+                (Unit::Stripe(located.stripe.id), offset, *length)
+            }
+        };
+        (length >= SHORT_PIECE_BYTES as usize).then_some(Self {
+            unit,
+            offset,
+            length,
+        })
+    }
+}
+
+/// Where the bytes of a piece have come from.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Origin {
+    LocalDisks,
+    OtherServers,
+}
+
+/// The figures of a gateway's read cache.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ReadCacheUse {
+    /// The bytes that the cache holds.
+    pub bytes: u64,
+    /// The bytes that gets have taken from the cache.
+    pub hit_bytes: u64,
+    /// The bytes that gets have looked for in the cache, and then read from the disks.
+    pub missed_bytes: u64,
+}
+
+pub(crate) struct ReadCache {
+    /// The limit for the cache and the bodies of requests together. 0 disables the cache.
+    limit: usize,
+    requests: Memory,
+    state: Mutex<State>,
+    hit_bytes: AtomicU64,
+    missed_bytes: AtomicU64,
+}
+
+struct State {
+    pieces: Cache<PieceKey, Vec<Bytes>, ByLength>,
+    misses: RecentMisses,
+}
+
+#[derive(Clone)]
+struct ByLength;
+
+impl Weighter<PieceKey, Vec<Bytes>> for ByLength {
+    fn weight(&self, key: &PieceKey, _: &Vec<Bytes>) -> u64 {
+        key.length as u64
+    }
+}
+
+/// The keys of the latest misses, in two generations.
+#[derive(Default)]
+struct RecentMisses {
+    current: BTreeSet<PieceKey>,
+    current_bytes: usize,
+    previous: BTreeSet<PieceKey>,
+}
+
+impl RecentMisses {
+    /// Records a miss, and returns whether the same piece was missed recently. A key is remembered
+    /// at least until other pieces of `window_bytes` have been missed, and at most twice as long.
+    fn is_repeated(&mut self, key: PieceKey, window_bytes: usize) -> bool {
+        if self.previous.contains(&key) || !self.current.insert(key) {
+            return true;
+        }
+        self.current_bytes += key.length;
+        if self.current_bytes >= window_bytes {
+            self.previous = std::mem::take(&mut self.current);
+            self.current_bytes = 0;
+        }
+        false
+    }
+}
+
+impl ReadCache {
+    /// Creates a cache that takes at most `limit` bytes together with the `requests`.
+    pub fn new(limit: usize, requests: Memory) -> Self {
+        let state = State {
+            pieces: Cache::with_weighter(limit as u64, ByLength),
+            misses: RecentMisses::default(),
+        };
+        Self {
+            limit,
+            requests,
+            state: Mutex::new(state),
+            hit_bytes: AtomicU64::new(0),
+            missed_bytes: AtomicU64::new(0),
+        }
+    }
+
+    pub fn is_enabled(&self) -> bool {
+        self.limit > 0
+    }
+
+    pub fn get(&self, key: &PieceKey) -> Option<Vec<Bytes>> {
+        let found = self.state.lock().pieces.get(key).cloned();
+        let counter = if found.is_some() {
+            &self.hit_bytes
+        } else {
+            &self.missed_bytes
+        };
+        counter.fetch_add(key.length as u64, Ordering::Relaxed);
+        found
+    }
+
+    /// Keeps a copy of a piece that was just read and verified, if the piece is worth the copy.
+    pub async fn offer(&self, key: PieceKey, buffers: &[Bytes], origin: Origin) {
+        let length: usize = buffers.iter().map(Bytes::len).sum();
+        debug_assert_eq!(
+            length, key.length,
+            "a key must describe all bytes of its piece"
+        );
+        if !self.admits(key, origin) {
+            return;
+        }
+        // The buffers of a read cannot be kept themselves. They can be twice as large as their
+        // bytes, and those of a local disk hold a part of that disk's read budget.
+        let buffers = buffers.to_vec();
+        let copy = move || {
+            buffers
+                .iter()
+                .map(|bytes| pages::lasting_copy(bytes))
+                .collect()
+        };
+        let copies: std::io::Result<Vec<Bytes>> = compute::run(length, copy).await;
+        // If the system has no memory for the copy, the piece simply stays out of the cache.
+        if let Ok(copies) = copies {
+            self.state.lock().pieces.insert(key, copies);
+        }
+    }
+
+    fn admits(&self, key: PieceKey, origin: Origin) -> bool {
+        let mut state = self.state.lock();
+        let free = state
+            .pieces
+            .capacity()
+            .saturating_sub(state.pieces.weight());
+        let is_repeated = state.misses.is_repeated(key, self.limit);
+        let is_worth_it =
+            is_repeated || origin == Origin::OtherServers && key.length as u64 <= free;
+        is_worth_it && !state.pieces.contains_key(&key)
+    }
+
+    /// Evicts pieces until the cache fits beside the running requests. Each upload and download
+    /// calls this once for each piece.
+    pub fn yield_to_requests(&self) {
+        if !self.is_enabled() {
+            return;
+        }
+        // At least one step stays free for what requests reserve before the next call. The steps
+        // also keep the capacity from changing with each request.
+        let step = self.limit.div_ceil(32);
+        let taken = self.requests.used().next_multiple_of(step) + step;
+        let capacity = self.limit.saturating_sub(taken) as u64;
+        let mut state = self.state.lock();
+        if state.pieces.capacity() != capacity {
+            state.pieces.set_capacity(capacity);
+        }
+    }
+
+    pub fn usage(&self) -> ReadCacheUse {
+        ReadCacheUse {
+            bytes: self.state.lock().pieces.weight(),
+            hit_bytes: self.hit_bytes.load(Ordering::Relaxed),
+            missed_bytes: self.missed_bytes.load(Ordering::Relaxed),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::ops::Range;
+
+    use domain::ChunkId;
+
+    use super::Origin::{LocalDisks, OtherServers};
+    use super::*;
+
+    const PIECE: usize = SHORT_PIECE_BYTES as usize;
+    const LIMIT: usize = 64 * PIECE;
+
+    fn cache() -> ReadCache {
+        ReadCache::new(LIMIT, Memory::new(LIMIT))
+    }
+
+    /// Reads the pieces with these numbers as a get does, and returns the number of hits.
+    async fn hits(cache: &ReadCache, numbers: Range<u32>, origin: Origin) -> usize {
+        let mut hits = 0;
+        for number in numbers {
+            let bytes = [Bytes::from(number.to_le_bytes().repeat(PIECE / 4))];
+            let key = PieceKey {
+                unit: Unit::Chunk(ChunkId::of(b"a chunk")),
+                offset: u64::from(number) * PIECE as u64,
+                length: PIECE,
+            };
+            cache.yield_to_requests();
+            match cache.get(&key) {
+                Some(found) => {
+                    assert!(found == bytes, "piece {number} has other bytes");
+                    hits += 1;
+                }
+                None => cache.offer(key, &bytes, origin).await,
+            }
+            assert!(cache.usage().bytes as usize + cache.requests.used() <= LIMIT);
+        }
+        hits
+    }
+
+    #[tokio::test]
+    async fn local_pieces_enter_at_their_second_read_and_remote_ones_at_their_first() {
+        for (origin, expected) in [(LocalDisks, [0, 0, 40]), (OtherServers, [0, 40, 40])] {
+            let cache = cache();
+            for expected in expected {
+                assert_eq!(hits(&cache, 0..40, origin).await, expected, "{origin:?}");
+            }
+        }
+    }
+
+    #[tokio::test]
+    async fn a_scan_does_not_evict_popular_pieces() {
+        for origin in [LocalDisks, OtherServers] {
+            let cache = cache();
+            for _ in 0..3 {
+                hits(&cache, 0..30, origin).await;
+            }
+            for _ in 0..2 {
+                hits(&cache, 100..356, origin).await;
+            }
+            assert_eq!(hits(&cache, 0..30, origin).await, 30, "{origin:?}");
+        }
+    }
+
+    #[tokio::test]
+    async fn new_popular_pieces_replace_those_that_were_read_once() {
+        let cache = cache();
+        hits(&cache, 100..200, OtherServers).await;
+        for _ in 0..5 {
+            hits(&cache, 0..20, OtherServers).await;
+        }
+        assert_eq!(hits(&cache, 0..20, OtherServers).await, 20);
+    }
+
+    #[tokio::test]
+    async fn the_cache_gives_its_memory_to_requests_and_takes_it_back() {
+        let cache = cache();
+        let pieces = || cache.usage().bytes as usize / PIECE;
+        hits(&cache, 0..60, OtherServers).await;
+        assert_eq!(pieces(), 60);
+
+        let upload = cache.requests.uploads.reserve(32 * PIECE, 0).await;
+        cache.yield_to_requests();
+        assert_eq!(pieces(), 30);
+
+        drop(upload);
+        hits(&cache, 0..60, OtherServers).await;
+        assert_eq!(pieces(), 60);
+    }
+}

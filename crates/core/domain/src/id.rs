@@ -295,13 +295,7 @@ pub struct ClassId(pub u8);
 
 /// Returns the lowercase hex digits of `bytes`.
 pub fn hex(bytes: &[u8]) -> String {
-    const DIGITS: &[u8; 16] = b"0123456789abcdef";
-    let digits = |byte: &u8| {
-        [
-            DIGITS[usize::from(byte >> 4)],
-            DIGITS[usize::from(byte & 15)],
-        ]
-    };
+    let digits = |byte: &u8| PAIRS[usize::from(*byte)];
     let pairs: Vec<_> = bytes.iter().map(digits).collect();
     String::from_utf8(pairs.into_flattened()).expect("digits are ASCII")
 }
@@ -312,22 +306,37 @@ pub fn unhex(text: &str, out: &mut [u8]) -> bool {
     if digits.len() != out.len() * 2 {
         return false;
     }
-    for (byte, pair) in out.iter_mut().zip(digits.chunks_exact(2)) {
-        match (digit(pair[0]), digit(pair[1])) {
-            (Some(high), Some(low)) => *byte = high << 4 | low,
-            _ => return false,
-        }
+    // Each request has two hashes in hex, so this loop has a table and no branch.
+    let mut all = 0;
+    for (byte, [high, low]) in out.iter_mut().zip(digits.as_chunks::<2>().0) {
+        let (high, low) = (VALUES[usize::from(*high)], VALUES[usize::from(*low)]);
+        *byte = high << 4 | low;
+        all |= high | low;
     }
-    true
+    all < 16
 }
 
-fn digit(ascii: u8) -> Option<u8> {
-    match ascii {
-        b'0'..=b'9' => Some(ascii - b'0'),
-        b'a'..=b'f' => Some(ascii - b'a' + 10),
-        _ => None,
+const DIGITS: &[u8; 16] = b"0123456789abcdef";
+
+/// The value of each byte as a lowercase hex digit, or 255 if it is not such a digit.
+static VALUES: [u8; 256] = {
+    let (mut values, mut value) = ([u8::MAX; 256], 0);
+    while value < DIGITS.len() {
+        values[DIGITS[value] as usize] = value as u8;
+        value += 1;
     }
-}
+    values
+};
+
+/// The two hex digits of each byte.
+static PAIRS: [[u8; 2]; 256] = {
+    let (mut pairs, mut byte) = ([[0; 2]; 256], 0);
+    while byte < pairs.len() {
+        pairs[byte] = [DIGITS[byte >> 4], DIGITS[byte & 15]];
+        byte += 1;
+    }
+    pairs
+};
 
 #[cfg(test)]
 mod tests {

@@ -4,7 +4,7 @@ use std::borrow::Cow;
 use std::time::{Duration, UNIX_EPOCH};
 
 use api::headers::Named;
-use axum::http::header::{ACCEPT_RANGES, CONTENT_TYPE, COOKIE};
+use axum::http::header::{ACCEPT_RANGES, CONTENT_TYPE, COOKIE, ETAG, LAST_MODIFIED};
 use axum::http::{HeaderMap, HeaderName, HeaderValue};
 use axum::response::Response;
 
@@ -312,8 +312,12 @@ pub(super) fn describe(response: &mut Response, bucket: &Bucket, object: &Object
         CONTENT_TYPE,
         const { HeaderValue::from_static("binary/octet-stream") },
     );
-    set(response, "etag", &["\"", &object.etag, "\""].concat());
-    set(response, "last-modified", &date(object.modified_ms));
+    let etag = ["\"", &object.etag, "\""].concat();
+    for (name, text) in [(ETAG, etag), (LAST_MODIFIED, date(object.modified_ms))] {
+        if let Ok(value) = HeaderValue::try_from(text) {
+            headers.insert(name, value);
+        }
+    }
     for (name, value) in &object.attributes.headers {
         set(response, name, value);
     }

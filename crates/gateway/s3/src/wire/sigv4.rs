@@ -185,7 +185,7 @@ impl<'a> Signature<'a> {
             S3Error::new(Code::AccessDenied, message)
         })?;
         let mut found = ["Credential", "SignedHeaders", "Signature"].map(|name| (name, None));
-        for field in fields.split(',').map(str::trim_ascii) {
+        for field in split(fields, b',').map(str::trim_ascii) {
             for (name, value) in &mut found {
                 *value = value.or_else(|| field.strip_prefix(*name)?.strip_prefix('='));
             }
@@ -375,7 +375,7 @@ impl<'a> Signature<'a> {
         // Each repetition of a name would copy the value of the header into the canonical form.
         // Headers are looked up without regard to case.
         let mut signed = Vec::with_capacity(16);
-        signed.extend(self.signed_headers.split(';'));
+        signed.extend(split(&self.signed_headers, b';'));
         let order = |one: &&str, other: &&str| {
             let lower = |byte: u8| byte.to_ascii_lowercase();
             one.bytes().map(lower).cmp(other.bytes().map(lower))
@@ -418,7 +418,7 @@ impl<'a> Signature<'a> {
 
     /// Returns the canonical form of the request.
     fn canonical(&self, request: &Request<'_>, spelling: Spelling) -> Vec<u8> {
-        let mut out = Vec::with_capacity(1024);
+        let mut out = Vec::with_capacity(512);
         let mut line = |parts: &[&[u8]]| {
             parts.iter().for_each(|part| out.extend_from_slice(part));
             out.push(b'\n');
@@ -427,7 +427,7 @@ impl<'a> Signature<'a> {
         line(&[request.method.as_bytes()]);
         line(&[canonical_path(request.path, spelling).as_bytes()]);
         line(&[canonical_query(request.query, spelling).as_bytes()]);
-        for name in self.signed_headers.split(';') {
+        for name in split(&self.signed_headers, b';') {
             // The user of a URL need not repeat a header that is in it.
             let value = canonical_values(request.headers, name)
                 .unwrap_or_else(|| in_query(request.query, name).unwrap_or_default().into());
@@ -532,9 +532,15 @@ pub(super) fn check_scope(
     services: &[&str],
 ) -> Result<()> {
     let malformed = |message| S3Error::new(Code::AuthorizationHeaderMalformed, message);
-    let parts: Vec<&str> = scope.split('/').collect();
-    let (day, found) = match parts[..] {
-        [day, found, service, "aws4_request"] if services.contains(&service) => (day, found),
+    let mut parts = split(scope, b'/');
+    let (day, found) = match [(); 5].map(|()| parts.next()) {
+        [
+            Some(day),
+            Some(found),
+            Some(service),
+            Some("aws4_request"),
+            None,
+        ] if services.contains(&service) => (day, found),
         _ => return Err(malformed(CREDENTIAL_FORM.to_string())),
     };
     if !stamp.starts_with(day) || day.len() != 8 {
@@ -589,9 +595,13 @@ fn canonical_query(query: &str, spelling: Spelling) -> String {
 
 /// Returns the values of a header, joined by commas, with single spaces.
 fn canonical_values<'a>(headers: &'a HeaderMap, name: &str) -> Option<Cow<'a, [u8]>> {
-    let mut values = headers.get_all(name).iter();
-    let first = values.next()?.as_bytes();
-    if values.next().is_none() && !first.contains(&b' ') {
+    let mut values = headers.iter().filter(|(key, _)| {
+        let key = key.as_str();
+        key == name || key.eq_ignore_ascii_case(name)
+    });
+    let first = values.next()?.1.as_bytes();
+    let is_single = headers.len() == headers.keys_len() || values.next().is_none();
+    if is_single && memchr::memchr(b' ', first).is_none() {
         return Some(first.into());
     }
     let mut out = Vec::new();
@@ -606,9 +616,16 @@ fn canonical_values<'a>(headers: &'a HeaderMap, name: &str) -> Option<Cow<'a, [u
     Some(out.into())
 }
 
+/// Splits `text` at an ASCII character, like [`str::split`] but with vector instructions.
+fn split(text: &str, separator: u8) -> impl Iterator<Item = &str> {
+    let mut start = 0;
+    let ends = memchr::memchr_iter(separator, text.as_bytes()).chain([text.len()]);
+    ends.map(move |end| &text[std::mem::replace(&mut start, end + 1)..end])
+}
+
 /// Splits `KEY/DAY/REGION/s3/aws4_request`. The id of a key can contain slashes.
 pub(super) fn split_credential(credential: Cow<'_, str>) -> Result<(Cow<'_, str>, String)> {
-    let at = credential.rmatch_indices('/').nth(3).map(|(at, _)| at);
+    let at = memchr::memrchr_iter(b'/', credential.as_bytes()).nth(3);
     let Some(at) = at.filter(|at| *at > 0) else {
         return Err(S3Error::new(
             Code::AuthorizationHeaderMalformed,

@@ -89,6 +89,18 @@ impl Visit for Line {
         self.push([" ", field.name(), "=", itoa::Buffer::new().format(value)]);
     }
 
+    fn record_f64(&mut self, field: &Field, value: f64) {
+        // Each line of the access log has a time in milliseconds with at most three decimals.
+        let thousandths = (value * 1e3 + 0.5) as u32;
+        if thousandths == 0 || f64::from(thousandths) / 1e3 != value {
+            return self.record_debug(field, &value);
+        }
+        self.record_u64(field, (thousandths / 1000).into());
+        let mut buffer = itoa::Buffer::new();
+        let decimals = &buffer.format(1000 + thousandths % 1000)[1..];
+        self.push([".", &decimals[..1], decimals[1..].trim_end_matches('0')]);
+    }
+
     fn record_str(&mut self, field: &Field, value: &str) {
         if value
             .bytes()
@@ -114,6 +126,15 @@ mod tests {
             for ch in '\0'..'\u{100}' {
                 tracing::info!(text = ch.to_string(), number = u64::from(ch));
             }
+            tracing::error!(
+                a = 0.001,
+                b = 12.34,
+                c = 0.0,
+                d = -1.5,
+                e = 0.1234,
+                f = 1e20,
+                status = 5
+            );
             tracing::error!(status = 5, "red \x1b[31m");
         };
         let file = tempfile::NamedTempFile::new().unwrap();
@@ -127,8 +148,11 @@ mod tests {
         with_default(lines().event_format(Plain).finish(), log);
 
         let text = std::fs::read_to_string(&file).unwrap();
-        let text = text.replace(|ch: char| ch.is_ascii_digit(), "0");
-        let lines: Vec<_> = text.lines().collect();
-        assert_eq!(lines[..258], lines[258..]);
+        let mask_time = |line: &str| {
+            let (time, rest) = line.split_once('Z').unwrap();
+            time.replace(|ch: char| ch.is_ascii_digit(), "0") + rest
+        };
+        let lines: Vec<_> = text.lines().map(mask_time).collect();
+        assert_eq!(lines[..259], lines[259..]);
     }
 }

@@ -43,6 +43,9 @@ const MAX_BUCKETS: usize = 100;
 pub(in crate::front) fn is_for(front: &S3Service, parts: &Parts) -> bool {
     let asks =
         parts.method == Method::POST || parts.method == Method::GET && has_action_in_query(parts);
+    if !asks || parts.uri.path() != "/" {
+        return false;
+    }
     let host = parts
         .headers
         .get("host")
@@ -54,7 +57,7 @@ pub(in crate::front) fn is_for(front: &S3Service, parts: &Parts) -> bool {
             front.settings.domain.as_deref(),
         )
     };
-    asks && parts.uri.path() == "/" && matches!(address(), Ok(Address::Service))
+    matches!(address(), Ok(Address::Service))
 }
 
 pub(in crate::front) async fn respond_to(

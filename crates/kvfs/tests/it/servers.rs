@@ -11,6 +11,7 @@ mod install;
 mod many_disks;
 mod mixed_versions;
 mod predictions;
+mod read_cache;
 mod recoveries;
 mod redundancy;
 mod reporting;

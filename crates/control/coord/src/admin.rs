@@ -135,6 +135,9 @@ impl Coordinator {
 
         Ok(ClusterStatus {
             verdict: Some(verdict),
+            health: None,
+            outlook: None,
+            uploads_survive_a_disk: None,
             servers: Vec::new(),
             losses: Vec::new(),
             space: None,

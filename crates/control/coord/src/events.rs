@@ -13,7 +13,7 @@ use api::admin::CoordInfo;
 use domain::event::{Event, EventKind};
 use domain::repair::Rank;
 use domain::view::{Health, NodeView};
-use meta::{Command, Tables, events, totals};
+use meta::{Command, Tables, events, query, totals};
 
 use crate::core::Core;
 
@@ -86,7 +86,7 @@ async fn look(
         Some(known) => known,
         None => Recorded::read(&tables)?,
     };
-    let lacking = lacking(&tables)?;
+    let lacking = lacking(core, &tables)?;
     drop(tables);
 
     let now = core.clock.monotonic();
@@ -131,13 +131,23 @@ fn changed_nodes(core: &Core, down: &[String]) -> Vec<Event> {
     core.view.get().nodes.iter().filter_map(change).collect()
 }
 
-/// Returns the number of chunks and stripes that lack copies.
-fn lacking(tables: &dyn Tables) -> Result<u64, MetaError> {
+/// Returns the number of chunks and stripes that lack copies. A store that was set up with one or
+/// two disks lacks no copy for which it has no disk.
+fn lacking(core: &Core, tables: &dyn Tables) -> Result<u64, MetaError> {
+    let nodes = query::nodes(tables)?;
+    let is_intended =
+        core.settings.begins_small && nodes.iter().all(|(_, row)| row.site().is_some());
+    let counts = |rank: Rank| match (rank, nodes.len()) {
+        (Rank::Misplaced, _) => false,
+        (Rank::Unreadable, _) => true,
+        (_, 1) | (Rank::Waiting, 2) => !is_intended,
+        _ => true,
+    };
     let totals = totals::totals(tables)?;
     let lacking = totals
         .units
         .iter()
-        .filter(|(standing, _)| standing.rank.is_some_and(|rank| rank != Rank::Misplaced))
+        .filter(|(standing, _)| standing.rank.is_some_and(counts))
         .map(|(_, count)| count.chunks + count.stripes);
     Ok(lacking.sum())
 }

@@ -147,14 +147,15 @@ pub(crate) fn report(
             report.moves_begin_seconds = wait.map(|wait| wait.as_secs()).filter(|wait| *wait > 0);
         }
         report.bytes_per_second = repair.speed(now);
-        // Copies that wait for a node take as long as that is away.
+        // Copies that wait for a node take as long as that node is away, and unreadable chunks
+        // cannot be copied at all.
         let waits = repair
             .awaited
             .iter()
             .any(|node| facts.away.contains_key(node));
         report.seconds_left = copy_bytes
             .checked_div(report.bytes_per_second)
-            .filter(|_| !waits);
+            .filter(|_| !waits && report.unreadable == 0);
     }
     let searched = report.unreadable.min(damaged_objects::MAX_UNITS as u64);
     let damaged = core.damaged.lock();
@@ -347,7 +348,7 @@ fn judge(report: &mut DataReport, facts: &Facts, cluster: &ClusterRow, is_planne
         DataState::Reduced,
         Reason::Reduced,
         format!(
-            "{} {} fewer replicas than wanted",
+            "{} {} fewer copies or shards than desired",
             units(reduced),
             if reduced == 1 { "has" } else { "have" }
         ),
@@ -357,7 +358,7 @@ fn judge(report: &mut DataReport, facts: &Facts, cluster: &ClusterRow, is_planne
         DataState::Reduced,
         Reason::TooFewNodes,
         format!(
-            "{} should have more replicas than there are disks: add a node",
+            "{} should have more copies than there are disks: add a node",
             units(waiting)
         ),
     );
@@ -366,7 +367,7 @@ fn judge(report: &mut DataReport, facts: &Facts, cluster: &ClusterRow, is_planne
         DataState::Reduced,
         Reason::Unreachable,
         format!(
-            "{} replicas are on disks that do not respond",
+            "{} copies or shards are on disks that do not respond",
             facts.unreachable
         ),
     );
@@ -374,7 +375,8 @@ fn judge(report: &mut DataReport, facts: &Facts, cluster: &ClusterRow, is_planne
         facts.unreachable > 0 && facts.too_many_away,
         DataState::Reduced,
         Reason::HalfAway,
-        "half of the disks do not respond, so lost replicas are not rebuilt automatically: if \
+        "half of the disks do not respond, so kvfs suspects the network, and does not rebuild \
+         their data automatically: if \
         a node is gone for good, \
          run `kvfs node lose ADDR`"
             .into(),
@@ -383,20 +385,20 @@ fn judge(report: &mut DataReport, facts: &Facts, cluster: &ClusterRow, is_planne
         cluster.outdated.is_some(),
         DataState::Reduced,
         Reason::Outdated,
-        "a data node has seen newer metadata than this".into(),
+        "a disk was used with newer metadata than the store has now".into(),
     );
     found(
         !is_planned,
         DataState::Checking,
         Reason::Unplanned,
-        "the disks have changed, and not all records were compared with them yet".into(),
+        "the disks have changed, and kvfs is working out where each copy belongs".into(),
     );
     found(
         !facts.unaudited.is_empty(),
         DataState::Checking,
         Reason::Unaudited,
         format!(
-            "the files of {} were not compared with the metadata since its start",
+            "the files of {} were not compared with the metadata since the last start",
             facts.unaudited.join(", ")
         ),
     );

@@ -2,16 +2,20 @@
 //!
 //! The store cannot know whether a machine is gone for good or a disk is new. So a step names the
 //! harmless remedy first, and the condition for its command. It never names a command that would
-//! be refused.
+//! be refused. The removal of a server is offered only after the repair delay, because most servers
+//! return sooner, and each offer says what the removal would cost.
 
+pub mod removal;
 mod stripes;
+
+use std::collections::BTreeSet;
 
 use api::admin::{ClusterStatus, NodeInfo, WrongDirectory};
 use api::endpoints::responses::DiskCondition;
 use api::warning::{Step, Warning, WarningCode as Code};
-use domain::Scheme;
 use domain::registry::NodeState;
 use domain::view::Health;
+use domain::{NodeId, Scheme};
 
 use crate::losses::Losses;
 use crate::{Report, Roster, names};
@@ -30,6 +34,8 @@ pub struct Advice<'a> {
     /// The status of the leader, with its space.
     pub status: &'a ClusterStatus,
     pub nodes: &'a [NodeInfo],
+    /// The disks that are down, and for which the repair delay has run out.
+    pub overdue: &'a BTreeSet<NodeId>,
     /// The number of disks that the widest stripe needs.
     pub fewest_disks: usize,
     /// The bytes of objects in those stripes.
@@ -65,8 +71,10 @@ impl Advice<'_> {
             .map(|name| self.server_down(name))
             .collect();
         all.extend(self.roster.broken_links().into_iter().map(|[one, other]| {
-            let problem =
-                format!("the servers {one} and {other} do not respond to each other in time");
+            let problem = format!(
+                "the servers {one} and {other} do not respond to each other in time, so \
+                     requests can be slow or fail"
+            );
             let step = Step::by_hand("check the network between them, and its MTU");
             Warning::new(Code::ServerDown, format!("{one},{other}"), problem).then(step)
         }));
@@ -86,18 +94,19 @@ impl Advice<'_> {
 
     fn server_down(&self, name: &str) -> Warning {
         let leaves = |node: &NodeInfo| names::server(&node.addr) == Some(name);
-        let step = if self.may_remove(leaves) {
+        let start = format!(
+            "start {name}. If its machine is broken, start a new machine with the same server name"
+        );
+        let mut disks = self.nodes.iter().filter(|node| leaves(node));
+        let step = if !disks.all(|node| self.overdue.contains(&node.id)) {
+            Step::by_hand(start)
+        } else if self.may_remove(leaves) {
             Step::run(
-                format!(
-                    "start {name}, or a new machine with its name. To continue without it, run"
-                ),
+                format!("{start}. {}", self.offer_removal(name, leaves)),
                 format!("kvfs cluster remove {name}"),
             )
         } else {
-            Step::by_hand(format!(
-                "start {name}. If it is dead, start a new machine with its name{}",
-                self.way_to_shrink(leaves)
-            ))
+            Step::by_hand(start + &self.way_to_shrink(leaves))
         };
         let mut problem = format!("server {name} does not respond");
         if self.roster.timed_out.contains(name) {
@@ -124,15 +133,19 @@ impl Advice<'_> {
         );
 
         let command = format!("kvfs cluster replace {name}");
-        let mount = format!("mount the old disk, and restart {name}");
+        let mount = format!("mount the old disk if you still have it, and restart {name}");
         Some(warning.then(match self.unmounted(name) {
             Some(step) => step,
             None if !is_empty => Step::run("to verify its files and use it again, run", command),
-            None if node.copies == 0 || self.losses.now().has_all_data => {
-                Step::run(format!("{mount}. If the disk is new, run"), command)
-            }
+            None if node.copies == 0 || self.losses.now().has_all_data => Step::run(
+                format!("{mount}. If the disk is new, let kvfs rebuild the data on it with"),
+                command,
+            ),
             None => Step::run(
-                format!("{mount}, because it may have the last copies. To give those up, run"),
+                format!(
+                    "{mount}, because that disk may have the last copies of some objects. Only if \
+                     you accept the loss of those objects, run"
+                ),
                 command + " --force",
             ),
         }))
@@ -153,7 +166,10 @@ impl Advice<'_> {
             let condition = condition.filter(|condition| condition.is_faulty());
             (
                 condition.unwrap_or(DiskCondition::Dead).phrase(),
-                format!("mount a new disk at its path, and restart {name}"),
+                format!(
+                    "check the cable and the kernel log of the disk. If it is broken, mount a new \
+                     disk at its path, and restart {name}"
+                ),
             )
         } else {
             (
@@ -172,7 +188,10 @@ impl Advice<'_> {
             ))
         } else if has_another && self.may_remove(|other| other.id == node.id) {
             Step::run(
-                format!("{remedy}. To continue without it, run"),
+                format!(
+                    "{remedy}. {}",
+                    self.offer_removal("this disk", |other| other.id == node.id)
+                ),
                 format!("kvfs cluster remove {name} --disk {slot}"),
             )
         } else {
@@ -201,7 +220,7 @@ impl Advice<'_> {
                 mount.path
             );
             let step = self.unmounted(name).unwrap_or(Step::run(
-                format!("start {name} without it. To use it, run"),
+                format!("start {name} without this path. If you want to use the disk instead, run"),
                 format!("kvfs cluster replace {name}"),
             ));
             let is_unused = self.nodes.iter().all(|node| node.addr != address);
@@ -222,6 +241,14 @@ impl Advice<'_> {
         Some(Step::by_hand(format!(
             "{doubt}, so mount its disk, and restart {name}"
         )))
+    }
+
+    /// Returns the words before a command that removes `what`, beginning with the cost.
+    fn offer_removal(&self, what: &str, leaves: impl Fn(&NodeInfo) -> bool) -> String {
+        match removal::cost(self.nodes, leaves) {
+            Some(cost) => format!("If you remove {what} instead, {cost}. To accept that, run"),
+            None => format!("If you do not want to replace {what}, remove it with"),
+        }
     }
 
     /// Returns whether the removal of these disks, which are down, can come to an end.
@@ -307,7 +334,9 @@ fn clocks(mut clocks: Vec<(u64, &String)>) -> Vec<Warning> {
             "the clock of {name} is {minutes} min {side} that of {reference}, and S3 refuses \
              clients whose clocks differ by 15 min"
         );
-        Warning::new(Code::ClockSkew, name, problem).then(Step::by_hand("set the clocks with NTP"))
+        Warning::new(Code::ClockSkew, name, problem).then(Step::by_hand(
+            "synchronize the clocks of all servers with NTP",
+        ))
     });
     warnings.collect()
 }

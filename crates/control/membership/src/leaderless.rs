@@ -55,6 +55,7 @@ pub fn status(roster: &Roster, has_cluster: bool) -> LocalStatus {
     let listed: BTreeSet<_> = roster.up.keys().chain(&newest.expects).collect();
     LocalStatus {
         server: roster.own.clone(),
+        health: None,
         leader,
         verdict: problem.map(|(headline, next)| Verdict {
             code: VerdictCode::Unavailable,
@@ -73,7 +74,8 @@ pub fn status(roster: &Roster, has_cluster: bool) -> LocalStatus {
 fn without_leader(roster: &Roster, newest: &Report) -> (String, Option<Step>) {
     // A server that has joined a moment ago has a log without any entry.
     if newest.log.is_none() || newest.members.is_empty() {
-        let advice = "start all servers with their data directories. If those are lost, run";
+        let advice = "start all servers with their data directories. If those are lost, rebuild \
+            the metadata from the disks with";
         let step = Step::run(advice, "kvfs cluster recover");
         return (
             "no server that responds has the metadata".into(),
@@ -96,7 +98,7 @@ fn without_leader(roster: &Roster, newest: &Report) -> (String, Option<Step>) {
     };
     let Some(mut cause) = store.without(|_| false).reasons.pop() else {
         return (
-            "most voters respond, and are electing a leader".into(),
+            "enough servers respond, and they are electing a leader".into(),
             None,
         );
     };
@@ -130,13 +132,14 @@ fn without_leader(roster: &Roster, newest: &Report) -> (String, Option<Step>) {
     let advice = Vec::from_iter(advice).join("; ");
     let step = if lost.is_empty() {
         Step::run(
-            format!("{advice}. If they are lost, run"),
+            format!("{advice}. If they are lost, rebuild the metadata from the disks with"),
             "kvfs cluster recover",
         )
     } else {
         Step::run(
             format!(
-                "{advice}. Only if the disks of {} are gone for good, run",
+                "{advice}. A recovery without them gives up whatever only they have stored. Only \
+                 if the disks of {} are gone for good, run",
                 lost.join(" and ")
             ),
             format!("kvfs cluster recover --lost {}", lost.join(",")),

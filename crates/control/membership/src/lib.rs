@@ -18,6 +18,7 @@ mod address_book;
 pub mod advice;
 pub mod conflicts;
 mod connector;
+pub mod disk_names;
 pub mod generations;
 pub mod gossip;
 pub mod leaderless;

@@ -104,6 +104,36 @@ impl Losses {
         self.without(&BTreeSet::new())
     }
 
+    /// Returns whether uploads continue if any one further disk fails.
+    pub fn uploads_survive_a_disk(&self) -> bool {
+        let mut store = Store {
+            disks: self.store.disks.clone(),
+            write_quorum: self.store.write_quorum,
+            write_domains: self.store.write_domains,
+            ..Store::default()
+        };
+        store
+            .disks
+            .retain(|disk| disk.responds && disk.accepts && !self.down.contains(&disk.server));
+
+        // The disks with free space in one failure domain are interchangeable, so one is tried.
+        let with_space = store
+            .disks
+            .iter()
+            .enumerate()
+            .filter(|(_, disk)| disk.has_room);
+        let tried: BTreeMap<_, _> = with_space
+            .map(|(nth, disk)| (disk.domain.clone(), nth))
+            .collect();
+        !tried.is_empty()
+            && tried.into_values().all(|nth| {
+                store.disks[nth].responds = false;
+                let can_write = store.without(|_| false).can_write;
+                store.disks[nth].responds = true;
+                can_write
+            })
+    }
+
     /// Returns the outlook for each server that is up, and for each domain that has several.
     pub fn each(&self) -> Vec<Loss> {
         let servers = self.servers.difference(&self.down).map(|name| Loss {

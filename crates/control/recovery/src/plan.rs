@@ -16,6 +16,7 @@ use consensus::Group;
 use domain::hold::HoldCause;
 use domain::plural::{counted, counted_as};
 use domain::registry::{NodeRow, Witness};
+use membership::disk_names::DiskNames;
 use membership::names;
 use meta::{Table, Tables, query};
 
@@ -162,7 +163,18 @@ pub async fn make(
              of later objects would be deleted: look for a newer data directory or backup"
         ));
     }
+    name_disks(&mut plan, survey);
     Ok(plan)
+}
+
+/// Replaces the addresses in the sentences of a plan by servers and paths.
+fn name_disks(plan: &mut RecoveryPlan, survey: &Survey) {
+    let disk_names = DiskNames::of_mounts(survey.mounts());
+    plan.new_disk_names.clone_from(&plan.new_disks);
+    let sentences = plan.obstacles.iter_mut().chain(&mut plan.may_lack);
+    for text in sentences.chain(&mut plan.new_disk_names) {
+        *text = disk_names.apply(text);
+    }
 }
 
 /// Names the objects of the history that the plan drops, and asks the operator to choose.

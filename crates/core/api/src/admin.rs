@@ -107,6 +107,15 @@ pub struct ClusterStatus {
     /// The state in one line, and the next step. `None` if the leader is older.
     #[serde(default)]
     pub verdict: Option<Verdict>,
+    /// The health summary. A gateway adds it, so it is `None` straight from a coordinator.
+    #[serde(default)]
+    pub health: Option<crate::health::HealthSummary>,
+    /// What works right now. `None` for the separate roles, and if the leader is older than 0.7.
+    #[serde(default)]
+    pub outlook: Option<domain::outlook::Outlook>,
+    /// Whether uploads continue if any one further disk fails. `None` whenever `outlook` is.
+    #[serde(default)]
+    pub uploads_survive_a_disk: Option<bool>,
     /// The servers, if the store consists of `kvfs server`.
     #[serde(default)]
     pub servers: Vec<ServerState>,

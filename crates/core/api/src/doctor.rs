@@ -10,6 +10,9 @@ use crate::warning::Step;
 pub struct Findings {
     /// They include the warnings of the status.
     pub findings: Vec<Finding>,
+    /// The health summary of the status. `None` without a leader, and before release 0.7.
+    #[serde(default)]
+    pub health: Option<crate::health::HealthSummary>,
 }
 
 /// One finding.

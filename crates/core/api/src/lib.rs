@@ -22,6 +22,7 @@ pub mod error;
 pub mod forks;
 pub mod frames;
 pub mod headers;
+pub mod health;
 pub mod history;
 pub mod http_client;
 pub mod inventory;

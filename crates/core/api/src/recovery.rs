@@ -89,6 +89,8 @@ pub struct RecoveryPlan {
     pub missing_disks: Vec<String>,
     /// A sentence about each disk that is read-only, has failed or hangs.
     pub faulty_disks: Vec<String>,
+    /// The empty disks of `new_disks` by their servers and paths, as in `a:/mnt/d2`.
+    pub new_disk_names: Vec<String>,
     /// Whether `lost_keys` has some whose master key is missing. `kvfs kms give-up` must follow.
     pub lacks_master_key: bool,
     /// Number of objects and versions that lack chunks.

@@ -83,6 +83,9 @@ pub struct LocalStatus {
     pub leader: Option<String>,
     /// `unavailable` with the cause. `None` if the server works: then the status has the verdict.
     pub verdict: Option<Verdict>,
+    /// The health summary, if there is a verdict. `None` if the server is older than 0.7.
+    #[serde(default)]
+    pub health: Option<crate::health::HealthSummary>,
     /// The servers that it reaches or expects.
     pub servers: Vec<ServerState>,
 }

@@ -12,7 +12,7 @@ use crate::warning::Step;
 pub struct Verdict {
     /// The state, for programs.
     pub code: VerdictCode,
-    /// The state, for people.
+    /// The state in the words that commands up to 0.6 print. Later ones show the health summary.
     pub headline: String,
     /// The number of copies that a new chunk gets right now, unless its bucket has a policy.
     pub copies: Option<u8>,

@@ -64,6 +64,13 @@ impl Warning {
         }
     }
 
+    /// Returns the text without the next step.
+    pub fn problem(&self) -> &str {
+        let step = self.next.as_ref();
+        step.and_then(|step| self.text.strip_suffix(&step.text)?.strip_suffix(": "))
+            .unwrap_or(&self.text)
+    }
+
     /// Adds the next step.
     pub fn then(self, step: Step) -> Self {
         Self {
@@ -195,4 +202,10 @@ impl WarningCode {
         (Self::FillNeeded, "fill-needed"),
         (Self::RulesPaused, "rules-paused"),
     ];
+
+    /// Returns its name in JSON and metrics.
+    pub fn name(self) -> &'static str {
+        let known = Self::ALL.into_iter().find(|(code, _)| *code == self);
+        known.map_or("unknown", |(_, name)| name)
+    }
 }

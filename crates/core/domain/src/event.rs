@@ -167,25 +167,31 @@ impl Event {
             subject: it,
             detail,
         } = self;
+        // The coordinator of a `kvfs server` has an address in this domain.
+        let member = if it.ends_with(".kvfs:9002") {
+            "Server"
+        } else {
+            "Coordinator"
+        };
         let (name, text) = match kind {
             EventKind::ClusterCreated => ("cluster-created", "The cluster was created".into()),
             EventKind::LeaderElected if it.is_empty() => {
                 ("leader-elected", "The coordinator has started".into())
             }
-            EventKind::LeaderElected => (
-                "leader-elected",
-                format!("Coordinator {it} is now the leader"),
-            ),
-            EventKind::CoordinatorAdded => {
-                ("coordinator-added", format!("Coordinator {it} was added"))
+            EventKind::LeaderElected => {
+                ("leader-elected", format!("{member} {it} is now the leader"))
             }
+            EventKind::CoordinatorAdded => (
+                "coordinator-added",
+                format!("{member} {it} now keeps a copy of the metadata"),
+            ),
             EventKind::CoordinatorPromoted => (
                 "coordinator-promoted",
-                format!("Coordinator {it} is now a voter"),
+                format!("{member} {it} is now a voter"),
             ),
             EventKind::CoordinatorRemoved => (
                 "coordinator-removed",
-                format!("Coordinator {it} was removed"),
+                format!("{member} {it} no longer keeps the metadata"),
             ),
             EventKind::MetadataOutdated => (
                 "metadata-outdated",
@@ -194,12 +200,15 @@ impl Event {
             EventKind::NodeAdded => ("node-added", format!("Disk {it} was added")),
             EventKind::NodeRemoved => ("node-removed", format!("Disk {it} was removed")),
             EventKind::NodeMoved => ("node-moved", format!("Disk {it} has a new address")),
-            EventKind::NodeLabelled => ("node-labelled", format!("Disk {it} has new labels")),
+            EventKind::NodeLabelled => (
+                "node-labelled",
+                format!("The weight, class or failure domain of disk {it} was set"),
+            ),
             EventKind::NodeDown => ("node-down", format!("Disk {it} does not respond")),
             EventKind::NodeUp => ("node-up", format!("Disk {it} is responding again")),
             EventKind::NodeLost => (
                 "node-lost",
-                format!("The copies on disk {it} are lost, and are being rebuilt elsewhere"),
+                format!("Disk {it} was given up, so its data is rebuilt where possible"),
             ),
             EventKind::NodeReplaced => ("node-replaced", format!("Disk {it} was replaced")),
             EventKind::NodeReturned => {
@@ -207,8 +216,8 @@ impl Event {
             }
             EventKind::NodeDraining => ("node-draining", format!("Disk {it} is being drained")),
             EventKind::NodeKept => ("node-kept", format!("Disk {it} is no longer being drained")),
-            EventKind::DataReduced => ("data-reduced", "Copies or shards are missing".into()),
-            EventKind::DataComplete => ("data-complete", "All copies have been restored".into()),
+            EventKind::DataReduced => ("data-reduced", "Chunks that lack a copy or shard".into()),
+            EventKind::DataComplete => ("data-complete", "No copy is missing any more".into()),
             EventKind::DeletesHeld => ("deletes-held", "Deletes are on hold".into()),
             EventKind::DeletesReleased => {
                 ("deletes-released", "Deletes are permitted again".into())
@@ -231,6 +240,10 @@ impl Event {
             ),
             EventKind::IdentityRemoved => ("identity-removed", format!("The {it} was removed")),
             EventKind::Changed | EventKind::Administered => return ("changed", detail.clone()),
+            // Each store creates this key for itself. The id of an access key is longer.
+            EventKind::KeyChanged if it == "v1" => {
+                ("key-changed", "The key that signs URLs (v1) was set".into())
+            }
             EventKind::KeyChanged => ("key-changed", format!("Key {it} was created or changed")),
             EventKind::KeyRemoved => ("key-removed", format!("Key {it} was removed")),
         };

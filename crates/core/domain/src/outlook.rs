@@ -148,7 +148,7 @@ impl Store {
         match left.checked_sub(majority) {
             Some(spare) => Ok(spare as u32),
             None => Err(format!(
-                "the metadata needs {majority} of {all} votes, and has {left}"
+                "the metadata needs {majority} of its {all} voting servers, and has {left}"
             )),
         }
     }
@@ -176,14 +176,14 @@ impl Store {
 
     fn write_problem(&self, left: &[&Disk], voters: &[&Voter]) -> Option<String> {
         if !voters.is_empty() && voters.iter().all(|voter| !voter.has_room) {
-            return Some("no voter has room for more metadata".into());
+            return Some("the data directories have no free space for more metadata".into());
         }
 
         let quorum = usize::from(self.write_quorum);
         let up: Vec<_> = left.iter().copied().filter(|disk| disk.accepts).collect();
         if up.len() < quorum {
             return Some(format!(
-                "{quorum} disks are needed for a put, with {} up",
+                "{quorum} disks are needed for an upload, with only {} up",
                 up.len()
             ));
         }
@@ -191,7 +191,7 @@ impl Store {
         let with_room: Vec<_> = up.iter().copied().filter(|disk| disk.has_room).collect();
         let domains = count_domains(&up).min(self.write_domains.into());
         (with_room.len() < quorum || count_domains(&with_room) < domains)
-            .then(|| "too few disks have room for a put".into())
+            .then(|| "too few disks have free space for an upload".into())
     }
 }
 

@@ -5,6 +5,7 @@ mod rewrite;
 use api::doctor::{Finding, Findings};
 use api::endpoints::requests::Nothing;
 use api::endpoints::{HISTORIES, STATUS};
+use api::health::HealthSummary;
 use api::summary::Reach;
 use api::verdict::VerdictCode;
 use api::warning::{Step, WarningCode};
@@ -26,8 +27,11 @@ const MAX_OF_KIND: usize = 100;
 pub async fn findings(call: Call, _: Nothing, _: Nothing) -> Outcome<Findings> {
     let mut found = of_servers(&call).await;
     found.extend(of_keys(&call));
+    let mut health = None;
     let with_leader = async {
-        found.extend(of_status(&call).await?);
+        let (summary, of_status) = of_status(&call).await?;
+        health = Some(summary);
+        found.extend(of_status);
         found.extend(of_buckets(&call).await?);
         found.extend(rewrite::finding(&call).await?);
         Outcome::Ok(())
@@ -51,10 +55,10 @@ pub async fn findings(call: Call, _: Nothing, _: Nothing) -> Outcome<Findings> {
             });
         }
     }
-    Ok(Findings { findings })
+    Ok(Findings { findings, health })
 }
 
-async fn of_status(call: &Call) -> Outcome<Vec<Finding>> {
+async fn of_status(call: &Call) -> Outcome<(HealthSummary, Vec<Finding>)> {
     let mut status = call.admin.fetch(&STATUS).await?;
     if let Some(servers) = &call.others {
         let tried = servers.try_starts().await;
@@ -64,52 +68,40 @@ async fn of_status(call: &Call) -> Outcome<Vec<Finding>> {
         status.warnings.extend(tried.into_values().flatten());
     }
     let mut found = Vec::new();
-    let verdict = status.verdict.unwrap_or_default();
-    let text = format!("{}: {}", verdict.code.name(), verdict.headline);
-    match verdict.code {
-        VerdictCode::Safe | VerdictCode::Checking => {}
-        VerdictCode::Unprotected => {
-            let fix = Step::by_hand("add a disk or a server, or keep a copy with `kvfs backup`");
-            found.push(Finding {
-                is_warning: false,
-                ..warning("data", "", text, Some(fix))
-            });
-        }
-        _ => found.push(Finding {
-            code: "data".into(),
-            ..not_checked("", text)
-        }),
+    crate::complete_status(&mut status, call.named_keys.for_status().await.as_ref());
+    let summary = status.health.take().unwrap_or_default();
+    if !matches!(summary.code, VerdictCode::Safe | VerdictCode::Checking) {
+        let text = format!("{}: {}", summary.code.name(), summary.data.join("; "));
+        let fix = summary
+            .advice
+            .clone()
+            .map(Step::by_hand)
+            .or(summary.next.clone());
+        found.push(Finding {
+            is_warning: summary.code != VerdictCode::Unprotected,
+            ..warning("data", "", text, fix)
+        });
     }
     if status.offsite.is_empty() && call.others.is_some() {
-        let text = "the store has no backup at another site".into();
-        let fix = Step::run("for the steps, run", "kvfs backup --help");
+        let text = "the store has no backup at another site, so a fire or a theft could destroy \
+            all of its data"
+            .into();
+        let fix = Step::run("to learn how to set up a backup, run", "kvfs backup --help");
         found.push(Finding {
             is_warning: false,
             ..warning("no-backup", "", text, Some(fix))
         });
     }
     for reported in status.warnings {
-        let code = WarningCode::ALL
-            .iter()
-            .find(|known| known.0 == reported.code);
-        let end = reported
-            .next
-            .as_ref()
-            .map(|step| format!(": {}", step.text))
-            .unwrap_or_default();
-        let text = reported
-            .text
-            .strip_suffix(&end)
-            .unwrap_or(&reported.text)
-            .into();
+        let text = reported.problem().to_string();
         found.push(warning(
-            code.map_or("unknown", |named| named.1),
+            reported.code.name(),
             &reported.subject,
             text,
             reported.next,
         ));
     }
-    Ok(found)
+    Ok((summary, found))
 }
 
 async fn of_servers(call: &Call) -> Vec<Finding> {
@@ -118,7 +110,7 @@ async fn of_servers(call: &Call) -> Vec<Finding> {
     let silent = |name: &String| {
         not_checked(
             name,
-            format!("the settings of server {name} were not checked"),
+            format!("the settings of server {name} were not checked, because it does not respond"),
         )
     };
     let mut found: Vec<_> = unreachable.iter().map(silent).collect();
@@ -144,7 +136,11 @@ async fn of_servers(call: &Call) -> Vec<Finding> {
             } else {
                 "expires"
             };
-            let text = format!("the certificate of {server} {verb} at {}", rfc3339(end_ms));
+            let text = format!(
+                "the certificate of {server} {verb} at {}, and clients refuse an expired \
+                 certificate",
+                rfc3339(end_ms)
+            );
             let fix = Step::by_hand("replace the files in KVFS_TLS_DIR. No restart is needed");
             found.push(warning("certificate-expires", &name, text, Some(fix)));
         }
@@ -163,7 +159,7 @@ fn of_keys(call: &Call) -> Vec<Finding> {
             let text = format!("the key {} of {user} expires at {end}", key.id);
             let fix = is_word(&user).then(|| {
                 Step::run(
-                    "if it is still needed, run",
+                    "if the user still needs access, create a new key with",
                     format!("kvfs user key {user}"),
                 )
             });
@@ -203,7 +199,7 @@ async fn of_buckets(call: &Call) -> Outcome<Vec<Finding>> {
             {
                 let text = format!("a delete or an overwrite in bucket {name} cannot be undone");
                 let fix = Step::run(
-                    "to keep a history, run",
+                    "to be able to undo the changes of the last seven days, run",
                     format!("kvfs bucket history {word} --keep 7d"),
                 );
                 found.push(Finding {

@@ -74,7 +74,8 @@ impl Respond for Gate {
                 self.next.respond(request).await
             };
             if route.name == STATUS.route.name && response.status().is_success() {
-                return self.named_keys.with_locked_keys(response).await;
+                let keys = self.named_keys.for_status().await;
+                return crate::status::complete_response(response, keys).await;
             }
             response
         })

@@ -15,12 +15,14 @@ mod buckets;
 mod context;
 mod doctor;
 mod gate;
+pub mod health;
 mod identities;
 mod keys;
 mod local;
 mod named_keys;
 mod requests;
 mod rewrites;
+mod status;
 pub mod traffic;
 
 use std::sync::Arc;
@@ -37,6 +39,7 @@ pub use crate::gate::Gate;
 pub use crate::local::{Local, OtherServers, Topic};
 pub use crate::named_keys::KeyService;
 pub use crate::requests::record_authors;
+pub use crate::status::complete_status;
 
 /// Returns the paths of the endpoints that every gateway serves itself, and their router.
 pub fn router(context: Context, token: &Secret) -> (Vec<&'static str>, Router) {

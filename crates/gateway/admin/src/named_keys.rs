@@ -3,11 +3,8 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use api::admin::ClusterStatus;
 use api::kms::{KeyChange, NamedKeyInfo, NamedKeys, Root};
-use axum::Json;
 use axum::http::StatusCode;
-use axum::response::{IntoResponse, Response};
 use bootstrap::admin_router::ErrorResponse;
 use objects::encryption::{Keyring, NamedKey};
 use objects::{ObjectError, Objects};
@@ -36,29 +33,11 @@ impl KeyService {
         Ok(self.named(&keyring))
     }
 
-    /// Adds the keys that this gateway cannot open to a response with the status.
-    pub(crate) async fn with_locked_keys(&self, response: Response) -> Response {
+    /// Returns the keys if they are at hand. A status is useful without them, so it does not wait.
+    pub(crate) async fn for_status(&self) -> Option<NamedKeys> {
         let keyring = tokio::time::timeout(KEYS_WITHIN, self.objects.keyring(false)).await;
-        // Without them, the status still has the verdict of the coordinators.
-        let keys = keyring
-            .ok()
-            .and_then(Result::ok)
-            .map(|keyring| self.named(&keyring));
-        let Some(keys) = keys.filter(|named| named.keys.iter().any(|key| key.problem.is_some()))
-        else {
-            return response;
-        };
-        let body = axum::body::to_bytes(response.into_body(), usize::MAX).await;
-        match serde_json::from_slice::<ClusterStatus>(&body.unwrap_or_default()) {
-            Ok(mut status) => {
-                status.add_locked_keys(&keys);
-                Json(status).into_response()
-            }
-            Err(error) => {
-                ErrorResponse::new(StatusCode::BAD_GATEWAY, format!("invalid status: {error}"))
-                    .into_response()
-            }
-        }
+        let keyring = keyring.ok()?.ok()?;
+        Some(self.named(&keyring))
     }
 
     fn named(&self, keyring: &Keyring) -> NamedKeys {

@@ -263,7 +263,7 @@ fn a_restored_store_deletes_nothing_until_released() {
         lost.status >= 500 && lost.error().contains(&chunk),
         "{lost:?}"
     );
-    let status = String::from_utf8(store.run(&["status"]).stdout).unwrap();
+    let status = String::from_utf8(store.run(&["status", "--verbose"]).stdout).unwrap();
     assert!(
         status.contains("ON HOLD") && status.contains("release-hold"),
         "{status}"

@@ -37,7 +37,7 @@ async fn server_names_vault_while_it_waits_and_no_key_file_afterwards() -> Resul
     connection.shutdown().await?;
     server.until_ready().await?;
     server.kvfs(&["kms", "create", "first"]).await?;
-    let status = String::from_utf8(server.run(&["status"]).await?.stdout)?;
+    let status = String::from_utf8(server.run(&["status", "--verbose"]).await?.stdout)?;
     assert!(status.contains("with the master key;"), "{status}");
     Ok(())
 }

@@ -84,7 +84,7 @@ fn warnings(name: &str, found: Shortfall) -> Vec<Warning> {
         ),
         (
             found.memory_bytes,
-            "their indexes will outgrow the memory",
+            "the indexes of the disks will outgrow the memory",
             "memory",
         ),
     ];
@@ -93,7 +93,7 @@ fn warnings(name: &str, found: Shortfall) -> Vec<Warning> {
         .map(|(bytes, problem, what)| {
             let text = format!("as the disks fill, {problem} of server {name}");
             let step = format!(
-                "give it at least {} GiB more {what}",
+                "before that happens, give the server at least {} GiB more {what}",
                 bytes.div_ceil(1 << 30)
             );
             Warning::new(WarningCode::NearLimit, name, text).then(Step::by_hand(step))

@@ -59,7 +59,10 @@ pub fn remedy(state: &State) -> Option<Step> {
 pub fn warnings(state: &State) -> Vec<Warning> {
     let name = &state.name;
     let differs = differences(state).lacks_first.map(|other| {
-        let problem = format!("{other} lacks the master key of {name}");
+        let problem = format!(
+            "{other} lacks the master key of {name}, so it could not read objects that are \
+             encrypted with that key"
+        );
         let step = Step::by_hand(
             "give all servers one file with the keys of both, and restart them one at a time",
         );

@@ -76,7 +76,8 @@ pub fn warnings(state: &State) -> Vec<Warning> {
             current.display()
         );
         let step = Step::by_hand(format!(
-            "keep it while any object is unreadable. To use it as a new disk, erase {path}, and \
+            "keep this disk while any object is unreadable, because it may have the missing data. \
+             To use it as a new disk, erase {path}, and \
              restart {name}"
         ));
         Warning::new(WarningCode::DiskUnused, name, problem).then(step)

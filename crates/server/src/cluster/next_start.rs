@@ -32,7 +32,10 @@ pub async fn try_here(state: &State) -> Vec<Warning> {
                 format!("correct this before {name} stops"),
             )
         } else {
-            ("needs attention", "correct this in time".into())
+            (
+                "needs attention",
+                "correct this soon, or a later start of the server will fail".into(),
+            )
         };
         let text = format!("server {name} {verdict} ({})", problem.text);
         Warning::new(WarningCode::StartWouldFail, name, text).then(Step::by_hand(remedy))

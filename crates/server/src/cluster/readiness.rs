@@ -143,13 +143,19 @@ fn accepted_disks(state: &State, view: &ClusterView, is_alone: bool) -> Result<V
             .disks
             .stamp(&node.addr)
             .filter(|stamp| Some(stamp.incarnation) == node.incarnation);
+        let name = || {
+            state
+                .roster()
+                .disk_name(&node.addr)
+                .unwrap_or(node.addr.clone())
+        };
         match stamp {
             Some(stamp) if node.health == Health::Up && node.boot >= stamp.boot => {
                 accepted.push(node.clone())
             }
             _ if is_alone => {}
-            Some(_) => bail!("the disk {} is not up; `kvfs status` shows why", node.addr),
-            None => bail!("the disk {} is empty or missing: {advice}", node.addr),
+            Some(_) => bail!("the disk {} is not up; `kvfs status` shows why", name()),
+            None => bail!("the disk {} is empty or missing: {advice}", name()),
         }
     }
     ensure!(

@@ -259,7 +259,7 @@ fn own_notices(state: &State, has_peers: bool, of_disks: Vec<Warning>) -> Notice
     if has_peers && state.settings.join.is_empty() {
         problems.push(
             "it has no --join, so it would create a second store if it lost its \
-            directories: give all servers the same list"
+            directories: give all servers the same list of servers in --join"
                 .into(),
         );
     }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use api::admin::ClusterStatus;
 use api::repair::{DataState, Reason};
-use api::servers::LocalStatus;
+use api::servers::{LocalStatus, ServerState};
 use api::space::SpaceReport;
 use api::tail::TailState;
 use api::verdict::{Verdict, VerdictCode};
@@ -15,7 +15,9 @@ use domain::Scheme;
 use domain::capacity::Layout;
 use domain::hold::HoldCause;
 use domain::registry::NodeState;
+use domain::view::Health;
 use membership::advice::Advice;
+use membership::disk_names::DiskNames;
 use membership::losses::Losses;
 use membership::{Roster, gossip, leaderless, names, votes};
 
@@ -41,7 +43,9 @@ pub fn local(state: &State) -> LocalStatus {
         .all()
         .iter()
         .any(|server| server.is_up && server.profile.has_cluster);
-    leaderless::status(&state.roster(), has_cluster)
+    let mut local = leaderless::status(&state.roster(), has_cluster);
+    local.health = admin::health::summarize_local(&local);
+    local
 }
 
 /// Returns why this server has no leader, with the next step.
@@ -113,6 +117,7 @@ fn describe(state: &State, mut survey: Survey) -> ClusterStatus {
         losses: &losses,
         status: &status,
         nodes: &status.nodes,
+        overdue: &survey.overdue,
         widest_bytes: survey.widest_bytes,
         poorly_spread: survey.poorly_spread,
         scheme: policy.and_then(|policy| policy.scheme),
@@ -128,24 +133,7 @@ fn describe(state: &State, mut survey: Survey) -> ClusterStatus {
 
     let notices = report::all_notices(state);
     status.warnings = [advice.warnings(), notices.warnings, status.warnings].concat();
-    status.warnings.sort_by_key(|warning| urgency(warning.code));
-    if status.outdated.is_some() {
-        // The disks of a later generation look failed, and have what a recovery needs.
-        let misleading = [WarningCode::ServerUnready, WarningCode::DiskFailed];
-        status
-            .warnings
-            .retain(|warning| !misleading.contains(&warning.code));
-    }
-    if status
-        .warnings
-        .iter()
-        .any(|warning| warning.code == WarningCode::FillNeeded)
-    {
-        // Each server is unready for this reason.
-        status
-            .warnings
-            .retain(|warning| warning.code != WarningCode::ServerUnready);
-    }
+    order_warnings(&mut status);
     status.notes = notices.notes;
 
     let members = state
@@ -156,26 +144,92 @@ fn describe(state: &State, mut survey: Survey) -> ClusterStatus {
     status.servers = losses
         .servers
         .iter()
-        .map(|name| roster.state_of(name, &members))
+        .map(|name| with_current_reason(roster.state_of(name, &members), &status))
         .collect();
     status.data.coordinators_may_fail = Some(losses.now().spare_votes.unwrap_or(0));
     if losses.pending.is_none() {
         status.losses = losses.each();
     }
+    status.outlook = Some(losses.now());
+    status.uploads_survive_a_disk = Some(losses.uploads_survive_a_disk());
     let mut verdict = verdict(&status, &losses);
 
     // Complete chunks are not safe while the votes are still being given out, as in a new cluster.
     let voters = members.iter().filter(|member| member.voter).count();
     let up = losses.servers.difference(&losses.down).count();
     let wanted = votes::possible(up, state.settings.voters);
-    if verdict.code == VerdictCode::Safe && voters < wanted {
+    let doubt = if voters < wanted {
+        Some(format!(
+            "all objects are complete, but the metadata has only {voters} of {wanted} voters so far"
+        ))
+    } else {
+        silent_server_with_data(&status, &losses).map(|name| {
+            format!("no data is known to be lost, but server {name} has not been heard from")
+        })
+    };
+    if let Some(doubt) = doubt.filter(|_| verdict.code == VerdictCode::Safe) {
         status.data.state = DataState::Checking;
         verdict.code = VerdictCode::Checking;
-        verdict.headline =
-            format!("all objects are complete, but the metadata has {voters} of {wanted} voters");
+        verdict.headline = doubt;
     }
     status.verdict = Some(verdict);
     status
+}
+
+/// Puts the most urgent warning first, and drops whatever another warning makes misleading.
+fn order_warnings(status: &mut ClusterStatus) {
+    status.warnings.sort_by_key(|warning| urgency(warning.code));
+    let codes: Vec<_> = status.warnings.iter().map(|warning| warning.code).collect();
+    let mut misleading = Vec::new();
+    if status.outdated.is_some() {
+        // The disks of a later generation look failed, and have what a recovery needs.
+        misleading.extend([WarningCode::ServerUnready, WarningCode::DiskFailed]);
+    }
+    if codes.contains(&WarningCode::FillNeeded) {
+        // Each server is unready for this reason.
+        misleading.push(WarningCode::ServerUnready);
+    }
+    status
+        .warnings
+        .retain(|warning| !misleading.contains(&warning.code));
+
+    if codes.contains(&WarningCode::RepairWaits) {
+        // No disk can take the copies, so the end of the repair delay will not bring them back.
+        status.data.created_again_seconds = None;
+    }
+}
+
+/// Returns a server that does not respond, although the probes of its disks have not failed yet.
+fn silent_server_with_data<'a>(status: &'a ClusterStatus, losses: &Losses) -> Option<&'a str> {
+    let counted = status
+        .nodes
+        .iter()
+        .filter(|node| node.copies > 0 && !node.lost && node.health != Health::Down);
+    counted
+        .filter_map(|node| names::server(&node.addr))
+        .find(|name| losses.down.contains(*name))
+}
+
+/// Corrects the reason why a server is not ready, which is as old as the last round of gossip.
+fn with_current_reason(mut server: ServerState, status: &ClusterStatus) -> ServerState {
+    let own: Vec<_> = status
+        .nodes
+        .iter()
+        .filter(|node| names::server(&node.addr) == Some(server.name.as_str()))
+        .collect();
+    let are_accepted = !own.is_empty()
+        && own
+            .iter()
+            .all(|node| node.health == Health::Up && !node.lost);
+    if let Some(reason) = &mut server.waits_for {
+        // Servers of all releases report only a sentence.
+        *reason = if are_accepted && reason.contains("`kvfs cluster replace") {
+            "its new disks were accepted a moment ago".into()
+        } else {
+            DiskNames::of_nodes(&status.nodes).apply(reason)
+        };
+    }
+    server
 }
 
 fn verdict(status: &ClusterStatus, losses: &Losses) -> Verdict {
@@ -192,7 +246,8 @@ fn verdict(status: &ClusterStatus, losses: &Losses) -> Verdict {
     // Outdated metadata refuses the commands of all other steps, and a hold endangers nothing.
     let outdated = status.outdated.as_ref().map(|_| {
         Step::run(
-            "if there is no newer data directory to mount, run",
+            "mount the newest data directory, and restart its server. If there is no newer one, \
+             run",
             "kvfs cluster recover",
         )
     });
@@ -248,18 +303,18 @@ fn servers_with_needed_data(status: &ClusterStatus) -> Option<String> {
     (seems_protected && !names.is_empty()).then(|| names.join(" or "))
 }
 
-/// Returns 0 for a choice that must come before any command, and 2 for what can wait.
+/// Returns 0 for a choice that must come before any command, and 2 or more for what can wait.
 fn urgency(code: WarningCode) -> u8 {
     match code {
         WarningCode::ServerConflict
         | WarningCode::ChangesLeftOut
         | WarningCode::ChangesLost
         | WarningCode::FillNeeded => 0,
-        WarningCode::SchemeMisfit
-        | WarningCode::PoorSpread
-        | WarningCode::SecretUnconfirmed
-        | WarningCode::OffsiteBehind
-        | WarningCode::RulesPaused => 2,
+        WarningCode::SchemeMisfit | WarningCode::PoorSpread | WarningCode::RulesPaused => 2,
+        WarningCode::OffsiteBehind
+        | WarningCode::BackupFails
+        | WarningCode::RestoreFails
+        | WarningCode::SecretUnconfirmed => 3,
         _ => 1,
     }
 }
@@ -301,16 +356,19 @@ fn end_of_removal(status: &ClusterStatus) -> Option<Step> {
 
 /// Replaces addresses by servers and mount points, and drops the advice for the separate roles.
 fn rename(status: &mut ClusterStatus, roster: &Roster) {
-    let renamed = |text: &str| {
-        let words = text.split(' ').map(|word| {
-            let address = word.trim_end_matches([',', ':', ';']);
-            let name = roster
-                .disk_name(address)
-                .or(names::server(address).map(String::from));
-            name.map_or(word.into(), |name| name + &word[address.len()..])
-        });
-        words.collect::<Vec<_>>().join(" ")
-    };
+    for node in &mut status.nodes {
+        node.disk = roster.disk_name(&node.addr);
+    }
+    let disk_names = DiskNames::of_nodes(&status.nodes);
+    let renamed = |text: &str| disk_names.apply(text);
+    for text in status
+        .repair
+        .last_error
+        .iter_mut()
+        .chain(&mut status.gc.note)
+    {
+        *text = renamed(text);
+    }
     if let Some(tails) = &mut status.tails {
         for text in tails.disks.iter_mut().chain(&mut tails.problem) {
             *text = renamed(text);
@@ -329,7 +387,6 @@ fn rename(status: &mut ClusterStatus, roster: &Roster) {
     };
 
     for node in &mut status.nodes {
-        node.disk = roster.disk_name(&node.addr);
         let is_up = names::server(&node.addr).is_some_and(|name| roster.up.contains_key(name));
         node.problem = node.problem.as_ref().map(|problem| {
             if is_up {

@@ -5,7 +5,7 @@
 //!    operator has removed a disk that this needs.
 //! 3. An advised command succeeds, or names the missing room. The advice does not run in a circle.
 
-mod oracle;
+pub mod oracle;
 mod properties;
 mod script;
 
@@ -245,7 +245,7 @@ impl Run<'_> {
     }
 
     async fn with_status(&self, problem: String) -> String {
-        problem + "\n" + &self.site.run(0, "kvfs status").await.text
+        problem + "\n" + &self.site.run(0, "kvfs status --verbose").await.text
     }
 
     /// Puts this many objects, or as many as fit.

@@ -23,6 +23,7 @@ pub mod contents;
 pub mod disk_run;
 mod disks;
 pub mod faults;
+pub mod health;
 pub mod key_service;
 pub mod layouts;
 pub mod metadata_restore;

@@ -158,7 +158,7 @@ async fn run_on(
     if result.is_err()
         && let Some(nth) = operator.site.running().pop()
     {
-        let status = operator.site.run(nth, "kvfs status").await;
+        let status = operator.site.run(nth, "kvfs status --verbose").await;
         operator.note(format!("$ kvfs status\n{}{}", status.text, status.error));
     }
     operator.notes.counts += load.counts();

@@ -9,6 +9,7 @@ pub(crate) mod disk;
 mod disk_name;
 mod forecast;
 pub(crate) mod go_commands;
+pub(crate) mod health;
 pub(crate) mod members;
 pub(crate) mod node;
 pub(crate) mod placement_sim;
@@ -118,7 +119,8 @@ impl Cluster {
                 session.show(&confirmed, |out, _| {
                     writeln!(
                         out,
-                        "confirmed: from now on, backups on the disks need the secret"
+                        "confirmed: from now on, the copy of the metadata on the disks is \
+                         encrypted with the secret"
                     )
                 })
             }

@@ -134,9 +134,9 @@ impl NotSafe {
 /// The reason why servers must not stop. Its number is the exit code.
 #[derive(Clone, Copy, Debug, thiserror::Error)]
 pub(crate) enum MustNotStop {
-    #[error("writes would fail")]
+    #[error("writes would fail if a server stopped now")]
     Writes = 10,
-    #[error("reads would fail")]
+    #[error("reads would fail if a server stopped now")]
     Reads = 11,
     #[error("a stop is not known to be safe")]
     Unknown = 12,

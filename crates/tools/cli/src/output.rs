@@ -8,6 +8,7 @@ pub mod terminal;
 use std::io::{self, Write};
 
 use api::space::SpaceReport;
+pub use bootstrap::durations::span;
 pub use bootstrap::sizes::human;
 use clap::ValueEnum;
 use serde::Serialize;
@@ -44,21 +45,20 @@ impl Output {
 
 /// Writes how much fits, and what it survives. `label` begins the first line.
 pub fn space(out: &mut dyn Write, label: &str, space: &SpaceReport) -> io::Result<()> {
-    usable(out, label, space)?;
+    writeln!(out, "{label:<10}{}", usable(space))?;
     protection(out, "", space)
 }
 
-/// Writes the line that says how much fits.
-pub(crate) fn usable(out: &mut dyn Write, label: &str, space: &SpaceReport) -> io::Result<()> {
-    let usable = human(space.usable_bytes);
+/// Says how much fits.
+pub(crate) fn usable(space: &SpaceReport) -> String {
     let redundancy = terminal::OneLine(&space.redundancy);
-    write!(out, "{label:<10}{usable} usable with {redundancy}")?;
+    let mut text = format!("{} usable with {redundancy}", human(space.usable_bytes));
     // The disks of any store fill up at slightly different times.
     if space.protected_bytes < space.usable_bytes / 100 * 99 {
         let protected = human(space.protected_bytes);
-        write!(out, ", but only {protected} with the full protection")?;
+        text += &format!(", but only {protected} with the full protection");
     }
-    writeln!(out)
+    text
 }
 
 /// Writes what new objects survive.
@@ -76,16 +76,6 @@ pub(crate) fn protection(
         )?;
     }
     Ok(())
-}
-
-/// Formats a time for people, such as `43 s`, `12 min` or `3 days`.
-pub fn span(seconds: u64) -> String {
-    match seconds {
-        0..120 => format!("{seconds} s"),
-        120..7200 => format!("{} min", seconds / 60),
-        7200..172_800 => format!("{} h", seconds / 3600),
-        _ => format!("{} days", seconds / 86_400),
-    }
 }
 
 #[cfg(test)]

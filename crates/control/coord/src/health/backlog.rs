@@ -81,7 +81,7 @@ pub(crate) async fn of(core: &Core, own: &[NodeId]) -> Result<Option<String>, Me
                 && server.waits_for(queued.at, &row)
             {
                 return Ok(Some(
-                    "its disks lack copies; `kvfs status` shows the repair".into(),
+                    "it has not confirmed yet that its disks have their share of the data".into(),
                 ));
             }
         }

@@ -76,7 +76,9 @@ pub(crate) fn report(
             let text =
                 |what: &str| format!("the {} {} of bucket {bucket} {what}", info.kind, info.name);
             if cursor.reader == Reader::Snapshot {
-                let lost = text("is lost, because the history was full: remove it");
+                let lost = text(
+                    "is lost, because the history was full: remove it with `kvfs snapshot remove`",
+                );
                 full.extend(
                     info.is_lost
                         .then(|| warning(WarningCode::HistoryFull, lost)),
@@ -109,7 +111,9 @@ fn of_history(feed: &FeedRow) -> Option<String> {
         "loses its oldest ones"
     };
     let is_near = changes.saturating_mul(100) >= most.saturating_mul(WARN_PERCENT);
-    is_near.then(|| format!("has {changes} changes, and {then} at {most}: raise its --max-changes"))
+    is_near.then(|| format!(
+        "has {changes} changes, and {then} at {most}: raise its --max-changes with `kvfs bucket \
+         history`"))
 }
 
 fn of_reader(info: &CursorInfo, has_missed: bool) -> Option<String> {

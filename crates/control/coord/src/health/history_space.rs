@@ -26,13 +26,14 @@ pub(super) fn warnings(core: &Core, tables: &dyn Tables) -> Result<Vec<Warning>,
         let kept = feed.kept_bytes;
         let (problem, step) = match feed.safeguards.max_bytes {
             Some(most) if kept >= most - most / 10 => (
-                format!("refuses overwrites and deletes at {most}"),
-                "raise its --max-bytes",
+                format!("refuses overwrites and deletes at {most} bytes"),
+                "raise its --max-bytes with `kvfs bucket history`",
             ),
             // Restores can exceed a limit, and a limit can exceed the disks.
             _ if is_short => (
                 "histories take more space on the disks than is still free".into(),
-                "add a disk, or give it a lower --keep or --max-bytes",
+                "add a disk, or give the history a lower --keep or --max-bytes with `kvfs bucket \
+                 history`",
             ),
             _ => continue,
         };

@@ -25,13 +25,18 @@ pub(crate) fn report(
     let row = meta::offsite::row(tables)?;
     let mut warnings = Vec::new();
     if row.needs_fill {
-        let text = "the store was restored from another site, and lacks its chunks";
-        let step = Step::by_hand("start all servers, and run `kvfs backup fill TARGET` on one");
+        let text = "the store was restored from another site, and lacks its chunks, which are the \
+            contents of the objects";
+        let step = Step::by_hand(
+            "start all servers, and run `kvfs backup fill TARGET` on one of them to copy the data \
+             back",
+        );
         warnings.push(Warning::new(Code::FillNeeded, "", text).then(step));
     } else if row.is_paused {
         let text = "webhooks and lifecycle rules are paused since the restore";
         let step = Step::run(
-            "unless this is a drill, check them and run",
+            "leave them paused if you are only testing the restore. Otherwise check that the \
+             rules will not delete objects that you need, and run",
             "kvfs backup resume",
         );
         warnings.push(Warning::new(Code::RulesPaused, "", text).then(step));
@@ -53,7 +58,10 @@ pub(crate) fn report(
         };
         if let Some(problem) = problem(&info, &site, age(site.added_ms), interval) {
             let text = format!("the backup {} {problem}", info.name);
-            let step = Step::by_hand("read the output of `kvfs backup run` at the other site");
+            let step = Step::by_hand(
+                "the loss of this site could lose recent changes, so read the output of `kvfs \
+                 backup run` at the other site",
+            );
             warnings.push(Warning::new(Code::OffsiteBehind, &info.name, text).then(step));
         }
         all.push(info);
@@ -75,7 +83,10 @@ fn problem(info: &OffsiteInfo, site: &Site, own_age: u64, interval: Option<u64>)
     Some(match &info.problem {
         Some(problem) => format!("reports a problem ({problem})"),
         None if point_age > limit => {
-            format!("has had no complete point for {} h", point_age / HOUR)
+            format!(
+                "has had no complete restore point for {} h",
+                point_age / HOUR
+            )
         }
         None if check_age > check_limit => {
             format!("has passed no check for {} h", check_age / HOUR)

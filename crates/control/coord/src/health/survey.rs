@@ -5,11 +5,11 @@ use std::collections::BTreeSet;
 use api::MetaError;
 use api::admin::{ClusterStatus, NodeInfo};
 use consensus::Snapshot;
-use domain::capacity;
 use domain::outlook::{Disk, Placement, Store, Voter};
 use domain::record::ShardRow;
 use domain::repair::Rank;
 use domain::view::{ClusterView, Health, NodeView};
+use domain::{NodeId, capacity};
 use meta::{Table, Tables, query};
 
 use super::{facts, warnings};
@@ -42,6 +42,8 @@ pub struct Survey {
     pub poorly_spread: u64,
     /// The disks that accept chunks, with their room. Empty until all were probed.
     pub room: Vec<capacity::Disk>,
+    /// The disks that are down, and for which the repair delay has run out.
+    pub overdue: BTreeSet<NodeId>,
 }
 
 /// Says when a survey reads all records, to be exact.
@@ -121,6 +123,7 @@ pub(crate) async fn take(
     });
     Ok(Survey {
         room: room(&status, &view).unwrap_or_default(),
+        overdue: overdue(core, &status),
         status,
         store: Store {
             disks,
@@ -140,6 +143,23 @@ pub(crate) async fn take(
             .map(|(_, count)| count.chunks + count.stripes)
             .sum(),
     })
+}
+
+fn overdue(core: &Core, status: &ClusterStatus) -> BTreeSet<NodeId> {
+    let now = core.clock.monotonic();
+    let probes = core.probes.lock();
+    let is_overdue = |node: &&NodeInfo| {
+        let silent_since = probes.get(&node.id).and_then(|probe| probe.silent_since());
+        let is_late = silent_since
+            .is_some_and(|since| now.saturating_sub(since) >= core.settings.repair_after);
+        node.lost || (node.health == Health::Down && is_late)
+    };
+    status
+        .nodes
+        .iter()
+        .filter(is_overdue)
+        .map(|node| node.id)
+        .collect()
 }
 
 fn room(status: &ClusterStatus, view: &ClusterView) -> Option<Vec<capacity::Disk>> {

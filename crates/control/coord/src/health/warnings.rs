@@ -39,7 +39,11 @@ pub(crate) fn all(
         warnings.extend(of_member(core, &member));
     }
     if let Some(problem) = of_backups(core, tables)? {
-        warnings.push(Warning::new(Code::BackupFails, "", problem));
+        let step = Step::by_hand(
+            "make sure that the disks are up and have free space, because a recovery needs this \
+             copy of the metadata. kvfs tries again by itself",
+        );
+        warnings.push(Warning::new(Code::BackupFails, "", problem).then(step));
     }
     warnings.extend(of_tails(core));
     warnings.extend(of_restores(core, tables, cluster)?);
@@ -81,8 +85,9 @@ pub(crate) fn all(
             .and_then(|probe| probe.status)
             .is_some_and(|status| status.is_full())
         {
-            let text = format!("{addr} is full and accepts no chunks");
-            let step = Step::by_hand("add a disk, or make room on it");
+            let text = format!("disk {addr} is full and accepts no new data");
+            let step =
+                Step::by_hand("add a disk, or delete objects or other files to free some space");
             warnings.push(Warning::new(Code::NodeFull, addr, text).then(step));
         }
         if row.state == NodeState::Draining
@@ -145,6 +150,9 @@ fn of_member(core: &Core, member: &MemberStatus) -> Option<Warning> {
     let warning = |code, problem: &str| {
         let text = match member.address.as_str() {
             "" => format!("the coordinator {problem}"),
+            address if membership::names::server(address).is_some() => {
+                format!("server {address} {problem}")
+            }
             address => format!("coordinator {address} {problem}"),
         };
         Warning::new(code, &member.address, text)
@@ -153,19 +161,22 @@ fn of_member(core: &Core, member: &MemberStatus) -> Option<Warning> {
         return Some(warning(Code::CoordinatorDown, &absence));
     }
     if member.differs {
-        let text = "has different metadata from another coordinator";
-        let step = Step::by_hand("keep all their directories");
+        let text = "has different metadata from another member, so one of the copies is damaged";
+        let step = Step::by_hand(
+            "save a copy of every data directory before you change anything, and test the memory \
+             and the disk of this machine",
+        );
         return Some(warning(Code::CoordinatorDiffers, text).then(step));
     }
     let text = if member.leader && core.full.load(std::sync::atomic::Ordering::Relaxed) {
-        "has a full disk, and refuses puts"
+        "has a full disk under its data directory, and refuses uploads"
     } else {
         member
             .free_bytes
             .filter(|free| *free < core.settings.reserve_bytes)?;
-        "has a full disk, and will stop when nothing is left"
+        "has a full disk under its data directory, and will stop when no space is left"
     };
-    let step = Step::by_hand("make room for its data directory");
+    let step = Step::by_hand("free some space on the file system of its data directory");
     Some(warning(Code::CoordinatorFull, text).then(step))
 }
 
@@ -177,7 +188,8 @@ fn of_backups(core: &Core, tables: &dyn Tables) -> Result<Option<String>, MetaEr
         )));
     }
     if core.backups.is_damaged(tables)? {
-        let text = "a chunk of a backup on the disks is lost; new backups will replace it";
+        let text =
+            "a part of the internal copy of the metadata is lost, and kvfs is writing a new copy";
         return Ok(Some(text.into()));
     }
     let every = core.settings.node_backups;
@@ -200,7 +212,11 @@ fn of_tails(core: &Core) -> Option<Warning> {
     } else {
         "on one server"
     };
-    let text = format!("the newest changes are only {place}: {}", report.problem?);
+    let text = format!(
+        "the newest changes are only {place}, so one failure there could lose them: {}. kvfs \
+         copies them again as soon as another disk is up and has free space",
+        report.problem?
+    );
     Some(Warning::new(Code::TailLapsed, "", text))
 }
 
@@ -213,26 +229,34 @@ fn of_restores(
     let mut warnings = Vec::new();
     let dependencies = Dependencies::read(core, tables)?;
     if !core.settings.node_backups.is_zero() && dependencies.have_changed(tables)? {
-        let text = "a backup on the disks is from before a change of a secret or key, and is being \
+        let text = "the internal copy of the metadata is from before a change of a secret or key, \
+            and is being \
             replaced: keep the old secret until this warning is gone";
         warnings.push(Warning::new(Code::BackupOutdated, "", text));
     }
     if dependencies.is_secret_unconfirmed {
-        let step = Step::run(
-            "save the secret on another machine before `kvfs cluster secret --confirm`; \
-             to show it, run on a server, with its data directory,",
-            "kvfs cluster secret",
-        );
-        let problem = "a restore needs the cluster secret, and no copy of it is confirmed";
+        let step = Step {
+            text: "save the cluster secret, in three steps. (1) On a server, run `kvfs cluster \
+                secret` to print it. (2) Store it on another machine, for example in a password \
+                manager. (3) Run `kvfs cluster secret --confirm`"
+                .into(),
+            command: Some("kvfs cluster secret".into()),
+        };
+        let problem = "a restore needs the cluster secret, and you have not confirmed that you \
+            keep a copy of it";
         warnings.push(Warning::new(Code::SecretUnconfirmed, "", problem).then(step));
     }
     let rehearsal = core.backups.rehearsal.lock().clone();
     if let Some(problem) = rehearsal.problem {
-        warnings.push(Warning::new(
-            Code::RestoreFails,
-            "",
-            format!("the rehearsal of a restore from the disks failed: {problem}"),
-        ));
+        let text = format!(
+            "a restore test of the metadata has failed, so a real recovery might fail too \
+             ({problem})"
+        );
+        let step = Step::by_hand(
+            "keep all data directories, and make sure that all disks are up. kvfs repeats the \
+             test by itself",
+        );
+        warnings.push(Warning::new(Code::RestoreFails, "", text).then(step));
     }
     for backup in rehearsal
         .left_out
@@ -263,7 +287,8 @@ fn of_restores(
         if is_locked && row.value.document == domain::config::LOST_KEY {
             let text = format!(
                 "objects that were encrypted with {path} cannot be read: the store was recovered \
-                without its secret. If you find that, start with it in KVFS_OLD_CLUSTER_SECRET"
+                without its secret. If you find that secret, start the servers with it in \
+                KVFS_OLD_CLUSTER_SECRET"
             );
             warnings.push(Warning::new(Code::KeyLost, &path, text));
         }
@@ -296,7 +321,8 @@ fn awaited(core: &Core, nodes: &[(NodeId, NodeRow)]) -> Option<String> {
     let obstacles: Vec<_> = obstacles.collect::<Option<_>>()?;
     (!obstacles.is_empty()).then(|| {
         format!(
-            "{}, and no other disk can take the copies with the same protection",
+            "{}, and no other disk can take the copies with the same protection. The work \
+             continues when these disks can take data again, or when you add a disk",
             obstacles.join(", ")
         )
     })

@@ -46,11 +46,13 @@ impl Advice<'_> {
         }
         match redundancy::narrower(&disks, scheme, self.widest_bytes) {
             Ok(setting) => format!(
-                ". To continue without it, first run `kvfs cluster redundancy {setting}`, `kvfs \
+                ". To shrink the store instead, which can lower its protection, first run `kvfs \
+                 cluster redundancy {setting}`, `kvfs \
                  bucket rewrite --all --wait` and `kvfs gc --apply`"
             ),
             Err(bytes) => format!(
-                ". Without it, there is no room for {} of objects",
+                ". The store cannot shrink instead, because the other disks have no room for {} \
+                 of objects",
                 human(bytes)
             ),
         }
@@ -74,21 +76,24 @@ impl Advice<'_> {
         let parity = scheme.parity().max(1);
         let (problem, remedy) = if staying.count() < shards {
             (
-                format!("{scheme} needs {shards} disks, so its objects are stored as copies"),
+                format!(
+                    "erasure coding with {scheme} needs {shards} disks, so its objects are stored \
+                     as full copies, which take more space"
+                ),
                 "add disks".into(),
             )
         } else if domains.len() > 1 && !overloaded.is_empty() {
             (
                 format!("with {scheme}, the loss of {overloaded} makes large objects unreadable"),
                 format!(
-                    "use {} failure domains with {parity} disks each",
+                    "use {} servers or other failure domains with {parity} disks each",
                     shards.div_ceil(parity)
                 ),
             )
         } else {
             return None;
         };
-        let step = Step::by_hand(remedy + ", or choose another scheme");
+        let step = Step::by_hand(remedy + ", or choose another erasure coding scheme");
         Some(Warning::new(Code::SchemeMisfit, scheme, problem).then(step))
     }
 
@@ -99,8 +104,8 @@ impl Advice<'_> {
             .filter(|scheme| !self.schemes.contains(scheme))?;
         self.misfit(scheme)?;
         let problem = format!(
-            "older stripes of {scheme} lack disks or failure domains, so one loss can make their \
-             objects unreadable"
+            "older objects are erasure-coded as {scheme}, for which the store now has too few \
+             disks or servers, so one failure can make them unreadable"
         );
         let layout = Layout {
             disks: &self.status.room(),
@@ -111,8 +116,9 @@ impl Advice<'_> {
         let stored_bytes = self.widest_bytes / scheme.data() as u64 * scheme.shards() as u64;
         let step = match layout.lacking_bytes(self.widest_bytes, stored_bytes) {
             0 => Step::run(
-                "add servers, or rewrite the objects. Unused stripes count until they are \
-                 collected. To rewrite, run",
+                "add servers, or store the objects again with the current redundancy. This \
+                 warning then stays until garbage collection has deleted the old shards. To store \
+                 them again, run",
                 "kvfs bucket rewrite --all --wait",
             ),
             bytes => Step::by_hand(format!(
@@ -132,7 +138,8 @@ impl Advice<'_> {
             "{} chunks or stripes would not survive the loss of one server, until they have moved",
             self.poorly_spread
         );
-        let step = Step::by_hand("wait for the moves, and add a disk to any server that is full");
+        let step =
+            Step::by_hand("wait while kvfs moves them, and add a disk to any server that is full");
         Some(Warning::new(Code::PoorSpread, "", problem).then(step))
     }
 
@@ -151,7 +158,7 @@ impl Advice<'_> {
                  objects"
             );
             let step = Step::run(
-                "give them one domain, as with",
+                "give all of its disks the same failure domain, for example with",
                 format!("kvfs node relabel {} --domain {domain}", other.addr),
             );
             Some(Warning::new(Code::SharedHost, name, problem).then(step))

@@ -59,7 +59,9 @@ pub(super) async fn finding(call: &Call) -> Outcome<Option<Finding>> {
         )
     } else {
         Step::run(
-            "if you need no earlier backup file of the metadata, run",
+            "a rewrite stores the objects again with the current redundancy, so earlier backup \
+             files of the metadata can no longer restore them. If you need none of those files, \
+             run",
             "kvfs bucket rewrite --all --wait",
         )
     };

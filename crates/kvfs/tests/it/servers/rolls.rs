@@ -111,7 +111,9 @@ async fn reads_only() -> Result<()> {
     // An accepted disk is not enough while it lacks the second copy.
     servers[1].kvfs(&["repair", "pause", "--all"]).await?;
     servers[1].kvfs(&["cluster", "replace", "b"]).await?;
-    servers[1].until_unready(SERVING, "lack copies").await?;
+    servers[1]
+        .until_unready(SERVING, "their share of the data")
+        .await?;
     servers[1].kvfs(&["repair", "resume"]).await?;
     servers[1].until_ready().await
 }

@@ -150,11 +150,11 @@ def left_behind():
         assert all(part in str(left["(users)"]) for part in ("users: ann", "payroll", "guest", "other accounts: theirs", key["id"])), left
     assert "quota, history and snapshots, if any" in str(guest.imported("s3://theirs"))
 
-    assert "no mirror" not in stores.operate("status")
+    assert "no mirror" not in stores.operate("status", "--verbose")
     for bucket, others in ("plain", 2), ("limited", 1):
         here.s3.delete_object(Bucket=bucket, Key="a")
         here.mirrored(source, bucket)
-        assert f"no mirror copies {others} of the 3 buckets" in stores.operate("status")
+        assert f"no mirror copies {others} of the 3 buckets" in stores.operate("status", "--verbose")
 
 
 def refused_sign_in():

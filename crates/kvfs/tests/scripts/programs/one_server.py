@@ -43,7 +43,7 @@ assert not http(one, "/assets/a", origin="https://other.test")[2]["access-contro
 session = json.loads(http(one, "/v1/session", b'{"id": "minioadmin", "secret": "minioadmin"}')[1])["session"]
 assert http(one, "/v1/admin/servers", authorization=f"Bearer {session}")[0] == 200
 assert http(one, "/v1/admin/servers")[0] == 401
-until(lambda: b"unprotected: one disk" in subprocess.check_output([KVFS, "status"], cwd="one"))
+until(lambda: b"unprotected: no data is lost, but all data is on one disk" in subprocess.check_output([KVFS, "status"], cwd="one"))
 one.kvfs("status", "--check", code=10)
 
 # A new root key replaces the old one, and a new cluster secret keeps all keys.

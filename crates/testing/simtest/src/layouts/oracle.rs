@@ -32,6 +32,13 @@ pub(super) struct Truth {
     pub fatal_servers: BTreeSet<usize>,
 }
 
+/// Returns how many of these disks may fail, which is `None` if data is unreadable already, and
+/// the servers without which data would be unreadable.
+pub fn tolerance(site: &Site, disks: &[Place]) -> (Option<usize>, BTreeSet<usize>) {
+    let truth = Truth::of(&units(site, disks.iter().copied()), site);
+    (truth.disks_may_fail, truth.fatal_servers)
+}
+
 /// Returns the mount point of a disk.
 pub(super) fn path((_, disk): Place) -> std::path::PathBuf {
     format!("/mnt/d{}", disk + 1).into()

@@ -26,6 +26,7 @@ impl Run<'_> {
 
     /// Returns the status, after the checks that hold at any time.
     pub(super) async fn observe(&self) -> Outcome<ClusterStatus> {
+        crate::health::check(&self.site, 0).await?;
         let status = self.status().await?;
         let truth = self.truth();
         let said = self.promise(&status);
@@ -148,7 +149,7 @@ impl Run<'_> {
         let reassures = status.data.state == DataState::Safe
             && status.data.disks_may_fail > Some(0)
             && self.site.machines.len() > 1;
-        let headline = &status.verdict.as_ref().filter(|_| reassures)?.headline;
+        let headline = &status.health.as_ref().filter(|_| reassures)?.data[0];
         let mut fatal = self
             .truth()
             .fatal_servers

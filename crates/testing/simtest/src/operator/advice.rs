@@ -143,7 +143,7 @@ impl Operator<'_> {
                 self.load.avoid(None);
             }
             (WarningCode::ServerDown, Some(down)) if self.dead.contains(&down) => {
-                if let Some(line) = command.filter(|_| self.random.chance(500)) {
+                if let Some(line) = command {
                     while !self.command(nth, line).await? {
                         self.start_the_living();
                         pass(2).await;

@@ -118,6 +118,11 @@ impl Operator<'_> {
             Task::LoseServer if self.stop_if_allowed(&[nth]).await? => {
                 self.site.wipe(nth);
                 self.dead.insert(nth);
+                // The status offers the removal only after the repair delay. Before that, the
+                // operator replaces the machine.
+                if self.random.chance(500) {
+                    pass(REPAIR_AFTER.as_secs() + 20).await;
+                }
             }
             Task::LoseDataDirectory if self.stop_if_allowed(&[nth]).await? => {
                 self.restart_without(nth, SERVER_DIR.as_ref())

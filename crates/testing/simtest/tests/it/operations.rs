@@ -21,6 +21,7 @@ mod redundancy;
 mod removals;
 mod repairs;
 mod rewrites;
+mod situations;
 mod status;
 mod tails;
 mod votes;
@@ -124,7 +125,7 @@ async fn until(
             return status;
         }
     }
-    let status = site.run(server, "kvfs status").await;
+    let status = site.run(server, "kvfs status --verbose").await;
     panic!("timed out:\n{}{}", status.text, status.error);
 }
 
@@ -149,14 +150,17 @@ async fn until_warning(site: &Site, server: usize, code: WarningCode) -> Warning
     find(&until(site, server, |status| find(status).is_some()).await).unwrap()
 }
 
-/// Waits for a warning, and runs its command as it is printed.
+/// Waits until a warning offers a command, and runs that command as it is printed.
 async fn follow(site: &Site, server: usize, code: WarningCode) {
-    let command = until_warning(site, server, code)
-        .await
-        .next
-        .unwrap()
-        .command
-        .unwrap();
+    let command_in = |status: &ClusterStatus| {
+        let warning = status
+            .warnings
+            .iter()
+            .find(|warning| warning.code == code)?;
+        warning.next.clone()?.command
+    };
+    let status = until(site, server, |status| command_in(status).is_some()).await;
+    let command = command_in(&status).unwrap();
     expect(site, server, "kvfs status", 0, &format!("`{command}`")).await;
     expect(site, server, &command, 0, "").await;
 }

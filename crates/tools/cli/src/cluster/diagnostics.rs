@@ -8,6 +8,7 @@ use clap::Args;
 use domain::record::ObjectName;
 use domain::{BucketName, ObjectKey};
 
+use super::disk_name;
 use crate::objects::target::RemotePath;
 use crate::output::Column::{Left, Right};
 use crate::output::terminal::OneLine;
@@ -18,6 +19,7 @@ use crate::session::Session;
 pub async fn heartbeat(session: &mut Session<'_>) -> Result<()> {
     let admin = session.admin()?;
     let beat = admin.fetch(&HEARTBEAT).await?;
+    let names = disk_name::all(&admin).await;
     session.show(&beat, |out, beat: &Heartbeat| {
         let mut table = Table::new(&[
             Left("NODE"),
@@ -31,7 +33,7 @@ pub async fn heartbeat(session: &mut Session<'_>) -> Result<()> {
             let health = format!("{:?}", node.health);
             let latency = format!("{} ms", node.latency_ms);
             table.row(&[
-                &node.addr,
+                &names.apply(&node.addr),
                 &health,
                 &node.last_seen,
                 &latency,
@@ -40,7 +42,7 @@ pub async fn heartbeat(session: &mut Session<'_>) -> Result<()> {
             ]);
 
             if let Some(error) = &node.last_error {
-                table.note(error);
+                table.note(names.apply(error));
             }
             if node.gateways_reaching + node.gateways_missing > 0 {
                 let reaching = node.gateways_reaching;
@@ -92,6 +94,7 @@ impl Events {
             limit: Some(self.limit),
         };
         let events = session.admin()?.query(&EVENTS, &page).await?;
+        let names = disk_name::all(&session.admin()?).await;
         session.show(&events, |out, found| {
             if found.events.is_empty() {
                 writeln!(out, "Nothing has happened.")?;
@@ -102,7 +105,7 @@ impl Events {
                     "{:>6}  {}  {}",
                     event.id,
                     event.time,
-                    OneLine(&event.text)
+                    OneLine(names.apply(&event.text))
                 )?;
             }
             Ok(())
@@ -131,6 +134,7 @@ impl Inspect {
             key: ObjectKey::parse(&target.key)?,
         };
         let record = session.admin()?.inspect(&name).await?;
+        let names = disk_name::all(&session.admin()?).await;
         session.show(&record, |out, record: &ObjectRecord| {
             writeln!(out, "{}/{}", record.bucket, OneLine(&record.key))?;
             writeln!(
@@ -149,7 +153,7 @@ impl Inspect {
                     "chunk     {}  {:>10}  {}",
                     chunk.chunk_id,
                     human(chunk.size),
-                    chunk.replicas.join(" ")
+                    OneLine(names.apply(&chunk.replicas.join(" ")))
                 )?;
             }
 
@@ -173,7 +177,7 @@ impl Inspect {
                         "  shard   {}  {:>10}  {}",
                         shard.chunk_id,
                         human(shard.size),
-                        shard.replicas.join(" ")
+                        OneLine(names.apply(&shard.replicas.join(" ")))
                     )?;
                 }
             }

@@ -6,6 +6,7 @@ use anyhow::{Result, bail};
 use api::admin::NodeInfo;
 use api::endpoints::responses::Server;
 use client::HttpAdmin;
+use membership::disk_names::DiskNames;
 use membership::names;
 
 use super::servers::disk_name;
@@ -28,6 +29,20 @@ pub(super) async fn address_of(admin: &HttpAdmin, text: &str) -> Result<String> 
         }
         _ => Ok(text.into()),
     }
+}
+
+/// Fetches the names of all disks. The separate roles have no list of servers, and a caller may
+/// lack the permission for it. The output is still useful then, so a failure is no error.
+pub(super) async fn all(admin: &HttpAdmin) -> DiskNames {
+    let servers = list(admin)
+        .await
+        .map(|listing| listing.servers)
+        .unwrap_or_default();
+    let disks: Vec<_> = servers
+        .into_iter()
+        .flat_map(|server| server.disks)
+        .collect();
+    DiskNames::of_nodes(&disks)
 }
 
 impl DiskName {

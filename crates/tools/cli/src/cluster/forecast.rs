@@ -8,6 +8,10 @@ use client::HttpAdmin;
 use super::servers::disk_name;
 use crate::output::human;
 
+/// The cost of a drain that leaves too few disks in some servers.
+pub(super) const WEAKENS: &str = "with the remaining disks, some objects no longer survive the \
+    loss of a server; `kvfs status` then says what to do";
+
 /// Refuses a drain of the disks with these addresses if it could not end for lack of room.
 pub(super) async fn check_room(
     admin: &HttpAdmin,
@@ -39,9 +43,6 @@ pub(super) async fn check_room(
 /// Says what a drain that has begun costs.
 pub(super) fn warn(forecast: &DrainForecast) {
     if forecast.weakens {
-        eprintln!(
-            "warning: with the remaining disks, some objects no longer survive the loss of a \
-             server; `kvfs status` says what to do"
-        );
+        eprintln!("warning: {WEAKENS}");
     }
 }

@@ -225,13 +225,14 @@ async fn node_label(session: &mut Session<'_>, addr: &str, labels: &NodeLabels) 
     let node = admin
         .call(&LABEL_NODE, &WhichNode::new(addr), labels)
         .await?;
+    let name = super::disk_name::all(&admin).await.apply(&node.addr);
     session.show(&node, |out, node| {
         let class = or_dash(&node.class);
         let domain = or_dash(&node.domain);
         writeln!(
             out,
-            "{}: class {class}, domain {domain}, weight {}",
-            node.addr, node.weight
+            "{name}: class {class}, domain {domain}, weight {}",
+            node.weight
         )
     })
 }

@@ -21,9 +21,11 @@ use api::recovery::{
 };
 use clap::Args;
 use domain::view::Health;
+use membership::disk_names::DiskNames;
 use membership::names;
 use serde_json::json;
 
+use crate::gate::{Ask, Loss};
 use crate::output::progress::Progress;
 use crate::output::terminal::OneLine;
 use crate::session::{ClientOptions, Session};
@@ -70,6 +72,13 @@ impl Recover {
             entry,
             force,
         } = self;
+        if !lost.is_empty() && !dry_run {
+            let what = format!(
+                "give up {} for good, with all data and changes that no other server has",
+                lost.join(" and ")
+            );
+            Loss::of(what).pass(session, Ask::IfSeen.unless(force))?;
+        }
         let (job, mut plan) = plan(
             session,
             RecoveryOptions {
@@ -373,11 +382,21 @@ fn show(out: &mut dyn Write, plan: &RecoveryPlan, server: &str, is_done: bool) -
         "disks     faulty, to be replaced afterwards:",
         &plan.faulty_disks,
     )?;
-    list(out, "disks     empty, to be filled again:", &plan.new_disks)?;
+    // The path of a missing disk is not known, and an older server reports no path at all.
+    let by_slot = |addresses: &[String]| {
+        let unknown = DiskNames::default();
+        Vec::from_iter(addresses.iter().map(|address| unknown.apply(address)))
+    };
+    let empty = if plan.new_disk_names.is_empty() {
+        &plan.new_disks
+    } else {
+        &plan.new_disk_names
+    };
+    list(out, "disks     empty, to be filled again:", &by_slot(empty))?;
     list(
         out,
         "disks     missing, to be given up:",
-        &plan.missing_disks,
+        &by_slot(&plan.missing_disks),
     )?;
     list(
         out,

@@ -12,16 +12,18 @@ use api::{AdminCode, AdminError, AdminErrorKind};
 use clap::Args;
 use client::HttpAdmin;
 use domain::view::Health;
+use membership::advice::removal;
 use membership::names;
 use serde_json::json;
 
 use super::check::has_all_data;
-use super::forecast::{check_room, warn};
+use super::forecast::{WEAKENS, check_room};
 use super::redundancy::steps_to_shrink;
 use super::servers::disk_name;
 use super::{list, named};
-use crate::output::human;
+use crate::gate::{Ask, Loss};
 use crate::output::progress::Progress;
+use crate::output::{human, span};
 use crate::session::Session;
 
 /// Interval between looks at a server that is being removed.
@@ -43,6 +45,10 @@ pub struct Remove {
     /// Remove only this disk: its mount point, or its slot.
     #[arg(long, value_name = "PATH")]
     disk: Option<String>,
+    /// Remove without asking. The question only appears on a terminal, and only if the removal
+    /// lowers the protection of the store.
+    #[arg(short, long)]
+    yes: bool,
 }
 
 impl Remove {
@@ -50,11 +56,11 @@ impl Remove {
     pub async fn run(self, session: &mut Session<'_>) -> Result<()> {
         let admin = session.admin()?;
         let listing = list(&admin).await?;
-        let all: usize = listing
+        let all: Vec<_> = listing
             .servers
             .iter()
-            .map(|server| server.disks.len())
-            .sum();
+            .flat_map(|server| server.disks.clone())
+            .collect();
         if let Some(absent) = self.absent_voters(&listing) {
             bail!(AdminError::Conflict(format!(
                 "the store needs the vote of {} while it lacks {absent}, so nothing was changed. \
@@ -82,22 +88,34 @@ impl Remove {
         let command = format!("kvfs cluster remove {}{disk}", self.name);
         let addrs: Vec<_> = disks.iter().map(|disk| disk.addr.as_str()).collect();
         let forecast = check_room(&admin, &addrs).await?;
-        drain_or_advise(&admin, &disks, all - disks.len(), &command).await?;
-        warn(&forecast);
+        let cost = removal::cost(&all, |node| addrs.contains(&node.addr.as_str()));
+
+        let mut loss = Loss::of(match self.disk {
+            Some(_) => format!("remove the disk {}", disk_name(&disks[0])),
+            None => format!("remove the server {} and its disks", self.name),
+        });
+        loss.doubts.extend(
+            cost.iter()
+                .map(|cost| format!("after this removal, {cost}")),
+        );
+        loss.doubts
+            .extend(forecast.weakens.then(|| WEAKENS.to_string()));
+        loss.pass(session, Ask::InDoubt.unless(self.yes))?;
+
+        drain_or_advise(&admin, &disks, all.len() - disks.len(), &command).await?;
         self.wait(&admin, &disks).await?;
         until_votes_are_odd(&admin).await;
 
         let (removed, advice) = match self.disk {
-            Some(_) => (disk_name(&disks[0]), "leave it out at the next start"),
+            Some(_) => (
+                disk_name(&disks[0]),
+                "leave it out at the next start of its server",
+            ),
             None => (&*self.name, "it can be switched off"),
         };
         session.show(&json!({ "removed": removed }), |out, _| {
             writeln!(out, "removed {removed}; {advice}")?;
-            match all - disks.len() {
-                1 => writeln!(out, "one disk is left, so its failure destroys the data"),
-                2 => writeln!(out, "two disks are left, so each chunk has two copies"),
-                _ => Ok(()),
-            }
+            cost.iter().try_for_each(|cost| writeln!(out, "now {cost}"))
         })
     }
 
@@ -143,7 +161,8 @@ impl Remove {
             ))
         })?;
         if server.disks.len() == 1 {
-            let text = "this is the only disk of its server; leave out --disk to remove that";
+            let text =
+                "this is the only disk of its server; leave out --disk to remove the whole server";
             return Err(AdminError::Conflict(text.into()));
         }
         Ok(vec![found.clone()])
@@ -296,10 +315,18 @@ async fn step(
         .warnings
         .iter()
         .find(|warning| warning.code == WarningCode::DrainWaits);
-    let note = waits
-        .map(|warning| &warning.text)
-        .or(status.data.reasons.first());
-    let note = note.map_or(String::new(), |text| format!("; {text}"));
+    let note = match (waits, status.data.moves_begin_seconds) {
+        (Some(warning), _) => format!("; {}", warning.text),
+        (None, Some(seconds)) => format!(
+            "; kvfs waits for further changes of the disks, and begins to move the files in {}",
+            span(seconds)
+        ),
+        (None, None) => status
+            .data
+            .reasons
+            .first()
+            .map_or(String::new(), |text| format!("; {text}")),
+    };
     progress.show(format!(
         "draining  {files} files left, {}{note}",
         human(bytes)

@@ -119,7 +119,15 @@ impl Plan {
         }
         let plan = admin.send(&PLAN_REPAIRS, &Some(what_if)).await?;
         let rate = admin.fetch(&STATUS).await?.data.rate;
-        session.show(&plan, |out, plan| show_plan(out, plan, rate, self.verbose))
+
+        // Programs get the addresses of the disks, and people get their names.
+        let names = disk_name::all(&admin).await;
+        let mut named = plan.clone();
+        let of_nodes = named.nodes.iter_mut().map(|node| &mut node.addr);
+        for address in of_nodes.chain(named.steps.iter_mut().map(|step| &mut step.node)) {
+            *address = names.apply(address);
+        }
+        session.show(&plan, |out, _| show_plan(out, &named, rate, self.verbose))
     }
 }
 

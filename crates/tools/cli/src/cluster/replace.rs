@@ -150,8 +150,9 @@ async fn replace(
     session.show(
         &json!({ "replaced": replaced, "given_up": given_up, "faults": faults }),
         |out, _| {
-            for address in &given_up {
-                writeln!(out, "gave up {address}, because the server runs without it")?;
+            for disk in &missing {
+                let name = OneLine(super::servers::disk_name(disk));
+                writeln!(out, "gave up {name}, because the server runs without it")?;
             }
             for fault in &faults {
                 writeln!(out, "{}", OneLine(fault))?;

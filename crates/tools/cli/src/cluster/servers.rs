@@ -7,7 +7,6 @@ use api::AdminError;
 use api::admin::NodeInfo;
 use api::endpoints::LOCAL_STATUS;
 use api::servers::{Loss, ServerRole, ServerState};
-use api::verdict::Verdict;
 use domain::registry::NodeState;
 
 use crate::output::Column::{Left, Right};
@@ -22,11 +21,10 @@ pub(super) async fn or_local_status<T>(
 ) -> Result<T> {
     if let Err(AdminError::Unavailable(_)) = &response
         && let Ok(local) = session.admin()?.fetch(&LOCAL_STATUS).await
-        && let Some(verdict) = &local.verdict
+        && let Some(summary) = admin::health::summarize_local(&local)
     {
         session.show(&local, |out, local| {
-            headline(out, verdict)?;
-            next(out, verdict)?;
+            super::health::summary(out, &summary, None)?;
             writeln!(out)?;
             table(out, &local.servers)
         })?;
@@ -37,50 +35,6 @@ pub(super) async fn or_local_status<T>(
         .into());
     }
     Ok(response?)
-}
-
-/// Writes the first line of a status.
-pub(super) fn headline(out: &mut dyn Write, verdict: &Verdict) -> io::Result<()> {
-    writeln!(
-        out,
-        "data      {}: {}",
-        verdict.code.name(),
-        OneLine(&verdict.headline)
-    )
-}
-
-/// Writes the next step, if there is one.
-pub(super) fn next(out: &mut dyn Write, verdict: &Verdict) -> io::Result<()> {
-    verdict
-        .next
-        .iter()
-        .try_for_each(|step| writeln!(out, "next      {}", OneLine(&step.text)))
-}
-
-/// Writes how many servers are up, and which of them may fail.
-pub(super) fn summary(
-    out: &mut dyn Write,
-    servers: &[ServerState],
-    losses: &[Loss],
-) -> io::Result<()> {
-    let up = servers.iter().filter(|server| server.is_up).count();
-    let needed: Vec<_> = losses
-        .iter()
-        .filter(|loss| !loss.outlook.goes_on())
-        .map(loss_name)
-        .collect();
-    let outlook = if losses.is_empty() {
-        "it is not known yet which may fail".into()
-    } else if needed.len() == losses.len() {
-        "none may fail".into()
-    } else if !needed.is_empty() {
-        format!("{} must not fail", needed.join(", "))
-    } else if losses.iter().any(|loss| loss.is_domain) {
-        "any one server or domain may fail".into()
-    } else {
-        "any one server may fail".into()
-    };
-    writeln!(out, "servers   {up} of {} up; {outlook}", servers.len())
 }
 
 /// Writes the version of a server that runs alone. A cluster has its versions in [`table`].

@@ -7,17 +7,16 @@ use std::io::{self, Write};
 use anyhow::Result;
 use api::admin::{ClusterStatus, NodeInfo};
 use api::endpoints::{META_INFO, STATUS};
+use api::health::HealthSummary;
+use api::kms::NamedKeys;
 use api::pass::{Pass, PassKind};
 use api::repair::{DataReport, DataState};
-use api::servers::{ServerRole, ServerState};
-use api::tail::TailState;
 use api::verdict::{Verdict, VerdictCode};
 use api::warning::WarningCode;
 use clap::Args;
-use domain::capacity::device_of;
-use domain::record::Paused;
-use domain::view::Health;
+use domain::plural::counted;
 
+use super::health::{self, lines};
 use super::servers;
 use crate::errors::NotSafe;
 use crate::output::Column::{Left, Right};
@@ -31,16 +30,19 @@ const SHOWN_READERS: usize = 10;
 /// Maximum number of targets and mirrors that the leader reports.
 const LISTED_READERS: usize = 100;
 
-/// Maximum number of disks that the first lines name.
-const SHOWN_DISKS: usize = 3;
-
 /// Maximum number of lines for the passes of one kind.
 const SHOWN_PASSES: usize = 3;
 
 /// Show whether the data is safe, and the state of the cluster.
 #[derive(Args)]
 #[command(after_help = "\
-The first line answers the question \"is my data safe?\":
+The first lines deal with four questions:
+  data        Is any data lost or at risk?
+  clients     Can clients read and write?
+  failures    What further failure would the store survive?
+  next        What should I do now? The label is \"advice\" if no step is urgent.
+
+The word after \"data\" is one of these:
   safe        every chunk has all its copies, and all disks were compared with the metadata
   reduced     everything can be read, but copies are missing
   unprotected the store has one disk, so each chunk has one copy; --check calls this reduced
@@ -58,6 +60,9 @@ pub struct Status {
     /// Let --check exit with 0 in this state too.
     #[arg(long, requires = "check", value_name = "STATE", value_parser = ["unprotected"])]
     accept: Option<String>,
+    /// Also show each server and disk, the background work, and the mirrors and webhooks.
+    #[arg(long, short)]
+    verbose: bool,
 }
 
 impl Status {
@@ -66,58 +71,26 @@ impl Status {
         let status = session.admin()?.fetch(&STATUS).await;
         let mut status = servers::or_local_status(session, status).await?;
         let keys = crate::identities::kms::if_any(session).await;
-        // A status that comes straight from a coordinator lacks them.
-        if let Some(keys) = &keys {
-            status.add_locked_keys(keys);
-        }
         let unmirrored = without_mirror(session, &status).await;
         status.notes.extend(unmirrored);
-        let verdict = status
+        status
             .verdict
-            .get_or_insert_with(|| Verdict::of_data(&status.data))
-            .clone();
+            .get_or_insert_with(|| Verdict::of_data(&status.data));
+        // A status that comes from an older server, or straight from a coordinator, has no summary.
+        admin::complete_status(&mut status, keys.as_ref());
+        let summary = status.health.clone().unwrap_or_default();
+
         session.show(&status, |out, status| {
-            summary(out, status, &verdict)?;
-            writeln!(out)?;
-            warnings(out, status, &verdict)?;
-            if verdict.code != VerdictCode::Unprotected {
-                details(out, &status.data)?;
-            }
-            // These lines describe objects that are where they should be.
-            let mut codes = status.warnings.iter().map(|warning| warning.code);
-            if let Some(space) = &status.space
-                && !codes.any(|code| code == WarningCode::PoorSpread)
-            {
-                crate::output::protection(out, "layout", space)?;
-            }
-            servers::sole_version(out, &status.servers)?;
-            metadata(out, status)?;
-            if let Some(roots) = keys.as_ref().and_then(crate::identities::kms::about_roots) {
-                writeln!(out, "keys      {roots}")?;
-            }
-            // The ones that are furthest behind come first.
-            for reader in status.readers.iter().take(SHOWN_READERS) {
-                writeln!(out, "{}", crate::history::describe(reader))?;
-            }
-            if status.readers.len() > SHOWN_READERS {
-                let rest = "`kvfs bucket history BUCKET` lists further targets and mirrors";
-                writeln!(out, "          {rest}")?;
-            }
-            for note in &status.notes {
-                writeln!(out, "note      {}", OneLine(note))?;
-            }
-            if status.servers.len() > 1 {
+            health::summary(out, &summary, Some(&status.data))?;
+            warnings(out, status, &summary, self.verbose)?;
+            figures(out, status, &summary)?;
+            if self.verbose {
                 writeln!(out)?;
-                servers::table(out, &status.servers)?;
+                details(out, status, &summary, keys.as_ref())?;
             }
-            writeln!(out)?;
-            if status.servers.is_empty() {
-                node_table(out, &status.nodes)
-            } else {
-                servers::disk_table(out, &Vec::from_iter(&status.nodes))
-            }
+            Ok(())
         })?;
-        let is_accepted = self.accept.as_deref() == Some(verdict.code.name());
+        let is_accepted = self.accept.as_deref() == Some(summary.code.name());
         if self.check && status.data.state != DataState::Safe && !is_accepted {
             return Err(NotSafe(status.data.state).into());
         }
@@ -127,8 +100,17 @@ impl Status {
 
 /// Writes whether the data is safe, and what is done about it.
 pub(crate) fn data(out: &mut dyn Write, report: &DataReport) -> io::Result<()> {
-    servers::headline(out, &Verdict::of_data(report))?;
-    details(out, report)
+    let verdict = Verdict::of_data(report);
+    writeln!(
+        out,
+        "data      {}: {}",
+        verdict.code.name(),
+        verdict.headline
+    )?;
+    health::unreadable_objects(out, report)?;
+    lines(out, "", &report.reasons)?;
+    lines(out, "repair", admin::health::repair(report))?;
+    contents(out, report)
 }
 
 /// Returns a note about the buckets without a mirror, if any bucket has one.
@@ -159,128 +141,147 @@ async fn without_mirror(session: &Session<'_>, status: &ClusterStatus) -> Option
     (others > 0).then(|| format!("no mirror copies {bound}{others} of the {all} buckets"))
 }
 
-/// Writes the first lines: at most five, or six for two servers.
-fn summary(out: &mut dyn Write, status: &ClusterStatus, verdict: &Verdict) -> io::Result<()> {
-    servers::headline(out, verdict)?;
-    if let Some(tails) = &status.tails {
-        sole_voter(out, status, tails.state)?;
-    }
-    disks(out, &status.nodes)?;
-    // The line about the metadata has said all about a single server.
-    if status.servers.len() > usize::from(status.tails.is_some()) {
-        servers::summary(out, &status.servers, &status.losses)?;
-    }
-    if let Some(space) = &status.space {
-        crate::output::usable(out, "space", space)?;
-    }
-    servers::next(out, verdict)
-}
-
-/// Writes what stops a store with one voter, and what a recovery would lose.
-fn sole_voter(out: &mut dyn Write, status: &ClusterStatus, tails: TailState) -> io::Result<()> {
-    let leads = |server: &&ServerState| server.role == ServerRole::Leader;
-    let needed = match status.servers.iter().find(leads) {
-        Some(voter) if tails == TailState::OtherServer => format!("the server {}", voter.name),
-        Some(voter) if status.servers.len() > 1 => format!("the data directory of {}", voter.name),
-        _ => "its data directory".into(),
-    };
-    let loss = match tails {
-        TailState::OtherServer | TailState::OtherDevice => {
-            "with the cluster secret, a recovery loses no change"
-        }
-        TailState::OneDevice => "all disks are on the same device",
-        _ if status.backup_age_seconds.is_none() => "there is no backup to recover from",
-        TailState::Off | TailState::Lapsed => "a recovery loses the changes since the last backup",
-    };
-    writeln!(out, "metadata  the store stops without {needed}; {loss}")
-}
-
-fn disks(out: &mut dyn Write, nodes: &[NodeInfo]) -> io::Result<()> {
-    let (up, down): (Vec<_>, Vec<_>) = nodes
-        .iter()
-        .partition(|node| node.health != Health::Down && !node.lost);
-    write!(out, "disks     {} of {} up", up.len(), nodes.len())?;
-    let devices = up
-        .iter()
-        .map(|node| node.pool.map(device_of).ok_or(node.id));
-    let devices = BTreeSet::from_iter(devices).len();
-    if devices < up.len() {
-        write!(
-            out,
-            ", on only {}",
-            count_of(devices as u64, "device", "devices")
-        )?;
-    }
-    let names: Vec<_> = down
-        .iter()
-        .copied()
-        .take(SHOWN_DISKS)
-        .map(servers::disk_name)
-        .collect();
-    if !names.is_empty() {
-        write!(out, "; down: {}", OneLine(names.join(", ")))?;
-    }
-    match down.len() - names.len() {
-        0 => writeln!(out),
-        more => writeln!(out, ", and {more} more"),
-    }
-}
-
-/// Writes the warnings, without the step that the first lines have.
-fn warnings(out: &mut dyn Write, status: &ClusterStatus, verdict: &Verdict) -> io::Result<()> {
-    let next = verdict
-        .next
-        .as_ref()
-        .map_or(String::new(), |step| format!(": {}", step.text));
+/// Writes each warning with its step, unless an earlier line has that step already.
+fn warnings(
+    out: &mut dyn Write,
+    status: &ClusterStatus,
+    summary: &HealthSummary,
+    has_links: bool,
+) -> io::Result<()> {
     let is_down = |name| {
         status
             .servers
             .iter()
             .any(|server| server.name == name && !server.is_up)
     };
+    let mut printed = Vec::from_iter(&summary.next);
     for warning in &status.warnings {
         let is_implied = warning.code == WarningCode::CoordinatorDown
             && membership::names::server(&warning.subject).is_some_and(is_down);
-        if !is_implied {
-            let text = warning.text.strip_suffix(&next).unwrap_or(&warning.text);
-            writeln!(out, "warning   {}", OneLine(text))?;
-            if let Some((_, code)) = WarningCode::ALL
-                .into_iter()
-                .find(|entry| entry.0 == warning.code)
-            {
-                crate::output::manual::link(out, code)?;
-            }
+        if is_implied {
+            continue;
+        }
+        lines(out, "warning", [warning.problem()])?;
+        if let Some(step) = &warning.next
+            && !printed.contains(&step)
+        {
+            health::step(out, "", step)?;
+            printed.push(step);
+        }
+        if has_links && warning.code != WarningCode::Unknown {
+            crate::output::manual::link(out, warning.code.name())?;
         }
     }
     Ok(())
 }
 
-fn details(out: &mut dyn Write, report: &DataReport) -> io::Result<()> {
-    let chunks = count_of(report.chunks, "chunk", "chunks");
+/// Writes the figures that every status has. With the summary, a healthy store needs eight lines.
+fn figures(out: &mut dyn Write, status: &ClusterStatus, summary: &HealthSummary) -> io::Result<()> {
+    lines(out, "repair", &summary.repair)?;
+    // These passes are what a store in this state is waiting for.
+    if summary.code == VerdictCode::Checking {
+        passes(out, &status.data.passes)?;
+    }
+    write!(out, "store     {}", OneLine(&summary.hardware))?;
+    match &status.space {
+        Some(space) => writeln!(out, "; {}", crate::output::usable(space))?,
+        None => writeln!(out)?,
+    }
+    lines(out, "metadata", &summary.metadata)?;
+    if let Some(reason) = &status.outdated {
+        lines(
+            out,
+            "",
+            [format!("OUTDATED, changes are rejected: {reason}")],
+        )?;
+    }
+    lines(out, "backup", &summary.backup)
+}
+
+/// Writes the lines of `--verbose`.
+fn details(
+    out: &mut dyn Write,
+    status: &ClusterStatus,
+    summary: &HealthSummary,
+    keys: Option<&NamedKeys>,
+) -> io::Result<()> {
+    contents(out, &status.data)?;
+    if summary.code != VerdictCode::Checking {
+        passes(out, &status.data.passes)?;
+    }
+    background_work(out, status)?;
+    // The layout describes new objects. It would mislead while the stored objects survive less.
+    if let Some(space) = &status.space
+        && summary.code == VerdictCode::Safe
+        && status.data.disks_may_fail >= Some(space.disks_may_fail)
+        && (space.domains_may_fail == 0
+            || status.losses.iter().all(|loss| loss.outlook.has_all_data))
+    {
+        let redundancy = OneLine(&space.redundancy);
+        writeln!(
+            out,
+            "layout    new large objects are stored as {redundancy}, which means:"
+        )?;
+        crate::output::protection(out, "", space)?;
+    }
+    servers::sole_version(out, &status.servers)?;
+    if let Some(roots) = keys.and_then(crate::identities::kms::about_roots) {
+        writeln!(out, "keys      {roots}")?;
+    }
+    // The ones that are furthest behind come first.
+    for reader in status.readers.iter().take(SHOWN_READERS) {
+        writeln!(out, "{}", crate::history::describe(reader))?;
+    }
+    if status.readers.len() > SHOWN_READERS {
+        let rest = "`kvfs bucket history BUCKET` lists further targets and mirrors";
+        writeln!(out, "          {rest}")?;
+    }
+    for note in &status.notes {
+        writeln!(out, "note      {}", OneLine(note))?;
+    }
+
+    if status.servers.len() > 1 {
+        writeln!(out)?;
+        servers::table(out, &status.servers)?;
+    }
+    writeln!(out)?;
+    if status.servers.is_empty() {
+        node_table(out, &status.nodes)
+    } else {
+        let mut disks = Vec::from_iter(&status.nodes);
+        disks.sort_by(|one, other| one.disk.cmp(&other.disk));
+        servers::disk_table(out, &disks)
+    }
+}
+
+/// Writes how much is stored, and when it was last checked.
+fn contents(out: &mut dyn Write, report: &DataReport) -> io::Result<()> {
+    let chunks = counted(report.chunks + report.stripes, "chunk");
     match report.stripes {
         0 => writeln!(out, "stored    {chunks}")?,
-        count => writeln!(
+        stripes => writeln!(out, "stored    {chunks}, {stripes} of them erasure-coded")?,
+    }
+    if report.unconverted > 0 {
+        let bytes = human(report.unconverted_bytes);
+        writeln!(
             out,
-            "stored    {chunks} and {}",
-            count_of(count, "stripe", "stripes")
-        )?,
+            "convert   {bytes} are stored as full copies until enough disks are up for erasure \
+             coding"
+        )?;
     }
-    for reason in &report.reasons {
-        writeln!(out, "          {reason}")?;
-    }
-    unreadable_objects(out, report)?;
-    repairs(out, report)?;
-    passes(out, &report.passes)?;
 
     let audited = match report.audit_age_seconds {
-        Some(seconds) => format!("files compared {} ago", span(seconds)),
-        None => "files not compared yet".into(),
+        Some(seconds) => format!(
+            "the disks were compared with the metadata {} ago",
+            span(seconds)
+        ),
+        None => "the disks have not been compared with the metadata yet".into(),
     };
     let verified = match report.verified_percent {
-        0 => "no bytes were read again yet".to_string(),
-        percent => format!("{percent} % of all bytes read in the last pass"),
+        0 => "the scrub has not verified any contents yet".to_string(),
+        percent => format!("the scrub has verified {percent} % of the contents"),
     };
-    writeln!(out, "checked   {audited}, {verified}")
+    writeln!(out, "checked   {audited}; {verified}")
 }
 
 /// Writes a line for each pass. Of many with the same kind, it shows the one that ends last.
@@ -314,7 +315,7 @@ fn pass_line(pass: &Pass) -> String {
         PassKind::Placement => "checking the placement of chunks",
         PassKind::Hash => "verifying the metadata",
         PassKind::Backup => "backing up the metadata",
-        PassKind::Rehearsal => "rehearsing a restore",
+        PassKind::Rehearsal => "testing a restore of the metadata",
         PassKind::Transfer => "receiving the metadata",
         PassKind::Unknown => "other background work",
     };
@@ -328,148 +329,51 @@ fn pass_line(pass: &Pass) -> String {
     format!("running   {label}{place}: {} %{left}", pass.percent)
 }
 
-fn count_of(count: u64, one: &str, many: &str) -> String {
-    format!("{count} {}", if count == 1 { one } else { many })
-}
-
-fn unreadable_objects(out: &mut dyn Write, report: &DataReport) -> io::Result<()> {
-    if report.unreadable == 0 {
-        return Ok(());
-    }
-    let Some(objects) = report.unreadable_objects else {
-        return writeln!(out, "          searching for the names of the objects");
-    };
-    let objects_are = count_of(objects, "object", "objects");
-    writeln!(out, "          {objects_are} cannot be read:")?;
-    let shown = report.unreadable_names.iter().take(10);
-    shown
-        .clone()
-        .try_for_each(|name| writeln!(out, "            {}", OneLine(name)))?;
-    let more = objects.saturating_sub(shown.count() as u64);
-    if more > 0 {
-        writeln!(out, "            and {more} more, see --output json")?;
-    }
-    Ok(())
-}
-
-fn repairs(out: &mut dyn Write, report: &DataReport) -> io::Result<()> {
-    if report.unconverted > 0 {
-        let bodies = count_of(report.unconverted, "object or part", "objects or parts");
-        let bytes = human(report.unconverted_bytes);
+fn background_work(out: &mut dyn Write, status: &ClusterStatus) -> io::Result<()> {
+    if let Some(seconds) = status.data.created_again_seconds {
         writeln!(
             out,
-            "convert   {bytes} in {bodies} are copies until all shards can be written"
-        )?;
-    }
-    if report.copy_bytes > 0 || report.misplaced > 0 {
-        let left = match report.seconds_left {
-            Some(seconds) => format!(
-                ", {}/s, about {} left",
-                human(report.bytes_per_second),
-                span(seconds)
-            ),
-            None => String::new(),
-        };
-        let misplaced = match report.misplaced {
-            0 => String::new(),
-            count => format!(
-                "; {} have surplus copies",
-                count_of(count, "chunk must move or", "chunks must move or")
-            ),
-        };
-        let begins = match report.moves_begin_seconds {
-            Some(seconds) => format!("; this begins in {}", span(seconds)),
-            None => String::new(),
-        };
-        let copy = human(report.copy_bytes);
-        writeln!(out, "repair    {copy} to copy{left}{misplaced}{begins}")?;
-    }
-    if let Some(seconds) = report.created_again_seconds {
-        writeln!(
-            out,
-            "          replicas on disks that do not respond are created again in {}",
+            "rebuild   in {}, kvfs stops waiting for the disks that are down",
             span(seconds)
         )?;
-    }
-    match report.paused {
-        Paused::Nothing => {}
-        Paused::Most => writeln!(
-            out,
-            "          paused, except for chunks with one copy left; continue with `kvfs repair \
-            resume`"
-        )?,
-        Paused::All => writeln!(out, "          paused; continue with `kvfs repair resume`")?,
-    }
-    if report.rate == 0 {
-        writeln!(out, "          repairs are switched off by the settings")?;
-    }
-    Ok(())
-}
-
-fn metadata(out: &mut dyn Write, status: &ClusterStatus) -> io::Result<()> {
-    let backup = match status.backup_age_seconds {
-        Some(seconds) => format!("the last backup is {} old", span(seconds)),
-        None => "no backup is known".into(),
-    };
-    let voter = if status.servers.is_empty() {
-        "coordinator"
-    } else {
-        "server"
-    };
-    match status.data.coordinators_may_fail {
-        _ if let Some(tails) = &status.tails => match tails.disks.join(" and ").as_str() {
-            "" => writeln!(out, "backup    {backup}")?,
-            disks => writeln!(
-                out,
-                "backup    {backup}; later changes are on {}",
-                OneLine(disks)
-            )?,
-        },
-        None => writeln!(out, "metadata  {backup}")?,
-        Some(0) => writeln!(out, "metadata  no {voter} that votes may fail; {backup}")?,
-        Some(1) => writeln!(out, "metadata  1 {voter} may fail; {backup}")?,
-        Some(count) => writeln!(out, "metadata  {count} {voter}s may fail; {backup}")?,
-    }
-    if let Some(seconds) = status.rehearsal_age_seconds {
-        writeln!(
-            out,
-            "          a restore from the disks was rehearsed {} ago",
-            span(seconds)
-        )?;
-    }
-    for site in &status.offsite {
-        let point = site
-            .point_age_seconds
-            .map_or("no complete point yet".into(), |age| {
-                format!("the newest point is {} old", span(age))
-            });
-        let check = site
-            .check_age_seconds
-            .map_or("no check is known".into(), |age| {
-                format!("checked {} ago", span(age))
-            });
-        writeln!(out, "offsite   {}: {point}; {check}", OneLine(&site.name))?;
-    }
-    if let Some(reason) = &status.outdated {
-        writeln!(out, "          OUTDATED, changes are rejected: {reason}")?;
-    }
-    if let Some(reason) = &status.hold_deletes {
-        writeln!(out, "          deletes are ON HOLD: {reason}")?;
-    }
-    if status.trash + status.garbage > 0 {
-        writeln!(
-            out,
-            "deleting  {} removed objects, {} chunks that nothing refers to",
-            status.trash, status.garbage
-        )?;
-    }
-    if let Some(note) = &status.gc.note {
-        writeln!(out, "          garbage collection: {note}")?;
     }
     if let Some(problem) = &status.repair.last_error {
-        writeln!(out, "          last problem of a repair: {problem}")?;
+        lines(
+            out,
+            "problem",
+            [format!("last problem of a repair: {problem}")],
+        )?;
     }
-    Ok(())
+    if let Some(tails) = status
+        .tails
+        .as_ref()
+        .filter(|tails| !tails.disks.is_empty())
+    {
+        let disks = tails.disks.join(" and ");
+        lines(
+            out,
+            "log",
+            [format!(
+                "the newest changes of the metadata are also on {disks}"
+            )],
+        )?;
+    }
+
+    let mut deleting = Vec::new();
+    if let Some(reason) = &status.hold_deletes {
+        deleting.push(format!("deletes are ON HOLD: {reason}"));
+    }
+    if status.trash + status.garbage > 0 {
+        deleting.push(format!(
+            "the space of {} and {} has yet to be freed",
+            counted(status.trash, "removed object"),
+            counted(status.garbage, "unused chunk")
+        ));
+    }
+    if let Some(note) = &status.gc.note {
+        deleting.push(format!("garbage collection: {note}"));
+    }
+    lines(out, "deleting", deleting)
 }
 
 pub(crate) fn node_table(out: &mut dyn Write, nodes: &[NodeInfo]) -> io::Result<()> {
@@ -574,14 +478,16 @@ mod tests {
         assert_eq!(
             shown(safe.clone()),
             "data      safe: all objects are complete; any 2 data disks may fail\n\
-             stored    48310 chunks and 212 stripes\n\
-             checked   files compared 12 min ago, 61 % of all bytes read in the last pass\n"
+             stored    48522 chunks, 212 of them erasure-coded\n\
+             checked   the disks were compared with the metadata 12 min ago; the scrub has \
+             verified 61 % of the contents\n"
         );
 
         let reduced = DataReport {
             state: DataState::Reduced,
             reasons: vec!["the next disk failure can destroy 3 chunks".into()],
             disks_may_fail: Some(0),
+            critical: 3,
             copy_bytes: 9 << 30,
             bytes_per_second: 212 << 20,
             seconds_left: Some(43),
@@ -591,9 +497,10 @@ mod tests {
             shown(reduced).lines().take(4).collect::<Vec<_>>(),
             [
                 "data      reduced: everything can be read; no disk may fail",
-                "stored    48310 chunks and 212 stripes",
                 "          the next disk failure can destroy 3 chunks",
-                "repair    9.00 GiB to copy, 212 MiB/s, about 43 s left",
+                "repair    9.00 GiB to copy, in order to restore the redundancy; about 43 s left \
+                 at 212 MiB/s",
+                "stored    48522 chunks, 212 of them erasure-coded",
             ]
         );
     }

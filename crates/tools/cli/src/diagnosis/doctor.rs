@@ -5,9 +5,10 @@ use std::io::{self, Write};
 use anyhow::{Result, ensure};
 use api::doctor::Finding;
 use api::endpoints::DOCTOR;
+use api::verdict::VerdictCode;
 use clap::Args;
 
-use crate::output::manual;
+use crate::cluster::health;
 use crate::output::terminal::OneLine;
 use crate::session::Session;
 
@@ -31,10 +32,27 @@ impl Doctor {
     pub async fn run(self, session: &mut Session<'_>) -> Result<()> {
         let found = session.gateway_admin()?.fetch(&DOCTOR).await?;
         session.show(&found, |out, found| {
+            let mut findings = found.findings.clone();
+            if let Some(summary) = &found.health {
+                // A step that belongs to a warning is printed there.
+                findings.retain(|finding| finding.code != "data" || finding.is_warning);
+                let mut summary = summary.clone();
+                summary.next.take_if(|next| {
+                    findings
+                        .iter()
+                        .any(|finding| finding.fix.as_ref() == Some(&*next))
+                });
+                // The findings can call for work that the status does not know of.
+                if summary.code == VerdictCode::Safe && !findings.is_empty() {
+                    summary.advice = None;
+                }
+                health::summary(out, &summary, None)?;
+                writeln!(out)?;
+            }
             if found.findings.is_empty() {
                 writeln!(out, "nothing was found")?;
             }
-            for group in found.findings.chunk_by(are_alike) {
+            for group in findings.chunk_by(are_alike) {
                 if group.len() > SHOWN_NOTES {
                     show(out, &group[0], &group[1..])?;
                 } else {
@@ -66,17 +84,17 @@ fn show(out: &mut dyn Write, finding: &Finding, alike: &[Finding]) -> io::Result
     };
     writeln!(out, "{kind:<10}{}", OneLine(&finding.text))?;
     if let Some(fix) = &finding.fix {
-        writeln!(out, "          {}", OneLine(&fix.text))?;
+        health::step(out, "", fix)?;
     }
     if !alike.is_empty() {
         let first = alike.iter().take(SHOWN_NOTES);
         let names: Vec<_> = first.map(|other| other.subject.as_str()).collect();
         writeln!(
             out,
-            "          likewise {} others, such as {}; see --output json",
+            "          the same applies to {} others, such as {}; see --output json",
             alike.len(),
             OneLine(names.join(", "))
         )?;
     }
-    manual::link(out, &finding.code)
+    Ok(())
 }

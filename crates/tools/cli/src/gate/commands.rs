@@ -11,7 +11,7 @@ use crate::session::Session;
 #[rustfmt::skip]
 pub const PLANNED: &[&str] = &[
     "apply", "backup forget", "backup prune", "backup restore", "backup run",
-    "bucket history", "bucket lifecycle", "bucket lock", "bucket remove",
+    "bucket history", "bucket lifecycle", "bucket lock", "bucket remove", "cluster remove",
     "coord members recover", "import", "mirror", "mv", "rb", "restore", "rm", "sync",
 ];
 
@@ -25,7 +25,6 @@ pub const NAMED: &[(&str, Option<&str>, &str)] = &[
     ("bucket forks",          Some("cancel"),     "remove the unfinished fork {}"),
     ("cluster choose",        Some("generation"), "give up all but generation {} of the metadata"),
     ("cluster recover",       Some("force"),      "give up the changes that the recovery lacks"),
-    ("cluster remove",        Some("name"),       "remove the server {}, or the named disk of it"),
     ("cluster replace",       Some("name"),       "give up the former disks of {}"),
     ("coord members remove",  None,               "remove a coordinator"),
     ("coord members replace", None,               "replace a coordinator"),

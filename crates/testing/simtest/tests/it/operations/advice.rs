@@ -50,13 +50,27 @@ fn server_that_was_given_up_returns_no_old_object() {
 fn two_disks_are_safe_and_can_become_one() {
     on_one_thread(async {
         let mut site = start(Shape::of(&[2])).await;
-        expect(&site, 0, "kvfs status --check", 0, "any data disk may fail").await;
+        expect(
+            &site,
+            0,
+            "kvfs status --check",
+            0,
+            "survives the loss of any one disk",
+        )
+        .await;
 
         let dead = site.machines.get_mut(&0).unwrap().disks.remove(0);
         site.take_away(0, &dead);
         site.switch_on(0);
         until_warning(&site, 0, WarningCode::DiskFailed).await;
-        expect(&site, 0, "kvfs status", 0, "Puts fail: 2 disks are needed").await;
+        expect(
+            &site,
+            0,
+            "kvfs status",
+            0,
+            "cannot write: 2 disks are needed",
+        )
+        .await;
         site.clients[0]
             .probe("/minio/health/cluster/read")
             .await
@@ -282,7 +296,7 @@ fn no_removal_is_advised_that_would_wait_for_another_server() {
         let [leader, dead, off] = [ServerRole::Leader, ServerRole::Voter, ServerRole::None]
             .map(|role| with_role(&status, role)[0]);
         site.cluster.cut(&[Server(dead), Server(off)]);
-        pass(10 * SECOND).await;
+        pass(simtest::site::REPAIR_AFTER + 10 * SECOND).await;
         assert_eq!(
             until_warning(&site, leader, WarningCode::ServerDown)
                 .await

@@ -53,7 +53,7 @@ fn rebooted_disk_serves_and_is_neither_down_nor_safe_while_it_is_listed() {
             );
             pass(SECOND).await;
         }
-        let last = site.run(0, "kvfs status").await.text;
+        let last = site.run(0, "kvfs status --verbose").await.text;
         assert!(!last.contains("Suspect"), "{last}");
         assert!(begun.elapsed() > REPAIR_AFTER, "{last}");
         let status = until_verdict(&site, 0, VerdictCode::Safe).await;

@@ -119,7 +119,7 @@ fn idle_store_gets_a_point_each_hour_and_the_status_knows() {
         assert!(step(&mut runner).await.unwrap().round.unwrap().bytes < 60_000);
         site.cluster.set_skew_ms(31 * 3_600_000);
         let warning = until_warning(&site, 0, WarningCode::OffsiteBehind).await;
-        assert!(warning.text.contains("no complete point for 31 h"));
+        assert!(warning.text.contains("no complete restore point for 31 h"));
     })
 }
 

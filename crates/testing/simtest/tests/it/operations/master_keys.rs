@@ -65,7 +65,7 @@ fn second_server_must_not_stop_while_the_first_lacks_its_key() {
 
         restart_with(&site, 2, MasterKeys::default()).await;
         expect(&site, 0, "kvfs cluster check --without server1", 11, "").await;
-        until_printed(&site, 0, "server1 must not fail").await;
+        until_printed(&site, 0, "interrupted if server1 stops").await;
     })
 }
 

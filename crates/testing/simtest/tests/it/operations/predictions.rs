@@ -65,7 +65,7 @@ fn compare_puts(disks: &'static [usize], full: &[usize]) -> bool {
         let small = site.clients[0].send(Method::PUT, b"small", body(9).into());
         let works = small.await.is_ok() && put_large(&site, 0).await;
         assert_eq!(outlook.can_write, works, "{status}");
-        assert_eq!(status.contains("Puts fail"), !works, "{status}");
+        assert_eq!(status.contains("cannot write"), !works, "{status}");
         works
     })
 }

@@ -16,7 +16,7 @@ fn second_server_must_not_stop_even_a_moment_after_the_first() {
             0,
             "kvfs status",
             0,
-            "3 of 3 up; any one server may fail",
+            "clients can continue if any one server stops",
         )
         .await;
         expect(&site, 0, "kvfs cluster check", 0, "any one server may stop").await;
@@ -95,7 +95,7 @@ fn server_that_is_off_counts_once() {
                 0,
                 "kvfs status --check",
                 10,
-                "reduced: everything can be read",
+                "reduced: no data is lost",
             )
             .await;
             expect(&site, 0, "kvfs status", 0, "server2:/mnt/d1").await;
@@ -126,7 +126,14 @@ fn scheme_that_does_not_fit_has_a_warning() {
             "the loss of server1 makes large objects unreadable",
         )
         .await;
-        expect(&site, 0, "kvfs status", 0, "up; server1 must not fail").await;
+        expect(
+            &site,
+            0,
+            "kvfs status",
+            0,
+            "clients are interrupted if server1 stops",
+        )
+        .await;
         expect(
             &site,
             0,

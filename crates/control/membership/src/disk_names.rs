@@ -1,0 +1,57 @@
+//! Turns the internal addresses of disks and servers into the names that operators know.
+//!
+//! The metadata calls a disk `2.a.kvfs:9002`, and people call it `a:/mnt/d2`. Only its server knows
+//! the path, so the disk is called `a:disk2` if that server has not been heard from.
+
+use std::collections::BTreeMap;
+
+use api::admin::NodeInfo;
+use api::endpoints::responses::Mount;
+
+use crate::names;
+
+/// The names of disks, by their addresses.
+#[derive(Default)]
+pub struct DiskNames(pub BTreeMap<String, String>);
+
+impl DiskNames {
+    /// Takes the names from the disks of a status.
+    pub fn of_nodes(nodes: &[NodeInfo]) -> Self {
+        let named = nodes
+            .iter()
+            .filter_map(|node| Some((node.addr.clone(), node.disk.clone()?)));
+        Self(named.collect())
+    }
+
+    /// Takes the names from the mount points of servers.
+    pub fn of_mounts<'a>(mounts: impl Iterator<Item = (&'a String, &'a Mount)>) -> Self {
+        let named = mounts.map(|(server, mount)| {
+            (
+                names::of_disk(server, mount.slot),
+                format!("{server}:{}", mount.path),
+            )
+        });
+        Self(named.collect())
+    }
+
+    /// Replaces each address in a text. The addresses of the separate roles stay as they are.
+    pub fn apply(&self, text: &str) -> String {
+        let words = text.split(' ').map(|word| {
+            let address = word.trim_matches(['(', ')', ',', ':', ';', '.']);
+            match self.name_of(address) {
+                Some(name) => word.replacen(address, &name, 1),
+                None => word.to_string(),
+            }
+        });
+        words.collect::<Vec<_>>().join(" ")
+    }
+
+    fn name_of(&self, address: &str) -> Option<String> {
+        let server = names::server(address)?;
+        Some(match (self.0.get(address), names::slot(address)) {
+            (Some(name), _) => name.clone(),
+            (None, Some(slot)) => format!("{server}:disk{slot}"),
+            (None, None) => server.into(),
+        })
+    }
+}

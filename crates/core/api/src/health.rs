@@ -1,0 +1,55 @@
+//! The health summary: the sentences that `kvfs status`, `kvfs doctor` and the console all show.
+//!
+//! The sentences are for people and can change in any release. Programs should use the other
+//! fields of the status, from which `admin::health` derives the summary.
+
+use serde::{Deserialize, Serialize};
+
+use crate::verdict::VerdictCode;
+use crate::warning::Step;
+
+/// What an operator needs to know first, and the most important figures of the store.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
+pub struct HealthSummary {
+    /// The state of the data in one word.
+    pub code: VerdictCode,
+    /// Whether any data is lost or at risk. Further sentences explain the first one.
+    pub data: Vec<String>,
+    /// Whether clients can read and write.
+    pub clients: String,
+    /// Whether some requests of clients are known to fail.
+    pub is_disrupted: bool,
+    /// Which further failures the data would survive, and then which ones clients would notice.
+    pub failures: Vec<String>,
+    /// What to do if there is no urgent step, such as to wait for a repair.
+    pub advice: Option<String>,
+    /// The most urgent step of an operator, if there is one.
+    pub next: Option<Step>,
+    /// How many servers and disks are up, and which are not.
+    pub hardware: String,
+    /// The work that repairs have left, if there is any.
+    pub repair: Option<String>,
+    /// The copy of the metadata that the store keeps for itself. `None` without a leader.
+    pub metadata: Option<String>,
+    /// The backups at other sites. `None` without a leader.
+    pub backup: Option<String>,
+    /// The numbers in these sentences.
+    pub counts: HealthCounts,
+}
+
+/// The numbers of a [`HealthSummary`]. An erasure-coded stripe counts as one chunk.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
+pub struct HealthCounts {
+    /// Chunks that are known to have all their copies or shards.
+    pub complete: u64,
+    /// Chunks that lack a copy or shard. This is an upper bound while a disk does not respond.
+    pub incomplete: u64,
+    /// Chunks that are known to be unreadable.
+    pub unreadable: u64,
+    /// The disks that work, and whose servers respond.
+    pub disks_up: u64,
+    /// The servers that respond.
+    pub servers_up: u64,
+}

@@ -1,0 +1,322 @@
+//! Derives the health summary from a status.
+//!
+//! The summary covers four questions: whether data is lost or at risk, whether clients can read
+//! and write, which further failure the store would survive, and what to do now. Each question is
+//! decided in one place, so that no two lines can disagree about it.
+//!
+//! The summary is a pure function of the status. A gateway adds it to each status for the console,
+//! and `kvfs status` computes it again, so both also work with the leader of an older release.
+
+mod compat;
+mod failures;
+mod figures;
+
+use api::admin::ClusterStatus;
+use api::health::{HealthCounts, HealthSummary};
+use api::repair::Reason;
+use api::servers::LocalStatus;
+use api::tail::TailState;
+use api::verdict::{Verdict, VerdictCode};
+use api::warning::{Step, WarningCode};
+use bootstrap::durations::span;
+use domain::plural::counted;
+use domain::record::Paused;
+use domain::view::Health;
+
+pub use self::figures::repair;
+
+/// The step for unreadable objects, if no disk or server can be brought back.
+const RESTORE_OBJECTS: &str = "reconnect any disk that was taken out, because it may have the \
+    missing data. Otherwise restore that data from a backup with `kvfs backup fill TARGET`, or \
+    upload the listed objects again. Delete only the objects that you cannot get back";
+
+/// Returns the summary of a store that has a leader.
+pub fn summarize(status: &ClusterStatus) -> HealthSummary {
+    let verdict = status
+        .verdict
+        .clone()
+        .unwrap_or_else(|| Verdict::of_data(&status.data));
+    let counts = figures::counts(status, verdict.code);
+    let access = Access::of(status, &verdict);
+    let next = next_step(status, &verdict);
+
+    HealthSummary {
+        code: verdict.code,
+        data: data(status, &verdict, counts),
+        clients: access.describe(status, verdict.code),
+        is_disrupted: verdict.code == VerdictCode::Unreadable
+            || matches!(access, Access::NoUploads(_) | Access::Stopped(_)),
+        failures: failures::describe(status, verdict.code, matches!(access, Access::Full)),
+        advice: advice(status, verdict.code, next.as_ref()),
+        next,
+        hardware: figures::hardware(status, counts),
+        repair: repair(&status.data),
+        metadata: Some(figures::metadata(status)),
+        backup: Some(figures::backup(status)),
+        counts,
+    }
+}
+
+/// Returns the summary of a server that cannot serve clients, or `None` if the server works.
+pub fn summarize_local(local: &LocalStatus) -> Option<HealthSummary> {
+    let verdict = local.verdict.as_ref()?;
+    let up = local.servers.iter().filter(|server| server.is_up).count();
+    let wait = "wait a minute. If nothing has changed by then, read the log of this server";
+
+    Some(HealthSummary {
+        code: verdict.code,
+        data: vec![
+            verdict.headline.clone(),
+            "this does not mean that objects are lost, but kvfs cannot check them now".into(),
+        ],
+        clients: format!("can neither read nor write through server {}", local.server),
+        is_disrupted: true,
+        failures: vec![
+            "what the store would survive is not known until it is available again".into(),
+        ],
+        advice: verdict.next.is_none().then(|| wait.into()),
+        next: verdict.next.clone(),
+        hardware: format!(
+            "{up} of {} up",
+            counted(local.servers.len() as u64, "server")
+        ),
+        counts: HealthCounts {
+            servers_up: up as u64,
+            ..HealthCounts::default()
+        },
+        ..HealthSummary::default()
+    })
+}
+
+/// What clients can do, apart from reading objects whose data is missing.
+enum Access {
+    Full,
+    NoUploads(String),
+    Stopped(String),
+    /// The leader has a majority, but has not heard the gossip of those servers yet.
+    Unsettled,
+    /// A separate coordinator does not know the write quorums of its gateways.
+    DependsOnGateway,
+}
+
+impl Access {
+    fn of(status: &ClusterStatus, verdict: &Verdict) -> Self {
+        if status.outdated.is_some() {
+            return Self::Stopped("the servers run on an outdated copy of the metadata".into());
+        }
+        if has_warning(status, WarningCode::FillNeeded) {
+            return Self::Stopped("the data has not been copied back from the backup yet".into());
+        }
+        if status.servers.is_empty() {
+            return Self::DependsOnGateway;
+        }
+        let Some(outlook) = &status.outlook else {
+            return compat::upload_problem(verdict).map_or(Self::Full, Self::NoUploads);
+        };
+
+        let reason = outlook.reasons.last().cloned().unwrap_or_default();
+        if outlook.spare_votes.is_none() {
+            Self::Unsettled
+        } else if outlook.can_write {
+            Self::Full
+        } else if outlook.has_all_data && !outlook.can_read {
+            Self::Stopped(reason)
+        } else {
+            Self::NoUploads(reason)
+        }
+    }
+
+    fn describe(&self, status: &ClusterStatus, code: VerdictCode) -> String {
+        let may_lack_data = status.outlook.as_ref().is_some_and(|now| !now.has_all_data);
+        let reads_all = code != VerdictCode::Unreadable && !may_lack_data;
+        let reads = if reads_all {
+            "can read"
+        } else {
+            "can read only the unaffected objects"
+        };
+        match self {
+            Self::Full if reads_all => "can read and write".into(),
+            Self::Full => format!("can write, but {reads}"),
+            Self::NoUploads(why) if reads_all => format!("can read, but cannot write: {why}"),
+            Self::NoUploads(why) => format!("{reads}, and cannot write: {why}"),
+            Self::Stopped(why) => format!("can neither read nor write: {why}"),
+            Self::Unsettled => {
+                "may have to wait, because too few servers have been heard from".into()
+            }
+            Self::DependsOnGateway => {
+                let mut disks = status.room();
+                disks.retain(|disk| disk.room_bytes > Some(0));
+                let accepting = counted(disks.len() as u64, "disk");
+                format!("{reads}, and can write if their write quorum needs at most {accepting}")
+            }
+        }
+    }
+}
+
+/// Says whether any data is lost or at risk.
+fn data(status: &ClusterStatus, verdict: &Verdict, counts: HealthCounts) -> Vec<String> {
+    let report = &status.data;
+    let loss = other_loss(status).unwrap_or("no data is lost");
+    let mut first = match verdict.code {
+        VerdictCode::Safe => match failures::weakness(status) {
+            Some(weakness) => format!("{loss}, but {weakness}"),
+            None => format!("{loss}, and all copies and shards exist"),
+        },
+        VerdictCode::Unprotected => {
+            format!("{loss}, but all data is on one disk, without a second copy")
+        }
+        VerdictCode::Reduced if counts.incomplete == 0 => loss.into(),
+        VerdictCode::Reduced => format!(
+            "{loss}, but a copy or shard is missing for {}{} of {} of data",
+            if status.unreachable > 0 { "up to " } else { "" },
+            counts.incomplete,
+            counted(report.chunks + report.stripes, "chunk")
+        ),
+        VerdictCode::Unreadable => unreadable(status),
+        VerdictCode::Checking if !report.reasons.is_empty() => format!(
+            "{}, and kvfs has not finished its checks",
+            other_loss(status).unwrap_or("no data is known to be lost")
+        ),
+        VerdictCode::Checking | VerdictCode::Unavailable => compat::state_of_data(verdict).into(),
+    };
+    let log_replica = status.tails.as_ref().map(|tails| tails.state);
+    if verdict.code != VerdictCode::Unprotected
+        && matches!(log_replica, Some(TailState::Lapsed | TailState::Off))
+    {
+        first += "; the newest changes are only in the data directory";
+    }
+
+    // The first sentence has the only count of chunks, so the reasons that count them are left out.
+    let further = report.reasons.iter().enumerate().filter(|(nth, _)| {
+        !matches!(
+            report.reason_codes.get(*nth),
+            Some(
+                Reason::Unreadable
+                    | Reason::MayBeUnreadable
+                    | Reason::Critical
+                    | Reason::Reduced
+                    | Reason::TooFewNodes
+                    | Reason::Unreachable
+            )
+        )
+    });
+    let mut sentences = vec![first];
+    sentences.extend(further.map(|(_, reason)| reason.clone()));
+    sentences
+}
+
+/// Describes a loss that the counts of chunks do not show.
+fn other_loss(status: &ClusterStatus) -> Option<&'static str> {
+    if status.outdated.is_some()
+        || has_warning(status, WarningCode::ChangesLost)
+        || has_warning(status, WarningCode::ChangesLeftOut)
+    {
+        Some("recent changes are missing from the metadata")
+    } else if has_warning(status, WarningCode::KeyLost) {
+        Some("some encrypted objects have lost their key")
+    } else {
+        None
+    }
+}
+
+fn unreadable(status: &ClusterStatus) -> String {
+    let report = &status.data;
+    if report.unreadable > 0 {
+        let objects = report.unreadable_objects.filter(|count| *count > 0);
+        let objects = objects.map_or("some data".into(), |count| counted(count, "object"));
+        format!(
+            "{objects} cannot be read, and will stay lost unless an old disk or a backup has the \
+             data"
+        )
+    } else if report.reason_codes.contains(&Reason::MayBeUnreadable) {
+        "so many disks are down that some objects may be unreadable. They are lost only if those \
+         disks never return"
+            .into()
+    } else {
+        "some objects cannot be read".into()
+    }
+}
+
+/// Returns the leader's step, unless that step can wait while objects are unreadable.
+fn next_step(status: &ClusterStatus, verdict: &Verdict) -> Option<Step> {
+    if verdict.code != VerdictCode::Unreadable || is_urgent(status, verdict.next.as_ref()) {
+        return verdict.next.clone();
+    }
+    Some(Step::by_hand(if status.data.unreadable > 0 {
+        RESTORE_OBJECTS
+    } else if status.data.reason_codes.contains(&Reason::MayBeUnreadable) {
+        "bring back the disks that are down, and do not erase any of them"
+    } else {
+        "restart this server with the master key or the cluster secret that opens its keys"
+    }))
+}
+
+/// Returns whether there is a step, and it is more than a precaution.
+fn is_urgent(status: &ClusterStatus, step: Option<&Step>) -> bool {
+    let mut precautions = status.warnings.iter().filter(|warning| {
+        matches!(
+            warning.code,
+            WarningCode::SecretUnconfirmed
+                | WarningCode::OffsiteBehind
+                | WarningCode::BackupFails
+                | WarningCode::RestoreFails
+        )
+    });
+    step.is_some() && precautions.all(|warning| warning.next.as_ref() != step)
+}
+
+/// Says what to do, unless an urgent step does.
+fn advice(status: &ClusterStatus, code: VerdictCode, next: Option<&Step>) -> Option<String> {
+    if is_urgent(status, next) {
+        return None;
+    }
+    let report = &status.data;
+    let text = match code {
+        VerdictCode::Unprotected if status.offsite.is_empty() => {
+            "to protect the data, add a second disk or server, or set up a backup"
+        }
+        VerdictCode::Unprotected => "to survive a disk failure, add a second disk or server",
+        _ if status.nodes.iter().any(|node| node.health == Health::Down) => {
+            let rebuild = report
+                .created_again_seconds
+                .map_or(String::new(), |seconds| {
+                    format!(
+                        ". Otherwise kvfs begins to rebuild their data in {}",
+                        span(seconds)
+                    )
+                });
+            return Some(format!("bring back the disks that are down{rebuild}"));
+        }
+        _ if status.outdated.is_some() => {
+            "stop the coordinators, and start them with the newest metadata"
+        }
+        _ if status.hold_deletes.is_some() => {
+            "run `kvfs meta release-hold`, which checks whether deletes can safely continue"
+        }
+        VerdictCode::Reduced if report.rate == 0 => {
+            "switch repairs on again, by removing the setting KVFS_REPAIR_RATE=0"
+        }
+        VerdictCode::Reduced if has_warning(status, WarningCode::RepairWaits) => {
+            "add a disk, because the repairs have no disk to copy to"
+        }
+        VerdictCode::Reduced if report.waiting > 0 || report.copy_bytes == 0 => {
+            "add a disk, because each copy or shard needs a disk of its own"
+        }
+        VerdictCode::Reduced => {
+            "wait while kvfs rebuilds the missing data, and keep all servers running meanwhile"
+        }
+        VerdictCode::Checking => "wait for the checks to finish before you stop any server",
+        _ if let Some(remedy) = failures::remedy(status) => remedy,
+        _ if next.is_some() => return None,
+        _ if !status.warnings.is_empty() => "deal with the warnings below",
+        _ if report.paused != Paused::Nothing => {
+            "run `kvfs repair resume` when your maintenance is over"
+        }
+        _ => "nothing needs to be done",
+    };
+    Some(text.into())
+}
+
+fn has_warning(status: &ClusterStatus, code: WarningCode) -> bool {
+    status.warnings.iter().any(|warning| warning.code == code)
+}

@@ -1,0 +1,183 @@
+//! Says which further failure the store would survive.
+//!
+//! That question has two sides, because a store can stop without losing anything. With one of
+//! three servers down, three copies survive the loss of a second server, but the metadata then has
+//! no majority. So the first sentence is about the data, and the second is about the clients.
+
+use api::admin::ClusterStatus;
+use api::servers::{Loss, ServerRole};
+use api::tail::TailState;
+use api::verdict::VerdictCode;
+use domain::plural::counted;
+
+use super::figures::{is_up, shared_devices, some_of};
+
+/// Returns the sentences. The second one is left out unless clients have full access now.
+pub(super) fn describe(
+    status: &ClusterStatus,
+    code: VerdictCode,
+    has_full_access: bool,
+) -> Vec<String> {
+    let only = match (code, disks_may_fail(status)) {
+        (VerdictCode::Unprotected, _) => "all data in the store is lost if its disk fails",
+        (VerdictCode::Unreadable, None | Some(0)) => {
+            "more data can be lost if another disk or server fails"
+        }
+        (_, None) => "what the store would survive is not known until kvfs has checked its disks",
+        (_, Some(disks)) => {
+            let mut sentences = vec![of_data(status, disks)];
+            if status.servers.is_empty() {
+                sentences.extend(of_coordinators(status));
+            } else if has_full_access {
+                sentences.push(of_clients(status, disks));
+            }
+            return sentences;
+        }
+    };
+    vec![only.into()]
+}
+
+/// Says why a store in which no copy is missing is at risk all the same.
+pub(super) fn weakness(status: &ClusterStatus) -> Option<String> {
+    if disks_may_fail(status) == Some(0) {
+        let cause = if shared_devices(status).is_some() {
+            "copies of the same data share one physical device"
+        } else {
+            "some data is stored without a second copy"
+        };
+        return Some(cause.into());
+    }
+    let needed = names(status, |loss| !loss.is_domain && !loss.outlook.has_all_data);
+    (status.servers.len() > 1 && !needed.is_empty()).then(|| {
+        format!(
+            "the loss of {} can make objects unreadable",
+            needed.join(" or ")
+        )
+    })
+}
+
+/// Says how to end a [`weakness`] for which the leader has no step.
+pub(super) fn remedy(status: &ClusterStatus) -> Option<&'static str> {
+    weakness(status)?;
+    Some(if status.data.misplaced > 0 {
+        "wait while kvfs spreads the data over the disks"
+    } else if disks_may_fail(status) != Some(0) {
+        "to survive the loss of any server, add disks to the servers that have the fewest"
+    } else if shared_devices(status).is_some() {
+        "to protect the data, add a disk on another device, or a server"
+    } else {
+        "look for a bucket that keeps only one copy, with `kvfs bucket redundancy BUCKET`. If you \
+         have just added the second disk, wait a few minutes instead: the single copies are then \
+         old metadata, which kvfs deletes by itself"
+    })
+}
+
+/// Returns how many disks may fail together. An empty store gets the number for its first object.
+fn disks_may_fail(status: &ClusterStatus) -> Option<u32> {
+    let is_empty = status.data.chunks + status.data.stripes == 0;
+    let planned = status.space.as_ref().filter(|_| is_empty);
+    status
+        .data
+        .disks_may_fail
+        .or(planned.map(|space| space.disks_may_fail))
+}
+
+fn of_data(status: &ClusterStatus, disks: u32) -> String {
+    let more = if status.nodes.iter().all(|node| is_up(status, node)) {
+        ""
+    } else {
+        " more"
+    };
+    let survives = match disks {
+        0 => return format!("data can be lost if one{more} disk or its server fails"),
+        1 => format!("the data survives the loss of any one{more} disk"),
+        _ => format!("the data survives the loss of any {disks}{more} disks"),
+    };
+
+    let needed = names(status, |loss| !loss.outlook.has_all_data);
+    if status.servers.len() == 1 {
+        format!("{survives}, but not of the whole server")
+    } else if status.losses.is_empty() {
+        survives
+    } else if needed.is_empty() {
+        format!("{survives}, or of {}", any_server(status))
+    } else {
+        format!("{survives}, but not of {}", some_of(&needed, "or"))
+    }
+}
+
+fn of_clients(status: &ClusterStatus, disks: u32) -> String {
+    let needed = names(status, |loss| !loss.outlook.goes_on());
+    let mut sentence = if status.servers.len() == 1 {
+        "clients are interrupted if the server stops".into()
+    } else if status.losses.is_empty() {
+        "it is not known yet whether a server can stop without interrupting clients".into()
+    } else if needed.is_empty() {
+        format!("clients can continue if {} stops", any_server(status))
+    } else {
+        format!(
+            "clients are interrupted if {} stops",
+            some_of(&needed, "or")
+        )
+    };
+    if disks > 0 && status.uploads_survive_a_disk == Some(false) {
+        sentence += ", and uploads can stop if a disk fails";
+    }
+
+    // The only voter has the only live copy of the metadata.
+    let voter = status
+        .servers
+        .iter()
+        .find(|server| server.role == ServerRole::Leader);
+    if let Some((tails, voter)) = status.tails.as_ref().zip(voter) {
+        let recovery = match tails.state {
+            TailState::OneDevice => return sentence,
+            TailState::OtherServer | TailState::OtherDevice => {
+                "a recovery needs the cluster secret"
+            }
+            _ if status.backup_age_seconds.is_none() => "the store cannot be recovered",
+            TailState::Off | TailState::Lapsed => "a recovery loses the newest changes",
+        };
+        sentence += &format!("; if {} loses its data directory, {recovery}", voter.name);
+    }
+    sentence
+}
+
+fn of_coordinators(status: &ClusterStatus) -> Option<String> {
+    Some(match status.data.coordinators_may_fail? {
+        0 => "clients are interrupted if a coordinator that votes stops".into(),
+        spare => format!(
+            "the metadata stays available without any {}",
+            counted(u64::from(spare), "coordinator")
+        ),
+    })
+}
+
+fn any_server(status: &ClusterStatus) -> String {
+    let more = if status.servers.iter().all(|server| server.is_up) {
+        ""
+    } else {
+        " more"
+    };
+    let domain = if status.losses.iter().any(|loss| loss.is_domain) {
+        " or failure domain"
+    } else {
+        ""
+    };
+    format!("any one{more} server{domain}")
+}
+
+/// Names the servers and failure domains whose loss has a certain effect.
+fn names(status: &ClusterStatus, has_effect: impl Fn(&Loss) -> bool) -> Vec<String> {
+    let found = status.losses.iter().filter(|loss| has_effect(loss));
+    let name = |loss: &Loss| {
+        if loss.is_domain {
+            format!("failure domain {}", loss.name)
+        } else if loss.name.starts_with("server") {
+            loss.name.clone()
+        } else {
+            format!("server {}", loss.name)
+        }
+    };
+    found.map(name).collect()
+}

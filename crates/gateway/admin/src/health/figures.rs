@@ -1,0 +1,172 @@
+//! The counts of the health summary, and its sentences about hardware, repairs and backups.
+
+use std::collections::BTreeSet;
+
+use api::admin::{ClusterStatus, NodeInfo, OffsiteInfo};
+use api::health::HealthCounts;
+use api::repair::DataReport;
+use api::verdict::VerdictCode;
+use bootstrap::durations::span;
+use bootstrap::sizes::human;
+use domain::capacity::device_of;
+use domain::plural::counted;
+use domain::record::Paused;
+use domain::view::Health;
+
+/// Maximum number of disks or servers that a sentence names.
+const SHOWN_NAMES: usize = 4;
+
+/// Describes the work that repairs have left, and what holds it up.
+pub fn repair(report: &DataReport) -> Option<String> {
+    let mut parts = Vec::new();
+    // Unreadable chunks count as work too, but there is nothing to copy them from.
+    let is_rebuilding = report.critical + report.reduced > 0;
+    if report.copy_bytes > 0 && (is_rebuilding || report.misplaced > 0) {
+        let purpose = if is_rebuilding {
+            "restore the redundancy"
+        } else {
+            "rebalance the disks"
+        };
+        parts.push(format!(
+            "{} to copy, in order to {purpose}",
+            human(report.copy_bytes)
+        ));
+
+        let is_running = report.unreadable == 0 && report.paused == Paused::Nothing;
+        if let Some(seconds) = report.moves_begin_seconds.filter(|_| !is_rebuilding) {
+            parts.push(format!("this begins in {}", span(seconds)));
+        } else if let Some(seconds) = report.seconds_left.filter(|left| is_running && *left > 0) {
+            let speed = human(report.bytes_per_second);
+            parts.push(format!("about {} left at {speed}/s", span(seconds)));
+        }
+    }
+    match report.paused {
+        Paused::Nothing => {}
+        Paused::Most => parts.push("repairs are paused, except for data with one copy left".into()),
+        Paused::All => parts.push("repairs are paused".into()),
+    }
+    if report.rate == 0 {
+        parts.push("repairs are switched off by the settings".into());
+    }
+    (!parts.is_empty()).then(|| parts.join("; "))
+}
+
+pub(super) fn counts(status: &ClusterStatus, code: VerdictCode) -> HealthCounts {
+    let report = &status.data;
+    let readable = (report.chunks + report.stripes).saturating_sub(report.unreadable);
+    let incomplete = if code == VerdictCode::Unprotected {
+        // A second copy is not missing where none is possible.
+        0
+    } else {
+        // Each file on a disk that does not respond can belong to another chunk.
+        readable.min(report.critical + report.reduced + report.waiting + status.unreachable)
+    };
+    HealthCounts {
+        complete: readable - incomplete,
+        incomplete,
+        unreadable: report.unreadable,
+        disks_up: status
+            .nodes
+            .iter()
+            .filter(|node| is_up(status, node))
+            .count() as u64,
+        servers_up: status.servers.iter().filter(|server| server.is_up).count() as u64,
+    }
+}
+
+pub(super) fn hardware(status: &ClusterStatus, counts: HealthCounts) -> String {
+    let mut text = String::new();
+    if status.servers.len() > 1 {
+        text = format!(
+            "{} of {} servers and ",
+            counts.servers_up,
+            status.servers.len()
+        );
+    }
+    text += &format!(
+        "{} of {} up",
+        counts.disks_up,
+        counted(status.nodes.len() as u64, "disk")
+    );
+    if let Some(devices) = shared_devices(status) {
+        text += &format!(", on only {}", counted(devices as u64, "device"));
+    }
+
+    let down = status.nodes.iter().filter(|node| !is_up(status, node));
+    let mut down: Vec<_> = down
+        .map(|node| node.disk.as_ref().unwrap_or(&node.addr).clone())
+        .collect();
+    down.sort();
+    if !down.is_empty() {
+        text += &format!(" (down: {})", some_of(&down, "and"));
+    }
+    text
+}
+
+pub(super) fn metadata(status: &ClusterStatus) -> String {
+    let Some(age) = status.backup_age_seconds else {
+        return "the store has not made an internal copy of its metadata yet".into();
+    };
+    let restore_test = status
+        .rehearsal_age_seconds
+        .map_or(String::new(), |seconds| {
+            format!("; a restore was rehearsed {} ago", span(seconds))
+        });
+    format!(
+        "the internal copy of the metadata is {} old{restore_test}",
+        span(age)
+    )
+}
+
+pub(super) fn backup(status: &ClusterStatus) -> String {
+    if status.offsite.is_empty() {
+        return "none; `kvfs backup --help` explains how to keep one at another site".into();
+    }
+    let describe = |site: &OffsiteInfo| {
+        let point = site
+            .point_age_seconds
+            .map_or("no complete point yet".into(), |age| {
+                format!("the newest point is {} old", span(age))
+            });
+        let check = site
+            .check_age_seconds
+            .map_or("no check is known".into(), |age| {
+                format!("checked {} ago", span(age))
+            });
+        format!("{}: {point}; {check}", site.name)
+    };
+    Vec::from_iter(status.offsite.iter().map(describe)).join(". ")
+}
+
+/// Returns whether a disk works. Its probes can lag a few seconds behind the state of its server.
+pub(super) fn is_up(status: &ClusterStatus, node: &NodeInfo) -> bool {
+    let owner = node.disk.as_ref().and_then(|name| name.split(':').next());
+    let is_server_down = status
+        .servers
+        .iter()
+        .any(|server| !server.is_up && Some(server.name.as_str()) == owner);
+    node.health != Health::Down && !node.lost && !is_server_down
+}
+
+/// Returns the number of physical devices, if some of the disks that are up share one.
+pub(super) fn shared_devices(status: &ClusterStatus) -> Option<usize> {
+    let up = status.nodes.iter().filter(|node| is_up(status, node));
+    let devices: Vec<_> = up.filter_map(|node| node.pool).map(device_of).collect();
+    let distinct = BTreeSet::from_iter(&devices).len();
+    (distinct < devices.len()).then_some(distinct)
+}
+
+/// Joins the first names, as in `a, b or c`.
+pub(super) fn some_of(names: &[String], conjunction: &str) -> String {
+    match names {
+        [] => String::new(),
+        [only] => only.clone(),
+        [first @ .., last] if names.len() <= SHOWN_NAMES => {
+            format!("{} {conjunction} {last}", first.join(", "))
+        }
+        _ => {
+            let (shown, rest) = names.split_at(SHOWN_NAMES - 1);
+            format!("{} {conjunction} {} others", shown.join(", "), rest.len())
+        }
+    }
+}

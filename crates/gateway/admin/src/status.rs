@@ -1,0 +1,52 @@
+//! Completes the leader's status on its way through a gateway.
+
+use api::admin::ClusterStatus;
+use api::kms::NamedKeys;
+use axum::Json;
+use axum::http::StatusCode;
+use axum::response::{IntoResponse, Response};
+use bootstrap::admin_router::ErrorResponse;
+use serde::Deserialize;
+use serde_json::{Map, Value, json};
+
+use crate::health;
+
+/// Adds the keys that a gateway cannot open to a status, and then the health summary.
+pub fn complete_status(status: &mut ClusterStatus, keys: Option<&NamedKeys>) {
+    if let Some(keys) = keys {
+        status.add_locked_keys(keys);
+    }
+    let summary = health::summarize(status);
+    if let Some(verdict) = &mut status.verdict {
+        verdict.next.clone_from(&summary.next);
+    }
+    status.health = Some(summary);
+}
+
+/// Applies [`complete_status`] to a successful response of the leader.
+pub(crate) async fn complete_response(response: Response, keys: Option<NamedKeys>) -> Response {
+    let body = axum::body::to_bytes(response.into_body(), usize::MAX).await;
+    match complete_json(&body.unwrap_or_default(), keys.as_ref()) {
+        Ok(status) => Json(status).into_response(),
+        Err(error) => {
+            let problem = format!("the leader has sent an invalid status: {error}");
+            ErrorResponse::new(StatusCode::BAD_GATEWAY, problem).into_response()
+        }
+    }
+}
+
+/// Changes only the fields that a gateway knows better, so that those of a newer leader survive.
+fn complete_json(body: &[u8], keys: Option<&NamedKeys>) -> serde_json::Result<Value> {
+    let fields: Map<String, Value> = serde_json::from_slice(body)?;
+    let mut document = Value::Object(fields);
+    let mut status = ClusterStatus::deserialize(&document)?;
+    complete_status(&mut status, keys);
+
+    document["health"] = json!(status.health);
+    document["verdict"] = json!(status.verdict);
+    if let Some(Value::Object(data)) = document.get_mut("data") {
+        data.insert("state".into(), json!(status.data.state));
+        data.insert("reasons".into(), json!(status.data.reasons));
+    }
+    Ok(document)
+}

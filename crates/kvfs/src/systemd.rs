@@ -17,6 +17,19 @@ const SEND_EVERY: Duration = Duration::from_secs(2);
 
 /// Extends the timeout of the start until the process is ready, and then says so.
 pub async fn report_start(handle: Handle) {
+    report_until(async move {
+        handle.until_ready().await;
+    })
+    .await;
+}
+
+/// Extends the timeout of the start until this is dropped, for a wait before the process exists.
+pub async fn extend_start() {
+    report_until(std::future::pending()).await;
+}
+
+async fn report_until(ready: impl Future<Output = ()>) {
+    let mut ready = std::pin::pin!(ready);
     let Some(socket) = std::env::var_os("NOTIFY_SOCKET").filter(|name| !name.is_empty()) else {
         return;
     };
@@ -35,8 +48,7 @@ pub async fn report_start(handle: Handle) {
                      restart this server");
             }
         }
-        let ready = tokio::time::timeout(SEND_EVERY, handle.until_ready());
-        is_ready = ready.await.is_ok();
+        is_ready = is_ready || tokio::time::timeout(SEND_EVERY, &mut ready).await.is_ok();
     }
 }
 

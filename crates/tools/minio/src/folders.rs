@@ -153,7 +153,15 @@ impl Folders {
         find: impl Fn(&Path) -> Vec<Folder> + Send + 'static,
     ) {
         let disks = self.disks.clone();
-        let search = move || disks.iter().flat_map(|disk| find(disk)).collect::<Vec<_>>();
+        let search = move || {
+            let mut folders: Vec<_> = disks.iter().flat_map(|disk| find(disk)).collect();
+            // A replaced drive gets the directory of its data node before it gets its label.
+            folders.retain(|folder| {
+                !OWN.contains(&folder.name.as_str())
+                    || !disks.iter().any(|disk| has_plain_store(disk))
+            });
+            folders
+        };
         // The search only fails while the runtime stops.
         for folder in tokio::task::spawn_blocking(search)
             .await

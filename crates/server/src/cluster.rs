@@ -3,7 +3,8 @@
 //! A start has these steps, and `/readyz` names the one that it waits in:
 //!
 //! 1. It compares its settings with its directory, its disks and its cluster, and writes nothing if
-//!    they disagree ([`preflight`]).
+//!    they disagree ([`preflight`]). An empty server of a MinIO command line then waits for the
+//!    cluster secret ([`admission`]).
 //! 2. It listens, and gossips with the other servers until it knows whether to create or join a
 //!    cluster. If the metadata is lost, it waits for a [`recovery`].
 //! 3. It registers its new disks. Its coordinator starts when the leader has added it.
@@ -13,11 +14,13 @@
 //! The crate `membership` explains how servers find each other.
 
 mod admin;
+mod admission;
 mod buckets;
 mod calls;
 mod check;
 mod device_domains;
 mod disk_labels;
+mod drives;
 pub mod extension;
 mod generation;
 mod growth;
@@ -37,9 +40,11 @@ mod preflight;
 mod readiness;
 mod recovery;
 mod redundancy;
+mod refill;
 mod registration;
 mod report;
 mod rollback;
+mod root_key;
 mod secret_copies;
 mod seed;
 mod serving;

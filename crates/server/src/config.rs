@@ -159,6 +159,29 @@ pub struct ClusterConfig {
     pub flaw: Option<Flaw>,
     /// The memory of the machine or container, if it is known.
     pub memory_bytes: Option<u64>,
+    /// The servers of a MinIO command line. They admit each other by the root key, and change that
+    /// key only with a majority.
+    pub list: Option<ServerList>,
+    /// Whether a replaced drive is put into service without a command, as MinIO does.
+    pub refills_drives: bool,
+}
+
+/// The servers that a MinIO command line names.
+#[derive(Clone, Debug)]
+pub struct ServerList {
+    /// The servers, in the order of the command line.
+    pub servers: Vec<ListedServer>,
+    /// The position of this server. Only a server that may lack the cluster secret needs it.
+    pub own: Option<usize>,
+}
+
+/// A server of a [`ServerList`].
+#[derive(Clone, Debug)]
+pub struct ListedServer {
+    /// The name that it has in the cluster.
+    pub name: String,
+    /// Its cluster port, as `host:port`.
+    pub address: String,
 }
 
 /// A protection that is switched off.

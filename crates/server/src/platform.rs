@@ -9,6 +9,7 @@ use api::frames::Recipient;
 use api::sync::Mutex;
 use api::{ChunkStore, Clock, Disk, Entropy, Metadata};
 use async_trait::async_trait;
+use bootstrap::mounts::Mounts;
 use bootstrap::server::Server;
 use bootstrap::tls::ServerTls;
 use bootstrap::{RealDisk, Secret, SystemClock, SystemEntropy, system};
@@ -30,6 +31,9 @@ pub struct Platform {
     pub clock: Arc<dyn Clock>,
     pub entropy: Arc<dyn Entropy>,
     pub host_name: String,
+    /// Returns whether the mount that contains a path may show only a part of its file system, as
+    /// a directory of the host does in a container. Blocks.
+    pub is_bind_mount: fn(&Path) -> bool,
     pub listeners: Arc<dyn Listen>,
     /// The certificate of the main listener.
     pub tls: Option<Arc<ServerTls>>,
@@ -69,6 +73,12 @@ impl Platform {
             clock: Arc::new(SystemClock::new()),
             entropy: Arc::new(SystemEntropy),
             host_name: system::host_name(),
+            is_bind_mount: |path| {
+                let mounts = Mounts::of_process();
+                mounts
+                    .containing(path)
+                    .is_none_or(|mount| mount.root != "/")
+            },
             listeners: Arc::new(Tcp),
             tls: None,
             to_nodes: Arc::new(TcpConnector),

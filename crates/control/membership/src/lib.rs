@@ -15,6 +15,7 @@
 //! seconds. An address book has room for [`MAX_SERVERS`].
 
 mod address_book;
+pub mod admission;
 pub mod advice;
 pub mod conflicts;
 mod connector;

@@ -55,6 +55,12 @@ pub struct Report {
     pub is_clone: bool,
     /// Whether its secret is known to open the keys of the store.
     pub has_proven_secret: bool,
+    /// Whether its secret comes from `KVFS_CLUSTER_SECRET`.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_secret_set: bool,
+    /// A keyed hash of the root key in its settings, if it was started from a MinIO command line.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub root_key: Option<String>,
     /// The names of the other servers of its cluster.
     pub expects: BTreeSet<String>,
     /// The disks of `slots`.

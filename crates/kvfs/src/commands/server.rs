@@ -7,13 +7,14 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
-use api::endpoints::STATUS;
+use api::endpoints::{ACCESS_KEYS, STATUS};
 use api::space::SpaceReport;
 use bootstrap::settings::Sources;
 use bootstrap::shutdown;
 use domain::view::Health;
 use server::data_dir::DataDir;
 use server::{Exit, Handle, Peers};
+use tokio_util::task::AbortOnDropHandle;
 
 use super::{lost_drive, owner, restore, serve};
 use crate::runtime;
@@ -53,12 +54,16 @@ pub fn run(prepared: Read) -> Result<ExitCode> {
     }
     serve::log_quietly(&resolved);
 
+    if let Peers::Gossip(cluster) = &mut settings.config.peers {
+        cluster.refills_drives = settings.is_minio;
+    }
     lost_drive::retire_former(&settings);
     lost_drive::recover(&settings);
 
     let stop = shutdown::on_signals()?;
     if let Some(cluster) = &settings.listed_cluster {
         let forming = async {
+            let _notices = AbortOnDropHandle::new(tokio::spawn(crate::systemd::extend_start()));
             let platform = Tls::open(&settings.tls)?.platform();
             let run = minio::forming::run(cluster, &mut settings.config, &platform);
             stop.run_until_cancelled(run).await.transpose()
@@ -101,12 +106,21 @@ async fn say_ready(settings: &Settings, handle: &Handle) -> Result<()> {
         tracing::info!("{}", minio::launch::ready_line(&url));
         return Ok(());
     }
+    // Under MinIO's name, the id may be a default that this store has never had.
+    let mut root_key = gateway.root_key.as_ref();
+    if settings.is_minio
+        && let Some(admin) = handle.admin()
+        && let Ok(keys) = admin.fetch(&ACCESS_KEYS).await
+    {
+        root_key = root_key.filter(|id| keys.iter().any(|key| key.id == **id && key.is_enabled));
+    }
+
     let took = begun.elapsed().as_millis();
     println!(
         "kvfs is ready on {url} after {took} ms, as the server {}",
         ready.name
     );
-    match &gateway.root_key {
+    match root_key {
         Some(id) => println!("S3:       the access key is {id}"),
         None => println!("S3:       `kvfs keys env` prints an access key"),
     }

@@ -245,6 +245,9 @@ impl Given {
         let most = most.filter(|contents| *contents != Contents::Nothing);
         candidates.retain(|path| Some(Contents::of(path)) == most);
         if candidates.len() > 1 && most == Some(Contents::Metadata) {
+            if let Some(last) = last_used_member(&candidates) {
+                return Ok(Some(last));
+            }
             return Err(Problem {
                 name: DATA_DIR.into(),
                 value: String::new(),
@@ -334,6 +337,32 @@ impl Given {
         ));
         notices
     }
+}
+
+/// Chooses among the data directories of a server in a MinIO cluster that has once started without
+/// the drive of its metadata, and has then joined as a new member.
+///
+/// Each choice is safe, because the directories are different members of one Raft group, and the
+/// leader brings either up to date. The one that was used last has the least to catch up on.
+fn last_used_member(candidates: &[PathBuf]) -> Option<PathBuf> {
+    let mut members: Vec<Identity> = Vec::new();
+    for path in candidates {
+        let identity = Identity::read(&RealDisk, &DataDir::real(path).meta()).ok()??;
+        let is_peer = |other: &Identity| other.key == identity.key && other.node != identity.node;
+        if !members.iter().all(is_peer) {
+            return None;
+        }
+        members.push(identity);
+    }
+
+    let is_of_minio = candidates
+        .iter()
+        .any(|path| path.join("minio-defaults").exists());
+    let last = candidates.iter().max_by_key(|path| {
+        let file = DataDir::real(*path).server_file().metadata();
+        file.and_then(|file| file.modified()).ok()
+    });
+    last.filter(|_| is_of_minio).cloned()
 }
 
 fn disks_of_minio(reader: &mut RoleReader, is_in_image: bool) -> Result<Vec<PathBuf>, Problem> {

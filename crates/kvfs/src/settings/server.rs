@@ -242,6 +242,8 @@ fn cluster(
     }
     ClusterConfig {
         flaw: None,
+        list: None,
+        refills_drives: false,
         memory_bytes: bootstrap::system::usable_memory(),
         cluster_addr: parts::listener(reader, "CLUSTER_ADDR"),
         may_move_cluster_port: ["CLUSTER_ADDR", "JOIN", "ADVERTISE"]

@@ -413,6 +413,7 @@ impl Cluster {
                 .clone(),
             entropy: parts.entropy.clone(),
             host_name: who.to_string(),
+            is_bind_mount: |_| false,
             listeners: streams.clone(),
             tls: None,
             to_nodes: streams.clone(),

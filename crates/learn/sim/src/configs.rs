@@ -133,6 +133,8 @@ fn server(options: &Options, entropy: Arc<dyn Entropy>, common: Config) -> Confi
         domain: None,
         voters: 3,
         flaw: None,
+        list: None,
+        refills_drives: false,
         memory_bytes: None,
         allows_shared_disk: false,
         first_redundancy: domain::redundancy::StoreRedundancy::Auto,

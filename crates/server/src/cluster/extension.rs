@@ -11,6 +11,7 @@ use axum::extract::Request;
 use axum::response::Response;
 use futures_util::future::BoxFuture;
 
+use super::ports::{IS_READY, UnreadyReason};
 pub use super::store::Store;
 pub use crate::routing::in_memory::InMemory;
 use crate::routing::paths::PathRouter;
@@ -47,10 +48,15 @@ pub(super) struct Added {
 pub(super) struct Extended {
     pub added: Arc<Added>,
     pub next: PathRouter,
+    pub waiting: UnreadyReason,
 }
 
 impl Respond for Extended {
     fn respond(&self, request: Request) -> BoxFuture<'_, Response> {
+        // An extension may pass this check early, but not for a server that was refused.
+        if self.waiting.is_refused() && request.uri().path() == IS_READY {
+            return self.next.respond(request);
+        }
         let Added { extension, store } = &*self.added;
         extension.respond(store.get(), request, &self.next)
     }

@@ -33,6 +33,8 @@ pub struct Inspection {
     pub file_system: Option<u64>,
     pub is_mount_point: bool,
     pub is_on_system_disk: bool,
+    /// Whether it is known to be a file system of its own; see `drives`.
+    pub is_dedicated: bool,
     pub has_minio: bool,
 }
 
@@ -91,6 +93,7 @@ impl Inspection {
             is_on_system_disk: file_system.is_some()
                 && of_parent == file_system
                 && system.contains(&file_system),
+            is_dedicated: false,
             has_minio: disk.exists(&path.join(".minio.sys")),
         })
     }

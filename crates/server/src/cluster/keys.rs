@@ -1,6 +1,6 @@
 //! The secrets of a server: the cluster secret, and what is derived from it.
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result};
 use api::Entropy;
 use bootstrap::Secret;
 use bootstrap::seal::Sealer;
@@ -11,7 +11,7 @@ use crate::config::{ClusterConfig, Secrets};
 use crate::data_dir::DataDir;
 
 /// The file with a generated cluster secret. One from the settings is never stored.
-const GENERATED: &str = "cluster";
+pub const GENERATED: &str = "cluster";
 
 /// The same file after a change of the secret. Backup files from before still need it.
 const RETIRED: &str = "cluster.old";
@@ -28,6 +28,26 @@ pub struct Given {
     /// The secret that this data directory has generated, if it still has one.
     pub stored: Option<Secret>,
     retired: Option<Secret>,
+}
+
+/// The error of a start that needs the secret of an existing or listed cluster.
+#[derive(Debug)]
+pub struct MissingSecret {
+    /// Whether the server has disks of a store.
+    pub has_data: bool,
+    /// The fingerprints of the secret on those disks.
+    pub fingerprints: Vec<String>,
+}
+
+impl std::error::Error for MissingSecret {}
+
+impl std::fmt::Display for MissingSecret {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str(
+            "this server has no cluster secret: set KVFS_CLUSTER_SECRET. Copy the value from the \
+             settings of another server, or print it there with `kvfs cluster token`",
+        )
+    }
 }
 
 /// Where a cluster secret comes from.
@@ -52,13 +72,15 @@ pub struct Keys {
 
 impl Given {
     /// Reads the secrets, takes the one `on_disks`, or generates one. Changes nothing.
+    ///
+    /// Returns `None` if the server has no secret and must not generate one.
     pub fn read(
         data_dir: &DataDir,
         settings: &ClusterConfig,
         secrets: &Secrets,
         on_disks: Option<&Secret>,
         entropy: &dyn Entropy,
-    ) -> Result<Self> {
+    ) -> Result<Option<Self>> {
         let stored = read(data_dir, GENERATED)?;
         let is_new = settings.join.is_empty() && !data_dir.disk.exists(&data_dir.server_file());
         let (text, origin) = match (&secrets.cluster, &stored) {
@@ -66,22 +88,16 @@ impl Given {
             (None, Some(secret)) => (secret.clone(), Origin::DataDirectory),
             (None, None) if let Some(secret) = on_disks => (secret.clone(), Origin::New),
             (None, None) if is_new => (Secret::generate(entropy), Origin::New),
-            (None, None) => {
-                bail!(
-                    "this server has no cluster secret: set KVFS_CLUSTER_SECRET. Copy the value \
-                     from the settings of another server, or print it there with `kvfs cluster \
-                     token`"
-                )
-            }
+            (None, None) => return Ok(None),
         };
-        Ok(Self {
+        Ok(Some(Self {
             forms: forms(&text),
             old: secrets.old.iter().flat_map(forms).collect(),
             retired: read(data_dir, RETIRED)?,
             text,
             origin,
             stored,
-        })
+        }))
     }
 }
 

@@ -226,18 +226,24 @@ impl Layout {
         let expects_mounts = self.name.is_empty()
             && labelled.peek().is_some()
             && labelled.all(|disk| !disk.is_on_system_disk);
+        // In a container, a drive that the host has not mounted is a mount point all the same.
+        let mut labelled = found
+            .values()
+            .filter(|disk| disk.label.is_some())
+            .peekable();
+        let expects_dedicated = labelled.peek().is_some() && labelled.all(|disk| disk.is_dedicated);
         let unmounted = std::mem::take(&mut self.unmounted);
 
         let before = self.disks.clone();
         self.replaced = self.find_replaced(found, &paths);
 
         let mut unlabelled = Vec::new();
-        for path in paths {
+        for (position, path) in (1u32..).zip(paths) {
             if self.replaced.contains_key(&path) {
                 continue;
             }
             let Some((name, slot)) = found[&path].label.clone() else {
-                unlabelled.push(path);
+                unlabelled.push((position, path));
                 continue;
             };
             if self.name.is_empty() {
@@ -262,7 +268,7 @@ impl Layout {
             );
             self.slot(slot, Some(path), true);
         }
-        for path in unlabelled {
+        for (position, path) in unlabelled {
             let former = before.iter().find(|disk| disk.is_at(&path));
             if let Some(former) = former {
                 self.follow_shift(former, &path);
@@ -272,7 +278,7 @@ impl Layout {
                 .iter()
                 .find(|disk| !disk.is_used && disk.is_at(&path));
             let disk = &found[&path];
-            let is_bare = disk.is_on_system_disk
+            let is_bare = (disk.is_on_system_disk || (expects_dedicated && !disk.is_dedicated))
                 && disk.disk_labels.is_none()
                 && (!settings.allows_shared_disk || expects_mounts || unmounted.contains(&path));
             let had_disk = former.is_some() || unmounted.contains(&path);
@@ -295,7 +301,14 @@ impl Layout {
                     self.unmounted.insert(path);
                 }
                 _ => {
-                    let slot = self.new_slot(found, &path, settings.allows_shared_disk)?;
+                    let mut slot = self.new_slot(found, &path, settings.allows_shared_disk)?;
+                    // MinIO's drives keep their order. So a new drive takes the slot of the old
+                    // one, even if this file was lost together with the old drive.
+                    if settings.refills_drives
+                        && self.disks.iter().all(|disk| disk.slot != position)
+                    {
+                        slot = position;
+                    }
                     self.slot(slot, Some(path), false);
                 }
             }

@@ -2,6 +2,7 @@
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use api::endpoints::{LOCAL_STATUS, RECOVER};
 use api::routes::QUERY_GENERATION;
@@ -23,30 +24,48 @@ use crate::routing::paths::PathRouter;
 
 /// The reason why a server is not ready yet. Clones share it.
 #[derive(Clone, Default)]
-pub struct UnreadyReason(Arc<Mutex<String>>);
+pub struct UnreadyReason {
+    text: Arc<Mutex<String>>,
+    is_refused: Arc<AtomicBool>,
+}
 
 impl UnreadyReason {
     /// Sets the reason, and logs it if it is new.
     pub fn set(&self, reason: impl Into<String>) {
-        let reason = reason.into();
-        if std::mem::replace(&mut *self.0.lock(), reason.clone()) != reason {
+        self.change(reason.into(), false);
+    }
+
+    /// Like [`Self::set`], for a server that a running cluster does not let in.
+    pub fn refuse(&self, reason: String) {
+        self.change(reason, true);
+    }
+
+    /// Returns whether the reason is a refusal. Then even the early check [`IS_READY`] fails.
+    pub fn is_refused(&self) -> bool {
+        self.is_refused.load(Ordering::Relaxed)
+    }
+
+    fn change(&self, reason: String, is_refused: bool) {
+        self.is_refused.store(is_refused, Ordering::Relaxed);
+        if std::mem::replace(&mut *self.text.lock(), reason.clone()) != reason {
             tracing::warn!(reason, "this server is not ready yet");
         }
     }
 
     /// Sets a reason that is part of a normal start, and so is not logged.
     pub fn set_quietly(&self, reason: &str) {
-        *self.0.lock() = reason.into();
+        *self.text.lock() = reason.into();
     }
 
     /// Forgets the reason.
     pub fn clear(&self) {
-        self.0.lock().clear();
+        self.is_refused.store(false, Ordering::Relaxed);
+        self.text.lock().clear();
     }
 
     /// Returns the reason.
     pub fn get(&self) -> String {
-        Some(self.0.lock().clone())
+        Some(self.text.lock().clone())
             .filter(|reason| !reason.is_empty())
             .unwrap_or("the server is starting".into())
     }
@@ -57,6 +76,9 @@ impl UnreadyReason {
         DeferredRouter::new(move || waiting.get())
     }
 }
+
+/// The path of MinIO's readiness check.
+pub const IS_READY: &str = "/minio/health/ready";
 
 /// The path of MinIO's check for reads.
 pub const CAN_READ: &str = "/minio/health/cluster/read";

@@ -6,6 +6,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
+use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::{Result, bail, ensure};
@@ -22,10 +23,10 @@ use membership::{Profile, conflicts};
 use tokio::time::Instant;
 
 use super::disk_labels::DiskLabels;
-use super::keys::{Given, Keys, Origin};
+use super::keys::{Given, Keys, MissingSecret, Origin};
 use super::layout::Layout;
 use super::links::{self, Links};
-use super::{inspection, mounts};
+use super::{drives, inspection, mounts};
 use crate::config::{ClusterConfig, Config};
 use crate::data_dir::DataDir;
 use crate::platform::Platform;
@@ -39,6 +40,8 @@ pub struct Checked {
     /// The labels of the stamped disks, by slot.
     pub disk_labels: BTreeMap<u32, DiskLabels>,
     pub mounts: Vec<Mount>,
+    /// See `State::dedicated_disks`.
+    pub dedicated_disks: Vec<PathBuf>,
     pub profile: Profile,
     pub keys: Keys,
     /// Whether this server's own files show that the secret is that of the store.
@@ -54,11 +57,19 @@ pub async fn check(
     data_dir: &DataDir,
     settings: &ClusterConfig,
 ) -> Result<Checked> {
+    // This comes first, so that a drive that is mounted during the checks causes another start.
+    let mut dedicated_disks = Vec::new();
+    if settings.refills_drives {
+        dedicated_disks = drives::dedicated(platform, config).await;
+    }
     let layout = Layout::read(data_dir)?;
     let known = layout.disks.iter().filter_map(|disk| disk.path.as_ref());
     let given = config.disks.iter().filter(|path| **path != data_dir.path);
     let paths = known.chain(given).cloned().collect();
-    let found = inspection::all(platform, data_dir, paths).await;
+    let mut found = inspection::all(platform, data_dir, paths).await;
+    for (path, disk) in &mut found {
+        disk.is_dedicated = dedicated_disks.contains(path);
+    }
     let mut layout = layout.with_disks(data_dir, &config.disks, &found, settings)?;
     layout.name_itself(settings, &platform.host_name)?;
     data_dir.refuse_first_format()?;
@@ -97,6 +108,13 @@ pub async fn check(
         on_disks,
         &*platform.entropy,
     )?;
+    let given = given.ok_or_else(|| MissingSecret {
+        has_data: profile.has_cluster,
+        fingerprints: disk_labels
+            .values()
+            .filter_map(|labels| labels.fingerprint.clone())
+            .collect(),
+    })?;
 
     // With a supplied secret, this may be the new machine for a first server, which has no --join.
     let wait = if given.origin == Origin::Settings {
@@ -133,6 +151,7 @@ pub async fn check(
     Ok(Checked {
         keys: Keys::new(given, form, &config.secrets),
         mounts: mounts::describe(data_dir, &layout, &found, settings.allows_shared_disk),
+        dedicated_disks,
         layout,
         disk_labels,
         profile,

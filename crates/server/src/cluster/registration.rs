@@ -68,8 +68,14 @@ impl State {
                     .send(&MOVE_NODE, &NodeMove::new(&former, &address))
                     .await?;
             } else if !disk.is_registered {
-                admin.send(&ADD_NODE, &WhichNode::new(&address)).await?;
-                label(&admin, &address, &labels).await?;
+                let added = admin.send(&ADD_NODE, &WhichNode::new(&address)).await?;
+                // The slot may belong to a drive that is only unmounted. That drive keeps its
+                // weight until another one is accepted in its place.
+                let is_taken = added.node.incarnation.is_some() || added.node.lost;
+                let is_stamped = self.disks.stamp(&address).is_some();
+                if !self.settings.refills_drives || !is_taken || is_stamped {
+                    label(&admin, &address, &labels).await?;
+                }
                 self.change_layout(|all| {
                     all.disks
                         .iter_mut()
@@ -207,10 +213,10 @@ impl State {
                 // A disk that has replaced another one can have another size.
                 if !is_absent
                     && !self.disk_labels.contains_key(&disk.slot)
-                    && self
-                        .mounts
-                        .iter()
-                        .any(|mount| mount.slot == disk.slot && mount.is_replaced)
+                    && self.mounts.iter().any(|mount| {
+                        mount.slot == disk.slot
+                            && (mount.is_replaced || self.settings.refills_drives)
+                    })
                 {
                     weigh().await?;
                 }

@@ -256,6 +256,7 @@ fn save_peers(state: &State) -> Result<()> {
 fn own_notices(state: &State, has_peers: bool, of_disks: Vec<Warning>) -> Notices {
     let name = &state.name;
     let mut problems = state.warnings.lock().clone();
+    problems.extend(state.root_key_warning.lock().map(String::from));
     if has_peers && state.settings.join.is_empty() {
         problems.push(
             "it has no --join, so it would create a second store if it lost its \

@@ -7,17 +7,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
+use api::Query;
 use api::endpoints::requests::WhichAccessKey;
 use api::endpoints::{ACCESS_KEYS, PUT_ACCESS_KEY, REMOVE_ACCESS_KEY};
 use api::keys::{NewAccessKey, access_key_id};
 use api::reads::Credential;
 use api::sync::watch;
-use api::{AdminError, Query};
 use bootstrap::client_file::{ClientFile, secret_text};
 use bootstrap::{BackupKey, Secret};
-use domain::config::{
-    DEFAULT_HISTORY, REDUNDANCY, ROOT_KEYS, UNCONFIRMED_SECRET, Value, root_key_hash,
-};
+use domain::config::{DEFAULT_HISTORY, REDUNDANCY, UNCONFIRMED_SECRET, Value};
 use domain::level::{REDUNDANCY_LEVEL, split_holder};
 use domain::policy::Redundancy;
 use domain::sigv4::AccessKey;
@@ -34,10 +32,7 @@ use crate::data_dir::{ACCESS_KEY, add_first_key};
 /// The prefix of the paths of all these rows.
 pub const ROWS: &str = "servers/";
 
-/// Maximum number of hashes in [`ROOT_KEYS`].
-const KEPT_ROOT_KEYS: usize = 32;
-
-/// Registers the keys, and completes the file for commands. Can be repeated.
+/// Registers all keys but the root key, and completes the file for commands. Can be repeated.
 pub async fn register(state: &State) -> Result<()> {
     // This comes first, so that nothing is ever sealed with a wrong secret.
     let url_key = state
@@ -60,11 +55,6 @@ pub async fn register(state: &State) -> Result<()> {
     mark_generated_secret(state).await?;
     default_history(state).await?;
     let command_key = command_key(state).await?;
-    if let Some(root) = &state.settings.root {
-        root_key(state, root)
-            .await
-            .context("registering the root key")?;
-    }
     state.write_client_file(|file| {
         file.secret = secret_text(&url_key.secret);
         file.kid = url_key.kid;
@@ -283,59 +273,8 @@ async fn command_key(state: &State) -> Result<Option<String>> {
     add_first_key(&admin, &state.data_dir, &key).await
 }
 
-/// Registers the root key if the setting is new, and removes the one of an earlier start.
-async fn root_key(state: &State, key: &NewAccessKey) -> Result<()> {
-    let setting = format!("root key {}\n{}", key.id, key.secret);
-    let keyed_hash = |secret: &Secret| derive(secret, &setting).expose_text();
-    let layout = state.layout.lock().clone();
-    let has_changed_here = match &layout.root_key_hash {
-        Some(last) => state.keys.all().all(|secret| keyed_hash(secret) != *last),
-        None => state.address_book.others().is_empty(),
-    };
-    let hash = root_key_hash(&key.id, key.secret.as_bytes());
-    let known = Row::read(state, ROOT_KEYS)
-        .await?
-        .secret
-        .unwrap_or_default();
-
-    if has_changed_here || !known.chunks(hash.len()).any(|entry| entry == hash) {
-        let admin = state.leader.admin();
-        admin.send(&PUT_ACCESS_KEY, key).await?;
-        if let Some(earlier) = layout.root_key.filter(|earlier| *earlier != key.id) {
-            match admin
-                .query(&REMOVE_ACCESS_KEY, &WhichAccessKey::new(&earlier))
-                .await
-            {
-                Ok(_) | Err(AdminError::NotFound(_)) => {}
-                Err(error) => return Err(error).context("removing the earlier one"),
-            }
-        }
-        // This comes last, so that a start that is interrupted registers the key again.
-        let mut row = Row::read(state, ROOT_KEYS).await?;
-        let known = row.secret.take().unwrap_or_default();
-        let others = known
-            .chunks(hash.len())
-            .filter(|entry| *entry != hash)
-            .take(KEPT_ROOT_KEYS - 1);
-        row.secret = Some(hash.iter().chain(others.flatten()).copied().collect());
-        row.write(state).await?;
-    } else if !credentials(state)
-        .await?
-        .iter()
-        .any(|stored| stored.id == key.id && stored.secret == key.secret.as_bytes())
-    {
-        let problem = "its root key is ignored, because that was changed, disabled or removed \
-            since: give it the current KVFS_ROOT_USER and KVFS_ROOT_PASSWORD, or a new password";
-        tracing::warn!("{problem}");
-        state.warnings.lock().push(problem.into());
-    }
-    state.change_layout(|layout| {
-        layout.root_key = Some(key.id.clone());
-        layout.root_key_hash = Some(keyed_hash(&state.keys.cluster));
-    })
-}
-
-async fn credentials(state: &State) -> Result<Vec<Credential>> {
+/// Returns the enabled access keys of all accounts.
+pub async fn credentials(state: &State) -> Result<Vec<Credential>> {
     Ok(Query::credentials().send(&*state.meta()).await?)
 }
 
@@ -346,7 +285,7 @@ pub struct Row {
     exists: bool,
     pub name: Option<String>,
     /// `None` also if it was sealed with a secret that is lost.
-    secret: Option<Vec<u8>>,
+    pub secret: Option<Vec<u8>>,
 }
 
 impl Row {

@@ -23,6 +23,7 @@ use membership::names;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
+use super::admission::sponsor;
 use super::extension::Added;
 use super::keys::Origin;
 use super::layout::Disk;
@@ -31,7 +32,7 @@ use super::readiness::Readiness;
 use super::secret_copies::SecretCopies;
 use super::state::State;
 use super::store::Store;
-use super::{admin, buckets, master_keys, next_start, offsite, report, seed};
+use super::{admin, buckets, master_keys, next_start, offsite, refill, report, root_key, seed};
 use crate::gateway::{Administration, Gateway};
 use crate::process::{Ready, STEP_TIMEOUT};
 
@@ -99,6 +100,8 @@ impl Serving {
         let (gateway, store) = self.open_gateway(objects);
         self.repeat("registering the keys", || seed::register(state))
             .await;
+        self.repeat("registering the root key", || root_key::register(state))
+            .await;
         loops.spawn("root key", gateway.buckets.clone().follow_root());
         loops.spawn(
             "URL key",
@@ -106,6 +109,7 @@ impl Serving {
         );
         // The disks get the fingerprint of the secret only after that has opened the keys.
         loops.spawn("registry", state.clone().follow_registry(objects.views()));
+        self.heal_like_minio(objects);
         // A write before that would be acknowledged by the disks of a single server.
         self.repeat("waiting for the other servers of --join", || {
             self.has_formed(objects, &initial_members)
@@ -174,6 +178,23 @@ impl Serving {
         // A check that follows the first "ready" must count this server.
         report::refresh(state);
         Ok(())
+    }
+
+    /// Starts the loops that only a server with MinIO's settings has. They must not wait for
+    /// writes to work, because writes may need the servers and drives that these loops bring back.
+    fn heal_like_minio(&self, objects: &Objects) {
+        let state = &self.state;
+        let loops = &state.process.loops;
+        if state.settings.refills_drives {
+            loops.spawn("refill", refill::follow(state.clone(), objects.clone()));
+        }
+        if let Some(list) = &state.settings.list {
+            let majority = root_key::follow(state.clone(), objects.clone());
+            loops.spawn("root key majority", majority);
+            for server in &list.servers {
+                loops.spawn("admission", sponsor::watch(state.clone(), server.clone()));
+            }
+        }
     }
 
     /// Creates the buckets of `KVFS_BUCKETS`.

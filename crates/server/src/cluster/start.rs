@@ -17,7 +17,9 @@ use membership::{gossip, names};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
+use super::admission::{newcomer, presence};
 use super::extension::{Added, Extended, Extension};
+use super::keys::{MissingSecret, Origin};
 use super::landing::Landing;
 use super::leader::ToLeader;
 use super::links::Links;
@@ -26,8 +28,8 @@ use super::recovery::Recovery;
 use super::serving::Serving;
 use super::state::State;
 use super::{
-    admin, calls, check, generation, keys, next_metadata, preflight, report, rollback, status,
-    unsaved,
+    admin, calls, check, generation, keys, next_metadata, preflight, refill, report, rollback,
+    root_key, status, unsaved,
 };
 use crate::config::{ClusterConfig, Config, Member};
 use crate::coordinator_mode::{self, CoordinatorMode};
@@ -49,6 +51,11 @@ pub async fn run(
     let added = extension.map(|extension| Arc::new(Added { extension, store }));
     let server = Listening::open(process, machine, settings, added).await?;
     let state = state.get_or_init(|| server.state.clone());
+    if settings.refills_drives {
+        process
+            .loops
+            .spawn("mounts", refill::await_mounts(state.clone()));
+    }
 
     let gossip = api::workers::watched("gossip", report::run_gossip(state.clone()));
     tokio::select! {
@@ -84,7 +91,7 @@ impl Listening {
         next_metadata::install(&data_dir, &*machine.clock)?;
 
         // This calls the addresses of --join, so it would wait for a port of its own that is bound.
-        let mut checked = preflight::check(machine, config, &data_dir, settings).await?;
+        let mut checked = check_and_get_secret(machine, config, &data_dir, settings).await?;
         let is_alone = checked.layout.servers.is_empty();
         let mut sockets = Sockets::bind(machine, config, settings, is_alone).await?;
 
@@ -110,6 +117,9 @@ impl Listening {
         )?;
         links.gossiper.report.lock().has_proven_secret = checked.is_proven;
         links.gossiper.report.lock().generation = identity.map(|identity| identity.key.generation);
+        links.gossiper.report.lock().is_secret_set = checked.keys.given.origin == Origin::Settings;
+        let root = settings.root.as_ref().filter(|_| settings.list.is_some());
+        links.gossiper.report.lock().root_key = root.map(|key| root_key::keyed_hash(secret, key));
         sockets.cluster = sockets.cluster.with_tls(links.listener_tls);
 
         let address_book = links.gossiper.address_book.clone();
@@ -127,6 +137,8 @@ impl Listening {
                 sockets.plain.as_ref().unwrap_or(&sockets.public).address(),
             ),
             mounts: checked.mounts,
+            dedicated_disks: checked.dedicated_disks,
+            root_key_warning: Mutex::default(),
             known_mounts: Mutex::default(),
             known_master_keys: Mutex::default(),
             growth_warnings: Mutex::default(),
@@ -237,13 +249,15 @@ impl Listening {
                 state.membership_changed.notify_one();
             }
             let is_clone = state.gossiper.report.lock().is_clone;
+            let has_wrong_secret = presence::has_wrong_secret(state).await?;
             match start::decide(&own, join, &responses) {
                 // The other one may only be restarting, so this lasts until an operator acts.
-                _ if is_clone => state.waiting.set(format!(
+                _ if is_clone => state.waiting.refuse(format!(
                     "another server has the name {}, and had it first. Set KVFS_NAME on an \
                     empty machine, or start this one again when the other is gone for good",
                     own.name
                 )),
+                Start::Wait(reason) if has_wrong_secret => state.waiting.refuse(reason),
                 Start::Wait(reason) => state.waiting.set(reason),
                 Start::Recover(reason) => {
                     if !std::mem::replace(&mut offers_disks, true) {
@@ -253,7 +267,11 @@ impl Listening {
                             .open_disks(|disk| state.disk_labels.contains_key(&disk.slot))
                             .await;
                     }
-                    state.waiting.set(reason);
+                    if has_wrong_secret {
+                        state.waiting.refuse(reason);
+                    } else {
+                        state.waiting.set(reason);
+                    }
                 }
                 Start::Create if Instant::now() < self.creates_from => {}
                 start if own.has_cluster => return Ok((start, BTreeSet::new())),
@@ -322,6 +340,35 @@ impl Listening {
             .loops
             .spawn("unsaved changes", unsaved::watch(state.clone()));
         Ok(process.until_failed().await)
+    }
+}
+
+/// Runs the checks of the start. A listed server that lacks the cluster secret waits for it.
+async fn check_and_get_secret(
+    machine: &Platform,
+    config: &Config,
+    data_dir: &DataDir,
+    settings: &ClusterConfig,
+) -> Result<preflight::Checked> {
+    loop {
+        let missing = match preflight::check(machine, config, data_dir, settings).await {
+            Ok(checked) => return Ok(checked),
+            Err(error) => error.downcast::<MissingSecret>()?,
+        };
+        let list = settings.list.as_ref();
+        let Some((list, own)) = list.zip(list.and_then(|list| list.own)) else {
+            return Err(missing.into());
+        };
+        let wait = newcomer::Wait {
+            machine,
+            config,
+            settings,
+            data_dir,
+            list,
+            own,
+            missing: &missing,
+        };
+        wait.run().await?;
     }
 }
 
@@ -427,7 +474,12 @@ impl Sockets {
             state.gateway.front.domain.as_deref(),
         );
         let router = match added {
-            Some(added) => Extended { added, next }.into_service(),
+            Some(added) => Extended {
+                added,
+                next,
+                waiting: state.waiting.clone(),
+            }
+            .into_service(),
             None => next.into_service(),
         };
         let access = state.metrics_access();

@@ -51,6 +51,10 @@ pub struct State {
     pub disk_labels: BTreeMap<u32, DiskLabels>,
     /// The disks, as the start has found them.
     pub mounts: Vec<Mount>,
+    /// The disks that the start has found on dedicated drives, if this server refills drives.
+    pub dedicated_disks: Vec<std::path::PathBuf>,
+    /// Why the root key of the settings is not in effect, if so.
+    pub root_key_warning: Mutex<Option<&'static str>>,
     /// The last disks of each server that has responded since.
     pub known_mounts: Mutex<BTreeMap<String, Vec<Mount>>>,
     /// The fingerprints of the master keys that each other server has last reported.

@@ -14,7 +14,7 @@ use domain::policy::Redundancy;
 use objects::encryption::{KeySettings, MasterKeys};
 use serde::de::DeserializeOwned;
 use server::Peers;
-use server::config::{ClusterConfig, Flaw};
+use server::config::{ClusterConfig, Flaw, ListedServer, ServerList};
 use sim::cluster::Cluster;
 use sim::mounts::Mounts;
 use sim::options::Options;
@@ -57,6 +57,8 @@ pub struct Shape {
     pub is_aged: bool,
     /// Whether a few MiB stand for full disks. The thresholds for large stores shrink with them.
     pub is_scaled: bool,
+    /// Whether the servers run as from a MinIO command line, without a cluster secret.
+    pub is_listed: bool,
     /// A protection that is switched off.
     pub flaw: Option<Flaw>,
 }
@@ -111,6 +113,7 @@ impl Shape {
             has_vault: false,
             is_aged: false,
             is_scaled: false,
+            is_listed: false,
             flaw: None,
         }
     }
@@ -170,6 +173,11 @@ impl Site {
                 });
                 key_settings(config).encrypts_new_buckets = shape.has_vault;
             });
+            if shape.is_listed {
+                site.configure(nth, |config| config.refills_drives = true);
+                site.cluster
+                    .configure(Server(nth), |config| config.secrets.cluster = None);
+            }
             if shape.is_aged {
                 site.cluster.power().set_seek_time(Server(nth), SEEK_TIME);
                 site.cluster
@@ -230,6 +238,11 @@ impl Site {
             other.domain.clone_from(&machine.rack);
             other.name = None;
             other.voters = 3;
+            if other.refills_drives && self.machines.len() > 1 {
+                other.list = Some(self.server_list(nth));
+            } else if other.refills_drives {
+                other.join.clear();
+            }
             change(other);
         });
         self.cluster
@@ -404,6 +417,18 @@ impl Site {
         let check: Check = output.json()?;
         assert_eq!(check.may_stop, output.code == 0, "{output:?}");
         Ok(check)
+    }
+
+    /// Returns all machines in use, as the command line of machine `own` lists them.
+    fn server_list(&self, own: usize) -> ServerList {
+        let servers = self.machines.keys().map(|nth| ListedServer {
+            name: Server(*nth).to_string(),
+            address: format!("{}:9002", Server(*nth)),
+        });
+        ServerList {
+            servers: servers.collect(),
+            own: self.machines.keys().position(|nth| *nth == own),
+        }
     }
 
     fn configure(&self, nth: usize, change: impl FnOnce(&mut ClusterConfig)) {

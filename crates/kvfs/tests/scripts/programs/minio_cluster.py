@@ -83,7 +83,8 @@ def main(servers):
     *early, late = reversed(servers) if HAS_URLS else servers
     late.start(MINIO_ROOT_USER=KEY[0], MINIO_ROOT_PASSWORD="another password")
     publish([late, *(server.start() for server in early)])
-    early[0].says(f"waiting for {late.name}:19000")
+    late.says("have different root keys")
+    assert late.passes("ready")
     assert not early[0].passes("cluster") and not list(Path().glob("minio?/*/.kvfs/secrets/cluster*"))
     assert ("everybody knows" in early[0].log.read_text()) != HAS_URLS
     late.kill()
@@ -101,16 +102,27 @@ def main(servers):
     publish([server.start() for server in servers])
     write_and_read(servers)
 
-    # The root key admits no server later, and the first one begins no second store.
+    # An emptied server joins again with the root key, unless everybody knows that key.
     late.kill()
     shutil.rmtree(late.name)
     publish([*early, late.start()])
-    late.says("set KVFS_CLUSTER_SECRET")
-    assert not late.passes("cluster")
-    late.kill()
-    publish([*early, late.start(KVFS_CLUSTER_SECRET=early[0].kvfs("cluster", "secret")["secret"])])
+    if not HAS_URLS:
+        late.says("the root password of the cluster is the public default")
+        assert late.passes("live") and not late.passes("ready")
+        late.kill()
+        publish([*early, late.start(KVFS_CLUSTER_SECRET=early[0].kvfs("cluster", "secret")["secret"])])
     until(lambda: late.passes("cluster/read"))
     assert late.store.s3.get_object(Bucket="docs", Key="0")["Body"].read() == OBJECTS["0"]
+
+    # These volumes are directories of another file system, so they could be unmounted drives.
+    late.says("is not refilled automatically")
+    if HAS_URLS:
+        late.kill()
+        shutil.rmtree(f"{late.name}/data2")
+        os.mkdir(f"{late.name}/data2")
+        publish([*early, late.start()])
+        until(lambda: late.passes("cluster/read") and Path(f"{late.name}/data2/kvfs").is_dir())
+    assert [bucket["Name"] for bucket in late.store.s3.list_buckets()["Buckets"]] == ["docs"]
 
     shell("mkdir -p used/data1/.minio.sys && echo {} > used/data1/.minio.sys/format.json")
     used = Server("used").start()

@@ -12,6 +12,7 @@ mod full_disks;
 mod generations;
 mod gray_disks;
 mod links;
+mod listed_servers;
 mod master_keys;
 mod memory;
 mod moved_disks;

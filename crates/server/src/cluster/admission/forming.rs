@@ -1,0 +1,122 @@
+//! The first listed server gives a random secret to a new cluster.
+//!
+//! 1. It waits until all listed servers are empty newcomers with the same list and root key. So an
+//!    emptied first server never creates a second store beside the real one.
+//! 2. It stores the secret as an *offer*, and hands the offer to the others.
+//! 3. When all others run with the offer, it takes the offer as its own secret, and starts too.
+//!
+//! A restart in any step continues with the same secret. Nothing that is stored derives from the
+//! root key.
+
+use anyhow::Result;
+use api::workers::blocking;
+use bootstrap::Secret;
+use membership::admission::{Authentication, Description, Newcomer, Refusal, RootKey};
+
+use super::presence::Presence;
+use crate::cluster::keys;
+use crate::config::ServerList;
+use crate::data_dir::DataDir;
+use crate::platform::Platform;
+
+/// The file in `secrets` that has the offer.
+pub const OFFER: &str = "cluster.offered";
+
+/// Returns why the servers cannot form a new cluster yet, as far as every server can see that.
+pub fn blocker(list: &ServerList, own: &Description, found: &[Presence]) -> Option<String> {
+    let lost_secret = |server: &str| {
+        format!(
+            "{server} has drives of an existing store, but no running server has the cluster \
+             secret. Start the other servers with all their drives mounted, or set \
+             KVFS_CLUSTER_SECRET to your copy of the secret"
+        )
+    };
+    if own.has_data {
+        return Some(lost_secret("this server"));
+    }
+
+    let mut absent = Vec::new();
+    for (position, (server, presence)) in list.servers.iter().zip(found).enumerate() {
+        let address = server.address.as_str();
+        match presence {
+            _ if Some(position) == list.own => {}
+            Presence::Waiting(other) if other.has_data => return Some(lost_secret(address)),
+            Presence::Waiting(other) if other.list_hash != own.list_hash => {
+                return Some(format!(
+                    "{address} has another list of servers. Give all servers the same URLs"
+                ));
+            }
+            Presence::Waiting(_) | Presence::SameSecret => {}
+            Presence::Absent | Presence::OtherSecret => absent.push(address),
+        }
+    }
+    (!absent.is_empty()).then(|| {
+        format!(
+            "waiting for {} to respond. A new cluster forms only when all listed servers are \
+             running and can reach each other's cluster ports",
+            absent.join(", ")
+        )
+    })
+}
+
+/// The first server of a list for which there is no [`blocker`].
+pub struct FirstServer<'a> {
+    pub machine: &'a Platform,
+    pub data_dir: &'a DataDir,
+    pub list: &'a ServerList,
+    pub root: &'a RootKey,
+}
+
+impl FirstServer<'_> {
+    /// Takes the next step. Returns what it waits for, or `None` once it has its own secret.
+    pub async fn advance(&self, offer: &Secret, found: &[Presence]) -> Result<Option<String>> {
+        let http = self.machine.http_to_coords(None);
+        let mut proven = Vec::new();
+        for (server, presence) in self.list.servers.iter().zip(found).skip(1) {
+            if presence.has_same_secret() {
+                continue;
+            }
+            let address = server.address.as_str();
+            let newcomer = Newcomer {
+                http: &http,
+                address,
+                entropy: &*self.machine.entropy,
+            };
+            match newcomer.authenticate(self.root).await {
+                Authentication::Proven(key) => proven.push((newcomer, key)),
+                Authentication::NoResponse => return Ok(Some(format!("waiting for {address}"))),
+                Authentication::Failed => {
+                    newcomer.refuse(Refusal::WrongRootKey).await;
+                    return Ok(Some(other_root_key(address)));
+                }
+            }
+        }
+
+        // The offer must be durable before another server depends on it.
+        blocking(|| self.data_dir.create())?;
+        keys::write(self.data_dir, OFFER, offer)?;
+        if proven.is_empty() {
+            let directory = self.data_dir.secrets();
+            let disk = &self.data_dir.disk;
+            blocking(|| {
+                disk.rename(&directory.join(OFFER), &directory.join(keys::GENERATED))?;
+                disk.sync_dir(&directory)
+            })?;
+            return Ok(None);
+        }
+        for (newcomer, key) in &proven {
+            newcomer.admit(key, offer).await;
+        }
+        Ok(Some(
+            "waiting for the other servers to start with the new cluster secret".into(),
+        ))
+    }
+}
+
+/// Returns the message for both sides of a key exchange that has failed.
+pub fn other_root_key(address: &str) -> String {
+    format!(
+        "the cluster cannot form, because this server and {address} have different root keys. \
+         Give all servers the same MINIO_ROOT_USER and MINIO_ROOT_PASSWORD"
+    )
+}

@@ -1,0 +1,97 @@
+//! Finds out what runs at each listed address, without being a member of the cluster.
+
+use std::io::ErrorKind;
+use std::time::Duration;
+
+use anyhow::Result;
+use bootstrap::Secret;
+use client::Connector;
+use futures_util::future::join_all;
+use membership::Profile;
+use membership::admission::{Description, Newcomer};
+
+use crate::cluster::layout::Layout;
+use crate::cluster::links::Links;
+use crate::cluster::state::State;
+use crate::config::{ClusterConfig, ServerList};
+use crate::platform::Platform;
+
+/// Time for which a server that finds a running cluster expects to be let in. It is longer than an
+/// election, and than the pause between two attempts of a sponsor.
+pub const ADMITTED_WITHIN: Duration = Duration::from_secs(15);
+
+/// Time for a connection and its handshake, as for gossip.
+const CONNECT_WITHIN: Duration = Duration::from_secs(2);
+
+/// What runs at an address.
+pub enum Presence {
+    /// Nothing responds, or the name does not resolve.
+    Absent,
+    /// A server waits for the cluster secret.
+    Waiting(Description),
+    /// A server has the secret with which the caller has looked.
+    SameSecret,
+    /// A server has another secret.
+    OtherSecret,
+}
+
+impl Presence {
+    pub fn has_same_secret(&self) -> bool {
+        matches!(self, Self::SameSecret)
+    }
+
+    pub fn has_other_secret(&self) -> bool {
+        matches!(self, Self::OtherSecret)
+    }
+}
+
+/// Returns what runs at each listed address, in the order of the list.
+pub async fn survey(
+    machine: &Platform,
+    settings: &ClusterConfig,
+    list: &ServerList,
+    secret: &Secret,
+) -> Result<Vec<Presence>> {
+    let layout = Layout {
+        name: "new".into(),
+        ..Layout::default()
+    };
+    let links = Links::new(machine, settings, &layout, &Profile::default(), secret, "")?;
+    let http = machine.http_to_coords(None);
+
+    let mut probes = Vec::new();
+    for server in &list.servers {
+        let newcomer = Newcomer {
+            http: &http,
+            address: &server.address,
+            entropy: &*machine.entropy,
+        };
+        probes.push(probe(newcomer, &*links.platform.to_coords));
+    }
+    Ok(join_all(probes).await)
+}
+
+/// Returns whether this server has a cluster secret that no other running server of its list has.
+pub async fn has_wrong_secret(state: &State) -> Result<bool> {
+    let Some(list) = &state.settings.list else {
+        return Ok(false);
+    };
+    if state.started.elapsed() < ADMITTED_WITHIN || state.reports().len() > 1 {
+        return Ok(false);
+    }
+    let found = survey(&state.machine, &state.settings, list, &state.keys.cluster).await?;
+    Ok(found.iter().any(Presence::has_other_secret))
+}
+
+async fn probe(newcomer: Newcomer<'_>, tls: &dyn Connector) -> Presence {
+    if let Some(description) = newcomer.describe().await {
+        return Presence::Waiting(description);
+    }
+    // An open port alone proves nothing, because a proxy may accept connections for a server that
+    // is down. Only a handshake that gets a response counts.
+    match tokio::time::timeout(CONNECT_WITHIN, tls.connect(newcomer.address)).await {
+        Ok(Ok(_)) => Presence::SameSecret,
+        Ok(Err(error)) if error.kind() == ErrorKind::InvalidData => Presence::OtherSecret,
+        _ => Presence::Absent,
+    }
+}

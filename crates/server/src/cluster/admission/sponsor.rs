@@ -1,0 +1,145 @@
+//! The leader looks for newcomers at the addresses of absent servers, and admits them.
+//!
+//! Applications often hold the root key, and the cluster secret gives far more power than that key.
+//! So the root key alone is not enough: the newcomer must also respond at an address from the
+//! leader's own command line, and no running server may have the name that is listed there.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::Result;
+use api::diagnostics::Authorship;
+use api::endpoints::requests::WhichBucket;
+use api::endpoints::{HISTORIES, HISTORY, RECORD_AUTHORS};
+use membership::admission::{
+    Authentication, DEFAULT_PASSWORD, Description, Newcomer, Refusal, RootKey,
+};
+use membership::gossip;
+
+use super::MANUAL_STEPS;
+use crate::cluster::state::State;
+use crate::cluster::{drives, root_key};
+use crate::config::ListedServer;
+
+/// Pause after each attempt. Whoever controls a listed address can test one password in this time.
+const ATTEMPT_EVERY: Duration = Duration::from_secs(10);
+
+/// Watches one listed server whenever this server is the leader, until it is dropped.
+pub async fn watch(state: Arc<State>, server: ListedServer) {
+    let http = state.machine.http_to_coords(None);
+    let newcomer = Newcomer {
+        http: &http,
+        address: &server.address,
+        entropy: &*state.machine.entropy,
+    };
+    // Each cause is recorded once per absence, so that a newcomer cannot flood the events.
+    let mut recorded = BTreeSet::new();
+    loop {
+        tokio::time::sleep(gossip::EVERY).await;
+        if state.leader.own_leader().is_none() || is_running(&state, &server) {
+            recorded.clear();
+            continue;
+        }
+        let Some(description) = newcomer.describe().await else {
+            continue;
+        };
+
+        let name = &server.name;
+        match attempt(&state, name, &newcomer, &description).await {
+            Ok(None) => {}
+            Ok(Some(refusal)) => {
+                newcomer.refuse(refusal).await;
+                if !recorded.contains(&refusal) {
+                    let cause = refusal.cause();
+                    tracing::warn!("refused the server {name}, because {cause}. {MANUAL_STEPS}");
+                    // After a failure, the next attempt records the event.
+                    if record(&state, "RefuseServer", name, cause).await.is_ok() {
+                        recorded.insert(refusal);
+                    }
+                }
+            }
+            Err(error) => {
+                tracing::warn!("failed to admit the server {name}, will retry: {error:#}");
+            }
+        }
+        tokio::time::sleep(ATTEMPT_EVERY).await;
+    }
+}
+
+/// Returns whether this server, or any server that it reaches, is in contact with `server`.
+fn is_running(state: &State, server: &ListedServer) -> bool {
+    let responses = state.responses.get();
+    let seen_here = state.address_book.all();
+    let seen_by_others = responses.values().flatten().flat_map(|peer| &peer.others);
+    let mut seen = seen_here.iter().chain(seen_by_others);
+    responses.get(&server.address).is_some_and(Result::is_ok)
+        || seen.any(|peer| peer.is_up && peer.profile.name == server.name)
+}
+
+/// Hands the cluster secret to a newcomer, or returns why the newcomer is refused.
+async fn attempt(
+    state: &State,
+    name: &str,
+    newcomer: &Newcomer<'_>,
+    description: &Description,
+) -> Result<Option<Refusal>> {
+    let reports = state.reports();
+    if reports.values().any(|report| report.is_secret_set) {
+        return Ok(Some(Refusal::SecretIsSet));
+    }
+    // The key comes from the metadata, because the leader's own setting may be mistyped or revoked.
+    let Some(root) = root_key::current(state).await? else {
+        return Ok(Some(Refusal::NoRootKey));
+    };
+    if root.secret == DEFAULT_PASSWORD.as_bytes() {
+        return Ok(Some(Refusal::DefaultPassword));
+    }
+    if has_strict_history(state).await? {
+        return Ok(Some(Refusal::StrictHistory));
+    }
+    // Such a server would store the secret and the metadata on its system disk, and would take the
+    // place of the member whose real drives are about to return.
+    if !description.has_data
+        && !description.has_dedicated_drives
+        && drives::are_all_dedicated(&state.machine, &state.process.config).await
+    {
+        return Ok(Some(Refusal::DrivesNotMounted));
+    }
+
+    let root = RootKey::new(&root.id, &root.secret);
+    let key = match newcomer.authenticate(&root).await {
+        Authentication::Proven(key) => key,
+        Authentication::Failed => return Ok(Some(Refusal::WrongRootKey)),
+        Authentication::NoResponse => anyhow::bail!("it did not respond to the key exchange"),
+    };
+
+    // The event is committed first, so that the secret never leaves without a trace.
+    let cause = format!("it has proved the root key at {}", newcomer.address);
+    record(state, "AdmitServer", name, &cause).await?;
+    tracing::warn!("admitting the server {name}, because {cause}");
+    newcomer.admit(&key, &state.keys.given.text).await;
+    Ok(None)
+}
+
+async fn has_strict_history(state: &State) -> Result<bool> {
+    let admin = state.leader.admin();
+    for bucket in admin.fetch(&HISTORIES).await? {
+        let history = admin.query(&HISTORY, &WhichBucket { bucket }).await?;
+        if history.is_strict {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
+async fn record(state: &State, action: &str, name: &str, cause: &str) -> Result<()> {
+    let events = vec![Authorship {
+        who: format!("the cluster, because {cause}"),
+        action: action.into(),
+        subject: name.into(),
+        is_administration: true,
+    }];
+    state.leader.admin().send(&RECORD_AUTHORS, &events).await?;
+    Ok(())
+}

@@ -1,0 +1,183 @@
+//! Puts a replaced drive into service without a command, as MinIO does.
+//!
+//! The loop does what `kvfs disk replace` does, but under stricter conditions, because nobody has
+//! confirmed that the drive is new:
+//!
+//! - The drive is empty, and is a file system of its own (see [`drives`]).
+//! - The leader is certain that every object can be read without the old drive.
+//! - No recovery or restore is in progress.
+//!
+//! Nobody has given up the old drive either. If it returns to its place, the loop accepts it again,
+//! and the leader verifies and uses its files. To tell that drive from a rolled-back copy of the
+//! new one, a row of the configuration names the incarnation that the loop has last accepted.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::Result;
+use api::admin::{NodeInfo, WrongDirectory};
+use api::endpoints::requests::WhichNode;
+use api::endpoints::responses::{DiskCondition, Mount};
+use api::endpoints::{REPLACE_NODE, STATUS};
+use domain::registry::NodeState;
+use domain::view::Health;
+use membership::names;
+use objects::Objects;
+
+use super::calls::StopQuery;
+use super::seed::{ROWS, Row};
+use super::state::State;
+use super::{check, drives, mounts};
+
+/// Interval between looks at the disks that are out of service.
+const LOOK_EVERY: Duration = Duration::from_secs(2);
+
+/// The pause after a check of all objects is this many times as long as the check has taken.
+const CHECK_PAUSE_FACTOR: u32 = 10;
+
+/// Accepts the replaced drives of this server, until it is dropped.
+pub async fn follow(state: Arc<State>, objects: Objects) {
+    let mut logged = String::new();
+    loop {
+        tokio::time::sleep(LOOK_EVERY).await;
+        let view = objects.view();
+        let has_unused_disk = view.nodes.iter().any(|node| {
+            names::server(&node.addr) == Some(state.name.as_str())
+                && (node.health != Health::Up || node.incarnation.is_none())
+                && state.disks.fault(&node.addr).is_none()
+        });
+        if !has_unused_disk {
+            continue;
+        }
+        match accept_drives(&state).await {
+            Ok(Some(reason)) if reason != logged => {
+                tracing::warn!("{reason}; `kvfs status` shows the next step");
+                logged = reason;
+            }
+            Ok(_) => {}
+            Err(error) => tracing::debug!("failed to accept a drive, will retry: {error:#}"),
+        }
+    }
+}
+
+/// Starts the server again when a drive is mounted on a directory that was empty at the start.
+pub async fn await_mounts(state: Arc<State>) {
+    let mut awaited = state.mounts.clone();
+    awaited
+        .retain(|mount| !mount.condition.is_faulty() && !is_among(mount, &state.dedicated_disks));
+    loop {
+        awaited.retain(|mount| mounts::stamp(&state, mount.slot).is_none());
+        if awaited.is_empty() {
+            return;
+        }
+        let now = drives::dedicated(&state.machine, &state.process.config).await;
+        if let Some(mount) = awaited.iter().find(|mount| is_among(mount, &now)) {
+            tracing::warn!("{} is mounted now, so the server starts again", mount.path);
+            return state.restart.cancel();
+        }
+        tokio::time::sleep(LOOK_EVERY).await;
+    }
+}
+
+/// Accepts all drives that meet the conditions. Returns why an empty drive stays unused.
+async fn accept_drives(state: &State) -> Result<Option<String>> {
+    let status = state.leader.admin().fetch(&STATUS).await?;
+    if status.outdated.is_some() || status.hold_deletes.is_some() {
+        return Ok(None);
+    }
+
+    let mut reason = None;
+    let mut new_drives = Vec::new();
+    for mount in mounts::current(state) {
+        let address = names::of_disk(&state.name, mount.slot);
+        let node = status.nodes.iter().find(|node| node.addr == address);
+        let Some(node) = node.filter(|node| node.state == NodeState::In) else {
+            continue;
+        };
+        match (mount.condition, node.directory) {
+            (DiskCondition::Good, Some(_)) => take_back(state, node, &mount).await?,
+            (DiskCondition::Empty, Some(WrongDirectory::Empty | WrongDirectory::New)) => {
+                // The start must have seen the same drive, because it has opened the data node.
+                let now = drives::dedicated(&state.machine, &state.process.config).await;
+                if is_among(&mount, &now) && is_among(&mount, &state.dedicated_disks) {
+                    new_drives.push((node, mount));
+                } else {
+                    reason = Some(format!(
+                        "the empty drive {} is not refilled automatically, because it is not a \
+                         file system of its own, so the real drive may just not be mounted",
+                        mount.path
+                    ));
+                }
+            }
+            _ => {}
+        }
+    }
+    if new_drives.is_empty() {
+        return Ok(reason);
+    }
+
+    if !has_all_data(state).await? {
+        return Ok(Some(format!(
+            "the empty drive {} is not refilled yet, because some objects may depend on the old \
+             drive",
+            new_drives[0].1.path
+        )));
+    }
+    for (node, mount) in new_drives {
+        accept(state, node).await?;
+        tracing::warn!("{} is a new drive, and is being refilled", mount.path);
+    }
+    Ok(reason)
+}
+
+/// Returns whether the disks that are up are certain to have every object.
+async fn has_all_data(state: &State) -> Result<bool> {
+    let begun = tokio::time::Instant::now();
+    let query = StopQuery {
+        without: Vec::new(),
+        max_units: check::MAX_UNITS,
+    };
+    let checked = check::ask(state, query).await?;
+    if checked.is_ok_and(|check| check.outlook.has_all_data && check.pending.is_none()) {
+        return Ok(true);
+    }
+    // The check can read millions of records, and the result may stay the same for days.
+    tokio::time::sleep(begun.elapsed() * CHECK_PAUSE_FACTOR).await;
+    Ok(false)
+}
+
+/// Accepts a drive with data again, if this loop has replaced it.
+async fn take_back(state: &State, node: &NodeInfo, mount: &Mount) -> Result<()> {
+    let accepted = Row::read(state, &row_of(node)).await?.name;
+    if let Some(accepted) = accepted
+        && let Some(stamp) = state.disks.stamp(&node.addr)
+        && stamp.node == node.id
+        && stamp.incarnation.to_string() != accepted
+    {
+        accept(state, node).await?;
+        tracing::warn!(
+            "the former drive is back at {}, and its files are used again",
+            mount.path
+        );
+    }
+    Ok(())
+}
+
+async fn accept(state: &State, node: &NodeInfo) -> Result<()> {
+    let which = WhichNode::new(&node.addr);
+    let accepted = state.leader.admin().send(&REPLACE_NODE, &which).await?;
+
+    // If this write fails, an old drive that returns needs `kvfs disk replace`.
+    let mut row = Row::read(state, &row_of(node)).await?;
+    row.name = accepted.incarnation;
+    row.write(state).await
+}
+
+fn row_of(node: &NodeInfo) -> String {
+    format!("{ROWS}refilled/{}", node.id.0)
+}
+
+fn is_among(mount: &Mount, disks: &[PathBuf]) -> bool {
+    disks.contains(&PathBuf::from(&mount.path))
+}

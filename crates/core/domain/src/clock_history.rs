@@ -28,6 +28,15 @@ pub struct ClockHistory {
     pub offsets: Vec<(LogPosition, i64)>,
 }
 
+/// The current moment.
+#[derive(Clone, Copy, Debug)]
+pub struct Now {
+    /// Wall clock.
+    pub wall_ms: u64,
+    /// Cluster ticks.
+    pub ticks_ms: u64,
+}
+
 /// Returns the offset of a wall clock.
 pub fn offset(now_ms: u64, ticks_ms: u64) -> i64 {
     now_ms.wrapping_sub(ticks_ms).cast_signed()

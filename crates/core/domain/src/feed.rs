@@ -23,6 +23,7 @@ use serde::{Deserialize, Serialize};
 
 pub use self::requests::*;
 pub use self::safeguards::{HOLD_MS, Hold, Safeguards};
+pub use crate::clock_history::Now;
 use crate::version::VersionId;
 use crate::{LogPosition, ObjectKey};
 
@@ -149,15 +150,6 @@ pub struct Time {
     /// The highest wall clock of the feed so far. It never goes back, so it can be searched.
     pub highest_ms: u64,
     /// Cluster ticks. Only they decide when a change expires, so no wall clock shortens a history.
-    pub ticks_ms: u64,
-}
-
-/// The current moment.
-#[derive(Clone, Copy, Debug)]
-pub struct Now {
-    /// Wall clock.
-    pub wall_ms: u64,
-    /// Cluster ticks.
     pub ticks_ms: u64,
 }
 

@@ -23,8 +23,7 @@
 use serde::{Deserialize, Serialize};
 
 use crate::LogPosition;
-use crate::clock_history::{is_jump, offset};
-use crate::feed::Now;
+use crate::clock_history::{Now, is_jump, offset};
 use crate::sha256::Sha256;
 
 /// The latest time that a clock can contribute, in the year 2213. The rest of the 43 bits is left

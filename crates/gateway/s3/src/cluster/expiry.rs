@@ -308,8 +308,8 @@ impl Cluster {
 
     fn due(bucket: &Bucket, listed: &ListedKey, pass: &Pass) -> Vec<Due> {
         let versions = &listed.versions;
-        // The age of an old version counts from the time of the next newer one. A replica can arrive
-        // long after that, so no version counts as older than the replicas below it.
+        // The age of an old version counts from the time of the next newer one. A replica can
+        // arrive long after that, so no version counts as older than the replicas below it.
         let mut last_arrival_ms = 0;
         let mut seen = Vec::with_capacity(versions.len());
         for version in versions.iter().rev() {

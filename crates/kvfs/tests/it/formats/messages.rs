@@ -35,6 +35,8 @@ fn records_keep_their_bytes() {
     list.check::<MetaRequest>("metadata-request");
     list.check::<Result<MetaReply, MetaError>>("metadata-reply");
     list.check::<meta::Command>("log-command");
+    list.check::<s3::replicas::Item>("replica-item");
+    list.check::<s3::replicas::Reply>("replica-reply");
     list.check::<ChunkError>("node-error");
     list.check::<FrameRequest>("frame-request");
     list.check::<FrameResponse>("frame-response");

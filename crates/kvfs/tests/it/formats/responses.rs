@@ -125,6 +125,11 @@ fn send(store: &LegacyCluster, request: &Request) -> Value {
 impl S3Request {
     /// Sends the request, and describes the response.
     pub fn send(&self, store: &LegacyCluster) -> Value {
+        self.send_bytes(store, self.body.clone().into_bytes())
+    }
+
+    /// Like [`Self::send`], with a body that need not be text.
+    pub fn send_bytes(&self, store: &LegacyCluster, body: Vec<u8>) -> Value {
         let key = AccessKey {
             id: self.key.0.clone(),
             secret: self.key.1.clone().into_bytes(),
@@ -148,7 +153,7 @@ impl S3Request {
         };
         let headers: HeaderMap = self.headers.iter().map(header).collect();
 
-        let sent = s3.send_request(method.parse().unwrap(), target, headers, self.body.clone());
+        let sent = s3.send_request(method.parse().unwrap(), target, headers, body);
         match wait(async { Ok(sent.await) }) {
             Ok((headers, body)) => {
                 let header = |name: &str| {

@@ -1,5 +1,7 @@
 //! Writes a golden store. A feature that stores something new adds its example here.
 
+mod replicas;
+
 use std::fs;
 use std::path::Path;
 
@@ -34,6 +36,7 @@ pub fn store(to: &Path) {
         requests.extend(write_former_names(&store));
         requests.extend(write_further_rules(&store));
         requests.extend(write_imported(&store));
+        requests.extend(replicas::write(&store));
         requests.extend(write_website_and_operator(&store));
         write_sign_out(&store);
         requests.extend(write_rewritten(&store));

@@ -24,6 +24,7 @@ mod model;
 mod operators;
 mod quotas;
 mod signer;
+mod sites;
 mod summaries;
 mod targets;
 mod tokens;

@@ -1,0 +1,192 @@
+//! The links between simulated sites. They can fail, and they can imitate bugs of the sender.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::sync::Arc;
+
+use api::sync::Mutex;
+use async_trait::async_trait;
+use axum::Router;
+use axum::body::{Body, to_bytes};
+use axum::extract::Request;
+use axum::response::{IntoResponse, Response};
+use bootstrap::server::{ServerOptions, serve_stream};
+use client::{Connector, Stream};
+use domain::codec;
+use http::{Method, StatusCode};
+use s3::replicas::{Action, Reply, digest, parse_batch};
+use tokio_util::sync::CancellationToken;
+use tower::ServiceExt;
+
+use crate::s3::Run;
+use crate::support::{MS, pass};
+
+/// A fault of the link in one direction.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub enum Fault {
+    /// No request arrives.
+    Cut,
+    /// The target executes each change, but the sender does not learn that.
+    LosesResponses,
+    /// One bit in the content of each stream is flipped.
+    DamagesStreams,
+    /// The link is cut after this many further streams.
+    CutAfterStreams(usize),
+}
+
+/// A bug that the convergence test must find.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub enum Bug {
+    /// A batch counts as sent although the link was cut.
+    IgnoresErrors,
+    /// Changes of tags travel without the clocks that order them.
+    ForgetsClocks,
+}
+
+#[derive(Default)]
+pub struct Links {
+    fronts: Mutex<BTreeMap<usize, Arc<Run>>>,
+    pub state: Mutex<State>,
+}
+
+#[derive(Default)]
+pub struct State {
+    /// The faults, by sender and receiver.
+    pub faults: BTreeMap<(usize, usize), Fault>,
+    pub bug: Option<Bug>,
+    /// The number of requests that only ask for the identity of a target.
+    pub probes: usize,
+    /// The number of all other requests.
+    pub posts: usize,
+    /// The number of streams that have arrived.
+    pub streams: usize,
+}
+
+impl Links {
+    /// Sends the requests for a site to this gateway from now on.
+    pub fn attach(&self, site: usize, front: Run) {
+        let replaced = self.fronts.lock().insert(site, Arc::new(front));
+        drop(replaced);
+    }
+
+    pub fn connector(self: &Arc<Self>, from: usize) -> Arc<dyn Connector> {
+        let links = self.clone();
+        Arc::new(FromSite { links, from })
+    }
+
+    pub fn fail(&self, from: usize, to: usize, fault: Fault) {
+        self.state.lock().faults.insert((from, to), fault);
+    }
+
+    /// Cuts both directions between two sites.
+    pub fn cut(&self, one: usize, other: usize) {
+        self.fail(one, other, Fault::Cut);
+        self.fail(other, one, Fault::Cut);
+    }
+
+    pub fn mend(&self) {
+        self.state.lock().faults.clear();
+    }
+
+    async fn carry(self: Arc<Self>, from: usize, to: usize, request: Request) -> Response {
+        let (parts, body) = request.into_parts();
+        let Ok(mut body) = to_bytes(body, usize::MAX).await.map(Vec::from) else {
+            return StatusCode::BAD_GATEWAY.into_response();
+        };
+        pass(20 * MS).await;
+        let is_post = parts.method == Method::POST;
+        let is_stream = parts
+            .uri
+            .query()
+            .is_some_and(|query| query.contains("length="));
+        let (fault, bug) = self.state.lock().count((from, to), is_post, is_stream);
+        let front = self.fronts.lock()[&to].clone();
+
+        match (fault, bug) {
+            (Some(Fault::Cut), Some(Bug::IgnoresErrors)) if !is_post => {}
+            (Some(Fault::Cut), Some(Bug::IgnoresErrors)) if !is_stream => {
+                let replies = vec![Reply::Done; parse_batch(&body).unwrap().len()];
+                return codec::encode(&replies).into_response();
+            }
+            (Some(Fault::Cut), _) => return StatusCode::BAD_GATEWAY.into_response(),
+            (Some(Fault::DamagesStreams), _) if is_stream => {
+                let middle = body.len() / 2;
+                body[middle] ^= 1;
+            }
+            _ => {}
+        }
+        let request = if bug == Some(Bug::ForgetsClocks) && is_post && !is_stream {
+            let batch = without_clocks(&body);
+            let head = format!("ann POST /docs?kvfs-replicas=1&digest={}", digest(&batch));
+            front.request(&head, batch)
+        } else {
+            Request::from_parts(parts, Body::from(body))
+        };
+
+        let response = front.router.clone().oneshot(request).await.unwrap();
+        if fault == Some(Fault::LosesResponses) && is_post {
+            return StatusCode::BAD_GATEWAY.into_response();
+        }
+        response
+    }
+}
+
+impl State {
+    /// Counts a request, and returns what happens to it.
+    fn count(
+        &mut self,
+        link: (usize, usize),
+        is_post: bool,
+        is_stream: bool,
+    ) -> (Option<Fault>, Option<Bug>) {
+        let mut fault = self.faults.get(&link).copied();
+        match fault {
+            Some(Fault::CutAfterStreams(0)) => fault = Some(Fault::Cut),
+            Some(Fault::CutAfterStreams(left)) if is_stream => {
+                self.faults.insert(link, Fault::CutAfterStreams(left - 1));
+            }
+            _ => {}
+        }
+        self.posts += usize::from(is_post);
+        self.probes += usize::from(!is_post);
+        self.streams += usize::from(is_stream && fault != Some(Fault::Cut));
+        (fault, self.bug)
+    }
+}
+
+fn without_clocks(batch: &[u8]) -> Vec<u8> {
+    let mut altered = Vec::new();
+    for (mut item, content) in parse_batch(batch).unwrap() {
+        if let Action::Offer(version) | Action::Put(version) = &mut item.action {
+            version.replica.clocks = Default::default();
+        }
+        codec::append(&item, &mut altered);
+        altered.extend_from_slice(content);
+    }
+    altered
+}
+
+/// Connects one site to addresses such as `site-1:9000`.
+struct FromSite {
+    links: Arc<Links>,
+    from: usize,
+}
+
+#[async_trait]
+impl Connector for FromSite {
+    async fn connect(&self, address: &str) -> io::Result<Box<dyn Stream>> {
+        let site = address
+            .trim_start_matches("site-")
+            .trim_end_matches(":9000");
+        let to: usize = site.parse().expect(address);
+        let links = self.links.clone();
+        let from = self.from;
+        let carry = move |request: Request| links.clone().carry(from, to, request);
+        let router: Router = Router::new().fallback(carry);
+
+        let (near, far) = tokio::io::duplex(1 << 16);
+        let options = ServerOptions::default();
+        tokio::spawn(serve_stream(far, router, options, CancellationToken::new()));
+        Ok(Box::new(near))
+    }
+}

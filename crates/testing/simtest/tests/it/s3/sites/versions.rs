@@ -1,0 +1,177 @@
+//! Versions keep their ids, their order and their attributes at another site.
+
+use domain::feed::Now;
+use domain::version::number::{BucketClock, VersionNumber};
+use sim::cluster::on_one_thread;
+
+use super::links::Fault;
+use super::{Sites, VERSIONING};
+use crate::support::{SECOND, pass, until};
+
+const HOUR_MS: u64 = 3_600_000;
+
+#[test]
+fn the_later_of_two_concurrent_writes_wins_and_the_other_stays() {
+    on_one_thread(async {
+        let sites = Sites::pair(false).await;
+        sites.links.cut(0, 1);
+        let earlier = sites.all[1].put("k", "earlier").await;
+        pass(SECOND).await;
+        let later = sites.all[0].put("k", "later").await;
+        sites.links.mend();
+        sites.settle().await;
+
+        for site in &sites.all {
+            assert_eq!(site.paths("").await, [later.as_str(), earlier.as_str()]);
+            assert_eq!(site.ok("GET /docs/k", "").await.body, "later");
+        }
+        let replica = sites.all[1].head(&later).await;
+        assert_eq!(replica.header("x-amz-replication-status"), "REPLICA");
+    });
+}
+
+#[test]
+fn a_clock_that_is_a_year_ahead_does_not_spoil_a_key() {
+    on_one_thread(async {
+        let sites = Sites::pair(false).await;
+        sites.all[0].cluster.set_skew_ms(365 * 86_400_000);
+        sites.all[0].put("k", "from the future").await;
+        sites.settle().await;
+        sites.all[1].put("k", "afterwards").await;
+        sites.settle().await;
+        assert_eq!(sites.all[0].ok("GET /docs/k", "").await.body, "afterwards");
+        sites.compare().await.unwrap();
+    });
+}
+
+#[test]
+fn numbers_follow_a_jump_of_the_clock_after_a_day() {
+    let now = |wall: u64, ticks: u64| Now {
+        wall_ms: wall * HOUR_MS,
+        ticks_ms: ticks * HOUR_MS,
+    };
+    let mut clock = BucketClock::new(now(1000, 0));
+    #[rustfmt::skip]
+    let cases = [
+        // case                           wall  ticks expected, in hours
+        ("the clock is right",            1001, 1,    1001),
+        ("it is a year ahead",            9762, 2,    1014),
+        ("it is right again",             1003, 3,    1003),
+        ("the store was off for 5 hours", 1009, 4,    1009),
+        ("it was off for 100 more",       1110, 5,    1017),
+        ("a day later",                   1134, 29,   1134),
+    ];
+    for (case, wall, ticks, expected) in cases {
+        assert_eq!(clock.read(now(wall, ticks)), expected * HOUR_MS, "{case}");
+    }
+    let accepts =
+        |hour: u64| clock.accepts(VersionNumber(0).next(hour * HOUR_MS, 0), now(1134, 29));
+    assert_eq!([1158, 1159].map(accepts), [true, false]);
+}
+
+#[test]
+fn earlier_versions_keep_their_ids_and_later_ones_sort_above() {
+    on_one_thread(async {
+        let sites = Sites::start(1, 2, 1).await;
+        let site = &sites.all[0];
+        site.put("k", "without an id").await;
+        site.ok("PUT /docs?versioning", VERSIONING).await;
+        let old = site.put("k", "").await;
+        assert!(
+            old.contains("versionId=00000000"),
+            "not a log position: {old}"
+        );
+        site.ok("DELETE /docs/k", "").await;
+        sites.connect(false).await;
+        let new = site.put("k", "with a rule").await;
+        sites.settle().await;
+        sites.compare().await.unwrap();
+
+        site.ok("DELETE /docs?replication", "").await;
+        let last = site.put("k", "without the rule").await;
+        assert_eq!(site.paths("").await[..2], [last, new]);
+    });
+}
+
+#[test]
+fn parts_checksums_encryption_and_locks_travel() {
+    on_one_thread(async {
+        let sites = Sites::pair(false).await;
+        let headers = "x-amz-server-side-encryption:AES256 x-amz-checksum-algorithm:CRC32 \
+            x-amz-tagging:a=b content-type:a/b cache-control:no-store \
+            x-amz-object-lock-legal-hold:ON x-amz-object-lock-mode:COMPLIANCE \
+            x-amz-object-lock-retain-until-date:2030-01-01T00:00:00Z";
+        let long = "x".repeat(100_000);
+        let source = &sites.all[0];
+        source
+            .upload("parts", headers, &[long.as_str(), "end", ""])
+            .await;
+        source.ok(&format!("PUT /docs/short {headers}"), "x").await;
+        source.ok(&format!("PUT /docs/long {headers}"), &long).await;
+        sites.settle().await;
+        assert_eq!(source.failures().await, "");
+        sites.compare().await.unwrap();
+
+        let get = "GET /docs/parts?partNumber=2 x-amz-checksum-mode:ENABLED";
+        let part = sites.all[1].ok(get, "").await;
+        assert_eq!(part.body, "end");
+        assert_eq!(part.header("x-amz-checksum-crc32"), "APwzsQ==");
+        assert_eq!(part.header("x-amz-server-side-encryption"), "AES256");
+    });
+}
+
+#[test]
+fn an_interrupted_upload_continues_with_its_missing_parts() {
+    on_one_thread(async {
+        let sites = Sites::pair(false).await;
+        sites.links.fail(0, 1, Fault::CutAfterStreams(2));
+        sites.all[0]
+            .upload("k", "", &["1", "2", "3", "4", "5"])
+            .await;
+        let has_failed = async || sites.all[0].rules().await[0].problem.is_some();
+        until("the rule reports the cut", has_failed).await;
+        sites.links.mend();
+        sites.settle().await;
+
+        assert_eq!(sites.all[1].ok("GET /docs/k", "").await.body, "12345");
+        assert_eq!(sites.links.state.lock().streams, 5);
+        let uploads = sites.all[1].ok("GET /docs?uploads", "").await.body;
+        assert!(!uploads.contains("<Upload>"), "{uploads}");
+    });
+}
+
+#[test]
+fn damaged_content_is_not_stored_and_holds_up_no_other_key() {
+    on_one_thread(async {
+        let sites = Sites::pair(false).await;
+        sites.links.fail(0, 1, Fault::DamagesStreams);
+        // One of the lengths ends exactly with a chunk.
+        let long = sites.all[0].put("a", &"x".repeat(128 << 10)).await;
+        sites.all[0].put("b", &"x".repeat(100_000)).await;
+        let short = sites.all[0].put("c", "x").await;
+        sites.settle().await;
+
+        assert_eq!(sites.all[1].paths("").await, [short]);
+        let original = sites.all[0].head(&long).await;
+        assert_eq!(original.header("x-amz-replication-status"), "FAILED");
+        let failures = sites.all[0].failures().await;
+        assert!(failures.contains("checksum"), "{failures}");
+    });
+}
+
+#[test]
+fn an_empty_site_gets_back_the_versions_of_its_predecessor() {
+    on_one_thread(async {
+        let mut sites = Sites::pair(true).await;
+        sites.all[0].put("k", "from the lost site").await;
+        sites.settle().await;
+        sites.all[0].replicator.abort();
+        sites.all[0] = sites.new_site(0, 99, 1).await;
+        sites.all[1].put("k", "after the failover").await;
+
+        sites.connect(true).await;
+        sites.settle().await;
+        assert_eq!(sites.all[0].paths("").await.len(), 2);
+        sites.compare().await.unwrap();
+    });
+}

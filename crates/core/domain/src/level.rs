@@ -144,6 +144,9 @@ pub const TARGET_RECORD_LEVEL: u32 = 17;
 /// From this level on, a bucket can have [clock numbers](crate::version::number), and store the
 /// versions of another site. Gateways need it as soon as one bucket does.
 pub const REPLICA_LEVEL: u32 = 18;
+/// From this level on, a bucket can block SSE-C, have the lifecycle action `DelMarkerExpiration`,
+/// and use MinIO's names for events on tags. Gateways need it as soon as one of these is stored.
+pub const BUCKET_RULES_LEVEL: u32 = 18;
 
 /// The longest name of a lease's holder, in characters, including its level.
 pub const MAX_HOLDER_CHARS: usize = 128;

@@ -51,6 +51,14 @@ use self::rows::Row;
 use crate::access::arn::is_account;
 use crate::wire::error::{Code, Result, S3Error};
 
+/// The name of the inline policy that suspends a user. `kvfs user disable` and MinIO's admin API
+/// use the same name, so that each of them shows what the other has done.
+pub const DISABLED: &str = "minio-disabled";
+
+/// The text of the policy [`DISABLED`].
+pub const DENY_ALL: &str =
+    r#"{"Statement":[{"Action":"*","Effect":"Deny","Resource":"*"}],"Version":"2012-10-17"}"#;
+
 /// Attempts of a change. Each one fails only if another change has succeeded.
 const ATTEMPTS: usize = 50;
 

@@ -5,6 +5,7 @@ use bytes::Bytes;
 use domain::change::Precondition;
 use domain::change::replica::Replica;
 use domain::encryption::{BucketEncryption, Encryption, Envelope};
+use domain::level::{BUCKET_RULES_LEVEL, WEBSITE_LEVEL};
 use domain::record::ObjectName;
 use domain::version::Origin;
 pub use domain::version::{Deleted, Deletion, ListRequest, Listed, VersionId, Versioning};
@@ -19,7 +20,7 @@ use crate::access::{BucketRules, Ownership, PublicAccess, Scope};
 use crate::wire::checksum::Algorithm;
 use crate::wire::error::Result;
 use crate::wire::website::Website;
-use crate::wire::{cors, lifecycle, notification};
+use crate::wire::{cors, encryption, lifecycle, notification};
 
 /// The [`Bucket::changed_at`] of the settings with which a change was allowed. If the bucket has
 /// other settings at the commit, the change fails with `OperationAborted`, and must be decided
@@ -67,6 +68,9 @@ pub struct Bucket {
     /// The encryption of new objects whose requests ask for none. The state machine reads it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub encryption: Option<BucketEncryption>,
+    /// The encryption that it refuses for new objects.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub blocked_encryption: Option<encryption::Blocked>,
     /// The events that it sends. The state machine reads their targets.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub notifications: Vec<notification::Rule>,
@@ -104,9 +108,25 @@ pub enum Setting {
     Lock(BucketLock),
     Cors(Vec<cors::Rule>),
     Lifecycle(Vec<lifecycle::Rule>, Option<String>),
-    Encryption(Option<BucketEncryption>),
+    Encryption(encryption::Configuration),
     Notifications(Vec<notification::Rule>),
     Website(Option<Website>),
+}
+
+impl Setting {
+    /// Returns the level from which gateways obey this setting. `None` if all gateways do.
+    pub fn level(&self) -> Option<u32> {
+        match self {
+            Self::Lifecycle(rules, _) => rules.iter().filter_map(lifecycle::Rule::level).max(),
+            Self::Notifications(rules) => rules.iter().filter_map(notification::Rule::level).max(),
+            Self::Encryption(settings) => {
+                let blocks = settings.blocked == Some(encryption::Blocked::ClientKeys);
+                blocks.then_some(BUCKET_RULES_LEVEL)
+            }
+            Self::Website(Some(_)) => Some(WEBSITE_LEVEL),
+            _ => None,
+        }
+    }
 }
 
 impl Bucket {
@@ -139,7 +159,10 @@ impl Bucket {
             Setting::Ownership(ownership) => self.ownership = ownership,
             Setting::Tags(tags) => self.tags = tags,
             Setting::Lock(lock) => self.lock = Some(lock),
-            Setting::Encryption(encryption) => self.encryption = encryption,
+            Setting::Encryption(settings) => {
+                self.encryption = settings.default;
+                self.blocked_encryption = settings.blocked;
+            }
             Setting::Notifications(rules) => self.notifications = rules,
             Setting::Website(site) => self.website = site,
             Setting::Cors(rules) => self.cors = rules,

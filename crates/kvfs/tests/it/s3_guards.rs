@@ -174,9 +174,9 @@ fn headers_and_query_have_a_limit_that_real_clients_fit(store: &LegacyCluster) {
 fn session_tokens_are_refused(store: &LegacyCluster) {
     let admin = User::admin(store);
     let with = |token| admin.send_request("GET /docs", &[("x-amz-security-token", token)], "");
-    expect(&with("t"), 403, "AWS_SESSION_TOKEN");
+    expect(&with("t"), 400, "AWS_SESSION_TOKEN");
     expect(&with(""), 200, "");
-    assert_eq!(admin.status("GET /docs?X-Amz-Security-Token=t"), 403);
+    assert_eq!(admin.status("GET /docs?X-Amz-Security-Token=t"), 400);
 }
 
 fn a_batch_deletes_exactly_its_keys(store: &LegacyCluster) {

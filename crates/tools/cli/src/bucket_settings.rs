@@ -66,8 +66,13 @@ impl<'a> Settings<'a> {
     }
 
     pub async fn encryption(&self) -> Result<Option<BucketEncryption>> {
+        Ok(self.encryption_settings().await?.default)
+    }
+
+    pub async fn encryption_settings(&self) -> Result<encryption::Configuration> {
         let document = self.get("encryption").await?;
-        Ok(document.map(|xml| encryption::parse(&xml)).transpose()?)
+        let settings = document.map(|xml| encryption::parse(&xml)).transpose()?;
+        Ok(settings.unwrap_or_default())
     }
 
     pub async fn lifecycle(&self) -> Result<Vec<Rule>> {
@@ -132,7 +137,7 @@ impl<'a> Settings<'a> {
                 let document = XmlWriter::document("VersioningConfiguration", NAMESPACE, write);
                 ("versioning", Some(document))
             }
-            Change::Encryption(new) => ("encryption", new.as_ref().map(encryption::document)),
+            Change::Encryption(new) => return self.set_encryption(new).await,
             Change::Lock(lock) => {
                 let write = |xml: &mut XmlWriter| lock.write(xml);
                 let document = XmlWriter::document("ObjectLockConfiguration", NAMESPACE, write);
@@ -157,6 +162,21 @@ impl<'a> Settings<'a> {
         let method = document.as_ref().map_or(Method::DELETE, |_| Method::PUT);
         self.send(method, subresource, document.unwrap_or_default())
             .await?;
+        Ok(())
+    }
+
+    /// Changes the default encryption, and keeps a block of SSE-C, which is in the same document.
+    async fn set_encryption(&self, default: Option<BucketEncryption>) -> Result<()> {
+        let blocked = self.encryption_settings().await?.blocked;
+        // A document without a default encryption would keep the current default.
+        if default.is_none() {
+            self.send(Method::DELETE, "encryption", String::new())
+                .await?;
+        }
+        let settings = encryption::Configuration { default, blocked };
+        if let Some(document) = settings.document() {
+            self.send(Method::PUT, "encryption", document).await?;
+        }
         Ok(())
     }
 

@@ -13,7 +13,8 @@
 
 use client::iam::Node;
 use client::{ErrorCode, S3};
-use serde_json::{Value, json};
+use s3::iam::{DENY_ALL, DISABLED};
+use serde_json::Value;
 
 use crate::error::{Refusal, Result};
 use crate::names;
@@ -24,9 +25,6 @@ pub(crate) const OF_ROOT: &str = "minio-root";
 
 /// The path of imported identities.
 pub(crate) const IMPORTED: &str = "/imported/";
-
-/// The inline policy of a disabled user.
-const DISABLED: &str = "minio-disabled";
 
 const BUILT_IN: &str = "arn:aws:iam::aws:policy/";
 
@@ -147,9 +145,7 @@ impl Account {
         if is_enabled {
             self.0.iam_find("DeleteUserPolicy", &pairs).await?;
         } else {
-            let denial = json!({"Effect": "Deny", "Action": "*", "Resource": "*"});
-            let text = json!({"Version": "2012-10-17", "Statement": [denial]}).to_string();
-            let pairs = [&pairs[..], &[("PolicyDocument", &*text)]].concat();
+            let pairs = [&pairs[..], &[("PolicyDocument", DENY_ALL)]].concat();
             self.0.iam("PutUserPolicy", &pairs).await?;
         }
         self.switch_key(user, user, is_enabled).await

@@ -7,11 +7,7 @@ use s3::wire::xml::{Element, NAMESPACE, XmlWriter};
 pub(crate) const ROOT: &str = "LifecycleConfiguration";
 
 /// The actions that kvfs lacks.
-const LACKING: [&str; 3] = [
-    "DelMarkerExpiration",
-    "Transition",
-    "NoncurrentVersionTransition",
-];
+const LACKING: [&str; 2] = ["Transition", "NoncurrentVersionTransition"];
 
 /// The rules of a bucket.
 pub(crate) struct Rules {
@@ -75,6 +71,8 @@ mod tests {
 
     const MARKERS: &str = "<DelMarkerExpiration><Days>1</Days></DelMarkerExpiration>";
 
+    const MOVE: &str = "<Transition><Days>1</Days></Transition>";
+
     fn translated(rule: &str) -> Rules {
         let text = format!("<{ROOT}><Rule><Status>Enabled</Status>{rule}</Rule></{ROOT}>");
         translate(text.as_bytes()).unwrap()
@@ -87,9 +85,7 @@ mod tests {
             "<Filter><Prefix></Prefix></Filter><Prefix>a&amp;</Prefix>",
             "<Prefix></Prefix><Filter><Prefix>a&amp;</Prefix></Filter>",
         ] {
-            let found = translated(&format!(
-                "{condition}{MARKERS}<Expiration><Days>1</Days></Expiration>"
-            ));
+            let found = translated(&format!("{condition}{MOVE}{MARKERS}"));
             assert_eq!(found.left_behind.len(), 1);
             let rules = s3::wire::lifecycle::parse(found.document.unwrap().as_bytes()).unwrap();
             assert_eq!(rules[0].filter.prefix, "a&", "{condition}");
@@ -98,6 +94,6 @@ mod tests {
 
     #[test]
     fn a_rule_without_a_known_action_is_left_behind() {
-        assert_eq!(translated(MARKERS).document, None);
+        assert_eq!(translated(MOVE).document, None);
     }
 }

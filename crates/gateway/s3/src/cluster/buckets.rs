@@ -19,7 +19,6 @@ use super::{Cluster, refused};
 use crate::iam::require_level;
 use crate::store::{Bucket, DecidedAt, ListRequest, Listed, ListedBucket, Setting};
 use crate::wire::error::{Code, Result};
-use crate::wire::lifecycle::Rule;
 
 /// Maximum number of buckets that a gateway remembers. Most have less than 1 KiB of settings.
 const MAX_RECENT: usize = 4096;
@@ -109,17 +108,14 @@ impl Cluster {
         seen: &Bucket,
         setting: Setting,
     ) -> Result<()> {
-        if let Setting::Encryption(Some(default)) = &setting {
+        if let Setting::Encryption(settings) = &setting
+            && let Some(default) = &settings.default
+        {
             // Once the key exists, all coordinators and gateways obey the default.
             self.new_envelope(Some(&default.encryption())).await?;
         }
-        if let Setting::Lifecycle(rules, _) = &setting
-            && let Some(level) = rules.iter().filter_map(Rule::level).max()
-        {
+        if let Some(level) = setting.level() {
             require_level(self, level).await?;
-        }
-        if let Setting::Website(Some(_)) = &setting {
-            require_level(self, domain::level::WEBSITE_LEVEL).await?;
         }
         let mut bucket = seen.clone();
         bucket.set(setting);

@@ -111,10 +111,7 @@ impl Cluster {
         attributes::page(self.query(query).await?)
     }
 
-    /// Returns the place of the version `null` of a key in a list.
-    ///
-    /// If that version is gone, its place is unknown. The list then continues with the next key,
-    /// because `null` is the oldest version unless versioning was suspended.
+    /// Returns the place of the version `null` of a key in a list, or `None` if it is gone.
     pub async fn place_of_null(
         &self,
         bucket: &BucketName,

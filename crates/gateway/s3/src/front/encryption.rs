@@ -8,7 +8,7 @@ use super::context::RequestContext;
 use super::{document, empty, set};
 use crate::cluster::Opened;
 use crate::store::{Bucket, Setting, Upload};
-use crate::wire::encryption::{self as wire, TARGET};
+use crate::wire::encryption::{self as wire, Blocked, Configuration, TARGET};
 use crate::wire::error::{Code, Result, S3Error};
 use crate::wire::operation::Operation;
 
@@ -19,6 +19,7 @@ const MAX_DOCUMENT: usize = 8 << 10;
 pub(super) fn of_new(call: &RequestContext<'_>, bucket: &Bucket) -> Result<Option<Encryption>> {
     let wanted = wire::wanted(call.headers)?;
     if matches!(wanted, Some(Encryption::Client(_))) {
+        must_allow_client_keys(bucket)?;
         must_be_private(call)?;
     }
     Ok(wanted.or(bucket
@@ -27,12 +28,21 @@ pub(super) fn of_new(call: &RequestContext<'_>, bucket: &Bucket) -> Result<Optio
         .map(|setting| setting.encryption())))
 }
 
+/// Fails if the bucket has blocked the encryption of an upload since the upload began.
+pub(super) fn refuse_blocked(bucket: &Bucket, upload: &Upload) -> Result<()> {
+    match upload.envelope.as_ref().map(|envelope| &envelope.parent) {
+        Some(Parent::Client { .. }) => must_allow_client_keys(bucket),
+        _ => Ok(()),
+    }
+}
+
 /// Returns the encryption of a part, which is that of its upload.
 pub(super) fn of_part(
     call: &RequestContext<'_>,
     bucket: &Bucket,
     upload: &Upload,
 ) -> Result<Option<Encryption>> {
+    refuse_blocked(bucket, upload)?;
     let found = with_key(call, upload.envelope.as_ref(), TARGET)?;
     let problem = if found.is_none() && bucket.encryption.is_some() {
         "The bucket now encrypts its objects, and this upload started earlier. Restart it."
@@ -82,24 +92,30 @@ pub(super) fn describe(response: &mut Response, encryption: Option<&Encryption>)
     }
 }
 
-/// Reads, sets or removes the default encryption of a bucket.
+/// Reads, sets or removes the encryption settings of a bucket.
 pub(super) async fn of_bucket(call: &RequestContext<'_>) -> Result<Response> {
     if call.operation == Operation::GetBucketEncryption {
         let bucket = call.bucket("s3:GetEncryptionConfiguration", None).await?;
-        let default = bucket.encryption.as_ref();
-        let default = default.ok_or(Code::ServerSideEncryptionConfigurationNotFoundError)?;
-        return Ok(document(wire::document(default)));
+        let settings = Configuration {
+            default: bucket.encryption.clone(),
+            blocked: bucket.blocked_encryption,
+        };
+        let text = settings
+            .document()
+            .ok_or(Code::ServerSideEncryptionConfigurationNotFoundError)?;
+        return Ok(document(text));
     }
     let bucket = call.bucket("s3:PutEncryptionConfiguration", None).await?;
-    let (default, status) = if call.operation == Operation::PutBucketEncryption {
-        (
-            Some(wire::parse(call.document(MAX_DOCUMENT).await?)?),
-            StatusCode::OK,
-        )
+    let (settings, status) = if call.operation == Operation::PutBucketEncryption {
+        let mut settings = wire::parse(call.document(MAX_DOCUMENT).await?)?;
+        // On AWS, no document can switch the encryption off. So a client that only blocks SSE-C
+        // does not expect that new objects are stored unencrypted afterwards.
+        settings.default = settings.default.or_else(|| bucket.encryption.clone());
+        (settings, StatusCode::OK)
     } else {
-        (None, StatusCode::NO_CONTENT)
+        (Configuration::default(), StatusCode::NO_CONTENT)
     };
-    let setting = Setting::Encryption(default);
+    let setting = Setting::Encryption(settings);
     call.store()
         .set_bucket(call.bucket_name()?, &bucket, setting)
         .await?;
@@ -126,6 +142,15 @@ fn with_key(
         (false, Some(_)) => "It is not encrypted with a customer-provided key. Send none.".into(),
     };
     Err(S3Error::new(Code::InvalidRequest, problem))
+}
+
+fn must_allow_client_keys(bucket: &Bucket) -> Result<()> {
+    if bucket.blocked_encryption != Some(Blocked::ClientKeys) {
+        return Ok(());
+    }
+    let message = "This bucket blocks uploads with a customer-provided key (SSE-C). Send the \
+        request without that key, or set the bucket's BlockedEncryptionTypes to NONE.";
+    Err(S3Error::new(Code::AccessDenied, message))
 }
 
 fn must_be_private(call: &RequestContext<'_>) -> Result<()> {

@@ -141,7 +141,7 @@ pub fn revocation_mark(directory: &Directory, id: &str) -> Option<String> {
 pub fn stray_token() -> S3Error {
     let message = "Only temporary credentials have a session token. Sign the request without it: \
                    unset AWS_SESSION_TOKEN.";
-    S3Error::new(Code::AccessDenied, message)
+    S3Error::new(Code::InvalidToken, message)
 }
 
 /// Returns the secret access key and the session token. `None` if the signer's key is gone.

@@ -22,9 +22,16 @@ use crate::access::{AccessRequest, Budget, Caller, Case, MemberKind, Scope, Valu
 /// The policies, as [`Entity::attached`] names them.
 const POLICIES: [&str; 2] = ["aws/kvfsoperator", "aws/kvfsmonitor"];
 
-/// The message for a change that breaks the second rule.
+/// The message for a change that breaks the second rule. `kvfs user remove` of release 0.6
+/// searches for this text, so it must not change.
 pub const ONLY_ROOT: &str = "Only the root key and the admin token can give the policies \
     KvfsMonitor and KvfsOperator, change their holders, or create keys for these.";
+
+/// Returns whether an ARN names one of the two policies that give access to the admin API.
+pub fn is_admin_policy(arn: &str) -> bool {
+    let name = arn.strip_prefix("arn:aws:iam::aws:policy/");
+    name.is_some_and(|name| POLICIES.contains(&format!("aws/{name}").to_lowercase().as_str()))
+}
 
 /// Returns the permission that the policies of a caller give.
 pub fn right_of(caller: &Caller, values: Values<'_>) -> AdminRight {

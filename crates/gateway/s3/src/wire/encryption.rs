@@ -9,6 +9,7 @@ use domain::encryption::{BucketEncryption, ClientKey, DEFAULT_KEY, Encryption, k
 use domain::secret::is_key_name;
 use http::HeaderMap;
 use md5::{Digest, Md5};
+use serde::{Deserialize, Serialize};
 
 use super::error::{Code, Result, S3Error};
 use super::xml::{Element, NAMESPACE, XmlWriter, malformed};
@@ -25,6 +26,24 @@ const KMS: &str = "aws:kms";
 
 /// The longest id of a key, in bytes. An ARN with the longest name fits.
 const MAX_KEY_ID: usize = 256;
+
+/// The encryption settings of a bucket.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Configuration {
+    /// The encryption of new objects whose requests ask for none.
+    pub default: Option<BucketEncryption>,
+    /// The content of `BlockedEncryptionTypes`, if the document has that element.
+    pub blocked: Option<Blocked>,
+}
+
+/// The encryption that a bucket refuses for new objects.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Blocked {
+    /// `NONE`. It has no effect, but is stored because Terraform reads it back.
+    Nothing,
+    /// `SSE-C`, the encryption with a key that only the client has.
+    ClientKeys,
+}
 
 fn invalid(message: impl Into<String>) -> S3Error {
     S3Error::new(Code::InvalidArgument, message.into())
@@ -109,8 +128,8 @@ pub fn describe(encryption: &Encryption) -> Vec<(&'static str, String)> {
     }
 }
 
-/// Parses the default encryption of a bucket.
-pub fn parse(document: &[u8]) -> Result<BucketEncryption> {
+/// Parses the encryption settings of a bucket.
+pub fn parse(document: &[u8]) -> Result<Configuration> {
     let root = Element::parse(document, "ServerSideEncryptionConfiguration")?;
     root.only(&["Rule"])?;
     let rule = root
@@ -121,39 +140,72 @@ pub fn parse(document: &[u8]) -> Result<BucketEncryption> {
         "BucketKeyEnabled",
         "BlockedEncryptionTypes",
     ])?;
-    if let Some(blocked) = rule.child("BlockedEncryptionTypes")?
-        && blocked
-            .text_of("EncryptionType")?
-            .is_some_and(|kind| kind != "NONE")
-    {
-        return Err(lacking(
-            "BlockedEncryptionTypes; deny SSE-C in the bucket's policy",
-        ));
-    }
-    let default = rule.child("ApplyServerSideEncryptionByDefault")?;
-    let default =
-        default.ok_or_else(|| malformed("there is no ApplyServerSideEncryptionByDefault"))?;
+    let blocked = rule.child("BlockedEncryptionTypes")?;
+    let blocked = blocked.map_or(Ok(None), parse_blocked)?;
+    let Some(default) = rule.child("ApplyServerSideEncryptionByDefault")? else {
+        if blocked.is_none() {
+            return Err(malformed("there is no ApplyServerSideEncryptionByDefault"));
+        }
+        return Ok(Configuration {
+            default: None,
+            blocked,
+        });
+    };
     default.only(&["SSEAlgorithm", "KMSMasterKeyID"])?;
     let key_id = default
         .text_of("KMSMasterKeyID")?
         .filter(|id| !id.is_empty());
-    Ok(BucketEncryption {
+    let default = Some(BucketEncryption {
         has_bucket_key: rule.flag("BucketKeyEnabled")?,
         ..named(default.required("SSEAlgorithm")?, key_id)?
-    })
+    });
+    Ok(Configuration { default, blocked })
 }
 
-/// The reverse of [`parse`].
+/// Returns the document that sets a default encryption, and blocks nothing.
 pub fn document(default: &BucketEncryption) -> String {
+    write(Some(default), None)
+}
+
+impl Configuration {
+    /// The reverse of [`parse`]. Returns `None` if nothing is set.
+    pub fn document(&self) -> Option<String> {
+        let is_set = self.default.is_some() || self.blocked.is_some();
+        is_set.then(|| write(self.default.as_ref(), self.blocked))
+    }
+}
+
+fn parse_blocked(element: &Element<'_>) -> Result<Option<Blocked>> {
+    element.only(&["EncryptionType"])?;
+    match element.text_of("EncryptionType")? {
+        None => Ok(None),
+        Some("NONE") => Ok(Some(Blocked::Nothing)),
+        Some("SSE-C") => Ok(Some(Blocked::ClientKeys)),
+        Some(_) => Err(malformed("EncryptionType must be SSE-C or NONE")),
+    }
+}
+
+fn write(default: Option<&BucketEncryption>, blocked: Option<Blocked>) -> String {
     XmlWriter::document("ServerSideEncryptionConfiguration", NAMESPACE, |xml| {
         xml.element("Rule", |xml| {
-            xml.element("ApplyServerSideEncryptionByDefault", |xml| {
-                xml.text("SSEAlgorithm", if default.is_kms { KMS } else { AES256 });
-                if let Some(id) = &default.key_id {
-                    xml.text("KMSMasterKeyID", id);
-                }
-            });
-            xml.text("BucketKeyEnabled", default.has_bucket_key);
+            if let Some(default) = default {
+                xml.element("ApplyServerSideEncryptionByDefault", |xml| {
+                    xml.text("SSEAlgorithm", if default.is_kms { KMS } else { AES256 });
+                    if let Some(id) = &default.key_id {
+                        xml.text("KMSMasterKeyID", id);
+                    }
+                });
+                xml.text("BucketKeyEnabled", default.has_bucket_key);
+            }
+            if let Some(blocked) = blocked {
+                let name = match blocked {
+                    Blocked::Nothing => "NONE",
+                    Blocked::ClientKeys => "SSE-C",
+                };
+                xml.element("BlockedEncryptionTypes", |xml| {
+                    xml.text("EncryptionType", name)
+                });
+            }
         });
     })
 }

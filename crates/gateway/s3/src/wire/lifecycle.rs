@@ -4,13 +4,13 @@
 //! versions, delete markers without any other version, and uploads that were not completed. Moving
 //! objects to another storage class is not supported.
 //!
-//! Two forms come from MinIO: `NewerNoncurrentVersions` without days, and
-//! `ExpiredObjectAllVersions`.
+//! Three forms come from MinIO: `NewerNoncurrentVersions` without days, `ExpiredObjectAllVersions`
+//! and `DelMarkerExpiration`.
 //!
 //! The time is rounded up to the next midnight (UTC), as S3 does. The length of a day is an
 //! argument, so that tests and demos can use a short one.
 
-use domain::level::FURTHER_S3_LEVEL;
+use domain::level::{BUCKET_RULES_LEVEL, FURTHER_S3_LEVEL};
 use domain::timestamp::parse_rfc3339;
 use serde::{Deserialize, Serialize};
 
@@ -28,6 +28,9 @@ const MAX_ID: usize = 255;
 
 /// The element of an `Expiration` for [`Rule::all_versions`].
 const ALL_VERSIONS: &str = "ExpiredObjectAllVersions";
+
+/// The action for [`Rule::deleted_objects`].
+const DELETED_OBJECTS: &str = "DelMarkerExpiration";
 
 /// A rule.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -52,6 +55,10 @@ pub struct Rule {
     /// The number of older versions that it keeps in any case. If this is above 0 and there is no
     /// age, it deletes all others.
     pub keep_versions: u32,
+    /// The age in days at which a delete marker that is the latest version of its key is removed,
+    /// together with all older versions.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub deleted_objects: Option<u32>,
     /// The age in days at which it aborts uploads.
     pub uploads: Option<u32>,
 }
@@ -59,13 +66,16 @@ pub struct Rule {
 impl Rule {
     /// Returns the level from which gateways apply it correctly. `None` if all do.
     pub fn level(&self) -> Option<u32> {
+        if self.deleted_objects.is_some() {
+            return Some(BUCKET_RULES_LEVEL);
+        }
         let only_counts = self.old_versions.is_none() && self.keep_versions > 0;
         (self.all_versions || only_counts).then_some(FURTHER_S3_LEVEL)
     }
 
     /// Returns whether it can delete versions or delete markers.
     pub fn deletes_versions(&self) -> bool {
-        self.expire.is_some() || self.deletes_old_versions()
+        self.expire.is_some() || self.deletes_old_versions() || self.deleted_objects.is_some()
     }
 
     fn deletes_old_versions(&self) -> bool {
@@ -149,6 +159,7 @@ fn rule(element: &Element<'_>) -> Result<Rule> {
         "Expiration",
         "NoncurrentVersionExpiration",
         "AbortIncompleteMultipartUpload",
+        DELETED_OBJECTS,
     ];
     element.only(&[&known[..], &transitions].concat())?;
     let id = element.text_of("ID")?.unwrap_or_default().to_string();
@@ -169,10 +180,6 @@ fn rule(element: &Element<'_>) -> Result<Rule> {
     }
 
     let old = element.child("NoncurrentVersionExpiration")?;
-    let uploads = element.child("AbortIncompleteMultipartUpload")?;
-    if let Some(uploads) = uploads {
-        uploads.only(&["DaysAfterInitiation"])?;
-    }
     let (old_versions, keep_versions) = old.map_or(Ok((None, 0)), old_versions)?;
     let expiration = element.child("Expiration")?;
     let rule = Rule {
@@ -184,14 +191,22 @@ fn rule(element: &Element<'_>) -> Result<Rule> {
         all_versions: expiration.map_or(Ok(false), |expiration| expiration.flag(ALL_VERSIONS))?,
         old_versions,
         keep_versions,
-        uploads: uploads
-            .map(|uploads| days(uploads, "DaysAfterInitiation"))
-            .transpose()?,
+        deleted_objects: days_of_action(element, DELETED_OBJECTS, "Days")?,
+        uploads: days_of_action(
+            element,
+            "AbortIncompleteMultipartUpload",
+            "DaysAfterInitiation",
+        )?,
     };
     if rule.all_versions && !matches!(rule.expire, Some(Expire::Days(_))) {
         return Err(malformed(format!("{ALL_VERSIONS} needs Days")));
     }
-    if rule.expire.is_none() && !rule.deletes_old_versions() && rule.uploads.is_none() {
+    if rule.deleted_objects.is_some() && !rule.filter.tags.is_empty() {
+        let message =
+            "DelMarkerExpiration cannot filter by tags, because delete markers have none.";
+        return Err(S3Error::new(Code::InvalidArgument, message));
+    }
+    if !rule.deletes_versions() && rule.uploads.is_none() {
         return Err(malformed("a rule has no action"));
     }
     Ok(rule)
@@ -273,6 +288,15 @@ fn expire(element: &Element<'_>) -> Result<Option<Expire>> {
     }
 }
 
+/// Parses an optional action whose only element, `name`, is a number of days.
+fn days_of_action(rule: &Element<'_>, action: &str, name: &str) -> Result<Option<u32>> {
+    let Some(element) = rule.child(action)? else {
+        return Ok(None);
+    };
+    element.only(&[name])?;
+    days(element, name).map(Some)
+}
+
 fn days(element: &Element<'_>, name: &str) -> Result<u32> {
     let days = element.required(name)?.trim().parse::<u32>().ok();
     days.filter(|days| *days > 0).ok_or_else(|| {
@@ -328,6 +352,9 @@ pub fn write(rules: &[Rule], xml: &mut XmlWriter) {
                         xml.text("NewerNoncurrentVersions", rule.keep_versions);
                     }
                 });
+            }
+            if let Some(days) = rule.deleted_objects {
+                xml.element(DELETED_OBJECTS, |xml| xml.text("Days", days));
             }
             if let Some(days) = rule.uploads {
                 xml.element("AbortIncompleteMultipartUpload", |xml| {
@@ -438,6 +465,11 @@ pub fn due(
                 rule.expire == Some(Expire::OnlyMarkers) && rule.filter.holds(key, newest)
             })
         };
+        let removes_deleted = |rule: &Rule| {
+            rule.deleted_objects
+                .is_some_and(|days| has_passed(days, newest.modified_ms))
+                && rule.filter.holds(key, newest)
+        };
         if !is_marker {
             due.extend(
                 expiring()
@@ -449,6 +481,8 @@ pub fn due(
                     .find(|rule| !rule.all_versions)
                     .map(|_| Due::Object),
             );
+        } else if enabled().any(removes_deleted) {
+            due.push(Due::AllVersions);
         } else if older.is_empty() && (expiring().next().is_some() || removes_markers()) {
             due.push(Due::Version(0));
         }

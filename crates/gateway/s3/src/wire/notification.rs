@@ -2,6 +2,7 @@
 
 use domain::BucketName;
 use domain::feed::{ChangeKind, Cursor, Listed};
+use domain::level::BUCKET_RULES_LEVEL;
 use domain::timestamp::rfc3339;
 use percent_encoding::percent_encode;
 use serde::{Deserialize, Serialize};
@@ -36,6 +37,13 @@ const EVENTS: [(ChangeKind, &str); 12] = [
     (ChangeKind::Acl, "ObjectAcl:Put"),
     (ChangeKind::Retention, "ObjectCreated:PutRetention"),
     (ChangeKind::LegalHold, "ObjectCreated:PutLegalHold"),
+];
+
+/// MinIO's names for the events on tags. A rule gets them only if it lists them. MinIO also sends
+/// them for `s3:ObjectCreated:*`, but existing receivers of kvfs would take them for new objects.
+const MINIO_TAG_EVENTS: [(ChangeKind, &str); 2] = [
+    (ChangeKind::Tags, "ObjectCreated:PutTagging"),
+    (ChangeKind::NoTags, "ObjectCreated:DeleteTagging"),
 ];
 
 /// The groups of events that MinIO's clients ask for, and that this store never sends.
@@ -85,15 +93,7 @@ impl Rule {
     /// Returns the document for a change, if the rule wants it.
     pub fn document(&self, source: &Source<'_>, change: &Listed) -> Option<Value> {
         let (row, key) = (&change.row, change.row.key.as_bytes());
-        let (_, name) = EVENTS.into_iter().find(|(kind, _)| *kind == row.kind)?;
-        let is_wanted = self.selects(key)
-            && self
-                .events
-                .iter()
-                .any(|pattern| stands_for(pattern, row.kind, name));
-        if !is_wanted {
-            return None;
-        }
+        let name = self.event_name(row.kind).filter(|_| self.selects(key))?;
 
         let (bucket, feed) = (source.bucket, source.feed);
         let sequencer = format!(
@@ -183,6 +183,7 @@ impl Rule {
             EVENTS
                 .iter()
                 .any(|event| stands_for(pattern, event.0, event.1))
+                || minio_tag_event(pattern).is_some()
         };
         let allows_silent = self.is_for_minio() && self.events.iter().any(is_sent);
         let is_allowed = |event: &String| is_sent(event) || allows_silent && is_silent(event);
@@ -193,6 +194,23 @@ impl Rule {
                  s3:ObjectRemoved:*, s3:ObjectTagging:* and s3:ObjectAcl:Put."
             ))),
         }
+    }
+
+    /// Returns the level from which gateways send all its events. `None` if all gateways do.
+    pub fn level(&self) -> Option<u32> {
+        let found = self.events.iter().find_map(|event| minio_tag_event(event));
+        found.map(|_| BUCKET_RULES_LEVEL)
+    }
+
+    /// Returns the name under which the rule asks for this kind of change, if it does.
+    fn event_name(&self, kind: ChangeKind) -> Option<&'static str> {
+        let (_, name) = EVENTS.into_iter().find(|event| event.0 == kind)?;
+        self.events
+            .iter()
+            .find_map(|pattern| match minio_tag_event(pattern) {
+                Some((listed, minio_name)) => (listed == kind).then_some(minio_name),
+                None => stands_for(pattern, kind, name).then_some(name),
+            })
     }
 
     fn is_for_minio(&self) -> bool {
@@ -238,6 +256,11 @@ fn stands_for(pattern: &str, kind: ChangeKind, name: &str) -> bool {
     let is_in_group = !matches!(kind, ChangeKind::Retention | ChangeKind::LegalHold);
     let group = name.split_once(':').map(|(group, _)| group);
     pattern == name || is_in_group && pattern.strip_suffix(":*") == group
+}
+
+fn minio_tag_event(pattern: &str) -> Option<(ChangeKind, &'static str)> {
+    let name = pattern.strip_prefix("s3:")?;
+    MINIO_TAG_EVENTS.into_iter().find(|event| event.1 == name)
 }
 
 fn is_silent(pattern: &str) -> bool {

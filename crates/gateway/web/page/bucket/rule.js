@@ -15,7 +15,7 @@ export const NUMBERS = {
 /** The elements that `describe` covers. */
 const DESCRIBED = new Set([
   'ID', 'Status', 'Filter', 'And', 'Prefix', 'Tag', 'Key', 'Value', 'ObjectSizeGreaterThan', 'ObjectSizeLessThan',
-  'Date', 'ExpiredObjectDeleteMarker', 'ExpiredObjectAllVersions', ...Object.values(NUMBERS).flat(),
+  'Date', 'ExpiredObjectDeleteMarker', 'ExpiredObjectAllVersions', 'DelMarkerExpiration', ...Object.values(NUMBERS).flat(),
 ]);
 
 /**
@@ -120,6 +120,7 @@ export function describe(rule) {
   const days = path => textAt(rule, ...path) && count(Number(textAt(rule, ...path)), 'day');
   const date = textAt(rule, 'Expiration', 'Date').slice(0, 10);
   const kept = textAt(rule, ...NUMBERS.oldKept);
+  const afterDeletion = days(['DelMarkerExpiration', 'Days']);
   const unknown = [...rule.querySelectorAll('*')].map(it => it.localName).filter(name => !DESCRIBED.has(name));
   return [
     `Applies to ${scope(rule)}.`,
@@ -130,6 +131,7 @@ export function describe(rule) {
     days(NUMBERS.oldDays) && `Deletes old versions after ${days(NUMBERS.oldDays)}${
       kept && `, except the newest ${kept}`}.`,
     kept && !days(NUMBERS.oldDays) && `Deletes old versions of any age, except the newest ${kept}.`,
+    afterDeletion && `Deletes all versions of a file ${afterDeletion} after the file was deleted.`,
     days(NUMBERS.uploadDays) && `Aborts incomplete uploads after ${days(NUMBERS.uploadDays)}.`,
     unknown.length > 0 && `Has settings that this page cannot show: ${[...new Set(unknown)].join(', ')}.`,
   ].filter(Boolean).join(' ');

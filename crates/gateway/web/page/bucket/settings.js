@@ -121,9 +121,18 @@ function quota({ bucket, summary }) {
 /** @type {(place: Place, present?: Element) => unknown} */
 function encryption(place, present) {
   const { bucket, summary } = place;
-  /** @param {string} key */
-  const documentOf = key => tag('ServerSideEncryptionConfiguration', [tag('Rule', [tag('ApplyServerSideEncryptionByDefault',
-    [tag('SSEAlgorithm', key ? 'aws:kms' : 'AES256'), tag('KMSMasterKeyID', key || undefined)])])]);
+  /** @param {string[]} parts */
+  const write = parts => writeSetting(bucket, '', 'encryption', tag('ServerSideEncryptionConfiguration', [tag('Rule', parts)]));
+  /** @type {(isOn: boolean, key: string) => Promise<unknown>} */
+  const save = async (isOn, key) => {
+    // The same document can block SSE-C, and this form must not lift that block.
+    const [type] = textsOf(await ifAllowed(readSetting(bucket, '', 'encryption')), 'EncryptionType');
+    const blocked = type ? tag('BlockedEncryptionTypes', [tag('EncryptionType', type)]) : '';
+    const algorithm = [tag('SSEAlgorithm', key ? 'aws:kms' : 'AES256'), tag('KMSMasterKeyID', key || undefined)];
+    if (isOn) return write([tag('ApplyServerSideEncryptionByDefault', algorithm), blocked]);
+    await writeSetting(bucket, '', 'encryption');
+    return blocked && write([blocked]);
+  };
   const change = () => askToChange({
     title: `Encryption of ${bucket}`,
     body: html`<p>This applies to new objects. Existing objects stay as they are.</p>
@@ -131,7 +140,7 @@ function encryption(place, present) {
       ${field('key', 'Named key', { value: textsOf(present, 'KMSMasterKeyID')[0], example: 'the default key', isOptional: true })}`,
     action: 'Save',
     command: ({ state, key }) => command('kvfs bucket encrypt', bucket, state === 'off' ? '--off' : flag('--key', key)),
-    run: ({ state, key }) => writeSetting(bucket, '', 'encryption', state === 'on' ? documentOf(key) : undefined),
+    run: ({ state, key }) => save(state === 'on', key),
   });
   return setting('Encryption', stateOf(summary.is_encrypted, summary.encryption),
     when(can(place, 'PutEncryptionConfiguration'), () => quiet('Change', change, 'Change the encryption')));

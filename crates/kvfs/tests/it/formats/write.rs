@@ -1,6 +1,7 @@
 //! Writes a golden store. A feature that stores something new adds its example here.
 
 mod replicas;
+mod bucket_rules;
 
 use std::fs;
 use std::path::Path;
@@ -41,6 +42,7 @@ pub fn store(to: &Path) {
         write_sign_out(&store);
         requests.extend(write_rewritten(&store));
         requests.extend(write_feeds(&store));
+        requests.extend(bucket_rules::write(&store));
         requests.extend(write_safeguards(&store));
         requests.extend(write_forks(&store));
         requests.extend(write_fallback(&store));

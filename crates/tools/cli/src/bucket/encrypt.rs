@@ -3,6 +3,7 @@
 use anyhow::Result;
 use clap::Args;
 use domain::encryption::{BucketEncryption, DEFAULT_KEY};
+use s3::wire::encryption::{Blocked, Configuration};
 use serde_json::json;
 
 use crate::bucket_settings::{Change, Settings};
@@ -50,19 +51,25 @@ impl Encrypt {
             settings.set(Change::Encryption(Some(default))).await?;
         }
 
-        let default = settings.encryption().await?;
+        let Configuration { default, blocked } = settings.encryption_settings().await?;
+        let blocks_sse_c = blocked == Some(Blocked::ClientKeys);
+        let block = if blocks_sse_c {
+            ", and refuses uploads with SSE-C"
+        } else {
+            ""
+        };
         let key = default.map(|default| default.key_id.unwrap_or(DEFAULT_KEY.into()));
         session.show(
-            &json!({ "bucket": bucket, "key": key }),
+            &json!({ "bucket": bucket, "key": key, "blocks_sse_c": blocks_sse_c }),
             |out, _| match &key {
                 Some(key) => writeln!(
                     out,
-                    "{bucket}: encrypts new objects with the key {}",
+                    "{bucket}: encrypts new objects with the key {}{block}",
                     OneLine(key)
                 ),
                 None => writeln!(
                     out,
-                    "{bucket}: encrypts only objects whose requests ask for it"
+                    "{bucket}: encrypts only objects whose requests ask for it{block}"
                 ),
             },
         )

@@ -5,6 +5,8 @@
 //! nothing, so it is accepted. Identity policies only get warnings, because those from other stores
 //! name actions that this one lacks.
 
+use domain::BucketName;
+
 use super::actions::{self, On, actions_of, is_named};
 use super::caller::MemberKind;
 use super::{Effect, Policy, Principal, Statement, Template, malformed};
@@ -40,6 +42,15 @@ impl Policy {
                 warnings.extend(found.map(|warning| format!("{}: {warning}", self.describe(at))));
             }
             if statement.effect == Effect::Deny && !statement.resources.is_negated {
+                let patterns = statement.resources.patterns.iter();
+                for resource in patterns.filter(|resource| names_no_bucket(&resource.widened())) {
+                    warnings.push(format!(
+                        "{}: the Deny of {} has no effect, because no bucket can have that name; \
+                         write arn:aws:s3:::BUCKET or arn:aws:s3:::BUCKET/*",
+                        self.describe(at),
+                        resource.text()
+                    ));
+                }
                 let resources = || statement.resources.patterns.iter().map(Template::text);
                 for folder in resources().filter(|resource| resource.ends_with('/')) {
                     let all = format!("{folder}*");
@@ -73,6 +84,21 @@ impl Policy {
         };
         let mut all = self.statements().iter();
         allows_lists(statement) && !all.any(|other| allows_lists(other) && has_bucket(other))
+    }
+}
+
+/// Returns whether a pattern is meant for S3, but can match neither a bucket nor an object.
+fn names_no_bucket(pattern: &str) -> bool {
+    let Some(path) = pattern.strip_prefix("arn:aws:s3:::") else {
+        return false;
+    };
+
+    // A wildcard can match a slash, so the text after it may belong to the key.
+    let bucket = path.split('/').next().unwrap_or_default();
+    match bucket.split_once('*') {
+        Some(("" | "." | "..", _)) => false,
+        Some((start, _)) => BucketName::parse(start).is_err(),
+        None => BucketName::parse(bucket).is_err(),
     }
 }
 

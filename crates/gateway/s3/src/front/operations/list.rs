@@ -7,6 +7,7 @@
 use axum::response::Response;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use domain::LogPosition;
 use domain::timestamp::rfc3339;
 use percent_encoding::percent_encode;
 
@@ -28,6 +29,9 @@ const MAX_PAGE: usize = 1000;
 
 /// The first character of a token. Another form gets another one.
 const TOKEN: char = '1';
+
+/// The place that precedes all versions of a key in a list.
+const BEFORE_NEWEST: LogPosition = LogPosition(u64::MAX);
 
 /// The form of names in a document.
 #[derive(Clone, Copy)]
@@ -66,7 +70,14 @@ pub(in crate::front) async fn list(call: &RequestContext<'_>) -> Result<Response
     };
     let encoding = Encoding { is_url };
     let query = query(call, what).await?;
-    let page = call.store().browse(call.bucket_name()?, &query).await?;
+    let mut page = call.store().browse(call.bucket_name()?, &query).await?;
+    // The metadata assumes that a page which begins within a key has passed its latest version.
+    if query.after_place == Some(BEFORE_NEWEST)
+        && let Some(Entry::Object { is_latest, .. } | Entry::Marker { is_latest, .. }) =
+            page.entries.first_mut()
+    {
+        *is_latest = true;
+    }
     Ok(document(match call.operation {
         Operation::ListObjectVersions => versions(call, &bucket, encoding, &query, &page)?,
         Operation::ListMultipartUploads => uploads(call, encoding, &query, &page)?,
@@ -86,6 +97,8 @@ async fn query(call: &RequestContext<'_>, what: Listed) -> Result<ListRequest> {
             text("key-marker").into(),
             call.parameter("version-id-marker"),
         ),
+        // AWS ignores an upload-id-marker that comes without a key-marker.
+        _ if text("key-marker").is_empty() => (Vec::new(), None),
         _ => (
             text("key-marker").into(),
             call.parameter("upload-id-marker"),
@@ -106,9 +119,14 @@ async fn query(call: &RequestContext<'_>, what: Listed) -> Result<ListRequest> {
     });
     let after_place = match (what, after_place) {
         (Listed::Versions, Some("null")) => {
-            call.store()
+            // If the version `null` was deleted, its place among the other versions is unknown.
+            // The key is then listed again, because a client can recognize a repeated version,
+            // but cannot notice a missing one.
+            let found = call
+                .store()
                 .place_of_null(call.bucket_name()?, &after)
-                .await?
+                .await?;
+            Some(found.unwrap_or(BEFORE_NEWEST))
         }
         _ => place.transpose()?,
     };

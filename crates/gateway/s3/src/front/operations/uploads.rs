@@ -236,6 +236,7 @@ pub(in crate::front) async fn complete(call: &RequestContext<'_>) -> Result<Resp
         Ok(upload) => {
             // The bucket may have forbidden public ACLs since the upload began.
             refuse_public(&bucket, Some(&upload.attributes.acl))?;
+            encryption::refuse_blocked(&bucket, &upload)?;
             encryption::of_upload(call, upload.envelope.as_ref())?;
             let parts = store.parts(&name, &id).await?;
             let chosen = choose(&named, &parts, call.front.settings.min_part_bytes)?;
@@ -441,6 +442,20 @@ fn checksum(
 }
 
 pub(in crate::front) async fn abort(call: &RequestContext<'_>) -> Result<Response> {
+    match abort_unfinished(call).await {
+        // Cleanup code often aborts an upload whether or not it was completed, and expects
+        // success. The object stays.
+        Err(error) if error.code == Code::NoSuchUpload => {
+            let name = call.object_name()?;
+            let object = call.store().completed(&name, &upload_id(call)).await?;
+            object.ok_or(error)?;
+        }
+        result => result?,
+    }
+    Ok(empty(StatusCode::NO_CONTENT))
+}
+
+async fn abort_unfinished(call: &RequestContext<'_>) -> Result<()> {
     let (bucket, upload) = find(call, "s3:AbortMultipartUpload", Some(Permission::Write)).await?;
     const BEGUN: &str = "x-amz-if-match-initiated-time";
     if let Some(text) = call.header(BEGUN)
@@ -451,6 +466,5 @@ pub(in crate::front) async fn abort(call: &RequestContext<'_>) -> Result<Respons
     let name = call.object_name()?;
     call.store()
         .abort(&name, &upload.id, bucket.changed_at)
-        .await?;
-    Ok(empty(StatusCode::NO_CONTENT))
+        .await
 }

@@ -1,6 +1,8 @@
 //! Requests that store something that older gateways cannot read.
 
-use domain::level::{FURTHER_S3_LEVEL, KEY_POLICY_LEVEL, OPERATOR_LEVEL, WEBSITE_LEVEL};
+use domain::level::{
+    BUCKET_RULES_LEVEL, FURTHER_S3_LEVEL, KEY_POLICY_LEVEL, OPERATOR_LEVEL, WEBSITE_LEVEL,
+};
 use s3::iam::Identities;
 
 use super::*;
@@ -59,6 +61,20 @@ fn further_rules_keep_older_gateways_out() {
         ))
     };
     only_the_second_requires_the_level(&all(false), &all(true));
+    let deleted = request("<DelMarkerExpiration><Days>1</Days></DelMarkerExpiration>");
+    only_the_second_requires(BUCKET_RULES_LEVEL, &all(true), &deleted);
+}
+
+#[test]
+fn blocked_encryption_keeps_older_gateways_out() {
+    let request = "PUT /docs?encryption | <ServerSideEncryptionConfiguration><Rule>\
+                   <BlockedEncryptionTypes><EncryptionType>NONE</EncryptionType>\
+                   </BlockedEncryptionTypes></Rule></ServerSideEncryptionConfiguration>";
+    only_the_second_requires(
+        BUCKET_RULES_LEVEL,
+        request,
+        &request.replace("NONE", "SSE-C"),
+    );
 }
 
 #[test]

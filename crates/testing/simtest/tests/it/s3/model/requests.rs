@@ -71,10 +71,13 @@ impl Step {
                 });
                 put("policy", format!(r#"{{"Statement":[{statement}]}}"#))
             }
-            Action::Encrypt(true) => put(
-                "encryption",
-                s3::wire::encryption::document(&Default::default()),
-            ),
+            Action::Encrypt(true) => {
+                let settings = s3::wire::encryption::Configuration {
+                    default: Some(Default::default()),
+                    blocked: self.sse.map(|_| s3::wire::encryption::Blocked::ClientKeys),
+                };
+                put("encryption", settings.document()?)
+            }
             Action::Encrypt(false) => (format!("DELETE /{bucket}?encryption"), String::new()),
             Action::Share(false) => (format!("DELETE /{bucket}?policy"), String::new()),
             _ => return None,

@@ -18,7 +18,8 @@ pub struct Step {
     pub gateway: usize,
     pub bucket: Name,
     pub key: Name,
-    /// The algorithm that a put, a copy or the beginning of an upload asks for.
+    /// The algorithm that a put, a copy or the beginning of an upload asks for. If a step that
+    /// sets the default encryption has one, it also blocks SSE-C.
     pub sse: Option<Name>,
     pub action: Action,
 }
@@ -245,7 +246,10 @@ impl Step {
         match self.action {
             Action::SetVersioning(versioning) => bucket.versioning = versioning,
             Action::SetLock(default) => (bucket.has_lock, bucket.default) = (true, default),
-            Action::Encrypt(is_encrypted) => bucket.is_encrypted = is_encrypted,
+            Action::Encrypt(is_encrypted) => {
+                bucket.is_encrypted = is_encrypted;
+                bucket.blocks_client_keys = is_encrypted && self.sse.is_some();
+            }
             Action::Share(is_shared) => bucket.is_shared = is_shared,
             _ => unreachable!("{self:?} changes no setting"),
         }

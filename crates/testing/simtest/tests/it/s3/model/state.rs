@@ -28,6 +28,8 @@ pub struct Bucket {
     pub has_lock: bool,
     /// Whether it has a default encryption.
     pub is_encrypted: bool,
+    /// Whether it blocks SSE-C, which must not affect any other write.
+    pub blocks_client_keys: bool,
     /// The mode of the default retention, which lasts one day.
     pub default: Option<Mode>,
     pub quota: Quota,
@@ -143,6 +145,7 @@ async fn observe_bucket(store: &Cluster, name: Name, found: &store::Bucket) -> R
         versioning: found.versioning,
         has_lock: found.lock.is_some(),
         is_encrypted: found.encryption.is_some(),
+        blocks_client_keys: found.blocked_encryption.is_some(),
         default: found.lock.and_then(|lock| Some(lock.default?.mode)),
         ..Bucket::default()
     };

@@ -2,7 +2,7 @@
 //! commands share.
 
 use clap::builder::{StringValueParser, TypedValueParser, ValueParser};
-use clap::error::{ContextKind, ContextValue};
+use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{Arg, Command, CommandFactory};
 
 use crate::args::Cli;
@@ -24,7 +24,8 @@ const GROUPS: &Groups = &[
     ("Connect", &["login", "logout", "whoami", "ui"]),
     ("Find a problem", &["status", "doctor", "trace", "why", "events", "metrics"]),
     ("Objects",
-        &["put", "get", "cp", "sync", "mv", "ls", "du", "stat", "rm", "share", "sign", "import"]),
+        &["put", "get", "cp", "sync", "mv", "ls", "du", "stat", "tag", "rm", "share", "sign",
+          "import"]),
     ("Buckets and keys", &["mb", "rb", "bucket", "usage", "keys", "urlkey", "kms"]),
     ("Changes", &["undo", "restore", "snapshot", "watch", "target", "mirror"]),
     ("Users", &["account", "user", "oidc", "apply"]),
@@ -44,9 +45,29 @@ const HABITS: &Groups = &[
     ("bucket fork", &["fork", "clone"]), ("cluster plan", &["plan"]),
 ];
 
+/// Commands that people expect but that do not exist, and how to do those tasks.
+#[rustfmt::skip]
+const OTHER_WAYS: &[(&str, &str)] = &[
+    ("disk add", "To add a disk, mount it, and restart its server with the new path beside the \
+        old ones, as in `kvfs server /mnt/d1 /mnt/d2`, or in the setting KVFS_DISKS."),
+    ("disk remove", "To remove a disk, run `kvfs cluster remove SERVER --disk PATH`."),
+    ("group", "`kvfs user add NAME --group GROUP` puts a user into a group, and `kvfs apply FILE` \
+        sets the permissions of groups."),
+    ("policy", "`kvfs user add NAME --policy FILE.json` gives a user a policy, and `kvfs apply \
+        FILE` creates policies that several users share. For a bucket, see `kvfs bucket access`."),
+];
+
 /// Makes the error for an unknown first word suggest the command with that meaning, and not one
-/// with similar letters.
+/// with similar letters. If no command does that task, the error explains how to do it.
 pub fn with_suggestion(mut error: clap::Error, words: &[String]) -> clap::Error {
+    let typed = words.join(" ") + " ";
+    let is_typed = |name: &str| typed.starts_with(&format!("{name} "));
+    if error.kind() == ErrorKind::InvalidSubcommand
+        && let Some((name, way)) = OTHER_WAYS.iter().find(|entry| is_typed(entry.0))
+    {
+        let message = format!("there is no command `kvfs {name}`. {way}\n");
+        return clap::Error::raw(ErrorKind::InvalidSubcommand, message);
+    }
     if let Some(ContextValue::String(word)) = error.get(ContextKind::InvalidSubcommand)
         && words.first() == Some(word)
         && let Some((meant, _)) = HABITS.iter().find(|habit| habit.1.contains(&word.as_str()))

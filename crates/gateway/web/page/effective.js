@@ -30,6 +30,14 @@ export const grantsOf = ({ buckets }, { kind, name }) => [...buckets].flatMap(([
   .filter(it => it.kind === kind.toLowerCase() && it.name.toLowerCase() === name.toLowerCase())
   .map(it => ({ ...it, bucket })));
 
+/** @type {(access: Access, holder: Holder) => string[]} Describes the bucket policies that give it more than the public. */
+export const bucketPoliciesOf = (access, holder) => grantsOf(access, holder).flatMap(({ bucket, because, text }) => {
+  const ofPublic = access.buckets.get(bucket)?.find(it => it.kind === 'public')?.because ?? [];
+  const ofPolicy = because.filter(why => why.endsWith('the bucket policy'));
+  const remark = ofPolicy.length < because.length ? ', counting its other permissions' : '';
+  return ofPolicy.some(why => !ofPublic.includes(why)) ? [`bucket policy of ${bucket} (${text}${remark})`] : [];
+});
+
 /**
  * Returns a remark if a permission of a holder is known to have no effect, as in a fork or under a Deny.
  * @type {(access: Access, holder: Holder, place: string, right: import('./rights.js').Right) => string}

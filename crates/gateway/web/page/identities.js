@@ -5,7 +5,7 @@ import { get } from './api.js';
 import { caller, may } from './caller.js';
 import { address, area, linesOf, linkTo, progress, showMore, submitted } from './controls.js';
 import { ask, field } from './dialog.js';
-import { grantsOf, readAccess, remarkOn } from './effective.js';
+import { bucketPoliciesOf, readAccess, remarkOn } from './effective.js';
 import * as holders from './holder.js';
 import { all, attached, call, firstPage, inlineNames, named } from './iam.js';
 import * as keys from './keys.js';
@@ -100,8 +100,7 @@ async function describe(holder, access) {
     holder.kind === 'User' ? all('ListGroupsForUser', named(holder), 'Groups') : []]);
   return visible([
     ...[...rights].map(([place, right]) => `${right}s ${place}${remarkOn(access, holder, place, right)}`),
-    ...grantsOf(access, holder).filter(it => it.because.some(why => why.endsWith('the bucket policy')))
-      .map(it => `bucket policy of ${it.bucket} (${it.text})`),
+    ...bucketPoliciesOf(access, holder),
     ...[...names.filter(it => it !== BUCKETS || !rights.size), ...policies.map(it => text(it, 'PolicyName'))].map(it => `policy ${it}`),
     ...groups.map(it => `group ${text(it, 'GroupName')}`),
   ].join(', ')) || 'only what buckets grant';

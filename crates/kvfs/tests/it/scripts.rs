@@ -92,6 +92,7 @@ const WITH_ONE_SERVER: &[&str] = &[
     "providers.py",
     "restores.py",
     "surprises.py",
+    "everyday_tasks.py",
     "user_check.py",
 ];
 

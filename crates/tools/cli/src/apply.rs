@@ -186,7 +186,8 @@ async fn set_holder(
     if !others.is_empty() {
         let others = others.join(", ");
         eprintln!(
-            "warning: the {holder} keeps policies, groups or keys that the file lacks: {others}"
+            "warning: the {holder} keeps these policies, groups or keys, although the file does \
+             not list them: {others}"
         );
     }
 

@@ -112,18 +112,24 @@ impl Loss {
         let notice = OneLine(format!("about to {what}, with the store at {store}"));
         let has_doubt = ask == Ask::InDoubt && !self.doubts.is_empty();
         if ask.prompts() || has_doubt && Ask::IfSeen.prompts() {
-            eprint!("{notice}. Continue? [y/N] ");
-            let mut reply = String::new();
-            io::stdin().read_line(&mut reply)?;
-            ensure!(
-                matches!(&*reply.trim().to_lowercase(), "y" | "yes"),
-                "cancelled; nothing was changed"
-            );
+            confirm(&format!("{notice}. Continue?"))?;
         } else if ask != Ask::DryRun && session.output == Output::Text {
             eprintln!("{notice}");
         }
         Ok(())
     }
+}
+
+/// Asks a question on the terminal, and fails unless the reply is yes.
+pub(crate) fn confirm(question: &str) -> Result<()> {
+    eprint!("{question} [y/N] ");
+    let mut reply = String::new();
+    io::stdin().read_line(&mut reply)?;
+    ensure!(
+        matches!(&*reply.trim().to_lowercase(), "y" | "yes"),
+        "cancelled; nothing was changed"
+    );
+    Ok(())
 }
 
 /// Returns a text such as `3 objects (12 B)`.

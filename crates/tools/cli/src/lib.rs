@@ -13,11 +13,13 @@ mod cluster;
 pub mod container;
 mod diagnosis;
 mod errors;
+mod feed;
 pub mod gate;
 mod history;
 mod identities;
 mod legacy;
 pub mod link;
+mod moment;
 mod objects;
 pub mod output;
 mod recovery;
@@ -84,6 +86,8 @@ pub enum Command {
     /// Show an object. Without a name, show the totals of all objects and the space that
     /// deduplication saves.
     Stat(objects::stat::Stat),
+    /// Show or change the tags of an object.
+    Tag(objects::tag::Tag),
     /// Remove an object, a version or a folder.
     Rm(objects::rm::Rm),
     /// Make a bucket.
@@ -229,6 +233,7 @@ impl Command {
                 Command::Target(webhooks) => webhooks.run(session).await,
                 Command::Ls(ls) => ls.run(session).await,
                 Command::Stat(stat) => stat.run(session).await,
+                Command::Tag(tag) => tag.run(session).await,
                 Command::Rm(rm) => rm.run(session).await,
                 Command::Mb(mb) => mb.run(session).await,
                 Command::Rb(rb) => rb.run(session).await,

@@ -182,7 +182,7 @@ impl Remote {
     }
 
     /// Does the same as [`Self::copy`], with further headers.
-    pub(super) fn copy_with<'a>(
+    pub fn copy_with<'a>(
         &'a self,
         bucket: &'a str,
         object: &'a Listed,

@@ -12,6 +12,11 @@ fn commands_have_no_surprises() {
 }
 
 #[test]
+fn everyday_tasks_need_no_guesses() {
+    scenario::run(&[BOTO3], scripts::python("everyday_tasks.py"));
+}
+
+#[test]
 fn each_command_declares_whether_it_destroys() {
     let coord = cli::Coord::augment_subcommands(Command::new("coord"));
     let root = cli::Command::augment_subcommands(Command::new("kvfs")).subcommand(coord);

@@ -1,7 +1,7 @@
 //! Writes a golden store. A feature that stores something new adds its example here.
 
-mod replicas;
 mod bucket_rules;
+mod replicas;
 
 use std::fs;
 use std::path::Path;

@@ -12,12 +12,13 @@ use http::{HeaderMap, HeaderValue, Method, StatusCode};
 use s3::wire::lifecycle::{Expire, Rule};
 
 use super::file::{Bucket, Limit};
-use crate::bucket::lifecycle::describe;
+use crate::bucket::lifecycle::{actions, describe};
 use crate::bucket::quota::usage_of;
 use crate::bucket_settings::{Change, Settings, rule_id};
 use crate::errors::needing_operator;
-use crate::gate::{Ask, Loss};
+use crate::gate::{Ask, Loss, counted};
 use crate::identities::iam::Iam;
+use crate::output::human;
 use crate::session::Session;
 
 pub(super) async fn apply(
@@ -64,18 +65,7 @@ pub(super) async fn apply(
             let loss = Loss::of(format!("set a rule for {}", describe(name, rule)));
             loss.pass(session, Ask::InDoubt.or_dry_run(iam.is_dry_run))?;
         }
-        let setting = match change {
-            Change::Versioning { .. } => "versioning",
-            Change::Encryption(_) => "encryption",
-            Change::Policy(_) => "policy",
-            Change::PublicAccess(_) => "public access block",
-            Change::Lifecycle(_) => "lifecycle rule",
-            Change::Website(_) => "website",
-            Change::Lock(_) => "object lock",
-            Change::Cors(_) => "CORS rules",
-            Change::Notifications(_) => "notifications",
-        };
-        let what = format!("set the {setting} of the bucket {name}");
+        let what = describe_change(name, &change);
         if !iam.is_dry_run {
             settings.set(change).await.context(what.clone())?;
         }
@@ -85,6 +75,34 @@ pub(super) async fn apply(
         warn_about_rest(session, &settings, name, wanted).await;
     }
     set_quota(session, iam, name, wanted, exists).await
+}
+
+/// Returns a line of the plan, with the value as it was understood.
+fn describe_change(bucket: &str, change: &Change) -> String {
+    let switch = |is_on: bool| format!(" to {}", if is_on { "on" } else { "off" });
+    let (setting, value) = match change {
+        Change::Versioning { is_enabled } => ("versioning", switch(*is_enabled)),
+        Change::Encryption(default) => ("encryption", switch(default.is_some())),
+        Change::Lifecycle(rules) => {
+            let own = rules.iter().find(|rule| rule.id == rule_id(""));
+            let value = own.map(|rule| format!(" to delete {}", actions(rule)));
+            ("lifecycle rule", value.unwrap_or_else(|| " to none".into()))
+        }
+        Change::Website(None) => ("website", switch(false)),
+        Change::Website(Some(site)) => {
+            let mut value = format!(" to the index page {}", site.index);
+            if let Some(page) = &site.error {
+                value += &format!(" and the error page {page}");
+            }
+            ("website", value)
+        }
+        Change::Policy(_) => ("policy", String::new()),
+        Change::PublicAccess(_) => ("public access block", String::new()),
+        Change::Lock(_) => ("object lock", String::new()),
+        Change::Cors(_) => ("CORS rules", String::new()),
+        Change::Notifications(_) => ("notifications", String::new()),
+    };
+    format!("set the {setting} of the bucket {bucket}{value}")
 }
 
 /// Names what deletes, limits or publishes objects without the file, if the caller may see it.
@@ -106,7 +124,10 @@ async fn warn_about_rest(
         if rule.id == rule_id("") {
             own = rule;
         } else if rule.deletes_versions() {
-            eprintln!("warning: also in force: {}", describe(name, &rule));
+            eprintln!(
+                "warning: a lifecycle rule that is not in the file applies too: {}",
+                describe(name, &rule)
+            );
         }
     }
 
@@ -135,8 +156,8 @@ async fn warn_about_rest(
     ] {
         if is_set && !is_named {
             eprintln!(
-                "warning: the bucket {name} keeps its {field}, which the file lacks; to end that, \
-                 write {field} = \"none\""
+                "warning: the bucket {name} keeps its {field}, although the file does not set \
+                 it. To remove it, write {field} = \"none\""
             );
         }
     }
@@ -185,7 +206,11 @@ async fn set_quota(
                 .await
                 .context(what.clone())?;
         }
-        iam.changes.push(what);
+        let size = new.bytes.map_or("any size".into(), human);
+        let objects = new.objects.map_or("any number of objects".into(), |count| {
+            counted(count, "object")
+        });
+        iam.changes.push(format!("{what} to {size} and {objects}"));
     }
     Ok(())
 }

@@ -17,7 +17,7 @@ use super::bucket::Bucket;
 use super::key_file;
 use crate::errors::WrongUsage;
 use crate::history::Keys;
-use crate::history::moment::Moment;
+use crate::moment::Moment;
 use crate::output::progress::Progress;
 use crate::recovery::node_backups;
 use crate::remotes::{OtherStore, split_url};

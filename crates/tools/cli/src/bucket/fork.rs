@@ -14,7 +14,7 @@ use domain::BucketName;
 use tokio::time::Instant;
 
 use super::rewrite::BACK_WITHIN;
-use crate::history::moment::Moment;
+use crate::moment::Moment;
 use crate::objects::target::without_scheme;
 use crate::output::progress::Progress;
 use crate::output::{Output, human};

@@ -137,7 +137,7 @@ fn loss(bucket: &str, change: &HistoryChange, before: &HistoryReport) -> Option<
     match change {
         HistoryChange::Off => Some((format!("delete {history}"), Ask::IfSeen)),
         HistoryChange::Forget { key } => {
-            Some((format!("delete {key} from {history}"), Ask::InDoubt))
+            Some((format!("delete {key} from {history}"), Ask::IfSeen))
         }
         HistoryChange::Keep {
             seconds,
@@ -181,17 +181,20 @@ fn show(out: &mut dyn Write, bucket: &str, report: &HistoryReport) -> io::Result
             )?;
             writeln!(
                 out,
-                "kept      {} objects, {}",
-                report.kept_objects,
+                "kept      {}, {}",
+                counted(report.kept_objects, "object"),
                 human(report.kept_bytes)
             )?;
         }
-        None => writeln!(out, "history   {bucket} has none; --keep 7d begins one")?,
+        None => writeln!(
+            out,
+            "history   {bucket} has none; to start one, add --keep 7d"
+        )?,
     }
     if let Some(most) = report.max_bytes.map(human) {
         writeln!(
             out,
-            "space     at {most}, overwrites and deletes are refused"
+            "space     once the history holds {most}, overwrites and deletes are refused"
         )?;
     }
     if let Some(loss) = &report.giving_up {
@@ -205,8 +208,9 @@ fn show(out: &mut dyn Write, bucket: &str, report: &HistoryReport) -> io::Result
         };
         writeln!(
             out,
-            "feed      {} changes; at {}, {then}",
-            report.changes, report.max_changes
+            "feed      {}; at the limit of {}, {then}",
+            counted(report.changes, "change"),
+            report.max_changes
         )?;
     }
     report

@@ -13,6 +13,7 @@ use transfer::files::Objects;
 use crate::bucket_settings::{Change, Settings, rule_id};
 use crate::errors::NotFound;
 use crate::gate::{Ask, Loss, amount, counted};
+use crate::objects::target::note_literal_prefix;
 use crate::output::terminal::OneLine;
 use crate::remotes::own_store;
 use crate::session::Session;
@@ -80,6 +81,7 @@ impl Lifecycle {
         }
         if let Some(new) = self.rule() {
             rules.retain_mut(|known| give_way(known, &new));
+            note_literal_prefix(&self.prefix);
             warn_about_earlier(bucket, &new, &rules);
             if new.deletes_versions() && !before.contains(&new) {
                 self.pass_gate(session, &new).await?;
@@ -108,7 +110,7 @@ impl Lifecycle {
         let ask = Ask::IfSeen.unless(self.yes);
         let mut what = format!(
             "let a rule delete {} in {}/{}",
-            Shown::from(new.clone()).actions(),
+            actions(new),
             self.bucket,
             self.prefix
         );
@@ -203,6 +205,7 @@ fn warn_about_earlier(bucket: &str, new: &Rule, rules: &[Rule]) {
         let old_versions = rule.old_versions.or((rule.keep_versions > 0).then_some(0));
         let is_earlier = is_less(expiry(rule), expiry(new))
             || is_less(old_versions, new.old_versions)
+            || is_less(rule.deleted_objects, new.old_versions)
             || is_less(rule.uploads, new.uploads);
         if is_earlier && (own.starts_with(other) || other.starts_with(own)) {
             eprintln!(
@@ -244,6 +247,8 @@ struct Shown {
     old_versions: Option<u32>,
     /// The number of old versions that stay in any case.
     keep_versions: u32,
+    /// Days after which all versions of a deleted object are removed.
+    deleted_objects: Option<u32>,
     /// Days after which unfinished uploads are aborted.
     uploads: Option<u32>,
 }
@@ -265,6 +270,7 @@ impl From<Rule> for Shown {
             all_versions: rule.all_versions,
             old_versions: rule.old_versions,
             keep_versions: rule.keep_versions,
+            deleted_objects: rule.deleted_objects,
             uploads: rule.uploads,
         }
     }
@@ -294,6 +300,7 @@ impl Shown {
                 .as_ref()
                 .map(|date| format!("objects from {date}")),
             old,
+            after("all versions of deleted objects", self.deleted_objects),
             after("unfinished uploads", self.uploads),
         ];
         let parts: Vec<String> = parts.into_iter().flatten().collect();
@@ -303,6 +310,11 @@ impl Shown {
             parts.join(", ")
         }
     }
+}
+
+/// Returns what a rule deletes, such as `objects after 30 days`.
+pub(crate) fn actions(rule: &Rule) -> String {
+    Shown::from(rule.clone()).actions()
 }
 
 /// Returns a rule in one line.

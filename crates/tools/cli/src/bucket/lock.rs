@@ -69,9 +69,12 @@ impl Lock {
             {
                 let days = counted(days.into(), "day");
                 let what = if mode == Mode::Compliance {
-                    format!("let nobody delete new versions in {bucket} for {days}, not even root")
+                    format!(
+                        "lock new versions in {bucket} for {days}, so that not even root can \
+                     delete them"
+                    )
                 } else {
-                    format!("enable object lock in {bucket} for good")
+                    format!("enable object lock in {bucket} permanently")
                 };
                 Loss::of(what).pass(session, Ask::IfSeen.unless(self.yes))?;
             }

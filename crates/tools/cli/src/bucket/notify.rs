@@ -7,6 +7,7 @@ use serde_json::json;
 
 use crate::bucket_settings::{Change, Settings};
 use crate::errors::NotFound;
+use crate::objects::target::note_literal_prefix;
 use crate::output::Column::Left;
 use crate::output::Table;
 use crate::session::Session;
@@ -85,6 +86,7 @@ impl Notify {
     fn add(&self, target: &str, rules: &mut Vec<Rule>) {
         let prefix = self.prefix.clone().unwrap_or_default();
         let suffix = self.suffix.clone().unwrap_or_default();
+        note_literal_prefix(&prefix);
         let events = self.events.clone();
         let is_same = |rule: &&mut Rule| {
             rule.target == target && rule.prefix == prefix && rule.suffix == suffix

@@ -77,7 +77,7 @@ pub(crate) fn table(out: &mut dyn Write, buckets: &[BucketUsage]) -> io::Result<
     if buckets.iter().any(|bucket| !bucket.is_counted) {
         writeln!(
             out,
-            "?: being counted, which begins when all coordinators are upgraded"
+            "?: not counted yet. Counting begins when all servers are upgraded"
         )?;
     }
     Ok(())

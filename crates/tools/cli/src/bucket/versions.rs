@@ -49,7 +49,10 @@ impl Versions {
                 if rule.is_enabled
                     && (ends_versions || status != "Enabled" && rule.expire.is_some())
                 {
-                    eprintln!("note: also in force: {}", describe(&self.bucket, &rule));
+                    eprintln!(
+                        "note: this lifecycle rule still applies: {}",
+                        describe(&self.bucket, &rule)
+                    );
                 }
             }
         }

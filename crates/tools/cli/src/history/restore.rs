@@ -10,15 +10,17 @@ use api::restore_plan::{ChangedKeys, RestorePlan};
 use clap::Args;
 use client::{NativeError, S3};
 use domain::feed::{Cursor, ONLY_RESTORES};
+use domain::timestamp::rfc3339;
 use http::Method;
 
 use self::report::{Report, show_plan};
-use super::Keys;
-use super::moment::Moment;
 use crate::errors::NotRestored;
+use crate::feed::{Keys, is_delete};
 use crate::gate::{Ask, Loss, counted};
+use crate::moment::{Moment, unix_ms};
 use crate::output::Output;
 use crate::output::progress::Progress;
+use crate::output::terminal::{OneLine, quoted};
 use crate::session::Session;
 
 /// Maximum wait for a request that writes objects again. One of them can have 5 TiB.
@@ -103,7 +105,7 @@ impl Restore {
         (report.cursor, report.undo_cursor) =
             self.read(&s3, start, &mut changed, progress()).await?;
         let mut plan = changed.plan(report.cursor.clone(), self.delete_new);
-        self.check(&s3, &mut plan, progress()).await?;
+        self.keys.check(&s3, &mut plan, progress()).await?;
         report.refused = plan.decide().map(|refusal| refusal.message);
         if output == Output::Text {
             show_plan(session.out, &plan, &report)?;
@@ -115,7 +117,7 @@ impl Restore {
             .pass(session, Ask::InDoubt.or_dry_run(self.dry_run))?;
         if !self.dry_run {
             report.undo_cursor = self.keys.page(&s3, &[]).await?.end;
-            let done = self.execute(&s3, &mut plan, progress()).await;
+            let done = self.keys.execute(&s3, &mut plan, progress()).await;
             let cursor = &report.cursor;
             done.with_context(|| {
                 format!("the restore is incomplete; repeat it with --cursor {cursor}")
@@ -168,58 +170,6 @@ impl Restore {
         loss
     }
 
-    /// Sends all keys as a dry run.
-    async fn check(&self, s3: &S3, plan: &mut RestorePlan, progress: Progress) -> Result<()> {
-        let mut next = 0;
-        while let Some(batch) = plan.batch(next) {
-            progress.show(format_args!(
-                "checked {next} of {} objects",
-                plan.keys.len()
-            ));
-            next = batch.end;
-            match self.send(s3, plan.request(batch.clone(), true)).await {
-                Err(error) if is_of_older_gateway(&error) => break,
-                response => plan.checked(batch, response?),
-            }
-        }
-        progress.end();
-        if !plan.is_checked() && plan.allowed().next().is_some() {
-            eprintln!("the store cannot check the whole plan until all servers are upgraded");
-        }
-        Ok(())
-    }
-
-    async fn execute(&self, s3: &S3, plan: &mut RestorePlan, progress: Progress) -> Result<()> {
-        let patient = s3.clone().with_timeout(COPY_TIMEOUT);
-        let total = plan.allowed().count();
-        let mut next = 0;
-        while let Some(batch) = plan.batch(next) {
-            progress.show(format_args!("restored {next} of {total} objects"));
-            next = batch.end;
-            let copies = plan.keys[batch.clone()]
-                .iter()
-                .any(|key| key.cost.copied_bytes > 0);
-            let s3 = if copies { &patient } else { s3 };
-            let response = self.send(s3, plan.request(batch.clone(), false)).await?;
-            plan.done(batch, response);
-        }
-        progress.end();
-        Ok(())
-    }
-
-    async fn send(&self, s3: &S3, request: RevertRequest) -> Result<RevertResponse> {
-        let body = serde_json::to_vec(&request)?;
-        let sending = self
-            .keys
-            .send_request(s3, Method::POST, &[("revert", "")], body);
-        let response: RevertResponse = sending.await?;
-        ensure!(
-            response.errors.len() == request.changes.len(),
-            "the response lacks keys"
-        );
-        Ok(response)
-    }
-
     /// Returns the parameter that names the moment.
     async fn start(
         &self,
@@ -236,13 +186,52 @@ impl Restore {
             let snapshot = snapshot.clone().map(|name| ("snapshot", name));
             return Ok(snapshot.unwrap_or_else(|| ("after", cursor.clone().unwrap_or_default())));
         };
-        let moment = Moment::parse(to, &self.keys.page(s3, &[("history", "true")]).await?.now)?;
+        let page = self.keys.page(s3, &[("history", "true")]).await?;
+        let moment = Moment::parse(to, &page.now)?;
+        if moment.ms < page.restorable_since.as_deref().map_or(Ok(0), unix_ms)? {
+            eprintln!(
+                "note: the history does not go back to that time. To take back the last deletion \
+                 without naming a time, run `kvfs undo -r {}`",
+                OneLine(quoted(&format!(
+                    "{}/{}",
+                    self.keys.bucket, self.keys.prefix
+                )))
+            );
+        } else {
+            self.warn_about_exact_time(s3, moment.ms).await;
+        }
         if session.output == Output::Text {
             writeln!(session.out, "time      {}", moment.shown)?;
             session.out.flush()?;
         }
         report.to = Some(moment.utc.clone());
         Ok(("since", moment.utc))
+    }
+
+    /// Warns if an object was deleted at exactly the restored time. The state at a time includes
+    /// the changes of that time, but whoever pastes the time of a delete wants to undo it.
+    async fn warn_about_exact_time(&self, s3: &S3, moment_ms: u64) {
+        let earlier = rfc3339(moment_ms.saturating_sub(1));
+        // The history may begin at this very time. The restore reports any other error.
+        let Ok(page) = self
+            .keys
+            .page(s3, &[("history", "true"), ("since", &earlier)])
+            .await
+        else {
+            return;
+        };
+        let time = rfc3339(moment_ms);
+        let deleted = page
+            .changes
+            .iter()
+            .find(|change| change.time == time && is_delete(change));
+        if let Some(change) = deleted {
+            eprintln!(
+                "warning: {} was deleted at exactly this time, so it stays deleted. To bring it \
+                 back too, use --to {earlier}",
+                OneLine(&change.key)
+            );
+        }
     }
 
     /// Reads the later changes. Returns the cursors before and after them.
@@ -295,6 +284,68 @@ impl Restore {
     }
 }
 
+impl Keys {
+    /// Sends all keys as a dry run.
+    pub(super) async fn check(
+        &self,
+        s3: &S3,
+        plan: &mut RestorePlan,
+        progress: Progress,
+    ) -> Result<()> {
+        let mut next = 0;
+        while let Some(batch) = plan.batch(next) {
+            progress.show(format_args!(
+                "checked {next} of {} objects",
+                plan.keys.len()
+            ));
+            next = batch.end;
+            match self.send(s3, plan.request(batch.clone(), true)).await {
+                Err(error) if is_of_older_gateway(&error) => break,
+                response => plan.checked(batch, response?),
+            }
+        }
+        progress.end();
+        if !plan.is_checked() && plan.allowed().next().is_some() {
+            eprintln!("the store cannot check the whole plan until all servers are upgraded");
+        }
+        Ok(())
+    }
+
+    pub(super) async fn execute(
+        &self,
+        s3: &S3,
+        plan: &mut RestorePlan,
+        progress: Progress,
+    ) -> Result<()> {
+        let patient = s3.clone().with_timeout(COPY_TIMEOUT);
+        let total = plan.allowed().count();
+        let mut next = 0;
+        while let Some(batch) = plan.batch(next) {
+            progress.show(format_args!("restored {next} of {total} objects"));
+            next = batch.end;
+            let copies = plan.keys[batch.clone()]
+                .iter()
+                .any(|key| key.cost.copied_bytes > 0);
+            let s3 = if copies { &patient } else { s3 };
+            let response = self.send(s3, plan.request(batch.clone(), false)).await?;
+            plan.done(batch, response);
+        }
+        progress.end();
+        Ok(())
+    }
+
+    async fn send(&self, s3: &S3, request: RevertRequest) -> Result<RevertResponse> {
+        let body = serde_json::to_vec(&request)?;
+        let sending = self.send_request(s3, Method::POST, &[("revert", "")], body);
+        let response: RevertResponse = sending.await?;
+        ensure!(
+            response.errors.len() == request.changes.len(),
+            "the store has not reported a result for each object"
+        );
+        Ok(response)
+    }
+}
+
 /// Returns whether a gateway has refused a request because it knows no dry runs.
 fn is_of_older_gateway(error: &anyhow::Error) -> bool {
     let Some(NativeError::Refused { message, .. }) = error.downcast_ref() else {
@@ -303,6 +354,6 @@ fn is_of_older_gateway(error: &anyhow::Error) -> bool {
     message.contains("unknown field")
 }
 
-fn place(cursor: &str) -> Result<Cursor> {
+pub(super) fn place(cursor: &str) -> Result<Cursor> {
     cursor.parse().map_err(anyhow::Error::msg)
 }

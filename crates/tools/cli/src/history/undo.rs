@@ -1,5 +1,6 @@
 //! `kvfs undo`: writes the previous state of one object again, from the history or its versions.
 
+mod deleted;
 mod folder;
 
 use anyhow::{Result, bail};
@@ -14,9 +15,10 @@ use transfer::files::Objects;
 use super::Keys;
 use super::restore::COPY_TIMEOUT;
 use crate::errors::NotFound;
+use crate::feed::protection::Protection;
 use crate::objects::target::RemotePath;
 use crate::output::human;
-use crate::output::terminal::OneLine;
+use crate::output::terminal::{OneLine, quoted};
 use crate::session::Session;
 
 /// The numbers of recent changes that are searched, one after the other. Most undos come soon.
@@ -26,21 +28,29 @@ const SEARCHES: [u32; 3] = [1000, 100_000, i32::MAX as u32];
 #[derive(Args)]
 #[command(after_help = "\
 The bucket needs a history (`kvfs bucket history BUCKET --keep 7d`) or versioning. The restored \
-object becomes the newest state, so a second undo reverses the first. The flag -r needs \
-versioning. To bring back a folder from a history, use `kvfs restore`.
+object becomes the newest state, so a second undo reverses the first.
+
+With -r, the command takes back the last deletion in a folder, and changes no existing object. \
+Deletes that are at most a minute apart count as one deletion. Only with --since in a bucket with \
+versioning does it also undo overwrites, and the newer content then stays as an old version. To \
+undo overwrites from a history, use `kvfs restore`.
 
 Examples:
   kvfs undo photos/cat.jpg
+  kvfs undo -r photos/2026
   kvfs undo -r photos/2026 --since '2h ago' --dry-run")]
 pub struct Undo {
     /// BUCKET/KEY, or with -r, BUCKET/FOLDER.
     object: String,
-    /// Bring back the objects of a folder from their versions. New objects stay.
-    #[arg(short, long, requires = "since")]
+    /// Bring back the deleted objects of a folder.
+    #[arg(short, long)]
     recursive: bool,
-    /// With -r: bring back the objects that existed at this time, such as "2h ago".
+    /// With -r: undo what has happened at or after this time, such as "2h ago".
     #[arg(long, value_name = "TIME", requires = "recursive")]
     since: Option<String>,
+    /// With -r: only bring back deleted objects, and never undo an overwrite.
+    #[arg(long, requires = "recursive")]
+    no_clobber: bool,
     /// Show what would come back, and change nothing.
     #[arg(long)]
     dry_run: bool,
@@ -60,10 +70,8 @@ struct Previous {
 impl Undo {
     /// Runs the command.
     pub async fn run(self, session: &mut Session<'_>) -> Result<()> {
-        if self.recursive
-            && let Some(since) = &self.since
-        {
-            return folder::undo(session, &self.object, since, self.dry_run).await;
+        if self.recursive {
+            return self.run_on_folder(session).await;
         }
         let target = RemotePath::object(&self.object)?;
         let name = OneLine(&target);
@@ -72,9 +80,10 @@ impl Undo {
             found => found,
         };
         let Some(previous) = previous else {
+            let word = OneLine(quoted(&target.to_string()));
             bail!(NotFound(format!(
-                "found no delete or replacement of {name} in a history or in versions; \
-                 `kvfs bucket history {}` shows what is kept",
+                "found no delete or replacement of {name} in a history or in versions. If it is a \
+                 folder, run `kvfs undo -r {word}`. `kvfs bucket history {}` shows what is kept",
                 target.bucket
             )));
         };
@@ -97,6 +106,22 @@ impl Undo {
                 "{verb} {name} from the {from}: {size}, as before {changed_at}"
             )
         })
+    }
+
+    async fn run_on_folder(&self, session: &mut Session<'_>) -> Result<()> {
+        let target = RemotePath::prefix(&self.object)?;
+        let protection = Protection::of(session, &target.bucket, &target.folder()).await;
+        let since = self
+            .since
+            .as_deref()
+            .map(|text| protection.moment(text))
+            .transpose()?;
+        match since {
+            Some(since) if protection.has_versions && !self.no_clobber => {
+                folder::undo(session, &target, &since, self.dry_run).await
+            }
+            since => deleted::undo(session, &protection, since, self.dry_run).await,
+        }
     }
 
     async fn use_history(

@@ -8,8 +8,8 @@ use api::changes::ChangeJson;
 use clap::Args;
 
 use super::Keys;
-use super::moment::Moment;
 use crate::errors::exit_code;
+use crate::moment::Moment;
 use crate::output::terminal::OneLine;
 use crate::output::{Output, human};
 use crate::session::Session;

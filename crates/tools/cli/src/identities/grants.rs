@@ -19,6 +19,9 @@ pub(super) struct Grant {
     pub bucket: String,
     /// In words, such as `list, read`.
     pub rights: String,
+    /// Whether some of these permissions do not come from the bucket policy.
+    #[serde(skip)]
+    pub has_other_sources: bool,
 }
 
 /// Returns the grants in the buckets of the caller's account, by the user's name in lower case.
@@ -54,11 +57,15 @@ pub(super) async fn by_user(session: &Session<'_>) -> Result<BTreeMap<String, Ve
             unknown.push(bucket.name);
             continue;
         };
-        for holder in holders.into_iter().filter(is_granted) {
+        let public = holders
+            .iter()
+            .find(|holder| holder.kind == HolderKind::Public);
+        for holder in holders.iter().filter(|holder| is_granted(holder, public)) {
             let of_user = grants.entry(holder.name.to_lowercase()).or_default();
             of_user.push(Grant {
                 bucket: bucket.name.clone(),
-                rights: holder.text,
+                rights: holder.text.clone(),
+                has_other_sources: !holder.because.iter().all(|source| is_bucket_policy(source)),
             });
         }
     }
@@ -157,7 +164,14 @@ fn explain(holder: &Holder, bucket: &str) -> String {
     )
 }
 
-fn is_granted(holder: &Holder) -> bool {
+/// Returns whether the bucket policy has a statement for a user that is not for everybody.
+fn is_granted(holder: &Holder, public: Option<&Holder>) -> bool {
+    let is_public = |source: &String| public.is_some_and(|public| public.because.contains(source));
     let mut sources = holder.because.iter();
-    holder.kind == HolderKind::User && sources.any(|source| source.ends_with("the bucket policy"))
+    holder.kind == HolderKind::User
+        && sources.any(|source| is_bucket_policy(source) && !is_public(source))
+}
+
+fn is_bucket_policy(source: &str) -> bool {
+    source.ends_with("the bucket policy")
 }

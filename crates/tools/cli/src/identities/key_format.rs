@@ -11,7 +11,7 @@ use domain::timestamp::rfc3339;
 use serde_json::json;
 
 use super::iam::Iam;
-use crate::history::moment::end_ms;
+use crate::moment::end_ms;
 use crate::output::terminal::quoted;
 use crate::output::{Output, span};
 use crate::session::Session;

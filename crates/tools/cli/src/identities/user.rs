@@ -1,31 +1,31 @@
 //! `kvfs user`: users within the caller's account. The commands call the IAM API.
 
+mod show;
+mod suspend;
+
 use std::collections::BTreeSet;
-use std::io::{self, Write};
 use std::path::Path;
 
 use anyhow::{Context, Result, bail, ensure};
 use api::keys::NewAccessKey;
 use clap::{Args, Subcommand};
+use client::ErrorCode;
 use s3::access::Verdict;
 use s3::iam::credentials::TEMPORARY;
-use s3::iam::operators::ONLY_ROOT;
-use serde::Serialize;
+use s3::iam::operators::is_admin_policy;
 use serde_json::json;
 
-use super::grants::{self, Grant};
+use super::grants;
 use super::key_format::NewKey;
 use super::replicate::ReplicationPermissions;
 use crate::bucket_settings::Settings;
-use crate::identities::iam::Iam;
-use crate::identities::iam::rights::{self, BUCKETS, BucketRights, Holder};
-use crate::output::Column::Left;
-use crate::output::Table;
+use crate::identities::iam::rights::{self, BucketRights, Holder};
+use crate::identities::iam::{Iam, has_code};
 use crate::output::terminal::OneLine;
 use crate::secrets::Existing;
 use crate::session::Session;
 
-/// Users within your account: add, list, check, key, detach, revoke, remove.
+/// Users within your account: add, list, info, disable, enable, check, key, detach, revoke, remove.
 #[derive(Subcommand)]
 pub enum User {
     /// Create a user and print its key, or add permissions to an existing user.
@@ -41,6 +41,21 @@ Examples:
     Add(Add),
     /// List the users with their groups, permissions and keys.
     List,
+    /// Show one user: whether it is enabled, its keys and its permissions.
+    Info {
+        /// Name of the user.
+        name: String,
+    },
+    /// Suspend a user: refuse its requests, but keep its keys and permissions.
+    Disable {
+        /// Name of the user.
+        name: String,
+    },
+    /// Accept the requests of a disabled user again.
+    Enable {
+        /// Name of the user.
+        name: String,
+    },
     /// Show whether a user may do something, and which statement decides. The exit code is 0 if it
     /// may, and 1 if not.
     #[command(after_help = "Example: kvfs user check loki s3:PutObject logs/today.txt")]
@@ -122,30 +137,16 @@ pub struct Add {
     key: NewKey,
 }
 
-/// A user, as it is shown.
-#[derive(Serialize)]
-struct Shown {
-    name: String,
-    groups: Vec<String>,
-    buckets: Vec<BucketRight>,
-    bucket_policies: Vec<Grant>,
-    policies: Vec<String>,
-    keys: Vec<String>,
-}
-
-#[derive(Serialize)]
-struct BucketRight {
-    bucket: String,
-    right: rights::Right,
-}
-
 impl User {
     /// Runs the command.
     pub async fn run(self, session: &mut Session<'_>) -> Result<()> {
         let mut iam = Iam::new(session.s3()?);
         match self {
             Self::Add(add) => return add.run(session, iam).await,
-            Self::List => return list(session, &iam).await,
+            Self::List => return show::list(session, &iam).await,
+            Self::Info { name } => return show::info(session, &iam, &name).await,
+            Self::Disable { name } => suspend::disable(session, &mut iam, &name).await?,
+            Self::Enable { name } => suspend::enable(&mut iam, &name).await?,
             Self::Check {
                 name,
                 action,
@@ -198,7 +199,8 @@ impl User {
                     .call("RevokeUserSessions", &[("UserName", name.as_str())])
                     .await;
                 if let Err(error) = revoked
-                    && error.to_string().contains(ONLY_ROOT)
+                    && has_code(&error, ErrorCode::AccessDenied)
+                    && has_admin_policy(&iam, Holder::user(&name)).await
                 {
                     return Err(error);
                 }
@@ -378,7 +380,7 @@ async fn warn_about_buckets(iam: &Iam, rights: &BucketRights) {
         .collect();
     for name in names {
         let found = Settings::of(&iam.s3, name).get("location").await;
-        if found.is_err_and(|error| error.code() == Some(&client::ErrorCode::NoSuchBucket)) {
+        if found.is_err_and(|error| error.code() == Some(&ErrorCode::NoSuchBucket)) {
             eprintln!(
                 "note: there is no bucket {name} yet; `kvfs bucket create {name}` creates it"
             );
@@ -420,65 +422,17 @@ async fn remove_key(iam: &mut Iam, user: &str, id: &str) -> Result<()> {
         .await
 }
 
-async fn list(session: &mut Session<'_>, iam: &Iam) -> Result<()> {
-    let mut users = Vec::new();
-    for found in iam.list("ListUsers", &[], "Users").await? {
-        let user = Holder::user(found.get("UserName"));
-        let mut policies = user.inline_names(iam).await?;
-        policies.retain(|name| name != BUCKETS);
-        policies.extend(user.attached(iam).await?.into_keys());
-        let buckets = user.buckets(iam).await?.into_iter();
-        users.push(Shown {
-            name: user.name.into(),
-            groups: user.groups(iam).await?,
-            buckets: buckets
-                .map(|(bucket, right)| BucketRight { bucket, right })
-                .collect(),
-            bucket_policies: Vec::new(),
-            policies,
-            keys: key_ids(iam, user.name).await?,
-        });
-    }
-    if !users.is_empty() {
-        match grants::by_user(session).await {
-            Ok(mut grants) => {
-                for user in &mut users {
-                    user.bucket_policies =
-                        grants.remove(&user.name.to_lowercase()).unwrap_or_default();
-                }
-            }
-            // An older store has no summaries, and the list of users does not need them.
-            Err(error) => eprintln!(
-                "warning: cannot read which permissions buckets give: {}",
-                OneLine(error)
-            ),
+/// Returns whether a user is known to be an operator or a monitor, directly or through a group.
+async fn has_admin_policy(iam: &Iam, user: Holder<'_>) -> bool {
+    // A caller may be allowed to remove users, but not to read groups.
+    let groups = user.groups(iam).await.unwrap_or_default();
+    for holder in groups.iter().map(|name| Holder::group(name)).chain([user]) {
+        let policies = holder.attached(iam).await.unwrap_or_default();
+        if policies.values().any(|arn| is_admin_policy(arn)) {
+            return true;
         }
     }
-    session.show(&users, |out, users| table(out, users))
-}
-
-fn table(out: &mut dyn Write, users: &[Shown]) -> io::Result<()> {
-    let mut table = Table::new(&[Left("USER"), Left("KEYS"), Left("PERMISSIONS")]);
-    for user in users {
-        let buckets: BucketRights = user
-            .buckets
-            .iter()
-            .map(|grant| (grant.bucket.clone(), grant.right))
-            .collect();
-        let mut rights = vec![rights::describe(&buckets)];
-        rights.extend(user.groups.iter().map(|name| format!("group {name}")));
-        rights.extend(user.policies.iter().map(|name| format!("policy {name}")));
-        for grant in &user.bucket_policies {
-            rights.push(format!(
-                "bucket policy of {} ({})",
-                grant.bucket,
-                OneLine(&grant.rights)
-            ));
-        }
-        rights.retain(|text| !text.is_empty());
-        table.row(&[&user.name, &user.keys.join(","), &rights.join(", ")]);
-    }
-    table.write(out)
+    false
 }
 
 async fn check(

@@ -12,6 +12,7 @@ use transfer::files::Store;
 use transfer::remote::Remote;
 
 use crate::errors::{NotFound, WrongUsage};
+use crate::gate::{Ask, confirm};
 use crate::remotes::own_store;
 use crate::session::Session;
 
@@ -53,11 +54,24 @@ pub(crate) fn check_native_flag(
     ensure!(
         value.is_none() || !session.uses_s3()?,
         WrongUsage(format!(
-            "{flag} needs a URL key; with an access key, the settings of the bucket and of \
-             `kvfs server` apply"
+            "{flag} needs a URL key, which only the client file of a server has. Leave the flag \
+             out, so that the settings of the bucket and of `kvfs server` apply"
         ))
     );
     Ok(())
+}
+
+/// Prepares a bucket for an upload, and returns whether the bucket is new. On a terminal, it asks
+/// before it creates a bucket, because the name may be mistyped.
+pub(crate) async fn provide_bucket(store: &Store, bucket: &str, ask: Ask) -> Result<bool> {
+    // Any other error is left to the upload, which needs no permission to list the bucket.
+    if ask.prompts()
+        && let Err(error) = store.has_prefix(bucket, "").await
+        && error.status() == Some(StatusCode::NOT_FOUND)
+    {
+        confirm(&format!("There is no bucket {bucket}. Create it?"))?;
+    }
+    Ok(store.provide_bucket(bucket).await?)
 }
 
 /// Says that a command has created a bucket on its way.

@@ -44,8 +44,14 @@ impl Attributes {
     }
 }
 
-fn encoded_tag(text: &str) -> Result<String, &'static str> {
+/// Parses `NAME=VALUE`.
+pub(super) fn split_tag(text: &str) -> Result<(String, String), &'static str> {
     let (name, value) = text.split_once('=').ok_or("expected NAME=VALUE")?;
+    Ok((name.into(), value.into()))
+}
+
+fn encoded_tag(text: &str) -> Result<String, &'static str> {
+    let (name, value) = split_tag(text)?;
     Ok(format!(
         "{}={}",
         encode(name.as_bytes()),

@@ -11,7 +11,7 @@ use transfer::files::{CopyOptions, CopyReport, Plan, Rules, Step, Store};
 use super::api;
 use super::files::media_type;
 use super::sides::{Scope, Sides};
-use crate::gate::{Loss, amount};
+use crate::gate::{Ask, Loss, amount};
 use crate::output::progress::Progress;
 use crate::output::terminal::OneLine;
 use crate::output::{Output, human};
@@ -20,6 +20,8 @@ use crate::session::Session;
 /// A copy that is planned.
 pub(super) struct Copying {
     pub plan: Plan,
+    /// When to ask before the bucket of the destination is created.
+    pub ask_to_create: Ask,
     store: Store,
     /// The bucket of the destination.
     bucket: Option<String>,
@@ -76,6 +78,7 @@ impl Copying {
         Ok(Self {
             plan,
             store,
+            ask_to_create: Ask::IfSeen,
             bucket,
             moves,
             summary,
@@ -103,17 +106,17 @@ impl Copying {
             mut summary,
             ..
         } = self;
-        let begun = Instant::now();
         let mut new_bucket = None;
         let written = self
             .bucket
             .filter(|_| !options.is_dry_run && !plan.is_empty());
         if let Some(bucket) = &written
-            && store.provide_bucket(bucket).await?
+            && api::provide_bucket(&store, bucket, self.ask_to_create).await?
         {
             new_bucket = Some(bucket);
         }
 
+        let begun = Instant::now();
         let verb = match (self.moves, options.is_dry_run) {
             (false, false) => "copied",
             (false, true) => "would copy",

@@ -176,7 +176,8 @@ impl SyncFolder {
             deletes: self.delete,
             moves: false,
         };
-        let copying = Copying::plan(session, store, &sides, Scope::Sync, rules).await?;
+        let mut copying = Copying::plan(session, store, &sides, Scope::Sync, rules).await?;
+        copying.ask_to_create = Ask::IfSeen.unless(self.consent.yes);
         let place = format!("that only {} has", self.destination);
         copying.loss(&place).pass(session, self.consent.ask())?;
         let options = CopyOptions {

@@ -14,14 +14,21 @@ use transfer::files::{Listed, Objects, Store};
 use transfer::remote::Remote;
 
 use super::api;
+use super::search::Search;
 use crate::errors::is_missing_bucket;
+use crate::moment::unix_ms;
 use crate::objects::target::RemotePath;
-use crate::output::terminal::OneLine;
+use crate::output::terminal::{OneLine, quoted};
 use crate::output::{Output, human};
 use crate::session::Session;
 
 /// List buckets, or a bucket's objects.
 #[derive(Args)]
+#[command(after_help = "\
+A `*` in the prefix is an ordinary character. To search by a pattern, use --name.
+Examples:
+  kvfs ls photos/2026/
+  kvfs ls photos --name '*.jpg' --larger 10MiB --older-than 30d")]
 pub struct Ls {
     /// BUCKET or BUCKET/PREFIX. Lists all buckets if it is absent.
     target: Option<String>,
@@ -34,6 +41,8 @@ pub struct Ls {
     /// Show one level: the objects and the folders directly in BUCKET/FOLDER.
     #[arg(long, requires = "target", conflicts_with = "versions")]
     folders: bool,
+    #[command(flatten)]
+    search: Search,
 }
 
 /// Writes objects as they arrive, so that long lists need little memory. In JSON, they form one
@@ -62,7 +71,7 @@ impl Ls {
         }
         let mut rows = Rows::new(session, self.long || self.versions);
         let listed = match &store {
-            Store::Native(native) => native_objects(native, &target, &mut rows).await,
+            Store::Native(native) => native_objects(native, &target, &self.search, &mut rows).await,
             Store::S3(store) => self.s3_objects(store, &target, &mut rows).await,
         };
         match listed {
@@ -70,6 +79,14 @@ impl Ls {
                 return Err(error.context(format!("there is no bucket {}", target.bucket)));
             }
             other => other?,
+        }
+        if !rows.has_begun && target.key.contains(&b'*') {
+            eprintln!(
+                "note: nothing was found, because `*` in a prefix is an ordinary character. To \
+                 search by this pattern, run `kvfs ls {} --name {}`",
+                target.bucket,
+                OneLine(quoted(&target.key_text()))
+            );
         }
         rows.finish()
     }
@@ -135,9 +152,15 @@ impl Ls {
             first => first?,
         };
         while let Some(object) = next {
+            let bytes = (!object.is_marker).then_some(object.bytes);
             if self.folders && object.key.ends_with('/') && object.key.len() > target.key.len() {
-                rows.add_folder(&object.key)?;
-            } else {
+                if self.search.selects(&object.key, None, None) {
+                    rows.add_folder(&object.key)?;
+                }
+            } else if self
+                .search
+                .selects(&object.key, bytes, Some(object.modified_ms))
+            {
                 rows.add_listed(&object)?;
             }
             next = objects.read().await?;
@@ -154,13 +177,25 @@ pub(crate) fn note_left_out(objects: &Objects) {
         .for_each(|key| eprintln!("warning: left out {key}"));
 }
 
-async fn native_objects(native: &Native, target: &RemotePath, rows: &mut Rows<'_>) -> Result<()> {
+async fn native_objects(
+    native: &Native,
+    target: &RemotePath,
+    search: &Search,
+    rows: &mut Rows<'_>,
+) -> Result<()> {
     let mut next = Some(String::new());
     while let Some(after) = next {
         let page = native
             .list(&target.bucket, &target.key, Some(&after))
             .await?;
         for object in &page.objects {
+            if !search.selects(
+                &object.key,
+                Some(object.size),
+                Some(unix_ms(&object.created_at)?),
+            ) {
+                continue;
+            }
             let details = format!("{:>10}  {}", human(object.size), object.created_at);
             rows.add(object, &details, &object.key)?;
         }

@@ -16,7 +16,10 @@ use transfer::files::{SourceFile, Store, Uploader};
 use transfer::remote::Remote;
 
 use crate::errors::WrongUsage;
-use crate::objects::api::{check_native_flag, note_copies, note_new_bucket, s3, store};
+use crate::gate::Ask;
+use crate::objects::api::{
+    check_native_flag, note_copies, note_new_bucket, provide_bucket, s3, store,
+};
 use crate::objects::attributes::Attributes;
 use crate::objects::copying::{Caution, show_kept};
 use crate::objects::files::{media_type, pieces};
@@ -90,7 +93,11 @@ impl Put {
         if is_stream {
             ensure!(
                 !self.caution.is_set(),
-                WrongUsage("--dry-run and --no-clobber need a file; see --create".into())
+                WrongUsage(
+                    "--dry-run and --no-clobber need a file. To keep an existing object when \
+                     you upload standard input, use --create"
+                        .into()
+                )
             );
             if is_folder {
                 eprintln!("warning: standard input has no name, so the key ends with a slash");
@@ -106,7 +113,7 @@ impl Put {
             target.key = sides.destination_of(&sides.sources[0])?.key();
         }
 
-        let is_new = store.provide_bucket(&target.bucket).await?;
+        let is_new = provide_bucket(&store, &target.bucket, Ask::IfSeen).await?;
         let progress = Progress::of_one(file.as_ref().map(SourceFile::size));
         let stored = match &store {
             Store::Native(native) => self.put_native(native, &target, file, &progress).await,

@@ -12,7 +12,8 @@ use transfer::TransferError;
 use transfer::files::{Listed, Objects};
 use transfer::remote::Remote;
 
-use crate::gate::{Consent, Loss, amount};
+use crate::feed::protection::Protection;
+use crate::gate::{Consent, Loss, amount, counted};
 use crate::output::Output;
 use crate::output::progress::Progress;
 use crate::output::terminal::OneLine;
@@ -48,6 +49,8 @@ pub(crate) struct RemovalReport {
     is_dry_run: bool,
     /// In a dry run: the first keys.
     keys: Vec<String>,
+    /// The command that brings the objects back, if the bucket has kept them.
+    undo: Option<String>,
     /// The sorted fingerprints of the counted objects, if the user is asked.
     #[serde(skip)]
     counted: Option<Vec<u64>>,
@@ -69,6 +72,7 @@ impl Removal<'_> {
             return Ok(forecast);
         }
 
+        let protection = Protection::of(session, self.bucket, self.prefix).await;
         let mut report = RemovalReport {
             failed: forecast.failed,
             problems: forecast.problems,
@@ -113,13 +117,28 @@ impl Removal<'_> {
         ended.map_err(|error| {
             anyhow!(error).context(format!("stopped after {} deletes", report.deleted))
         })?;
+
+        if report.deleted > 0 && !self.has_versions {
+            // The deletes have succeeded, even if the caller may not list versions.
+            let command = protection.undo_command(session, &forecast.keys).await;
+            report.undo = command.unwrap_or_default();
+        }
         Ok(report)
     }
 
     /// Shows the report, and fails if objects remain.
     pub fn show(&self, session: &mut Session<'_>, report: RemovalReport) -> Result<()> {
         session.show(&report, |out, report| self.write(out, report))?;
-        let remains = format!("{} could not be deleted", report.failed);
+        if let Some(command) = &report.undo
+            && session.output == Output::Text
+        {
+            session.out.flush()?;
+            eprintln!("to take this back, run: {}", OneLine(command));
+        }
+        let remains = format!(
+            "{} could not be deleted",
+            counted(report.failed, self.noun())
+        );
         match report.failure {
             Some(error) => Err(anyhow!(error).context(remains)),
             None if report.failed > 0 => bail!(remains),

@@ -64,6 +64,26 @@ impl std::fmt::Display for RemotePath {
     }
 }
 
+/// Warns if the prefix of a rule looks like a pattern or a path, and so probably matches no key.
+pub(crate) fn note_literal_prefix(prefix: &str) {
+    let path = prefix
+        .strip_prefix("./")
+        .unwrap_or(prefix)
+        .trim_start_matches('/');
+    let meant = path.split(['*', '?']).next().unwrap_or_default();
+    if meant == prefix {
+        return;
+    }
+    eprintln!(
+        "warning: a prefix is neither a pattern nor a path, so this rule applies only to keys that \
+         begin with the exact characters {prefix:?}"
+    );
+    // For `logs/*.tmp`, the shorter prefix would cover more objects than were meant.
+    if !meant.is_empty() && path.trim_end_matches('*') == meant {
+        eprintln!("note: you probably mean --prefix {meant:?}");
+    }
+}
+
 /// Removes `s3://` or `kvfs:`, which mark a name as one in the store.
 pub(crate) fn without_scheme(text: &str) -> &str {
     let rest = text.strip_prefix("s3://").or(text.strip_prefix("kvfs:"));

@@ -5,6 +5,7 @@ use std::io::{self, Write};
 use api::restore_plan::{Action, PlannedKey, RestorePlan};
 use serde::Serialize;
 
+use crate::gate::counted;
 use crate::history::Keys;
 use crate::output::human;
 use crate::output::terminal::OneLine;
@@ -122,7 +123,8 @@ impl<'a> Report<'a> {
         let restored = self.undeleted + self.reverted;
         writeln!(
             out,
-            "done      {restored} objects restored, {} deleted",
+            "done      {} restored, {} deleted",
+            counted(restored as u64, "object"),
             self.deleted
         )?;
 

@@ -1,13 +1,12 @@
-//! `kvfs undo -r`: gives each object of a folder the version that it had before a time.
+//! `kvfs undo -r --since`: gives each object of a folder the version that it had before a time.
 
 use anyhow::{Context, Result, ensure};
 use api::AdminError;
-use jiff::Timestamp;
 use serde_json::json;
 use transfer::files::Objects;
 
 use crate::errors::NotFound;
-use crate::history::moment::Moment;
+use crate::moment::Moment;
 use crate::objects::target::RemotePath;
 use crate::output::terminal::{OneLine, quoted};
 use crate::output::{Output, human};
@@ -16,15 +15,12 @@ use crate::session::Session;
 /// Skips objects that have their old content, so a second run continues an interrupted one.
 pub(super) async fn undo(
     session: &mut Session<'_>,
-    folder: &str,
-    since: &str,
+    target: &RemotePath,
+    moment: &Moment,
     is_dry_run: bool,
 ) -> Result<()> {
-    let target = RemotePath::prefix(folder)?;
     let bucket = &target.bucket;
-    let moment = Moment::parse(since, &Timestamp::now().to_string())?;
-    // A list of versions has whole seconds.
-    let since_ms = moment.utc.parse::<Timestamp>()?.as_second().max(0) as u64 * 1000;
+    let since_ms = whole_seconds_ms(moment);
     let verb = if is_dry_run {
         "would restore"
     } else {
@@ -74,9 +70,9 @@ pub(super) async fn undo(
     ensure!(
         objects > 0,
         NotFound(format!(
-            "the versions below {} show no delete or replacement of what existed at {time}; \
-             with a history, use `kvfs restore`",
-            OneLine(&target)
+            "the versions below {} show no delete or replacement of what existed at {time}. \
+             To bring back all objects that were deleted since then, add --no-clobber",
+            OneLine(target)
         ))
     );
     let json = json!({
@@ -86,6 +82,11 @@ pub(super) async fn undo(
     session.show(&json, |out, _| {
         writeln!(out, "{verb} {objects} ({}), as before {time}", human(bytes))
     })
+}
+
+/// Rounds a time down, because a list of versions has only whole seconds.
+pub(super) fn whole_seconds_ms(moment: &Moment) -> u64 {
+    moment.ms / 1000 * 1000
 }
 
 /// Fails if a write to the bucket would keep no version of what it replaces.

@@ -25,6 +25,8 @@ const PRINTED: [&str; 6] = [
 pub(crate) struct Moment {
     /// The moment in UTC, in the format of RFC 3339.
     pub utc: String,
+    /// The moment in Unix milliseconds.
+    pub ms: u64,
     /// The time with the zone in which it was read, for people.
     pub shown: String,
 }
@@ -52,12 +54,22 @@ impl Moment {
         }
         Ok(Self {
             utc: format!("{utc:.3}"),
+            ms: utc.as_millisecond().max(0).cast_unsigned(),
             shown: format!(
                 "{local} ({utc}, {} ago)",
                 span(ago.as_secs().unsigned_abs())
             ),
         })
     }
+}
+
+/// Converts a time that the store has sent to Unix milliseconds.
+pub(crate) fn unix_ms(time: &str) -> anyhow::Result<u64> {
+    Ok(time
+        .parse::<Timestamp>()?
+        .as_millisecond()
+        .max(0)
+        .cast_unsigned())
 }
 
 /// Reads a duration from now, or a time in the future. Returns it in Unix milliseconds.

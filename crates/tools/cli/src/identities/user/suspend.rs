@@ -1,0 +1,54 @@
+//! `kvfs user disable` and `kvfs user enable`.
+//!
+//! A disabled user has a policy that denies everything. Unlike disabling each key, that is one
+//! atomic change, covers later keys, and leaves a leaked key disabled when the user is enabled.
+
+use anyhow::{Result, ensure};
+use s3::iam::{DENY_ALL, DISABLED};
+
+use super::key_ids;
+use crate::errors::WrongUsage;
+use crate::identities::iam::Iam;
+use crate::identities::iam::rights::Holder;
+use crate::output::terminal::OneLine;
+use crate::session::Session;
+
+pub(super) async fn disable(session: &Session<'_>, iam: &mut Iam, name: &str) -> Result<()> {
+    let ids = key_ids(iam, name).await?;
+    ensure!(
+        !ids.contains(&session.access_key()?.id),
+        WrongUsage(format!(
+            "you are signed in as {name}, so disabling that user would lock you out"
+        ))
+    );
+    let pairs = [
+        ("UserName", name),
+        ("PolicyName", DISABLED),
+        ("PolicyDocument", DENY_ALL),
+    ];
+    iam.change(format!("disable the user {name}"), "PutUserPolicy", &pairs)
+        .await
+}
+
+pub(super) async fn enable(iam: &mut Iam, name: &str) -> Result<()> {
+    let user = Holder::user(name);
+    iam.call("GetUser", &[user.pair()]).await?;
+    if user.inline(iam, DISABLED).await?.is_some() {
+        let pairs = [user.pair(), ("PolicyName", DISABLED)];
+        iam.change(format!("enable the {user}"), "DeleteUserPolicy", &pairs)
+            .await?;
+    }
+
+    for key in iam
+        .list("ListAccessKeys", &[user.pair()], "AccessKeyMetadata")
+        .await?
+    {
+        if key.get("Status") != "Active" {
+            eprintln!(
+                "note: the key {0} stays disabled; to accept it again, run `kvfs keys enable {0}`",
+                OneLine(key.get("AccessKeyId"))
+            );
+        }
+    }
+    Ok(())
+}

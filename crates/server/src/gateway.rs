@@ -1,6 +1,7 @@
 //! The routes of a gateway: S3, the native API and the console.
 
 mod read_only;
+pub(crate) mod replication;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,6 +20,7 @@ use s3::cluster::{ADMIN, Cluster, Notifier};
 use s3::front::S3Service;
 use s3::iam::oidc::{OwnToken, Providers};
 use s3::iam::sign_on::ConsoleSignOn;
+use transfer::replication::Replicator;
 use web::Console;
 
 use self::read_only::read_only;
@@ -267,11 +269,22 @@ impl<'a> Gateway<'a> {
         }
     }
 
-    /// Begins to serve objects, and to apply lifecycle rules.
+    /// Begins to serve objects, and to apply lifecycle and replication rules.
     pub fn serve(&self) {
         let store = Arc::downgrade(&self.buckets);
         let rules = Cluster::apply_rules(store, self.settings.day, self.audit.clone());
         self.process.loops.spawn("lifecycle rules", rules);
+        if self.settings.writes_go_to.is_none() {
+            let replicator = Replicator {
+                store: Arc::downgrade(&self.buckets),
+                clock: self.platform.clock.clone(),
+                entropy: self.platform.entropy.clone(),
+                to_source: replication::own_buckets(&self.front),
+                to_sites: self.platform.to_sites.clone(),
+                ca: self.settings.webhook_ca.clone(),
+            };
+            self.process.loops.spawn("replication", replicator.run());
+        }
         self.deferred_native.set(self.native.clone());
         self.deferred_s3.set(self.s3.clone());
     }

@@ -130,10 +130,12 @@ const CLUSTER: &[Row<ClusterSample>] = &[
         Gauges("backup", |state| state.by_site(|site| site.point_age_seconds))),
     ("kvfs_offsite_check_age_seconds", "Time since a backup at another site last passed its check",
         Gauges("backup", |state| state.by_site(|site| site.check_age_seconds))),
-    ("kvfs_feed_lag_seconds", "Age of the oldest change that waits for a target or mirror",
-        Gauges("reader", |state| state.by_reader(|reader| reader.lag_seconds))),
-    ("kvfs_feed_waiting_changes", "Changes that wait for a target or mirror",
-        Gauges("reader", |state| state.by_reader(|reader| reader.waiting))),
+    ("kvfs_feed_lag_seconds", "Age of the oldest change that waits for a webhook, mirror or site",
+        Gauges("reader", |state| state.by_reader(|reader| Some(reader.lag_seconds)))),
+    ("kvfs_feed_waiting_changes", "Changes that wait for a webhook, mirror or site",
+        Gauges("reader", |state| state.by_reader(|reader| Some(reader.waiting)))),
+    ("kvfs_replication_failed_objects", "Objects that a replication rule could not copy",
+        Gauges("reader", |state| state.by_reader(|reader| reader.failed))),
 ];
 
 #[rustfmt::skip]
@@ -339,18 +341,18 @@ impl ClusterSample {
     }
 
     /// Returns a number for each target and mirror. Their label is `KIND/BUCKET/NAME`.
-    fn by_reader(&self, number: fn(&CursorInfo) -> u64) -> ByLabel {
+    fn by_reader(&self, number: fn(&CursorInfo) -> Option<u64>) -> ByLabel {
         let readers = self
             .status
             .iter()
             .filter(|_| self.is_leader)
             .flat_map(|status| &status.readers);
         readers
-            .map(|reader| {
-                (
+            .filter_map(|reader| {
+                Some((
                     format!("{}/{}/{}", reader.kind, reader.bucket, reader.name),
-                    number(reader),
-                )
+                    number(reader)?,
+                ))
             })
             .collect()
     }

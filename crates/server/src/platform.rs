@@ -41,6 +41,8 @@ pub struct Platform {
     pub to_nodes: Arc<dyn Connector>,
     /// Connects to coordinators, and to other servers.
     pub to_coords: Arc<dyn Connector>,
+    /// Connects to the targets of replication rules. `None` stands for the real network.
+    pub to_sites: Option<Arc<dyn Connector>>,
     /// Replaces the clients that would use these connectors.
     pub direct: Option<DirectCalls>,
 }
@@ -83,6 +85,7 @@ impl Platform {
             tls: None,
             to_nodes: Arc::new(TcpConnector),
             to_coords: Arc::new(TcpConnector),
+            to_sites: None,
             direct: None,
         }
     }

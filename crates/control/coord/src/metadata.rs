@@ -309,6 +309,9 @@ impl Coordinator {
             Read::LifecycleTurn(lease, is_wanted) => {
                 ReadResponse::LifecycleTurn(lifecycle_turn(&self.core, tables, *lease, *is_wanted)?)
             }
+            Read::Replication(bucket, failures) => ReadResponse::Replication(
+                meta::feed::rule_states(tables, bucket.as_ref(), failures)?,
+            ),
             Read::Waiting if meta::offsite::row(tables)?.is_paused => {
                 ReadResponse::Waiting(Vec::new())
             }

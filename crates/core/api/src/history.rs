@@ -59,7 +59,7 @@ impl GivingUp {
 pub struct CursorInfo {
     /// The bucket.
     pub bucket: String,
-    /// `snapshot`, `target` or `mirror`.
+    /// `snapshot`, `target`, `mirror` or `replication`.
     pub kind: String,
     /// Its name.
     pub name: String,
@@ -75,6 +75,9 @@ pub struct CursorInfo {
     pub is_lost: bool,
     /// The number of changes that were left out.
     pub missed: u64,
+    /// For a replication rule, the number of objects that could not be copied.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub failed: Option<u64>,
     /// The last error of the cursor's reader, until it succeeds again.
     pub problem: Option<String>,
 }
@@ -131,20 +134,25 @@ pub enum HistoryChange {
     },
 }
 
-/// A webhook that buckets can send events to.
+/// A webhook that buckets can send events to, or a bucket that they can be replicated to.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct Target {
     /// Its name, as in `arn:kvfs:sqs:::NAME`.
     pub name: String,
-    /// Its address.
+    /// Its address. A replication target has the form `s3+https://HOST:PORT/BUCKET`.
     pub url: String,
     /// The accounts whose buckets may use it. `*` stands for all.
     pub accounts: Vec<String>,
 }
 
 impl Target {
+    /// Returns whether it is a bucket at another site, and not a webhook.
+    pub fn is_bucket(&self) -> bool {
+        self.url.starts_with("s3+")
+    }
+
     /// Returns whether the buckets of an account may use it.
     pub fn admits(&self, account: &str) -> bool {
         self.accounts
@@ -160,7 +168,7 @@ impl Target {
 pub struct NewTarget {
     /// The target.
     pub target: Target,
-    /// The bearer token of its requests.
+    /// The bearer token of a webhook, or the access key of a replication target as `ID:SECRET`.
     #[serde(default)]
     pub token: Option<String>,
 }

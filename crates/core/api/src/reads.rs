@@ -5,6 +5,7 @@ use domain::change::{Forecast, Refusal};
 use domain::clock_history::ClockHistory;
 use domain::config::Config;
 use domain::encryption::{BucketEncryption, Envelope};
+use domain::feed::replication::{RuleState, WantedFailures};
 use domain::feed::{Cursor, KeptChange, Page, PageQuery, Reversal, Waiting};
 use domain::located::LocatedExtent;
 use domain::record::{BucketRow, ObjectName};
@@ -87,6 +88,8 @@ pub enum Read {
     LifecycleTurn(LogPosition, bool),
     /// Like `Version`, but the response has no extent and no class. From level 15 on.
     Head(ObjectName, Option<VersionId>, Option<LogPosition>),
+    /// The replication rules of one bucket, or of all buckets. From level 18 on.
+    Replication(Option<BucketName>, WantedFailures),
 }
 
 /// Stands for the known settings of a reader who needs none.
@@ -130,6 +133,7 @@ pub enum ReadResponse {
     Forecast(Forecast),
     FeedBegan(u64),
     LifecycleTurn(bool),
+    Replication(Vec<RuleState>),
 }
 
 /// The response to [`Read::Redundancy`].

@@ -13,6 +13,7 @@
 //!
 //! Source: Kleppmann, "Designing Data-Intensive Applications", 2017, chapter 11.
 
+pub mod replication;
 mod requests;
 mod safeguards;
 
@@ -300,15 +301,22 @@ pub enum Reader {
     Target,
     /// `kvfs mirror` moves it after it has copied the objects.
     Mirror,
+    /// A gateway moves it after it has copied the changes to the target of a replication rule.
+    Replication,
 }
 
 impl Reader {
     /// All kinds, in the order of their numbers.
-    pub const ALL: [Self; 3] = [Self::Snapshot, Self::Target, Self::Mirror];
+    pub const ALL: [Self; 4] = [
+        Self::Snapshot,
+        Self::Target,
+        Self::Mirror,
+        Self::Replication,
+    ];
 
     /// Returns its name for people and programs.
     pub fn name(self) -> &'static str {
-        ["snapshot", "target", "mirror"][self as usize]
+        ["snapshot", "target", "mirror", "replication"][self as usize]
     }
 }
 
@@ -341,7 +349,9 @@ impl CursorRow {
         match reader {
             Reader::Snapshot => !feed.can_restore(self.after),
             Reader::Target => self.after < feed.removed,
-            Reader::Mirror => self.after < feed.removed || self.generation != generation,
+            Reader::Mirror | Reader::Replication => {
+                self.after < feed.removed || self.generation != generation
+            }
         }
     }
 }

@@ -147,6 +147,9 @@ pub const REPLICA_LEVEL: u32 = 18;
 /// From this level on, a bucket can block SSE-C, have the lifecycle action `DelMarkerExpiration`,
 /// and use MinIO's names for events on tags. Gateways need it as soon as one of these is stored.
 pub const BUCKET_RULES_LEVEL: u32 = 18;
+/// From this level on, a bucket can have [replication rules](crate::feed::replication). Gateways
+/// need it as soon as the store has a target for such rules.
+pub const REPLICATION_LEVEL: u32 = 18;
 
 /// The longest name of a lease's holder, in characters, including its level.
 pub const MAX_HOLDER_CHARS: usize = 128;

@@ -9,6 +9,7 @@
 use std::collections::BTreeSet;
 
 use domain::encryption::BucketEncryption;
+use domain::feed::replication::RuleScope;
 use domain::usage::NATIVE_OWNER;
 use serde::{Deserialize, Serialize};
 
@@ -89,4 +90,16 @@ pub fn targets_in(attributes: &[u8]) -> BTreeSet<String> {
     let field: Field = serde_json::from_slice(attributes).unwrap_or_default();
     let notifications = field.notifications.into_iter();
     notifications.map(|rule| rule.target).collect()
+}
+
+/// Returns the replication rules in these settings.
+pub fn replication_in(attributes: &[u8]) -> Vec<RuleScope> {
+    #[derive(Default, Deserialize)]
+    struct Field {
+        #[serde(default)]
+        replication: Vec<RuleScope>,
+    }
+
+    let field: Field = serde_json::from_slice(attributes).unwrap_or_default();
+    field.replication
 }

@@ -14,6 +14,7 @@ mod cursors;
 mod default_history;
 mod for_forks;
 mod read;
+mod replication;
 mod revert;
 mod rules;
 mod trim;
@@ -28,6 +29,7 @@ use domain::{BucketName, LogPosition};
 pub use self::read::{
     NamedCursor, all, began_ms, change, changes, cursors, of_bucket, page, rows_before, waiting,
 };
+pub use self::replication::{rule_state, rule_states};
 pub(crate) use self::revert::{Wanted, wanted};
 pub(crate) use self::rules::{describe, reply_to_operator};
 pub use self::trim::{is_due, last_given_up};
@@ -157,6 +159,7 @@ impl Machine<'_> {
         row: &ChangeRow,
     ) -> Result<(), CommandError> {
         feed.newest += 1;
+        self.note_revival(bucket, feed.newest, row)?;
         let key = keys::change(bucket, feed.id, feed.newest);
         self.put(Table::Changes, &key, row)?;
         if feed.earliest.is_none() && feed.kept_versions == 0 {
@@ -262,6 +265,7 @@ impl Machine<'_> {
                 to,
                 problem,
             } => self.deliver(lease, (bucket, target), (*from, *to), problem.as_deref()),
+            Step::Replicate(target, step) => self.step_rule(lease, bucket, target, step),
             Step::Mirror { name, owner, step } => self.mirror(bucket, name, owner, step),
         }
     }

@@ -233,6 +233,23 @@ pub fn feed_end(bucket: &BucketName) -> Vec<u8> {
     format!("feed-end/{bucket}").into_bytes()
 }
 
+/// The prefix of the progress rows of all replication rules.
+pub const REPLICATION: &str = "replication/";
+
+/// The progress of a replication rule. With an empty `target`, the prefix of a bucket's rules.
+pub fn replication(bucket: &BucketName, target: &str) -> Vec<u8> {
+    format!("{REPLICATION}{bucket}/{target}").into_bytes()
+}
+
+/// A key that a replication rule could not copy. With an empty `key`, the prefix of all such keys.
+pub fn replication_failure(bucket: &BucketName, target: &str, key: &[u8]) -> Vec<u8> {
+    [
+        format!("replication-failure/{bucket}/{target}/").as_bytes(),
+        key,
+    ]
+    .concat()
+}
+
 /// The numbers of delete markers and uploads in a bucket with a quota.
 pub fn unsized_rows(name: &BucketName) -> Vec<u8> {
     [b"unsized/", name.as_str().as_bytes()].concat()

@@ -58,6 +58,11 @@ pub async fn put_target(call: Call, _: Nothing, new: NewTarget) -> Outcome<Vec<T
 }
 
 pub async fn remove_target(call: Call, which: WhichTarget, _: Nothing) -> Outcome<Vec<Target>> {
+    let store = &call.front.store;
+    store
+        .check_target_is_unused(&which.name)
+        .await
+        .map_err(failed)?;
     targets::remove(&*call.front.store, &which.name)
         .await
         .map_err(failed)

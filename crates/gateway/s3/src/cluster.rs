@@ -21,8 +21,10 @@ mod identities;
 mod notify;
 mod objects;
 mod replicas;
+mod replication;
 mod restores;
 mod root;
+pub mod rounds;
 mod uploads;
 
 use std::sync::Arc;
@@ -56,6 +58,7 @@ pub struct Cluster {
     keys: Arc<FollowedKeys<Credential>>,
     directory: Arc<identities::Followed>,
     buckets: RecentBuckets,
+    rule_states: replication::RecentStates,
     root: api::sync::Mutex<root::RootRecord>,
     /// The revision of the keys when `buckets` was last emptied.
     keys_revision: AtomicU64,
@@ -83,6 +86,7 @@ impl Cluster {
             keys,
             directory,
             buckets: RecentBuckets::default(),
+            rule_states: Default::default(),
             root: Default::default(),
             keys_revision: AtomicU64::new(0),
             are_gateways_new: AtomicBool::new(false),

@@ -54,8 +54,9 @@ use budget::DocumentBudget;
 use context::RequestContext;
 use operations::{
     bucket_policy, buckets, changes, copy, deletes, forms, identities, list, notifications,
-    objects, properties, revert, uploads, website,
+    objects, properties, replication, revert, uploads, website,
 };
+pub use origin::ReplicationReader;
 pub use recognition::is_for_bucket;
 use refusal::{drain, refusal};
 use signer::{RequestCredentials, with_new_keys};
@@ -384,6 +385,12 @@ async fn dispatch(
         GetBucketNotificationConfiguration | PutBucketNotificationConfiguration => {
             notifications::rules(call).await
         }
+
+        GetBucketReplication | PutBucketReplication | DeleteBucketReplication => {
+            replication::rules(call).await
+        }
+        GetBucketReplicationStatus => replication::report(call).await,
+        ResetBucketReplication => replication::resync(call).await,
 
         PostObject => forms::post(call).await,
         GetBucketWebsite | PutBucketWebsite | DeleteBucketWebsite => website::setting(call).await,

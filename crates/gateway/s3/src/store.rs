@@ -5,7 +5,7 @@ use bytes::Bytes;
 use domain::change::Precondition;
 use domain::change::replica::Replica;
 use domain::encryption::{BucketEncryption, Encryption, Envelope};
-use domain::level::{BUCKET_RULES_LEVEL, WEBSITE_LEVEL};
+use domain::level::{BUCKET_RULES_LEVEL, REPLICATION_LEVEL, WEBSITE_LEVEL};
 use domain::record::ObjectName;
 use domain::version::Origin;
 pub use domain::version::{Deleted, Deletion, ListRequest, Listed, VersionId, Versioning};
@@ -20,7 +20,7 @@ use crate::access::{BucketRules, Ownership, PublicAccess, Scope};
 use crate::wire::checksum::Algorithm;
 use crate::wire::error::Result;
 use crate::wire::website::Website;
-use crate::wire::{cors, encryption, lifecycle, notification};
+use crate::wire::{cors, encryption, lifecycle, notification, replication};
 
 /// The [`Bucket::changed_at`] of the settings with which a change was allowed. If the bucket has
 /// other settings at the commit, the change fails with `OperationAborted`, and must be decided
@@ -74,6 +74,9 @@ pub struct Bucket {
     /// The events that it sends. The state machine reads their targets.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub notifications: Vec<notification::Rule>,
+    /// The rules that copy it to other sites. The state machine reads them too.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub replication: Vec<replication::Rule>,
     /// How it is served as a website.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub website: Option<Website>,
@@ -111,6 +114,7 @@ pub enum Setting {
     Encryption(encryption::Configuration),
     Notifications(Vec<notification::Rule>),
     Website(Option<Website>),
+    Replication(Vec<replication::Rule>),
 }
 
 impl Setting {
@@ -123,6 +127,7 @@ impl Setting {
                 let blocks = settings.blocked == Some(encryption::Blocked::ClientKeys);
                 blocks.then_some(BUCKET_RULES_LEVEL)
             }
+            Self::Replication(rules) if !rules.is_empty() => Some(REPLICATION_LEVEL),
             Self::Website(Some(_)) => Some(WEBSITE_LEVEL),
             _ => None,
         }
@@ -164,6 +169,7 @@ impl Bucket {
                 self.blocked_encryption = settings.blocked;
             }
             Setting::Notifications(rules) => self.notifications = rules,
+            Setting::Replication(rules) => self.replication = rules,
             Setting::Website(site) => self.website = site,
             Setting::Cors(rules) => self.cors = rules,
             Setting::Lifecycle(rules, minimum) => {

@@ -15,6 +15,7 @@ pub mod notification;
 pub mod operation;
 pub mod pattern;
 pub mod query;
+pub mod replication;
 pub mod sigv2;
 pub mod sigv4;
 pub mod website;

@@ -55,6 +55,19 @@ impl From<NativeError> for TransferError {
     }
 }
 
+impl From<s3::wire::error::S3Error> for TransferError {
+    /// Converts an error of the store in this process.
+    fn from(error: s3::wire::error::S3Error) -> Self {
+        let reason = error.message.to_string();
+        if error.code.status().is_server_error() {
+            let store = "this store".into();
+            Self::Broken { store, reason }
+        } else {
+            Self::Invalid(reason)
+        }
+    }
+}
+
 impl From<std::io::Error> for TransferError {
     fn from(error: std::io::Error) -> Self {
         Self::Invalid(error.to_string())

@@ -14,6 +14,7 @@
 //! Cost: a round lists both buckets, and holds one page of each. A source that does not list tags
 //! and locks is asked for those of each version.
 //!
+//! [`replication`] runs inside a gateway, and copies buckets to other sites as they change.
 //! [`files`] uses the same lists, retries and multipart uploads for local directories.
 
 mod bucket;
@@ -31,6 +32,7 @@ mod plan;
 mod properties;
 mod property_requests;
 pub mod remote;
+pub mod replication;
 mod report;
 mod settings;
 mod stamp;

@@ -12,6 +12,7 @@
 //! later change of the key waits, or when the key is among the saved [`failures`]. A copy that
 //! may be newer than a restored source is kept (see [`stamp`]).
 
+pub(crate) mod current;
 mod failures;
 mod keys;
 mod paths;
@@ -153,6 +154,7 @@ impl Mirror {
             copier: Copier {
                 job: Job::new(transfer, &options.bucket),
                 options,
+                advice: keys::FOR_COMMAND,
                 timeline: String::new(),
                 has_earlier_copies: false.into(),
                 encryption: Default::default(),

@@ -92,7 +92,10 @@ struct Shared {
     transport: Transport,
     /// The place of each bucket that the store has responded about.
     places: Mutex<HashMap<String, Place>>,
-    clock: Arc<SystemClock>,
+    clock: Arc<dyn Clock>,
+    entropy: Arc<dyn Entropy>,
+    /// The attempts of a request, once the store has responded.
+    attempts: u32,
     is_unordered: AtomicBool,
     shortcut: OnceLock<Arc<dyn Shortcut>>,
     dialect: OnceLock<Dialect>,
@@ -101,6 +104,30 @@ struct Shared {
 impl Remote {
     /// Creates a client. It connects at its first request.
     pub fn new(settings: Settings) -> Self {
+        Self::build(
+            settings,
+            Arc::new(SystemClock::new()),
+            Arc::new(SystemEntropy),
+            ATTEMPTS,
+        )
+    }
+
+    /// Creates a client for a gateway. It gives up after a few attempts, because the gateway shows
+    /// the error in its status and then repeats the whole round.
+    pub(crate) fn in_gateway(
+        settings: Settings,
+        clock: Arc<dyn Clock>,
+        entropy: Arc<dyn Entropy>,
+    ) -> Self {
+        Self::build(settings, clock, entropy, FIRST_ATTEMPTS)
+    }
+
+    fn build(
+        settings: Settings,
+        clock: Arc<dyn Clock>,
+        entropy: Arc<dyn Entropy>,
+        attempts: u32,
+    ) -> Self {
         Self(Arc::new(Shared {
             transport: Transport::new(settings.connector.clone()),
             settings,
@@ -108,7 +135,9 @@ impl Remote {
             is_unordered: AtomicBool::new(false),
             shortcut: OnceLock::new(),
             dialect: OnceLock::new(),
-            clock: Arc::new(SystemClock::new()),
+            clock,
+            entropy,
+            attempts,
         }))
     }
 
@@ -199,12 +228,16 @@ impl Remote {
     {
         retry(attempt, |error: TransferError, failures| {
             let is_known = !self.0.places.lock().is_empty();
-            let attempts = if is_known { ATTEMPTS } else { FIRST_ATTEMPTS };
+            let attempts = if is_known {
+                self.0.attempts
+            } else {
+                FIRST_ATTEMPTS
+            };
             if !error.is_transient() || failures.count >= attempts {
                 return Err(error);
             }
             // The random part keeps parallel requests from returning at the same moment.
-            let share = 0.5 + (SystemEntropy.u64() % 1000) as f64 / 2000.0;
+            let share = 0.5 + (self.0.entropy.u64() % 1000) as f64 / 2000.0;
             Ok((FIRST_PAUSE * (1 << (failures.count - 1))).mul_f64(share))
         })
         .await

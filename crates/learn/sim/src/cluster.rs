@@ -417,6 +417,7 @@ impl Cluster {
             listeners: streams.clone(),
             tls: None,
             to_nodes: streams.clone(),
+            to_sites: Some(streams.clone()),
             to_coords: streams,
             direct: (!parts.options.streams).then_some(direct),
         }

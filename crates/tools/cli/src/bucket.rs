@@ -12,6 +12,7 @@ mod limit;
 mod lock;
 mod notify;
 pub(crate) mod quota;
+pub(crate) mod replicate;
 mod rewrite;
 pub(crate) mod usage;
 mod versions;
@@ -62,6 +63,8 @@ pub enum Bucket {
     Cors(cors::Cors),
     /// Show which events a bucket sends to webhooks. With options, change it.
     Notify(notify::Notify),
+    /// Show how a bucket is replicated to other sites. With options, change it.
+    Replicate(replicate::Replicate),
     /// Serve a bucket as a static website.
     Website(website::Serve),
     /// Encrypt all new objects of a bucket.
@@ -83,6 +86,7 @@ impl Bucket {
             Bucket::Lock(lock) => lock.run(session).await,
             Bucket::Cors(cors) => cors.run(session).await,
             Bucket::Notify(notify) => notify.run(session).await,
+            Bucket::Replicate(replicate) => replicate.run(session).await,
             Bucket::Redundancy(policy) => policy.run(session).await,
             Bucket::Rewrite(rewrite) => rewrite.run(session).await,
             Bucket::Encrypt(encrypt) => encrypt.run(session).await,

@@ -11,7 +11,7 @@ use s3::access::lock::BucketLock;
 use s3::wire::lifecycle::{self, Rule};
 use s3::wire::website::Website;
 use s3::wire::xml::{Element, NAMESPACE, XmlWriter};
-use s3::wire::{cors, encryption, notification};
+use s3::wire::{cors, encryption, notification, replication};
 
 /// The settings of one bucket.
 pub struct Settings<'a> {
@@ -32,6 +32,7 @@ pub enum Change {
     Lock(BucketLock),
     Cors(Vec<cors::Rule>),
     Notifications(Vec<notification::Rule>),
+    Replication(Vec<replication::Rule>),
 }
 
 /// Returns the id of the lifecycle rule that commands write for a prefix.
@@ -98,6 +99,12 @@ impl<'a> Settings<'a> {
         Ok(rules.unwrap_or_default())
     }
 
+    pub async fn replication(&self) -> Result<Vec<replication::Rule>> {
+        let document = self.get("replication").await?;
+        let rules = document.map(|xml| replication::parse(&xml)).transpose()?;
+        Ok(rules.unwrap_or_default())
+    }
+
     pub async fn website(&self) -> Result<Option<Website>> {
         let document = self.get("website").await?;
         Ok(document.map(|xml| Website::parse(&xml)).transpose()?)
@@ -121,6 +128,7 @@ impl<'a> Settings<'a> {
                 code: ErrorCode::Other(code),
                 ..
             }) if code == "NoSuchCORSConfiguration"
+                || code == "ReplicationConfigurationNotFoundError"
                 || code == "ObjectLockConfigurationNotFoundError" =>
             {
                 Ok(None)
@@ -149,6 +157,10 @@ impl<'a> Settings<'a> {
                 ("cors", (!rules.is_empty()).then_some(document))
             }
             Change::Notifications(rules) => ("notification", Some(notification::document(&rules))),
+            Change::Replication(rules) => (
+                "replication",
+                (!rules.is_empty()).then(|| replication::document(&rules)),
+            ),
             Change::Website(site) => ("website", site.map(|site| site.document())),
             Change::PublicAccess(block) => ("publicAccessBlock", block.map(PublicAccess::document)),
             Change::Policy(text) => ("policy", text),

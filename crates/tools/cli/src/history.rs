@@ -17,6 +17,7 @@ use crate::output::terminal::OneLine;
 pub(crate) fn describe(cursor: &CursorInfo) -> String {
     let lag = span(cursor.lag_seconds);
     let mut state = match cursor {
+        CursorInfo { is_lost: true, failed: Some(_), .. } => "must compare all objects again".into(),
         CursorInfo { is_lost: true, .. } => {
             "lost, because the changes that it needs are gone".into()
         }
@@ -43,6 +44,9 @@ pub(crate) fn describe(cursor: &CursorInfo) -> String {
     };
     if cursor.missed > 0 {
         state += &format!("; it has skipped {}", counted(cursor.missed, "change"));
+    }
+    if let Some(failed @ 1..) = cursor.failed {
+        state += &format!("; {failed} of its objects could not be copied");
     }
     if let Some(problem) = &cursor.problem {
         state += &format!("; {}", OneLine(problem));

@@ -9,6 +9,7 @@ mod cipher;
 mod operator;
 mod permissions;
 mod policies;
+mod remote_targets;
 mod service_accounts;
 mod users;
 
@@ -94,6 +95,10 @@ routes! {
     GET "list-access-keys-bulk" LIST_KEYS, service_accounts::list_many;
     POST "update-service-account" UPDATE_KEY, service_accounts::update;
     DELETE "delete-service-account" DELETE_KEY, service_accounts::delete;
+
+    PUT "set-remote-target" Needs::RootKey, remote_targets::set;
+    GET "list-remote-targets" Needs::RootKey, remote_targets::list;
+    DELETE "remove-remote-target" Needs::RootKey, remote_targets::remove;
 
     PUT "set-bucket-quota" Needs::RootKey, operator::set_quota;
     GET "get-bucket-quota" Needs::RootKey, operator::quota;

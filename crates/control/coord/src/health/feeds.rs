@@ -2,6 +2,7 @@
 
 use api::history::CursorInfo;
 use api::warning::{Warning, WarningCode};
+use domain::feed::replication::WantedFailures;
 use domain::feed::{FeedRow, Now, Reader};
 use domain::record::StorageError;
 use domain::timestamp::rfc3339;
@@ -45,6 +46,16 @@ pub(crate) fn info(
     } else {
         wall_ms
     };
+    let (mut failed, mut problem) = (None, row.problem.clone());
+    if *reader == Reader::Replication {
+        let state = feed::rule_state(tables, bucket, name, &WantedFailures::After(None))?;
+        let example = state
+            .failures
+            .first()
+            .map(|first| format!("{}: {}", first.key, first.reason));
+        failed = Some(state.progress.failed + state.progress.unlisted);
+        problem = state.blocker().map(String::from).or(example);
+    }
     Ok(CursorInfo {
         bucket: bucket.to_string(),
         kind: reader.name().into(),
@@ -55,7 +66,8 @@ pub(crate) fn info(
         is_comparing: row.is_comparing,
         is_lost: row.is_lost(*reader, feed, generation),
         missed: row.missed,
-        problem: row.problem.clone(),
+        failed,
+        problem,
     })
 }
 
@@ -93,7 +105,9 @@ pub(crate) fn report(
         }
     }
 
-    readers.sort_by_key(|reader| std::cmp::Reverse((reader.lag_seconds, reader.waiting)));
+    readers.sort_by_key(|reader| {
+        std::cmp::Reverse((reader.failed > Some(0), reader.lag_seconds, reader.waiting))
+    });
     readers.truncate(MAX_LISTED);
     full.truncate(MAX_LISTED);
     behind.truncate(MAX_LISTED);
@@ -130,6 +144,8 @@ fn of_reader(info: &CursorInfo, has_missed: bool) -> Option<String> {
             "is behind by"
         };
         Some(format!("{state} {} min{cause}", info.lag_seconds / 60))
+    } else if let Some(failed @ 1..) = info.failed {
+        Some(format!("could not copy {failed} of its objects{cause}"))
     } else if info.kind == Reader::Mirror.name() && info.missed > 0 && info.problem.is_some() {
         Some(format!("is incomplete{cause}"))
     } else {

@@ -304,14 +304,14 @@ endpoints! {
     /// Removes an OIDC issuer. The credentials that came from its tokens end.
     REMOVE_ISSUER: DELETE "/v1/admin/oidc" (WhichIssuer, Nothing) -> Vec<Issuer>,
         by: Gateway;
-    /// Lists the webhooks that buckets can send events to.
+    /// Lists the targets, which are webhooks and buckets at other sites.
     TARGETS: GET "/v1/admin/targets" (Nothing, Nothing) -> Vec<Target>,
         by: Gateway, needs: Operate;
-    /// Adds or changes such a webhook.
+    /// Adds or changes a target.
     PUT_TARGET: POST "/v1/admin/targets" (Nothing, NewTarget) -> Vec<Target>,
         by: Gateway,
         example: r#"{"target": {"name": "thumbs", "url": "https://…", "accounts": ["admin"]}}"#;
-    /// Removes such a webhook. The events of buckets that still name it wait.
+    /// Removes a target, unless a replication rule names it. Events for a removed webhook wait.
     REMOVE_TARGET: DELETE "/v1/admin/targets" (WhichTarget, Nothing) -> Vec<Target>,
         by: Gateway;
 

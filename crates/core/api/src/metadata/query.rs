@@ -7,6 +7,7 @@ use domain::change::rewrite::RewriteRow;
 use domain::change::{Forecast, Refusal};
 use domain::config::Config;
 use domain::encryption::{BucketEncryption, Envelope};
+use domain::feed::replication::{RuleState, WantedFailures};
 use domain::feed::{Cursor, KeptChange, Page, PageQuery, Reversal, Waiting};
 use domain::record::ObjectName;
 use domain::usage::{Destination, UsageRow};
@@ -164,6 +165,10 @@ queries! {
     /// Reads the targets that have changes to get.
     waiting() -> Vec<Waiting>:
         Read::Waiting, Waiting(found) => found;
+
+    /// Reads the progress of the replication rules of one bucket, or of all buckets.
+    replication(bucket: Option<BucketName>, failures: WantedFailures) -> Vec<RuleState>:
+        Read::Replication(bucket, failures), Replication(found) => found;
 
     /// Reads the effect that a restore of these keys would have.
     forecast(bucket: BucketName, keys: Vec<Reversal>) -> Forecast:

@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 use super::rewrite::RewriteStep;
 use super::{NewBody, PutVersion, Refusal, SetVersion};
 use crate::feed::{ChangeKind, Cursor, Growth, Problem, Reversal, Room, Step};
-use crate::level::{FEED_LEVEL, HISTORY_LEVEL};
+use crate::level::{FEED_LEVEL, HISTORY_LEVEL, REPLICATION_LEVEL};
 use crate::{BucketName, LogPosition};
 
 /// A change that a gateway requests.
@@ -82,6 +82,10 @@ impl FeedChange {
                 step: Step::Hold(_) | Step::EndHold(_),
                 ..
             } => HISTORY_LEVEL,
+            Self::Step {
+                step: Step::Replicate(..),
+                ..
+            } => REPLICATION_LEVEL,
             _ => FEED_LEVEL,
         }
     }

@@ -43,6 +43,8 @@ pub enum Step {
     Hold(Cursor),
     /// Ends that hold.
     EndHold(Cursor),
+    /// Changes the progress of the replication to the target with this name.
+    Replicate(String, Box<super::replication::RuleStep>),
 }
 
 /// A key that a restore changes.

@@ -1,4 +1,4 @@
-//! Named cursors: those of snapshots, of the targets of notifications, and of mirrors.
+//! Named cursors: those of snapshots, of webhooks, of mirrors and of replication rules.
 //!
 //! The targets of a bucket are in the JSON of its settings. Their cursors are created and removed
 //! in the command that saves these settings, so no change after it can miss its notification.
@@ -13,13 +13,13 @@ use domain::feed::{
     Cursor, CursorRow, FeedRow, MAX_CURSORS, MAX_CURSORS_OF_KIND, MAX_PROBLEM_CHARS, MirrorStep,
     Problem, Reader,
 };
-use domain::level::FEED_LEVEL;
+use domain::level::{FEED_LEVEL, REPLICATION_LEVEL};
 use domain::secret::is_key_name;
 use domain::{BucketName, LogPosition};
 
 use super::read::{check_cursor, no_cursor, no_feed};
 use super::{cursors, of_bucket};
-use crate::bucket_settings::{owner_in, targets_in};
+use crate::bucket_settings::{owner_in, replication_in, targets_in};
 use crate::keys;
 use crate::machine::{CommandError, Machine};
 use crate::tables::Table;
@@ -34,22 +34,37 @@ impl Machine<'_> {
         if !self.has_level(FEED_LEVEL)? {
             return Ok(());
         }
-        let wanted = targets_in(attributes);
-        let known = self.names(bucket, Reader::Target)?;
+        let mut rules = Vec::new();
+        if self.has_level(REPLICATION_LEVEL)? {
+            rules = replication_in(attributes);
+        }
+        let sites: BTreeSet<_> = rules.iter().map(|rule| rule.target.clone()).collect();
 
-        let new: Vec<_> = wanted.difference(&known).collect();
-        for name in &new {
-            self.check_new_cursor(Reader::Target, name, wanted.len())?;
+        // All checks come first, because a refused command must change nothing.
+        let (mut new, mut unwanted) = (Vec::new(), Vec::new());
+        for (reader, wanted) in [
+            (Reader::Target, targets_in(attributes)),
+            (Reader::Replication, sites),
+        ] {
+            let known = self.names(bucket, reader)?;
+            for name in wanted.difference(&known) {
+                self.check_new_cursor(reader, name, wanted.len())?;
+                new.push((reader, name.clone()));
+            }
+            unwanted.extend(known.difference(&wanted).map(|name| (reader, name.clone())));
         }
         self.check_target_share(&owner_in(attributes), new.len())?;
-        for name in new {
+
+        for (reader, name) in new {
             let feed = self.open_feed(bucket)?;
-            self.put_cursor(bucket, Reader::Target, name, &self.at_end(&feed))?;
+            self.put_cursor(bucket, reader, &name, &self.at_end(&feed))?;
         }
-        for name in known.difference(&wanted) {
-            self.remove_cursor(bucket, Reader::Target, name)?;
+        for (reader, name) in unwanted {
+            self.remove_cursor(bucket, reader, &name)?;
         }
-        Ok(())
+        rules
+            .into_iter()
+            .try_for_each(|rule| self.follow_rule(bucket, rule))
     }
 
     /// Removes a cursor. An event says so if a target has not got all its changes.
@@ -61,7 +76,10 @@ impl Machine<'_> {
     ) -> Result<(), CommandError> {
         let places = of_bucket(&*self.tables, bucket)?.zip(self.cursor(bucket, reader, name)?);
         let waiting = places.map_or(0, |(feed, row)| feed.newest.saturating_sub(row.after));
-        if reader == Reader::Target && waiting > 0 {
+        if reader == Reader::Replication {
+            self.remove_progress(bucket, name)?;
+        }
+        if matches!(reader, Reader::Target | Reader::Replication) && waiting > 0 {
             let detail =
                 format!("{waiting} changes that waited for the target {name} are given up");
             self.record(Event::new(EventKind::BucketChanged, bucket).with(detail))?;
@@ -244,7 +262,7 @@ impl Machine<'_> {
         }
     }
 
-    fn put_cursor(
+    pub(super) fn put_cursor(
         &mut self,
         bucket: &BucketName,
         reader: Reader,
@@ -255,6 +273,6 @@ impl Machine<'_> {
     }
 }
 
-fn shortened(problem: &str) -> String {
+pub(super) fn shortened(problem: &str) -> String {
     problem.chars().take(MAX_PROBLEM_CHARS).collect()
 }

@@ -116,22 +116,27 @@ pub fn waiting(tables: &dyn Tables) -> Result<Vec<Waiting>, StorageError> {
         if cursor.reader == Reader::Target
             && of_bucket(tables, &cursor.bucket)?.is_some_and(|feed| cursor.row.after < feed.newest)
         {
-            let lease = |id| tables.get(Table::Leases, &keys::position(id));
-            let is_held = cursor
-                .row
-                .worker
-                .map(lease)
-                .transpose()?
-                .flatten()
-                .is_some();
             waiting.push(Waiting {
                 bucket: cursor.bucket,
                 target: cursor.name,
-                worker: cursor.row.worker.filter(|_| is_held),
+                worker: live_worker(tables, &cursor.row)?,
             });
         }
     }
     Ok(waiting)
+}
+
+/// Returns the lease of the gateway that works on a cursor, unless that lease has ended.
+pub(super) fn live_worker(
+    tables: &dyn Tables,
+    row: &CursorRow,
+) -> Result<Option<LogPosition>, StorageError> {
+    let Some(lease) = row.worker else {
+        return Ok(None);
+    };
+    Ok(tables
+        .get(Table::Leases, &keys::position(lease))?
+        .map(|_| lease))
 }
 
 /// Returns a change that the feed contains.
@@ -240,7 +245,7 @@ fn read_page(
             let after = row.ok_or_else(|| no_cursor(bucket, *reader, name))?.after;
             match reader {
                 Reader::Target => after.max(lowest),
-                Reader::Snapshot | Reader::Mirror => after,
+                Reader::Snapshot | Reader::Mirror | Reader::Replication => after,
             }
         }
         Start::Time(ms) => {

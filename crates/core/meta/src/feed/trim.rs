@@ -84,9 +84,9 @@ impl Limits {
         for cursor in cursors(tables, Some(bucket))? {
             let is_lost = cursor.row.is_lost(cursor.reader, feed, generation);
             let limit = match cursor.reader {
-                Reader::Snapshot | Reader::Mirror if is_lost => continue,
+                Reader::Snapshot | Reader::Mirror | Reader::Replication if is_lost => continue,
                 Reader::Snapshot => &mut limits.snapshots,
-                Reader::Mirror | Reader::Target => &mut limits.readers,
+                Reader::Mirror | Reader::Target | Reader::Replication => &mut limits.readers,
             };
             *limit = cursor.row.after.min(*limit);
         }

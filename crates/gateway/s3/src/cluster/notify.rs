@@ -7,8 +7,6 @@
 //! **Guarantee:** each event arrives at least once, and none is sent before the earlier ones of its
 //! key have arrived. When a gateway fails, another one takes over after its lease has ended, and
 //! repeats the last round.
-//!
-//! A target that hangs delays no other one, because each has a share of the rounds: see [`due`].
 
 mod delivery;
 
@@ -18,27 +16,15 @@ use std::time::Duration;
 
 use api::Query;
 use api::http_client::HttpClient;
-use domain::BucketName;
 use domain::feed::{Cursor, MAX_CHANGES, PageQuery, Reader, Start, Step, Waiting};
 use futures_util::future::BoxFuture;
-use futures_util::stream::FuturesUnordered;
-use futures_util::{FutureExt, StreamExt};
-use tokio::time::{Instant, timeout};
 
 use self::delivery::{Delivery, Event, Pauses};
 use super::Cluster;
+use super::rounds::{self, Follower, Pair, Pending};
 use crate::iam::Identities;
 use crate::wire::error::Result;
 use crate::wire::notification::Source;
-
-/// Interval between looks for events. A round that has caught up waits as long.
-const LOOK_EVERY: Duration = Duration::from_millis(200);
-
-/// The pause after a failure doubles up to this time.
-const MAX_PAUSE: Duration = Duration::from_secs(10);
-
-/// The rounds of a gateway that its targets share. Beyond them, each target can have one.
-const SHARED_ROUNDS: usize = 64;
 
 /// The sender of events in a gateway.
 pub struct Notifier {
@@ -50,62 +36,63 @@ pub struct Notifier {
     pub region: String,
 }
 
-/// A bucket, and the name of a target.
-type Pair = (BucketName, String);
-
 /// The state of a pair between two rounds.
+#[derive(Default)]
 struct Progress {
     /// The events behind the cursor that have arrived, by their numbers, and the feed of these.
     arrived: BTreeSet<u64>,
     feed: Option<Cursor>,
     /// How often each event behind the cursor has failed.
     failed: BTreeMap<u64, u64>,
-    pause: Duration,
-    not_before: Instant,
+}
+
+/// A notifier, with the pauses that its webhooks have asked for.
+struct Events {
+    notifier: Notifier,
+    pauses: Pauses,
+}
+
+impl Follower for Events {
+    type Progress = Progress;
+    const LOOK_EVERY: Duration = Duration::from_millis(200);
+    const SHARED_ROUNDS: usize = 64;
+
+    fn waiting<'a>(&'a self, store: &'a Cluster) -> BoxFuture<'a, Option<Pending>> {
+        Box::pin(waiting(store))
+    }
+
+    fn is_paused(&self, target: &str) -> bool {
+        self.pauses.holds(target)
+    }
+
+    fn round<'a>(
+        &'a self,
+        store: &'a Arc<Cluster>,
+        pair: &'a Pair,
+        is_claimed: bool,
+        progress: &'a mut Progress,
+    ) -> BoxFuture<'a, Option<bool>> {
+        Box::pin(async move {
+            let round = self
+                .notifier
+                .round(store, &self.pauses, pair, is_claimed, progress);
+            round.await.unwrap_or_else(|error| {
+                tracing::debug!(bucket = %pair.0, %error, "sending events failed");
+                None
+            })
+        })
+    }
 }
 
 impl Notifier {
     /// Sends events until the store is dropped.
-    pub async fn run(self) {
-        let pauses = Pauses::default();
-        // A pair whose round runs has `None`.
-        let mut pairs: BTreeMap<Pair, Option<Progress>> = BTreeMap::new();
-        let mut rounds: FuturesUnordered<BoxFuture<'_, (Pair, Progress)>> = FuturesUnordered::new();
-        while let Some(store) = self.store.upgrade() {
-            // The rounds are polled during the read, because they may hold what it waits for.
-            let mut read = std::pin::pin!(waiting(&store));
-            let waiting = loop {
-                tokio::select! {
-                    biased;
-                    waiting = &mut read => break waiting,
-                    Some((pair, progress)) = rounds.next() => {
-                        pairs.insert(pair, Some(progress));
-                    }
-                }
-            };
-            for (pair, is_claimed, mut progress) in due(&mut pairs, waiting, &pauses) {
-                let this = &self;
-                let pauses = &pauses;
-                let store = store.clone();
-                let round = async move {
-                    let has_more = this
-                        .round(&store, pauses, &pair, is_claimed, &mut progress)
-                        .await;
-                    progress.plan_next(has_more.unwrap_or_else(|error| {
-                        tracing::debug!(bucket = %pair.0, %error, "sending events failed");
-                        None
-                    }));
-                    (pair, progress)
-                };
-                rounds.push(round.boxed());
-            }
-
-            match timeout(LOOK_EVERY, rounds.next()).await {
-                Ok(Some((pair, progress))) => drop(pairs.insert(pair, Some(progress))),
-                Ok(None) => tokio::time::sleep(LOOK_EVERY).await,
-                Err(_) => {}
-            }
-        }
+    pub fn run(self) -> BoxFuture<'static, ()> {
+        let store = self.store.clone();
+        let events = Events {
+            notifier: self,
+            pauses: Pauses::default(),
+        };
+        Box::pin(rounds::run(store, events))
     }
 
     /// Returns whether more events wait, or `None` if the target has failed.
@@ -198,79 +185,19 @@ impl Notifier {
 
 /// Returns the pairs with events on which no other gateway works, and whether this one does. `None`
 /// if they are not known.
-async fn waiting(store: &Cluster) -> Option<BTreeMap<Pair, bool>> {
-    if !store.directory().has_targets() {
+async fn waiting(store: &Cluster) -> Option<Pending> {
+    if !store.directory().has_webhooks() {
         return Some(BTreeMap::new());
     }
     let all = store.query(Query::waiting()).await.ok()?;
-    let own = store.objects.lease();
     let free = all
         .into_iter()
-        .filter(|waiting| waiting.worker.is_none() || waiting.worker == own);
+        .filter(|waiting| store.may_work_on(waiting.worker));
     let entry = |waiting: Waiting| ((waiting.bucket, waiting.target), waiting.worker.is_some());
     Some(free.map(entry).collect())
 }
 
-/// Takes the pairs whose next round begins now. Those that have waited longest come first.
-///
-/// A target gets a round while it has fewer than are free, so it takes at most half of them.
-fn due(
-    pairs: &mut BTreeMap<Pair, Option<Progress>>,
-    waiting: Option<BTreeMap<Pair, bool>>,
-    pauses: &Pauses,
-) -> Vec<(Pair, bool, Progress)> {
-    let Some(waiting) = waiting else {
-        return Vec::new();
-    };
-    let now = Instant::now();
-    pairs.retain(|pair, slot| {
-        waiting.contains_key(pair)
-            || slot
-                .as_ref()
-                .is_none_or(|progress| now < progress.not_before)
-    });
-    let mut due = Vec::new();
-    for (pair, is_claimed) in waiting {
-        let progress = pairs
-            .entry(pair.clone())
-            .or_insert_with(|| Some(Progress::new(now)));
-        let since = progress
-            .as_ref()
-            .map(|progress| progress.not_before)
-            .filter(|not_before| *not_before <= now);
-        due.extend(since.map(|since| (since, pair, is_claimed)));
-    }
-    due.sort();
-
-    let mut running: BTreeMap<String, usize> = BTreeMap::new();
-    for ((_, target), _) in pairs.iter().filter(|(_, progress)| progress.is_none()) {
-        *running.entry(target.clone()).or_default() += 1;
-    }
-    let mut free = SHARED_ROUNDS.saturating_sub(running.values().sum());
-    let take = |(_, pair, is_claimed): (Instant, Pair, bool)| {
-        let own = running.entry(pair.1.clone()).or_default();
-        if *own >= free.max(1) || pauses.holds(&pair.1) {
-            return None;
-        }
-        *own += 1;
-        free = free.saturating_sub(1);
-        let progress = pairs.get_mut(&pair)?.take()?;
-        Some((pair, is_claimed, progress))
-    };
-    due.into_iter().filter_map(take).collect()
-}
-
 impl Progress {
-    fn new(now: Instant) -> Self {
-        Self {
-            arrived: BTreeSet::new(),
-            feed: None,
-            failed: BTreeMap::new(),
-            pause: LOOK_EVERY,
-            not_before: now,
-        }
-    }
-
     /// Forgets the events up to a cursor, and those of another feed.
     fn begin_at(&mut self, cursor: Cursor) {
         let feed = Some(Cursor { after: 0, ..cursor });
@@ -279,13 +206,5 @@ impl Progress {
             .retain(|number| is_same && *number > cursor.after);
         self.failed
             .retain(|number, _| is_same && *number > cursor.after);
-    }
-
-    fn plan_next(&mut self, has_more: Option<bool>) {
-        self.pause = has_more.map_or(MAX_PAUSE.min(2 * self.pause), |_| LOOK_EVERY);
-        self.not_before = Instant::now();
-        if has_more != Some(true) {
-            self.not_before += self.pause;
-        }
     }
 }

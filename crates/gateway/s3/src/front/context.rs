@@ -23,7 +23,7 @@ use super::audit::AuditContext;
 use super::body::CheckedBody;
 use super::budget::DocumentPermit;
 use super::headers::{self, MAX_TAGS};
-use super::origin::{Origin, Place, Signing};
+use super::origin::{Origin, Place, ReplicationReader, Signing};
 use super::signer::Signer;
 use super::{Listener, S3Service};
 use crate::access::acl::Permission;
@@ -144,6 +144,13 @@ impl<'a> RequestContext<'a> {
         };
         // A browser sends a preflight with the URL of the real request, and so with its signature.
         if operation == Operation::Preflight {
+            return Ok(call);
+        }
+        if let Some(ReplicationReader(bucket)) = parts.extensions.get::<ReplicationReader>() {
+            if !parts.method.is_safe() || call.bucket_name()? != bucket {
+                return Err(Code::AccessDenied.into());
+            }
+            call.origin.is_replication = true;
             return Ok(call);
         }
         if let Some(signature) = SigV2::find(&request)? {

@@ -13,6 +13,7 @@ pub(super) mod notifications;
 pub(super) mod objects;
 pub(super) mod properties;
 pub(super) mod replicas;
+pub(super) mod replication;
 pub(super) mod revert;
 pub(super) mod uploads;
 pub(super) mod website;

@@ -12,6 +12,11 @@ use domain::timestamp::parse_rfc3339;
 use super::S3Service;
 use crate::access::time_value;
 
+/// An extension of a request, with which a replication rule reads its own bucket without a key.
+/// Only code in this process can attach an extension, so no client can send one.
+#[derive(Clone)]
+pub struct ReplicationReader(pub domain::BucketName);
+
 /// The connection and the signature of a request.
 #[derive(Clone, Copy)]
 pub(super) struct Origin {
@@ -23,6 +28,8 @@ pub(super) struct Origin {
     pub tls_version: Option<&'static str>,
     /// `None` for an anonymous request.
     pub signing: Option<Signing>,
+    /// Whether the request is a read that a [`ReplicationReader`] allows.
+    pub is_replication: bool,
 }
 
 /// The form of a signature.
@@ -99,6 +106,7 @@ impl Origin {
                 .filter(|_| forwarded.is_none())
                 .map(|version| version.0),
             signing: None,
+            is_replication: false,
         }
     }
 

@@ -1,5 +1,6 @@
-//! The webhooks that buckets can send events to. Only the operator changes this list, so no client
-//! can make a gateway call an address of its choice.
+//! The targets of a store: webhooks that buckets send events to, and buckets at other sites that
+//! they are replicated to. Only the operator changes this list, so no client can make a gateway
+//! call an address of its choice.
 
 use api::history::{NewTarget, Target};
 use domain::secret::is_key_name;
@@ -7,7 +8,8 @@ use domain::secret::is_key_name;
 use super::parameters::{invalid, shown};
 use super::request::{at_most, missing};
 use super::rows::{self, StoredTarget};
-use super::{Directory, Identities, change};
+use super::{Directory, Identities, change, require_level};
+use crate::wire::address::is_region;
 use crate::wire::error::Result;
 
 /// Maximum number of targets, and the most accounts of each.
@@ -25,14 +27,107 @@ pub struct Webhook {
     pub authorization: Option<String>,
 }
 
+/// A bucket at another site, with the access key for it.
+#[derive(Clone, PartialEq, Eq)]
+pub struct Site {
+    /// The address of the bucket.
+    pub address: SiteAddress,
+    /// The id of the access key.
+    pub key_id: String,
+    /// The secret of the access key.
+    pub secret: String,
+}
+
+/// The parts of a URL such as `s3+https://b.example.org:9000/photos?region=eu`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct SiteAddress {
+    /// The URL of the store, such as `https://b.example.org:9000`.
+    pub endpoint: String,
+    /// The name of the bucket.
+    pub bucket: String,
+    /// The region to sign requests with.
+    pub region: Option<String>,
+}
+
+impl SiteAddress {
+    /// Parses the URL of a replication target.
+    pub fn parse(url: &str) -> Option<Self> {
+        let uri: http::Uri = url.strip_prefix("s3+")?.parse().ok()?;
+        let bucket = domain::BucketName::parse(uri.path().trim_matches('/')).ok()?;
+        let region = match uri.query() {
+            Some(query) => Some(
+                query
+                    .strip_prefix("region=")
+                    .filter(|name| is_region(name))?,
+            ),
+            None => None,
+        };
+        Some(Self {
+            endpoint: format!("{}://{}", uri.scheme_str()?, uri.authority()?),
+            bucket: bucket.to_string(),
+            region: region.map(String::from),
+        })
+    }
+}
+
+impl Site {
+    fn parse(url: &str, token: Option<&str>) -> std::result::Result<Self, &'static str> {
+        let address = SiteAddress::parse(url)
+            .ok_or("Expected the URL of a bucket, such as s3+https://b.example.org:9000/photos.")?;
+        let (key_id, secret) = token
+            .and_then(|token| token.split_once(':'))
+            .filter(|(id, secret)| !id.is_empty() && !secret.is_empty())
+            .ok_or("A replication target needs an access key in the form ID:SECRET.")?;
+        Ok(Self {
+            address,
+            key_id: key_id.into(),
+            secret: secret.into(),
+        })
+    }
+}
+
 impl Directory {
-    /// Returns whether the store has any target.
-    pub fn has_targets(&self) -> bool {
-        !self.targets.is_empty()
+    /// Returns whether the store has any webhook.
+    pub fn has_webhooks(&self) -> bool {
+        self.targets
+            .values()
+            .any(|entry| !entry.0.target.is_bucket())
     }
 
-    /// Returns a target, or why the buckets of this account cannot use it.
+    /// Returns whether the store has any replication target.
+    pub fn has_sites(&self) -> bool {
+        self.targets
+            .values()
+            .any(|entry| entry.0.target.is_bucket())
+    }
+
+    /// Returns a webhook, or why the buckets of this account cannot use it.
     pub fn webhook(&self, name: &str, account: &str) -> std::result::Result<Webhook, String> {
+        let (target, token) = self.target_for(name, account)?;
+        if target.is_bucket() {
+            return Err(format!("the target {name} is a bucket, not a webhook"));
+        }
+        Ok(Webhook {
+            url: target.url.clone(),
+            authorization: token.as_deref().map(authorization),
+        })
+    }
+
+    /// Returns a replication target, or why the buckets of this account cannot use it.
+    pub fn site(&self, name: &str, account: &str) -> std::result::Result<Site, String> {
+        let (target, token) = self.target_for(name, account)?;
+        if !target.is_bucket() {
+            return Err(format!("the target {name} is a webhook, not a bucket"));
+        }
+        Site::parse(&target.url, token.as_deref()).map_err(String::from)
+    }
+
+    /// Returns a target with its token.
+    fn target_for(
+        &self,
+        name: &str,
+        account: &str,
+    ) -> std::result::Result<(&Target, Option<String>), String> {
         let found = self
             .targets
             .get(name)
@@ -44,16 +139,15 @@ impl Directory {
                 shown(name)
             ));
         };
-        let authorization = secret
+        let token = secret
             .as_deref()
-            .map(|secret| authorization(&String::from_utf8_lossy(secret)));
-        if stored.has_token && authorization.is_none() {
+            .map(|secret| String::from_utf8_lossy(secret).into_owned());
+        if stored.has_token && token.is_none() {
             return Err(format!(
                 "the token of the target {name} cannot be decrypted: add it again"
             ));
         }
-        let url = stored.target.url.clone();
-        Ok(Webhook { url, authorization })
+        Ok((&stored.target, token))
     }
 }
 
@@ -67,12 +161,24 @@ pub async fn list(store: &dyn Identities) -> Result<Vec<Target>> {
 /// Adds or changes a target. Returns all targets.
 pub async fn put(store: &dyn Identities, new: &NewTarget) -> Result<Vec<Target>> {
     check(new).map_err(invalid)?;
+    if new.target.is_bucket() {
+        let site = Site::parse(&new.target.url, new.token.as_deref());
+        site.map_err(|why| invalid(why.to_string()))?;
+        // An older gateway would take the target for a webhook.
+        require_level(store, domain::level::REPLICATION_LEVEL).await?;
+    }
     let stored = StoredTarget {
         target: new.target.clone(),
         has_token: new.token.is_some(),
     };
     let name = &new.target.name;
     change(store, |directory| {
+        let old = directory.targets.get(name);
+        if old.is_some_and(|old| old.0.target.is_bucket() != new.target.is_bucket()) {
+            return Err(invalid(format!(
+                "The name {name} belongs to a target of another kind. Choose another name."
+            )));
+        }
         let others = directory
             .targets
             .keys()
@@ -124,9 +230,10 @@ fn check(NewTarget { target, token }: &NewTarget) -> std::result::Result<(), Str
         });
         has_host && matches!(uri.scheme_str(), Some("http" | "https"))
     };
+    let url = target.url.strip_prefix("s3+").unwrap_or(&target.url);
     if !is_key_name(&target.name) {
         Err("The name of a target has 1 to 64 letters, digits, '.', '_' or '-'.".into())
-    } else if !is_word(&target.url) || !target.url.parse().is_ok_and(is_url) {
+    } else if !is_word(&target.url) || !url.parse().is_ok_and(is_url) {
         Err(
             "Expected a URL such as https://app.example.org/hook, without a user or password."
                 .into(),

@@ -97,6 +97,7 @@ codes! {
     NoSuchBucketPolicy NOT_FOUND "The bucket policy does not exist",
     NoSuchWebsiteConfiguration NOT_FOUND "The specified bucket does not have a website \
         configuration",
+    ReplicationConfigurationNotFoundError NOT_FOUND "The replication configuration was not found",
     NoSuchCORSConfiguration NOT_FOUND "The CORS configuration does not exist",
     NoSuchKey NOT_FOUND "The specified key does not exist.",
     NoSuchLifecycleConfiguration NOT_FOUND "The lifecycle configuration does not exist",

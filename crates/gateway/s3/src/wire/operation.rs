@@ -49,6 +49,7 @@ operations! {
     DeleteBucketLifecycle,
     DeleteBucketOwnershipControls,
     DeleteBucketPolicy,
+    DeleteBucketReplication,
     DeleteBucketTagging,
     DeleteBucketWebsite,
     DeleteObject,
@@ -64,6 +65,9 @@ operations! {
     GetBucketOwnershipControls,
     GetBucketPolicy,
     GetBucketPolicyStatus,
+    GetBucketReplication,
+    /// Reads the progress and the failures of the replication rules. Only kvfs has this operation.
+    GetBucketReplicationStatus,
     GetBucketTagging,
     GetBucketVersioning,
     GetBucketWebsite,
@@ -101,6 +105,7 @@ operations! {
     PutBucketNotificationConfiguration,
     PutBucketOwnershipControls,
     PutBucketPolicy,
+    PutBucketReplication,
     PutBucketTagging,
     PutBucketVersioning,
     PutBucketWebsite,
@@ -115,6 +120,8 @@ operations! {
     PutPublicAccessBlock,
     /// Stores the versions of another site. Only kvfs has this operation.
     PutReplicas,
+    /// Compares a bucket with a replication target again. This operation is MinIO's.
+    ResetBucketReplication,
     /// Gives keys an earlier state. Only kvfs has this operation.
     RevertChanges,
     UploadPart,
@@ -138,8 +145,7 @@ type Route = (Method, On, &'static str, Operation, &'static [&'static str]);
 const LACKING_ON_BUCKETS: &[&str] = &[
     "abac", "accelerate", "analytics", "default-storage-class", "intelligent-tiering", "inventory",
     "logging", "metadataAnnotationTable", "metadataConfiguration", "metadataInventoryTable",
-    "metadataJournalTable", "metadataTable", "metrics", "replication",
-    "requestPayment", "session",
+    "metadataJournalTable", "metadataTable", "metrics", "requestPayment", "session",
     "replication-check", "replication-metrics", "replication-reset-status",
 ];
 
@@ -237,6 +243,11 @@ const ROUTES: &[Route] = &[
     (Method::GET, On::Bucket, "publicAccessBlock", Operation::GetPublicAccessBlock, &[]),
     (Method::PUT, On::Bucket, "publicAccessBlock", Operation::PutPublicAccessBlock, &[]),
     (Method::DELETE, On::Bucket, "publicAccessBlock", Operation::DeletePublicAccessBlock, &[]),
+    (Method::GET, On::Bucket, "replication", Operation::GetBucketReplication, &[]),
+    (Method::PUT, On::Bucket, "replication", Operation::PutBucketReplication, &[]),
+    (Method::DELETE, On::Bucket, "replication", Operation::DeleteBucketReplication, &[]),
+    (Method::PUT, On::Bucket, "replication-reset", Operation::ResetBucketReplication, &["arn", "reset-id"]),
+    (Method::GET, On::Bucket, "replication-status", Operation::GetBucketReplicationStatus, &[]),
     (Method::GET, On::Bucket, "tagging", Operation::GetBucketTagging, &[]),
     (Method::PUT, On::Bucket, "tagging", Operation::PutBucketTagging, &[]),
     (Method::DELETE, On::Bucket, "tagging", Operation::DeleteBucketTagging, &[]),

@@ -20,14 +20,24 @@ use crate::remote::{Remote, text};
 use crate::stamp::{Stamp, probe_key};
 
 pub(super) const RENAMED: &str = "the target stores this name as another key";
-const NEWER: &str = "the copy is kept, because the source was restored or replaced and may be \
-    older; import the copy, or give it up with --once --overwrite";
-const ONLY_COPY: &str = "only the target has it, and the source was restored or replaced and may \
-    have lost it; import the copy, or accept that with --once --overwrite, which keeps it unless \
-    you add --prune";
-const PLAINTEXT: &str = "it is encrypted, and the target does not encrypt; pass --allow-plaintext \
-    to store the copy unencrypted";
-const NO_TAGS: &str = "if the target has no tags, pass --no-tags";
+
+/// The messages whose advice differs between `kvfs mirror` and a replication rule.
+pub(super) struct Advice {
+    pub newer: &'static str,
+    pub only_copy: &'static str,
+    pub plaintext: &'static str,
+    pub no_tags: &'static str,
+}
+
+pub(super) const FOR_COMMAND: Advice = Advice {
+    newer: "the copy is kept, because the source was restored or replaced and may be older; \
+        import the copy, or give it up with --once --overwrite",
+    only_copy: "only the target has it, and the source was restored or replaced and may have lost \
+        it; import the copy, or accept that with --once --overwrite, which keeps it unless you \
+        add --prune",
+    plaintext: "it is encrypted, and the target does not encrypt; --allow-plaintext accepts that",
+    no_tags: "if the target has no tags, pass --no-tags",
+};
 
 /// The work on a key.
 pub(super) struct Task {
@@ -52,6 +62,7 @@ pub(super) enum Done {
 pub(super) struct Copier {
     pub job: Job,
     pub options: MirrorOptions,
+    pub advice: Advice,
     /// The timeline of the cursor.
     pub timeline: String,
     /// Whether a copy from another timeline was seen.
@@ -97,7 +108,7 @@ impl Copier {
             let deletes = self.options.prunes || self.options.deletes && task.known.is_deleted;
             return match copy {
                 None => Ok(Done::Nothing),
-                Some(_) if is_kept => Err(invalid(ONLY_COPY)),
+                Some(_) if is_kept => Err(invalid(self.advice.only_copy)),
                 Some(_) if !deletes => Ok(Done::Surplus),
                 Some(_) => self
                     .job
@@ -184,7 +195,7 @@ impl Copier {
             Ok(()) if self.options.skips_tags || self.tags_of_copy(key).await? == tags => {
                 return Ok(Done::Equal);
             }
-            _ if is_kept => return Err(invalid(NEWER)),
+            _ if is_kept => return Err(invalid(self.advice.newer)),
             Ok(()) => return self.set_tags(key, &tags).await.map(|()| Done::Updated),
             Err(error) if task.known.is_altered => return Err(error),
             Err(_) => self.copy(key, version, &original, &tags).await?,
@@ -238,7 +249,7 @@ impl Copier {
     /// Fails unless a copy has the headers and the protection of its original.
     fn check(&self, original: &HeaderMap, copy: &HeaderMap) -> Result<()> {
         if self.job.is_exposed(original, copy) {
-            return Err(invalid(PLAINTEXT));
+            return Err(invalid(self.advice.plaintext));
         }
         match other_header(original, copy) {
             Some(name) => Err(invalid(format!(
@@ -263,7 +274,9 @@ impl Copier {
                 .encryption
                 .get_or_try_init(|| job.probe_encryption(&probe))
                 .await?;
-            encryption = found.clone().ok_or_else(|| invalid(PLAINTEXT))?;
+            encryption = found
+                .clone()
+                .ok_or_else(|| invalid(self.advice.plaintext))?;
         }
         let mut new = NewCopy {
             key,
@@ -287,7 +300,7 @@ impl Copier {
         }
         match copied {
             Err(error) if !tags.is_empty() && job.transfer.target.has_sent(&error) => {
-                Err(advised(error, NO_TAGS))
+                Err(advised(error, self.advice.no_tags))
             }
             copied => copied.map(|_| job.transfer.tally.moved.lock().add(1, 0)),
         }
@@ -304,7 +317,7 @@ impl Copier {
             Err(error) if error.is_unsupported() || error.is_one_of(&[ErrorCode::NoSuchTagSet]) => {
                 Ok(String::new())
             }
-            found => found.map_err(|error| advised(error, NO_TAGS)),
+            found => found.map_err(|error| advised(error, self.advice.no_tags)),
         }
     }
 
@@ -321,9 +334,12 @@ impl Copier {
             .target
             .call(&request, document.as_bytes())
             .await;
-        sent.map_err(|error| advised(error, NO_TAGS))?;
+        sent.map_err(|error| advised(error, self.advice.no_tags))?;
         if self.tags_of_copy(key).await? != tags {
-            return Err(invalid(format!("its copy has other tags; {NO_TAGS}")));
+            return Err(invalid(format!(
+                "its copy has other tags; {}",
+                self.advice.no_tags
+            )));
         }
         Ok(())
     }

@@ -94,8 +94,9 @@ impl Copier {
         if !matches!(done, Done::Copied(_) | Done::Updated | Done::Equal) || may_be_renamed(key) {
             return Ok(hidden);
         }
-        let above = key.match_indices('/').map(|(at, _)| &key[..at]);
-        for folder in above.filter(|folder| folder.starts_with(&self.options.prefix)) {
+        let mut above: Vec<&str> = key.match_indices('/').map(|(at, _)| &key[..at]).collect();
+        above.retain(|folder| folder.starts_with(&self.options.prefix));
+        for folder in above {
             let known = folders.lock().get(folder).copied();
             let (is_original, is_object) = match known {
                 Some(known) => known,

@@ -2,6 +2,7 @@
 
 mod bucket_rules;
 mod replicas;
+mod replication_rules;
 
 use std::fs;
 use std::path::Path;
@@ -43,6 +44,7 @@ pub fn store(to: &Path) {
         requests.extend(write_rewritten(&store));
         requests.extend(write_feeds(&store));
         requests.extend(bucket_rules::write(&store));
+        requests.extend(replication_rules::write(&store));
         requests.extend(write_safeguards(&store));
         requests.extend(write_forks(&store));
         requests.extend(write_fallback(&store));

@@ -23,6 +23,7 @@ mod limits;
 mod model;
 mod operators;
 mod quotas;
+mod replication_rules;
 mod signer;
 mod sites;
 mod summaries;

@@ -100,6 +100,7 @@ fn describe_change(bucket: &str, change: &Change) -> String {
         Change::PublicAccess(_) => ("public access block", String::new()),
         Change::Lock(_) => ("object lock", String::new()),
         Change::Cors(_) => ("CORS rules", String::new()),
+        Change::Replication(_) => "replication rules",
         Change::Notifications(_) => ("notifications", String::new()),
     };
     format!("set the {setting} of the bucket {bucket}{value}")
@@ -250,6 +251,15 @@ async fn differences(settings: &Settings<'_>, wanted: &Bucket) -> Result<Vec<Cha
         let old = settings.website().await?;
         let new = Some(pages.applied_to(old.clone())?);
         changes.extend((new != old).then_some(Change::Website(new)));
+    }
+    if let Some(rules) = &wanted.replicate {
+        let old = settings.replication().await?;
+        let new: Vec<_> = rules.iter().map(|rule| rule.applied_to(&old)).collect();
+        if new != old {
+            // Rules need versioning, so they are removed before it ends, and added after it begins.
+            let at = if new.is_empty() { 0 } else { changes.len() };
+            changes.insert(at, Change::Replication(new));
+        }
     }
     if wanted.expire_days.is_named() || wanted.old_versions_days.is_named() {
         changes.extend(with_rule(settings.lifecycle().await?, wanted));

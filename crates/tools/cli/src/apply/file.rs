@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, Result, anyhow, bail, ensure};
 use bootstrap::{sizes, text};
 use s3::iam::parameters::is_in_names;
+use s3::wire::replication;
 use serde::{Deserialize, Deserializer};
 
 use crate::bucket::{lifecycle, quota};
@@ -73,6 +74,8 @@ pub(super) struct Bucket {
     pub max_objects: Limit<u64>,
     pub website: Option<crate::bucket::website::Pages>,
     pub policy: Option<Policy>,
+    /// All replication rules of the bucket. An empty list removes them.
+    pub replicate: Option<Vec<crate::bucket::replicate::WantedRule>>,
 }
 
 /// A document, in a file or in this one.
@@ -241,6 +244,14 @@ impl Bucket {
     fn complete(&mut self, name: &str, dir: &Path) -> Result<()> {
         if let Some(problem) = s3::wire::address::problem_with_name(name) {
             bail!("{problem}");
+        }
+        if let Some(wanted) = self.replicate.as_ref().filter(|rules| !rules.is_empty()) {
+            ensure!(
+                self.versions == Some(true),
+                "replicate needs versions = true"
+            );
+            let rules: Vec<_> = wanted.iter().map(|rule| rule.applied_to(&[])).collect();
+            replication::parse(replication::document(&rules).as_bytes())?;
         }
         if let Some(pages) = &self.website {
             pages.applied_to(None)?;

@@ -1,9 +1,9 @@
-//! `kvfs target`: the webhooks that buckets can send events to.
+//! `kvfs target`: the webhooks and the buckets at other sites to which buckets can send changes.
 
 use std::io::{self, Write};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
-use anyhow::Result;
+use anyhow::{Context, Result, ensure};
 use api::endpoints::requests::{Nothing, WhichBucket};
 use api::endpoints::{CHANGE_HISTORY, PUT_TARGET, REMOVE_TARGET, TARGETS};
 use api::history::{HistoryChange, NewTarget, Target, WhichTarget};
@@ -13,23 +13,32 @@ use serde_json::json;
 
 use crate::history::describe;
 use crate::output::terminal::OneLine;
-use crate::secrets::read_given_secret;
+use crate::secrets::{read_given_secret, read_key_file};
 use crate::session::Session;
 
-/// Webhooks for event notifications: add, list, remove, skip.
+/// Webhooks and replication targets: add, list, remove, skip.
 #[derive(Subcommand)]
 pub enum Webhooks {
-    /// Register a webhook, or change it. Buckets can then name it in their notifications.
+    /// Register a webhook or a bucket at another site, or change it. Rules can then name it.
     #[command(after_help = "\
-Example:
+A webhook:
   kvfs target add thumbs https://app.example.org/hook --token-file token
   kvfs bucket notify photos --target thumbs --events put
-With the tools of AWS, its QueueArn is arn:kvfs:sqs:::thumbs.")]
+With the tools of AWS, its QueueArn is arn:kvfs:sqs:::thumbs.
+
+A replication target:
+  kvfs target add site-b s3+https://b.example.org:9000/photos --key-file key
+  kvfs bucket replicate photos --to site-b
+With the tools of AWS, its Destination is arn:aws:s3:::site-b.")]
     Add {
-        /// Name of the webhook.
+        /// Name of the target.
         name: String,
-        /// URL to which the events are sent.
+        /// URL of the webhook, or `s3+https://HOST:PORT/BUCKET` for a replication target.
         url: String,
+        /// Read the access key of a replication target from this file. The file contains
+        /// `ID:SECRET`, or the output of `kvfs user add`.
+        #[arg(long, value_name = "FILE", conflicts_with_all = ["token_file", "token_env"])]
+        key_file: Option<PathBuf>,
         /// Read the webhook's bearer token from this file. A value that already begins with an
         /// authentication scheme is sent unchanged.
         #[arg(long, value_name = "FILE", conflicts_with = "token_env")]
@@ -37,15 +46,15 @@ With the tools of AWS, its QueueArn is arn:kvfs:sqs:::thumbs.")]
         /// Read the bearer token from the environment variable with this name.
         #[arg(long, value_name = "NAME")]
         token_env: Option<String>,
-        /// An account whose buckets may use the webhook, or `*` for all. Can be repeated.
+        /// An account whose buckets may use the target, or `*` for all. Can be repeated.
         #[arg(long = "account", value_name = "NAME", default_value = domain::usage::NATIVE_OWNER)]
         accounts: Vec<String>,
     },
-    /// List the webhooks. `kvfs status` shows the events that wait for them.
+    /// List the targets. `kvfs status` shows the changes that wait for them.
     List,
-    /// Remove a webhook. If a bucket's rules still name the webhook, its events stay queued.
+    /// Remove a target. If a bucket's rules still name a removed webhook, its events stay queued.
     Remove {
-        /// Name of the webhook.
+        /// Name of the target.
         name: String,
     },
     /// Discard the event that a webhook keeps refusing, so that later events can be delivered.
@@ -68,18 +77,26 @@ impl Webhooks {
             Self::Add {
                 name,
                 url,
+                key_file,
                 token_file,
                 token_env,
                 accounts,
             } => {
-                let new = NewTarget {
-                    target: Target {
-                        name,
-                        url,
-                        accounts,
-                    },
-                    token: read_given_secret(token_env.as_deref(), token_file.as_deref())?,
+                let target = Target {
+                    name,
+                    url,
+                    accounts,
                 };
+                ensure!(
+                    target.is_bucket() == key_file.is_some(),
+                    "a replication target needs both --key-file and a URL such as \
+                     s3+https://HOST:9000/BUCKET"
+                );
+                let token = match key_file {
+                    Some(path) => Some(read_access_key(&path)?),
+                    None => read_given_secret(token_env.as_deref(), token_file.as_deref())?,
+                };
+                let new = NewTarget { target, token };
                 gateway()?.call(&PUT_TARGET, &Nothing {}, &new).await?
             }
             Self::List => gateway()?.fetch(&TARGETS).await?,
@@ -92,6 +109,26 @@ impl Webhooks {
         };
         session.show(&json!({ "targets": targets }), |out, _| show(out, &targets))
     }
+}
+
+/// Returns the access key in a file, as `ID:SECRET`.
+fn read_access_key(path: &Path) -> Result<String> {
+    let text = String::from_utf8_lossy(&read_key_file(path)?).into_owned();
+    let document: serde_json::Value = serde_json::from_str(&text).unwrap_or_default();
+    let field = |name: &str, label: &str| {
+        let in_line = text.lines().find_map(|line| line.strip_prefix(label));
+        Some(document[name].as_str().or(in_line)?.trim().to_string())
+    };
+    let printed = field("id", "access key id:").zip(field("secret", "secret access key:"));
+    let line = text.trim();
+    let is_pair = document.is_null() && line.contains(':') && !line.contains('\n');
+    let key = printed.map(|(id, secret)| format!("{id}:{secret}"));
+    key.or(is_pair.then(|| line.to_string())).with_context(|| {
+        format!(
+            "{} must contain ID:SECRET, or the key that `kvfs user add` has printed",
+            path.display()
+        )
+    })
 }
 
 async fn skip(session: &mut Session<'_>, name: String, bucket: &str, all: bool) -> Result<()> {
@@ -119,15 +156,16 @@ fn show(out: &mut dyn Write, targets: &[Target]) -> io::Result<()> {
     if targets.is_empty() {
         writeln!(out, "there are no targets")?;
     }
-    for Target {
-        name,
-        url,
-        accounts,
-    } in targets
-    {
+    for target in targets {
+        let Target {
+            name,
+            url,
+            accounts,
+        } = target;
+        let service = if target.is_bucket() { "s3" } else { "sqs" };
         writeln!(
             out,
-            "arn:kvfs:sqs:::{name}  {}  for {}",
+            "arn:kvfs:{service}:::{name}  {}  for {}",
             OneLine(url),
             OneLine(accounts.join(", "))
         )?;

@@ -65,7 +65,7 @@ pub(super) async fn config(call: &Call<'_>) -> Result<Response> {
 async fn webhook_lines(call: &Call<'_>, id: &str) -> Result<String> {
     let mut lines = Vec::new();
     for target in call.store.admin().fetch(&TARGETS).await? {
-        if id.is_empty() || target.name == id {
+        if !target.is_bucket() && (id.is_empty() || target.name == id) {
             let suffix = if target.name == NO_ID {
                 String::new()
             } else {

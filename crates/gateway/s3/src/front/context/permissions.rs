@@ -171,6 +171,9 @@ impl RequestContext<'_> {
         case: Case,
         refuses: fn(Verdict<'v>) -> bool,
     ) -> bool {
+        if self.origin.is_replication {
+            return false;
+        }
         let action = target.version.map_or(action, |_| with_version(action));
         let resource = match target.key {
             Some(key) if !is_list(action) => {

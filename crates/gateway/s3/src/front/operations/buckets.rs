@@ -311,6 +311,10 @@ pub(in crate::front) async fn versioning(call: &RequestContext<'_>) -> Result<Re
     if bucket.lock.is_some() && !is_enabled {
         return Err(Code::InvalidBucketState.into());
     }
+    if !bucket.replication.is_empty() && !is_enabled {
+        let message = "Versioning cannot be suspended while the bucket has a replication rule.";
+        return Err(S3Error::new(Code::InvalidBucketState, message));
+    }
     let versioning = if is_enabled {
         Versioning::Enabled
     } else {

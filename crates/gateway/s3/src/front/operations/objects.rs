@@ -218,6 +218,9 @@ pub(in crate::front) async fn get(call: &RequestContext<'_>) -> Result<Response>
 
     describe(&mut response, &bucket, &object);
     encryption::describe(&mut response, encryption.as_ref());
+    if let Some(status) = super::replication::status(call, &bucket, &object).await {
+        set(&mut response, "x-amz-replication-status", status);
+    }
     if call.version()?.is_none() && !bucket.lifecycle.is_empty() {
         let seen = Seen {
             modified_ms: object.origin.arrived_ms,

@@ -1,0 +1,215 @@
+//! The progress of a replication rule, which copies a bucket to another site.
+//!
+//! A rule has a named cursor in the feed of its bucket, a [`ProgressRow`], and a [`Failure`] for
+//! each key that could not be copied. No version stores whether it was replicated, because that
+//! would cost a second commit for each put. [`RuleState::status`] computes the answer instead.
+//!
+//! Example: versions are written at the log positions 10, 20 and 30, and the cursor has passed the
+//! first two. The rule has then reached position 29, so only the third version is pending.
+
+use serde::{Deserialize, Serialize};
+
+use super::{ChangeKind, Cursor};
+use crate::version::VersionId;
+use crate::{BucketName, LogPosition, ObjectKey};
+
+/// Maximum number of failed keys that a rule records by name. Further failures are only counted.
+pub const MAX_FAILURES: u64 = 10_000;
+
+/// The settings of a rule that the state machine reads.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct RuleScope {
+    /// The name of the target.
+    pub target: String,
+    /// Only keys that begin with this text are copied.
+    pub prefix: String,
+    /// Whether delete markers are left out.
+    pub skips_markers: bool,
+    /// Whether the rule is paused. Its changes wait in the feed.
+    pub is_disabled: bool,
+}
+
+/// The bucket that a gateway has found at the address of a target.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Peer {
+    /// The URL of the target.
+    pub url: String,
+    /// The identity of a kvfs bucket that accepts versions. It changes when that bucket is restored
+    /// or replaced. `None` stands for a target that gets only current objects.
+    pub identity: Option<String>,
+}
+
+/// What a comparison copies. Each variant includes the earlier ones.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum Depth {
+    /// The versions that clients have written at this site.
+    Own,
+    /// Replicas too, because one of the sites may have lost data.
+    WithReplicas,
+    /// An operator has asked for the comparison, so it also replaces copies that may be newer.
+    Resync,
+}
+
+/// A pass over all keys, which copies whatever the target lacks.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Comparison {
+    /// The last key that has been compared.
+    pub after: Option<ObjectKey>,
+}
+
+/// The state of a rule, besides its cursor.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ProgressRow {
+    /// The settings for which this progress holds.
+    pub scope: RuleScope,
+    /// The position of the last step. Work that began before that step is refused.
+    pub changed_at: LogPosition,
+    /// The bucket for which this progress holds. `None` until the target has responded.
+    pub peer: Option<Peer>,
+    /// The target has all changes up to this position, except those of failed keys.
+    pub reached: LogPosition,
+    /// The comparison that is in progress.
+    pub comparison: Option<Comparison>,
+    /// The depth of the latest comparison.
+    pub depth: Depth,
+    /// The number of keys that have a [`Failure`].
+    pub failed: u64,
+    /// The number of failures beyond [`MAX_FAILURES`]. Only a comparison finds their keys again.
+    pub unlisted: u64,
+    /// The number of the last change that made an old version current again. A target that gets
+    /// only current objects lacks that version until the cursor has passed this change.
+    pub last_revival: u64,
+}
+
+impl ProgressRow {
+    /// Returns whether the target is known to keep versions with their ids.
+    pub fn has_versions(&self) -> bool {
+        self.peer
+            .as_ref()
+            .is_some_and(|peer| peer.identity.is_some())
+    }
+}
+
+/// A key that could not be copied.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Failure {
+    /// The key.
+    pub key: ObjectKey,
+    /// The error of the last attempt.
+    pub reason: String,
+    /// The changes that the next attempt must repeat, because the cursor has passed them.
+    pub changes: Vec<(VersionId, ChangeKind)>,
+    /// Whether the next attempt includes replicas.
+    pub with_replicas: bool,
+}
+
+/// A change of the progress of a rule.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum RuleStep {
+    /// Makes the gateway the worker of the rule. If the cursor is lost, a comparison begins.
+    Claim,
+    /// Begins a comparison on the request of an operator. Any gateway can take this step.
+    Resync,
+    /// Begins a comparison with this bucket.
+    Compare(Peer),
+    /// Records why the worker makes no progress.
+    Report(String),
+    /// Records finished work.
+    Advance {
+        /// The [`ProgressRow::changed_at`] with which the work began.
+        seen: LogPosition,
+        /// The work.
+        work: Work,
+        /// The keys that have failed in it.
+        failures: Vec<Failure>,
+    },
+}
+
+/// A finished piece of work.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Work {
+    /// The changes up to this number were sent.
+    Followed(u64),
+    /// The keys up to this key were compared. `None` ends the comparison.
+    Compared(Option<ObjectKey>),
+    /// These keys had failed before, and have now been copied.
+    Retried(Vec<ObjectKey>),
+}
+
+/// The failures that a read returns with each rule.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum WantedFailures {
+    /// No failures.
+    Nothing,
+    /// The failure of this key, if it has one.
+    Of(ObjectKey),
+    /// The first [`FAILURES_IN_PAGE`] failures after this key.
+    After(Option<ObjectKey>),
+}
+
+/// The number of failures that one read returns for a rule.
+pub const FAILURES_IN_PAGE: usize = 100;
+
+/// All that the metadata knows about a rule.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RuleState {
+    /// The bucket of the rule.
+    pub bucket: BucketName,
+    /// The position of its cursor.
+    pub cursor: Cursor,
+    /// The number of changes after the cursor.
+    pub waiting: u64,
+    /// Whether the feed has dropped some of these changes, or the metadata was restored.
+    pub is_lost: bool,
+    /// Whether all rules are paused since a restore from a backup.
+    pub is_paused: bool,
+    /// The lease of the gateway that works on the rule, unless that lease has ended.
+    pub worker: Option<LogPosition>,
+    /// The last error of the worker, until it succeeds again.
+    pub problem: Option<String>,
+    /// The progress.
+    pub progress: ProgressRow,
+    /// The failures that the read has asked for.
+    pub failures: Vec<Failure>,
+}
+
+/// The replication status of a version. With several rules, the greatest status counts.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Status {
+    /// The target has the version.
+    Completed,
+    /// The target is not known to have the version.
+    Pending,
+    /// The key could not be copied, and will be tried again.
+    Failed,
+}
+
+impl RuleState {
+    /// Returns the status of a version that was last changed at `changed_at`. If the rule has
+    /// failed keys, the state must have been read with [`WantedFailures::Of`] this key.
+    pub fn status(&self, key: &[u8], changed_at: LogPosition) -> Status {
+        if self
+            .failures
+            .iter()
+            .any(|failure| failure.key.as_bytes() == key)
+        {
+            Status::Failed
+        } else if self.is_lost || self.progress.reached < changed_at {
+            Status::Pending
+        } else {
+            Status::Completed
+        }
+    }
+
+    /// Returns why nothing is copied at the moment, if there is such a reason.
+    pub fn blocker(&self) -> Option<&str> {
+        if self.progress.scope.is_disabled {
+            Some("the rule is disabled")
+        } else if self.is_paused {
+            Some("replication is paused since the restore, until you run `kvfs backup resume`")
+        } else {
+            self.problem.as_deref()
+        }
+    }
+}

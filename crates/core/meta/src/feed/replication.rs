@@ -1,0 +1,386 @@
+//! Stores the [progress of replication rules](domain::feed::replication).
+//!
+//! One command moves the cursor and records the keys that have failed. So there is no moment at
+//! which a change is behind the cursor, missing at the target, and not known to have failed.
+
+use domain::change::{Outcome, Refusal};
+use domain::feed::replication::{
+    Comparison, Depth, FAILURES_IN_PAGE, Failure, MAX_FAILURES, ProgressRow, RuleScope, RuleState,
+    RuleStep, WantedFailures, Work,
+};
+use domain::feed::{ChangeKind, ChangeRow, Cursor, CursorRow, FeedRow, MAX_CHANGES, Reader};
+use domain::{BucketName, LogPosition};
+
+use super::cursors::shortened;
+use super::read::{cluster, live_worker, no_cursor};
+use super::{change, of_bucket};
+use crate::keys;
+use crate::limits::within;
+use crate::machine::{self, CommandError, Machine, damaged_key, decode};
+use crate::tables::{StorageError, Table, Tables};
+
+/// Returns the states of the rules of one bucket, or of all buckets.
+pub fn rule_states(
+    tables: &dyn Tables,
+    bucket: Option<&BucketName>,
+    wanted: &WantedFailures,
+) -> Result<Vec<RuleState>, StorageError> {
+    let prefix = match bucket {
+        Some(bucket) => keys::replication(bucket, ""),
+        None => keys::REPLICATION.as_bytes().to_vec(),
+    };
+    let mut states = Vec::new();
+    for (key, _) in machine::scan_prefix(tables, Table::Cluster, &prefix, usize::MAX)? {
+        let names = String::from_utf8_lossy(&key[keys::REPLICATION.len()..]);
+        let (bucket, target) = names.split_once('/').unwrap_or_default();
+        let bucket = BucketName::parse(bucket).map_err(|_| damaged_key(Table::Cluster))?;
+        states.push(rule_state(tables, &bucket, target, wanted)?);
+    }
+    Ok(states)
+}
+
+/// Returns the state of a rule, which must exist.
+pub fn rule_state(
+    tables: &dyn Tables,
+    bucket: &BucketName,
+    target: &str,
+    wanted: &WantedFailures,
+) -> Result<RuleState, StorageError> {
+    let Rows {
+        feed,
+        cursor,
+        progress,
+    } = Rows::read(tables, bucket, target)?.ok_or_else(|| {
+        StorageError(format!(
+            "a row of the replication of {bucket} to {target} is missing"
+        ))
+    })?;
+    let key_of = |key: &[u8]| keys::replication_failure(bucket, target, key);
+    let mut failures: Vec<Failure> = Vec::new();
+    match wanted {
+        WantedFailures::Nothing => {}
+        WantedFailures::Of(key) => {
+            failures.extend(machine::get::<Failure>(
+                tables,
+                Table::Cluster,
+                &key_of(key.as_bytes()),
+            )?);
+        }
+        WantedFailures::After(key) => {
+            let mut from = key_of(key.as_ref().map(|key| key.as_bytes()).unwrap_or_default());
+            from.push(0);
+            let to = keys::after_prefix(&key_of(&[]));
+            for (_, value) in tables.scan(Table::Cluster, &from, &to, FAILURES_IN_PAGE)? {
+                failures.push(decode(Table::Cluster, &value)?);
+            }
+        }
+    }
+
+    let generation = cluster(tables)?.map_or(0, |cluster| cluster.generation);
+    Ok(RuleState {
+        bucket: bucket.clone(),
+        cursor: Cursor {
+            generation,
+            feed: feed.id,
+            after: cursor.after,
+        },
+        waiting: feed.newest.saturating_sub(cursor.after),
+        is_lost: cursor.is_lost(Reader::Replication, &feed, generation),
+        is_paused: crate::offsite::row(tables)?.is_paused,
+        worker: live_worker(tables, &cursor)?,
+        problem: cursor.problem,
+        progress,
+        failures,
+    })
+}
+
+/// The rows that describe a rule.
+struct Rows {
+    feed: FeedRow,
+    cursor: CursorRow,
+    progress: ProgressRow,
+}
+
+impl Rows {
+    fn read(
+        tables: &dyn Tables,
+        bucket: &BucketName,
+        target: &str,
+    ) -> Result<Option<Self>, StorageError> {
+        let key = keys::cursor(bucket, Reader::Replication, target);
+        let cursor: Option<CursorRow> = machine::get(tables, Table::Cursors, &key)?;
+        let key = keys::replication(bucket, target);
+        let progress: Option<ProgressRow> = machine::get(tables, Table::Cluster, &key)?;
+        let all = of_bucket(tables, bucket)?.zip(cursor).zip(progress);
+        Ok(all.map(|((feed, cursor), progress)| Self {
+            feed,
+            cursor,
+            progress,
+        }))
+    }
+
+    /// Begins a comparison at the first key. No version counts as replicated until it has ended.
+    fn begin_comparison(&mut self, depth: Depth, now_ms: u64) {
+        let progress = &mut self.progress;
+        // The new comparison must also do what an earlier one has left unfinished.
+        let is_unfinished = progress.comparison.is_some() || progress.unlisted > 0;
+        progress.depth = if is_unfinished {
+            progress.depth.max(depth)
+        } else {
+            depth
+        };
+        progress.comparison = Some(Comparison { after: None });
+        progress.reached = LogPosition(0);
+        progress.unlisted = 0;
+        self.cursor.created_ms = now_ms;
+    }
+}
+
+impl Machine<'_> {
+    /// Makes the progress of a rule fit its new settings. The rule already has its cursor.
+    pub(super) fn follow_rule(
+        &mut self,
+        bucket: &BucketName,
+        scope: RuleScope,
+    ) -> Result<(), CommandError> {
+        let Some(mut rows) = Rows::read(&*self.tables, bucket, &scope.target)? else {
+            self.use_clock_numbers(bucket)?;
+            let cursor = self.cursor(bucket, Reader::Replication, &scope.target)?;
+            let rows = Rows {
+                feed: self.open_feed(bucket)?,
+                cursor: cursor.unwrap_or_default(),
+                progress: ProgressRow {
+                    scope,
+                    changed_at: self.at,
+                    peer: None,
+                    reached: LogPosition(0),
+                    comparison: Some(Comparison { after: None }),
+                    depth: Depth::Own,
+                    failed: 0,
+                    unlisted: 0,
+                    last_revival: 0,
+                },
+            };
+            return self.put_rule_rows(bucket, rows);
+        };
+        let old = &rows.progress.scope;
+        if *old == scope {
+            return Ok(());
+        }
+        // The cursor has passed the changes that the old settings left out.
+        if !scope.prefix.starts_with(&old.prefix) || old.skips_markers && !scope.skips_markers {
+            rows.begin_comparison(Depth::Own, self.now_ms);
+        }
+        rows.progress.scope = scope;
+        self.put_rule_rows(bucket, rows)
+    }
+
+    /// Removes the progress and the failures of a rule.
+    pub(super) fn remove_progress(
+        &mut self,
+        bucket: &BucketName,
+        target: &str,
+    ) -> Result<(), CommandError> {
+        let prefix = keys::replication_failure(bucket, target, &[]);
+        for (key, _) in machine::scan_prefix(&*self.tables, Table::Cluster, &prefix, usize::MAX)? {
+            self.delete(Table::Cluster, &key)?;
+        }
+        self.delete(Table::Cluster, &keys::replication(bucket, target))
+    }
+
+    /// Makes an old version pending if the change with this number has made it current again. This
+    /// concerns only the targets that get current objects, because the others have that version.
+    pub(super) fn note_revival(
+        &mut self,
+        bucket: &BucketName,
+        number: u64,
+        row: &ChangeRow,
+    ) -> Result<(), CommandError> {
+        let is_revival = row.kind == ChangeKind::Delete && row.before != row.after;
+        let Some(revived) = row.after.as_ref().filter(|_| is_revival) else {
+            return Ok(());
+        };
+        let prefix = keys::replication(bucket, "");
+        for (key, value) in
+            machine::scan_prefix(&*self.tables, Table::Cluster, &prefix, usize::MAX)?
+        {
+            let mut progress: ProgressRow = decode(Table::Cluster, &value)?;
+            if !progress.has_versions() {
+                progress.reached = progress.reached.min(just_before(revived.state));
+                progress.last_revival = number;
+                self.put(Table::Cluster, &key, &progress)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Executes a step of a rule for the holder of `lease`.
+    pub(super) fn step_rule(
+        &mut self,
+        lease: LogPosition,
+        bucket: &BucketName,
+        target: &str,
+        step: &RuleStep,
+    ) -> Result<Outcome, CommandError> {
+        let rows = Rows::read(&*self.tables, bucket, target)?;
+        let mut rows = rows.ok_or_else(|| no_cursor(bucket, Reader::Replication, target))?;
+        if *step != RuleStep::Resync {
+            if !self.may_take_over(rows.cursor.worker, lease)? {
+                return Err(Refusal::Changed.into());
+            }
+            rows.cursor.worker = Some(lease);
+        }
+
+        let generation = self.cluster.generation;
+        let is_lost = rows
+            .cursor
+            .is_lost(Reader::Replication, &rows.feed, generation);
+        if is_lost {
+            rows.begin_comparison(Depth::Own, self.now_ms);
+            if rows.cursor.generation != generation {
+                // This also ends a resync from before the restore, which could replace newer
+                // copies at the target.
+                rows.progress.depth = Depth::WithReplicas;
+            }
+            rows.cursor.generation = generation;
+            rows.cursor.after = rows.feed.newest;
+        }
+
+        match step {
+            RuleStep::Claim => {}
+            RuleStep::Resync => {
+                rows.progress.peer = None;
+                rows.cursor.problem = None;
+                rows.begin_comparison(Depth::Resync, self.now_ms);
+            }
+            RuleStep::Compare(peer) => {
+                let old = rows.progress.peer.replace(peer.clone());
+                let is_replaced = old.is_some_and(|old| old != *peer);
+                let depth = if is_replaced {
+                    Depth::WithReplicas
+                } else {
+                    Depth::Own
+                };
+                rows.begin_comparison(depth, self.now_ms);
+            }
+            RuleStep::Report(problem) => rows.cursor.problem = Some(shortened(problem)),
+            RuleStep::Advance {
+                seen,
+                work,
+                failures,
+            } => {
+                if is_lost || *seen != rows.progress.changed_at {
+                    return Err(Refusal::Changed.into());
+                }
+                self.advance_rule(bucket, &mut rows, work, failures)?;
+            }
+        }
+        self.put_rule_rows(bucket, rows)?;
+        Ok(Outcome::Done)
+    }
+
+    fn advance_rule(
+        &mut self,
+        bucket: &BucketName,
+        rows: &mut Rows,
+        work: &Work,
+        failures: &[Failure],
+    ) -> Result<(), CommandError> {
+        let Rows {
+            feed,
+            cursor,
+            progress,
+        } = rows;
+        within("failed keys", failures.len(), MAX_FAILURES as usize)?;
+        match work {
+            Work::Followed(to) if (cursor.after..=feed.newest).contains(to) => cursor.after = *to,
+            Work::Compared(last) if progress.comparison.is_some() => {
+                progress.comparison = last.clone().map(|key| Comparison { after: Some(key) });
+            }
+            Work::Retried(copied) => {
+                within("copied keys", copied.len(), MAX_CHANGES)?;
+                for key in copied {
+                    let key =
+                        keys::replication_failure(bucket, &progress.scope.target, key.as_bytes());
+                    if self.tables.get(Table::Cluster, &key)?.is_some() {
+                        self.delete(Table::Cluster, &key)?;
+                        progress.failed = progress.failed.saturating_sub(1);
+                    }
+                }
+            }
+            Work::Followed(_) | Work::Compared(_) => return Err(Refusal::Changed.into()),
+        }
+        for failure in failures {
+            self.add_failure(bucket, progress, failure)?;
+        }
+        cursor.problem = None;
+
+        if progress.comparison.is_none()
+            && progress.unlisted == 0
+            && progress.last_revival <= cursor.after
+        {
+            // One command can make several changes, so the position of the last change that was
+            // sent would claim too much.
+            progress.reached = if cursor.after < feed.newest {
+                just_before(change(&*self.tables, bucket, feed, cursor.after + 1)?.at)
+            } else {
+                self.at
+            };
+        }
+        Ok(())
+    }
+
+    /// Records a failure, together with the changes of its key that have failed before.
+    fn add_failure(
+        &mut self,
+        bucket: &BucketName,
+        progress: &mut ProgressRow,
+        new: &Failure,
+    ) -> Result<(), CommandError> {
+        let key = keys::replication_failure(bucket, &progress.scope.target, new.key.as_bytes());
+        let mut failure = match self.get::<Failure>(Table::Cluster, &key)? {
+            Some(known) => known,
+            None if progress.failed < MAX_FAILURES => {
+                progress.failed += 1;
+                Failure {
+                    changes: Vec::new(),
+                    ..new.clone()
+                }
+            }
+            None => {
+                progress.unlisted += 1;
+                return Ok(());
+            }
+        };
+        failure.reason = shortened(&new.reason);
+        failure.with_replicas |= new.with_replicas;
+        // The next attempt also compares the versions of the key. So the limit can only leave a
+        // deleted version at the target, and never leaves a version out.
+        for change in &new.changes {
+            if failure.changes.len() < MAX_CHANGES && !failure.changes.contains(change) {
+                failure.changes.push(*change);
+            }
+        }
+        self.put(Table::Cluster, &key, &failure)
+    }
+
+    fn put_rule_rows(&mut self, bucket: &BucketName, mut rows: Rows) -> Result<(), CommandError> {
+        rows.progress.changed_at = self.at;
+        rows.cursor.is_comparing = rows.progress.comparison.is_some();
+        debug_assert!(
+            !rows.cursor.is_comparing || rows.progress.reached == LogPosition(0),
+            "no version counts as replicated during a comparison"
+        );
+        let target = &rows.progress.scope.target;
+        self.put_cursor(bucket, Reader::Replication, target, &rows.cursor)?;
+        self.put(
+            Table::Cluster,
+            &keys::replication(bucket, target),
+            &rows.progress,
+        )
+    }
+}
+
+fn just_before(position: LogPosition) -> LogPosition {
+    LogPosition(position.0.saturating_sub(1))
+}

@@ -1,0 +1,193 @@
+//! Reads and changes the [progress of replication rules](domain::feed::replication).
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use api::Query;
+use api::sync::Mutex;
+use domain::feed::Step;
+use domain::feed::replication::{RuleState, RuleStep, Status, WantedFailures};
+use domain::record::ObjectName;
+use domain::{BucketName, LogPosition, ObjectKey};
+use tokio::time::Instant;
+
+use super::{Cluster, ObjectLookup};
+use crate::iam::Identities;
+use crate::store::{Bucket, DecidedAt, Object};
+use crate::wire::error::{Code, Result, S3Error};
+
+/// The time for which a gateway reuses the progress of a bucket's rules.
+const REUSE_FOR: Duration = Duration::from_millis(200);
+
+/// The progress that was read within [`REUSE_FOR`].
+#[derive(Default)]
+pub(super) struct RecentStates(Mutex<HashMap<BucketName, Recent>>);
+
+#[derive(Clone)]
+struct Recent {
+    read_at: Instant,
+    settings: DecidedAt,
+    states: Arc<Vec<RuleState>>,
+}
+
+impl Cluster {
+    /// Returns the states of the replication rules of one bucket, or of all buckets.
+    pub async fn rule_states(
+        &self,
+        bucket: Option<&BucketName>,
+        failures: WantedFailures,
+    ) -> Result<Vec<RuleState>> {
+        self.query(Query::replication(bucket.cloned(), failures))
+            .await
+    }
+
+    /// Changes the progress of a rule. Fails with `OperationAborted` if another gateway works on
+    /// the rule, or if the step is outdated.
+    pub async fn step_rule(&self, bucket: &BucketName, target: &str, step: RuleStep) -> Result<()> {
+        let step = Step::Replicate(target.into(), Box::new(step));
+        self.step(bucket, step, None).await?;
+        self.rule_states.0.lock().remove(bucket);
+        Ok(())
+    }
+
+    /// Lets a rule compare all versions with its target again, including replicas.
+    pub async fn resync(
+        &self,
+        bucket: &BucketName,
+        target: &str,
+        decided_at: DecidedAt,
+    ) -> Result<()> {
+        let step = Step::Replicate(target.into(), Box::new(RuleStep::Resync));
+        self.step(bucket, step, decided_at).await?;
+        self.rule_states.0.lock().remove(bucket);
+        Ok(())
+    }
+
+    /// Fails if a replication rule names this target, because the rule could not work without it.
+    pub async fn check_target_is_unused(&self, target: &str) -> Result<()> {
+        if !self.fresh_directory().await?.has_sites() {
+            return Ok(());
+        }
+        let states = self.rule_states(None, WantedFailures::Nothing).await?;
+        let Some(RuleState { bucket, .. }) = states
+            .iter()
+            .find(|state| state.progress.scope.target == target)
+        else {
+            return Ok(());
+        };
+        let message = format!(
+            "The bucket {bucket} is replicated to this target. Remove its rule first, with \
+             `kvfs bucket replicate {bucket} --to {target} --off`."
+        );
+        Err(S3Error::new(Code::InvalidArgument, message))
+    }
+
+    /// Returns whether a rule may still need a version that was last changed at `changed_at`.
+    pub async fn is_unreplicated(
+        &self,
+        name: &BucketName,
+        bucket: &Bucket,
+        key: &[u8],
+        changed_at: LogPosition,
+    ) -> bool {
+        if !bucket.replication.iter().any(|rule| rule.covers(key)) {
+            return false;
+        }
+        let states = self.states_for_key(name, bucket, key).await;
+        !states.is_ok_and(|states| {
+            covering(&states, key).all(|state| state.status(key, changed_at) == Status::Completed)
+        })
+    }
+
+    /// Returns the value of `x-amz-replication-status` for a version that was written at this site,
+    /// or `None` if no rule copies that version. `is_current` is `false` if that is not known.
+    pub async fn replication_status(
+        &self,
+        name: &ObjectName,
+        bucket: &Bucket,
+        object: &Object,
+        is_current: bool,
+    ) -> Option<&'static str> {
+        let key = name.key.as_bytes();
+        if !bucket.replication.iter().any(|rule| rule.covers(key)) {
+            return None;
+        }
+        let status = self.status_of(name, bucket, object, is_current).await;
+        Some(match status.unwrap_or(Some(Status::Pending))? {
+            Status::Completed => "COMPLETED",
+            Status::Pending => "PENDING",
+            Status::Failed => "FAILED",
+        })
+    }
+
+    async fn status_of(
+        &self,
+        name: &ObjectName,
+        bucket: &Bucket,
+        object: &Object,
+        mut is_current: bool,
+    ) -> Result<Option<Status>> {
+        let key = name.key.as_bytes();
+        let states = self.states_for_key(&name.bucket, bucket, key).await?;
+        if !is_current && states.iter().any(gets_only_current) {
+            let (_, found) = self.find_with(name, None, false).await?;
+            is_current = matches!(found, ObjectLookup::Object(current) if current.object.number == object.number);
+        }
+        Ok(covering(&states, key)
+            .filter(|state| is_current || !gets_only_current(state))
+            .map(|state| state.status(key, object.origin.changed_at))
+            .max())
+    }
+
+    /// Returns states of the bucket's rules from which the status of this key follows.
+    async fn states_for_key(
+        &self,
+        name: &BucketName,
+        bucket: &Bucket,
+        key: &[u8],
+    ) -> Result<Arc<Vec<RuleState>>> {
+        let recent = self.rule_states.0.lock().get(name).cloned();
+        if let Some(recent) = recent
+            && recent.settings == bucket.changed_at
+            && recent.read_at.elapsed() < REUSE_FOR
+        {
+            return Ok(recent.states);
+        }
+
+        let read_at = Instant::now();
+        let key = ObjectKey::parse(key).map_err(|_| Code::InternalError)?;
+        let states = Arc::new(
+            self.rule_states(Some(name), WantedFailures::Of(key))
+                .await?,
+        );
+        // A state with failures answers only for this key. And at a target without versions, a
+        // delete can make a completed version pending again at any moment.
+        if states
+            .iter()
+            .all(|state| state.progress.failed == 0 && !gets_only_current(state))
+        {
+            let mut all = self.rule_states.0.lock();
+            all.retain(|_, recent| recent.read_at.elapsed() < REUSE_FOR);
+            all.insert(
+                name.clone(),
+                Recent {
+                    read_at,
+                    settings: bucket.changed_at,
+                    states: states.clone(),
+                },
+            );
+        }
+        Ok(states)
+    }
+}
+
+fn covering<'a>(states: &'a [RuleState], key: &'a [u8]) -> impl Iterator<Item = &'a RuleState> {
+    states
+        .iter()
+        .filter(move |state| key.starts_with(state.progress.scope.prefix.as_bytes()))
+}
+
+fn gets_only_current(state: &RuleState) -> bool {
+    state.progress.peer.is_some() && !state.progress.has_versions()
+}

@@ -1,0 +1,184 @@
+//! The replication rules of a bucket, their progress, and the replication status of a version.
+
+use axum::http::StatusCode;
+use axum::response::Response;
+use domain::feed::replication::{RuleState, WantedFailures};
+use domain::feed::{PageQuery, Start};
+
+use super::buckets::{MAX_DOCUMENT, change};
+use super::changes::{READ, invalid};
+use crate::access::{AccessRequest, Budget, Caller, Case, authorize};
+use crate::front::context::RequestContext;
+use crate::front::{document, empty, json};
+use crate::iam::Identities;
+use crate::store::{Bucket, Object, Setting, Versioning};
+use crate::wire::error::{Code, Result, S3Error};
+use crate::wire::operation::Operation;
+use crate::wire::replication::{self, FailedObject, Report, Rule, RuleReport};
+
+const GET_RULES: &str = "s3:GetReplicationConfiguration";
+const PUT_RULES: &str = "s3:PutReplicationConfiguration";
+
+pub(in crate::front) async fn rules(call: &RequestContext<'_>) -> Result<Response> {
+    if call.operation == Operation::GetBucketReplication {
+        let bucket = call.bucket(GET_RULES, None).await?;
+        if bucket.replication.is_empty() {
+            return Err(Code::ReplicationConfigurationNotFoundError.into());
+        }
+        return Ok(document(replication::document(&bucket.replication)));
+    }
+    let bucket = call.bucket(PUT_RULES, None).await?;
+    if call.operation == Operation::DeleteBucketReplication {
+        change(call, &bucket, Setting::Replication(Vec::new())).await?;
+        // S3 responds with 204, but MinIO responds with 200, and its Go client expects that.
+        let is_minio = call
+            .header("user-agent")
+            .is_some_and(|agent| agent.contains("minio-go"));
+        return Ok(empty(if is_minio {
+            StatusCode::OK
+        } else {
+            StatusCode::NO_CONTENT
+        }));
+    }
+
+    let rules = replication::parse(call.document(MAX_DOCUMENT).await?)?;
+    if bucket.versioning != Versioning::Enabled {
+        let message = format!(
+            "Versioning must be 'Enabled' on the bucket to apply a replication configuration. \
+             Enable it with `kvfs bucket versions {} on`.",
+            call.bucket_name()?
+        );
+        return Err(S3Error::new(Code::InvalidRequest, message));
+    }
+    let directory = call.store().fresh_directory().await?;
+    for rule in &rules {
+        check_may_read(call, &bucket, rule)?;
+        let site = directory.site(&rule.target, &bucket.acl.owner);
+        site.map_err(|why| invalid(format!("The rule cannot be used, because {why}.")))?;
+    }
+    change(call, &bucket, Setting::Replication(rules)).await
+}
+
+/// Fails unless the caller may read every version that the rule would copy. Otherwise, the caller
+/// could read those versions at the target.
+fn check_may_read(call: &RequestContext<'_>, bucket: &Bucket, rule: &Rule) -> Result<()> {
+    let access = AccessRequest {
+        caller: &call.caller,
+        action: "s3:GetObjectVersion",
+        resource: &format!("arn:aws:s3:::{}/{}", call.bucket_name()?, rule.prefix),
+        grant: None,
+        case: Case::Worst,
+        values: &|key, _| call.origin.value(call.front, key, call.headers),
+        budget: &Budget::default(),
+    };
+    let is_owner = matches!(&call.caller, Caller::Account(name) if *name == bucket.acl.owner);
+    if is_owner || authorize(bucket.scope(), &access).is_allowed() {
+        return Ok(());
+    }
+    let message = "A replication rule needs the permission s3:GetObjectVersion for all its keys.";
+    Err(S3Error::new(Code::AccessDenied, message))
+}
+
+pub(in crate::front) async fn resync(call: &RequestContext<'_>) -> Result<Response> {
+    let bucket = call.bucket(PUT_RULES, None).await?;
+    if call.parameter("older-than").is_some() {
+        let message = "A resync always compares all objects, so older-than is not supported.";
+        return Err(S3Error::new(Code::NotImplemented, message));
+    }
+    let arn = call.parameter("arn").unwrap_or_default();
+    let target = replication::target_in(arn)?;
+    if bucket.replication.iter().all(|rule| rule.target != target) {
+        return Err(Code::ReplicationConfigurationNotFoundError.into());
+    }
+    call.store()
+        .resync(call.bucket_name()?, target, bucket.changed_at)
+        .await?;
+    let id = call.parameter("reset-id").unwrap_or_default();
+    json(&serde_json::json!({ "target": [{ "arn": arn, "resetid": id }] }))
+}
+
+pub(in crate::front) async fn report(call: &RequestContext<'_>) -> Result<Response> {
+    let bucket = call.bucket(GET_RULES, None).await?;
+    // The report names keys, so it needs the permission to list them.
+    if !call.is_authorized(&bucket, READ, None, call.target()?) {
+        return Err(Code::AccessDenied.into());
+    }
+    let mut report = Report::default();
+    if !bucket.replication.is_empty() {
+        let name = Some(call.bucket_name()?);
+        for state in call
+            .store()
+            .rule_states(name, WantedFailures::After(None))
+            .await?
+        {
+            report.rules.push(describe(call, &bucket, &state).await?);
+        }
+    }
+    json(&report)
+}
+
+async fn describe(
+    call: &RequestContext<'_>,
+    bucket: &Bucket,
+    state: &RuleState,
+) -> Result<RuleReport> {
+    let mut lag_ms = 0;
+    if state.waiting > 0 && !state.is_lost {
+        let query = PageQuery {
+            start: Start::After(state.cursor),
+            prefix: Vec::new(),
+            limit: 1,
+            is_for_restore: false,
+        };
+        let page = call.store().changes(&state.bucket, &query).await?;
+        lag_ms = page
+            .changes
+            .first()
+            .map_or(0, |oldest| page.now_ms.saturating_sub(oldest.time_ms));
+    }
+    let progress = &state.progress;
+    let comparison = progress.comparison.as_ref();
+    let failures = state.failures.iter().map(|failure| FailedObject {
+        key: failure.key.to_string(),
+        reason: failure.reason.clone(),
+    });
+    Ok(RuleReport {
+        target: progress.scope.target.clone(),
+        prefix: progress.scope.prefix.clone(),
+        deletes_versions: bucket
+            .replication
+            .iter()
+            .any(|rule| rule.target == progress.scope.target && rule.deletes_versions),
+        has_versions: progress.peer.as_ref().map(|_| progress.has_versions()),
+        is_comparing: comparison.is_some() || state.is_lost,
+        compared_up_to: comparison
+            .and_then(|comparison| Some(comparison.after.as_ref()?.to_string())),
+        waiting: state.waiting,
+        lag_seconds: lag_ms / 1000,
+        problem: state.blocker().map(String::from),
+        failed: progress.failed + progress.unlisted,
+        failures: failures.collect(),
+    })
+}
+
+/// Returns the value of `x-amz-replication-status` for the version that a request reads.
+pub(super) async fn status(
+    call: &RequestContext<'_>,
+    bucket: &Bucket,
+    object: &Object,
+) -> Option<&'static str> {
+    if object.origin.is_replica {
+        return Some("REPLICA");
+    }
+    if bucket.replication.is_empty() || call.origin.is_replication {
+        return None;
+    }
+    let name = call.object_name().ok()?;
+    let is_current = call.version().ok()?.is_none();
+    // The future is boxed, so that gets in buckets without rules do not pay for its size.
+    Box::pin(
+        call.store()
+            .replication_status(&name, bucket, object, is_current),
+    )
+    .await
+}

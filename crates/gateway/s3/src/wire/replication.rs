@@ -1,0 +1,330 @@
+//! The replication rules of a bucket, and the report of their progress.
+//!
+//! A rule names its target by an ARN. Tools check the form of an ARN before they send it, so three
+//! forms name the target `site-b`: `arn:kvfs:s3:::site-b`, `arn:aws:s3:::site-b`, and
+//! `arn:minio:replication::site-b:BUCKET`.
+
+use serde::{Deserialize, Serialize};
+
+use super::error::{Code, Result, S3Error};
+use super::xml::{Element, NAMESPACE, XmlWriter, malformed};
+
+/// Maximum number of rules of a bucket.
+const MAX_RULES: usize = 16;
+
+/// Maximum length of an id, a prefix, an ARN or a role, in bytes.
+const MAX_TEXT: usize = 1024;
+
+const ROOT: &str = "ReplicationConfiguration";
+
+/// A rule. The state machine reads some fields as a [`domain::feed::replication::RuleScope`].
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Rule {
+    /// The name that the client has given to the rule.
+    pub id: String,
+    /// The name of the target. A bucket has at most one rule for each target.
+    pub target: String,
+    /// Only keys that begin with this text are copied.
+    pub prefix: String,
+    /// Whether the rule is paused.
+    pub is_disabled: bool,
+    /// Whether delete markers are left out.
+    pub skips_markers: bool,
+    /// Whether deletes that destroy data at the target are passed on.
+    pub deletes_versions: bool,
+    /// How the client has written the rule.
+    pub spelling: Spelling,
+}
+
+/// The parts of a rule that change nothing. Terraform reads them back, and compares them.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Spelling {
+    role: String,
+    arn: Option<String>,
+    priority: Option<u32>,
+    /// Whether the rule has the older form of S3, with a `Prefix` in place of a `Filter`.
+    lacks_filter: bool,
+    names_storage_class: bool,
+    names_existing_objects: bool,
+    names_replica_changes: bool,
+}
+
+/// The response to `GET /BUCKET?replication-status`.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Report {
+    /// The rules of the bucket.
+    pub rules: Vec<RuleReport>,
+}
+
+/// The progress of a rule.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RuleReport {
+    /// See [`Rule::target`].
+    pub target: String,
+    /// See [`Rule::prefix`].
+    pub prefix: String,
+    /// See [`Rule::deletes_versions`].
+    pub deletes_versions: bool,
+    /// Whether the target gets all versions, or only current objects. `None` until it responds.
+    pub has_versions: Option<bool>,
+    /// Whether the existing objects are still being compared and copied.
+    pub is_comparing: bool,
+    /// The last key that this comparison has finished.
+    pub compared_up_to: Option<String>,
+    /// The number of changes that have not been sent yet.
+    pub waiting: u64,
+    /// The age of the oldest of these changes.
+    pub lag_seconds: u64,
+    /// Why nothing is copied at the moment.
+    pub problem: Option<String>,
+    /// The number of objects that could not be copied.
+    pub failed: u64,
+    /// The first of these objects.
+    pub failures: Vec<FailedObject>,
+}
+
+/// An object that could not be copied.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct FailedObject {
+    /// Its key.
+    pub key: String,
+    /// The error of the last attempt.
+    pub reason: String,
+}
+
+/// Returns the ARN of the target with this name.
+pub fn arn_of(target: &str) -> String {
+    format!("arn:kvfs:s3:::{target}")
+}
+
+/// Returns the name of the target in an ARN.
+pub fn target_in(arn: &str) -> Result<&str> {
+    match arn.split(':').collect::<Vec<_>>()[..] {
+        ["arn", _, "s3", "", "", name] | ["arn", "minio", "replication", _, name, _]
+            if domain::secret::is_key_name(name) =>
+        {
+            Ok(name)
+        }
+        _ => Err(invalid(
+            "The destination must be arn:kvfs:s3:::NAME, with a name from `kvfs target list`.",
+        )),
+    }
+}
+
+/// Parses the rules of a bucket.
+pub fn parse(document: &[u8]) -> Result<Vec<Rule>> {
+    let root = Element::parse(document, ROOT)?;
+    root.only(&["Role", "Rule"])?;
+    let role = short_text(&root, "Role")?;
+    let mut rules: Vec<Rule> = Vec::new();
+    for element in root.all("Rule") {
+        let rule = Rule::parse(element, &role)?;
+        if rules
+            .iter()
+            .any(|other| other.target == rule.target || other.id == rule.id)
+        {
+            return Err(invalid(
+                "Each replication rule of a bucket needs its own ID and its own target.",
+            ));
+        }
+        rules.push(rule);
+    }
+    if !(1..=MAX_RULES).contains(&rules.len()) {
+        return Err(malformed(format!("expected 1 to {MAX_RULES} rules")));
+    }
+    Ok(rules)
+}
+
+/// Writes the rules of a bucket.
+pub fn document(rules: &[Rule]) -> String {
+    XmlWriter::document(ROOT, NAMESPACE, |xml| {
+        xml.text(
+            "Role",
+            rules.first().map_or("", |rule| rule.spelling.role.as_str()),
+        );
+        for rule in rules {
+            xml.element("Rule", |xml| rule.write(xml));
+        }
+    })
+}
+
+impl Rule {
+    /// Returns whether the rule applies to a key.
+    pub fn covers(&self, key: &[u8]) -> bool {
+        key.starts_with(self.prefix.as_bytes())
+    }
+
+    /// Returns the ARN by which the rule names its target.
+    pub fn arn(&self) -> String {
+        self.spelling
+            .arn
+            .clone()
+            .unwrap_or_else(|| arn_of(&self.target))
+    }
+
+    fn parse(rule: &Element<'_>, role: &str) -> Result<Self> {
+        rule.only(&[
+            "ID",
+            "Status",
+            "Priority",
+            "Prefix",
+            "Filter",
+            "Destination",
+            "DeleteMarkerReplication",
+            "DeleteReplication",
+            "ExistingObjectReplication",
+            "SourceSelectionCriteria",
+        ])?;
+        let destination = rule.child("Destination")?;
+        let destination = destination.ok_or_else(|| malformed("Rule has no Destination"))?;
+        destination.only(&["Bucket", "StorageClass"])?;
+        let arn = short_text(destination, "Bucket")?;
+        let target = target_in(arn.trim())?.to_string();
+        let class = short_text(destination, "StorageClass")?;
+        if !matches!(class.as_str(), "" | "STANDARD") {
+            return Err(unsupported(
+                "A replication rule cannot change the storage class.",
+            ));
+        }
+
+        let existing = switch(rule, "ExistingObjectReplication")?;
+        let mut replica_changes = None;
+        if let Some(criteria) = rule.child("SourceSelectionCriteria")? {
+            criteria.only(&["ReplicaModifications"])?;
+            replica_changes = switch(criteria, "ReplicaModifications")?;
+        }
+        if existing == Some(false) || replica_changes == Some(false) {
+            return Err(unsupported(
+                "ExistingObjectReplication and ReplicaModifications cannot be disabled. With mc, \
+                 add existing-objects and metadata-sync to --replicate.",
+            ));
+        }
+
+        let id = short_text(rule, "ID")?;
+        let priority = rule
+            .text_of("Priority")?
+            .map(|text| text.trim().parse::<u32>());
+        Ok(Self {
+            id: if id.is_empty() { target.clone() } else { id },
+            target,
+            prefix: prefix_in(rule)?,
+            is_disabled: !is_enabled(rule)?,
+            skips_markers: switch(rule, "DeleteMarkerReplication")? == Some(false),
+            deletes_versions: switch(rule, "DeleteReplication")? == Some(true),
+            spelling: Spelling {
+                role: role.into(),
+                arn: Some(arn),
+                priority: priority
+                    .transpose()
+                    .map_err(|_| malformed("Priority is not a number"))?,
+                lacks_filter: rule.child("Filter")?.is_none(),
+                names_storage_class: !class.is_empty(),
+                names_existing_objects: existing.is_some(),
+                names_replica_changes: replica_changes.is_some(),
+            },
+        })
+    }
+
+    fn write(&self, xml: &mut XmlWriter) {
+        let status = |is_on: bool| if is_on { "Enabled" } else { "Disabled" };
+        let switch = |xml: &mut XmlWriter, name: &str, is_on: bool| {
+            xml.element(name, |xml| xml.text("Status", status(is_on)));
+        };
+        let spelling = &self.spelling;
+        xml.text("ID", &self.id);
+        xml.text("Status", status(!self.is_disabled));
+        if let Some(priority) = spelling.priority {
+            xml.text("Priority", priority);
+        }
+        if spelling.lacks_filter {
+            xml.text("Prefix", &self.prefix);
+        } else {
+            xml.element("Filter", |xml| xml.text("Prefix", &self.prefix));
+        }
+        if self.skips_markers || !spelling.lacks_filter {
+            switch(xml, "DeleteMarkerReplication", !self.skips_markers);
+        }
+        switch(xml, "DeleteReplication", self.deletes_versions);
+        if spelling.names_existing_objects {
+            switch(xml, "ExistingObjectReplication", true);
+        }
+        if spelling.names_replica_changes {
+            xml.element("SourceSelectionCriteria", |xml| {
+                switch(xml, "ReplicaModifications", true)
+            });
+        }
+        xml.element("Destination", |xml| {
+            xml.text("Bucket", self.arn());
+            if spelling.names_storage_class {
+                xml.text("StorageClass", "STANDARD");
+            }
+        });
+    }
+}
+
+/// Returns the prefix of a rule. It can stand in three places, and `mc` sends the unused places as
+/// empty elements.
+fn prefix_in(rule: &Element<'_>) -> Result<String> {
+    let mut places = vec![rule];
+    if let Some(filter) = rule.child("Filter")? {
+        filter.only(&["Prefix", "And", "Tag"])?;
+        places.push(filter);
+        if let Some(and) = filter.child("And")? {
+            and.only(&["Prefix", "Tag"])?;
+            places.push(and);
+        }
+    }
+    let mut prefixes = Vec::new();
+    for place in places {
+        if place.all("Tag").any(|tag| tag.only(&[]).is_err()) {
+            return Err(unsupported(
+                "A replication rule can filter by a prefix, but not by tags.",
+            ));
+        }
+        prefixes.push(short_text(place, "Prefix")?);
+    }
+    prefixes.retain(|prefix| !prefix.is_empty());
+    prefixes.dedup();
+    if prefixes.len() > 1 {
+        return Err(malformed("Rule has more than one Prefix"));
+    }
+    Ok(prefixes.pop().unwrap_or_default())
+}
+
+/// Returns the status of an optional feature. `mc` sends an empty status for an absent feature.
+fn switch(parent: &Element<'_>, name: &str) -> Result<Option<bool>> {
+    let Some(feature) = parent.child(name)? else {
+        return Ok(None);
+    };
+    feature.only(&["Status"])?;
+    if short_text(feature, "Status")?.is_empty() {
+        return Ok(None);
+    }
+    is_enabled(feature).map(Some)
+}
+
+fn is_enabled(element: &Element<'_>) -> Result<bool> {
+    match element.required("Status")?.trim() {
+        "Enabled" => Ok(true),
+        "Disabled" => Ok(false),
+        _ => Err(malformed("Status must be Enabled or Disabled")),
+    }
+}
+
+fn short_text(parent: &Element<'_>, name: &str) -> Result<String> {
+    let text = parent.text_of(name)?.unwrap_or_default();
+    if text.len() > MAX_TEXT {
+        return Err(malformed(format!("{name} is longer than {MAX_TEXT} bytes")));
+    }
+    Ok(text.into())
+}
+
+fn invalid(message: &'static str) -> S3Error {
+    S3Error::new(Code::InvalidArgument, message)
+}
+
+fn unsupported(message: &'static str) -> S3Error {
+    S3Error::new(Code::NotImplemented, message)
+}

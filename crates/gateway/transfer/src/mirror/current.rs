@@ -1,0 +1,261 @@
+//! Serves a replication rule whose target is any S3 store. Such a target gets the current object
+//! of each key, with the same steps and checks as in `kvfs mirror`.
+
+use std::collections::BTreeSet;
+
+use api::sync::Mutex;
+use domain::ObjectKey;
+use domain::feed::ChangeKind;
+use domain::record::ObjectName;
+use futures_util::{FutureExt, StreamExt, stream};
+use http::Method;
+use s3::cluster::ObjectLookup;
+use s3::store::{ListRequest, Listed, VersionId};
+use s3::wire::xml::Element;
+
+use super::MirrorOptions;
+use super::failures::{Known, MAX_KEYS};
+use super::keys::{Advice, Copier, Task};
+use super::paths::{Folders, HIDDEN, groups};
+use crate::error::{Result, TransferError};
+use crate::job::Job;
+use crate::listing::UNNAMED;
+use crate::plan::Version;
+use crate::replication::{KeyTask, Link};
+
+/// The number of keys that are copied at the same time.
+const JOBS: usize = 16;
+
+/// After this many keys, the work ends if the target has stopped responding.
+const KEYS_BETWEEN_CHECKS: usize = 4 * JOBS;
+
+/// The number of versions that one round of a comparison lists.
+const VERSIONS_IN_A_ROUND: usize = 250;
+
+const KEPT: &str = "the copy at the target is kept, because this store was restored or replaced \
+    and may be older; import the copy, or give it up with `kvfs bucket replicate --resync`";
+
+const FOR_RULE: Advice = Advice {
+    newer: KEPT,
+    only_copy: KEPT,
+    plaintext: "the object is encrypted, but the target does not encrypt; set up server-side \
+        encryption at the target",
+    no_tags: "the target may not support tags, or its access key may lack the permission for them",
+};
+
+/// Copies the current objects of a bucket.
+pub(crate) struct CurrentObjects {
+    copier: Copier,
+    /// The keys whose copies the target has altered. A retry does not upload them again.
+    altered: Mutex<BTreeSet<String>>,
+}
+
+impl CurrentObjects {
+    /// Returns a sender that writes this [timeline](crate::stamp) into its copies.
+    pub fn new(link: &Link, timeline: String) -> Self {
+        let options = MirrorOptions {
+            bucket: link.bucket.to_string(),
+            prefix: link.rule.prefix.clone(),
+            // Lists leave out the test object for encryption only if its name has this form.
+            name: "replication-00000000".into(),
+            jobs: JOBS,
+            deletes: true,
+            prunes: false,
+            compares: false,
+            skips_tags: false,
+            overwrites: false,
+            allows_plaintext: false,
+        };
+        let copier = Copier {
+            job: Job::new(link.job.transfer.clone(), &options.bucket),
+            options,
+            advice: FOR_RULE,
+            timeline,
+            has_earlier_copies: false.into(),
+            encryption: Default::default(),
+        };
+        Self {
+            copier,
+            altered: Mutex::default(),
+        }
+    }
+
+    /// Forgets whether the target encrypts, because its operator may have changed that.
+    pub fn forget_encryption(&mut self) {
+        self.copier.encryption.take();
+    }
+
+    /// Fails unless the target has the bucket, and accepts the access key.
+    pub async fn check_target(&self) -> Result<()> {
+        let job = &self.copier.job;
+        let request = job
+            .request(Method::GET, "")
+            .with("list-type", "2")
+            .with("max-keys", "1")
+            .with("prefix", &self.copier.options.prefix);
+        job.transfer
+            .target
+            .send_request(&request, b"", "ListBucketResult", |_| Ok(()))
+            .await
+    }
+
+    /// Returns tasks for the next keys of the bucket, and the last key unless the list has ended.
+    pub async fn compare(
+        link: &Link,
+        after: Option<&ObjectKey>,
+        overwrites: bool,
+    ) -> Result<(Vec<KeyTask>, Option<ObjectKey>)> {
+        // Only a list of versions shows the keys that have been deleted.
+        let request = ListRequest {
+            what: Listed::Versions,
+            prefix: link.rule.prefix.clone().into_bytes(),
+            delimiter: Vec::new(),
+            after: after.map(|key| key.as_bytes().to_vec()).unwrap_or_default(),
+            after_place: None,
+            limit: VERSIONS_IN_A_ROUND,
+        };
+        let page = link.store.browse(&link.bucket, &request).await?;
+        let keys: BTreeSet<ObjectKey> = page
+            .entries
+            .iter()
+            .filter_map(|entry| ObjectKey::parse(entry.name()).ok())
+            .collect();
+        let last = keys.last().filter(|_| page.more).cloned();
+        let task = |key| KeyTask {
+            key,
+            changes: Vec::from_iter(overwrites.then_some((VersionId::Null, ChangeKind::Put))),
+            compares: !overwrites,
+            with_replicas: true,
+            bytes: 0,
+        };
+        Ok((keys.into_iter().map(task).collect(), last))
+    }
+
+    /// Gives each key its current state at the target. Returns the keys that have failed.
+    pub async fn send(&self, link: &Link, keys: &[KeyTask]) -> Result<Vec<(ObjectKey, String)>> {
+        let mut failed = Vec::new();
+        for keys in keys.chunks(KEYS_BETWEEN_CHECKS) {
+            let mut tasks = Vec::new();
+            for key in keys {
+                let task = self.task(link, key).await?;
+                if !task.known.is_unnamed {
+                    tasks.push(task);
+                } else if task.original.is_some() {
+                    failed.push((key.key.clone(), UNNAMED.to_string()));
+                }
+            }
+            let has_deletes = tasks.iter().any(|task| task.original.is_none());
+            if has_deletes && !self.may_delete(link).await? {
+                tasks.retain(|task| task.original.is_some());
+            }
+            for (tasks, jobs) in groups(tasks, JOBS) {
+                for (key, reason) in self.run_all(tasks, jobs).await? {
+                    failed.extend(
+                        ObjectKey::parse(key.as_bytes())
+                            .ok()
+                            .map(|key| (key, reason)),
+                    );
+                }
+            }
+        }
+        Ok(failed)
+    }
+
+    async fn task(&self, link: &Link, task: &KeyTask) -> Result<Task> {
+        let name = ObjectName {
+            bucket: link.bucket.clone(),
+            key: task.key.clone(),
+        };
+        let original = match link.store.find(&name, None).await?.1 {
+            ObjectLookup::Object(found) => Some(Version::current(
+                found.object.etag.clone(),
+                found.object.size,
+            )),
+            ObjectLookup::Marker { .. } | ObjectLookup::Nothing => None,
+        };
+        let key = task.key.to_string();
+        let was_altered = self.altered.lock().remove(&key);
+        let known = Known {
+            replaced: Vec::new(),
+            is_deleted: original.is_none(),
+            is_altered: was_altered && task.compares,
+            is_unnamed: str::from_utf8(task.key.as_bytes()).is_err(),
+            // A write after a restore is newer than any copy from before that restore.
+            is_settled: task.changes.iter().any(|change| is_write(change.1)),
+        };
+        Ok(Task {
+            key,
+            original,
+            known,
+        })
+    }
+
+    /// Returns whether deletes are passed on. At a target without versioning, a delete destroys the
+    /// copy, so the rule must ask for that.
+    async fn may_delete(&self, link: &Link) -> Result<bool> {
+        if link.rule.skips_markers {
+            return Ok(false);
+        }
+        if link.rule.deletes_versions {
+            return Ok(true);
+        }
+        let job = &self.copier.job;
+        let request = job.request(Method::GET, "").with("versioning", "");
+        let read = |root: &Element<'_>| {
+            root.text_of("Status")
+                .map(|status| status == Some("Enabled"))
+        };
+        match job
+            .transfer
+            .target
+            .send_request(&request, b"", "VersioningConfiguration", read)
+            .await
+        {
+            // The store has no versioning, or the access key may not ask for it.
+            Err(error) if !error.is_transient() => Ok(false),
+            found => found,
+        }
+    }
+
+    /// Runs `jobs` tasks at a time. Returns the keys that have failed, with their reasons.
+    async fn run_all(&self, tasks: Vec<Task>, jobs: usize) -> Result<Vec<(String, String)>> {
+        let mut runs = Vec::new();
+        for mut task in tasks {
+            let run = async move {
+                let done = self.copier.run(&mut task).await;
+                (task, done)
+            };
+            runs.push(run.boxed());
+        }
+        let results: Vec<_> = stream::iter(runs).buffer_unordered(jobs).collect().await;
+        let is_in_doubt = results
+            .iter()
+            .any(|(_, done)| done.as_ref().is_err_and(TransferError::is_transient));
+        if is_in_doubt {
+            self.check_target().await?;
+        }
+
+        let folders = Folders::default();
+        let mut failed = Vec::new();
+        for (task, done) in results {
+            if task.known.is_altered && self.altered.lock().len() < MAX_KEYS {
+                self.altered.lock().insert(task.key.clone());
+            }
+            let hidden = match done {
+                Ok(done) => self.copier.hidden(&task.key, &done, &folders).await,
+                Err(error) => Err(error),
+            };
+            match hidden {
+                Ok(keys) => failed.extend(keys.into_iter().map(|key| (key, HIDDEN.to_string()))),
+                Err(error) => failed.push((task.key, error.to_string())),
+            }
+        }
+        Ok(failed)
+    }
+}
+
+/// Returns whether a change of this kind gives its key a new current state.
+fn is_write(kind: ChangeKind) -> bool {
+    use ChangeKind::{Complete, Copy, Marker, Post, Put, Restore};
+    matches!(kind, Put | Post | Copy | Complete | Restore | Marker)
+}

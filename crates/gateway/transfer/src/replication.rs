@@ -1,0 +1,274 @@
+//! Runs the replication rules of all buckets inside a gateway.
+//!
+//! A rule has a cursor in the feed of its bucket, which one gateway claims with its lease. That
+//! gateway works in [rounds], as it does for webhooks. A round sends the next changes, continues
+//! the comparison of the existing objects, and tries some failed keys again. All progress is in the
+//! metadata, so another gateway continues when the lease ends. A put never waits for any of this.
+//!
+//! A kvfs bucket with versioning gets every version with its id (`versions`). Any other target gets
+//! the current objects (`mirror::current`).
+//!
+//! **Guarantee:** the cursor passes a change only if the target has that change, or if the same
+//! commit records its key as failed.
+
+mod versions;
+mod worker;
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use api::sync::Mutex;
+use api::{Clock, Entropy};
+use client::{Connector, Endpoint, ExternalConnector};
+use domain::feed::ChangeKind;
+use domain::feed::replication::{RuleState, RuleStep, WantedFailures};
+use domain::version::VersionId;
+use domain::{BucketName, ObjectKey};
+use futures_util::future::BoxFuture;
+use s3::cluster::Cluster;
+use s3::cluster::rounds::{self, Follower, Pair, Pending};
+use s3::iam::Identities;
+use s3::iam::targets::Site;
+use s3::wire::error::{Code, S3Error};
+use s3::wire::replication::Rule;
+
+use self::worker::Worker;
+use crate::error::{Result, TransferError};
+use crate::job::{Job, Options, Transfer};
+use crate::remote::{Credentials, Remote, Settings};
+use crate::stamp;
+
+/// The time after which a request without any progress has failed.
+const TIMEOUT: Duration = Duration::from_secs(30);
+
+/// The interval at which a long round checks that it is still wanted.
+const CHECK_EVERY: Duration = Duration::from_secs(2);
+
+/// Returns a connector to the S3 service of this process, which may read the given bucket.
+pub type ToSource = dyn Fn(&BucketName) -> Arc<dyn Connector> + Send + Sync;
+
+/// The part of a gateway that copies buckets to other sites.
+pub struct Replicator {
+    /// The store of this gateway.
+    pub store: Weak<Cluster>,
+    /// The clock for signatures.
+    pub clock: Arc<dyn Clock>,
+    /// The source of the random part of pauses.
+    pub entropy: Arc<dyn Entropy>,
+    /// Connects to the buckets of this store.
+    pub to_source: Arc<ToSource>,
+    /// Connects to other sites in a simulation. `None` stands for the real network.
+    pub to_sites: Option<Arc<dyn Connector>>,
+    /// The certificate authorities of other sites, in place of those of the system.
+    pub ca: Option<PathBuf>,
+}
+
+/// A rule with the clients for both of its buckets.
+pub(crate) struct Link {
+    pub store: Arc<Cluster>,
+    pub bucket: BucketName,
+    pub rule: Rule,
+    pub job: Job,
+}
+
+/// The work on one key.
+pub(crate) struct KeyTask {
+    pub key: ObjectKey,
+    /// The changes to send, oldest first.
+    pub changes: Vec<(VersionId, ChangeKind)>,
+    /// Whether all versions of the key are compared with the target as well.
+    pub compares: bool,
+    /// Whether versions that came from another site are sent too.
+    pub with_replicas: bool,
+    /// An estimate of the bytes to send, or 0.
+    pub bytes: u64,
+}
+
+/// Why a round has ended early.
+enum Stop {
+    /// The rule has changed or has another worker. The next round finds the new state.
+    Outdated,
+    /// One of the two stores has failed. The status shows this reason.
+    Failed(String),
+}
+
+impl From<TransferError> for Stop {
+    fn from(error: TransferError) -> Self {
+        Self::Failed(error.to_string())
+    }
+}
+
+impl From<S3Error> for Stop {
+    fn from(error: S3Error) -> Self {
+        match error.code {
+            Code::OperationAborted | Code::NoSuchFeed | Code::ChangesGone => Self::Outdated,
+            _ => TransferError::from(error).into(),
+        }
+    }
+}
+
+type Outcome<T> = std::result::Result<T, Stop>;
+
+impl Replicator {
+    /// Runs the rules until the future is dropped.
+    pub fn run(self) -> BoxFuture<'static, ()> {
+        let store = self.store.clone();
+        let rules = Rules { replicator: self, idle: Mutex::default() };
+        Box::pin(rounds::run(store, rules))
+    }
+
+    /// Creates the clients for a bucket and its target.
+    fn job(&self, bucket: &BucketName, site: &Site) -> Result<Job> {
+        let address = &site.address;
+        let endpoint = Endpoint::parse(&address.endpoint).ok_or_else(|| {
+            TransferError::Invalid(format!("{} is not a valid address", address.endpoint))
+        })?;
+        let connector: Arc<dyn Connector> = match &self.to_sites {
+            Some(simulated) => simulated.clone(),
+            // This reads the files of the certificate authorities.
+            None => Arc::new(api::workers::blocking(|| ExternalConnector::to(&endpoint, self.ca.as_deref()))?),
+        };
+        let target = Settings {
+            name: "the target".into(),
+            endpoint,
+            connector,
+            credentials: Credentials::fixed(site.key_id.clone(), site.secret.clone()),
+            region: address.region.as_deref().unwrap_or("us-east-1").into(),
+            is_virtual: None,
+            bucket: Some(address.bucket.clone()),
+            timeout: TIMEOUT,
+        };
+        // The connector itself carries the permission, so the address and the key are not used.
+        let source = Settings {
+            name: "this store".into(),
+            endpoint: Endpoint { host: "127.0.0.1".into(), port: 9000, is_tls: false },
+            connector: (self.to_source)(bucket),
+            credentials: Credentials::fixed("replication".into(), "unused".into()),
+            region: target.region.clone(),
+            is_virtual: Some(false),
+            bucket: None,
+            timeout: TIMEOUT,
+        };
+        let remote = |settings| Remote::in_gateway(settings, self.clock.clone(), self.entropy.clone());
+        let transfer = Transfer { source: remote(source), target: remote(target), options: Options::default(), tally: Arc::default() };
+        let mut job = Job::new(transfer, bucket.as_str());
+        job.has_versions = true;
+        Ok(job)
+    }
+}
+
+/// The rules on which this gateway works.
+struct Rules {
+    replicator: Replicator,
+    /// The workers that are between two rounds. They keep their connections and their timers.
+    idle: Mutex<BTreeMap<Pair, Worker>>,
+}
+
+impl Follower for Rules {
+    /// The error that the last round has reported.
+    type Progress = Option<String>;
+    const LOOK_EVERY: Duration = Duration::from_millis(100);
+    const SHARED_ROUNDS: usize = 8;
+
+    fn waiting<'a>(&'a self, store: &'a Cluster) -> BoxFuture<'a, Option<Pending>> {
+        Box::pin(async move {
+            let mut states = Vec::new();
+            if store.directory().has_sites() {
+                states = store.rule_states(None, WantedFailures::Nothing).await.ok()?;
+            }
+            states.retain(|state| may_run(store, state));
+
+            // The workers of all other rules are dropped, which closes their connections.
+            let mut old = std::mem::take(&mut *self.idle.lock());
+            let mut pending = Pending::new();
+            for state in states {
+                let pair = (state.bucket.clone(), state.progress.scope.target.clone());
+                let worker = old.remove(&pair);
+                if worker.as_ref().is_none_or(|worker| worker.has_work(&state)) {
+                    pending.insert(pair.clone(), state.worker.is_some() && !state.is_lost);
+                }
+                self.idle.lock().extend(worker.map(|worker| (pair, worker)));
+            }
+            Some(pending)
+        })
+    }
+
+    fn round<'a>(&'a self, store: &'a Arc<Cluster>, pair: &'a Pair, is_claimed: bool, logged: &'a mut Option<String>) -> BoxFuture<'a, Option<bool>> {
+        Box::pin(async move {
+            let outcome = tokio::select! {
+                biased;
+                outcome = self.try_round(store, pair, is_claimed) => outcome,
+                () = until_unwanted(store, pair) => Err(Stop::Outdated),
+            };
+            let problem = match outcome {
+                Ok(has_more) => {
+                    *logged = None;
+                    return Some(has_more);
+                }
+                Err(Stop::Outdated) => return Some(false),
+                Err(Stop::Failed(problem)) => problem,
+            };
+            if logged.as_ref() != Some(&problem) {
+                tracing::warn!(bucket = %pair.0, to = %pair.1, ?problem, "replication is interrupted, and will be retried");
+                *logged = Some(problem.clone());
+            }
+            // If this store is the problem, its status shows only the lag.
+            store.step_rule(&pair.0, &pair.1, RuleStep::Report(problem)).await.ok();
+            None
+        })
+    }
+}
+
+impl Rules {
+    /// Returns whether more work waits.
+    async fn try_round(&self, store: &Arc<Cluster>, pair: &Pair, is_claimed: bool) -> Outcome<bool> {
+        let (bucket, target) = pair;
+        if !is_claimed {
+            store.step_rule(bucket, target, RuleStep::Claim).await?;
+        }
+        let state = read_state(store, bucket, target, WantedFailures::Nothing).await?;
+        let settings = store.bucket(bucket).await?;
+        let rule = settings.replication.iter().find(|rule| rule.target == *target);
+        let rule = rule.ok_or(Stop::Outdated)?.clone();
+        let owner = settings.acl.owner.clone();
+        let site = store.directory().site(target, &owner).map_err(Stop::Failed)?;
+        let created_ms = settings.created_ms.cast_signed();
+        let timeline = stamp::timeline(&state.cursor.to_string(), Some(created_ms));
+
+        let known = self.idle.lock().remove(pair);
+        let mut worker = match known {
+            Some(worker) if worker.is_for(&rule, &site, &timeline) => worker,
+            _ => {
+                let link = Link { store: store.clone(), bucket: bucket.clone(), rule, job: self.replicator.job(bucket, &site)? };
+                Worker::new(link, site, owner, timeline)
+            }
+        };
+        let outcome = worker.round(state).await;
+        self.idle.lock().insert(pair.clone(), worker);
+        outcome
+    }
+}
+
+fn may_run(store: &Cluster, state: &RuleState) -> bool {
+    !state.is_paused && !state.progress.scope.is_disabled && store.may_work_on(state.worker)
+}
+
+/// Returns the state of a rule, if this gateway may work on it.
+async fn read_state(store: &Cluster, bucket: &BucketName, target: &str, failures: WantedFailures) -> Outcome<RuleState> {
+    let states = store.rule_states(Some(bucket), failures).await?;
+    states.into_iter().find(|state| state.progress.scope.target == target && may_run(store, state)).ok_or(Stop::Outdated)
+}
+
+/// Returns when the rule is removed, disabled or taken over. The copy of a large object can take
+/// hours, and must not continue then.
+async fn until_unwanted(store: &Cluster, (bucket, target): &Pair) {
+    loop {
+        tokio::time::sleep(CHECK_EVERY).await;
+        let state = read_state(store, bucket, target, WantedFailures::Nothing).await;
+        if matches!(state, Err(Stop::Outdated)) {
+            return;
+        }
+    }
+}

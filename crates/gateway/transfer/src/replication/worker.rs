@@ -1,0 +1,319 @@
+//! The rounds of one replication rule.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use domain::ObjectKey;
+use domain::feed::replication::{
+    Depth, FAILURES_IN_PAGE, Failure, MAX_FAILURES, Peer, RuleState, RuleStep, WantedFailures, Work,
+};
+use domain::feed::{MAX_CHANGES, MAX_PROBLEM_CHARS, Page, PageQuery, Start};
+use domain::version::VersionId;
+use s3::iam::Identities;
+use s3::iam::targets::Site;
+use s3::wire::replication::Rule;
+use tokio::time::Instant;
+
+use super::{KeyTask, Link, Outcome, Stop, read_state, versions};
+use crate::mirror::current::CurrentObjects;
+
+/// The interval at which an idle rule checks that its target is still the same bucket.
+const PROBE_EVERY: Duration = Duration::from_secs(60);
+
+/// The pause before failed keys are tried again. It doubles up to the limit.
+const FIRST_PAUSE: Duration = Duration::from_secs(5);
+const MAX_PAUSE: Duration = Duration::from_secs(300);
+
+/// A round takes no further key once it has this many bytes and keys. So the cursor also moves
+/// during a long upload of large objects, and a failover repeats little.
+const ROUND_BYTES: u64 = 1 << 30;
+const MIN_ROUND_KEYS: usize = 8;
+
+const LOST_VERSIONS: &str = "the target no longer accepts versions; enable versioning on its \
+    bucket, or run `kvfs bucket replicate --resync` to send only current objects from now on";
+
+/// What a gateway remembers about a rule between its rounds.
+pub(super) struct Worker {
+    link: Link,
+    site: Site,
+    /// The account that owns the bucket.
+    owner: String,
+    timeline: String,
+    current: CurrentObjects,
+    next_probe: Instant,
+    next_retry: Instant,
+    retry_pause: Duration,
+    /// The last failed key that the current pass over the failures has tried.
+    retried_up_to: Option<ObjectKey>,
+}
+
+impl Worker {
+    pub fn new(link: Link, site: Site, owner: String, timeline: String) -> Self {
+        Self {
+            current: CurrentObjects::new(&link, timeline.clone()),
+            link,
+            site,
+            owner,
+            timeline,
+            next_probe: Instant::now(),
+            next_retry: Instant::now(),
+            retry_pause: FIRST_PAUSE,
+            retried_up_to: None,
+        }
+    }
+
+    /// Returns whether the worker was created with these settings.
+    pub fn is_for(&self, rule: &Rule, site: &Site, timeline: &str) -> bool {
+        self.link.rule == *rule && self.site == *site && self.timeline == timeline
+    }
+
+    /// Returns whether a rule in this state needs a round.
+    pub fn has_work(&self, state: &RuleState) -> bool {
+        let directory = self.link.store.directory();
+        let site = directory.site(&self.link.rule.target, &self.owner);
+        state.waiting > 0
+            || state.is_lost
+            || state.problem.is_some()
+            || state.progress.comparison.is_some()
+            || self.is_retry_due(state)
+            || self.next_probe <= Instant::now()
+            || site.as_ref() != Ok(&self.site)
+    }
+
+    fn is_retry_due(&self, state: &RuleState) -> bool {
+        state.progress.failed + state.progress.unlisted > 0 && self.next_retry <= Instant::now()
+    }
+
+    /// Does a piece of each kind of work, so that new changes do not wait for the end of a long
+    /// comparison. Returns whether more work waits.
+    pub async fn round(&mut self, state: RuleState) -> Outcome<bool> {
+        // While the target is down, each round ends here, and reads no objects.
+        let is_in_doubt = state.problem.is_some() || state.progress.peer.is_none();
+        if is_in_doubt || self.next_probe <= Instant::now() {
+            self.probe(&state).await?;
+        }
+        if state.progress.failed + state.progress.unlisted == 0 {
+            self.retry_pause = FIRST_PAUSE;
+            self.next_retry = Instant::now() + FIRST_PAUSE;
+        }
+
+        let mut has_more = false;
+        if state.waiting > 0 || state.problem.is_some() {
+            has_more |= self.follow(&state).await?;
+        }
+        if state.progress.comparison.is_some() {
+            has_more |= self.compare().await?;
+        }
+        if self.is_retry_due(&state) {
+            self.retry().await?;
+        }
+        Ok(has_more)
+    }
+
+    /// Checks that the target is the bucket for which the progress holds. If it is another bucket,
+    /// or was restored, a comparison begins and the round ends.
+    async fn probe(&mut self, state: &RuleState) -> Outcome<()> {
+        let address = &self.site.address;
+        let url = format!("{}/{}", address.endpoint, address.bucket);
+        let identity = versions::probe(&self.link).await?;
+        let known = state.progress.peer.as_ref();
+        if identity.is_none() {
+            self.current.check_target().await?;
+            // A faulty proxy can look like another kind of store. Plain copies would then add a
+            // second version for each object.
+            if state.progress.has_versions() && known.is_some_and(|known| known.url == url) {
+                return Err(Stop::Failed(LOST_VERSIONS.into()));
+            }
+        }
+        let peer = Peer { url, identity };
+        if known != Some(&peer) {
+            self.step(RuleStep::Compare(peer)).await?;
+            return Err(Stop::Outdated);
+        }
+        self.next_probe = Instant::now() + PROBE_EVERY;
+        Ok(())
+    }
+
+    /// Sends the next changes. Returns whether more changes wait.
+    async fn follow(&mut self, state: &RuleState) -> Outcome<bool> {
+        let query = PageQuery {
+            start: Start::After(state.cursor),
+            prefix: self.link.rule.prefix.clone().into_bytes(),
+            limit: MAX_CHANGES,
+            is_for_restore: false,
+        };
+        let page = self.link.store.changes(&self.link.bucket, &query).await?;
+        self.check_rule().await?;
+        let (tasks, to) = tasks_in(&page);
+        let failures = self.send(state, &tasks).await?;
+        self.save(state, Work::Followed(to), failures).await?;
+        Ok(to < page.newest)
+    }
+
+    /// Compares the next keys. Returns whether more keys follow.
+    async fn compare(&mut self) -> Outcome<bool> {
+        let state = self.state(WantedFailures::Nothing).await?;
+        let progress = &state.progress;
+        let after = progress
+            .comparison
+            .as_ref()
+            .ok_or(Stop::Outdated)?
+            .after
+            .as_ref();
+        let (tasks, last) = if progress.has_versions() {
+            versions::compare(&self.link, after, progress.depth >= Depth::WithReplicas).await?
+        } else {
+            CurrentObjects::compare(&self.link, after, progress.depth == Depth::Resync).await?
+        };
+        let failures = self.send(&state, &tasks).await?;
+        let has_more = last.is_some();
+        self.save(&state, Work::Compared(last), failures).await?;
+        if !has_more {
+            // The comparison may have copied keys that are still recorded as failed.
+            self.next_retry = Instant::now();
+        }
+        Ok(has_more)
+    }
+
+    /// Tries the next failed keys again.
+    async fn retry(&mut self) -> Outcome<()> {
+        // The pause is set first, so that it also applies if this attempt ends with an error.
+        self.next_retry = Instant::now() + self.retry_pause;
+        self.current.forget_encryption();
+        let state = self
+            .state(WantedFailures::After(self.retried_up_to.clone()))
+            .await?;
+        let mut keys = Vec::new();
+        let mut tasks = Vec::new();
+        for failure in &state.failures {
+            keys.push(failure.key.clone());
+            if self.link.rule.covers(failure.key.as_bytes()) {
+                tasks.push(KeyTask {
+                    key: failure.key.clone(),
+                    changes: failure.changes.clone(),
+                    compares: true,
+                    with_replicas: failure.with_replicas,
+                    bytes: 0,
+                });
+            }
+        }
+        self.retried_up_to = keys.get(FAILURES_IN_PAGE - 1).cloned();
+        let mut failures = self.send(&state, &tasks).await?;
+        keys.retain(|key| failures.iter().all(|failure| failure.key != *key));
+        // A key that fails as it did before needs no commit.
+        failures.retain(|failure| !state.failures.contains(failure));
+        if !keys.is_empty() || !failures.is_empty() {
+            self.save(&state, Work::Retried(keys), failures).await?;
+        }
+
+        self.next_retry = Instant::now();
+        if self.retried_up_to.is_some() {
+            return Ok(());
+        }
+        self.next_retry += self.retry_pause;
+        self.retry_pause = MAX_PAUSE.min(2 * self.retry_pause);
+        // Once the list of failures has room again, a comparison finds the keys that it left out.
+        let progress = state.progress;
+        if progress.unlisted > 0
+            && progress.failed < MAX_FAILURES / 2
+            && let Some(peer) = progress.peer
+        {
+            self.step(RuleStep::Compare(peer)).await?;
+        }
+        Ok(())
+    }
+
+    /// Runs the tasks, and returns those that have failed.
+    async fn send(&mut self, state: &RuleState, tasks: &[KeyTask]) -> Outcome<Vec<Failure>> {
+        if tasks.is_empty() {
+            return Ok(Vec::new());
+        }
+        let failed = if state.progress.has_versions() {
+            versions::send(&self.link, tasks).await?
+        } else {
+            self.current.send(&self.link, tasks).await?
+        };
+        // The results count only if the target is still the same bucket. This also tells an outage
+        // of the target from the failure of single keys.
+        self.probe(state).await?;
+
+        let failure = |(key, reason): (ObjectKey, String)| {
+            let task = tasks.iter().find(|task| task.key == key);
+            Failure {
+                changes: task.map(|task| task.changes.clone()).unwrap_or_default(),
+                with_replicas: task.is_some_and(|task| task.with_replicas),
+                reason: reason.chars().take(MAX_PROBLEM_CHARS).collect(),
+                key,
+            }
+        };
+        Ok(BTreeMap::from_iter(failed)
+            .into_iter()
+            .map(failure)
+            .collect())
+    }
+
+    /// Reads the state for a further piece of work.
+    async fn state(&self, failures: WantedFailures) -> Outcome<RuleState> {
+        let link = &self.link;
+        let state = read_state(&link.store, &link.bucket, &link.rule.target, failures).await?;
+        self.check_rule().await?;
+        if state.is_lost || state.progress.peer.is_none() {
+            return Err(Stop::Outdated);
+        }
+        Ok(state)
+    }
+
+    /// Ends the round if the rule has changed. Call this after reading the work. Otherwise, a
+    /// delete could be passed on although the operator had switched that off before the delete.
+    async fn check_rule(&self) -> Outcome<()> {
+        let settings = self.link.store.bucket(&self.link.bucket).await?;
+        settings
+            .replication
+            .contains(&self.link.rule)
+            .then_some(())
+            .ok_or(Stop::Outdated)
+    }
+
+    async fn save(&self, state: &RuleState, work: Work, failures: Vec<Failure>) -> Outcome<()> {
+        let seen = state.progress.changed_at;
+        self.step(RuleStep::Advance {
+            seen,
+            work,
+            failures,
+        })
+        .await
+    }
+
+    async fn step(&self, step: RuleStep) -> Outcome<()> {
+        let link = &self.link;
+        Ok(link
+            .store
+            .step_rule(&link.bucket, &link.rule.target, step)
+            .await?)
+    }
+}
+
+/// Groups the first changes of a page by key. Also returns the number of the last change taken.
+fn tasks_in(page: &Page) -> (Vec<KeyTask>, u64) {
+    let mut tasks: BTreeMap<&ObjectKey, KeyTask> = BTreeMap::new();
+    let mut bytes = 0;
+    for change in &page.changes {
+        if bytes >= ROUND_BYTES && tasks.len() >= MIN_ROUND_KEYS {
+            return (tasks.into_values().collect(), change.number - 1);
+        }
+        let row = &change.row;
+        let task = tasks.entry(&row.key).or_insert_with(|| KeyTask {
+            key: row.key.clone(),
+            changes: Vec::new(),
+            compares: false,
+            with_replicas: false,
+            bytes: 0,
+        });
+        task.changes
+            .push((row.version.unwrap_or(VersionId::Null), row.kind));
+        let size = row.after.as_ref().map_or(0, |after| after.size);
+        task.bytes += size;
+        bytes += size;
+    }
+    (tasks.into_values().collect(), page.end.after)
+}

@@ -1,0 +1,141 @@
+//! The calls with which `mc replicate` manages the targets of replication rules.
+//!
+//! In MinIO, a remote target belongs to one bucket and has no name. Here it becomes a target of the
+//! store, whose name follows from the bucket and the address. So a repeated call changes the same
+//! target.
+
+use api::endpoints::{PUT_TARGET, REMOVE_TARGET, TARGETS};
+use api::history::{NewTarget, Target, WhichTarget};
+use axum::Json;
+use axum::response::{IntoResponse, Response};
+use domain::BucketName;
+use http::StatusCode;
+use s3::iam::Identities;
+use s3::wire::replication::{Rule, target_in};
+use serde_json::{Value, json};
+use sha2::{Digest, Sha256};
+
+use super::call::Call;
+use crate::error::{Refusal, Result};
+
+pub(super) async fn set(call: &Call<'_>) -> Result<Response> {
+    let bucket = bucket_of(call)?;
+    let settings = call.store.buckets().bucket(&bucket).await?;
+    let wanted: Value = call.decrypted_json().await?;
+    let text = |path: &str| {
+        wanted
+            .pointer(path)
+            .and_then(Value::as_str)
+            .unwrap_or_default()
+            .to_string()
+    };
+    for (option, is_used) in [
+        ("--sync", wanted["replicationSync"] == true),
+        ("--bandwidth", wanted["bandwidthlimit"].as_u64() > Some(0)),
+        ("--path off", text("/path") == "off"),
+        (
+            "a session token",
+            !text("/credentials/sessionToken").is_empty(),
+        ),
+    ] {
+        if is_used {
+            return Err(Refusal::unsupported(format!(
+                "This store is kvfs, whose replication does not support {option}."
+            )));
+        }
+    }
+
+    let scheme = if wanted["secure"] == true {
+        "https"
+    } else {
+        "http"
+    };
+    let remote_bucket = text("/targetbucket");
+    let mut url = format!("s3+{scheme}://{}/{remote_bucket}", text("/endpoint"));
+    let name = if call.optional("update") == "true" {
+        target_in(&text("/arn"))?.to_string()
+    } else {
+        name_prefix(&bucket) + &short_hash(&url)
+    };
+    if !text("/region").is_empty() {
+        url = format!("{url}?region={}", text("/region"));
+    }
+    let arn = arn(&name, &remote_bucket);
+    let new = NewTarget {
+        target: Target {
+            name,
+            url,
+            accounts: vec![settings.acl.owner.clone()],
+        },
+        token: Some(format!(
+            "{}:{}",
+            text("/credentials/accessKey"),
+            text("/credentials/secretKey")
+        )),
+    };
+    call.store.admin().send(&PUT_TARGET, &new).await?;
+    Ok(Json(arn).into_response())
+}
+
+/// Lists the targets that `mc` has added for a bucket, and those that the bucket's rules name.
+pub(super) async fn list(call: &Call<'_>) -> Result<Response> {
+    let bucket = bucket_of(call)?;
+    let settings = call.store.buckets().bucket(&bucket).await?;
+    let targets = call.store.admin().fetch(&TARGETS).await?;
+    let directory = call.store.buckets().directory();
+    let mut listed = Vec::new();
+    for Target { name, .. } in targets {
+        let rule = settings.replication.iter().find(|rule| rule.target == name);
+        if (rule.is_some() || name.starts_with(&name_prefix(&bucket)))
+            && let Ok(site) = directory.site(&name, &settings.acl.owner)
+        {
+            let address = site.address;
+            let (scheme, endpoint) = address.endpoint.split_once("://").unwrap_or_default();
+            listed.push(json!({
+                "sourcebucket": bucket.as_str(),
+                "endpoint": endpoint,
+                "secure": scheme == "https",
+                "credentials": { "accessKey": site.key_id },
+                "targetbucket": address.bucket,
+                "region": address.region,
+                "arn": rule.map_or_else(|| arn(&name, &address.bucket), Rule::arn),
+                "type": "replication",
+                "api": "s3v4",
+                "path": "auto",
+            }));
+        }
+    }
+    Ok(Json(listed).into_response())
+}
+
+pub(super) async fn remove(call: &Call<'_>) -> Result<Response> {
+    let name = target_in(&call.required("arn")?)?.to_string();
+    // `mc` removes the target together with a rule. A target from `kvfs target add` stays, because
+    // it does not belong to this bucket.
+    if name.starts_with(&name_prefix(&bucket_of(call)?)) {
+        call.store
+            .admin()
+            .query(&REMOVE_TARGET, &WhichTarget { name })
+            .await?;
+    }
+    Ok(StatusCode::NO_CONTENT.into_response())
+}
+
+fn bucket_of(call: &Call<'_>) -> Result<BucketName> {
+    BucketName::parse(&call.required("bucket")?)
+        .map_err(|error| Refusal::invalid(error.to_string()))
+}
+
+/// Returns the beginning of the names of a bucket's targets. A name is too short for the whole name
+/// of a bucket.
+fn name_prefix(bucket: &BucketName) -> String {
+    format!("mc-{}-", short_hash(bucket.as_str()))
+}
+
+fn short_hash(text: &str) -> String {
+    domain::id::hex(&Sha256::digest(text)[..6])
+}
+
+fn arn(name: &str, remote_bucket: &str) -> String {
+    format!("arn:minio:replication::{name}:{remote_bucket}")
+}

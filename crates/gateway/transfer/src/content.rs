@@ -410,6 +410,8 @@ impl Job {
     ) -> Result<Request<'r>> {
         let request = self
             .about(method, key, version, "")
+            // A copy reads each object once, so it must not fill the read cache of a kvfs.
+            .header("cache-control", "no-cache")?
             .header("x-amz-checksum-mode", "ENABLED")?;
         if version.etag.is_empty() {
             return Ok(request);

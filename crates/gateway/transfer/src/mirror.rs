@@ -12,10 +12,9 @@
 //! later change of the key waits, or when the key is among the saved [`failures`]. A copy that
 //! may be newer than a restored source is kept (see [`stamp`]).
 
-pub(crate) mod current;
-mod failures;
-mod keys;
-mod paths;
+pub(crate) mod failures;
+pub(crate) mod keys;
+pub(crate) mod paths;
 mod work;
 
 use std::collections::BTreeMap;

@@ -6,11 +6,12 @@
 //! metadata, so another gateway continues when the lease ends. A put never waits for any of this.
 //!
 //! A kvfs bucket with versioning gets every version with its id (`versions`). Any other target gets
-//! the current objects (`mirror::current`).
+//! the current objects (`current`).
 //!
 //! **Guarantee:** the cursor passes a change only if the target has that change, or if the same
 //! commit records its key as failed.
 
+mod current;
 mod versions;
 mod worker;
 
@@ -82,8 +83,6 @@ pub(crate) struct KeyTask {
     pub compares: bool,
     /// Whether versions that came from another site are sent too.
     pub with_replicas: bool,
-    /// An estimate of the bytes to send, or 0.
-    pub bytes: u64,
 }
 
 /// Why a round has ended early.
@@ -115,7 +114,10 @@ impl Replicator {
     /// Runs the rules until the future is dropped.
     pub fn run(self) -> BoxFuture<'static, ()> {
         let store = self.store.clone();
-        let rules = Rules { replicator: self, idle: Mutex::default() };
+        let rules = Rules {
+            replicator: self,
+            idle: Mutex::default(),
+        };
         Box::pin(rounds::run(store, rules))
     }
 
@@ -128,7 +130,9 @@ impl Replicator {
         let connector: Arc<dyn Connector> = match &self.to_sites {
             Some(simulated) => simulated.clone(),
             // This reads the files of the certificate authorities.
-            None => Arc::new(api::workers::blocking(|| ExternalConnector::to(&endpoint, self.ca.as_deref()))?),
+            None => Arc::new(api::workers::blocking(|| {
+                ExternalConnector::to(&endpoint, self.ca.as_deref())
+            })?),
         };
         let target = Settings {
             name: "the target".into(),
@@ -143,7 +147,7 @@ impl Replicator {
         // The connector itself carries the permission, so the address and the key are not used.
         let source = Settings {
             name: "this store".into(),
-            endpoint: Endpoint { host: "127.0.0.1".into(), port: 9000, is_tls: false },
+            endpoint: Endpoint::at("127.0.0.1", false).expect("the address is valid"),
             connector: (self.to_source)(bucket),
             credentials: Credentials::fixed("replication".into(), "unused".into()),
             region: target.region.clone(),
@@ -151,8 +155,14 @@ impl Replicator {
             bucket: None,
             timeout: TIMEOUT,
         };
-        let remote = |settings| Remote::in_gateway(settings, self.clock.clone(), self.entropy.clone());
-        let transfer = Transfer { source: remote(source), target: remote(target), options: Options::default(), tally: Arc::default() };
+        let remote =
+            |settings| Remote::in_gateway(settings, self.clock.clone(), self.entropy.clone());
+        let transfer = Transfer {
+            source: remote(source),
+            target: remote(target),
+            options: Options::default(),
+            tally: Arc::default(),
+        };
         let mut job = Job::new(transfer, bucket.as_str());
         job.has_versions = true;
         Ok(job)
@@ -176,7 +186,10 @@ impl Follower for Rules {
         Box::pin(async move {
             let mut states = Vec::new();
             if store.directory().has_sites() {
-                states = store.rule_states(None, WantedFailures::Nothing).await.ok()?;
+                states = store
+                    .rule_states(None, WantedFailures::Nothing)
+                    .await
+                    .ok()?;
             }
             states.retain(|state| may_run(store, state));
 
@@ -195,7 +208,13 @@ impl Follower for Rules {
         })
     }
 
-    fn round<'a>(&'a self, store: &'a Arc<Cluster>, pair: &'a Pair, is_claimed: bool, logged: &'a mut Option<String>) -> BoxFuture<'a, Option<bool>> {
+    fn round<'a>(
+        &'a self,
+        store: &'a Arc<Cluster>,
+        pair: &'a Pair,
+        is_claimed: bool,
+        logged: &'a mut Option<String>,
+    ) -> BoxFuture<'a, Option<bool>> {
         Box::pin(async move {
             let outcome = tokio::select! {
                 biased;
@@ -211,11 +230,15 @@ impl Follower for Rules {
                 Err(Stop::Failed(problem)) => problem,
             };
             if logged.as_ref() != Some(&problem) {
-                tracing::warn!(bucket = %pair.0, to = %pair.1, ?problem, "replication is interrupted, and will be retried");
+                let (bucket, to) = pair;
+                tracing::warn!(%bucket, %to, ?problem, "replication has failed, and will retry");
                 *logged = Some(problem.clone());
             }
             // If this store is the problem, its status shows only the lag.
-            store.step_rule(&pair.0, &pair.1, RuleStep::Report(problem)).await.ok();
+            store
+                .step_rule(&pair.0, &pair.1, RuleStep::Report(problem))
+                .await
+                .ok();
             None
         })
     }
@@ -223,17 +246,28 @@ impl Follower for Rules {
 
 impl Rules {
     /// Returns whether more work waits.
-    async fn try_round(&self, store: &Arc<Cluster>, pair: &Pair, is_claimed: bool) -> Outcome<bool> {
+    async fn try_round(
+        &self,
+        store: &Arc<Cluster>,
+        pair: &Pair,
+        is_claimed: bool,
+    ) -> Outcome<bool> {
         let (bucket, target) = pair;
         if !is_claimed {
             store.step_rule(bucket, target, RuleStep::Claim).await?;
         }
         let state = read_state(store, bucket, target, WantedFailures::Nothing).await?;
         let settings = store.bucket(bucket).await?;
-        let rule = settings.replication.iter().find(|rule| rule.target == *target);
+        let rule = settings
+            .replication
+            .iter()
+            .find(|rule| rule.target == *target);
         let rule = rule.ok_or(Stop::Outdated)?.clone();
         let owner = settings.acl.owner.clone();
-        let site = store.directory().site(target, &owner).map_err(Stop::Failed)?;
+        let site = store
+            .directory()
+            .site(target, &owner)
+            .map_err(Stop::Failed)?;
         let created_ms = settings.created_ms.cast_signed();
         let timeline = stamp::timeline(&state.cursor.to_string(), Some(created_ms));
 
@@ -241,7 +275,12 @@ impl Rules {
         let mut worker = match known {
             Some(worker) if worker.is_for(&rule, &site, &timeline) => worker,
             _ => {
-                let link = Link { store: store.clone(), bucket: bucket.clone(), rule, job: self.replicator.job(bucket, &site)? };
+                let link = Link {
+                    store: store.clone(),
+                    bucket: bucket.clone(),
+                    rule,
+                    job: self.replicator.job(bucket, &site)?,
+                };
                 Worker::new(link, site, owner, timeline)
             }
         };
@@ -256,9 +295,17 @@ fn may_run(store: &Cluster, state: &RuleState) -> bool {
 }
 
 /// Returns the state of a rule, if this gateway may work on it.
-async fn read_state(store: &Cluster, bucket: &BucketName, target: &str, failures: WantedFailures) -> Outcome<RuleState> {
+async fn read_state(
+    store: &Cluster,
+    bucket: &BucketName,
+    target: &str,
+    failures: WantedFailures,
+) -> Outcome<RuleState> {
     let states = store.rule_states(Some(bucket), failures).await?;
-    states.into_iter().find(|state| state.progress.scope.target == target && may_run(store, state)).ok_or(Stop::Outdated)
+    states
+        .into_iter()
+        .find(|state| state.progress.scope.target == target && may_run(store, state))
+        .ok_or(Stop::Outdated)
 }
 
 /// Returns when the rule is removed, disabled or taken over. The copy of a large object can take

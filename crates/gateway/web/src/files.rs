@@ -110,6 +110,7 @@ const CONSOLE: &[PageFile] = files![
     "bucket/settings.js": "text/javascript; charset=utf-8",
     "bucket/timeline.js": "text/javascript; charset=utf-8",
     "bucket/upload.js": "text/javascript; charset=utf-8",
+    "bucket/replication.js": "text/javascript; charset=utf-8",
     "bucket/webhooks.js": "text/javascript; charset=utf-8",
     "bucket/website.js": "text/javascript; charset=utf-8",
 ];

@@ -78,7 +78,7 @@ pub enum Command {
     Snapshot(history::snapshot::Snapshot),
     /// Show the changes of a bucket as they happen.
     Watch(history::watch::Watch),
-    /// Manage the webhooks that receive event notifications.
+    /// Manage webhooks, and the targets of replication.
     #[command(subcommand)]
     Target(history::webhooks::Webhooks),
     /// List buckets, or a bucket's objects.

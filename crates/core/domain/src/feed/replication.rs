@@ -2,7 +2,7 @@
 //!
 //! A rule has a named cursor in the feed of its bucket, a [`ProgressRow`], and a [`Failure`] for
 //! each key that could not be copied. No version stores whether it was replicated, because that
-//! would cost a second commit for each put. [`RuleState::status`] computes the answer instead.
+//! would cost a second commit for each put. [`RuleState::status`] computes the status instead.
 //!
 //! Example: versions are written at the log positions 10, 20 and 30, and the cursor has passed the
 //! first two. The rule has then reached position 29, so only the third version is pending.
@@ -40,12 +40,19 @@ pub struct Peer {
     pub identity: Option<String>,
 }
 
+impl Peer {
+    /// Returns whether both are the same bucket. A kvfs bucket stays the same at a new address.
+    pub fn is_same_bucket(&self, other: &Self) -> bool {
+        self.identity == other.identity && (self.identity.is_some() || self.url == other.url)
+    }
+}
+
 /// What a comparison copies. Each variant includes the earlier ones.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Depth {
     /// The versions that clients have written at this site.
     Own,
-    /// Replicas too, because one of the sites may have lost data.
+    /// Replicas too, because the target is new, or one of the sites may have lost data.
     WithReplicas,
     /// An operator has asked for the comparison, so it also replaces copies that may be newer.
     Resync,
@@ -67,6 +74,9 @@ pub struct ProgressRow {
     pub changed_at: LogPosition,
     /// The bucket for which this progress holds. `None` until the target has responded.
     pub peer: Option<Peer>,
+    /// The position that the target reported after the last copies. If it reports a lower one
+    /// later, it was set back to a snapshot, and has lost copies.
+    pub peer_position: u64,
     /// The target has all changes up to this position, except those of failed keys.
     pub reached: LogPosition,
     /// The comparison that is in progress.
@@ -112,13 +122,15 @@ pub enum RuleStep {
     /// Begins a comparison on the request of an operator. Any gateway can take this step.
     Resync,
     /// Begins a comparison with this bucket.
-    Compare(Peer),
+    Compare(Peer, Depth),
     /// Records why the worker makes no progress.
     Report(String),
     /// Records finished work.
     Advance {
         /// The [`ProgressRow::changed_at`] with which the work began.
         seen: LogPosition,
+        /// See [`ProgressRow::peer_position`].
+        peer_position: u64,
         /// The work.
         work: Work,
         /// The keys that have failed in it.

@@ -9,6 +9,7 @@ use domain::feed::replication::{
     RuleStep, WantedFailures, Work,
 };
 use domain::feed::{ChangeKind, ChangeRow, Cursor, CursorRow, FeedRow, MAX_CHANGES, Reader};
+use domain::offsite::OffsiteRow;
 use domain::{BucketName, LogPosition};
 
 use super::cursors::shortened;
@@ -77,6 +78,7 @@ pub fn rule_state(
     }
 
     let generation = cluster(tables)?.map_or(0, |cluster| cluster.generation);
+    let offsite: Option<OffsiteRow> = machine::get(tables, Table::Cluster, keys::OFFSITE)?;
     Ok(RuleState {
         bucket: bucket.clone(),
         cursor: Cursor {
@@ -86,7 +88,7 @@ pub fn rule_state(
         },
         waiting: feed.newest.saturating_sub(cursor.after),
         is_lost: cursor.is_lost(Reader::Replication, &feed, generation),
-        is_paused: crate::offsite::row(tables)?.is_paused,
+        is_paused: offsite.is_some_and(|row| row.is_paused),
         worker: live_worker(tables, &cursor)?,
         problem: cursor.problem,
         progress,
@@ -153,9 +155,10 @@ impl Machine<'_> {
                     scope,
                     changed_at: self.at,
                     peer: None,
+                    peer_position: 0,
                     reached: LogPosition(0),
                     comparison: Some(Comparison { after: None }),
-                    depth: Depth::Own,
+                    depth: Depth::WithReplicas,
                     failed: 0,
                     unlisted: 0,
                     last_revival: 0,
@@ -169,7 +172,7 @@ impl Machine<'_> {
         }
         // The cursor has passed the changes that the old settings left out.
         if !scope.prefix.starts_with(&old.prefix) || old.skips_markers && !scope.skips_markers {
-            rows.begin_comparison(Depth::Own, self.now_ms);
+            rows.begin_comparison(Depth::WithReplicas, self.now_ms);
         }
         rows.progress.scope = scope;
         self.put_rule_rows(bucket, rows)
@@ -253,18 +256,14 @@ impl Machine<'_> {
                 rows.cursor.problem = None;
                 rows.begin_comparison(Depth::Resync, self.now_ms);
             }
-            RuleStep::Compare(peer) => {
-                let old = rows.progress.peer.replace(peer.clone());
-                let is_replaced = old.is_some_and(|old| old != *peer);
-                let depth = if is_replaced {
-                    Depth::WithReplicas
-                } else {
-                    Depth::Own
-                };
-                rows.begin_comparison(depth, self.now_ms);
+            RuleStep::Compare(peer, depth) => {
+                rows.progress.peer = Some(peer.clone());
+                rows.progress.peer_position = 0;
+                rows.begin_comparison(*depth, self.now_ms);
             }
             RuleStep::Report(problem) => rows.cursor.problem = Some(shortened(problem)),
             RuleStep::Advance {
+                peer_position,
                 seen,
                 work,
                 failures,
@@ -273,6 +272,7 @@ impl Machine<'_> {
                     return Err(Refusal::Changed.into());
                 }
                 self.advance_rule(bucket, &mut rows, work, failures)?;
+                rows.progress.peer_position = *peer_position;
             }
         }
         self.put_rule_rows(bucket, rows)?;

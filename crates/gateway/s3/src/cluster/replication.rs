@@ -132,7 +132,9 @@ impl Cluster {
         let states = self.states_for_key(&name.bucket, bucket, key).await?;
         if !is_current && states.iter().any(gets_only_current) {
             let (_, found) = self.find_with(name, None, false).await?;
-            is_current = matches!(found, ObjectLookup::Object(current) if current.object.number == object.number);
+            if let ObjectLookup::Object(current) = found {
+                is_current = current.object.number == object.number;
+            }
         }
         Ok(covering(&states, key)
             .filter(|state| is_current || !gets_only_current(state))
@@ -161,7 +163,7 @@ impl Cluster {
             self.rule_states(Some(name), WantedFailures::Of(key))
                 .await?,
         );
-        // A state with failures answers only for this key. And at a target without versions, a
+        // A state with failures holds only for this key. And at a target without versions, a
         // delete can make a completed version pending again at any moment.
         if states
             .iter()

@@ -73,6 +73,8 @@ pub struct RuleReport {
     pub is_comparing: bool,
     /// The last key that this comparison has finished.
     pub compared_up_to: Option<String>,
+    /// The number of the last change in the feed that the rule has handled.
+    pub position: u64,
     /// The number of changes that have not been sent yet.
     pub waiting: u64,
     /// The age of the oldest of these changes.

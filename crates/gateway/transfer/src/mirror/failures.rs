@@ -19,7 +19,7 @@ use crate::job::Job;
 use crate::stamp::is_same_timeline;
 
 /// Maximum number of keys in the list. Further ones are counted, and a comparison finds them again.
-pub(super) const MAX_KEYS: usize = 1000;
+pub(crate) const MAX_KEYS: usize = 1000;
 
 /// The pause before failed keys are tried again. It doubles up to the limit.
 const FIRST_PAUSE: Duration = Duration::from_secs(5);
@@ -31,7 +31,7 @@ const PAUSE_FACTOR: u32 = 10;
 /// The facts about a key that the two buckets do not show.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub(super) struct Known {
+pub(crate) struct Known {
     /// The ETags of objects that clients have replaced in the source.
     pub replaced: Vec<String>,
     /// Whether the feed has shown a delete.

@@ -19,17 +19,17 @@ use crate::properties::{Kind, Properties};
 use crate::remote::{Remote, text};
 use crate::stamp::{Stamp, probe_key};
 
-pub(super) const RENAMED: &str = "the target stores this name as another key";
+pub(crate) const RENAMED: &str = "the target stores this name as another key";
 
 /// The messages whose advice differs between `kvfs mirror` and a replication rule.
-pub(super) struct Advice {
+pub(crate) struct Advice {
     pub newer: &'static str,
     pub only_copy: &'static str,
     pub plaintext: &'static str,
     pub no_tags: &'static str,
 }
 
-pub(super) const FOR_COMMAND: Advice = Advice {
+pub(crate) const FOR_COMMAND: Advice = Advice {
     newer: "the copy is kept, because the source was restored or replaced and may be older; \
         import the copy, or give it up with --once --overwrite",
     only_copy: "only the target has it, and the source was restored or replaced and may have lost \
@@ -40,14 +40,14 @@ pub(super) const FOR_COMMAND: Advice = Advice {
 };
 
 /// The work on a key.
-pub(super) struct Task {
+pub(crate) struct Task {
     pub key: String,
     /// The object in the source.
     pub original: Option<Version>,
     pub known: Known,
 }
 
-pub(super) enum Done {
+pub(crate) enum Done {
     Copied(u64),
     Updated,
     Deleted,
@@ -59,7 +59,7 @@ pub(super) enum Done {
 }
 
 /// The part of a mirror that the work on all keys shares.
-pub(super) struct Copier {
+pub(crate) struct Copier {
     pub job: Job,
     pub options: MirrorOptions,
     pub advice: Advice,
@@ -349,7 +349,7 @@ fn length(headers: &HeaderMap) -> Option<u64> {
     text(headers, "content-length")?.parse().ok()
 }
 
-pub(super) fn invalid(reason: impl Into<String>) -> TransferError {
+pub(crate) fn invalid(reason: impl Into<String>) -> TransferError {
     TransferError::Invalid(reason.into())
 }
 

@@ -14,11 +14,11 @@ use super::keys::{Copier, Done, RENAMED, Task, invalid};
 use crate::error::{Result, TransferError};
 use crate::listing::{Listing, UNNAMED};
 
-pub(super) const HIDDEN: &str =
+pub(crate) const HIDDEN: &str =
     "the target does not list it, because an object and a folder have the same name";
 
 /// For the folders of a round: whether the source and the target have an object with that name.
-pub(super) type Folders = Mutex<HashMap<String, (bool, bool)>>;
+pub(crate) type Folders = Mutex<HashMap<String, (bool, bool)>>;
 
 impl Copier {
     /// Works on a key without harm to another one for which the target may take it. Only a list
@@ -149,7 +149,7 @@ impl Copier {
 
 /// Divides tasks into groups, each with the number of its tasks that may run at the same time.
 /// `/a` must not be tried while `a` or `//a` is written, because the target may take them for one.
-pub(super) fn groups(tasks: Vec<Task>, jobs: usize) -> [(Vec<Task>, usize); 3] {
+pub(crate) fn groups(tasks: Vec<Task>, jobs: usize) -> [(Vec<Task>, usize); 3] {
     let (odd, usual): (Vec<_>, _) = tasks
         .into_iter()
         .partition(|task| may_be_renamed(&task.key));

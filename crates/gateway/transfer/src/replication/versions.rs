@@ -100,7 +100,6 @@ pub(super) async fn compare(
         changes: Vec::new(),
         compares,
         with_replicas,
-        bytes: 0,
     };
     let mut tasks = Vec::new();
     for of_key in lacking.chunk_by(|a, b| a.key == b.key) {

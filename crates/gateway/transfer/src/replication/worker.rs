@@ -14,11 +14,18 @@ use s3::iam::targets::Site;
 use s3::wire::replication::Rule;
 use tokio::time::Instant;
 
+use super::current::CurrentObjects;
 use super::{KeyTask, Link, Outcome, Stop, read_state, versions};
-use crate::mirror::current::CurrentObjects;
 
 /// The interval at which an idle rule checks that its target is still the same bucket.
 const PROBE_EVERY: Duration = Duration::from_secs(60);
+
+/// A round begins with that check if the last one is older than this. Otherwise, new copies could
+/// hide that the target was set back to a snapshot in the meantime.
+const PROBE_VALID_FOR: Duration = Duration::from_secs(2);
+
+/// After this time, a comparison gives way to the new changes.
+const COMPARE_FOR: Duration = Duration::from_secs(5);
 
 /// The pause before failed keys are tried again. It doubles up to the limit.
 const FIRST_PAUSE: Duration = Duration::from_secs(5);
@@ -40,7 +47,9 @@ pub(super) struct Worker {
     owner: String,
     timeline: String,
     current: CurrentObjects,
-    next_probe: Instant,
+    probed_at: Option<Instant>,
+    /// The position that the target has reported then.
+    peer_position: u64,
     next_retry: Instant,
     retry_pause: Duration,
     /// The last failed key that the current pass over the failures has tried.
@@ -55,7 +64,8 @@ impl Worker {
             site,
             owner,
             timeline,
-            next_probe: Instant::now(),
+            probed_at: None,
+            peer_position: 0,
             next_retry: Instant::now(),
             retry_pause: FIRST_PAUSE,
             retried_up_to: None,
@@ -76,7 +86,7 @@ impl Worker {
             || state.problem.is_some()
             || state.progress.comparison.is_some()
             || self.is_retry_due(state)
-            || self.next_probe <= Instant::now()
+            || self.probed_at.is_none_or(|at| at.elapsed() >= PROBE_EVERY)
             || site.as_ref() != Ok(&self.site)
     }
 
@@ -89,7 +99,11 @@ impl Worker {
     pub async fn round(&mut self, state: RuleState) -> Outcome<bool> {
         // While the target is down, each round ends here, and reads no objects.
         let is_in_doubt = state.problem.is_some() || state.progress.peer.is_none();
-        if is_in_doubt || self.next_probe <= Instant::now() {
+        if is_in_doubt
+            || self
+                .probed_at
+                .is_none_or(|at| at.elapsed() >= PROBE_VALID_FOR)
+        {
             self.probe(&state).await?;
         }
         if state.progress.failed + state.progress.unlisted == 0 {
@@ -115,10 +129,10 @@ impl Worker {
     async fn probe(&mut self, state: &RuleState) -> Outcome<()> {
         let address = &self.site.address;
         let url = format!("{}/{}", address.endpoint, address.bucket);
-        let identity = versions::probe(&self.link).await?;
+        let (identity, position) = versions::probe(&self.link).await?.unzip();
+        self.peer_position = position.unwrap_or(0);
         let known = state.progress.peer.as_ref();
         if identity.is_none() {
-            self.current.check_target().await?;
             // A faulty proxy can look like another kind of store. Plain copies would then add a
             // second version for each object.
             if state.progress.has_versions() && known.is_some_and(|known| known.url == url) {
@@ -126,11 +140,13 @@ impl Worker {
             }
         }
         let peer = Peer { url, identity };
-        if known != Some(&peer) {
-            self.step(RuleStep::Compare(peer)).await?;
+        let is_set_back = self.peer_position < state.progress.peer_position;
+        if is_set_back || !known.is_some_and(|known| known.is_same_bucket(&peer)) {
+            self.step(RuleStep::Compare(peer, Depth::WithReplicas))
+                .await?;
             return Err(Stop::Outdated);
         }
-        self.next_probe = Instant::now() + PROBE_EVERY;
+        self.probed_at = Some(Instant::now());
         Ok(())
     }
 
@@ -160,12 +176,26 @@ impl Worker {
             .ok_or(Stop::Outdated)?
             .after
             .as_ref();
-        let (tasks, last) = if progress.has_versions() {
+        let (tasks, mut last) = if progress.has_versions() {
             versions::compare(&self.link, after, progress.depth >= Depth::WithReplicas).await?
         } else {
             CurrentObjects::compare(&self.link, after, progress.depth == Depth::Resync).await?
         };
-        let failures = self.send(&state, &tasks).await?;
+
+        // The sizes of the objects are not known here. So the first group of keys is small, and
+        // the groups grow for as long as there is time.
+        let begun = Instant::now();
+        let mut failures = Vec::new();
+        let mut done = 0;
+        while done < tasks.len() {
+            if done > 0 && begun.elapsed() >= COMPARE_FOR {
+                last = Some(tasks[done - 1].key.clone());
+                break;
+            }
+            let end = tasks.len().min(MIN_ROUND_KEYS.max(6 * done));
+            failures.extend(self.send(&state, &tasks[done..end]).await?);
+            done = end;
+        }
         let has_more = last.is_some();
         self.save(&state, Work::Compared(last), failures).await?;
         if !has_more {
@@ -193,7 +223,6 @@ impl Worker {
                     changes: failure.changes.clone(),
                     compares: true,
                     with_replicas: failure.with_replicas,
-                    bytes: 0,
                 });
             }
         }
@@ -218,7 +247,7 @@ impl Worker {
             && progress.failed < MAX_FAILURES / 2
             && let Some(peer) = progress.peer
         {
-            self.step(RuleStep::Compare(peer)).await?;
+            self.step(RuleStep::Compare(peer, Depth::Own)).await?;
         }
         Ok(())
     }
@@ -277,6 +306,7 @@ impl Worker {
     async fn save(&self, state: &RuleState, work: Work, failures: Vec<Failure>) -> Outcome<()> {
         let seen = state.progress.changed_at;
         self.step(RuleStep::Advance {
+            peer_position: self.peer_position,
             seen,
             work,
             failures,
@@ -307,13 +337,10 @@ fn tasks_in(page: &Page) -> (Vec<KeyTask>, u64) {
             changes: Vec::new(),
             compares: false,
             with_replicas: false,
-            bytes: 0,
         });
         task.changes
             .push((row.version.unwrap_or(VersionId::Null), row.kind));
-        let size = row.after.as_ref().map_or(0, |after| after.size);
-        task.bytes += size;
-        bytes += size;
+        bytes += row.after.as_ref().map_or(0, |after| after.size);
     }
     (tasks.into_values().collect(), page.end.after)
 }

@@ -1,8 +1,8 @@
-// A setting that is a list of rules, which S3 can only replace as a whole: CORS, or event notifications.
+// A setting that is a list of rules, which S3 can only replace as a whole: CORS, event notifications, or replication.
 import { readSetting, writeSetting } from '../api.js';
 import { sourceOf, tag } from '../xml.js';
 
-const ROOTS = { cors: 'CORSConfiguration', notification: 'NotificationConfiguration' };
+const ROOTS = { cors: 'CORSConfiguration', notification: 'NotificationConfiguration', replication: 'ReplicationConfiguration' };
 
 /** @type {(bucket: string, name: keyof typeof ROOTS) => Promise<Element[]>} */
 export const readRules = async (bucket, name) => [...(await readSetting(bucket, '', name))?.children ?? []];
@@ -16,6 +16,7 @@ export async function changeRules(bucket, name, { add, remove }) {
   const rules = present.filter(it => !remove?.isEqualNode(it)).map(sourceOf);
   if (remove && rules.length === present.length) throw new Error('Somebody has changed or removed this rule. Nothing was saved.');
   if (add) rules.push(add);
-  // S3 refuses an empty list for CORS, and has no DELETE for notifications.
-  return writeSetting(bucket, '', name, rules.length || name !== 'cors' ? tag(ROOTS[name], rules) : undefined);
+  // S3 refuses an empty list for CORS and replication, and has no DELETE for notifications.
+  const isEmpty = rules.length === present.filter(it => it.localName === 'Role').length;
+  return writeSetting(bucket, '', name, !isEmpty || name === 'notification' ? tag(ROOTS[name], rules) : undefined);
 }

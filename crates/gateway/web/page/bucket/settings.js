@@ -15,6 +15,7 @@ import * as lifecycle from './lifecycle.js';
 import { can } from './place.js';
 import * as redundancy from './redundancy.js';
 import { askToRemoveBucket } from './remove.js';
+import * as replication from './replication.js';
 import * as webhooks from './webhooks.js';
 import * as website from './website.js';
 
@@ -26,9 +27,10 @@ const BYTES = { TiB: 2 ** 40, GiB: 2 ** 30, MiB: 2 ** 20, KiB: 2 ** 10, B: 1 };
 /** @type {(visit: import('../console.js').Visit, place: Place) => Promise<import('../console.js').Page>} */
 export async function open(_, place) {
   const { bucket, summary } = place;
-  const [report, rules, hooks, site, encrypted, locked] = await Promise.all([
+  const [report, rules, replicated, hooks, site, encrypted, locked] = await Promise.all([
     may('monitor') ? get('bucket/history', { bucket }) : undefined,
     lifecycle.load(place),
+    replication.load(place),
     webhooks.load(place),
     website.load(place),
     summary.is_encrypted ? ifAllowed(readSetting(bucket, '', 'encryption')) : undefined,
@@ -38,7 +40,7 @@ export async function open(_, place) {
     html`<button class="quiet risk" @click=${() => askToRemoveBucket(place)}>Empty and remove</button>`);
   return {
     view: () => [history(place, report), versions(place), rules, quota(place), encryption(place, encrypted),
-      lock(place, locked), hooks, site, redundancy.view(place), when(can(place, 'DeleteBucket'), removal)],
+      lock(place, locked), replicated, hooks, site, redundancy.view(place), when(can(place, 'DeleteBucket'), removal)],
   };
 }
 

@@ -22,7 +22,7 @@ export async function load(place) {
   const { bucket } = place;
   const rules = can(place, 'GetBucketNotification') && await ifAllowed(readRules(bucket, 'notification'));
   if (!rules) return nothing;
-  const targets = may('operate') ? (await get('targets')).map(it => it.name) : [];
+  const targets = may('operate') ? (await get('targets')).filter(it => !it.url.startsWith('s3+')).map(it => it.name) : [];
   const mayChange = can(place, 'PutBucketNotification');
 
   /** @param {Element} rule */

@@ -1,4 +1,4 @@
-//! `kvfs mirror` to real stores and to mocks.
+//! `kvfs mirror` and replication rules, to real stores and to mocks.
 
 use harness::scenario;
 use needs::Need;
@@ -47,5 +47,31 @@ fn unusual_objects_round_trip_through_other_stores_soak() {
     scenario::run(
         &needs,
         scripts::python("mirror_round_trip.py minio garage seaweed"),
+    );
+}
+
+#[test]
+fn replication_rules_are_set_by_commands_and_files() {
+    scenario::run(&[BOTO3], scripts::python("replication_rules.py commands"));
+}
+
+#[test]
+#[ignore = "soak test"]
+fn replication_rules_work_with_other_clients_and_stores_soak() {
+    let needs = [
+        BOTO3,
+        MINIO,
+        Need::Variable("GARAGE", "the program of Garage"),
+        Need::Variable(
+            "TOFU_PLUGINS",
+            "the directory with the AWS provider of OpenTofu",
+        ),
+        Need::Program("aws"),
+        Need::Program("mc"),
+        Need::Program("tofu"),
+    ];
+    scenario::run(
+        &needs,
+        scripts::python("replication_rules.py aws mc tofu minio garage"),
     );
 }

@@ -39,7 +39,7 @@ Examples:
 pub struct Replicate {
     /// Name of the bucket.
     bucket: String,
-    /// Replicate the bucket to this target. This replaces an earlier rule for the same target.
+    /// Replicate the bucket to this target. An existing rule for it keeps only its prefix.
     #[arg(long, value_name = "TARGET")]
     to: Option<String>,
     /// Replicate only the keys that begin with this text.
@@ -54,9 +54,10 @@ pub struct Replicate {
     #[arg(long, requires = "to", conflicts_with_all = ["prefix", "delete_versions"])]
     resync: bool,
     /// Remove the rule. The target keeps the objects that it has.
-    #[arg(long, requires = "to", conflicts_with_all = ["prefix", "delete_versions", "resync", "wait"])]
+    #[arg(long, requires = "to")]
+    #[arg(conflicts_with_all = ["prefix", "delete_versions", "resync", "wait"])]
     off: bool,
-    /// Wait for up to this long until the targets have everything, and fail if they do not.
+    /// Wait for up to this long until the targets have all earlier changes, or else fail.
     #[arg(long, value_name = "DURATION", value_parser = durations::parse)]
     wait: Option<Duration>,
 }
@@ -98,11 +99,20 @@ impl Replicate {
 
         let begun = Instant::now();
         let progress = Progress::of_text().delayed().unless_json(session.output);
+        // The newest change at the first look. A busy bucket always has later ones that wait.
+        let mut newest = None;
         let (rules, is_done) = loop {
             let document = Settings::of(&s3, bucket).get("replication-status").await?;
             let report: Report = serde_json::from_slice(&document.unwrap_or_default())
                 .context("this server does not support replication; upgrade it")?;
-            let open = report.rules.iter().find(|rule| self.waits_for(rule));
+            newest = newest.or(report
+                .rules
+                .first()
+                .map(|rule| rule.position + rule.waiting));
+            let open = report
+                .rules
+                .iter()
+                .find(|rule| self.waits_for(rule, newest.unwrap_or(0)));
             match open.map(state) {
                 Some(state) if begun.elapsed() < self.wait.unwrap_or(FIRST_CONTACT) => {
                     progress.show(state)
@@ -134,10 +144,10 @@ impl Replicate {
         Ok(())
     }
 
-    fn waits_for(&self, rule: &RuleReport) -> bool {
+    fn waits_for(&self, rule: &RuleReport, newest: u64) -> bool {
         let is_named = self.to.as_ref() == Some(&rule.target);
         match self.wait {
-            Some(_) => (is_named || self.to.is_none()) && !is_complete(rule),
+            Some(_) => (is_named || self.to.is_none()) && !has_copied(rule, newest),
             None => is_named && rule.has_versions.is_none() && rule.problem.is_none(),
         }
     }
@@ -146,9 +156,12 @@ impl Replicate {
         let bucket = self.bucket.as_str();
         let settings = Settings::of(s3, bucket);
         let mut rules = settings.replication().await?;
+        // A forgotten --prefix must not send the rest of the bucket to the other site.
+        let old = rules.iter().find(|rule| rule.target == target);
+        let old_prefix = old.map(|rule| rule.prefix.clone());
         let wanted = WantedRule {
             to: target.into(),
-            prefix: self.prefix.clone().unwrap_or_default(),
+            prefix: self.prefix.clone().or(old_prefix).unwrap_or_default(),
             delete_versions: self.delete_versions,
         };
         let new = wanted.applied_to(&rules);
@@ -178,8 +191,8 @@ impl Replicate {
     }
 }
 
-fn is_complete(rule: &RuleReport) -> bool {
-    !rule.is_comparing && rule.waiting == 0 && rule.failed == 0 && rule.problem.is_none()
+fn has_copied(rule: &RuleReport, change: u64) -> bool {
+    !rule.is_comparing && rule.position >= change && rule.failed == 0 && rule.problem.is_none()
 }
 
 /// Describes the progress of a rule in one line.

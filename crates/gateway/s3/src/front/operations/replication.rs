@@ -68,7 +68,7 @@ fn check_may_read(call: &RequestContext<'_>, bucket: &Bucket, rule: &Rule) -> Re
         resource: &format!("arn:aws:s3:::{}/{}", call.bucket_name()?, rule.prefix),
         grant: None,
         case: Case::Worst,
-        values: &|key, _| call.origin.value(call.front, key, call.headers),
+        values: &|_, _| None,
         budget: &Budget::default(),
     };
     let is_owner = matches!(&call.caller, Caller::Account(name) if *name == bucket.acl.owner);
@@ -153,6 +153,7 @@ async fn describe(
         is_comparing: comparison.is_some() || state.is_lost,
         compared_up_to: comparison
             .and_then(|comparison| Some(comparison.after.as_ref()?.to_string())),
+        position: state.cursor.after,
         waiting: state.waiting,
         lag_seconds: lag_ms / 1000,
         problem: state.blocker().map(String::from),

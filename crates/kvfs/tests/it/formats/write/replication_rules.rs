@@ -16,7 +16,7 @@ pub(super) fn write(store: &LegacyCluster) -> Vec<Request> {
         format!("{}:{}", admin.key.0, admin.key.1),
     )
     .unwrap();
-    let address = &store.edges[0].address;
+    let address = &store.edge().address;
     kvfs(&format!(
         "target add site s3+http://{address}/rule-target --key-file file"
     ));
@@ -30,7 +30,7 @@ pub(super) fn write(store: &LegacyCluster) -> Vec<Request> {
     admin.send("PUT rule-source/in/copied", &[], "copied");
     kvfs("bucket replicate rule-source --to site --prefix in/ --wait 1m");
 
-    kvfs("bucket quota rule-target --max-objects 1");
+    kvfs("bucket quota rule-target --objects 1");
     admin.send("PUT rule-source/in/refused", &[], "refused");
     let has_failed = || {
         String::from_utf8_lossy(&kvfs("bucket replicate rule-source").stdout).contains("in/refused")

@@ -13,15 +13,15 @@ use s3::cluster::ObjectLookup;
 use s3::store::{ListRequest, Listed, VersionId};
 use s3::wire::xml::Element;
 
-use super::MirrorOptions;
-use super::failures::{Known, MAX_KEYS};
-use super::keys::{Advice, Copier, Task};
-use super::paths::{Folders, HIDDEN, groups};
+use super::{KeyTask, Link};
 use crate::error::{Result, TransferError};
 use crate::job::Job;
 use crate::listing::UNNAMED;
+use crate::mirror::MirrorOptions;
+use crate::mirror::failures::{Known, MAX_KEYS};
+use crate::mirror::keys::{Advice, Copier, Task};
+use crate::mirror::paths::{Folders, HIDDEN, groups};
 use crate::plan::Version;
-use crate::replication::{KeyTask, Link};
 
 /// The number of keys that are copied at the same time.
 const JOBS: usize = 16;
@@ -35,6 +35,9 @@ const VERSIONS_IN_A_ROUND: usize = 250;
 const KEPT: &str = "the copy at the target is kept, because this store was restored or replaced \
     and may be older; import the copy, or give it up with `kvfs bucket replicate --resync`";
 
+const UNKNOWN_VERSIONING: &str = "the delete waits until the access key may check that the target \
+    has versioning, which needs s3:GetBucketVersioning";
+
 const FOR_RULE: Advice = Advice {
     newer: KEPT,
     only_copy: KEPT,
@@ -44,7 +47,7 @@ const FOR_RULE: Advice = Advice {
 };
 
 /// Copies the current objects of a bucket.
-pub(crate) struct CurrentObjects {
+pub(super) struct CurrentObjects {
     copier: Copier,
     /// The keys whose copies the target has altered. A retry does not upload them again.
     altered: Mutex<BTreeSet<String>>,
@@ -126,7 +129,6 @@ impl CurrentObjects {
             changes: Vec::from_iter(overwrites.then_some((VersionId::Null, ChangeKind::Put))),
             compares: !overwrites,
             with_replicas: true,
-            bytes: 0,
         };
         Ok((keys.into_iter().map(task).collect(), last))
     }
@@ -136,17 +138,26 @@ impl CurrentObjects {
         let mut failed = Vec::new();
         for keys in keys.chunks(KEYS_BETWEEN_CHECKS) {
             let mut tasks = Vec::new();
+            let mut deletes: Vec<(ObjectKey, Task)> = Vec::new();
             for key in keys {
                 let task = self.task(link, key).await?;
-                if !task.known.is_unnamed {
-                    tasks.push(task);
-                } else if task.original.is_some() {
-                    failed.push((key.key.clone(), UNNAMED.to_string()));
+                match (task.known.is_unnamed, task.original.is_some()) {
+                    (false, true) => tasks.push(task),
+                    (false, false) => deletes.push((key.key.clone(), task)),
+                    (true, true) => failed.push((key.key.clone(), UNNAMED.to_string())),
+                    (true, false) => {}
                 }
             }
-            let has_deletes = tasks.iter().any(|task| task.original.is_none());
-            if has_deletes && !self.may_delete(link).await? {
-                tasks.retain(|task| task.original.is_some());
+            if !deletes.is_empty() {
+                match self.may_delete(link).await {
+                    Ok(true) => tasks.extend(deletes.into_iter().map(|(_, task)| task)),
+                    Ok(false) => {}
+                    Err(error) if error.is_transient() => return Err(error),
+                    Err(error) => {
+                        let reason = format!("{UNKNOWN_VERSIONING}: {error}");
+                        failed.extend(deletes.into_iter().map(|(key, _)| (key, reason.clone())));
+                    }
+                }
             }
             for (tasks, jobs) in groups(tasks, JOBS) {
                 for (key, reason) in self.run_all(tasks, jobs).await? {
@@ -211,8 +222,7 @@ impl CurrentObjects {
             .send_request(&request, b"", "VersioningConfiguration", read)
             .await
         {
-            // The store has no versioning, or the access key may not ask for it.
-            Err(error) if !error.is_transient() => Ok(false),
+            Err(error) if error.is_unsupported() => Ok(false),
             found => found,
         }
     }

@@ -67,6 +67,7 @@ const WITHOUT_SERVER: &[&str] = &[
     "offsite.py",
     "offsite_get.py",
     "one_server.py",
+    "replication_rules.py",
     "reports.py",
     "rollout.py",
     "tails.py",

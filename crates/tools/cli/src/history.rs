@@ -17,7 +17,11 @@ use crate::output::terminal::OneLine;
 pub(crate) fn describe(cursor: &CursorInfo) -> String {
     let lag = span(cursor.lag_seconds);
     let mut state = match cursor {
-        CursorInfo { is_lost: true, failed: Some(_), .. } => "must compare all objects again".into(),
+        CursorInfo {
+            is_lost: true,
+            failed: Some(_),
+            ..
+        } => "must compare all objects again".into(),
         CursorInfo { is_lost: true, .. } => {
             "lost, because the changes that it needs are gone".into()
         }

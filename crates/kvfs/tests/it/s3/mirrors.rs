@@ -62,16 +62,19 @@ fn replication_rules_work_with_other_clients_and_stores_soak() {
         BOTO3,
         MINIO,
         Need::Variable("GARAGE", "the program of Garage"),
-        Need::Variable(
-            "TOFU_PLUGINS",
-            "the directory with the AWS provider of OpenTofu",
-        ),
         Need::Program("aws"),
         Need::Program("mc"),
-        Need::Program("tofu"),
     ];
     scenario::run(
         &needs,
-        scripts::python("replication_rules.py aws mc tofu minio garage"),
+        scripts::python("replication_rules.py aws mc minio garage"),
     );
+}
+
+#[test]
+#[ignore = "soak test"]
+fn replication_rules_are_set_by_opentofu_soak() {
+    let plugins = Need::Variable("TOFU_PLUGINS", "a directory with the AWS provider");
+    let needs = [BOTO3, Need::Program("tofu"), plugins];
+    scenario::run(&needs, scripts::python("replication_rules.py tofu"));
 }

@@ -100,7 +100,7 @@ fn describe_change(bucket: &str, change: &Change) -> String {
         Change::PublicAccess(_) => ("public access block", String::new()),
         Change::Lock(_) => ("object lock", String::new()),
         Change::Cors(_) => ("CORS rules", String::new()),
-        Change::Replication(_) => "replication rules",
+        Change::Replication(_) => ("replication rules", String::new()),
         Change::Notifications(_) => ("notifications", String::new()),
     };
     format!("set the {setting} of the bucket {bucket}{value}")

@@ -1,0 +1,172 @@
+"""Sets up replication with each client, and to each kind of store. The arguments name the parts to run."""
+import io
+import json
+import os
+import subprocess
+import sys
+from pathlib import Path
+
+import stores
+from stores import KVFS, Store, compare, free_address, refusal, start_server, until
+
+
+def server(name):
+    address, secret = free_address(), f"the-secret-of-the-{name}"
+    command = [KVFS, "server", "--address", address, "--cluster-addr", free_address(), "--data-dir", name]
+    start_server(command, f"{name}.log", env=os.environ | {"KVFS_ROOT_USER": name, "KVFS_ROOT_PASSWORD": secret})
+    return Store(f"http://{address}", name, secret).wait()
+
+
+def run(*command, at=None, code=0):
+    """Runs a program with the key of a store, checks its exit code, and returns its output."""
+    at = at or source
+    more = {"AWS_ENDPOINT_URL": at.url, "AWS_REGION": at.region, "AWS_EC2_METADATA_DISABLED": "true", "CHECKPOINT_DISABLE": "1"}
+    done = subprocess.run(command, env=at.variables() | at.as_own() | more, capture_output=True, text=True, check=False)
+    assert done.returncode == code, f"{command}: exit code {done.returncode}, not {code}\n{done.stdout}{done.stderr}"
+    return done.stdout + (done.stderr if code else "")
+
+
+def create(bucket, *sites):
+    """Creates a bucket with versioning at the source and at these sites. The source gets an object."""
+    for site in (source, *sites):
+        site.s3.create_bucket(Bucket=bucket)
+        site.s3.put_bucket_versioning(Bucket=bucket, VersioningConfiguration={"Status": "Enabled"})
+    source.s3.put_object(Bucket=bucket, Key="in/old", Body=b"from before the rule")
+
+
+def add_target(bucket, site, key=None):
+    Path("key").write_text(key or f"{site.key}:{site.secret}")
+    run(KVFS, "target", "add", bucket, f"s3+{site.url}/{bucket}", "--key-file", "key")
+
+
+def rules(bucket, *options):
+    return json.loads(run(KVFS, "bucket", "replicate", bucket, "--output", "json", *options))["rules"]
+
+
+def status(bucket, key):
+    return source.s3.head_object(Bucket=bucket, Key=key).get("ReplicationStatus")
+
+
+def check_copies(bucket, site, has_versions=True):
+    source.s3.put_object(Bucket=bucket, Key="in/new ü+%", Body=b"new", ContentType="a/b", Metadata={"a": "b"})
+    rules(bucket, "--wait", "2m")
+    assert compare(source, site, bucket, has_versions) >= 2
+    until(lambda: status(bucket, "in/new ü+%") == "COMPLETED")
+
+
+def commands():
+    create("photos", target)
+    add_target("photos", target, "wrong:key-of-the-target")
+    rules("photos", "--to", "photos", "--prefix", "in/")
+    assert "InvalidAccessKeyId" in until(lambda: rules("photos")[0]["problem"])
+    assert "not caught up" in run(KVFS, "bucket", "replicate", "photos", "--wait", "0s", code=1)
+    assert status("photos", "in/old") == "PENDING"
+
+    add_target("photos", target, run(KVFS, "user", "add", "from-source", "--replicate", "photos", at=target))
+    check_copies("photos", target)
+    assert target.s3.head_object(Bucket="photos", Key="in/old")["ReplicationStatus"] == "REPLICA"
+    assert rules("photos", "--to", "photos")[0]["prefix"] == "in/"
+    assert "--off" in run(KVFS, "target", "remove", "photos", code=1)
+    assert rules("photos", "--to", "photos", "--off") == []
+
+    Path("store.toml").write_text('[buckets.photos]\nversions = true\nreplicate = [{ to = "photos" }]\n')
+    assert "replication rules" in run(KVFS, "apply", "store.toml")
+    assert "replication rules" not in run(KVFS, "apply", "store.toml")
+    check_copies("photos", target)
+    Path("store.toml").write_text("[buckets.photos]\nversions = false\nreplicate = []\n")
+    run(KVFS, "apply", "store.toml")
+    run(KVFS, "target", "remove", "photos")
+
+
+def aws():
+    create("aws", target)
+    add_target("aws", target)
+    rule = {"ID": "all", "Status": "Enabled", "Priority": 1, "Filter": {"Prefix": "in/"}, "DeleteMarkerReplication": {"Status": "Enabled"}}
+    wanted = {"Role": "unused", "Rules": [rule | {"Destination": {"Bucket": "arn:aws:s3:::aws"}}]}
+    command = ["aws", "--endpoint-url", source.url, "s3api"]
+    run(*command, "put-bucket-replication", "--bucket", "aws", "--replication-configuration", json.dumps(wanted))
+    assert json.loads(run(*command, "get-bucket-replication", "--bucket", "aws"))["ReplicationConfiguration"] == wanted
+    check_copies("aws", target)
+    run(*command, "delete-bucket-replication", "--bucket", "aws")
+    assert rules("aws") == []
+
+
+def mc():
+    create("by-mc", target)
+    create("second", target)
+    ours, theirs = (it.url.replace("//", f"//{it.key}:{it.secret}@") for it in (source, target))
+    os.environ.update(MC_HOST_a=ours, MC_CONFIG_DIR="mc")
+    add = ["mc", "replicate", "add", "a/by-mc", "--remote-bucket"]
+    assert "--sync" in run(*add, f"{theirs}/by-mc", "--sync", code=1)
+    run(*add, f"{theirs}/by-mc", "--id", "one")
+    check_copies("by-mc", target)
+    assert target.url.removeprefix("http://") + "/by-mc" in run("mc", "replicate", "ls", "a/by-mc")
+    arn = source.s3.get_bucket_replication(Bucket="by-mc")["ReplicationConfiguration"]["Rules"][0]["Destination"]["Bucket"]
+    run("mc", "replicate", "resync", "start", "a/by-mc", "--remote-bucket", arn)
+    run("mc", "replicate", "update", "a/by-mc", "--id", "one", "--state", "disable")
+    assert rules("by-mc")[0]["problem"] == "the rule is disabled"
+
+    run(*add, f"{theirs}/second", "--priority", "2", "--replicate", "delete-marker,existing-objects")
+    run("mc", "replicate", "rm", "a/by-mc", "--id", "one")
+    assert [it["deletes_versions"] for it in rules("by-mc")] == [False]
+    run("mc", "replicate", "rm", "a/by-mc", "--all", "--force")
+    assert rules("by-mc") == []
+
+
+def tofu():
+    create("tofu", target)
+    add_target("tofu", target)
+    provider = dict.fromkeys(["s3_use_path_style", "skip_credentials_validation", "skip_metadata_api_check", "skip_requesting_account_id"], True)
+    provider["endpoints"] = dict.fromkeys(["s3", "s3control", "iam", "sts"], source.url)
+    markers = {"delete_marker_replication": {"status": "Enabled"}}
+    for form in ({"filter": {"prefix": "in/"}} | markers, {"filter": {}} | markers, {}):
+        rule = {"id": "all", "status": "Enabled", "destination": {"bucket": "arn:aws:s3:::tofu", "storage_class": "STANDARD"}} | form
+        resource = {"bucket": "tofu", "role": "arn:aws:iam::000000000000:role/unused", "rule": rule}
+        Path("main.tf.json").write_text(json.dumps({
+            "terraform": {"required_providers": {"aws": {"source": "registry.terraform.io/hashicorp/aws"}}},
+            "provider": {"aws": provider},
+            "resource": {"aws_s3_bucket_replication_configuration": {"rule": resource}},
+        }))
+        if not Path(".terraform").exists():
+            run("tofu", "init", f"-plugin-dir={os.environ['TOFU_PLUGINS']}")
+        run("tofu", "apply", "-auto-approve", "-no-color")
+        run("tofu", "plan", "-detailed-exitcode", "-no-color")
+    check_copies("tofu", target)
+    run("tofu", "destroy", "-auto-approve", "-no-color")
+    assert rules("tofu") == []
+
+
+def other_store(bucket, site, keeps_deleted):
+    add_target(bucket, site)
+    rules(bucket, "--to", bucket)
+    source.s3.upload_fileobj(io.BytesIO(os.urandom(9 << 20)), bucket, "in/parts")
+    source.s3.put_object(Bucket=bucket, Key="empty")
+    check_copies(bucket, site, has_versions=False)
+    source.s3.delete_object(Bucket=bucket, Key="in/old")
+    rules(bucket, "--wait", "2m")
+    assert refusal(site.s3.get_object, Bucket=bucket, Key="in/old") == (None if keeps_deleted else "NoSuchKey")
+
+    # Neither store has server-side encryption here, so it must not get this object.
+    source.s3.put_object(Bucket=bucket, Key="secret", Body=b"secret", ServerSideEncryption="AES256")
+    until(lambda: status(bucket, "secret") == "FAILED")
+    assert "encrypt" in rules(bucket)[0]["failures"][0]["reason"]
+    assert refusal(site.s3.get_object, Bucket=bucket, Key="secret") == "NoSuchKey"
+
+
+def minio():
+    with stores.minio() as site:
+        create("minio", site)
+        other_store("minio", site, keeps_deleted=False)
+
+
+def garage():
+    with stores.garage() as site:
+        create("garage")
+        site.s3.create_bucket(Bucket="garage")
+        other_store("garage", site, keeps_deleted=True)
+
+
+source, target = server("source"), server("target")
+for part in sys.argv[1:]:
+    {it.__name__: it for it in (commands, aws, mc, tofu, minio, garage)}[part]()
+    print(f"{part}: passed", flush=True)

@@ -261,6 +261,7 @@ impl Coordinator {
             Read::Forecast(bucket, keys) => {
                 ReadResponse::Forecast(meta::forecast::of_restore(tables, bucket, keys)?)
             }
+            Read::Arrivals(bucket) => ReadResponse::Arrivals(query::arrivals(tables, bucket)?),
             Read::FeedBegan(bucket) => {
                 let now_ms = self.core.clock.wall_ms();
                 ReadResponse::FeedBegan(meta::feed::began_ms(tables, bucket, now_ms)?)

@@ -90,6 +90,8 @@ pub enum Read {
     Head(ObjectName, Option<VersionId>, Option<LogPosition>),
     /// The replication rules of one bucket, or of all buckets. From level 18 on.
     Replication(Option<BucketName>, WantedFailures),
+    /// The number of changes that a bucket has received from other sites. From level 18 on.
+    Arrivals(BucketName),
 }
 
 /// Stands for the known settings of a reader who needs none.
@@ -134,6 +136,7 @@ pub enum ReadResponse {
     FeedBegan(u64),
     LifecycleTurn(bool),
     Replication(Vec<RuleState>),
+    Arrivals(u64),
 }
 
 /// The response to [`Read::Redundancy`].

@@ -185,6 +185,11 @@ pub fn bucket_clock(name: &BucketName) -> Vec<u8> {
     [name.as_str().as_bytes(), b"\0clock"].concat()
 }
 
+/// The number of changes that a bucket has received from other sites.
+pub fn arrivals(name: &BucketName) -> Vec<u8> {
+    [name.as_str().as_bytes(), b"\0arrivals"].concat()
+}
+
 /// A multipart upload. Those of a key are in the order in which they began.
 pub fn upload(name: &ObjectName, id: LogPosition) -> Vec<u8> {
     let mut key = versions_of(&name.bucket, name.key.as_bytes());

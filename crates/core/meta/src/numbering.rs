@@ -30,11 +30,12 @@ impl Machine<'_> {
         self.put(Table::Settings, &keys::bucket_clock(bucket), &clock)
     }
 
-    /// Removes the clock of a bucket that is being deleted.
+    /// Removes the clock and the count of arrivals of a bucket that is being deleted.
     pub(crate) fn remove_bucket_clock(&mut self, bucket: &BucketName) -> Result<(), CommandError> {
         if self.bucket_clock(bucket)?.is_none() {
             return Ok(());
         }
+        self.delete(Table::Settings, &keys::arrivals(bucket))?;
         self.delete(Table::Settings, &keys::bucket_clock(bucket))
     }
 
@@ -52,6 +53,19 @@ impl Machine<'_> {
         let why = "the version is more than a day ahead of the target's clock: check the clocks of \
             both sites";
         Err(Problem::Invalid.because(why).into())
+    }
+
+    /// Lets the number of a replica confirm that the wall clock is right.
+    pub(crate) fn confirm_clock(
+        &mut self,
+        bucket: &BucketName,
+        number: VersionNumber,
+    ) -> Result<(), CommandError> {
+        let stored = self.bucket_clock(bucket)?;
+        match stored.and_then(|clock| clock.confirmed_by(number, self.both_clocks())) {
+            Some(clock) => self.put(Table::Settings, &keys::bucket_clock(bucket), &clock),
+            None => Ok(()),
+        }
     }
 
     /// Returns the greatest number among the versions and delete markers of a key, or else 0.

@@ -34,7 +34,7 @@ pub use crate::config::{
 pub use crate::encryption::{bucket_encryption, envelope};
 pub use crate::machine::{body, leases, nodes, unit};
 pub use crate::uploads::{parts, parts_of_body, upload};
-pub use crate::versions::{FoundRow, bucket_info, find as version};
+pub use crate::versions::{FoundRow, arrivals, bucket_info, find as version};
 
 /// Returns the newest version of an object. `None` if it was deleted.
 pub fn object(

@@ -28,6 +28,7 @@ use domain::version::{
 };
 use domain::{BucketName, LogPosition};
 
+pub use self::received::arrivals;
 use crate::feed::{Label, Needs};
 use crate::keys;
 use crate::limits::within;

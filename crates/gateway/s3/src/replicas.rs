@@ -77,6 +77,8 @@ pub enum Action {
     Complete(Version, String),
     /// Deletes a version or a delete marker permanently.
     Delete(VersionId),
+    /// Removes the version with this id only if it is a delete marker.
+    Undelete(VersionId),
 }
 
 /// Everything about a version that is the same at all sites, apart from its bytes.
@@ -133,7 +135,7 @@ impl Action {
             | Self::Put(version)
             | Self::BeginUpload(version)
             | Self::Complete(version, _) => Some(version.replica.id()),
-            Self::Delete(id) => Some(*id),
+            Self::Delete(id) | Self::Undelete(id) => Some(*id),
             Self::Part { .. } => None,
         }
     }

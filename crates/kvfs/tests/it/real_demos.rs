@@ -20,9 +20,10 @@ const FIRST: &str = "replication-survives-a-dead-node";
 const MEMORY: &str = "memory-does-not-grow-with-object-size";
 
 /// The demos of `kvfs server`. They wait for its default intervals, which is too slow for CI.
-const OF_SERVERS: [&str; 3] = [
+const OF_SERVERS: [&str; 4] = [
     "the-disks-are-enough",
     "a-backup-outlives-its-store",
+    "two-sites-converge",
     "ask-before-a-server-stops",
 ];
 

@@ -41,6 +41,7 @@ const SCRIPTS: &[(&str, &str)] = scripts![
     "backups-are-taken-by-themselves",
     "the-disks-are-enough",
     "a-backup-outlives-its-store",
+    "two-sites-converge",
     "ask-before-a-server-stops",
     "coordinators-flap",
     "a-partition-causes-no-split-brain",

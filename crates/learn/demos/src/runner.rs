@@ -11,7 +11,6 @@ use tokio::time::Instant;
 use crate::cluster::Cluster;
 use crate::report::{Audience, DemoReport, Done};
 use crate::script::{Line, Script, Step};
-use crate::servers::Servers;
 use crate::stage::Stage;
 
 /// Runs `script` on `cluster` until the first unexpected response. If `sabotage` is set, also
@@ -113,8 +112,8 @@ async fn execute(stage: &mut Stage, line: &Line) -> Done {
                 Err(error) => found = Some(format!("error: {error}")),
             }
             // A process that was just started has its address and process id only now.
-            shell = match stage.servers {
-                Some(_) => Servers::shell(&words),
+            shell = match &stage.servers {
+                Some(servers) => servers.shell(&words),
                 None => stage.cluster.shell(&words),
             };
         }

@@ -42,16 +42,26 @@ const OUTPUT_WITHIN: Duration = Duration::from_secs(60);
 /// Pause between two attempts. Each one starts a process.
 const REPEAT_EVERY: Duration = Duration::from_millis(250);
 
+/// How the servers of a demo belong together.
+#[derive(Clone, Copy)]
+pub enum Layout {
+    /// The three servers form one store.
+    Cluster,
+    /// The first two servers are stores of their own.
+    Sites,
+}
+
 /// Running servers, and the objects that they have acknowledged.
 pub struct Servers {
     // Fields are dropped in this order: the processes must end before their directory is deleted.
     running: BTreeMap<String, Process>,
     dir: TempDir,
     binary: PathBuf,
+    layout: Layout,
     /// The command line of each server. A restart keeps its ports.
     lines: BTreeMap<&'static str, String>,
     objects: BTreeMap<String, Content>,
-    /// Arguments that stand for a value: `URL`, and the names from `time=`.
+    /// Arguments that stand for a value: `URL`, `BUCKET-AT-A`, and the names from `time=`.
     placeholders: BTreeMap<String, String>,
     /// The output of the commands in the current line.
     pub notes: Vec<String>,
@@ -59,23 +69,27 @@ pub struct Servers {
 
 impl Servers {
     /// Starts all servers, and waits until they are ready.
-    pub async fn create(binary: PathBuf) -> Result<Self, DemoError> {
+    pub async fn create(binary: PathBuf, layout: Layout) -> Result<Self, DemoError> {
         let dir = tempfile::Builder::new().prefix("kvfs-demo-").tempdir();
         let mut servers = Self {
             running: BTreeMap::new(),
             dir: dir.map_err(DemoError::io("making a temporary directory"))?,
             binary,
-            lines: command_lines()?,
+            layout,
+            lines: command_lines(layout)?,
             objects: BTreeMap::new(),
             placeholders: BTreeMap::new(),
             notes: Vec::new(),
         };
 
-        for name in NAMES {
+        for name in Vec::from_iter(servers.lines.keys().copied()) {
             servers.start(name)?;
         }
-        for process in servers.running.values_mut() {
+        for (name, process) in &mut servers.running {
             process.until_ready().await?;
+            let placeholder = format!("BUCKET-AT-{}", name.to_uppercase());
+            let bucket = format!("s3+http://{}/demo", process.address);
+            servers.placeholders.insert(placeholder, bucket);
         }
         let url = format!("http://{}", servers.running[NAMES[0]].address);
         servers.placeholders.insert("URL".into(), url);
@@ -110,12 +124,14 @@ impl Servers {
     }
 
     /// Returns a shell command that does the same as `words`, if the line is not one itself.
-    pub fn shell(words: &Words) -> Option<String> {
+    pub fn shell(&self, words: &Words) -> Option<String> {
         let first = words.word(1).unwrap_or("a,b,c");
         let command = match words.verb() {
             "put" => return Some(format!("kvfs put {first} demo/{first}")),
             "get" => return Some(format!("kvfs get demo/{first} - | cmp - {first}")),
             "wait-backup" => return Some("kvfs meta history".into()),
+            "sites" => return Some("kvfs server disk &   # on a,b".into()),
+            "start" if matches!(self.layout, Layout::Sites) => "kvfs server disk &",
             "servers" | "start" => "KVFS_CLUSTER_SECRET=… kvfs server --join a,b,c disk &",
             "kill" => "kill -KILL $!",
             "wipe" => "rm -r kvfs-data disk/kvfs",
@@ -308,8 +324,8 @@ impl Servers {
     }
 
     fn machine(&self, name: &str) -> Result<PathBuf, DemoError> {
-        if !NAMES.contains(&name) {
-            return Err(format!("found `{name}`, expected a, b or c").into());
+        if !self.lines.contains_key(name) {
+            return Err(format!("this demo has no server `{name}`").into());
         }
         Ok(self.dir.path().join(name))
     }
@@ -322,16 +338,20 @@ impl Servers {
     }
 }
 
-fn command_lines() -> Result<BTreeMap<&'static str, String>, DemoError> {
+fn command_lines(layout: Layout) -> Result<BTreeMap<&'static str, String>, DemoError> {
     let peers = [free_address()?, free_address()?, free_address()?];
-    let join = peers.join(",");
-    let lines = NAMES.into_iter().zip(peers).map(|(name, peer)| {
-        let ports = format!("--addr {} --cluster-addr {peer}", free_address()?);
-        Ok((
-            name,
-            format!("server --name {name} {ports} --join {join} disk"),
-        ))
-    });
+    let (count, join) = match layout {
+        Layout::Cluster => (3, format!(" --join {}", peers.join(","))),
+        Layout::Sites => (2, String::new()),
+    };
+    let lines = NAMES
+        .into_iter()
+        .zip(peers)
+        .take(count)
+        .map(|(name, peer)| {
+            let ports = format!("--addr {} --cluster-addr {peer}", free_address()?);
+            Ok((name, format!("server --name {name} {ports}{join} disk")))
+        });
     lines.collect()
 }
 

@@ -8,7 +8,7 @@ use tokio::time::Instant;
 
 use crate::cluster::{DemoError, Link, ProcessId, Shape, Signal};
 use crate::disks::{CONDITION_TIMEOUT, POLL_INTERVAL};
-use crate::servers::{self, Servers};
+use crate::servers::{self, Layout, Servers};
 use crate::stage::Stage;
 use crate::vocabulary;
 use crate::words::{Words, amount};
@@ -50,7 +50,8 @@ impl Stage {
                 return Ok(None);
             }
             "cluster" => self.create_cluster(words).await?,
-            "servers" => self.create_servers().await?,
+            "servers" => self.create_servers(Layout::Cluster).await?,
+            "sites" => self.create_servers(Layout::Sites).await?,
             "start" | "kill" | "stop" | "cont" => self.signal(words).await?,
             "cut" | "unplug" | "mend" => self.link(words)?,
             "add-node" | "remove-node" | "drain-node" | "replace-node" => {
@@ -199,14 +200,17 @@ impl Stage {
         })
     }
 
-    async fn create_servers(&mut self) -> Result<String, DemoError> {
+    async fn create_servers(&mut self, layout: Layout) -> Result<String, DemoError> {
         let Some(binary) = self.cluster.binary() else {
             return Err(DemoError::usage(
                 "servers need real processes: run `kvfs demo` instead",
             ));
         };
-        self.servers = Some(Servers::create(binary).await?);
-        Ok("a, b and c are ready".into())
+        self.servers = Some(Servers::create(binary, layout).await?);
+        Ok(match layout {
+            Layout::Cluster => "a, b and c are ready".into(),
+            Layout::Sites => "a and b are separate stores".into(),
+        })
     }
 
     async fn signal(&mut self, words: &Words) -> Result<String, DemoError> {

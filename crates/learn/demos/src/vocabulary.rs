@@ -45,6 +45,7 @@ pub const VERBS: &[Verb] = verbs! {
     "relabel" "NODE" &["class", "domain", "weight"], true;
     // Servers.
     "servers" "" &[], true;
+    "sites" "" &[], true;
     "kvfs" "ARGUMENT…" &["on", "until", "save", "time"], true;
     "wipe-metadata" "SERVER" &[], true;
     "wait-backup" "" &[], true;
@@ -94,10 +95,10 @@ pub const VERBS: &[Verb] = verbs! {
     "waiting" "" &[], true;
     // Objects.
     "put" "OBJECT" &[
-        "text", "size", "seed", "period", "in-front", "cut", "ec", "w", "through",
+        "text", "size", "seed", "period", "in-front", "cut", "ec", "w", "through", "on",
     ], true;
     "cut-put" "OBJECT" &["text", "size", "seed", "period", "after"], true;
-    "get" "OBJECT" &["r", "through"], true;
+    "get" "OBJECT" &["r", "through", "on"], true;
     "head" "OBJECT" &["through"], true;
     "delete" "OBJECT" &["through"], true;
     "inspect" "OBJECT" &[], true;

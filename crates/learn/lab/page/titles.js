@@ -43,6 +43,7 @@ const PARTS = {
     'metadata-come-back-from-a-backup': 'Backup and restore of the metadata',
     'the-disks-are-enough': 'Disaster recovery from the disks',
     'a-backup-outlives-its-store': 'A backup at another site',
+    'two-sites-converge': 'Replication between sites',
     'replicas-follow-the-layout': 'Rebalancing',
     'stripes-move-one-shard': 'Rebalancing of stripes',
     'any-rack-may-be-lost': 'Failure domains',

@@ -381,7 +381,7 @@ impl fmt::Display for Story {
 
 /// Demos that need real processes: they measure memory, run commands, or use files and
 /// settings that the simulated processes do not have.
-pub const NOT_HERE: [&str; 14] = [
+pub const NOT_HERE: [&str; 15] = [
     "a-bucket-goes-back-in-time",
     "a-fork-copies-nothing",
     "a-feed-never-skips",
@@ -395,6 +395,7 @@ pub const NOT_HERE: [&str; 14] = [
     "nodes-come-and-go-by-command",
     "the-disks-are-enough",
     "a-backup-outlives-its-store",
+    "two-sites-converge",
     "ask-before-a-server-stops",
 ];
 

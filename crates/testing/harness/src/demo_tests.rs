@@ -48,6 +48,7 @@ macro_rules! with_all_demos {
             signed_urls_expire
             stripes_move_one_shard
             the_disks_are_enough
+            two_sites_converge
             url_keys_rotate
             without_a_majority_nothing_is_promised
         }

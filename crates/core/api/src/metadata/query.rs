@@ -184,6 +184,10 @@ queries! {
     feed_began(bucket: BucketName) -> u64:
         Read::FeedBegan(bucket), FeedBegan(found) => found;
 
+    /// Reads the number of changes that a bucket has received from other sites.
+    arrivals(bucket: BucketName) -> u64:
+        Read::Arrivals(bucket), Arrivals(found) => found;
+
     /// Asks for the turn to apply lifecycle rules, or gives it up. Reads whether the lease has it.
     lifecycle_turn(lease: LogPosition, is_wanted: bool) -> bool:
         Read::LifecycleTurn(lease, is_wanted), LifecycleTurn(found) => found;

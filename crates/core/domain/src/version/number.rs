@@ -129,6 +129,16 @@ impl BucketClock {
             .is_none_or(|ms| ms <= own_ms + MAX_AHEAD_MS)
     }
 
+    /// Returns a clock that trusts the last jump, if a number from another site shows the same
+    /// time. So a site that was switched off for days need not wait for another day.
+    pub fn confirmed_by(&self, number: VersionNumber, now: Now) -> Option<Self> {
+        let current = offset(now.wall_ms, now.ticks_ms);
+        let theirs = offset(number.clock_ms()?, now.ticks_ms);
+        // An old version must not confirm a clock that has gone back.
+        let is_ahead = current > self.trusted_offset && is_jump(self.trusted_offset, current);
+        (is_ahead && !is_jump(theirs, current)).then(|| Self::new(now))
+    }
+
     fn trusted_ms(&self, now: Now) -> u64 {
         now.ticks_ms.saturating_add_signed(self.trusted_offset)
     }

@@ -13,9 +13,16 @@ use domain::version::{AttributeClocks, MAX_ATTRIBUTES, Origin, VersionId, Versio
 use domain::{BucketName, LogPosition};
 
 use super::{at_position, bucket_info, find};
+use crate::keys;
 use crate::limits::within;
-use crate::machine::{CommandError, Machine};
-use crate::tables::Table;
+use crate::machine::{self, CommandError, Machine};
+use crate::tables::{StorageError, Table, Tables};
+
+/// Returns the number of changes that a bucket has received from other sites. The number only
+/// grows, so a sender that finds a smaller one knows that this store was set back to a snapshot.
+pub fn arrivals(tables: &dyn Tables, bucket: &BucketName) -> Result<u64, StorageError> {
+    Ok(machine::get(tables, Table::Settings, &keys::arrivals(bucket))?.unwrap_or(0))
+}
 
 impl Machine<'_> {
     /// Executes [`Change::Replica`](domain::change::Change::Replica) for the holder of `lease`.
@@ -32,10 +39,24 @@ impl Machine<'_> {
             return Err(Problem::Invalid.because(why).into());
         }
 
+        let outcome = self.apply_replica_change(lease, change)?;
+        let count = arrivals(&*self.tables, &name.bucket)? + 1;
+        self.put(Table::Settings, &keys::arrivals(&name.bucket), &count)?;
+        Ok(outcome)
+    }
+
+    fn apply_replica_change(
+        &mut self,
+        lease: LogPosition,
+        change: &ReplicaChange,
+    ) -> Result<Outcome, CommandError> {
+        let name = change.name();
         match change {
-            ReplicaChange::Put(replica, put) => self.write_replica(name, *replica, |machine| {
-                machine.put_version_of(lease, put, None)
-            }),
+            ReplicaChange::Put(replica, put) => {
+                self.write_replica(name, *replica, &put.put.etag, |machine| {
+                    machine.put_version_of(lease, put, None)
+                })
+            }
             ReplicaChange::Marker {
                 replica,
                 settings,
@@ -44,7 +65,7 @@ impl Machine<'_> {
             } => {
                 within("bytes of attributes", attributes.len(), MAX_ATTRIBUTES)?;
                 self.check_settings(&name.bucket, *settings)?;
-                self.write_replica(name, *replica, |machine| {
+                self.write_replica(name, *replica, "", |machine| {
                     machine.delete_current(name, attributes, None)?;
                     Ok(Outcome::Done)
                 })
@@ -57,7 +78,6 @@ impl Machine<'_> {
                 self.check_settings(&name.bucket, *settings)?;
                 self.check_foreign_clocks(&name.bucket, *clocks)?;
                 self.use_clock_numbers(&name.bucket)?;
-                // Replication skips this kind of change, so the merge does not travel back.
                 self.set_attributes(set, ChangeKind::Attributes, Some(*clocks))?;
                 Ok(Outcome::Done)
             }
@@ -95,12 +115,15 @@ impl Machine<'_> {
         &mut self,
         name: &ObjectName,
         replica: Replica,
+        etag: &str,
         write: impl FnOnce(&mut Self) -> Result<Outcome, CommandError>,
     ) -> Result<Outcome, CommandError> {
         self.check_vacant(name, replica)?;
+        self.check_rank(name, replica, etag)?;
         self.check_foreign_number(&name.bucket, replica.number)?;
         self.check_foreign_clocks(&name.bucket, replica.clocks)?;
         self.use_clock_numbers(&name.bucket)?;
+        self.confirm_clock(&name.bucket, replica.number)?;
 
         self.replica = Some(replica);
         let outcome = write(self);
@@ -124,6 +147,34 @@ impl Machine<'_> {
             None => Ok(()),
             etag => Err(Refusal::Precondition { etag }.into()),
         }
+    }
+
+    /// Refuses a replica if its rank would make the older of two different objects current.
+    ///
+    /// That can happen if both sites have written the key before they had clock numbers, for
+    /// example because one was filled from the other. Their log positions are then unrelated.
+    fn check_rank(
+        &self,
+        name: &ObjectName,
+        replica: Replica,
+        etag: &str,
+    ) -> Result<(), CommandError> {
+        if replica.number.clock_ms().is_some() {
+            return Ok(());
+        }
+        let Some(newest) = find(&*self.tables, name, None)? else {
+            return Ok(());
+        };
+        let origin = newest.row.origin(newest.at);
+        let has_own_position = !origin.is_replica && origin.written_at == newest.at;
+        let ranks_higher = replica.number.position() > newest.at;
+        let is_later = replica.created_ms > newest.row.object.created_ms;
+        if !has_own_position || ranks_higher == is_later || etag == newest.row.object.etag {
+            return Ok(());
+        }
+        let why = "both sites wrote this key before the replication began, so its versions have no \
+            common order: upload the right object again, or delete the key, at either site";
+        Err(Problem::Invalid.because(why).into())
     }
 
     fn check_foreign_clocks(

@@ -45,6 +45,11 @@ const PASSES: u32 = 24;
 /// Maximum number of entries in a page of a list.
 const PAGE: usize = 1000;
 
+/// A delete marker from another site stays for this many days, even if it hides nothing. It can
+/// overtake a long or failed version, which would become current without it. The value is a guess
+/// at the time that an operator needs to repair a failure.
+const LONE_MARKER_DAYS: u64 = 7;
+
 /// Time before the first pass. A gateway that restarts each hour must apply the rules, too.
 const FIRST_PASS_AFTER: Duration = Duration::from_secs(60);
 
@@ -72,6 +77,12 @@ struct Pass {
 }
 
 impl Pass {
+    /// Returns whether a replica has arrived within [`LONE_MARKER_DAYS`].
+    fn is_recent_replica(&self, origin: &Origin) -> bool {
+        let arrived_ms = self.confirmed(origin.written_at, origin.arrived_ms);
+        origin.is_replica && self.now_ms.saturating_sub(arrived_ms) < LONE_MARKER_DAYS * self.day_ms
+    }
+
     /// Returns the time of the commit at `at`, moved ahead by the part of its age that is not
     /// confirmed.
     fn confirmed(&self, at: LogPosition, wall_ms: u64) -> u64 {
@@ -280,6 +291,7 @@ impl Cluster {
         let mut due = Self::due(bucket, listed, pass);
         due.retain(|due| match *due {
             Due::Object => !versions[0].is_unreplicated,
+            Due::Version(0) if pass.is_recent_replica(&versions[0].origin) => false,
             Due::Version(at) => !versions[at].is_unreplicated,
             Due::AllVersions => !listed.has_unreplicated,
         });

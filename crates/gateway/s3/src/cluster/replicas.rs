@@ -76,6 +76,11 @@ impl Cluster {
         ))
     }
 
+    /// Returns the number of changes that a bucket has received from other sites.
+    pub(crate) async fn arrivals(&self, bucket: &BucketName) -> Result<u64> {
+        self.query(Query::arrivals(bucket.clone())).await
+    }
+
     /// Returns a version with its content, if it exists.
     pub async fn local_version(
         &self,

@@ -20,9 +20,9 @@ mod streams;
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use domain::ObjectKey;
 use domain::feed::ChangeKind;
 use domain::version::{ListRequest, Listed, VersionId};
+use domain::{LogPosition, ObjectKey};
 use futures_util::future::try_join_all;
 use futures_util::{FutureExt, TryStreamExt};
 use s3::cluster::{LocalVersion, Reader};
@@ -42,6 +42,9 @@ const BATCHES: usize = 4;
 /// The number of versions in a page of a comparison.
 const PAGE: usize = 1000;
 
+/// A page ends early once the target lacks this many bytes, because new changes wait for its end.
+const PAGE_BYTES: u64 = 1 << 30;
+
 /// The first reason why each key has failed.
 type Failures = BTreeMap<ObjectKey, String>;
 
@@ -52,6 +55,8 @@ struct Wanted {
     /// Whether the target probably lacks the version, so that an offer would waste a round trip.
     is_new: bool,
     with_replicas: bool,
+    /// Its length, if a comparison has found the version. Otherwise 0.
+    bytes: u64,
 }
 
 /// Gives the target the versions that the tasks name. Returns the keys that have failed, with the
@@ -66,13 +71,7 @@ pub(super) async fn send(link: &Link, tasks: &[KeyTask]) -> Result<Vec<(ObjectKe
         }
     }
 
-    if link.rule.deletes_versions {
-        for (item, reply) in send_batches(link, deletes(tasks, &failures)).await? {
-            if let Err(error) = requests::expect_done(reply) {
-                failures.entry(item.key).or_insert(error.to_string());
-            }
-        }
-    }
+    send_deletes(link, tasks, &mut failures).await?;
     Ok(failures.into_iter().collect())
 }
 
@@ -102,6 +101,7 @@ pub(super) async fn compare(
         with_replicas,
     };
     let mut tasks = Vec::new();
+    let mut bytes = 0;
     for of_key in lacking.chunk_by(|a, b| a.key == b.key) {
         tasks.push(KeyTask {
             changes: of_key
@@ -110,6 +110,10 @@ pub(super) async fn compare(
                 .collect(),
             ..new_task(&of_key[0].key, false)
         });
+        bytes += of_key.iter().map(|wanted| wanted.bytes).sum::<u64>();
+        if bytes >= PAGE_BYTES {
+            return Ok((tasks, Some(of_key[0].key.clone())));
+        }
     }
     tasks.extend(last.as_ref().map(|key| new_task(key, true)));
     Ok((tasks, last))
@@ -122,33 +126,79 @@ fn named_versions(task: &KeyTask) -> Vec<Wanted> {
     for &(id, kind) in &task.changes {
         let is_new = match kind {
             Put | Post | Copy | Complete | Restore | Marker => true,
-            Tags | NoTags | Retention | LegalHold => false,
-            // ACLs stay at their site, and `Attributes` marks the merges from other sites.
-            Delete | Acl | Attributes => continue,
+            // `Attributes` is a merge from another site. The site that wrote the version offers
+            // the result to all, because a third site may have lacked the version until now.
+            Tags | NoTags | Retention | LegalHold | Attributes => false,
+            Delete | Acl => continue,
         };
         versions.entry(id).or_insert_with(|| Wanted {
             key: task.key.clone(),
             id,
             is_new,
             with_replicas: task.with_replicas,
+            bytes: 0,
         });
     }
     versions.into_values().collect()
 }
 
-/// Returns the deletes in the tasks. Those of a failed key wait for the key's next attempt.
-fn deletes(tasks: &[KeyTask], failures: &Failures) -> Vec<Outgoing> {
-    let mut deleted = BTreeSet::new();
-    for task in tasks
-        .iter()
-        .filter(|task| !failures.contains_key(&task.key))
-    {
-        let changes = task.changes.iter();
-        let of_key = changes.filter(|(_, kind)| *kind == ChangeKind::Delete);
-        deleted.extend(of_key.map(|(id, _)| (task.key.clone(), *id)));
+/// Runs the third phase. The deletes of a failed key wait for the key's next attempt.
+async fn send_deletes(link: &Link, tasks: &[KeyTask], failures: &mut Failures) -> Result<()> {
+    let mut lookups = Vec::new();
+    for task in tasks {
+        let ids = deleted_versions(task);
+        match failures.get_mut(&task.key) {
+            Some(reason) if link.rule.deletes_versions && !ids.is_empty() => {
+                reason.insert_str(0, "deletes of this key wait for a failed version: ");
+            }
+            Some(_) => {}
+            None => {
+                for id in ids {
+                    lookups.push(delete_item(link, &task.key, id).boxed());
+                }
+            }
+        }
     }
-    let outgoing = |(key, id)| Outgoing::new(key, Action::Delete(id));
-    deleted.into_iter().map(outgoing).collect()
+
+    let items = run_limited(lookups, MAX_ITEMS).await?;
+    let items = items.into_iter().flatten().collect();
+    for (item, reply) in send_batches(link, items).await? {
+        if let Err(error) = requests::expect_done(reply) {
+            failures.entry(item.key).or_insert(error.to_string());
+        }
+    }
+    Ok(())
+}
+
+fn deleted_versions(task: &KeyTask) -> BTreeSet<VersionId> {
+    let changes = task.changes.iter();
+    let deletes = changes.filter(|(_, kind)| *kind == ChangeKind::Delete);
+    deletes.map(|(id, _)| *id).collect()
+}
+
+/// Returns the item that passes on the delete of a version, if the rule wants that.
+async fn delete_item(link: &Link, key: &ObjectKey, id: VersionId) -> Result<Option<Outgoing>> {
+    let action = match (id, link.rule.deletes_versions) {
+        (VersionId::Number(_), true) => Some(Action::Delete(id)),
+        // If the key has a version `null` again, that is the one from the other site.
+        (VersionId::Null, true) => {
+            let is_gone = streams::open(link, key, id).await?.is_none();
+            is_gone.then_some(Action::Delete(id))
+        }
+        // Clients bring an object back by removing its delete marker. That destroys nothing, so
+        // it travels by default. A marker that hid nothing here must stay at the target, where
+        // it can still hide the versions that were deleted here.
+        (VersionId::Number(number), false) if !link.rule.skips_markers => {
+            let mut request = list_request(key.as_bytes(), MAX_ITEMS);
+            request.after = key.as_bytes().to_vec();
+            request.after_place = Some(LogPosition(number));
+            let (older, _) = link.store.local_versions(&link.bucket, &request).await?;
+            let is_object = |local: &LocalVersion| local.key == *key && local.version.is_some();
+            older.iter().any(is_object).then_some(Action::Undelete(id))
+        }
+        (_, false) => None,
+    };
+    Ok(action.map(|action| Outgoing::new(key.clone(), action)))
 }
 
 /// Offers all versions of one key, page by page, and copies those that the target lacks.
@@ -193,6 +243,10 @@ async fn offer(
                 id,
                 is_new: reply == Reply::Missing,
                 with_replicas,
+                bytes: match &item.action {
+                    Action::Offer(version) => version.size,
+                    _ => 0,
+                },
             });
         }
     }
@@ -225,27 +279,39 @@ async fn read_and_send(link: &Link, batch: &[Wanted]) -> Result<Vec<(Item, Reply
     for wanted in batch {
         reads.push(read(link, wanted).boxed());
     }
-    let outgoing = try_join_all(reads).await?.into_iter().flatten().collect();
-    send_batches(link, outgoing).await
+    let found = try_join_all(reads).await?;
+    let (outgoing, may_copy): (Vec<Outgoing>, Vec<bool>) = found.into_iter().flatten().unzip();
+    let replies = send_batches(link, outgoing)
+        .await?
+        .into_iter()
+        .zip(may_copy);
+    Ok(replies
+        .filter(|((_, reply), may_copy)| *may_copy || *reply != Reply::Missing)
+        .map(|(replied, _)| replied)
+        .collect())
 }
 
-/// Returns the item for a version, unless the version is gone or stays at this site.
-async fn read(link: &Link, wanted: &Wanted) -> Result<Option<Outgoing>> {
+/// Returns the item for a version, unless the version is gone or stays at this site. Also returns
+/// whether its content may be copied.
+async fn read(link: &Link, wanted: &Wanted) -> Result<Option<(Outgoing, bool)>> {
     let found = streams::open(link, &wanted.key, wanted.id).await?;
     let found = found.filter(|(local, _)| is_sent(link, local, wanted.with_replicas));
     let Some((local, content)) = found else {
         return Ok(None);
     };
 
+    // A new tag on a replica must not bring back a version that its own site has deleted.
+    let may_copy = wanted.with_replicas || !local.origin.is_replica;
     let mut outgoing = without_content(link, local);
     if let Action::Offer(version) = &outgoing.item.action
         && wanted.is_new
+        && may_copy
         && let Some(bytes) = short_content(&content, version.size).await
     {
         outgoing.item.action = Action::Put(version.clone());
         outgoing.content = bytes;
     }
-    Ok(Some(outgoing))
+    Ok(Some((outgoing, may_copy)))
 }
 
 /// Returns the bytes of a version that can travel in a batch. After an error, the version is
@@ -258,7 +324,7 @@ async fn short_content(content: &Reader, size: u64) -> Option<Vec<u8>> {
     Some(frames.concat())
 }
 
-/// Returns whether the rule sends a version. A replica that a client has changed here is sent,
+/// Returns whether the rule sends a version. A replica that a client has changed here is offered,
 /// because no other site knows of that change.
 fn is_sent(link: &Link, local: &LocalVersion, with_replicas: bool) -> bool {
     let is_skipped_marker = local.version.is_none() && link.rule.skips_markers;

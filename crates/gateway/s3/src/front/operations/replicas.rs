@@ -39,15 +39,17 @@ pub(in crate::front) async fn describe_target(call: &RequestContext<'_>) -> Resu
     let takes_copies = bucket.versioning == Versioning::Never
         && call.is_authorized(&bucket, "s3:ListBucket", read, target);
 
-    let mut identity = None;
+    let mut state = None;
     if !takes_copies {
         admit(call, &bucket).await?;
         let name = call.bucket_name()?;
-        identity = Some(call.store().bucket_identity(name, &bucket).await?);
+        let identity = call.store().bucket_identity(name, &bucket).await?;
+        state = Some((identity, call.store().arrivals(name).await?));
     }
     let text = XmlWriter::document(TARGET_DOCUMENT, NAMESPACE, |xml| {
-        if let Some(identity) = &identity {
+        if let Some((identity, arrivals)) = &state {
             xml.text("Identity", identity);
+            xml.text("Arrivals", arrivals);
         }
     });
     Ok(document(text))

@@ -11,7 +11,7 @@ use s3::replicas::{
     Action, Item, MAX_BATCH_BYTES, MAX_ITEMS, Reply, SUBRESOURCE, TARGET_DOCUMENT, digest,
 };
 use s3::store::Body;
-use s3::wire::xml::Element;
+use s3::wire::xml::{Element, malformed};
 
 use crate::error::{Result, TransferError};
 use crate::remote::{Request, text};
@@ -32,8 +32,9 @@ impl Outgoing {
     }
 }
 
-/// Returns the identity of the target's bucket, or `None` if it takes only current objects.
-pub(in crate::replication) async fn probe(link: &Link) -> Result<Option<String>> {
+/// Returns the identity of the target's bucket, and the number of changes that it has received.
+/// Returns `None` if the target takes only current objects.
+pub(in crate::replication) async fn probe(link: &Link) -> Result<Option<(String, u64)>> {
     // Other stores ignore the unknown parameter, and respond with a list of keys.
     let request = request(link, Method::GET).with("max-keys", "1");
     let target = &link.job.transfer.target;
@@ -47,15 +48,16 @@ pub(in crate::replication) async fn probe(link: &Link) -> Result<Option<String>>
         return Err(TransferError::Invalid(why.into()));
     }
 
-    let identity = identity_in(&body).map_err(|_| {
+    let state = state_in(&body).map_err(|_| {
         target.broken("its response is not one of an S3 store: check the target's address".into())
     })?;
     let source = link.store.bucket(&link.bucket).await?;
-    if identity == Some(link.store.bucket_identity(&link.bucket, &source).await?) {
+    let own = link.store.bucket_identity(&link.bucket, &source).await?;
+    if state.as_ref().is_some_and(|(identity, _)| *identity == own) {
         let why = "the target is the source bucket itself: check the target's address";
         return Err(TransferError::Invalid(why.into()));
     }
-    Ok(identity)
+    Ok(state)
 }
 
 /// Sends items in as few batches as possible. Returns each item with its reply, in order.
@@ -169,9 +171,16 @@ fn request(link: &Link, method: Method) -> Request<'_> {
     request.with("prefix", &link.rule.prefix)
 }
 
-fn identity_in(document: &[u8]) -> s3::wire::error::Result<Option<String>> {
+fn state_in(document: &[u8]) -> s3::wire::error::Result<Option<(String, u64)>> {
     let root = Element::parse(document, TARGET_DOCUMENT)?;
-    Ok(root.text_of("Identity")?.map(String::from))
+    let Some(identity) = root.text_of("Identity")? else {
+        return Ok(None);
+    };
+    let arrivals = root
+        .required("Arrivals")?
+        .parse::<u64>()
+        .map_err(malformed)?;
+    Ok(Some((identity.into(), arrivals)))
 }
 
 /// Returns whether a response comes from kvfs, which sends one request id under three names.

@@ -3,7 +3,7 @@
 //! | Step | Permission |
 //! |---|---|
 //! | add a version, change its tags, extend its lock | `s3:ReplicateObject` |
-//! | add a delete marker | `s3:ReplicateDelete` |
+//! | add or remove a delete marker | `s3:ReplicateDelete` |
 //! | delete a version, lift a legal hold | `s3:DeleteObjectVersion` |
 //!
 //! The first two permissions destroy no content, so a stolen replication key cannot either.
@@ -59,6 +59,16 @@ impl Receiver<'_> {
             .is_denied(self.bucket, action, self.resource(None))
         {
             return Err(denied(action));
+        }
+        Ok(())
+    }
+
+    /// Fails unless the sender may remove this delete marker.
+    pub fn allow_undelete(&self, id: VersionId) -> Result<()> {
+        self.require("s3:ReplicateDelete")?;
+        let target = self.resource(Some(id));
+        if self.call.is_denied(self.bucket, "s3:DeleteObject", target) {
+            return Err(denied("s3:DeleteObjectVersion"));
         }
         Ok(())
     }

@@ -50,7 +50,8 @@ impl Receiver<'_> {
                 let stored = self.complete(&version, &upload).await;
                 self.settle(stored, version.replica, Some(&version)).await
             }
-            Action::Delete(id) => self.delete(id).await,
+            Action::Delete(id) => self.delete(id, false).await,
+            Action::Undelete(id) => self.delete(id, true).await,
         }
     }
 
@@ -207,19 +208,22 @@ impl Receiver<'_> {
         Ok(parts)
     }
 
-    async fn delete(&self, id: VersionId) -> Result<Reply> {
+    async fn delete(&self, id: VersionId, only_marker: bool) -> Result<Reply> {
         let store = self.call.store();
         let Some((local, _)) = store.local_version(&self.name, id).await? else {
             return Ok(Reply::Done);
         };
-        // Only a clock number means the same version at all sites. With the id `null` or a log
-        // position, the sender may have deleted a different version than the one written here.
-        let is_unique = local.replica.has_id && local.replica.number.clock_ms().is_some();
-        if !is_unique && !local.origin.is_replica {
-            return Ok(Reply::Done);
+        match local.version {
+            None => self.allow_undelete(id)?,
+            Some(_) if only_marker => return Ok(Reply::Done),
+            Some(_) => self.allow_destruction(id)?,
+        }
+        if id == VersionId::Null && !local.origin.is_replica {
+            let message = "The target has written its version null itself, so that may not be the \
+                version that was deleted here. If it should go too, delete it at the target.";
+            return Err(S3Error::new(Code::InvalidRequest, message));
         }
 
-        self.allow_destruction(id)?;
         let deletions = vec![Deletion {
             key: self.name.key.clone(),
             version: Some(id),
@@ -270,8 +274,8 @@ fn encryption(upload: &Upload) -> Option<Encryption> {
 
 fn conflict(id: VersionId) -> S3Error {
     let message = format!(
-        "The target keeps a different version of its own in the place of version {id}. Copy the \
-        object to a new version if you need it, and then delete version {id} at the source."
+        "The target keeps a different version of its own in the place of version {id}. Copy what \
+        you need to a new version, and then delete version {id} at one of the sites."
     );
     S3Error::new(Code::InvalidRequest, message)
 }

@@ -18,7 +18,7 @@ use s3::replicas::{Action, Reply, digest, parse_batch};
 use tokio_util::sync::CancellationToken;
 use tower::ServiceExt;
 
-use crate::s3::Run;
+use crate::s3::{Run, element_text};
 use crate::support::{MS, pass};
 
 /// A fault of the link in one direction.
@@ -30,6 +30,8 @@ pub enum Fault {
     LosesResponses,
     /// One bit in the content of each stream is flipped.
     DamagesStreams,
+    /// The target reports one arrival less than it has had.
+    ForgetsAnArrival,
     /// The link is cut after this many further streams.
     CutAfterStreams(usize),
 }
@@ -126,6 +128,13 @@ impl Links {
         let response = front.router.clone().oneshot(request).await.unwrap();
         if fault == Some(Fault::LosesResponses) && is_post {
             return StatusCode::BAD_GATEWAY.into_response();
+        }
+        if fault == Some(Fault::ForgetsAnArrival) && !is_post {
+            let body = to_bytes(response.into_body(), usize::MAX).await.unwrap();
+            let text = String::from_utf8_lossy(&body);
+            let count: u64 = element_text(&text, "Arrivals").unwrap().parse().unwrap();
+            let fewer = text.replace(&format!(">{count}<"), &format!(">{}<", count - 1));
+            return fewer.into_response();
         }
         response
     }

@@ -6,7 +6,7 @@ use domain::{ObjectKey, codec};
 use s3::replicas::{Action, Item, digest};
 use sim::cluster::on_one_thread;
 
-use super::{Response, Site, Sites};
+use super::{Response, Site, Sites, VERSIONING};
 use crate::support::{SECOND, pass};
 
 const HOLD: &str = "x-amz-object-lock-legal-hold";
@@ -147,12 +147,13 @@ fn a_target_refuses_replicas_that_would_harm_it() {
     });
 }
 
-/// Applies a rule that deletes versions which have not been current for a day. Returns the number
-/// of versions that remain.
+/// Applies a rule that deletes versions which have not been current for a day, and delete markers
+/// that hide nothing. Returns the number of versions that remain.
 async fn expire(site: &Site) -> usize {
     let rules = "<LifecycleConfiguration><Rule><Status>Enabled</Status><Filter></Filter>\
         <NoncurrentVersionExpiration><NoncurrentDays>1</NoncurrentDays>\
-        </NoncurrentVersionExpiration></Rule></LifecycleConfiguration>";
+        </NoncurrentVersionExpiration><Expiration><ExpiredObjectDeleteMarker>true\
+        </ExpiredObjectDeleteMarker></Expiration></Rule></LifecycleConfiguration>";
     site.ok("PUT /docs?lifecycle", rules).await;
     let applied = site
         .run
@@ -197,5 +198,65 @@ fn lifecycle_rules_spare_a_version_until_it_is_replicated() {
         sites.settle().await;
         assert_eq!(expire(&sites.all[0]).await, 1);
         assert_eq!(sites.all[1].paths("").await.len(), 2);
+    });
+}
+
+#[test]
+fn a_marker_that_overtakes_its_version_does_not_expire_at_once() {
+    on_one_thread(async {
+        let sites = Sites::start(1, 1, 1).await;
+        let site = &sites.all[0];
+        site.accept_replicas(false).await;
+        send_marker(site, 1).await;
+        assert_eq!(expire(site).await, 1);
+        pass(8 * DAY_SECONDS * SECOND).await;
+        assert_eq!(expire(site).await, 0);
+    });
+}
+
+#[test]
+fn a_replica_gets_the_default_retention_of_its_target() {
+    on_one_thread(async {
+        let sites = Sites::pair(false).await;
+        let lock = "<ObjectLockConfiguration><ObjectLockEnabled>Enabled</ObjectLockEnabled><Rule>\
+            <DefaultRetention><Mode>COMPLIANCE</Mode><Days>1</Days></DefaultRetention></Rule>\
+            </ObjectLockConfiguration>";
+        sites.all[1].ok("PUT /docs?object-lock", lock).await;
+        let path = sites.all[0].put("k", "x").await;
+        sites.settle().await;
+        assert_eq!(
+            sites.all[1]
+                .send(&format!("DELETE {path}"), "")
+                .await
+                .status,
+            403
+        );
+    });
+}
+
+#[test]
+fn an_outdated_copy_from_before_the_rule_does_not_become_current() {
+    on_one_thread(async {
+        let sites = Sites::start(1, 2, 1).await;
+        for site in &sites.all {
+            site.ok("PUT /docs?versioning", VERSIONING).await;
+        }
+        // The longer log gives the outdated copy the greater number.
+        for _ in 0..50 {
+            sites.all[1].ok("PUT /docs?versioning", VERSIONING).await;
+        }
+        let outdated = sites.all[1].put("k", "outdated").await;
+        pass(SECOND).await;
+        assert!(sites.all[0].put("k", "right").await < outdated);
+        sites.connect(false).await;
+        sites.settle().await;
+        let read = sites.all[0].ok("GET /docs/k", "").await;
+        assert_eq!(read.body, "right");
+        assert_eq!(read.header("x-amz-replication-status"), "FAILED");
+
+        // This is what the reason of the failure advises.
+        sites.all[0].put("k", "right").await;
+        pass(30 * SECOND).await;
+        sites.compare().await.unwrap();
     });
 }

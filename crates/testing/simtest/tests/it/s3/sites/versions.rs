@@ -67,6 +67,12 @@ fn numbers_follow_a_jump_of_the_clock_after_a_day() {
     let accepts =
         |hour: u64| clock.accepts(VersionNumber(0).next(hour * HOUR_MS, 0), now(1134, 29));
     assert_eq!([1158, 1159].map(accepts), [true, false]);
+
+    let confirms = |hour: u64| {
+        let number = VersionNumber(0).next(hour * HOUR_MS, 0);
+        clock.confirmed_by(number, now(2000, 30)).is_some()
+    };
+    assert_eq!([1999, 2000].map(confirms), [false, true]);
 }
 
 #[test]
@@ -173,5 +179,48 @@ fn an_empty_site_gets_back_the_versions_of_its_predecessor() {
         sites.settle().await;
         assert_eq!(sites.all[0].paths("").await.len(), 2);
         sites.compare().await.unwrap();
+    });
+}
+
+#[test]
+fn an_undelete_travels_by_default_but_a_purge_does_not() {
+    on_one_thread(async {
+        let sites = Sites::pair(false).await;
+        let source = &sites.all[0];
+        for key in ["purged", "undeleted"] {
+            let path = source.put(key, "x").await;
+            let marker = source
+                .ok(&format!("DELETE /docs/{key}"), "")
+                .await
+                .version();
+            sites.settle().await;
+            if key == "purged" {
+                source.ok(&format!("DELETE {path}"), "").await;
+                assert_eq!(sites.all[1].set_tag(&path, "late").await.status, 200);
+            }
+            source
+                .ok(&format!("DELETE /docs/{key}?versionId={marker}"), "")
+                .await;
+            sites.settle().await;
+        }
+        assert_eq!(sites.all[1].head("/docs/undeleted").await.status, 200);
+        assert_eq!(sites.all[1].paths("purged").await.len(), 2);
+        assert_eq!(source.paths("purged").await.len(), 0);
+    });
+}
+
+#[test]
+fn a_target_that_was_set_back_to_a_snapshot_is_filled_again() {
+    on_one_thread(async {
+        let sites = Sites::pair(false).await;
+        let lost = sites.all[0].put("lost", "x").await;
+        sites.settle().await;
+        // To the sender, the target now looks as it did before that version arrived.
+        sites.all[1].ok(&format!("DELETE {lost}"), "").await;
+        sites.links.fail(0, 1, Fault::ForgetsAnArrival);
+
+        sites.all[0].put("later", "x").await;
+        sites.settle().await;
+        assert_eq!(sites.all[1].head(&lost).await.status, 200);
     });
 }

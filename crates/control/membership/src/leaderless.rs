@@ -42,7 +42,7 @@ pub fn status(roster: &Roster, has_cluster: bool) -> LocalStatus {
     let problem = if leader.is_some() || may_lead || !has_cluster || is_stopped {
         own.unready.as_ref().map(|why| {
             (
-                format!("{} is not ready: {why}", roster.own),
+                format!("server {} is not ready: {why}", roster.own),
                 own.remedy
                     .clone()
                     .filter(|_| is_stopped || leader.is_some()),

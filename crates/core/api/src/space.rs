@@ -135,7 +135,8 @@ impl SpaceReport {
                 ""
             };
             protection.push(format!(
-                "no spare disk: until a failed disk is replaced, they survive less{further}"
+                "no spare disk: until a failed disk is replaced, they survive fewer \
+                 failures{further}"
             ));
         }
         let copies = Layout {

@@ -29,11 +29,10 @@ const MOST_ALIKE = 2;
 /** @param {import('./console.js').Visit} visit */
 export async function open({ draw }) {
   /**
-   * @type {{ usage?: Admin.UsageReport, traffic?: Admin.TrafficReport, doctor?: Admin.Findings, events?: Admin.Events,
-   *   coordinators?: Admin.CoordInfo[], backups?: Admin.BackupHistory }}
+   * @type {{ usage?: Admin.UsageReport, traffic?: Admin.TrafficReport, doctor?: Admin.Findings, events?: Admin.Events }}
    */
   const known = {};
-  /** @type {Admin.Verdict | null | undefined} The verdict of a server that reaches no leader. */
+  /** @type {Admin.HealthSummary | null | undefined} The summary of a server that reaches no leader. */
   let local;
   let askedAt = 0;
   /** The findings must not lag behind the warnings of the status. */
@@ -46,7 +45,6 @@ export async function open({ draw }) {
     askedFor = troubles();
     const parts = {
       usage: readUsage(), traffic: get('traffic/cluster'), doctor: get('doctor'), events: get('events', { limit: 20 }),
-      coordinators: get('members'), backups: get('snapshot/history'),
     };
     return Promise.all(Object.entries(parts).map(async ([name, request]) => {
       Object.assign(known, { [name]: await request.catch(() => undefined) });
@@ -58,7 +56,7 @@ export async function open({ draw }) {
   let hasServers = true;
   async function readLocal() {
     if (!hasServers) return;
-    local = await get('servers/local').then(it => it.verdict, error => {
+    local = await get('servers/local').then(it => it.health, error => {
       hasServers = error.status !== 404;
       return undefined;
     });
@@ -74,14 +72,14 @@ export async function open({ draw }) {
 
   function view() {
     const status = clusterStatus();
-    if (local) return html`<section class="verdict"><div>${overview.headline({ verdict: local })}${step(local.next)}</div></section>`;
-    if (!status || state.problem) return html`<h1>The state of the store is not known${state.problem ? '' : ' yet'}.</h1>`;
+    if (local) return overview.summary({ health: local }, false);
+    if (!status?.health || state.problem) return html`<h1>The state of the store is not known${state.problem ? '' : ' yet'}.</h1>`;
     const { usage } = known;
     const isEmpty = usage && !usage.next && usage.buckets.every(it => it.is_counted && !it.objects && !it.bytes);
-    return html`${repair.notice(status)}${(isEmpty && overview.welcome(status)) || overview.verdict(status, isEmpty)}
+    return html`${repair.notice(status)}${(isEmpty && overview.welcome(status)) || overview.summary(status, !isEmpty)}
       ${isEmpty && caller().may_create_buckets ? firstSteps(status, usage) : figures(status, usage, known.traffic)}
       <div class="two">
-        <div>${repair.view(status)}${findings(known.doctor)}${overview.evidence(status, known)}</div>
+        <div>${repair.view(status)}${findings(known.doctor)}${overview.evidence(status)}</div>
         <div>${largest(known.usage?.buckets ?? [])}${overview.nodeList(status)}${activity.recent(known.events?.events ?? [])}</div>
       </div>`;
   }
@@ -107,7 +105,7 @@ const sum = (items, value) => items.reduce((total, item) => total + (value(item)
 function aboutSpace(space) {
   const isPartial = space.protected_bytes < 0.99 * space.usable_bytes;
   const limit = isPartial ? `, but only ${size(space.protected_bytes)} with the full protection` : '';
-  return `with ${space.redundancy}${limit}; ${space.protection[0]}`;
+  return `with ${space.redundancy}${limit}`;
 }
 
 /** @type {(status: Admin.ClusterStatus, usage?: Admin.UsageReport, traffic?: Admin.TrafficReport) => unknown} */

@@ -2,7 +2,8 @@
 //
 // The store records a change, and a moment later the gateway records the request with its author. No id links the two,
 // so a request takes the oldest recent change of its kind and subject. Who, what and where always come from the request.
-import { plainWords, size, span } from './text.js';
+import { withDiskNames } from './node.js';
+import { size, span } from './text.js';
 
 /** @typedef {Admin.EventInfo & { who?: string, key?: string, where?: string }} Row */
 
@@ -49,7 +50,7 @@ export function rowsOf(events) {
     const change = unclaimed.find(it => effect?.test(`${it.kind} ${it.text}`)
       && (!subjects || action === 'CreateAccessKey' || names.includes(it.subject.replace(/.*[ /]/, ''))));
     const detail = change?.text.match(/: .*/s)?.[0] ?? '';
-    const facts = { who, key, text: inWords(action) + detail, where: detail ? names[0] : subjects };
+    const facts = { who, key, text: inWords(action) + detail, where: withDiskNames(detail ? names[0] : subjects) };
     if (change) Object.assign(change, facts);
     else rows.push({ ...event, ...facts });
   }
@@ -57,7 +58,7 @@ export function rowsOf(events) {
 }
 
 /** @param {Admin.EventInfo} event */
-const readable = ({ kind, text }) => String(/^(leader|coordinator|data)-/.test(kind) ? plainWords(text) : text)
+const readable = ({ text }) => String(withDiskNames(text))
   .replace(/(?<=lasts )(\d+) s/, (_, seconds) => span(Number(seconds)))
   .replace(/(?<= )(\d+) bytes/, (_, bytes) => size(Number(bytes)));
 

@@ -1,5 +1,6 @@
 // How data nodes are described on all pages.
 import { html } from './view.js';
+import { state } from './state.js';
 import { count } from './text.js';
 
 /** Returns the nodes of each failure domain, by its name. */
@@ -11,6 +12,10 @@ export function byDomain(nodes) {
   }
   return [...domains].sort(([a], [b]) => a.localeCompare(b, 'en', { numeric: true }));
 }
+
+/** Replaces internal addresses such as `2.a.kvfs:9002` by names such as `a:/mnt/d2`, as the commands do. */
+export const withDiskNames = text => text.replace(/\b(?:(\d+)\.)?([a-z0-9-]+)\.kvfs:9002/g, (address, slot, server) =>
+  (slot ? state.status?.nodes.find(node => node.addr === address)?.disk ?? `${server}:disk${slot}` : server));
 
 export const isAway = node => node.lost || node.health !== 'Up';
 

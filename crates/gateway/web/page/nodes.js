@@ -39,9 +39,9 @@ function describe(effect, plan) {
     ${rows.length ? html`<table class="plan">
       <caption>${size(plan.copy_bytes)} will be copied:</caption><tbody>${rows}</tbody></table>` : nothing}
     ${isIdle ? html`<p>Nothing has to be copied.</p>` : nothing}
-    ${plan.waiting ? html`<p class="risk">${count(plan.waiting, 'piece')} will have fewer copies than wanted, because
+    ${plan.waiting ? html`<p class="risk">${count(plan.waiting, 'chunk')} will lack a copy or shard, because
       there are too few disks. Add a disk first.</p>` : nothing}
-    ${plan.unreadable ? html`<p class="risk">${count(plan.unreadable, 'piece')} could not be read any
+    ${plan.unreadable ? html`<p class="risk">${count(plan.unreadable, 'chunk')} could not be read any
       longer.</p>` : nothing}`;
 }
 
@@ -93,7 +93,7 @@ const reuse = ({ addr, disk }) => ask({
 /** Returns what a new disk means for the data. It promises only what the health report says. */
 function lossOf({ data }) {
   if (data.unreadable) {
-    return html`<p class="risk">${count(data.unreadable, 'piece has', 'pieces have')} no copy on the other disks. If the
+    return html`<p class="risk">${count(data.unreadable, 'chunk has', 'chunks have')} no copy on the other disks. If the
       old disk can still be read, cancel, and start the server with it.</p>`;
   }
   // All other reasons mean that the store does not know yet whether something is missing.
@@ -184,7 +184,7 @@ function explain(node) {
   const parts = (node.problem ?? '').split('; ').filter(part => !part.includes('`kvfs node '));
   const problem = parts.join('; ') && sentence(parts.join('; '));
   const isSilent = (node.lost || node.health === 'Down') && !hasOtherDisk(node);
-  return isSilent ? `${problem} If its disk has failed, start the server with a new, empty disk.`.trim() : problem;
+  return isSilent ? `${problem} The Overview says what to do.`.trim() : problem;
 }
 
 /** Returns the actions that make sense for a node. */

@@ -1,10 +1,10 @@
 // What repairs do, and the chunks that lack a copy over time.
 import { html, nothing, svg } from './view.js';
 import { may } from './caller.js';
-import { isAway } from './node.js';
+import { isAway, withDiskNames } from './node.js';
 import { admin } from './requests.js';
 import { attempt, state } from './state.js';
-import { count, number, size, span, time } from './text.js';
+import { count, number, sentence, size, time } from './text.js';
 
 /** The most points of the curve. */
 const MOST_POINTS = 600;
@@ -25,10 +25,10 @@ export function follow({ addr, copies, copy_bytes }) {
   replaced = { addr, copies, copy_bytes };
 }
 
-const lackingIn = data => data.unreadable + data.critical + data.reduced;
+const lackingIn = health => health?.counts.incomplete ?? 0;
 
 /** Adds the present state to the curve. A complete store begins a new one. */
-export function remember({ data, nodes }) {
+export function remember({ data, nodes, health }) {
   const node = nodes.find(({ addr }) => addr === replaced?.addr);
   if (node && isAway(node)) {
     // The node has failed again after its repair, so the notice would confuse.
@@ -37,7 +37,7 @@ export function remember({ data, nodes }) {
     replaced.end ??= Date.now();
   }
 
-  const lacking = lackingIn(data);
+  const lacking = lackingIn(health);
   const isOver = lacking === 0 && (history.at(-1)?.[1] ?? 0) === 0;
   history = isOver ? [] : [...history, [Date.now(), lacking]].slice(-MOST_POINTS);
 }
@@ -48,19 +48,19 @@ function hide() {
 }
 
 /** Returns what has happened since a new disk is used. It says that this is done only if the health report does. */
-export function notice({ data }) {
+export function notice({ data, health }) {
   if (!replaced) return nothing;
   const { addr, copies, copy_bytes: bytes, end } = replaced;
-  const lacking = lackingIn(data);
+  const lacking = lackingIn(health);
   const all = copies ? `${count(copies, 'copy', 'copies')}, ${size(bytes)}` : '';
   const present = lacking
-    ? `The store creates the missing copies again${all && ` (${all})`}. ${count(lacking, 'piece still lacks',
-      'pieces still lack')} a copy, ${size(data.copy_bytes)} to copy.`
+    ? `The store creates the missing copies again${all && ` (${all})`}. ${count(lacking, 'chunk still lacks',
+      'chunks still lack')} a copy, ${size(data.copy_bytes)} to copy.`
     : 'The store is checking whether all copies are there.';
   const result = copies
     ? `all its copies were there again: ${all}`
     : 'no copies were missing. The new disk gets its share of the data';
-  return html`<div class="done notice" role="status"><p><strong>${addr} uses its new disk.</strong>
+  return html`<div class="done notice" role="status"><p><strong>${withDiskNames(addr)} uses its new disk.</strong>
     ${end ? `At ${time(end)}, ${result}.` : present}</p>
     ${end ? html`<button class="quiet" @click=${hide}>Hide</button>` : nothing}</div>`;
 }
@@ -69,32 +69,15 @@ const pause = paused => attempt(control, async () => {
   state.status.data = await admin('POST', 'repair', { paused });
 });
 
-function headline(data, isPaused, isDone) {
-  if (isPaused) return 'Repairs are paused';
-  if (isDone) return 'Repair is done';
-  return data.seconds_left === null ? 'Repair' : `Repair, about ${span(data.seconds_left)} left`;
-}
-
-function progress(data, isDone) {
-  if (isDone) return 'All copies are where they should be.';
-  const begins = data.moves_begin_seconds ?? data.created_again_seconds;
-  return [
-    `${size(data.copy_bytes)} to copy`,
-    data.bytes_per_second ? `, ${size(data.bytes_per_second)}/s. Client requests have priority.` : '.',
-    begins ? ` This begins in ${span(begins)}.` : '',
-  ].join('');
-}
-
-export function view({ data }) {
+export function view({ data, health, unreachable }) {
   const isPaused = data.paused !== 'nothing';
-  const isDone = !data.copy_bytes && !data.misplaced;
-  if (isDone && !isPaused && history.length < 2) return nothing;
+  if (!health.repair && !isPaused) return nothing;
   return html`<section aria-labelledby="repair">
-    <header><h2 id="repair">${headline(data, isPaused, isDone)}</h2>
+    <header><h2 id="repair">${isPaused ? 'Repairs are paused' : 'Repair'}</h2>
       <button class="quiet" ?hidden=${!may('operate')} ?disabled=${control.isBusy} @click=${() => pause(isPaused ? 'nothing' : 'most')}>
         ${isPaused ? 'Continue' : 'Pause'}</button></header>
-    ${history.length > 1 ? curve(data.seconds_left ?? 0) : nothing}
-    <p class="soft small">${progress(data, isDone)}</p>
+    ${history.length > 1 && !unreachable ? curve(data.seconds_left ?? 0) : nothing}
+    <p class="soft small">${health.repair ? sentence(health.repair) : nothing}</p>
     ${control.problem ? html`<p class="risk" role="alert">${control.problem}</p>` : nothing}
   </section>`;
 }
@@ -111,7 +94,7 @@ function curve(secondsLeft) {
   const line = history.map(([at, chunks]) => `${x(at).toFixed(1)} ${y(chunks).toFixed(1)}`).join('L');
   const isLate = x(now) > WIDTH / 2;
   return html`<svg class="curve" viewBox=${`0 0 ${WIDTH} ${HEIGHT}`} role="img"
-      aria-label=${`${count(present, 'piece lacks', 'pieces lack')} a copy`}>
+      aria-label=${`${count(present, 'chunk lacks', 'chunks lack')} a copy`}>
     <line class="zero" x1="0" x2=${WIDTH} y1=${y(0)} y2=${y(0)}/>
     <path class="area" d=${`M0 ${y(0)}L${line}L${x(now)} ${y(0)}z`}/>
     <path class="line" d=${`M${line}`}/>

@@ -51,10 +51,6 @@ export const moment = text => (day(text) === 'today' ? `today, ${time(new Date(t
 /** Returns a message of the store as a full sentence. */
 export const sentence = text => `${text[0].toUpperCase()}${text.slice(1)}${/[.!?]$/.test(text) ? '' : '.'}`;
 
-/** Replaces the internal terms in a message of the store that names no bucket or key. */
-export const plainWords = text => text.replace(/(?<!\S)chunk(?=s?\b)/g, 'piece')
-  .replace(/(?<!\S)coordinator(?=s?\b)/g, 'metadata server').replace(/^Coordinator /, 'Metadata server ');
-
 /** Decodes a part of an address. Some keys of objects are no valid text, and stay encoded. */
 export function decode(part) {
   try {

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use api::admin::ClusterStatus;
+use api::admin::{ClusterStatus, WrongDirectory};
 use api::repair::{DataState, Reason};
 use api::servers::{LocalStatus, ServerState};
 use api::space::SpaceReport;
@@ -389,8 +389,11 @@ fn rename(status: &mut ClusterStatus, roster: &Roster) {
     for node in &mut status.nodes {
         let is_up = names::server(&node.addr).is_some_and(|name| roster.up.contains_key(name));
         node.problem = node.problem.as_ref().map(|problem| {
-            if is_up {
+            if is_up && node.directory == Some(WrongDirectory::Empty) {
+                "it is empty: the disk is new, or the old disk is not mounted".into()
+            } else if is_up {
                 without_advice(problem, "; ")
+                    .replace("not this node: ", "kvfs does not use this disk: ")
             } else {
                 "its server does not respond".into()
             }

@@ -58,7 +58,7 @@ fn a_folder_is_tagged_listed_and_published() {
     }
     let report = shell.run("doctor");
     assert_eq!(report.matches("cannot be undone").count(), 1, "{report}");
-    assert!(report.contains("likewise 4 others"), "{report}");
+    assert!(report.contains("applies to 4 others"), "{report}");
 }
 
 #[test]

@@ -209,7 +209,8 @@ async fn follow(procedure: Procedure, servers: &mut Servers, secret: &mut String
         Procedure::MasterKey => {
             let status = servers[last].admin()?.fetch(&STATUS).await?;
             let advice = warning(&status, WarningCode::SecretUnconfirmed).context("no warning")?;
-            servers[last].kvfs(&printed_command(advice)?).await?;
+            let (first_step, _) = advice.split_once("(2)").context("no second step")?;
+            servers[last].kvfs(&printed_command(first_step)?).await?;
 
             let file = servers.home.path().join("master.key");
             std::fs::write(&file, RANDOM_SECRET)?;

@@ -30,15 +30,15 @@ export async function servers({ tab, store, step, isLong }) {
     await store.shell(`${add} far > far.key && ${add} idle > idle.key`);
     await store.shell(`kvfs backup run far --from ${store.url} --key far.key --once`);
     await tab.open('/');
-    await tab.shows('main', /Backup far\s+\d+ \w+ old, checked \d+ \w+ ago\s+Backup idle\s+no point yet, not checked/);
+    await tab.shows('main', /far: the newest point is \d+ \w+ old; checked \d+ \w+ ago\. idle: no complete point yet; no check is known/);
   });
 
   await step('"safe" is shown only for that verdict', async () => {
     const safe = await tab.run(async () => {
-      const { answer } = await import('/ui/overview.js');
+      const { titleOf } = await import('/ui/overview.js');
       const data = { state: 'safe', chunks: 1, stripes: 0, disks_may_fail: 1 };
       return ['safe', 'unprotected', 'checking', 'reduced', 'unreadable', 'unavailable', 'newer']
-        .filter(code => /safe/i.test(answer({ data, verdict: { code, headline: 'text' } }).join(' ')));
+        .filter(code => /safe/i.test(titleOf({ data, health: { code } })));
     });
     assert.deepEqual(safe, ['safe']);
   });
@@ -109,12 +109,18 @@ export async function servers({ tab, store, step, isLong }) {
 
 /** Leads a store through its states. The open page must follow, with the code and the words of `kvfs status`. */
 export async function verdicts({ tab, store, step }) {
-  const plain = text => text.toLowerCase().replace(/[`.]/g, '').replaceAll('chunk', 'piece').replaceAll('coordinator', 'metadata server');
+  const plain = text => text.toLowerCase().replace(/[`.]/g, '');
   const agree = code => step(code, () => eventually(async () => {
-    const { verdict } = JSON.parse(await store.shell('kvfs status --output json || true'));
+    const { verdict, health } = JSON.parse(await store.shell('kvfs status --output json || true'));
     assert.equal(verdict.code, code);
     assert.equal(await tab.run('document.querySelector("h1").dataset.verdict'), code);
-    assert.equal(plain(await tab.text('.headline')), plain(verdict.headline));
+    assert.equal(plain(await tab.text('.headline')), plain(health.data[0]));
+    const shown = plain(await tab.text('.answers'));
+    for (const text of [health.clients, ...health.failures, health.advice ?? '']) assert(shown.includes(plain(text)), text);
+    if (['safe', 'reduced'].includes(code)) {
+      const { complete, incomplete, unreadable } = health.counts;
+      assert.deepEqual((await tab.text('.ladder tbody')).match(/\d+/g).map(Number), [complete, incomplete, unreadable]);
+    }
   }, 120));
   const objects = name => Object.fromEntries(Array.from({ length: 40 }, (_, nth) => [nth, `${name}${nth}`.repeat(2000)]));
 

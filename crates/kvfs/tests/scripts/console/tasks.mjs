@@ -56,8 +56,8 @@ function table(tab, store, b, servers) {
 
   return [
     { task: 'see whether the data is safe', command: 'kvfs status',
-      at: '/', browser: () => tab.shows('.verdict', /one disk|may fail|complete/i),
-      check: says(servers === 1 ? /one disk/i : /complete/) },
+      at: '/', browser: () => tab.shows('.verdict', /one disk|survives the loss|can be lost if/i),
+      check: says(servers === 1 ? /one disk/i : /safe: no data is lost/) },
     { task: 'list the disks', command: 'kvfs disk list',
       at: '/', browser: () => tab.press('Servers').then(() => tab.shows('.list', /Drain/)),
       check: output => assert.equal(new Set(output.match(/(alpha|beta|gamma):\S*d1/g)).size, servers) },

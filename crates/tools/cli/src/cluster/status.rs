@@ -71,8 +71,13 @@ impl Status {
         let status = session.admin()?.fetch(&STATUS).await;
         let mut status = servers::or_local_status(session, status).await?;
         let keys = crate::identities::kms::if_any(session).await;
+        // Notes of servers can point to a risk, such as a temporary volume, so they always show.
+        let mut shown_notes = status.notes.len();
         let unmirrored = without_mirror(session, &status).await;
         status.notes.extend(unmirrored);
+        if self.verbose {
+            shown_notes = status.notes.len();
+        }
         status
             .verdict
             .get_or_insert_with(|| Verdict::of_data(&status.data));
@@ -84,6 +89,9 @@ impl Status {
             health::summary(out, &summary, Some(&status.data))?;
             warnings(out, status, &summary, self.verbose)?;
             figures(out, status, &summary)?;
+            for note in &status.notes[..shown_notes] {
+                lines(out, "note", [note])?;
+            }
             if self.verbose {
                 writeln!(out)?;
                 details(out, status, &summary, keys.as_ref())?;
@@ -235,9 +243,6 @@ fn details(
     if status.readers.len() > SHOWN_READERS {
         let rest = "`kvfs bucket history BUCKET` lists further targets and mirrors";
         writeln!(out, "          {rest}")?;
-    }
-    for note in &status.notes {
-        writeln!(out, "note      {}", OneLine(note))?;
     }
 
     if status.servers.len() > 1 {

@@ -50,7 +50,7 @@ With the tools of AWS, its Destination is arn:aws:s3:::site-b.")]
         #[arg(long = "account", value_name = "NAME", default_value = domain::usage::NATIVE_OWNER)]
         accounts: Vec<String>,
     },
-    /// List the targets. `kvfs status` shows the changes that wait for them.
+    /// List the targets. `kvfs status -v` shows the changes that wait for them.
     List,
     /// Remove a target. If a bucket's rules still name a removed webhook, its events stay queued.
     Remove {

@@ -218,7 +218,11 @@ fn disk_that_refuses_large_chunks_has_failed() {
             .fail(BAD.as_ref(), MountFault::LargestFile(1 << 20));
         put_large(&site).await;
         until_warning(&site, 0, WarningCode::DiskFailed).await;
-        until_printed(&site, 0, "/mnt/d2/kvfs/chunks").await;
+        until(&site, 0, |status| {
+            format!("{:?}", status.nodes).contains("/mnt/d2/kvfs/chunks")
+        })
+        .await;
+        expect(&site, 0, "kvfs status --verbose", 0, "/mnt/d2/kvfs/chunks").await;
         site.mounts(0).mend();
         until_verdict(&site, 0, VerdictCode::Safe).await;
     })

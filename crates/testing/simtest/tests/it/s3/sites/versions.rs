@@ -218,6 +218,7 @@ fn a_target_that_was_set_back_to_a_snapshot_is_filled_again() {
         // To the sender, the target now looks as it did before that version arrived.
         sites.all[1].ok(&format!("DELETE {lost}"), "").await;
         sites.links.fail(0, 1, Fault::ForgetsAnArrival);
+        pass(10 * SECOND).await;
 
         sites.all[0].put("later", "x").await;
         sites.settle().await;

@@ -5,6 +5,7 @@
 
 mod backup;
 mod buckets;
+mod compression;
 mod diagnostics;
 mod footprint;
 mod forks;
@@ -45,6 +46,7 @@ pub(crate) fn router(coordinator: Coordinator) -> AdminRouter {
     let parts = [
         backup::add_to,
         buckets::add_to,
+        compression::add_to,
         diagnostics::add_to,
         forks::add_to,
         key_usage::add_to,
@@ -141,6 +143,7 @@ impl Coordinator {
             servers: Vec::new(),
             losses: Vec::new(),
             space: None,
+            compression: meta::compression::totals(tables)?,
             cluster_id: format!("{:032x}", cluster.cluster_id),
             epoch: cluster.epoch,
             nodes: nodes

@@ -11,6 +11,7 @@ use api::reads::{self, FoundBucket, FoundObject, FoundVersion, Read, ReadRespons
 use async_trait::async_trait;
 use consensus::Snapshot;
 use domain::change::{Change, FeedChange, Renewal, Session};
+use domain::compression::Encoding;
 use domain::config::Value;
 use domain::feed::Step;
 use domain::keys_version::KeysVersion;
@@ -332,7 +333,17 @@ impl Coordinator {
             .map(|found| self.core.locate(tables, found, with_body))
             .transpose()?;
         let envelope = version.as_mut().and_then(|version| version.envelope.take());
+        let compressed = version
+            .as_mut()
+            .and_then(|version| version.compressed.take());
         let found = Box::new(FoundObject { bucket, version });
+        if compressed.is_some() {
+            let encoding = Encoding {
+                compressed,
+                envelope,
+            };
+            return Ok(ReadResponse::CompressedVersion(found, encoding));
+        }
         Ok(match envelope {
             Some(envelope) => ReadResponse::EncryptedVersion(found, envelope),
             None => ReadResponse::Version(found),
@@ -343,7 +354,16 @@ impl Coordinator {
 fn parts_of_body(tables: &dyn Tables, id: LogPosition) -> Result<ReadResponse, MetaError> {
     let body = query::body(tables, id)?.ok_or(MetaError::NotFound)?;
     let parts = query::parts_of_body(tables, id, &body)?;
-    if query::envelope(tables, id)?.is_none() {
+    let whole = query::encoding(tables, id)?;
+    if whole.compressed.is_some() {
+        let mut encoded = Vec::with_capacity(parts.len());
+        for part in parts {
+            let encoding = query::encoding(tables, part.body)?;
+            encoded.push((part, encoding));
+        }
+        return Ok(ReadResponse::CompressedParts(encoded));
+    }
+    if whole.envelope.is_none() {
         return Ok(ReadResponse::PartsOfBody(parts));
     }
     let mut encrypted = Vec::with_capacity(parts.len());
@@ -413,7 +433,7 @@ fn with_settings(
 }
 
 impl Core {
-    /// Adds the envelope to a version, and `with_body` its first extent.
+    /// Adds the encoding to a version, and `with_body` its first extent.
     fn locate(
         &self,
         tables: &Snapshot,
@@ -430,13 +450,15 @@ impl Core {
             })?;
             (Some(body), first)
         };
+        let encoding = query::encoding(tables, found.row.object.body)?;
         Ok(FoundVersion {
             index: tables.index(),
             at: found.at,
             extents: body.as_ref().map_or(0, |body| body.extents),
             class: body.map_or(ClassId::default(), |body| body.class),
             first: first.unwrap_or_default(),
-            envelope: query::envelope(tables, found.row.object.body)?,
+            envelope: encoding.envelope,
+            compressed: encoding.compressed,
             row: found.row,
         })
     }

@@ -128,6 +128,9 @@ pub struct ClusterStatus {
     /// How much more fits. `None` for the separate roles, and if the leader is older or starting.
     #[serde(default)]
     pub space: Option<SpaceReport>,
+    /// The compressed data of the store, before and after its compression.
+    #[serde(default)]
+    pub compression: domain::compression::CompressionTotals,
     /// Its nodes.
     pub nodes: Vec<NodeInfo>,
     /// Upper bound for the number of chunks with fewer good copies than wanted. A chunk that is

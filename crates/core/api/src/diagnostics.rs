@@ -94,6 +94,9 @@ pub struct ObjectRecord {
     /// Its envelope, if it is encrypted. Its chunks then have ciphertext.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub encryption: Option<EnvelopeRecord>,
+    /// Its length after compression, if it is compressed. Its chunks then have zstd frames.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub compressed_bytes: Option<u64>,
     /// Its bucket.
     pub bucket: String,
     /// Its key. Bytes that are not valid UTF-8 are shown as U+FFFD.

@@ -12,6 +12,7 @@ pub mod caller;
 pub mod changes;
 pub mod chunk_store;
 pub mod clock;
+pub mod compression;
 pub mod conditions;
 pub mod diagnostics;
 pub mod disk;

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use domain::change::{Change, Outcome, Refusal, Renewal, Session};
+use domain::compression::Compressed;
 use domain::config::Value;
 use domain::encryption::Envelope;
 use domain::keys_version::KeysVersion;
@@ -64,6 +65,9 @@ pub struct LookupResult {
     /// The envelope of the body, if it is encrypted. It is sent beside this record.
     #[serde(skip)]
     pub envelope: Option<Envelope>,
+    /// The lengths of the body, if it is compressed. They are sent beside this record, too.
+    #[serde(skip)]
+    pub compressed: Option<Compressed>,
 }
 
 impl From<FoundVersion> for LookupResult {
@@ -76,6 +80,7 @@ impl From<FoundVersion> for LookupResult {
             class: found.class,
             first: found.first,
             envelope: found.envelope,
+            compressed: found.compressed,
         }
     }
 }

@@ -3,6 +3,7 @@
 use domain::change::rewrite::RewriteRow;
 use domain::change::{Forecast, Refusal};
 use domain::clock_history::ClockHistory;
+use domain::compression::{Compressed, Encoding};
 use domain::config::Config;
 use domain::encryption::{BucketEncryption, Envelope};
 use domain::feed::replication::{RuleState, WantedFailures};
@@ -137,6 +138,11 @@ pub enum ReadResponse {
     LifecycleTurn(bool),
     Replication(Vec<RuleState>),
     Arrivals(u64),
+    /// In place of `Version`, for a compressed body. Older gateways cannot decode this, so they
+    /// never serve compressed bytes.
+    CompressedVersion(Box<FoundObject>, Encoding),
+    /// In place of `PartsOfBody`, if at least one part is compressed.
+    CompressedParts(Vec<(PartRef, Encoding)>),
 }
 
 /// The response to [`Read::Redundancy`].
@@ -202,6 +208,9 @@ pub struct FoundVersion {
     /// The envelope of the body, if it is encrypted. It is sent beside this record.
     #[serde(skip)]
     pub envelope: Option<Envelope>,
+    /// The lengths of the body, if it is compressed. They are sent beside this record, too.
+    #[serde(skip)]
+    pub compressed: Option<Compressed>,
 }
 
 /// An access key with its secret.

@@ -141,6 +141,10 @@ pub async fn respond_to(meta: &dyn Metadata, request: MetaRequest) -> Result<Met
                 let reason = "the object is encrypted: upgrade this gateway".into();
                 return Err(MetaError::Refused { reason });
             }
+            if found.compressed.is_some() {
+                let reason = "the object is compressed: upgrade this gateway".into();
+                return Err(MetaError::Refused { reason });
+            }
             MetaReply::Found(Box::new(found))
         }
         Request::SetConfig(seen, rows) => MetaReply::ConfigSet(meta.set_config(seen, rows).await?),

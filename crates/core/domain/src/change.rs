@@ -24,7 +24,7 @@ pub use crate::condition::Precondition;
 use crate::feed;
 use crate::keys_version::KeysVersion;
 use crate::level::{
-    DATED_LEVEL, ENCRYPTION_LEVEL, ENFORCING_LEVEL, FALLBACK_LEVEL, FEED_LEVEL, LOWEST_LEVEL,
+    COMPRESSION_LEVEL, DATED_LEVEL, ENCRYPTION_LEVEL, ENFORCING_LEVEL, FALLBACK_LEVEL, FEED_LEVEL, LOWEST_LEVEL,
     REPLICA_LEVEL, SCALE_LEVEL, VERSIONS_LEVEL,
 };
 use crate::record::{BodyKind, ChunkRef, ObjectName, RepairCause};
@@ -515,6 +515,7 @@ impl Change {
     pub fn level(&self) -> u32 {
         match self {
             Change::Replica(_) => REPLICA_LEVEL,
+            _ if matches!(self.body(), Some(NewBody::Compressed { .. })) => COMPRESSION_LEVEL,
             Change::Dated { .. } => DATED_LEVEL,
             Change::Feed(change) if change.level() > FEED_LEVEL => change.level(),
             Change::Convert { .. }

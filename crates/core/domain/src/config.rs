@@ -9,6 +9,7 @@
 
 use serde::{Deserialize, Serialize};
 
+use crate::BucketName;
 use crate::secret::Sealed;
 
 /// Maximum number of rows besides identities. With [`MAX_ROW_BYTES`], they have at most 16 MiB.
@@ -36,6 +37,21 @@ pub const DEFAULT_HISTORY: &str = "servers/default-history";
 
 /// The path of the row with the [redundancy](crate::redundancy) of the store, as a JSON string.
 pub const REDUNDANCY: &str = "servers/redundancy";
+
+/// The path of the row with the [compression](crate::compression) of the store, as a JSON string.
+pub const COMPRESSION: &str = "servers/compression";
+
+/// The prefix of the paths of the rows that override [`COMPRESSION`]. The name of a bucket follows.
+/// An empty document removes such a row.
+pub const BUCKET_COMPRESSION: &str = "compression/";
+
+/// Returns the path of a bucket's compression setting, or without a bucket that of the store.
+pub fn compression_path(bucket: Option<&BucketName>) -> String {
+    match bucket {
+        Some(bucket) => format!("{BUCKET_COMPRESSION}{}", bucket.as_str()),
+        None => COMPRESSION.into(),
+    }
+}
 
 /// The path of the row whose secret has the [`root_key_hash`] of each root key that was set, newest
 /// first. The first one is the root key of the store.

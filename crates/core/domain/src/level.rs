@@ -150,6 +150,9 @@ pub const BUCKET_RULES_LEVEL: u32 = 18;
 /// From this level on, a bucket can have [replication rules](crate::feed::replication). Gateways
 /// need it as soon as the store has a target for such rules.
 pub const REPLICATION_LEVEL: u32 = 18;
+/// From this level on, bodies can be [compressed](crate::compression). Gateways need it as soon as
+/// the store or a bucket has that setting.
+pub const COMPRESSION_LEVEL: u32 = 18;
 
 /// The longest name of a lease's holder, in characters, including its level.
 pub const MAX_HOLDER_CHARS: usize = 128;

@@ -12,6 +12,7 @@ pub mod change;
 pub mod chunking;
 pub mod clock_history;
 pub mod codec;
+pub mod compression;
 pub mod condition;
 pub mod config;
 pub mod encryption;

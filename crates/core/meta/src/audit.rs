@@ -40,6 +40,13 @@ pub fn audit(tables: &dyn Tables) -> Result<Vec<String>, StorageError> {
             problems.push(format!("body {id} has an envelope and is not there"));
         }
     }
+    let said = crate::compression::totals(tables)?;
+    let found = crate::compression::count(tables)?;
+    if said != found {
+        problems.push(format!(
+            "the compression totals say {said:?} and are {found:?}"
+        ));
+    }
     let (said, found) = (totals::totals(tables)?, totals::count(tables)?);
     if said != found {
         problems.push(format!("the totals say {said:?} and are {found:?}"));

@@ -3,13 +3,14 @@
 use domain::change::{Change, Outcome, Refusal, Renewal, Session};
 use domain::codec::{self, CodecError};
 use domain::config::{
-    FORMER_NAMES, IDENTITIES, REDUNDANCY, REQUIRED_LEVELS, REVOKED_TOKENS, SealedValue, TARGETS,
+    BUCKET_COMPRESSION, COMPRESSION, FORMER_NAMES, IDENTITIES, REDUNDANCY, REQUIRED_LEVELS,
+    REVOKED_TOKENS, SealedValue, TARGETS,
 };
 use domain::event::{Event, EventKind};
 use domain::keys_version::KeysVersion;
 use domain::level::{
-    AUTHOR_LEVEL, BOUND_LEVEL, ENCRYPTION_LEVEL, EVENTS_LEVEL, FALLBACK_LEVEL, FEED_LEVEL,
-    FORK_LEVEL, HISTORY_LEVEL, IDENTITY_LEVEL, KEY_ID_LEVEL, KEYED_LEVEL, LOWEST_LEVEL,
+    AUTHOR_LEVEL, BOUND_LEVEL, COMPRESSION_LEVEL, ENCRYPTION_LEVEL, EVENTS_LEVEL, FALLBACK_LEVEL,
+    FEED_LEVEL, FORK_LEVEL, HISTORY_LEVEL, IDENTITY_LEVEL, KEY_ID_LEVEL, KEYED_LEVEL, LOWEST_LEVEL,
     NAMED_LEVEL, OFFSITE_LEVEL, PASSES_LEVEL, REDUNDANCY_LEVEL, RETENTION_LEVEL, SCALE_LEVEL,
     SIGN_OUT_LEVEL, TARGET_RECORD_LEVEL, USAGE_LEVEL,
 };
@@ -622,6 +623,8 @@ pub(crate) fn level_of_rows(rows: &[(String, SealedValue)]) -> u32 {
     let of_row = |path: &str| {
         if let Some(level) = path.strip_prefix(REQUIRED_LEVELS) {
             level.parse().unwrap_or(u32::MAX)
+        } else if path == COMPRESSION || path.starts_with(BUCKET_COMPRESSION) {
+            COMPRESSION_LEVEL
         } else if path == REDUNDANCY {
             REDUNDANCY_LEVEL
         } else if path.starts_with(REVOKED_TOKENS) {

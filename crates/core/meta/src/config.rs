@@ -1,8 +1,8 @@
 //! The table for configuration: see [`domain::config`].
 
 use domain::config::{
-    ConfigRow, IDENTITIES, MAX_ALL_ROWS, MAX_CHANGED_ROWS, MAX_IDENTITY_BYTES, MAX_ROW_BYTES,
-    MAX_ROWS, REDUNDANCY, SealedValue, USER_KEYS,
+    BUCKET_COMPRESSION, ConfigRow, IDENTITIES, MAX_ALL_ROWS, MAX_CHANGED_ROWS, MAX_IDENTITY_BYTES,
+    MAX_ROW_BYTES, MAX_ROWS, REDUNDANCY, SealedValue, USER_KEYS,
 };
 use domain::redundancy::StoreRedundancy;
 
@@ -67,7 +67,8 @@ fn between(tables: &dyn Tables, from: &str, to: &str) -> Rows {
 }
 
 fn is_removal(path: &str, value: &SealedValue) -> bool {
-    path.starts_with(IDENTITIES) && value.document.is_empty()
+    (path.starts_with(IDENTITIES) || path.starts_with(BUCKET_COMPRESSION))
+        && value.document.is_empty()
 }
 
 impl Machine<'_> {
@@ -114,6 +115,12 @@ impl Machine<'_> {
         let mut fits = rows.len() <= MAX_CHANGED_ROWS;
         for (path, value) in rows.iter().filter(|(path, value)| !is_removal(path, value)) {
             let is_new = self.tables.get(Table::Config, path.as_bytes())?.is_none();
+            if is_new
+                && let Some(bucket) = path.strip_prefix(BUCKET_COMPRESSION)
+                && let Some(problem) = self.problem_with_compression(bucket)?
+            {
+                return Ok(Some(problem));
+            }
             let secret = value.secret.as_ref().map_or(0, |secret| secret.0.len());
             let bytes = path.len() + value.document.len() + secret;
             if !path.starts_with(IDENTITIES) {

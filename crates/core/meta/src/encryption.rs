@@ -6,20 +6,22 @@
 //!
 //! Like the lock, the default is copied from the JSON of a bucket's settings to a row of its own.
 
-use domain::change::{NewBody, Refusal};
+use domain::change::{EncryptedContent, NewBody, Refusal};
+use domain::compression::Encoding;
 use domain::encryption::{BucketEncryption, Envelope, Parent, key_path};
-use domain::level::ENCRYPTION_LEVEL;
+use domain::level::{COMPRESSION_LEVEL, ENCRYPTION_LEVEL};
 use domain::{BucketName, LogPosition};
 
 use crate::bucket_settings::encryption_in;
 use crate::command::Reply;
+use crate::compression::encoding;
 use crate::keys;
 use crate::machine::{self, CommandError, Machine};
 use crate::tables::{StorageError, Table, Tables};
 
 /// Returns the envelope of a body, if it is encrypted.
 pub fn envelope(tables: &dyn Tables, body: LogPosition) -> Result<Option<Envelope>, StorageError> {
-    machine::get(tables, Table::Envelopes, &keys::position(body))
+    Ok(encoding(tables, body)?.envelope)
 }
 
 /// Returns the default encryption of a bucket, if it has one.
@@ -59,8 +61,17 @@ impl Machine<'_> {
         bucket: &BucketName,
         body: &NewBody,
     ) -> Result<(), CommandError> {
+        // The compression setting keeps older gateways out. A restore of the metadata can undo
+        // that setting while a gateway is still using it.
+        if matches!(body, NewBody::Compressed { .. })
+            && matches!(self.require_gateways(COMPRESSION_LEVEL)?, Reply::Refused(_))
+        {
+            return Err(Refusal::Changed.into());
+        }
+        if let Some(envelope) = body.envelope() {
+            return self.check_envelope(envelope);
+        }
         let is_plain = match body {
-            NewBody::Encrypted { envelope, .. } => return self.check_envelope(envelope),
             _ if bucket_encryption(&*self.tables, bucket)?.is_none() => return Ok(()),
             NewBody::Share(id) => {
                 self.body(*id)?.is_some() && envelope(&*self.tables, *id)?.is_none()
@@ -87,31 +98,59 @@ impl Machine<'_> {
         }
     }
 
-    /// Writes the body of a version or a part with `complete`, and then its envelope, if it has
-    /// one. `size` is the length of its plaintext.
-    pub(crate) fn with_envelope(
+    /// Writes the body of a version or a part with `complete`, and then its encoding, if the body
+    /// is encrypted or compressed. `size` is the length that clients see.
+    pub(crate) fn with_encoding(
         &mut self,
         body: &NewBody,
         size: u64,
-        complete: impl FnOnce(
-            &mut Self,
-            &NewBody,
-            Option<&Envelope>,
-        ) -> Result<LogPosition, CommandError>,
+        complete: impl FnOnce(&mut Self, &NewBody) -> Result<LogPosition, CommandError>,
     ) -> Result<LogPosition, CommandError> {
-        let NewBody::Encrypted { envelope, content } = body else {
-            return complete(self, body, None);
+        let (compressed, content) = match body {
+            NewBody::Encrypted { content, .. } => (None, content),
+            NewBody::Compressed {
+                compressed,
+                content,
+                ..
+            } => (Some(**compressed), content),
+            _ => return complete(self, body),
         };
-        if envelope.plain_bytes != size {
-            return Err(Refusal::BodyDiffers {
-                body: self.at,
-                found: envelope.plain_bytes,
-                said: size,
+        let has_parts = matches!(content, EncryptedContent::Parts { .. });
+
+        // Each layer must have received the length that the layer above it has produced.
+        let mut length = size;
+        if let Some(compressed) = compressed {
+            if has_parts {
+                return Err(Refusal::BodyKind { body: self.at }.into());
             }
-            .into());
+            self.check_length(compressed.original_bytes, length)?;
+            length = compressed.length.0;
+            self.check_size(length)?;
         }
-        let id = complete(self, &content.clone().into(), Some(envelope))?;
-        self.put(Table::Envelopes, &keys::position(id), &**envelope)?;
+        let envelope = body.envelope().cloned();
+        if let Some(envelope) = &envelope {
+            self.check_length(envelope.plain_bytes, length)?;
+        }
+
+        let id = complete(self, &content.clone().into())?;
+        // The encoding of a list of parts depends on those parts, so `join_parts` has written it.
+        if !has_parts {
+            self.put_encoding(
+                id,
+                Encoding {
+                    compressed,
+                    envelope,
+                },
+            )?;
+        }
         Ok(id)
+    }
+
+    fn check_length(&self, found: u64, said: u64) -> Result<(), CommandError> {
+        if found == said {
+            return Ok(());
+        }
+        let body = self.at;
+        Err(Refusal::BodyDiffers { body, found, said }.into())
     }
 }

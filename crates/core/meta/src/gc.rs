@@ -48,10 +48,8 @@ impl Machine<'_> {
             return Ok(Reply::More);
         }
 
+        self.delete_encoding(id)?;
         self.delete(Table::Bodies, &keys::position(id))?;
-        if crate::encryption::envelope(&*self.tables, id)?.is_some() {
-            self.delete(Table::Envelopes, &keys::position(id))?;
-        }
         self.delete(Table::Trash, &key)?;
         Ok(Reply::Done)
     }

@@ -18,6 +18,9 @@ pub const CLUSTER: &[u8] = b"cluster";
 /// The key of the row of totals in the same table.
 pub const TOTALS: &[u8] = b"totals";
 
+/// The key of the sums over all compressed bodies.
+pub const COMPRESSION_TOTALS: &[u8] = b"compression-totals";
+
 /// The key of the progress of the pass that compares all records with placement.
 pub const PLACEMENT_SCAN: &[u8] = b"placement-scan";
 

@@ -32,6 +32,7 @@ pub mod backups;
 pub mod browse;
 pub mod bucket_settings;
 pub mod command;
+pub mod compression;
 mod config;
 pub mod conversions;
 mod encryption;

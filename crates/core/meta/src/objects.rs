@@ -6,7 +6,6 @@
 use std::fmt::Display;
 
 use domain::change::{Change, NewBody, Outcome, Precondition, PutObject, Refusal, WrittenUnits};
-use domain::encryption::Envelope;
 use domain::event::EventKind;
 use domain::fallback::{self, CodedExtent};
 use domain::feed::ChangeKind;
@@ -140,6 +139,7 @@ impl Machine<'_> {
         self.delete(Table::Settings, &keys::bucket_lock(bucket))?;
         self.set_encryption(bucket, &[])?;
         self.remove_bucket_clock(bucket)?;
+        self.forget_compression(bucket)?;
         self.remove_usage(bucket)?;
         self.delete(Table::Cluster, &keys::rewrite(bucket))?;
         self.delete(Table::Cluster, &keys::fork(bucket))?;
@@ -250,13 +250,12 @@ impl Machine<'_> {
         let feed = self.feed_with_room(name, label.needs())?;
 
         // Complete the body, from uploaded parts or from chunks. This is the first write.
-        let body =
-            self.with_envelope(&put.body, put.size, |machine, body, envelope| match body {
-                NewBody::Parts { upload, parts } => {
-                    machine.join_parts(name, *upload, parts, put.size, envelope)
-                }
-                body => machine.complete_body(lease, body, stored_size(put.size, envelope)),
-            })?;
+        let body = self.with_encoding(&put.body, put.size, |machine, body| match body {
+            NewBody::Parts { upload, parts } => {
+                machine.join_parts(name, *upload, parts, put.size, put.body.envelope())
+            }
+            body => machine.complete_body(lease, body, put.body.stored_bytes(put.size)),
+        })?;
 
         // All checks have passed. Create the bucket if needed, and build the new row.
         if is_new_bucket {
@@ -346,7 +345,9 @@ impl Machine<'_> {
             NewBody::Parts { upload, .. } => {
                 return Err(Refusal::BodyKind { body: *upload }.into());
             }
-            NewBody::Encrypted { .. } => return Err(Refusal::BodyKind { body: self.at }.into()),
+            NewBody::Encrypted { .. } | NewBody::Compressed { .. } => {
+                return Err(Refusal::BodyKind { body: self.at }.into());
+            }
         };
 
         debug_assert!(row.uses == 0, "unfinished body {id} has a use");
@@ -463,8 +464,9 @@ impl Machine<'_> {
         let complete = |body: &BodyRow| body.uses > 0 && body.builder.is_none();
         let body = self.body(id)?.filter(complete);
         let mut body = body.ok_or(Refusal::BodyGone { body: id })?;
-        let found = crate::encryption::envelope(&*self.tables, id)?
-            .map_or(body.size, |envelope| envelope.plain_bytes);
+        let found = crate::compression::encoding(&*self.tables, id)?
+            .original_bytes()
+            .unwrap_or(body.size);
         if found != size {
             return Err(Refusal::BodyDiffers {
                 body: id,
@@ -537,11 +539,6 @@ impl Machine<'_> {
         self.begin_default_history(bucket)?;
         self.record_bucket(EventKind::BucketCreated, bucket)
     }
-}
-
-/// Returns the length of the chunks or stripes of a body with `size` bytes of plaintext.
-pub(crate) fn stored_size(size: u64, envelope: Option<&Envelope>) -> u64 {
-    envelope.map_or(size, |_| domain::packets::stored_length(size))
 }
 
 /// Converts a size. No store has 2⁶³ bytes.

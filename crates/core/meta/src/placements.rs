@@ -56,6 +56,10 @@ pub fn wanted_by(batch: &Batch) -> Vec<Wanted> {
         | NewBody::Encrypted {
             content: EncryptedContent::Whole { class, units },
             ..
+        }
+        | NewBody::Compressed {
+            content: EncryptedContent::Whole { class, units },
+            ..
         }) = body
         else {
             continue;

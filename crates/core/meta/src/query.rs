@@ -28,6 +28,7 @@ use crate::tables::{StorageError, Table, Tables};
 
 pub use crate::accounts::bucket_limit;
 pub use crate::browse::browse;
+pub use crate::compression::encoding;
 pub use crate::config::{
     config, has_identities, identities, plain_config, store_redundancy, was_removed,
 };

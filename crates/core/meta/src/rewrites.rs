@@ -1,7 +1,7 @@
 //! The steps that give existing objects another redundancy (see [`domain::change::rewrite`]).
 //!
 //! A swap changes only which body a version points at. The new body must have the same length, and
-//! gets the envelope of the old one. A body of parts is copied with some parts replaced, so that
+//! gets the encoding of the old one. A body of parts is copied with some parts replaced, so that
 //! readers and other versions keep the old one.
 
 use std::collections::BTreeMap;
@@ -216,7 +216,7 @@ impl Machine<'_> {
             };
             self.put_body(*id, &row)?;
             self.delete(Table::Uploads, &keys::pair(lease, id.0))?;
-            self.copy_envelope(*before, *id)?;
+            self.copy_encoding(*before, *id)?;
         }
         let mut body = bodies[0];
         if old.kind == BodyKind::Parts {
@@ -228,7 +228,7 @@ impl Machine<'_> {
                 }
             }
             body = self.put_joined(parts, old.size)?;
-            self.copy_envelope(of.body, body)?;
+            self.copy_encoding(of.body, body)?;
         }
         Ok(body)
     }
@@ -287,10 +287,8 @@ impl Machine<'_> {
             .ok_or_else(|| contradiction(format!("body {id} is missing")))
     }
 
-    fn copy_envelope(&mut self, from: LogPosition, to: LogPosition) -> Result<(), CommandError> {
-        match query::envelope(&*self.tables, from)? {
-            Some(envelope) => self.put(Table::Envelopes, &keys::position(to), &envelope),
-            None => Ok(()),
-        }
+    fn copy_encoding(&mut self, from: LogPosition, to: LogPosition) -> Result<(), CommandError> {
+        let encoding = query::encoding(&*self.tables, from)?;
+        self.put_encoding(to, encoding)
     }
 }

@@ -55,7 +55,7 @@ pub enum Table {
     Parts,
     /// Events, by number.
     Events,
-    /// The envelopes of encrypted bodies, by body.
+    /// The encodings of encrypted or compressed bodies, by body.
     Envelopes,
     /// Configuration for gateways, by path.
     Config,

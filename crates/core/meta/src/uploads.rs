@@ -13,6 +13,7 @@
 
 use domain::LogPosition;
 use domain::change::{NewBody, Outcome, PutPart, Refusal};
+use domain::compression::{Compressed, CompressedLength, Encoding};
 use domain::encryption::Envelope;
 use domain::record::{BodyKind, BodyRow, MAX_EXTENT_CHUNKS, ObjectName};
 use domain::usage::Usage;
@@ -21,7 +22,6 @@ use domain::version::{MAX_ATTRIBUTES, MAX_PARTS, PartExtent, PartRef, PartRow, U
 use crate::keys;
 use crate::limits::within;
 use crate::machine::{self, CommandError, Machine, contradiction, damaged_key, decode};
-use crate::objects::stored_size;
 use crate::tables::{StorageError, Table, Tables};
 use crate::unsized_rows::Unsized;
 
@@ -113,8 +113,8 @@ impl Machine<'_> {
         }
         self.check_encryption(&put.name.bucket, &put.body)?;
         self.check_quota_of_part(put)?;
-        let body = self.with_envelope(&put.body, put.size, |machine, body, envelope| {
-            machine.complete_body(lease, body, stored_size(put.size, envelope))
+        let body = self.with_encoding(&put.body, put.size, |machine, body| {
+            machine.complete_body(lease, body, put.body.stored_bytes(put.size))
         })?;
 
         let key = keys::part(put.upload, put.number);
@@ -174,6 +174,8 @@ impl Machine<'_> {
         let mut rows = rows.into_iter();
         let mut joined = Vec::with_capacity(chosen.len());
         let mut surplus = Vec::new();
+        let mut codec = None;
+        let mut length = CompressedLength(0);
         for (number, body) in chosen {
             // Both lists are in the order of the numbers.
             let row = loop {
@@ -183,7 +185,11 @@ impl Machine<'_> {
                     _ => return Err(Refusal::PartDiffers { number: *number }.into()),
                 }
             };
-            let fits = match (crate::encryption::envelope(&*self.tables, *body)?, envelope) {
+            let encoding = crate::compression::encoding(&*self.tables, *body)?;
+            codec = codec.or(encoding.compressed.map(|part| part.codec));
+            let part_bytes = encoding.compressed.map_or(row.size, |part| part.length.0);
+            length.0 = length.0.saturating_add(part_bytes);
+            let fits = match (encoding.envelope, envelope) {
                 (Some(part), Some(whole)) => part.parent.is_like(&whole.parent),
                 (part, whole) => part.is_none() && whole.is_none(),
             };
@@ -218,7 +224,19 @@ impl Machine<'_> {
             size: row.size,
             attributes: row.attributes,
         });
-        self.put_joined(references.collect(), size)
+        let body = self.put_joined(references.collect(), size)?;
+
+        // If any part is compressed, so is the whole. A reader then asks how each part is stored.
+        let encoding = Encoding {
+            compressed: codec.map(|codec| Compressed {
+                codec,
+                original_bytes: size,
+                length,
+            }),
+            envelope: envelope.cloned(),
+        };
+        self.put_encoding(body, encoding)?;
+        Ok(body)
     }
 
     /// Writes a body of parts with one use. The caller has counted the uses of the parts.

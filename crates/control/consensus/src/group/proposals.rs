@@ -28,7 +28,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use domain::change::{Change, FeedChange, NewBody, WrittenUnits};
+use domain::change::{Change, EncryptedContent, FeedChange, NewBody, WrittenUnits};
 use domain::feed::Step;
 use meta::{Command, Reply};
 use tokio::sync::{mpsc, oneshot};
@@ -91,14 +91,21 @@ impl Proposal {
 }
 
 fn rows_of_change(change: &Change) -> usize {
+    use EncryptedContent::{Finish, Whole};
+
     match (change, change.body()) {
         (Change::Append { units, .. }, _)
-        | (_, Some(NewBody::Whole { units, .. } | NewBody::Finish { last: units, .. })) => {
-            match units {
-                WrittenUnits::Chunks(chunks) | WrittenUnits::Copies(_, chunks) => chunks.len(),
-                WrittenUnits::Stripes(_, stripes) => stripes.len(),
-            }
-        }
+        | (_, Some(NewBody::Whole { units, .. } | NewBody::Finish { last: units, .. }))
+        | (
+            _,
+            Some(NewBody::Compressed {
+                content: Whole { units, .. } | Finish { last: units, .. },
+                ..
+            }),
+        ) => match units {
+            WrittenUnits::Chunks(chunks) | WrittenUnits::Copies(_, chunks) => chunks.len(),
+            WrittenUnits::Stripes(_, stripes) => stripes.len(),
+        },
         (Change::Confirm { late }, _) => late.len(),
         (Change::Convert { stripes, .. }, _) => stripes.len(),
         (

@@ -5,7 +5,7 @@
 //! So does each key of a delete: those of its version and of its body.
 
 use api::disk::{self, Disk};
-use domain::change::{Change, NewBody, WrittenUnits};
+use domain::change::{Change, EncryptedContent, NewBody, WrittenUnits};
 use domain::record::ObjectName;
 use domain::version::VersionId;
 use futures_util::future::join_all;
@@ -151,6 +151,14 @@ fn lookups_of(entries: &[LogEntry]) -> Vec<Lookup> {
             if let NewBody::Whole {
                 class,
                 units: WrittenUnits::Chunks(chunks),
+            }
+            | NewBody::Compressed {
+                content:
+                    EncryptedContent::Whole {
+                        class,
+                        units: WrittenUnits::Chunks(chunks),
+                    },
+                ..
             } = &put.body
             {
                 for written in chunks {

@@ -243,8 +243,10 @@ impl Coordinator {
             }
         }
 
+        let encoding = query::encoding(&tables, row.body)?;
         Ok(ObjectRecord {
-            encryption: query::envelope(&tables, row.body)?.map(envelope_record),
+            encryption: encoding.envelope.map(envelope_record),
+            compressed_bytes: encoding.compressed.map(|compressed| compressed.length.0),
             bucket: name.bucket.as_str().to_string(),
             key: name.key.to_string(),
             size: row.size,

@@ -72,7 +72,13 @@ pub(super) async fn estimate(
     subtract(&mut found.kinds, BACKUP_COPIES, found.backup_bytes);
 
     let totals = totals::totals(&tables)?;
-    found.shared_bytes = totals.logical_bytes.saturating_sub(totals.unique_bytes);
+    // The bytes that compression saves are not shared. Those that are shared are assumed to have
+    // shrunk like the average of the store.
+    let saved = meta::compression::totals(&tables)?.saved_bytes();
+    let original = totals.unique_bytes.saturating_add(saved);
+    let shared = u128::from(totals.logical_bytes.saturating_sub(original));
+    found.shared_bytes =
+        (shared * u128::from(totals.unique_bytes) / u128::from(original.max(1))) as u64;
     found.has_store_redundancy = query::store_redundancy(&tables)?.is_some();
     Ok(found)
 }

@@ -16,6 +16,7 @@ use crate::admin::{ClusterStatus, CoordChange, CoordInfo, NodeInfo};
 use crate::bucket_policy::{PolicyJson, RewriteReport};
 use crate::caller::AdminRight::{self, Monitor, Operate};
 use crate::caller::CallerInfo;
+use crate::compression::{CompressionReport, NewCompression, WhichCompression};
 use crate::diagnostics::{Authorship, Events, Heartbeat, ObjectRecord, RoleInfo};
 use crate::doctor::Findings;
 use crate::forks::{ForkList, ForkReport, NewFork};
@@ -239,6 +240,12 @@ endpoints! {
         example: r#"{"source": "photos", "at": "2026-12-24T13:00:00Z"}"#;
     /// Cancels the running fork that would create a bucket.
     CANCEL_FORK: DELETE "/v1/admin/forks" (WhichBucket, Nothing) -> ForkReport, needs: Operate;
+    /// Returns the compression setting of the store or of a bucket, and what compression saves.
+    COMPRESSION: GET "/v1/admin/compression" (WhichCompression, Nothing) -> CompressionReport,
+        needs: Monitor;
+    /// Sets the compression of new objects, for the store or for a bucket.
+    SET_COMPRESSION: PUT "/v1/admin/compression" (WhichCompression, NewCompression)
+        -> CompressionReport, example: r#"{"setting": "on"}"#, needs: Operate;
     /// Returns the usage and the quotas of buckets.
     USAGE: GET "/v1/admin/usage" (UsageQuery, Nothing) -> UsageReport, needs: Monitor;
     /// Estimates what small and large objects take on the disks.

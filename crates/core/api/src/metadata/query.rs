@@ -5,6 +5,7 @@
 
 use domain::change::rewrite::RewriteRow;
 use domain::change::{Forecast, Refusal};
+use domain::compression::Encoding;
 use domain::config::Config;
 use domain::encryption::{BucketEncryption, Envelope};
 use domain::feed::replication::{RuleState, WantedFailures};
@@ -84,13 +85,15 @@ queries! {
     version(name: ObjectName, id: Option<VersionId>, known: Option<LogPosition>) -> FoundObject:
         Read::Version { name, id, known },
         Version(found) => *found,
-        EncryptedVersion(found, envelope) => with_envelope(*found, envelope);
+        EncryptedVersion(found, envelope) => with_encoding(*found, encrypted(envelope)),
+        CompressedVersion(found, encoding) => with_encoding(*found, encoding);
 
     /// Reads the same without the places of the bytes.
     head(name: ObjectName, id: Option<VersionId>, known: Option<LogPosition>) -> FoundObject:
         Read::Head(name, id, known),
         Version(found) => *found,
-        EncryptedVersion(found, envelope) => with_envelope(*found, envelope);
+        EncryptedVersion(found, envelope) => with_encoding(*found, encrypted(envelope)),
+        CompressedVersion(found, encoding) => with_encoding(*found, encoding);
 
     /// Reads a page of a list.
     browse(bucket: BucketName, browse: ListRequest) -> Listing:
@@ -108,13 +111,16 @@ queries! {
     parts_of_body(body: LogPosition) -> Vec<PartRef>:
         Read::PartsOfBody(body),
         PartsOfBody(parts) => parts,
-        EncryptedParts(parts) => parts.into_iter().map(|(part, _)| part).collect();
+        EncryptedParts(parts) => parts.into_iter().map(|(part, _)| part).collect(),
+        CompressedParts(parts) => parts.into_iter().map(|(part, _)| part).collect();
 
-    /// Reads these bodies with their envelopes. `None` if the body is not encrypted.
-    encrypted_parts(body: LogPosition) -> Option<Vec<(PartRef, Envelope)>>:
+    /// Reads these bodies, each with its compression and its encryption.
+    encoded_parts(body: LogPosition) -> Vec<(PartRef, Encoding)>:
         Read::PartsOfBody(body),
-        PartsOfBody(_) => None,
-        EncryptedParts(parts) => Some(parts);
+        PartsOfBody(parts) => parts.into_iter().map(|part| (part, Encoding::default())).collect(),
+        EncryptedParts(parts) =>
+            parts.into_iter().map(|(part, envelope)| (part, encrypted(envelope))).collect(),
+        CompressedParts(parts) => parts;
 
     /// Reads the enabled access keys with their secrets.
     credentials() -> Vec<Credential>:
@@ -178,7 +184,8 @@ queries! {
     kept_version(bucket: BucketName, place: Cursor) -> FoundObject:
         Read::KeptVersion(bucket, place),
         Version(found) => *found,
-        EncryptedVersion(found, envelope) => with_envelope(*found, envelope);
+        EncryptedVersion(found, envelope) => with_encoding(*found, encrypted(envelope)),
+        CompressedVersion(found, encoding) => with_encoding(*found, encoding);
 
     /// Reads since when the feed of a bucket has recorded changes.
     feed_began(bucket: BucketName) -> u64:
@@ -193,9 +200,17 @@ queries! {
         Read::LifecycleTurn(lease, is_wanted), LifecycleTurn(found) => found;
 }
 
-fn with_envelope(mut found: FoundObject, envelope: Envelope) -> FoundObject {
+fn encrypted(envelope: Envelope) -> Encoding {
+    Encoding {
+        compressed: None,
+        envelope: Some(envelope),
+    }
+}
+
+fn with_encoding(mut found: FoundObject, encoding: Encoding) -> FoundObject {
     if let Some(version) = &mut found.version {
-        version.envelope = Some(envelope);
+        version.envelope = encoding.envelope;
+        version.compressed = encoding.compressed;
     }
     found
 }

@@ -3,8 +3,9 @@
 use serde::{Deserialize, Serialize};
 
 use super::WrittenUnits;
+use crate::compression::{Compressed, Encoding};
 use crate::encryption::Envelope;
-use crate::{ClassId, LogPosition};
+use crate::{ClassId, LogPosition, packets};
 
 /// The content of a new version.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -40,10 +41,19 @@ pub enum NewBody {
         /// The ciphertext.
         content: EncryptedContent,
     },
+    /// A body that the gateway has compressed. The size in its change is the original one.
+    Compressed {
+        /// Its format and its lengths.
+        compressed: Box<Compressed>,
+        /// How to decrypt it, if it was encrypted after its compression.
+        envelope: Option<Box<Envelope>>,
+        /// The stored bytes. They are never parts, because each part is compressed by itself.
+        content: EncryptedContent,
+    },
 }
 
-/// The content of [`NewBody::Encrypted`]. It is no [`NewBody`], because a record could then be
-/// nested until its decoding overflows the stack.
+/// The content of [`NewBody::Encrypted`] and [`NewBody::Compressed`]. It is no [`NewBody`], because
+/// a record could then be nested until its decoding overflows the stack.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[expect(missing_docs, reason = "the variants of `NewBody` have the same names")]
 pub enum EncryptedContent {
@@ -74,16 +84,51 @@ impl From<EncryptedContent> for NewBody {
 impl NewBody {
     /// Adds the envelope of an encrypted body. A shared body keeps its own.
     pub fn in_envelope(self, envelope: Option<Envelope>) -> Self {
-        let Some(envelope) = envelope.map(Box::new) else {
-            return self;
-        };
+        self.encoded(Encoding {
+            compressed: None,
+            envelope,
+        })
+    }
+
+    /// Adds how the gateway has compressed or encrypted the body. A shared body keeps its encoding.
+    pub fn encoded(self, encoding: Encoding) -> Self {
         let content = match self {
             Self::Whole { class, units } => EncryptedContent::Whole { class, units },
             Self::Finish { body, last } => EncryptedContent::Finish { body, last },
             Self::Parts { upload, parts } => EncryptedContent::Parts { upload, parts },
-            Self::Share(_) | Self::Encrypted { .. } => return self,
+            Self::Share(_) | Self::Encrypted { .. } | Self::Compressed { .. } => return self,
         };
-        Self::Encrypted { envelope, content }
+        match (
+            encoding.compressed.map(Box::new),
+            encoding.envelope.map(Box::new),
+        ) {
+            (None, None) => content.into(),
+            (None, Some(envelope)) => Self::Encrypted { envelope, content },
+            (Some(compressed), envelope) => Self::Compressed {
+                compressed,
+                envelope,
+                content,
+            },
+        }
+    }
+
+    /// Returns the envelope, if the gateway has encrypted the body.
+    pub fn envelope(&self) -> Option<&Envelope> {
+        match self {
+            Self::Encrypted { envelope, .. } => Some(envelope),
+            Self::Compressed { envelope, .. } => envelope.as_deref(),
+            _ => None,
+        }
+    }
+
+    /// Returns the length that the chunks or stripes must have if clients see `size` bytes.
+    pub fn stored_bytes(&self, size: u64) -> u64 {
+        let plain = match self {
+            Self::Compressed { compressed, .. } => compressed.length.0,
+            _ => size,
+        };
+        self.envelope()
+            .map_or(plain, |_| packets::stored_length(plain))
     }
 
     /// Returns the upload that this body completes, if it consists of parts.
@@ -105,6 +150,10 @@ impl NewBody {
             | Self::Encrypted {
                 content: EncryptedContent::Finish { body, .. },
                 ..
+            }
+            | Self::Compressed {
+                content: EncryptedContent::Finish { body, .. },
+                ..
             } => Some(*body),
             _ => None,
         }
@@ -116,7 +165,9 @@ impl NewBody {
             Self::Whole { units, .. } => Some(units),
             Self::Finish { last, .. } => Some(last),
             Self::Share(_) | Self::Parts { .. } => None,
-            Self::Encrypted { content, .. } => Self::from(content).into_units(),
+            Self::Encrypted { content, .. } | Self::Compressed { content, .. } => {
+                Self::from(content).into_units()
+            }
         }
     }
 
@@ -124,7 +175,7 @@ impl NewBody {
     pub(super) fn has_copies(&self) -> bool {
         let units = match self {
             Self::Whole { units, .. } | Self::Finish { last: units, .. } => units,
-            Self::Encrypted { content, .. } => match content {
+            Self::Encrypted { content, .. } | Self::Compressed { content, .. } => match content {
                 EncryptedContent::Whole { units, .. } => units,
                 EncryptedContent::Finish { last, .. } => last,
                 EncryptedContent::Parts { .. } => return false,

@@ -71,6 +71,11 @@ impl Machine<'_> {
             let why = format!("{MAX_POLICIES} buckets have a redundancy of their own already");
             return Err(Problem::Full.because(why).into());
         }
+        if crate::compression::setting(&*self.tables, Some(source))?.is_some()
+            && let Some(why) = self.compression_limit()?
+        {
+            return Err(Problem::Full.because(why).into());
+        }
         Ok(policy)
     }
 
@@ -175,6 +180,7 @@ impl Machine<'_> {
         let settings = private_settings(&query::bucket_attributes(&*self.tables, source)?);
         self.set_bucket(target, None, Versioning::Never, &settings)?;
         self.set_bucket_policy(target, &policy.unwrap_or_default())?;
+        self.inherit_compression(source, target)?;
 
         let row = UsageRow {
             usage: fork.usage,

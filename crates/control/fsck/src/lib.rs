@@ -10,6 +10,7 @@
 //! Memory: the references, chunks and stripes of the backup, about 300 bytes for each chunk.
 
 mod check;
+mod decompress;
 mod decrypt;
 mod records;
 mod recover;
@@ -22,6 +23,7 @@ use api::NodeDirectory;
 use domain::NodeId;
 
 pub use check::{Report, Verdict, check};
+pub use decompress::{DamagedFrame, Decompressor};
 pub use decrypt::Decryptor;
 pub use records::{Records, RecordsReader};
 pub use recover::{ParentKeys, Recovered, recover};

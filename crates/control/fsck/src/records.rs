@@ -6,8 +6,8 @@ use std::io::{self, Read};
 use api::NodeDirectory;
 use consensus::snapshot::{Block, Reader};
 use domain::codec;
+use domain::compression::{Encoding, EncodingRow};
 use domain::config::ConfigRow;
-use domain::encryption::Envelope;
 use domain::fallback::CodedExtent;
 use domain::record::{BodyKind, BodyRow, ChunkRow, Extent, ObjectName, ObjectRow, StripeRow};
 use domain::registry::NodeRow;
@@ -97,8 +97,8 @@ pub(crate) struct Body {
     pub units: Vec<(Unit, u32)>,
     /// The bodies that it consists of, in order, if it was uploaded in parts.
     pub parts: Vec<LogPosition>,
-    /// Its envelope, if it is encrypted.
-    pub envelope: Option<Envelope>,
+    /// Whether it is compressed or encrypted.
+    pub encoding: Encoding,
 }
 
 impl Records {
@@ -215,7 +215,7 @@ impl Records {
                 Table::Extents => self.extent(key, value),
                 Table::Chunks => self.chunk(key, value),
                 Table::Stripes => self.stripe(key, value),
-                Table::Envelopes => self.envelope(key, value),
+                Table::Envelopes => self.encoding(key, value),
                 Table::Config => self.config_row(key, value),
                 _ => Some(()),
             };
@@ -282,7 +282,7 @@ impl Records {
             row,
             units: Vec::new(),
             parts: Vec::new(),
-            envelope: None,
+            encoding: Encoding::default(),
         };
         self.bodies.insert(keys::parse_position(key)?, body);
         match extent {
@@ -322,8 +322,9 @@ impl Records {
         Some(())
     }
 
-    fn envelope(&mut self, key: &[u8], value: &[u8]) -> Option<()> {
-        self.bodies.get_mut(&keys::parse_position(key)?)?.envelope = Some(decode(value)?);
+    fn encoding(&mut self, key: &[u8], value: &[u8]) -> Option<()> {
+        self.bodies.get_mut(&keys::parse_position(key)?)?.encoding =
+            decode::<EncodingRow>(value)?.into();
         Some(())
     }
 

@@ -11,6 +11,7 @@ use domain::{ChunkId, StripeId};
 use erasure::Codec;
 use serde::Serialize;
 
+use crate::decompress::Decompressor;
 use crate::decrypt::Decryptor;
 use crate::records::{Body, Records};
 use crate::{FsckError, Nodes};
@@ -142,6 +143,7 @@ fn copy<'a>(
     let mut size = 0;
     for body in bodies {
         let decryptor = body
+            .encoding
             .envelope
             .as_ref()
             .map(|envelope| Ok(Decryptor::new(&keys(envelope)?, &envelope.salt)));
@@ -149,6 +151,7 @@ fn copy<'a>(
             Ok(decryptor) => decryptor,
             Err(why) => return Ok(Err(Unsaved::Locked(why))),
         };
+        let mut decompressor = Decompressor::new(body.encoding.compressed);
         for (nth, (unit, length)) in (1..).zip(&body.units) {
             let bytes = match unit {
                 Unit::Chunk(id) => read(nodes, *id),
@@ -164,8 +167,18 @@ fn copy<'a>(
                 };
                 bytes = plain;
             }
-            file.write_all(&bytes)?;
-            size += bytes.len() as u64;
+            decompressor.push(&bytes);
+            while let Some(decoded) = decompressor.pop().transpose() {
+                let original = match decoded {
+                    Ok(original) => original,
+                    Err(damage) => return Ok(Err(Unsaved::Lost(damage.to_string()))),
+                };
+                file.write_all(&original)?;
+                size += original.len() as u64;
+            }
+        }
+        if let Err(damage) = decompressor.finish() {
+            return Ok(Err(Unsaved::Lost(damage.to_string())));
         }
     }
     file.sync_all()?;

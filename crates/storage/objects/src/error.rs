@@ -16,6 +16,8 @@ pub enum BodyError {
     Broken(String),
     /// The client was too slow.
     TooSlow(TooSlow),
+    /// The compressor, which checks the original bytes, has rejected the body with this error.
+    Rejected(Box<ObjectError>),
 }
 
 impl From<String> for BodyError {
@@ -29,8 +31,29 @@ impl From<BodyError> for ObjectError {
         match error {
             BodyError::Broken(why) => Self::BodyBroken(why),
             BodyError::TooSlow(slow) => Self::TooSlow(slow),
+            BodyError::Rejected(error) => *error,
         }
     }
+}
+
+/// The reason why a compressed body cannot be decoded.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum FrameError {
+    /// The header of the frame with this number has a length that no writer produces.
+    #[error("frame {0} has an impossible length")]
+    Length(u64),
+    /// The frame with this number is not valid zstd, or does not have the expected size.
+    #[error("frame {0} does not decode to its original length")]
+    Content(u64),
+    /// The frame with this number decodes to other bytes than those that were written.
+    #[error("frame {0} does not match its checksum")]
+    Checksum(u64),
+    /// An offset in the table lies outside of the frames.
+    #[error("the table of its frames is damaged")]
+    Table,
+    /// The stored bytes end too early.
+    #[error("its stored bytes end in the middle of a frame")]
+    Truncated,
 }
 
 /// The reason why a request failed.
@@ -107,6 +130,9 @@ pub enum ObjectError {
     /// Encrypted bytes match their checksum, but not their tag.
     #[error("the object cannot be decrypted: its stored bytes or its envelope were changed")]
     Forged,
+    /// Compressed bytes match the checksum of their chunk, but are not valid frames.
+    #[error("the object cannot be decompressed, because {0}; restore it from a backup")]
+    Undecodable(#[from] FrameError),
     /// Newer keys give the request other permissions than those with which it began.
     #[error("the key of the request was removed or changed")]
     Revoked,
@@ -177,7 +203,7 @@ impl ObjectError {
             Self::NotReady(_) | Self::Key(KeyError::Locked(..)) => ErrorCode::Unavailable,
             Self::Key(KeyError::Disabled(_)) => ErrorCode::Forbidden,
             Self::Key(_) => ErrorCode::BadArgument,
-            Self::Forged => ErrorCode::Internal,
+            Self::Forged | Self::Undecodable(_) => ErrorCode::Internal,
             Self::Revoked => ErrorCode::Unsigned,
         }
     }

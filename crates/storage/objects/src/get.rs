@@ -13,6 +13,7 @@
 //! until the reader is dropped, even if the object is removed (see [`crate::lease`]). Only its
 //! replicas can move to other nodes, so a chunk that cannot be read is looked up again.
 
+mod compressed;
 mod streaming;
 
 use std::ops::Range;
@@ -327,16 +328,11 @@ impl ObjectReader {
                 return Ok(list);
             }
 
-            let (parts, envelopes) = if self.envelope().is_some() {
-                let parts = objects.query(Query::encrypted_parts(id.body)).await?;
-                parts.ok_or(ObjectError::Forged)?.into_iter().unzip()
-            } else {
-                (
-                    objects.query(Query::parts_of_body(id.body)).await?,
-                    Vec::new(),
-                )
-            };
-            let list = Arc::new(PartList::new(parts, envelopes));
+            let parts = objects.query(Query::encoded_parts(id.body)).await?;
+            let list = Arc::new(PartList::encoded(parts));
+            if self.envelope().is_some() && list.envelopes.len() != list.parts().len() {
+                return Err(ObjectError::Forged);
+            }
             objects.inner.part_lists.put(id, &list);
             Ok(list)
         })
@@ -344,12 +340,20 @@ impl ObjectReader {
 
     /// Returns the bytes in `range` as a stream. Reads the first piece before it returns.
     pub fn read(&self, range: Range<u64>) -> BoxFuture<'_, Result<ObjectBody, ObjectError>> {
+        match self.found.compressed {
+            Some(compressed) => Box::pin(self.read_compressed(compressed, range)),
+            None => self.read_payload(range),
+        }
+    }
+
+    /// Returns a range of the bytes below the compression, which are decrypted but not decoded.
+    fn read_payload(&self, range: Range<u64>) -> BoxFuture<'_, Result<ObjectBody, ObjectError>> {
         Box::pin(async move {
             match self.envelope() {
                 None if self.has_parts() => {
                     let list = self.part_list().await?;
-                    let (touched, range) = list.touched(&range);
-                    self.read_stored(list.parts()[touched].to_vec(), range)
+                    let (touched, range) = list.payload().touched(&range);
+                    self.read_stored(list.payload().parts()[touched].to_vec(), range)
                         .await
                 }
                 None => self.read_stored(Vec::new(), range).await,
@@ -360,12 +364,12 @@ impl ObjectReader {
 
     /// Returns its parts, or else its one body, with the lengths that the nodes have.
     pub(crate) async fn stored_bodies(&self) -> Result<Vec<PartRef>, ObjectError> {
-        let mut bodies = self.part_list().await?.parts().to_vec();
+        let mut bodies = self.part_list().await?.payload().parts().to_vec();
         if bodies.is_empty() {
             bodies.push(PartRef {
                 body: self.found.row.body,
                 class: self.found.class,
-                size: self.found.row.size,
+                size: self.payload_bytes(),
                 attributes: Vec::new(),
             });
         }
@@ -388,8 +392,8 @@ impl ObjectReader {
         // An empty range needs the key, too.
         objects.parent_key(envelope, client).await?;
         let list = self.part_list().await?;
-        let (touched, range) = list.touched(&range);
-        let mut parts = list.parts()[touched.clone()].to_vec();
+        let (touched, range) = list.payload().touched(&range);
+        let mut parts = list.payload().parts()[touched.clone()].to_vec();
         let envelopes = if self.has_parts() {
             &list.envelopes[touched]
         } else {

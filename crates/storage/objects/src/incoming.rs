@@ -13,7 +13,10 @@ use tokio::time::{Instant, timeout, timeout_at};
 use crate::error::{BodyError, ObjectError};
 use crate::growing::GrowingPiece;
 use crate::memory::{Memory, UploadRoom};
-use crate::service::SLOWEST_WHEN_SHORT;
+
+/// The lowest speed of a client while other requests wait for memory, in bytes per second. Such a
+/// client holds a chunk in memory.
+pub(crate) const SLOWEST_WHEN_SHORT: u64 = 64 << 10;
 
 /// The bytes of a body as they arrive.
 pub(crate) type Frames<'a> = &'a mut (dyn Stream<Item = Result<Bytes, BodyError>> + Send + Unpin);
@@ -24,6 +27,8 @@ pub(crate) struct Incoming<'a> {
     spare: Bytes,
     /// Finds content-defined boundaries, if they are used.
     pub cutter: Option<Cutter>,
+    /// `false` for compressed bytes, whose rate says nothing about the speed of the client.
+    pub checks_pace: bool,
     pace: Pace,
     memory: Memory,
 }
@@ -34,6 +39,7 @@ impl<'a> Incoming<'a> {
             body,
             spare: Bytes::new(),
             cutter: None,
+            checks_pace: true,
             pace: Pace::over(stall_timeout),
             memory,
         }
@@ -140,7 +146,17 @@ impl<'a> Incoming<'a> {
         next.await
     }
 
-    async fn next_frame(&mut self) -> Result<Option<Bytes>, ObjectError> {
+    /// Returns the stream with the bytes that [`Self::next_frame`] has not returned yet.
+    pub fn into_rest(self) -> Frames<'a> {
+        debug_assert!(self.spare.is_empty(), "bytes of the body would be lost");
+        self.body
+    }
+
+    /// Returns the next bytes as they have arrived. Fails if the client is too slow.
+    pub async fn next_frame(&mut self) -> Result<Option<Bytes>, ObjectError> {
+        if !self.checks_pace {
+            return Ok(self.body.next().await.transpose()?);
+        }
         loop {
             let began = Instant::now();
             let frame = match timeout(self.pace.left(), self.body.next()).await {

@@ -165,7 +165,7 @@ impl Objects {
             rechecks += 1;
             self.recheck(check, version).await?;
             // The change of the keys may have disabled that of the body.
-            if let Some(NewBody::Encrypted { envelope, .. }) = change.body()
+            if let Some(envelope) = change.body().and_then(NewBody::envelope)
                 && matches!(envelope.parent, Parent::Named { .. })
             {
                 self.parent_key(envelope, None).await?;

@@ -9,6 +9,8 @@
 //!
 //! S3 and the native API use this crate. It does not use HTTP itself.
 
+mod compression;
+mod compression_settings;
 pub mod encryption;
 mod error;
 #[cfg(test)]
@@ -44,7 +46,7 @@ mod unfinished;
 mod window;
 
 pub use datapath::{Connect, ReadError, WriteError};
-pub use error::{BodyError, ObjectError};
+pub use error::{BodyError, FrameError, ObjectError};
 pub use get::{GetRequest, ObjectBody, ObjectHead, ObjectReader, Opened, OpenedVersion};
 pub use key_check::{Credentials, KeyCheck};
 pub use keys::FollowedKeys;

@@ -172,6 +172,7 @@ mod tests {
 
         LookupResult {
             envelope: None,
+            compressed: None,
             index: version,
             version: at,
             row,

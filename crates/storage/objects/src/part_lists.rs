@@ -12,10 +12,14 @@ use std::sync::Arc;
 
 use api::sync::Mutex;
 use domain::LogPosition;
+use domain::compression::{Compressed, Encoding};
 use domain::encryption::Envelope;
 use domain::version::PartRef;
 
-/// Maximum number of parts in the cache. Each takes about 100 bytes, or twice that if encrypted.
+use crate::compression::BodyForm;
+
+/// Maximum number of parts in the cache. Each takes about 100 bytes, or twice that if it is
+/// encrypted or compressed.
 const MAX_PARTS: usize = 50_000;
 
 /// Maximum number of lists, which limits the overhead of short ones.
@@ -29,6 +33,10 @@ pub struct PartList {
     ends: Vec<u64>,
     /// One for each part, if the object is encrypted.
     pub(crate) envelopes: Vec<Envelope>,
+    /// The compression of each part. It is empty if no part is compressed.
+    compressed: Vec<Option<Compressed>>,
+    /// The same parts with their compressed lengths, if any part is compressed.
+    payload: Option<Box<PartList>>,
 }
 
 impl PartList {
@@ -41,7 +49,47 @@ impl PartList {
             ends: ends.collect(),
             parts,
             envelopes,
+            compressed: Vec::new(),
+            payload: None,
         }
+    }
+
+    /// Creates the list of parts that may be compressed or encrypted.
+    pub(crate) fn encoded(encoded: Vec<(PartRef, Encoding)>) -> Self {
+        let (parts, encodings): (Vec<_>, Vec<_>) = encoded.into_iter().unzip();
+        let compressed: Vec<_> = encodings.iter().map(|part| part.compressed).collect();
+        let envelopes = encodings.into_iter().filter_map(|part| part.envelope);
+        let mut list = Self::new(parts, envelopes.collect());
+
+        if compressed.iter().any(Option::is_some) {
+            let shrunk = list
+                .parts
+                .iter()
+                .zip(&compressed)
+                .map(|(part, compressed)| PartRef {
+                    body: part.body,
+                    class: part.class,
+                    size: compressed.map_or(part.size, |compressed| compressed.length.0),
+                    attributes: Vec::new(),
+                });
+            list.payload = Some(Box::new(Self::new(shrunk.collect(), Vec::new())));
+            list.compressed = compressed;
+        }
+        list
+    }
+
+    /// Returns the parts with their lengths after compression. Clients must never see this list.
+    pub(crate) fn payload(&self) -> &Self {
+        self.payload.as_deref().unwrap_or(self)
+    }
+
+    /// Returns whether the parts at these indexes are compressed, with their lengths.
+    pub(crate) fn forms(&self, indexes: Range<usize>) -> Vec<BodyForm> {
+        let form = |index: usize| match self.compressed.get(index) {
+            Some(Some(compressed)) => BodyForm::Compressed(*compressed),
+            _ => BodyForm::Unchanged(self.parts[index].size),
+        };
+        indexes.map(form).collect()
     }
 
     /// Returns all parts.

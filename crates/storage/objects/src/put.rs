@@ -8,6 +8,7 @@
 //! references in several steps, as extents of an unpublished body. So commands stay small, and the
 //! floor of the lease advances. The last command makes the key refer to the body.
 
+mod compressing;
 mod room;
 
 use std::collections::VecDeque;
@@ -21,6 +22,7 @@ use datapath::{KeepAlive, Spread, WriteError, WriteRequest, compute};
 use domain::cdc::{Cutter, Profile};
 use domain::change::{Change, NewBody, Outcome, Precondition, PutObject, WrittenUnits};
 use domain::chunking::{ChunkMode, MAX_CHUNK_BYTES};
+use domain::compression::{Codec, Compressed, CompressedLength, Encoding};
 use domain::encryption::{Encryption, Envelope};
 use domain::etag::EtagHasher;
 use domain::fallback::max_chunks;
@@ -163,7 +165,7 @@ pub type BodyHash = Arc<OnceLock<[u8; 32]>>;
 pub struct StoredBody {
     /// The body, for the change.
     pub body: NewBody,
-    /// Length in bytes.
+    /// The length that clients see, in bytes.
     pub size: u64,
     /// The ETag of the native API, without quotes.
     pub etag: String,
@@ -290,6 +292,11 @@ impl Objects {
                 });
             }
 
+            // Only a rewrite has a `spread`. It must copy the stored bytes as they are.
+            let compressible = match spread {
+                None => self.compressible_length(&request).await?,
+                Some(_) => None,
+            };
             let mut envelope = None;
             if let Some(encryption) = &request.encryption {
                 envelope = Some(self.new_envelope(encryption).await?);
@@ -320,6 +327,16 @@ impl Objects {
             }
 
             let mut upload = Upload::begin(self, &request, scheme, replication, fallback)?;
+            let mut probed;
+            let body: Frames<'_> = match compressible {
+                None => &mut *body,
+                Some(length) => {
+                    probed = upload
+                        .try_to_compress(body, length, envelope.is_some())
+                        .await?;
+                    &mut probed
+                }
+            };
             match envelope {
                 None => upload.receive(body).await?,
                 Some((envelope, parent)) => {
@@ -351,6 +368,9 @@ pub(crate) struct Upload<'a> {
     pub replication: Replication,
     scheme: Option<Scheme>,
     pub fallback: Fallback,
+    /// The length that clients see, if the body is compressed.
+    original_bytes: Option<u64>,
+    /// The length of the bytes to store. For a compressed body, this is only an upper bound.
     pub announced: Option<u64>,
     pub received: u64,
     /// Whether the client was slow in the last piece.
@@ -395,6 +415,7 @@ impl<'a> Upload<'a> {
             scheme,
             is_slow: false,
             fallback,
+            original_bytes: None,
             announced: request.length,
             received: 0,
             etag: EtagHasher::default(),
@@ -414,6 +435,9 @@ impl<'a> Upload<'a> {
             self.objects.settings().stall_timeout,
             self.objects.inner.memory.clone(),
         );
+        // The compressor checks the speed and the length of the original bytes.
+        let is_compressed = self.original_bytes.is_some();
+        body.checks_pace = !is_compressed;
         body.cutter = match self.chunk_mode {
             ChunkMode::Fixed => None,
             ChunkMode::ContentDefined => Some(Cutter::new(Profile::DEFAULT)),
@@ -428,7 +452,7 @@ impl<'a> Upload<'a> {
         body.must_be_over().await?;
         while self.next_written().await? {}
         match self.announced {
-            Some(said) if said != self.received => Err(ObjectError::BodyLength {
+            Some(said) if said != self.received && !is_compressed => Err(ObjectError::BodyLength {
                 found: self.plain_length(self.received),
                 said: self.plain_length(said),
             }),
@@ -724,9 +748,17 @@ impl<'a> Upload<'a> {
             plain_bytes: size,
             ..envelope
         });
+        let compressed = self.original_bytes.map(|original_bytes| Compressed {
+            codec: Codec::ZstdFrames,
+            original_bytes,
+            length: CompressedLength(size),
+        });
         let stored = StoredBody {
-            body: body.in_envelope(envelope),
-            size,
+            body: body.encoded(Encoding {
+                compressed,
+                envelope,
+            }),
+            size: self.original_bytes.unwrap_or(size),
             etag: std::mem::take(&mut self.etag).finish(),
         };
 

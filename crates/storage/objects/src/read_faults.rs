@@ -88,6 +88,7 @@ impl Stored {
         };
         *meta.found.lock() = Some(LookupResult {
             envelope: None,
+            compressed: None,
             index: 1,
             version: LogPosition(1),
             row: ObjectRow {

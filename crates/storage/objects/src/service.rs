@@ -22,10 +22,12 @@ use futures_util::future::BoxFuture;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 
+use crate::compression::FrameMemory;
 use crate::encryption::{KeySettings, KnownKeys, PeerKeys};
 use crate::error::ObjectError;
 use crate::follow;
 use crate::full_buckets::FullBuckets;
+use crate::incoming::SLOWEST_WHEN_SHORT;
 use crate::lease::{ChangeNumber, FloorGuard, LeaseKeeper};
 use crate::lookups::Lookups;
 use crate::memory::Memory;
@@ -39,10 +41,6 @@ const NOTES: usize = 4096;
 
 /// Pause before a request to the metadata is repeated.
 const RETRY_EVERY: Duration = Duration::from_millis(50);
-
-/// The lowest speed of a client while other requests wait for memory, in bytes per second. Such a
-/// client holds a chunk in memory.
-pub(crate) const SLOWEST_WHEN_SHORT: u64 = 64 << 10;
 
 /// Settings of the object service.
 #[derive(Clone, Debug)]
@@ -131,6 +129,7 @@ pub(crate) struct Inner {
     pub nodes_with_reserve: Nodes,
     pub memory: Memory,
     pub read_cache: ReadCache,
+    pub frame_memory: FrameMemory,
     pub keeper: LeaseKeeper,
     pub lookups: Lookups,
     pub part_lists: PartLists,
@@ -198,6 +197,7 @@ impl Objects {
             nodes_with_reserve,
             read_cache: ReadCache::new(settings.cache_limit_bytes, memory.clone()),
             memory,
+            frame_memory: FrameMemory::new(settings.budget_bytes),
             keeper,
             lookups,
             part_lists: PartLists::default(),

@@ -1,10 +1,11 @@
-//! A gateway's copy of the KMS keys.
+//! A gateway's copy of the KMS keys, and of the compression settings that are read with them.
 
 use std::sync::Arc;
 
 use api::{MetaError, Metadata, Query};
 
 use super::keyring::{KeySettings, Keyring};
+use crate::compression_settings::CompressionSettings;
 
 /// A gateway's copy of the keys.
 #[derive(Clone)]
@@ -12,6 +13,7 @@ pub(crate) struct KnownKeys {
     /// The generation and the revision in the view before they were read.
     pub view: (u64, u64),
     pub keyring: Arc<Keyring>,
+    pub compression: Arc<CompressionSettings>,
 }
 
 impl KnownKeys {
@@ -24,6 +26,7 @@ impl KnownKeys {
         let config = Query::config().send(meta).await?;
         Ok(Self {
             view,
+            compression: Arc::new(CompressionSettings::of(&config)),
             keyring: Arc::new(Keyring::open(config, &settings.master_keys)),
         })
     }

@@ -68,7 +68,7 @@ impl ObjectReader {
                 index: found.index,
                 located: found.first.clone(),
             };
-            let size = found.row.size;
+            let size = self.payload_bytes();
             let span = BodySpan {
                 body: found.row.body,
                 class: found.class,

@@ -12,7 +12,7 @@ use bytes::Bytes;
 use domain::located::LocatedExtent;
 use domain::record::{BodyKind, ObjectRow};
 use domain::{ChunkId, LogPosition};
-use fsck::{Decryptor, ParentKeys};
+use fsck::{DamagedFrame, Decompressor, Decryptor, ParentKeys};
 use meta::query;
 use tokio::io::{AsyncWrite, AsyncWriteExt};
 
@@ -28,6 +28,9 @@ pub enum UnreadableObject {
     /// The object has server-side encryption, and this key was not given.
     #[error("it is encrypted, and {0}")]
     Locked(String),
+    /// The object is compressed, and cannot be decoded.
+    #[error("{0}")]
+    Undecodable(DamagedFrame),
 }
 
 impl Catalog {
@@ -67,7 +70,7 @@ impl Catalog {
         Ok(out.flush().await?)
     }
 
-    /// Reads a body of chunks or stripes. Each such body is encrypted with a key of its own.
+    /// Reads a body of chunks or stripes. Each such body is compressed and encrypted by itself.
     async fn read_body(
         &self,
         id: LogPosition,
@@ -75,7 +78,9 @@ impl Catalog {
         keys: ParentKeys<'_>,
         write: &mut impl AsyncFnMut(Bytes) -> Result<()>,
     ) -> Result<()> {
-        let mut decryptor = match query::envelope(&self.tables, id)? {
+        let encoding = query::encoding(&self.tables, id)?;
+        let mut decompressor = Decompressor::new(encoding.compressed);
+        let mut decryptor = match encoding.envelope {
             Some(envelope) => {
                 let parent = keys(&envelope).map_err(UnreadableObject::Locked)?;
                 Some(Decryptor::new(&parent, &envelope.salt))
@@ -98,12 +103,28 @@ impl Catalog {
                 let read = verified(self.packs.read(&[chunk]).await?).await.pop();
                 let (_, mut stored) = read.ok_or(UnreadableObject::Lost(chunk))?;
                 stored.truncate(length as usize);
-                write(decrypt(stored, false)?).await?;
+                decompress(&mut decompressor, decrypt(stored, false)?, write).await?;
             }
         }
         // The last packet of an encrypted body is usually short, and is still in the decryptor.
-        write(decrypt(Bytes::new(), true)?).await
+        decompress(&mut decompressor, decrypt(Bytes::new(), true)?, write).await?;
+        Ok(decompressor
+            .finish()
+            .map_err(UnreadableObject::Undecodable)?)
     }
+}
+
+/// Writes the original bytes of all frames that are complete with `decrypted`.
+async fn decompress(
+    decompressor: &mut Decompressor,
+    decrypted: Bytes,
+    write: &mut impl AsyncFnMut(Bytes) -> Result<()>,
+) -> Result<()> {
+    decompressor.push(&decrypted);
+    while let Some(original) = decompressor.pop().map_err(UnreadableObject::Undecodable)? {
+        write(original.into()).await?;
+    }
+    Ok(())
 }
 
 /// Returns the chunks or data shards of an extent in order, each with its length without padding.

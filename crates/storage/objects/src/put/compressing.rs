@@ -1,0 +1,94 @@
+//! Decides which uploads may be compressed, and connects them with [`crate::compression`].
+
+use bytes::Bytes;
+use domain::chunking::ChunkMode;
+use domain::compression::CompressionMode;
+use domain::level::ENCRYPTION_LEVEL;
+use domain::{BucketName, packets};
+use futures_util::stream::BoxStream;
+
+use super::{Api, BodyRequest, Upload};
+use crate::compression::{Probed, probe};
+use crate::error::{BodyError, ObjectError};
+use crate::incoming::{Frames, Incoming};
+use crate::service::Objects;
+
+/// A body of up to this length would save too little to pay for its extra row in the metadata.
+const SHORT_BYTES: u64 = 4 << 10;
+
+/// The largest put or part of Amazon S3. This limit keeps the table of a body below 320 KiB.
+const MAX_BYTES: u64 = 5 << 30;
+
+impl Objects {
+    /// Returns the length of a new body if the settings allow its compression.
+    pub(super) async fn compressible_length(
+        &self,
+        request: &BodyRequest,
+    ) -> Result<Option<u64>, ObjectError> {
+        // The ETags of the native API come from the chunks. Content-defined chunks exist to be
+        // shared between similar bodies, whose frames would all differ after an insertion.
+        let chunk_mode = request.chunk_mode.unwrap_or(self.settings().chunk_mode);
+        let length = request.length.unwrap_or(0);
+        let is_suitable = request.api == Api::S3
+            && chunk_mode == ChunkMode::Fixed
+            && (SHORT_BYTES + 1..=MAX_BYTES).contains(&length);
+        if !is_suitable {
+            return Ok(None);
+        }
+
+        // The settings are read with the KMS keys, which are rows of the same configuration.
+        // Coordinators below the level of encryption have no configuration.
+        let mut mode = self.known_compression(&request.bucket);
+        if mode.is_none()
+            && self.settings().keys.is_some()
+            && self.has_level(ENCRYPTION_LEVEL).await?
+        {
+            self.keyring(false).await?;
+            let known = self.inner.keys.lock();
+            mode = known
+                .as_ref()
+                .map(|known| known.compression.mode(&request.bucket));
+        }
+        let is_allowed = mode
+            .unwrap_or_default()
+            .allows(request.encryption.is_some());
+        Ok(is_allowed.then_some(length))
+    }
+
+    /// Returns the setting for a bucket, unless the configuration has changed since it was read.
+    fn known_compression(&self, bucket: &BucketName) -> Option<CompressionMode> {
+        let newest = self.newest_keys();
+        let known = self.inner.keys.lock();
+        let known = known.as_ref()?;
+        let is_current = known.is_current((newest.generation, newest.revision));
+        is_current.then(|| known.compression.mode(bucket))
+    }
+}
+
+impl Upload<'_> {
+    /// Returns the bytes to store for a body of `length` bytes. These are its frames if the body
+    /// shrinks, and otherwise the body itself.
+    pub(super) async fn try_to_compress<'b>(
+        &mut self,
+        body: Frames<'b>,
+        length: u64,
+        is_encrypted: bool,
+    ) -> Result<BoxStream<'b, Result<Bytes, BodyError>>, ObjectError> {
+        let inner = &self.objects.inner;
+        let body = Incoming::new(body, inner.settings.stall_timeout, inner.memory.clone());
+        match probe(body, length, &inner.frame_memory).await? {
+            Probed::Unchanged(bytes) => Ok(bytes),
+            Probed::Compressed(frames, longest) => {
+                self.original_bytes = Some(length);
+                // The hash of the original bytes must not become the id of a compressed chunk.
+                self.hash = None;
+                self.announced = Some(if is_encrypted {
+                    packets::stored_length(longest.0)
+                } else {
+                    longest.0
+                });
+                Ok(frames)
+            }
+        }
+    }
+}

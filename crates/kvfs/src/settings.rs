@@ -3,6 +3,7 @@
 //! [`declared`] lists all settings. [`parts`] and [`gateway`] read those that several roles have.
 //! All errors are reported together.
 
+mod compression;
 pub mod declared;
 pub mod election;
 pub mod gateway;

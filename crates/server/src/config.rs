@@ -84,6 +84,9 @@ pub struct GatewayConfig {
     pub website_domain: Option<String>,
     /// The history that new buckets get from now on. Zero means none.
     pub default_history: Option<Duration>,
+    /// The compression that the store gets at this start. Without it, a new store compresses, and
+    /// an existing store keeps its setting.
+    pub compression: Option<domain::compression::CompressionMode>,
     /// The proxies whose headers about the client count.
     pub proxies: TrustedProxies,
     /// Time after which an idle connection is closed.
@@ -312,6 +315,7 @@ impl Default for GatewayConfig {
             website_addr: None,
             website_domain: None,
             default_history: None,
+            compression: None,
             proxies: TrustedProxies::default(),
             idle_timeout: Duration::from_secs(75),
             send_timeout: Duration::from_secs(600),

@@ -97,6 +97,8 @@ const CLUSTER: &[Row<ClusterSample>] = &[
         Gauge(|state| Some((state.data()?.state == DataState::Safe).into()))),
     ("kvfs_data_disks_may_fail", "Disks that may fail at the same time without loss",
         Gauge(|state| state.data()?.disks_may_fail.map(u64::from))),
+    ("kvfs_compression_saved_bytes", "Bytes that compression saves, without replicas and parity",
+        Gauge(|state| Some(state.status()?.compression.saved_bytes()))),
     ("kvfs_usable_bytes", "Bytes of large objects that still fit; only the leader knows it",
         Gauge(|state| Some(state.status()?.space.as_ref()?.usable_bytes))),
     ("kvfs_usable_protected_bytes", "The part of the usable bytes that gets the full protection",

@@ -24,8 +24,8 @@ pub use crate::condition::Precondition;
 use crate::feed;
 use crate::keys_version::KeysVersion;
 use crate::level::{
-    COMPRESSION_LEVEL, DATED_LEVEL, ENCRYPTION_LEVEL, ENFORCING_LEVEL, FALLBACK_LEVEL, FEED_LEVEL, LOWEST_LEVEL,
-    REPLICA_LEVEL, SCALE_LEVEL, VERSIONS_LEVEL,
+    COMPRESSION_LEVEL, DATED_LEVEL, ENCRYPTION_LEVEL, ENFORCING_LEVEL, FALLBACK_LEVEL, FEED_LEVEL,
+    LOWEST_LEVEL, REPLICA_LEVEL, SCALE_LEVEL, VERSIONS_LEVEL,
 };
 use crate::record::{BodyKind, ChunkRef, ObjectName, RepairCause};
 use crate::stripe::{StripeRef, Unit, rows_of};

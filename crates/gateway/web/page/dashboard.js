@@ -109,7 +109,9 @@ function aboutSpace(space) {
 }
 
 /** @type {(status: Admin.ClusterStatus, usage?: Admin.UsageReport, traffic?: Admin.TrafficReport) => unknown} */
-function figures({ nodes, space }, usage, traffic) {
+function figures({ nodes, space, compression }, usage, traffic) {
+  const savedBytes = compression ? compression.original_bytes - compression.compressed_bytes : 0;
+  const saving = savedBytes > 0 ? `; compression saves ${size(savedBytes)}` : '';
   const disks = nodes.filter(node => !isAway(node)).slice(0, areOnOneDisk(nodes) ? 1 : undefined);
   const buckets = usage?.buckets ?? [];
   const isPartial = usage?.next || buckets.some(it => !it.is_counted);
@@ -119,7 +121,7 @@ function figures({ nodes, space }, usage, traffic) {
   const share = name => `${Number((100 * sum(samples, it => it[name] * it.seconds) / (requests || 1)).toPrecision(2))} %`;
   const tiles = [
     ['Stored', usage && `${isPartial ? 'over ' : ''}${size(sum(buckets, it => it.bytes))}`,
-      `${count(sum(buckets, it => it.objects), 'object')} in ${count(buckets.length, 'bucket')}`],
+      `${count(sum(buckets, it => it.objects), 'object')} in ${count(buckets.length, 'bucket')}${saving}`],
     space ? ['Usable', size(space.usable_bytes), aboutSpace(space)] : ['Free, for all copies', size(sum(disks, it => it.free_bytes)),
       `of ${size(sum(disks, it => it.total_bytes))} on ${count(disks.length, 'disk')}`],
     ['Requests', samples.length && number(Math.round(requests)), 'measured in the last hour'],

@@ -56,6 +56,9 @@ pub fn read(sources: Sources) -> Read {
     if let Some(objects) = &mut settings.config.objects {
         objects.cache_limit_bytes = memory.cache_limit_bytes;
     }
+    if let Some(gateway) = &mut settings.config.gateway {
+        gateway.compression = super::compression::read(&mut reader, &mut notices);
+    }
     if let Some(vault) = super::vault::read(&mut reader) {
         inputs.add_vault(vault.clone());
         settings.config.secrets.key_service = Some(vault);

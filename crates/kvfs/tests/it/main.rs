@@ -10,6 +10,7 @@
 
 mod backups;
 mod command_line;
+mod compression;
 mod coordinators;
 mod cutting;
 mod daily_tasks;

@@ -25,6 +25,7 @@ const OF_SERVERS: [&str; 4] = [
     "a-backup-outlives-its-store",
     "two-sites-converge",
     "ask-before-a-server-stops",
+    "only-what-shrinks-is-compressed",
 ];
 
 /// The demo that cuts links between network namespaces.

@@ -41,6 +41,7 @@ const PORTS: usize = 100;
 /// Scripts that start all the stores that they use.
 const WITHOUT_SERVER: &[&str] = &[
     "chart.py",
+    "compressed_objects.py",
     "container_restores.py",
     "container_users.py",
     "container_volumes.py",

@@ -30,6 +30,7 @@ const SCRIPTS: &[(&str, &str)] = scripts![
     "a-lost-coordinator-is-taken-in-anew",
     "url-keys-rotate",
     "each-body-has-its-own-key",
+    "only-what-shrinks-is-compressed",
     "a-feed-never-skips",
     "a-bucket-goes-back-in-time",
     "a-fork-copies-nothing",

@@ -59,6 +59,7 @@ const PARTS = {
     'events-wait-for-their-receiver': 'Event notifications',
     'a-mirror-continues-at-its-cursor': 'Mirroring',
     'each-body-has-its-own-key': 'Envelope encryption',
+    'only-what-shrinks-is-compressed': 'Transparent compression',
   },
 };
 

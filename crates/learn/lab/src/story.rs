@@ -397,6 +397,7 @@ pub const NOT_HERE: [&str; 15] = [
     "a-backup-outlives-its-store",
     "two-sites-converge",
     "ask-before-a-server-stops",
+    "only-what-shrinks-is-compressed",
 ];
 
 /// A demo in the list of the lab.

@@ -15,8 +15,9 @@ use api::reads::Credential;
 use api::sync::watch;
 use bootstrap::client_file::{ClientFile, secret_text};
 use bootstrap::{BackupKey, Secret};
-use domain::config::{DEFAULT_HISTORY, REDUNDANCY, UNCONFIRMED_SECRET, Value};
-use domain::level::{REDUNDANCY_LEVEL, split_holder};
+use domain::compression::CompressionMode;
+use domain::config::{COMPRESSION, DEFAULT_HISTORY, REDUNDANCY, UNCONFIRMED_SECRET, Value};
+use domain::level::{COMPRESSION_LEVEL, REDUNDANCY_LEVEL, split_holder};
 use domain::policy::Redundancy;
 use domain::sigv4::AccessKey;
 use domain::view::ClusterView;
@@ -52,6 +53,7 @@ pub async fn register(state: &State) -> Result<()> {
     state.gossiper.report.lock().has_proven_secret = true;
 
     first_redundancy(state).await?;
+    compression(state).await?;
     mark_generated_secret(state).await?;
     default_history(state).await?;
     let command_key = command_key(state).await?;
@@ -145,33 +147,69 @@ pub async fn set_mark(state: &State, name: &str, text: &str) -> Result<()> {
 }
 
 /// Records the redundancy of a new store, unless the settings of this server name their own.
-///
-/// A store is new until it has an access key. So this must come before those, and a start that was
-/// interrupted decides in the same way.
 async fn first_redundancy(state: &State) -> Result<()> {
     let objects = state.process.config.objects.as_ref();
     if objects.is_some_and(|objects| objects.keep != Redundancy::AsConfigured) {
         return Ok(());
     }
     let mut row = Row::read(state, REDUNDANCY).await?;
-    // Stores of the first release have buckets and no keys.
-    let is_new = !row.exists
-        && !Row::read(state, COMMAND_KEY).await?.exists
-        && credentials(state).await?.is_empty()
-        && state.meta().buckets(None, 1).await?.is_empty();
-    // Older members would store the row while newer ones refuse it.
-    let has_older = state.responses.get().values().flatten().any(|gossip| {
-        let version = gossip
-            .report
-            .as_ref()
-            .map(|report| report.version.as_deref());
-        version.is_none_or(|text| text.is_some_and(|text| split_holder(text).1 < REDUNDANCY_LEVEL))
-    });
-    if is_new && !has_older {
+    if !row.exists && is_new_store(state).await? && !has_older_member(state, REDUNDANCY_LEVEL) {
         row.name = Some(state.settings.first_redundancy.to_string());
         row.write(state).await?;
     }
     Ok(())
+}
+
+/// Switches compression on in a new store, and applies the setting of this server if it has one.
+async fn compression(state: &State) -> Result<()> {
+    let mut row = Row::read(state, COMPRESSION).await?;
+    let mut wanted = state.gateway.compression;
+    if !row.exists {
+        // The first setting shuts out older servers, so an upgraded store waits for its operator.
+        if !is_new_store(state).await? || has_older_member(state, COMPRESSION_LEVEL) {
+            if let Some(mode) = wanted.filter(|mode| *mode != CompressionMode::Off) {
+                tracing::warn!(
+                    "the settings ask for compression, but this store was created without it. \
+                    When all servers are upgraded, run `kvfs cluster compression {mode}`"
+                );
+            }
+            return Ok(());
+        }
+        wanted = wanted.or(Some(CompressionMode::On));
+    }
+
+    let wanted = wanted.map(|mode| mode.to_string());
+    if wanted.is_some() && wanted != row.name {
+        row.name = wanted;
+        row.write(state).await?;
+    }
+    Ok(())
+}
+
+/// A store is new until it has an access key. So the defaults of a new store must be recorded
+/// before its keys, and a start that was interrupted then decides in the same way.
+async fn is_new_store(state: &State) -> Result<bool> {
+    // Stores of the first release have buckets and no keys.
+    Ok(!Row::read(state, COMMAND_KEY).await?.exists
+        && credentials(state).await?.is_empty()
+        && state.meta().buckets(None, 1).await?.is_empty())
+}
+
+/// Returns whether a member lacks `level`. Such a member would store a row of that level while
+/// newer members refuse it.
+fn has_older_member(state: &State, level: u32) -> bool {
+    // A simulation can make this server itself act as an older release.
+    let own = state.process.config.coordinator.as_ref();
+    if own.is_some_and(|coordinator| coordinator.group.level < level) {
+        return true;
+    }
+    state.responses.get().values().flatten().any(|gossip| {
+        let version = gossip
+            .report
+            .as_ref()
+            .map(|report| report.version.as_deref());
+        version.is_none_or(|text| text.is_some_and(|text| split_holder(text).1 < level))
+    })
 }
 
 /// Stores the setting, if this server has it. So one that lacks it takes no protection away.

@@ -40,6 +40,7 @@ macro_rules! with_all_demos {
             nodes_fail_in_turn
             objects_are_cut_into_chunks
             only_surplus_is_deleted
+            only_what_shrinks_is_compressed
             placement_follows_the_registry
             repair_keeps_its_limits
             repair_needs_no_operator

@@ -321,12 +321,16 @@ fn name(place: Place) -> String {
     format!("{}:{}", Server(place.0), path(place).display())
 }
 
-/// Each shard differs from all others. Random bytes throughout would take most of the time.
+/// Each shard differs from all others. Random bytes throughout would take most of the time, but
+/// the first 4 KiB are random, so that the gateway does not compress the body.
 fn body(number: u64, length: usize) -> bytes::Bytes {
     let mut random = Random::new(number);
     let mut bytes = vec![0; length];
     for block in bytes.chunks_exact_mut(2048) {
         block[..8].copy_from_slice(&random.number().to_le_bytes());
+    }
+    for word in bytes.chunks_exact_mut(8).take(512) {
+        word.copy_from_slice(&random.number().to_le_bytes());
     }
     bytes.into()
 }

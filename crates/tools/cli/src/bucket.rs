@@ -69,6 +69,8 @@ pub enum Bucket {
     Website(website::Serve),
     /// Encrypt all new objects of a bucket.
     Encrypt(encrypt::Encrypt),
+    /// Show whether a bucket's new objects are compressed. With a setting, change it.
+    Compression(crate::compression::BucketCompression),
     /// Show how much a bucket may contain. With options, change it.
     Quota(quota::Quota),
     /// Show how many buckets each account may have. With a number, change it.
@@ -90,6 +92,7 @@ impl Bucket {
             Bucket::Redundancy(policy) => policy.run(session).await,
             Bucket::Rewrite(rewrite) => rewrite.run(session).await,
             Bucket::Encrypt(encrypt) => encrypt.run(session).await,
+            Bucket::Compression(compression) => compression.run(session).await,
             Bucket::Quota(quota) => quota.run(session).await,
             Bucket::Limit(limit) => limit.run(session).await,
             Bucket::Website(website) => website.run(session).await,

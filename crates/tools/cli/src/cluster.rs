@@ -78,6 +78,8 @@ pub enum Cluster {
     Remove(remove::Remove),
     /// Show or set the default redundancy of new objects, for buckets without a storage policy.
     Redundancy(redundancy::Redundancy),
+    /// Show or set whether new objects are compressed, and show how much space that saves.
+    Compression(crate::compression::StoreCompression),
 }
 
 impl Cluster {
@@ -129,6 +131,7 @@ impl Cluster {
             Self::Replace(replace) => replace.run(session).await,
             Self::Remove(remove) => remove.run(session).await,
             Self::Redundancy(redundancy) => redundancy.run(session).await,
+            Self::Compression(compression) => compression.run(session).await,
         }
     }
 }

@@ -10,6 +10,7 @@ pub mod bench;
 mod bucket;
 mod bucket_settings;
 mod cluster;
+mod compression;
 pub mod container;
 mod diagnosis;
 mod errors;

@@ -50,6 +50,7 @@ const MINIO: &[(&str, Support)] = &[
     ("CERT",                        Protective("KVFS_TLS_DIR")),
     ("CONFIG_ENV_FILE",             Protective("variables, or KVFS_CONFIG")),
     ("STORAGE_CLASS_",              Unsupported("KVFS_REDUNDANCY")),
+    ("COMPRESS",                    Unsupported("KVFS_COMPRESSION")),
     ("ADDRESS",                     Unsupported("KVFS_ADDR")),
     ("API_PORT_NUMBER",             Unsupported("KVFS_ADDR")),
     ("OPTS",                        Unsupported("the flags of `kvfs server`")),

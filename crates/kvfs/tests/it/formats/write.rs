@@ -1,6 +1,7 @@
 //! Writes a golden store. A feature that stores something new adds its example here.
 
 mod bucket_rules;
+mod compression;
 mod replicas;
 mod replication_rules;
 
@@ -34,6 +35,7 @@ pub fn store(to: &Path) {
     if !is_first {
         requests.extend(write_s3(&store));
         requests.extend(write_encrypted(&store));
+        requests.extend(compression::write(&store));
         requests.extend(write_identities(&store));
         requests.extend(write_former_names(&store));
         requests.extend(write_further_rules(&store));

@@ -227,7 +227,7 @@ async fn write(machine: &Machine, without: &[String], size: usize) -> Result<()>
             Method::PUT,
             target,
             HeaderMap::new(),
-            key.repeat(size / key.len()),
+            crate::support::noise(size, domain::Crc32c::of(key.as_bytes()).0.into()),
         )
         .await?;
     Ok(())

@@ -267,7 +267,7 @@ impl Copier {
         report.left_out += 1;
         report.lost += u64::from(matches!(
             error.downcast_ref(),
-            Some(UnreadableObject::Lost(_))
+            Some(UnreadableObject::Lost(_) | UnreadableObject::Undecodable(_))
         ));
         let problem = format!("{name}: {error}");
         self.progress

@@ -29,9 +29,17 @@ pub struct Usage {
 impl Usage {
     /// Runs the command.
     pub async fn run(self, session: &mut Session<'_>) -> Result<()> {
-        let buckets = fetch(&session.admin()?, self.bucket).await?;
-        session.show(&json!({ "buckets": buckets }), |out, _| {
-            table(out, &buckets)
+        let admin = session.admin()?;
+        // Buckets can share their data, so the saving is known only for the whole store.
+        let compression = match self.bucket {
+            None => crate::compression::totals(&admin).await?,
+            Some(_) => None,
+        };
+        let buckets = fetch(&admin, self.bucket).await?;
+        let report = json!({ "buckets": buckets, "compression": compression });
+        session.show(&report, |out, _| {
+            table(out, &buckets)?;
+            crate::compression::write_saving(out, "", compression.unwrap_or_default())
         })
     }
 }

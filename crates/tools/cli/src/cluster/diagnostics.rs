@@ -143,6 +143,13 @@ impl Inspect {
                 human(record.size),
                 record.size
             )?;
+            if let Some(bytes) = record.compressed_bytes {
+                writeln!(
+                    out,
+                    "stored    {} ({bytes} bytes), compressed with zstd",
+                    human(bytes)
+                )?;
+            }
             writeln!(out, "type      {}", OneLine(&record.content_type))?;
             writeln!(out, "etag      {}", record.etag)?;
             writeln!(out, "version   {} of {}", record.version, record.created_at)?;

@@ -214,6 +214,7 @@ fn details(
     keys: Option<&NamedKeys>,
 ) -> io::Result<()> {
     contents(out, &status.data)?;
+    crate::compression::write_saving(out, "saved     ", status.compression)?;
     if summary.code != VerdictCode::Checking {
         passes(out, &status.data.passes)?;
     }

@@ -9,6 +9,7 @@
 //! keeps each past state, replays the feed, and restores to any of these states.
 //!
 //! A third of the seeds run on three servers with `auto`, and the others on separate roles.
+//! All of them compress, and half of the contents are text that shrinks.
 //!
 //! The history is at one of its limits during most restores, and some restores are undone. The
 //! operator also rewrites buckets, rotates the key, and restores the metadata from a backup.

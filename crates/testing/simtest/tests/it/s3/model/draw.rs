@@ -184,9 +184,10 @@ fn any<T>(random: &mut Random, items: impl Iterator<Item = T>) -> Option<T> {
     (count > 0).then(|| items.swap_remove(random.below(count) as usize))
 }
 
-/// Returns up to three chunks. Few seeds make objects share them.
+/// Returns up to five chunks, which is long enough for compression. Few seeds make objects share
+/// them.
 fn noise(random: &mut Random) -> Noise {
-    let length = *random.pick(&[0, 1, 700, 1024, 2500]);
+    let length = *random.pick(&[0, 1, 700, 1024, 4500]);
     Noise(random.below(8), length)
 }
 

@@ -24,7 +24,7 @@ pub struct Step {
     pub action: Action,
 }
 
-/// Random bytes: their seed and their length.
+/// Random bytes: their seed and their length. An odd seed gives text that shrinks.
 #[derive(Clone, Copy, Debug)]
 pub struct Noise(pub u64, pub usize);
 
@@ -79,7 +79,12 @@ pub struct Effect {
 impl Noise {
     pub fn bytes(self) -> Vec<u8> {
         let mut state = sim::random::Random::new(self.0).number() | 1;
-        testkit::entropy::random_bytes(&mut state, self.1)
+        let mut bytes = testkit::entropy::random_bytes(&mut state, self.1);
+        if self.0 % 2 == 1 {
+            // With 16 letters, half of the length remains. So long bodies still get stripes.
+            bytes.iter_mut().for_each(|byte| *byte = b'a' + *byte % 16);
+        }
+        bytes
     }
 }
 

@@ -14,7 +14,8 @@ use api::Clock;
 use axum::body::{Body, Bytes, to_bytes};
 use axum::http::Request;
 use domain::change::Precondition;
-use domain::encryption::{Envelope, Salt};
+use domain::compression::{CompressionMode, Encoding, EncodingRow};
+use domain::encryption::Salt;
 use futures_util::{StreamExt, stream};
 use objects::{ObjectError, PutRequest};
 use s3::cluster::Cluster;
@@ -129,6 +130,10 @@ pub async fn program(seed: u64, with_forks: bool) -> Result<(), Violation> {
         sim::cluster::Cluster::start(options).await.unwrap()
     };
     add_users(&cluster).await;
+    leader_of(&cluster)
+        .set_compression(None, Some(CompressionMode::WithEncryption))
+        .await
+        .unwrap();
     let mut gateways = Vec::new();
     for nth in 0..GATEWAYS {
         gateways.push(Gateway::start(&cluster, nth).await);
@@ -432,7 +437,10 @@ impl World {
 
         let tables = checks::tables(&self.cluster).await?;
         for (body, row) in tables.scan(Table::Envelopes, &[], &[], usize::MAX).unwrap() {
-            let salt = domain::codec::decode::<Envelope>(&row).unwrap().salt;
+            let encoding = Encoding::from(domain::codec::decode::<EncodingRow>(&row).unwrap());
+            let Some(salt) = encoding.envelope.map(|envelope| envelope.salt) else {
+                continue;
+            };
             let first = self
                 .salts
                 .entry(salt)

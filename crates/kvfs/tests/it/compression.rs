@@ -1,0 +1,15 @@
+//! Compression with real processes. The simulator's model of S3 covers it under faults.
+
+use harness::scenario;
+
+use crate::scripts::{self, BOTO3};
+
+#[test]
+fn compressed_objects_work_with_clients_backups_and_recoveries() {
+    scenario::run(&[BOTO3], scripts::python("compressed_objects.py objects"));
+}
+
+#[test]
+fn settings_decide_which_objects_are_compressed() {
+    scenario::run(&[BOTO3], scripts::python("compressed_objects.py settings"));
+}

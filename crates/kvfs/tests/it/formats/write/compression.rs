@@ -1,0 +1,53 @@
+//! The compressed objects of a golden store.
+
+use harness::LegacyCluster;
+use serde_json::Value;
+
+use super::{Request, User, command, run};
+
+/// Writes both settings, and compressed objects with and without encryption and parts.
+pub(super) fn write(store: &LegacyCluster) -> Vec<Request> {
+    let kvfs = |line: &str| run(&store.dir, &line.split(' ').collect::<Vec<_>>()).stdout;
+    let is_compressed = |key: &str| {
+        let record = kvfs(&format!("inspect compressed/{key} --output json"));
+        serde_json::from_slice::<Value>(&record).unwrap()["compressed_bytes"].is_u64()
+    };
+    let owner = User::create(store, "thrifty");
+    owner.send("PUT compressed", &[], "");
+    // The store gets its row, but ends with `off`, so that the other examples keep their chunks.
+    kvfs("cluster compression on");
+    kvfs("cluster compression off");
+    kvfs("bucket compression compressed with-encryption");
+
+    // Two frames shrink. The third has only 6 bytes, and is stored raw.
+    let text: String = (0..26_215)
+        .map(|nth| format!("line {:04}\n", nth / 100))
+        .collect();
+
+    // The gateway learns of the setting a moment later.
+    let mut deadline = harness::Deadline::default();
+    loop {
+        owner.send(
+            "PUT compressed/encrypted",
+            &[("x-amz-server-side-encryption", "AES256")],
+            &text,
+        );
+        if is_compressed("encrypted") {
+            break;
+        }
+        assert!(deadline.pause(), "the object was not compressed");
+    }
+    owner.send("PUT compressed/plain", &[], &text);
+    let (upload, document) = owner.upload("compressed/parts", &[text.repeat(20), "end".into()]);
+    owner.send(&format!("POST {upload}"), &[], &document);
+    assert!(is_compressed("plain") && is_compressed("parts"));
+
+    let mut requests = vec![command("bucket compression compressed")];
+    for key in ["plain", "encrypted", "parts"] {
+        let line = format!("GET compressed/{key}");
+        for range in ["bytes=0-29", "bytes=131060-131089", "bytes=-30"] {
+            requests.push(Request::S3(owner.request(&line, &[("range", range)], "")));
+        }
+    }
+    requests
+}

@@ -322,7 +322,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: A mirror or a webhook is behind, or has left out changes
+          summary: A replication rule, a mirror or a webhook is behind, or has left out changes
           description: The copy is out of date, or events wait. `kvfs status` shows which, and why.
           runbook_url: docs/operations/recover/warnings.md#reader-behind
 

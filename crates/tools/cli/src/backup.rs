@@ -55,7 +55,7 @@ pub enum Backup {
     Get(get::Get),
     /// Send a running store the chunks that its disks lack. Needs the admin token.
     Fill(restore::Fill),
-    /// Resume webhooks and lifecycle rules after a restore.
+    /// Resume webhooks, replication and lifecycle rules after a restore.
     Resume,
 }
 

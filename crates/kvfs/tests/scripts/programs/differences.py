@@ -164,6 +164,9 @@ def compare(ours, theirs):
             yield f"{name}: kvfs {found[0]}, MinIO {found[1]}"
 
     for operation in supported():
+        # A rule needs a remote target, which each store names in its own way.
+        if "Replication" in operation:
+            continue
         found = [call(store.s3, operation, Fixture(store.s3, operation).request) for store in (ours, theirs)]
         refusals = [response.get("Refused", "succeeds") for response in found]
         if refusals[0] != refusals[1]:

@@ -41,7 +41,9 @@ ABSENT = {
     r"\.BlockedEncryptionTypes|\.(Topic|LambdaFunction|EventBridge)Configuration": "they are refused",
     r"\.Checksum(?!CRC32$|Type|Algorithm)\w+$": "the samples use CRC32",
     r"Transitions\.|\.Restore|\.ArchiveStatus$": "archived objects",
-    r"\.(ReplicationStatus|MFADelete|MissingMeta)$|EventHold": "features that are refused",
+    r"\.ReplicationStatus$": "replicated objects, which replication_rules.py checks",
+    r"^GetBucketReplication\..*\.(Tag|And|SseKms\w+|Destination\.(?!Bucket|StorageClass)\w+)\b": "options of replication that are refused",
+    r"\.(MFADelete|MissingMeta)$|EventHold": "features that are refused",
     r"\.(BucketArn|BucketLocation\w+)$|PutObject\.Size$": "directory buckets",
     r"^(\w+Multipart\w+(\.Uploads)?|ListParts|UploadPart\w*)(?<!CompleteMultipartUpload)\.VersionId$": "a version gets its id at its completion",
     r"\.EmailAddress$": "users have no address",
@@ -78,7 +80,7 @@ EFFECTS = {
     "LockConf": "GetObjectLockConfiguration", "Ownership": "GetBucketOwnershipControls", "Policy": "GetBucketPolicy",
     "PublicAccess": "GetPublicAccessBlock", "BucketTagging": "GetBucketTagging", "Versioning": "GetBucketVersioning",
     "DeleteObject": "ListObjectVersions", "Object": "HeadObject GetObjectAcl GetObjectTagging", "Part": "ListParts",
-    "Notification": "GetBucketNotificationConfiguration", "Website": "GetBucketWebsite",
+    "Notification": "GetBucketNotificationConfiguration", "Website": "GetBucketWebsite", "Replication": "GetBucketReplication",
     "CreateMultipart": "HeadObject GetObjectAcl GetObjectTagging",
 }
 
@@ -86,6 +88,9 @@ os.environ["AWS_RESPONSE_CHECKSUM_VALIDATION"] = "when_required"
 s3 = boto3.client("s3", endpoint_url=os.environ["AWS_ENDPOINT_URL"], config=Config(retries={"total_max_attempts": 1}))
 seen = set()
 subprocess.run([os.environ["KVFS"], "target", "add", "hook", "http://127.0.0.1:1/"], check=True, capture_output=True)
+for site in ("site", "other-site"):
+    command = [os.environ["KVFS"], "target", "add", site, "s3+http://127.0.0.1:1/copy", "--key-file", "/dev/stdin"]
+    subprocess.run(command, input=b"id:secret", check=True, capture_output=True)
 
 
 def members(shape, path=()):

@@ -34,6 +34,12 @@ ROUTES = [
     dict(Redirect=dict(HostName="example.com", Protocol="https", HttpRedirectCode="302", ReplaceKeyWith="moved")),
 ]
 WEBSITE = dict(IndexDocument={"Suffix": "index.html"}, ErrorDocument={"Key": "404.html"}, RoutingRules=ROUTES)
+ON = {"Status": "Enabled"}
+REPLICATION = dict(Role="unused", Rules=[
+    dict(ON, ID="new", Priority=1, Filter={"Prefix": "a"}, Destination={"Bucket": "arn:aws:s3:::site", "StorageClass": "STANDARD"},
+         DeleteMarkerReplication=dict(ON), ExistingObjectReplication=dict(ON), SourceSelectionCriteria={"ReplicaModifications": dict(ON)}),
+    dict(ON, ID="old", Prefix="b", Destination={"Bucket": "arn:aws:s3:::other-site"}),
+])
 NUMBERS = itertools.count()
 
 
@@ -41,7 +47,9 @@ def supported():
     """Returns the names of the operations in the manual."""
     manual = (pathlib.Path(os.environ["MANUAL"]) / "s3.md").read_text()
     names = re.findall(r"^\| `[A-Z]+ /[^|]*\| (\w+) \|", manual, re.M)
-    return sorted({*names, "CopyObject", "UploadPartCopy"} - {"PostObject", "PutObjectSource", "GetReplicaTarget", "PutReplicas", "ListChanges", "MoveMirror", "RevertChanges", "ListenBucketNotification"})
+    unknown_to_boto3 = {"PostObject", "PutObjectSource", "GetReplicaTarget", "PutReplicas", "ListChanges", "MoveMirror", "RevertChanges"}
+    unknown_to_boto3 |= {"ListenBucketNotification", "GetBucketReplicationStatus", "ResetBucketReplication"}
+    return sorted({*names, "CopyObject", "UploadPartCopy"} - unknown_to_boto3)
 
 
 def lock(**period):
@@ -83,6 +91,7 @@ class Fixture:
             "Ownership": ("put_bucket_ownership_controls", {"OwnershipControls": OWNERSHIP}),
             "Policy": ("put_bucket_policy", {"Policy": policy(self.name)}),
             "PublicAccess": ("put_public_access_block", {"PublicAccessBlockConfiguration": BLOCK}),
+            "Replication": ("put_bucket_replication", {"ReplicationConfiguration": REPLICATION}),
             "Tagging": ("put_bucket_tagging", {"Tagging": TAGS}),
             "Versioning": ("put_bucket_versioning", {"VersioningConfiguration": {"Status": "Enabled"}}),
             "Website": ("put_bucket_website", {"WebsiteConfiguration": WEBSITE}),

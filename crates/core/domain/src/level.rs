@@ -153,6 +153,9 @@ pub const REPLICATION_LEVEL: u32 = 18;
 /// From this level on, bodies can be [compressed](crate::compression). Gateways need it as soon as
 /// the store or a bucket has that setting.
 pub const COMPRESSION_LEVEL: u32 = 18;
+/// From this level on, the sessions of a role can get their policies by name, for example from a
+/// claim of an OIDC token. An older gateway could read neither the role nor its session tokens.
+pub const POLICY_CLAIM_LEVEL: u32 = 18;
 
 /// The longest name of a lease's holder, in characters, including its level.
 pub const MAX_HOLDER_CHARS: usize = 128;

@@ -3,6 +3,7 @@
 pub(crate) mod parts;
 
 use s3::access::policy::names_action;
+pub(crate) use s3::iam::minio_names::CANNED;
 use serde_json::{Value, json};
 use transfer::remote::Dialect;
 
@@ -11,15 +12,6 @@ pub(crate) const DIALECT: Dialect = Dialect {
     translate_policy: of_bucket,
     ignores_acls: true,
 };
-
-/// MinIO's own policies: their names, their actions of S3, and the built-in policy for each.
-#[rustfmt::skip]
-pub(crate) const CANNED: [(&str, &[&str], &str); 4] = [
-    ("consoleAdmin", &["s3:*"],                                 "AdministratorAccess"),
-    ("readonly",     &["s3:GetBucketLocation", "s3:GetObject"], "ObjectReadAccess"),
-    ("readwrite",    &["s3:*"],                                 "AmazonS3FullAccess"),
-    ("writeonly",    &["s3:PutObject"],                         "ObjectWriteAccess"),
-];
 
 const ARN: &str = "arn:aws:s3:::";
 

@@ -67,6 +67,9 @@ pub(super) struct Grant {
     /// The managed policies that are part of the session policy.
     #[serde(rename = "m", default, skip_serializing_if = "Vec::is_empty")]
     pub managed: Vec<super::session_policy::Reference>,
+    /// The names of the policies that the session has beside those of its role.
+    #[serde(rename = "l", default, skip_serializing_if = "Vec::is_empty")]
+    pub named_policies: Vec<String>,
     /// The name of the session.
     #[serde(rename = "n")]
     pub name: String,
@@ -281,6 +284,7 @@ fn verify(
             session,
         })),
     };
+    let caller = super::named_policies::add_to(caller, account, &grant.named_policies)?;
     let signer = grant.signer.zip(signer.into_iter().next());
     Some(Verified {
         token: token.into(),

@@ -3,9 +3,9 @@
 use super::directory::Parsed;
 use super::parameters::Parameters;
 use super::request::{Request, Rows, at_most, exists, members, missing, write_created};
-use super::rows::{self, Entity, Kind, RoleSettings};
+use super::rows::{self, Entity, Kind, PolicySource, RoleSettings};
 use super::sts::{DEFAULT_SECONDS, MAX_SECONDS};
-use super::{attachments, claims, keys, tags};
+use super::{attachments, claims, keys, named_policies, tags};
 use crate::access::policy::{self, Policy};
 use crate::wire::error::{Code, Result, S3Error};
 use crate::wire::query::encode;
@@ -57,13 +57,18 @@ pub(super) fn create(request: &Request<'_>, kind: Kind, xml: &mut XmlWriter) -> 
             sees_all_claims: false,
             description: String::new(),
             max_session_s: DEFAULT_SECONDS,
+            policy_source: named_policies::requested_source(request)?,
         };
         role.sees_all_claims = claims::sees_all(request, &role.trust);
         set_role(&mut role, parameters)?;
         entity.role = Some(role);
     }
     xml.element(kind.title(), |xml| write(request, xml, &entity));
-    request.save(&entity)
+    let mut rows = request.save(&entity)?;
+    if named_policies::source_of(&entity).is_some() {
+        rows.extend(request.missing_level_row(domain::level::POLICY_CLAIM_LEVEL));
+    }
+    Ok(rows)
 }
 
 pub(super) fn get_user(request: &Request<'_>, xml: &mut XmlWriter) -> Rows {
@@ -268,6 +273,11 @@ pub(super) fn write(request: &Request<'_>, xml: &mut XmlWriter, entity: &Entity)
         xml.text("AssumeRolePolicyDocument", encode(role.trust.as_bytes()));
         xml.text("Description", &role.description);
         xml.text("MaxSessionDuration", role.max_session_s);
+        match &role.policy_source {
+            Some(PolicySource::Claim(claim)) => xml.text("KvfsPolicyClaim", claim),
+            Some(PolicySource::Fixed(names)) => xml.text("KvfsPolicyNames", names),
+            None => {}
+        }
     }
     tags::write(xml, &entity.tags);
 }

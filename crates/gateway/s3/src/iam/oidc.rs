@@ -230,6 +230,11 @@ impl Providers {
         published.ok_or_else(|| known.asked.clone().unwrap_or_default().1)
     }
 
+    /// Returns the reason why the keys of an issuer cannot be fetched now, if there is one.
+    pub async fn problem_with(&self, url: &str) -> Option<String> {
+        self.fetch(url).await.err()
+    }
+
     /// Asks an issuer for its description and its keys.
     pub(super) async fn fetch(&self, url: &str) -> std::result::Result<Published, String> {
         let described = format!("{}{DISCOVERY}", url.trim_end_matches('/'));

@@ -83,6 +83,19 @@ pub struct RoleSettings {
     pub description: String,
     /// The longest validity of its credentials, in seconds.
     pub max_session_s: u64,
+    /// Where its sessions get further policies from, beside those that are attached to the role.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub policy_source: Option<PolicySource>,
+}
+
+/// The source of the policy names that a session gets when an OIDC token assumes a role.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum PolicySource {
+    /// The token's claim with this name lists the policies.
+    Claim(String),
+    /// Every token gets these policies, whose names are separated by commas.
+    Fixed(String),
 }
 
 /// A policy that can be attached to many entities.

@@ -24,7 +24,7 @@ use super::claims::{self, Claims, Views};
 use super::directory::{ADMIN, WithSecret};
 use super::oidc::{Providers, Published};
 use super::rows::{Kind, host_of};
-use super::{Identities, change, credentials, revoked, sts};
+use super::{Identities, change, credentials, named_policies, revoked, sts};
 use crate::access::{Caller, time_value};
 use crate::wire::query::encode;
 
@@ -268,9 +268,17 @@ impl SignOn for ConsoleSignOn {
                 let view = views.of_role(role)?;
                 sts::trusts_token(role, view, &values).then_some((role, view))
             });
+            let mut refusal = None;
             for (role, view) in trusting.take(MAX_ROLES) {
                 let role = &role.entity;
                 let mut grant = sts::web_grant(&view.verified)?;
+                match named_policies::for_token(&account, role, &view.verified) {
+                    Ok(names) => grant.named_policies = names,
+                    Err(error) => {
+                        refusal = Some(error);
+                        continue;
+                    }
+                }
                 grant.role = Some((role.id.clone(), role.revocations));
                 grant.expires_s =
                     now_ms / 1000 + role.role.as_ref().map_or(0, |role| role.max_session_s);
@@ -288,7 +296,10 @@ impl SignOn for ConsoleSignOn {
                     token: issued.token,
                 });
             }
-            Ok((rows, sessions))
+            match refusal {
+                Some(error) if sessions.is_empty() => Err(error),
+                _ => Ok((rows, sessions)),
+            }
         });
         let sessions = sessions.await.map_err(|error| error.message)?;
         if sessions.is_empty()

@@ -7,8 +7,8 @@ use super::credentials::{self, Grant, TEMPORARY};
 use super::directory::Parsed;
 use super::parameters::{invalid, is_in_names, shown};
 use super::request::{Request, Rows};
-use super::rows::{self, Kind, Row};
-use super::{Directory, Identities, session_policy};
+use super::rows::{self, Kind, PolicySource, Row};
+use super::{Directory, Identities, named_policies, session_policy};
 use crate::access::arn::{Arn, account_number};
 use crate::access::caller::WebIdentity;
 use crate::access::policy::SESSION_CLAIMS;
@@ -113,20 +113,12 @@ pub(super) fn assume_with_token(request: &Request<'_>, xml: &mut XmlWriter) -> R
         Some(_) => Some(request.parameters.name("RoleSessionName", 64)?),
         None => None,
     };
-    let roles: Vec<_> = match request.parameters.get("RoleArn") {
-        Some(arn) => {
-            Vec::from_iter(Arn::parse(arn).and_then(|arn| role_in(request, &token.account, arn)))
-        }
-        None => request
-            .directory
-            .account(&token.account)
-            .all(Kind::Role)
-            .collect(),
-    };
 
     let views = Views::of(token);
     let mut trusting = Vec::new();
-    for role in roles {
+    let account = request.directory.account(&token.account);
+    let mut refusal = None;
+    for role in requested_roles(request, &token.account) {
         let Some(view) = views.of_role(role) else {
             continue;
         };
@@ -139,7 +131,13 @@ pub(super) fn assume_with_token(request: &Request<'_>, xml: &mut XmlWriter) -> R
             _ => (request.values)(key, any_case),
         };
         if trusts_token(role, view, &values) {
-            trusting.push((role, grant));
+            match named_policies::for_token(account, &role.entity, &view.verified) {
+                Ok(names) => {
+                    grant.named_policies = names;
+                    trusting.push((role, grant));
+                }
+                Err(error) => refusal = Some(error),
+            }
         }
     }
     if let [(one, _), (other, _), ..] = &trusting[..] {
@@ -151,10 +149,8 @@ pub(super) fn assume_with_token(request: &Request<'_>, xml: &mut XmlWriter) -> R
     let Some((role, grant)) = trusting.pop() else {
         let message = "The role does not exist, or its trust policy does not accept this token.";
         let cause = claims::note_refusal(token).unwrap_or_default();
-        return Err(S3Error::new(
-            Code::AccessDenied,
-            format!("{message} {cause}").trim_end().to_string(),
-        ));
+        let message = format!("{message} {cause}").trim_end().to_string();
+        return Err(refusal.unwrap_or_else(|| S3Error::new(Code::AccessDenied, message)));
     };
 
     xml.text("Provider", &token.host);
@@ -165,6 +161,43 @@ pub(super) fn assume_with_token(request: &Request<'_>, xml: &mut XmlWriter) -> R
         xml.text("SubjectFromWebIdentityToken", subject);
     }
     respond(request, xml, grant, Some(role))
+}
+
+/// Returns whether `RoleArn` comes from a client for MinIO, and so names no account. It is either
+/// one of MinIO's own ARNs, or a dummy for an SDK that demands the parameter.
+pub fn is_role_for_minio(store: &dyn Identities, text: &str) -> bool {
+    match Arn::parse(text) {
+        Some(arn) => DUMMY_ACCOUNTS.contains(&arn.account) && store.account(arn.account).is_none(),
+        None => {
+            text.starts_with("arn:minio:iam:")
+                || DUMMY_BEGINNINGS.iter().any(|dummy| text.starts_with(dummy))
+        }
+    }
+}
+
+/// Returns the roles among which the holder of a token asks for one.
+fn requested_roles<'a>(request: &Request<'a>, account_name: &str) -> Vec<&'a Parsed> {
+    let account = request.directory.account(account_name);
+    let Some(text) = request.parameters.get("RoleArn") else {
+        return account.all(Kind::Role).collect();
+    };
+    if !is_role_for_minio(request.store, text) {
+        return Vec::from_iter(
+            Arn::parse(text).and_then(|arn| role_in(request, account_name, arn)),
+        );
+    }
+    let name = text.rsplit('/').next().unwrap_or_default();
+    if let Some(role) = account.named(Kind::Role, name) {
+        return vec![role];
+    }
+    // With a dummy, the token gets only the policies that it names itself.
+    let uses_claim = |role: &&Parsed| {
+        matches!(
+            named_policies::source_of(&role.entity),
+            Some(PolicySource::Claim(_))
+        )
+    };
+    account.all(Kind::Role).filter(uses_claim).collect()
 }
 
 /// Returns whether the trust policy of a role accepts its view of a token.

@@ -4,6 +4,7 @@ mod bucket_rules;
 mod compression;
 mod replicas;
 mod replication_rules;
+mod policy_claim;
 
 use std::fs;
 use std::path::Path;
@@ -38,6 +39,7 @@ pub fn store(to: &Path) {
         requests.extend(compression::write(&store));
         requests.extend(write_identities(&store));
         requests.extend(write_former_names(&store));
+        requests.push(policy_claim::write(&store));
         requests.extend(write_further_rules(&store));
         requests.extend(write_imported(&store));
         requests.extend(replicas::write(&store));

@@ -287,6 +287,7 @@ async fn token_holder(front: &S3Service, parameters: &Parameters) -> Result<Call
         ))
     };
     let account = match parameters.get("RoleArn") {
+        Some(text) if iam::is_role_for_minio(&*front.store, text) => ADMIN,
         Some(text) => Arn::parse(text).ok_or_else(|| wrong(text))?.account,
         // Any other account could add a role that trusts the same tokens.
         None => ADMIN,

@@ -171,6 +171,62 @@ fn only_valid_tokens_of_known_issuers_assume_a_role() {
 }
 
 #[test]
+fn a_claim_names_only_policies_of_minio_and_of_the_account() {
+    on_one_thread(async {
+        let (mut run, _) = store().await;
+        let trust = json!({"Statement": {
+            "Effect": "Allow", "Action": "sts:AssumeRoleWithWebIdentity",
+            "Condition": {"StringEquals": {"id.test:aud": "kvfs"}},
+            "Principal": {"Federated": "arn:aws:iam::alice:oidc-provider/id.test"},
+        }});
+        let denial =
+            json!({"Statement": {"Effect": "Deny", "Action": "s3:PutObject", "Resource": "*"}});
+        for form in [
+            "DeleteRolePolicy&RoleName=r&PolicyName=p".to_string(),
+            "DeleteRole&RoleName=r".to_string(),
+            format!(
+                "CreateRole&RoleName=r&KvfsPolicyClaim=policy&AssumeRolePolicyDocument={trust}"
+            ),
+            format!("CreatePolicy&PolicyName=frozen&PolicyDocument={denial}"),
+        ] {
+            run.line(&format!("alice POST / | Action={form} -> 200"))
+                .await;
+        }
+
+        let with = |claim: Value| signed(0, 0, json!({"policy": claim}));
+        for name in [
+            "",
+            "KvfsOperator",
+            "aws/kvfsoperator",
+            "IAMFullAccess",
+            "ReadWrite",
+            "Frozen",
+        ] {
+            run.line(&assume(&with(json!(name)), "403 names~no~policy"))
+                .await;
+        }
+        for (claim, put, get) in [
+            (json!(["staff", "readwrite"]), 200, 200),
+            (json!("readonly"), 403, 200),
+            (json!("writeonly"), 200, 403),
+            (json!("readwrite, frozen"), 403, 200),
+        ] {
+            run.line(&assume(&with(claim), ISSUED)).await;
+            run.line(&format!("$id/$secret/$token PUT /docs/a | x -> {put}"))
+                .await;
+            run.line(&format!("$id/$secret/$token GET /docs/a -> {get}"))
+                .await;
+        }
+        run.line(
+            "alice POST / | Action=DeletePolicy&PolicyArn=arn:aws:iam::alice:policy/frozen -> 200",
+        )
+        .await;
+        run.line("$id/$secret/$token PUT /docs/a | x -> 400 InvalidToken")
+            .await;
+    });
+}
+
+#[test]
 fn a_stored_trust_policy_sees_further_claims_only_after_it_is_saved_again() {
     on_one_thread(async {
         let (mut run, store) = store().await;

@@ -1,0 +1,132 @@
+//! The policies that a session gets by name, as in MinIO, where a claim of the token lists them.
+//!
+//! For example, a token with the claim `"policy": "readonly,uploads"` gets MinIO's built-in policy
+//! `readonly` and the account's policy `uploads`. The session token keeps only these names, so a
+//! change to a policy applies to running sessions.
+//!
+//! **Invariant:** a name stands for a policy of the account or for one of MinIO's four built-in
+//! policies. It never stands for `KvfsOperator` or `KvfsMonitor`, so whoever can name a group at
+//! the provider does not gain access to the disks and keys of the store.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use super::directory::{Account, BUILT_INS};
+use super::minio_names::{self, CANNED, MAX_POLICY};
+use super::parameters::{invalid, is_text};
+use super::request::{Request, at_most};
+use super::rows::{Entity, PolicySource};
+use crate::access::Caller;
+use crate::access::caller::{NamedPolicy, WebIdentity};
+use crate::wire::error::{Code, Result, S3Error};
+
+/// Maximum length of all policy names of a session. Each request carries the names in a header.
+const MAX_NAME_BYTES: usize = 2 << 10;
+
+/// Maximum length of the name of a claim, in characters.
+const MAX_CLAIM: usize = 255;
+
+/// Returns the source of an entity's further policies, if it is a role that has one.
+pub(super) fn source_of(entity: &Entity) -> Option<&PolicySource> {
+    entity.role.as_ref()?.policy_source.as_ref()
+}
+
+/// Reads the parameter `KvfsPolicyClaim` of `CreateRole`.
+pub(super) fn requested_source(request: &Request<'_>) -> Result<Option<PolicySource>> {
+    let Some(claim) = request.parameters.get("KvfsPolicyClaim") else {
+        return Ok(None);
+    };
+    // Such a role can get any policy, which is more than `iam:CreateRole` allows.
+    if !matches!(request.caller, Caller::Account(_)) {
+        let message = "Only a key of the account itself can create a role with KvfsPolicyClaim.";
+        return Err(S3Error::new(Code::AccessDenied, message));
+    }
+    if !is_text(claim, MAX_CLAIM) {
+        return Err(invalid(format!(
+            "KvfsPolicyClaim must have at most {MAX_CLAIM} printable characters."
+        )));
+    }
+    Ok(Some(PolicySource::Claim(claim.into())))
+}
+
+/// Returns the names of the policies that a token gets in a role. Fails if the role depends on
+/// such names, and none of them is a policy.
+pub(super) fn for_token(
+    account: &Account,
+    role: &Entity,
+    token: &WebIdentity,
+) -> Result<Vec<String>> {
+    let exists = |name: &String| find(account, name).is_some();
+    let denied = |message: String| Err(S3Error::new(Code::AccessDenied, message));
+    let names = match source_of(role) {
+        None => return Ok(Vec::new()),
+        Some(PolicySource::Claim(claim)) => {
+            let values = token.claims.get(claim).cloned().unwrap_or_default();
+            let mut names = split(&values.join(","));
+            // A claim often lists all groups of a person, and most of them are no policies.
+            names.retain(exists);
+            if names.is_empty() {
+                return denied(format!(
+                    "The claim {claim:?} of the token is missing, or names no policy of this store."
+                ));
+            }
+            names
+        }
+        Some(PolicySource::Fixed(list)) => {
+            let names = split(list);
+            // A missing policy could have a Deny that limits the others.
+            if let Some(missing) = names.iter().find(|name| !exists(name)) {
+                return denied(format!(
+                    "The role needs the policy {missing:?}, which does not exist."
+                ));
+            }
+            names
+        }
+    };
+    let bytes = names.iter().map(String::len).sum();
+    at_most(bytes, MAX_NAME_BYTES, "bytes of policy names in a session")?;
+    Ok(names)
+}
+
+/// Adds the policies with these names to a caller. Returns `None`, which ends the session, if one
+/// of them was deleted, because the deleted policy may have had a `Deny`.
+pub(super) fn add_to(mut caller: Caller, account: &Account, names: &[String]) -> Option<Caller> {
+    if let Caller::Within(identity) = &mut caller {
+        for name in names {
+            Arc::make_mut(identity)
+                .policies
+                .extend(find(account, name)?);
+        }
+    }
+    Some(caller)
+}
+
+fn split(list: &str) -> Vec<String> {
+    let names = list.split(',').map(str::trim);
+    let unique = BTreeSet::from_iter(names.filter(|name| !name.is_empty()));
+    unique.into_iter().map(String::from).collect()
+}
+
+/// Returns the policy that has this name in MinIO, with its further parts if an import has split
+/// it.
+fn find(account: &Account, name: &str) -> Option<Vec<Arc<NamedPolicy>>> {
+    // IAM ignores the case of a name. But in MinIO, a group `Admins` does not get a policy
+    // `admins`.
+    let own = |name: &str| {
+        let policy = account.policies.get(&name.to_ascii_lowercase())?;
+        (policy.managed.name == name).then(|| policy.default.clone())
+    };
+    let local = minio_names::local(name, MAX_POLICY);
+    // An import renames one of two policies whose names differ only in their case.
+    let renamed = minio_names::substitute(&local);
+    for first in [local, renamed] {
+        let parts = (1..).map_while(|number| own(&minio_names::of_part(&first, number)));
+        let parts: Vec<_> = parts.collect();
+        if !parts.is_empty() {
+            return Some(parts);
+        }
+    }
+    let (_, _, built_in) = CANNED.iter().find(|canned| canned.0 == name)?;
+    let built_in = BUILT_INS.get(&format!("aws/{}", built_in.to_ascii_lowercase()))?;
+    Some(vec![built_in.default.clone()])
+}

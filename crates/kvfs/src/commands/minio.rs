@@ -104,6 +104,9 @@ fn complete((mut settings, resolved): (Settings, Vec<Resolved>), launch: Launch)
             .check_first()
             .map_err(|why| anyhow!("MINIO_KMS_SECRET_KEY: {why}"))?;
     }
+    if let Some(files) = launch.minio_files.filter(|_| launch.only_prepares) {
+        super::owner::become_minio(&files, &launch.own_directories, &settings)?;
+    }
     Ok((settings, resolved))
 }
 

@@ -44,6 +44,37 @@ pub fn drop_root(settings: &mut Settings) -> Result<()> {
     Ok(())
 }
 
+/// Makes `--prepare` run as the owner of MinIO's files, because the server will run as that user
+/// and must be able to open the copy. The process must have only one thread.
+pub fn become_minio(minio_files: &Path, own: &[PathBuf], settings: &Settings) -> Result<()> {
+    let user = User::of(minio_files)?;
+    if !geteuid().is_root() || user.id == 0 {
+        return Ok(());
+    }
+    let advice = || {
+        format!(
+            "--prepare could not give its files to user {user}, who owns MinIO's files. Run it as \
+             that user (`--user {user}` for a container)"
+        )
+    };
+    let data_dir = &settings.config.data_dir;
+    fs::create_dir_all(data_dir).with_context(advice)?;
+    // A directory that KVFS_DATA_DIR names is given away only if it has nothing of others.
+    let is_ours = is_empty_of_root(data_dir) || DataDir::real(data_dir).server_file().exists();
+    for directory in own.iter().chain(is_ours.then_some(data_dir)) {
+        if directory
+            .symlink_metadata()
+            .is_ok_and(|found| found.uid() == 0)
+        {
+            give_tree(directory, user).with_context(advice)?;
+        }
+    }
+    user.assume().with_context(advice)?;
+    // A change of user closes parts of `/proc/self`. If they stay closed, only metrics are missing.
+    set_dumpable_behavior(DumpableBehavior::Dumpable).ok();
+    check_access(settings)
+}
+
 /// Makes a command the user of its container's server, if root cannot read the client file. That
 /// is so without `CAP_DAC_OVERRIDE`, and with `root_squash`. The process must have only one thread.
 pub fn follow_server() {

@@ -121,7 +121,7 @@ fn translate_minio(drives: &[String], sources: &Sources) -> Result<BTreeMap<Stri
     variables.extend(crate::variables::of_process());
     variables.extend(sources.flags.clone());
     let words = [&["server".to_string()][..], drives].concat();
-    match launch::translate(&words, variables)? {
+    match launch::translate_for_restore(&words, variables)? {
         Command::Server(launch) => Ok(launch.variables),
         Command::Print(_) => bail!(AdminError::Invalid(
             "expected only the drives of the server after the target".into()

@@ -7,7 +7,8 @@ use std::path::Path;
 use bootstrap::settings::{Origin, Resolved};
 use bootstrap::text;
 use minio::variables::Support::{Harmless, Protective, Unsupported};
-use minio::variables::support;
+use minio::variables::{UNREAD_DRIVES, support};
+use server::data_dir::DataDir;
 
 use crate::settings::Read;
 use crate::variables;
@@ -17,6 +18,21 @@ use crate::variables;
 pub fn report(read: Read, all: BTreeMap<String, String>) -> Read {
     // A misspelled name can be the cause of an error.
     let (mut settings, resolved) = read.inspect_err(|_| variables::warn_about_unknown())?;
+    let is_set = |name: &&str| all.get(*name).is_some_and(|value| !value.is_empty());
+    let is_chosen =
+        |setting: &Resolved| setting.name == "KVFS_DISKS" && setting.origin != Origin::Default;
+    if let Some(name) = UNREAD_DRIVES.into_iter().find(is_set)
+        && !resolved.iter().any(is_chosen)
+        && !DataDir::real(&settings.config.data_dir)
+            .server_file()
+            .exists()
+    {
+        anyhow::bail!(
+            "`kvfs server` does not read the drives in {name}, so it would start an empty store in \
+             {}. Name the disks as arguments, or use the image kvfs:minio",
+            settings.config.data_dir.display()
+        );
+    }
     for ignored in find(&resolved, all) {
         if ignored.protects_data && settings.is_minio {
             anyhow::bail!(
@@ -87,7 +103,7 @@ impl Names {
         }
         let (_, rest) = name.split_once('_')?;
         let value = text::trimmed(value).trim_matches('"').to_ascii_lowercase();
-        let is_off = ["off", "false", "no", "0", "http"].contains(&&*value);
+        let is_off = minio::variables::is_off(&value);
         if name.starts_with("MINIO_") {
             return match support(rest, is_off) {
                 Harmless => None,

@@ -229,7 +229,14 @@ impl Files<ClientConfig> for ClientFiles {
         let builder = builder
             .with_safe_default_protocol_versions()
             .map_err(|error| unusable(&self.ca, &error))?;
-        let verifier = pinned::Verifier::new(roots(&self.ca)?, certificates(&self.ca)?);
+        let verifier = if self.ca.is_dir() && self.pair.is_none() {
+            let trusted = with_system_cas(&self.ca)?;
+            let mut store = RootCertStore::empty();
+            store.add_parsable_certificates(trusted.clone());
+            pinned::Verifier::new(store, trusted)
+        } else {
+            pinned::Verifier::new(roots(&self.ca)?, certificates(&self.ca)?)
+        };
         let verifier = verifier.map_err(|error| unusable(&self.ca, &error))?;
         let builder = builder
             .dangerous()
@@ -354,6 +361,26 @@ fn roots(path: &Path) -> Result<RootCertStore, TlsError> {
         return Err(unusable(path, &"each certificate in it is damaged"));
     }
     Ok(roots)
+}
+
+/// Returns the certificates in the files of a directory, and those of the system. MinIO's directory
+/// `CAs` has this meaning.
+fn with_system_cas(directory: &Path) -> Result<Vec<CertificateDer<'static>>, TlsError> {
+    let entries = std::fs::read_dir(directory).map_err(|error| unusable(directory, &error))?;
+    // Such a directory can also contain keys and subdirectories, which have no certificate.
+    let read = |path: PathBuf| certificates(&path).unwrap_or_default();
+    let mut all: Vec<_> = entries
+        .flatten()
+        .flat_map(|entry| read(entry.path()))
+        .collect();
+    if all.is_empty() {
+        return Err(unusable(
+            directory,
+            &"it is a directory without any certificate",
+        ));
+    }
+    all.extend(system_cas().into_iter().flat_map(read));
+    Ok(all)
 }
 
 fn pem_text(path: &Path, expected: &'static str) -> Result<String, TlsError> {

@@ -97,6 +97,16 @@ impl Store {
         metrics_route::serve(&self.state.process.metrics, Router::new(), &access, None).router()
     }
 
+    /// Returns the disks and their health, as the leader has last reported them.
+    pub fn view(&self) -> Arc<domain::view::ClusterView> {
+        self.objects.view()
+    }
+
+    /// Returns whether the store accepts writes through this server.
+    pub fn is_writable(&self) -> bool {
+        self.objects.not_ready().is_none()
+    }
+
     /// Waits until the store accepts writes.
     pub async fn until_writable(&self) {
         while let Some(reason) = self.objects.not_ready() {

@@ -28,6 +28,7 @@ pub fn client_file() -> Option<PathBuf> {
                 .chain(server_arguments())
                 .flat_map(|list| paths(&list)),
         )
+        .chain(once_with(drives_of_minio).flatten())
         .chain([BITNAMI.into()]);
 
     // A settings file can name the disks too, and the server can run in another container.
@@ -42,6 +43,18 @@ pub fn client_file() -> Option<PathBuf> {
     let first = files.peek().cloned();
     let has_metadata = |file: &PathBuf| file.with_file_name("meta").try_exists().unwrap_or(true);
     files.find(has_metadata).or(first)
+}
+
+/// Returns the drives that MinIO's Operator names, as URLs in a file of variables.
+fn drives_of_minio() -> Vec<PathBuf> {
+    let names = [
+        "MINIO_CONFIG_ENV_FILE",
+        "MINIO_ARGS",
+        "MINIO_VOLUMES",
+        "MINIO_ENDPOINTS",
+    ];
+    let set = names.map(|name| Some((name.to_string(), variable(name)?)));
+    minio::launch::drives_in(set.into_iter().flatten().collect())
 }
 
 /// A directory that is closed to this user counts, so that the error names it.

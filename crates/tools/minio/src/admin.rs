@@ -91,6 +91,7 @@ routes! {
 
     PUT "add-service-account" CREATE_KEY, service_accounts::add;
     GET "info-service-account" LIST_KEYS, service_accounts::info;
+    GET "info-access-key" LIST_KEYS, service_accounts::info;
     GET "list-service-accounts" LIST_KEYS, service_accounts::list;
     GET "list-access-keys-bulk" LIST_KEYS, service_accounts::list_many;
     POST "update-service-account" UPDATE_KEY, service_accounts::update;
@@ -104,6 +105,7 @@ routes! {
     GET "get-bucket-quota" Needs::RootKey, operator::quota;
     PUT "set-config-kv" Needs::RootKey, operator::set_config;
     GET "get-config-kv" Needs::RootKey, operator::config;
+    GET "datausageinfo" Needs::Watching("admin:DataUsageInfo"), operator::usage;
     POST "service" Needs::RootKey, operator::service;
     GET "info" Needs::Watching("admin:ServerInfo"), operator::info;
 }

@@ -11,8 +11,9 @@ use axum::extract::Request;
 use axum::response::{IntoResponse, Response};
 use domain::BucketName;
 use futures_util::future::BoxFuture;
-use http::{StatusCode, Uri};
+use http::StatusCode;
 use s3::iam::Identities;
+use s3::iam::declared_logins::Login;
 use s3::wire::address::bucket_in;
 use s3::wire::error::Code;
 use server::extension::{Extension, Respond, Store};
@@ -21,18 +22,12 @@ use crate::admin::{self, Cipher};
 use crate::first_start::{self, FirstStart, NoVolume};
 use crate::folders::Folders;
 use crate::webhooks::Webhook;
+use crate::{metrics, openid};
 
 /// The id and the secret of MinIO's default root key.
 pub(crate) const DEFAULT_KEY: &str = "minioadmin";
 
 const LIVE: &str = "/minio/health/live";
-
-/// The beginnings of the paths of MinIO's metrics.
-const METRICS: [&str; 3] = [
-    "/minio/v2/metrics/",
-    "/minio/metrics/v3",
-    "/minio/prometheus/metrics",
-];
 
 /// Returns whether a server of a cluster passes this check before it serves. Swarm and Kubernetes
 /// may publish its name only then, and the cluster cannot start without the names.
@@ -56,6 +51,7 @@ pub(crate) struct InPlace {
     pub folders: Folders,
     pub named_key: Option<String>,
     pub webhooks: Vec<Webhook>,
+    pub logins: Vec<Login>,
     pub has_public_metrics: bool,
     /// Whether the command line lists several servers.
     pub is_distributed: bool,
@@ -121,7 +117,7 @@ impl InPlace {
     async fn respond(
         &self,
         store: Option<&Store>,
-        mut request: Request,
+        request: Request,
         next: &dyn Respond,
     ) -> Response {
         let path = request.uri().path();
@@ -143,16 +139,9 @@ impl InPlace {
         if let Some(first) = &self.first_start {
             first.report_writes(store);
         }
-        if METRICS.iter().any(|prefix| path.starts_with(prefix)) {
-            *request.uri_mut() = Uri::from_static("/metrics");
-            let is_open =
-                self.has_public_metrics || admin::has_metrics_token(store, request.headers());
-            let metrics = store.metrics(is_open);
-            let mut response = metrics.respond(request).await;
-            if response.status() == StatusCode::UNAUTHORIZED {
-                *response.status_mut() = StatusCode::FORBIDDEN;
-            }
-            return response;
+        if metrics::PATHS.iter().any(|prefix| path.starts_with(prefix)) {
+            // The box keeps the future of every S3 request small.
+            return Box::pin(metrics::respond(store, self.has_public_metrics, request)).await;
         }
         self.folders.respond(store, request, next).await
     }
@@ -226,6 +215,7 @@ impl Extension for Compatibility {
             return Ok(());
         };
         in_place.apply_variables(store).await?;
+        openid::apply(store, &in_place.logins).await?;
         in_place.folders.adopt_all(store).await;
 
         store.buckets().fresh_directory().await?;

@@ -6,26 +6,34 @@
 mod arguments;
 mod disks;
 mod distributed;
+mod drive_list;
+mod encryption;
+mod ranges;
+mod side_by_side;
+#[cfg(test)]
+mod tests;
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use anyhow::{Context, Result, bail, ensure};
-use base64::Engine;
-use base64::engine::general_purpose::STANDARD;
 use bootstrap::text;
+use s3::iam::declared_logins::Login;
 
 use self::arguments::Arguments;
-use self::disks::Disks;
-pub use self::disks::{BITNAMI, MINIO_DISKS, ON_DISK, ON_DRIVE, expand};
+pub use self::disks::{BITNAMI, MINIO_DISKS, ON_DISK, ON_DRIVE};
+use self::disks::{Disks, MAX_DISKS};
 pub use self::distributed::Cluster;
+use self::drive_list::{DriveList, Sources};
+pub use self::ranges::expand;
 use crate::compatibility::{Compatibility, DEFAULT_KEY, InPlace};
 use crate::first_start::{DEFAULT_RATE, FirstStart, KEEP, NoVolume, RATE, SKIP, Target};
 use crate::folders::Folders;
 use crate::obstacle::Skips;
-use crate::variables::{ALIASES, is_on, surprise_in};
-use crate::volume::Volume;
+use crate::openid;
+use crate::variables::{self as table, ALIASES, is_on, surprise_in};
+use crate::volume::{SYSTEM, Volume};
 use crate::webhooks::{self, Webhook};
 
 /// The names under which the binary is `minio`. The image has links with these names.
@@ -60,6 +68,10 @@ pub struct Launch {
     pub is_json: bool,
     /// Whether MinIO still has the ports, so that the server may listen only on loopback.
     pub only_prepares: bool,
+    /// The directory `.minio.sys` of a drive. Its owner is the user that MinIO runs as.
+    pub minio_files: Option<PathBuf>,
+    /// The directory of kvfs on each drive.
+    pub own_directories: Vec<PathBuf>,
     /// The log filter if the user names none.
     pub log_filter: Option<&'static str>,
     /// A master key, as a line of the key file.
@@ -85,23 +97,65 @@ pub fn ready_line(url: &str) -> String {
 
 /// Translates the words after the name of the program. Creates the directories of a new store.
 pub fn translate(words: &[String], variables: BTreeMap<String, String>) -> Result<Command> {
+    translate_parsed(arguments::parse(words)?, variables)
+}
+
+/// Like [`translate`], for a restore. That serves no client, so it needs no certificate.
+pub fn translate_for_restore(
+    words: &[String],
+    variables: BTreeMap<String, String>,
+) -> Result<Command> {
     let mut arguments = arguments::parse(words)?;
+    arguments.only_restores = true;
+    translate_parsed(arguments, variables)
+}
+
+/// Returns the directories that these variables and their file name as drives, for a command in the
+/// server's container. Only the server reports mistakes in the settings.
+pub fn drives_in(variables: BTreeMap<String, String>) -> Vec<PathBuf> {
+    let mut variables = Variables(variables);
+    variables.read_file(&mut Vec::new()).ok();
+    let list = Sources::take(&mut variables, &[]).choose(&mut Vec::new());
+    list.iter().flat_map(DriveList::directories).collect()
+}
+
+fn translate_parsed(
+    mut arguments: Arguments,
+    variables: BTreeMap<String, String>,
+) -> Result<Command> {
     if let Some(text) = arguments.text {
         return Ok(Command::Print(text));
     }
     let mut variables = Variables(variables);
     variables.drop_missing_defaults();
     let mut warnings = Vec::new();
-    let variables_file = variables.read_file(&mut warnings)?;
+    let variables_file = variables.read_file(&mut warnings);
+    for warning in &warnings {
+        // The log has not begun, and such a line may keep the server from starting.
+        eprintln!("warning: {warning}");
+    }
+    let variables_file = variables_file?;
 
-    let cluster = Cluster::read(&mut variables, &mut arguments, &mut warnings)?;
-    let accepts_any_disk = ["MINIO_CI_CD", "KVFS_ALLOW_SHARED_DISK"]
-        .iter()
-        .filter_map(|name| variables.0.get(*name))
-        .any(|value| is_on(unquoted(value)));
-    let disks = variables.disks(&arguments)?;
-    if !accepts_any_disk {
-        warnings.extend(disks.check_mounts()?);
+    let mut list = Sources::take(&mut variables, &arguments.directories).choose(&mut warnings)?;
+    let cluster = Cluster::read(&mut variables, &mut list, &mut arguments, &mut warnings)?;
+    warnings.extend(variables.certificates(&arguments));
+    let master_key_file = variables.master_key_file();
+    let (named_key, master_key) = variables.encryption(master_key_file.as_deref())?.unzip();
+    let mut obstacles = table::take_obstacles(&mut variables.0, arguments.only_checks);
+    let logins = variables.logins(&mut obstacles);
+    let drives = &arguments.directories;
+    if let Some(cluster) = &cluster
+        && drives.iter().any(|drive| Volume::is_in(Path::new(drive)))
+    {
+        bail!(side_by_side::steps(
+            cluster, &list, drives, &variables, &obstacles
+        ));
+    }
+
+    let disks = variables.disks(drives, &mut warnings)?;
+    if !arguments.only_restores {
+        warnings.extend(check_obstacles(&disks, obstacles)?);
+        warnings.extend(variables.check_tls(&list, &disks)?);
     }
     let (first_start, no_volume) = variables.first_start(&disks, &arguments)?;
     if arguments.only_prepares {
@@ -123,22 +177,14 @@ pub fn translate(words: &[String], variables: BTreeMap<String, String>) -> Resul
         cluster.fill(&mut variables);
     }
     variables.listeners(&arguments);
-    warnings.extend(variables.certificates(&arguments));
-    let master_key_file = variables.master_key_file();
-    let (named_key, master_key) = variables.encryption(master_key_file.as_deref())?.unzip();
-    let mut old_defaults = Vec::from_iter(variables.acl_grants(&disks));
-    if !disks.has_new_defaults() && !variables.has("KVFS_LOG") {
-        old_defaults.push(
-            "each request is logged, and Docker's log has no limit by default; set KVFS_LOG to \
-             info,access=warn to end that, or to info to end this warning",
-        );
-    }
+    let old_defaults = variables.old_defaults(&disks);
     let in_place = InPlace {
         first_start,
         no_volume,
         folders: Folders::new(disks.named.clone()),
         named_key,
         webhooks: variables.webhooks()?,
+        logins,
         has_public_metrics: variables.take("MINIO_PROMETHEUS_AUTH_TYPE").as_deref()
             == Some("public"),
         old_defaults,
@@ -156,10 +202,14 @@ pub fn translate(words: &[String], variables: BTreeMap<String, String>) -> Resul
     if cluster.is_some() {
         Cluster::mark(&disks)?;
     }
+    drive_list::mark(&disks)?;
+    let of_minio = disks.named.iter().find(|drive| Volume::is_in(drive));
     Ok(Command::Server(Box::new(Launch {
         variables: variables.0,
         is_json: arguments.is_json,
         only_prepares: arguments.only_prepares,
+        minio_files: of_minio.map(|drive| drive.join(SYSTEM)),
+        own_directories: Vec::from_iter(disks.named.iter().map(|drive| drive.join(ON_DISK))),
         // MinIO logs no requests, so its set-ups do not limit Docker's log.
         log_filter: disks.has_new_defaults().then_some("info,access=warn"),
         master_key,
@@ -172,6 +222,17 @@ pub fn translate(words: &[String], variables: BTreeMap<String, String>) -> Resul
     })))
 }
 
+/// Stops a first start that has obstacles. A store that exists must keep starting after an upgrade,
+/// so its obstacles are returned as warnings.
+fn check_obstacles(disks: &Disks, obstacles: Vec<String>) -> Result<Vec<String>> {
+    ensure!(
+        !disks.is_new || obstacles.is_empty(),
+        "a new store does not start with these settings. Correct or remove them:\n  {}",
+        obstacles.join("\n  ")
+    );
+    Ok(obstacles)
+}
+
 struct Variables(BTreeMap<String, String>);
 
 impl Variables {
@@ -179,11 +240,18 @@ impl Variables {
         self.0.get(name).is_some_and(|value| !value.is_empty())
     }
 
+    /// Returns the value of a variable, unless that is empty.
+    fn peek(&self, name: &str) -> Option<String> {
+        // `docker run --env-file` keeps the quotes that MinIO's files have.
+        let value = unquoted(text::trimmed(self.0.get(name)?));
+        (!value.is_empty()).then(|| value.to_string())
+    }
+
     /// Removes a variable, and returns its value unless that is empty.
     fn take(&mut self, name: &str) -> Option<String> {
-        // `docker run --env-file` keeps the quotes that MinIO's files have.
-        let value = unquoted(text::trimmed(&self.0.remove(name)?)).to_string();
-        (!value.is_empty()).then_some(value)
+        let value = self.peek(name);
+        self.0.remove(name);
+        value
     }
 
     fn set(&mut self, name: &str, value: impl Into<String>) {
@@ -217,17 +285,24 @@ impl Variables {
         let content = text::read(Path::new(&path)).with_context(about)?;
         for (line, number) in content.lines().map(str::trim).zip(1..) {
             if let Some(surprise) = surprise_in(line) {
-                let warning = format!("{path}, line {number}: as in MinIO, {surprise}");
-                // The log has not begun, and the value may keep the server from starting.
-                eprintln!("warning: {warning}");
-                warnings.push(warning);
+                warnings.push(format!("{path}, line {number}: as in MinIO, {surprise}"));
             }
-            if !line.is_empty() && !line.starts_with('#') {
-                let pair = line.trim_start_matches("export ").split_once('=');
-                let (name, value) =
-                    pair.with_context(|| format!("{path}, line {number}: expected NAME=VALUE"))?;
-                self.set(name.trim(), unquoted(value.trim()));
+            if line.is_empty() || line.starts_with('#') {
+                continue;
             }
+            let (name, value) = line
+                .split_once('=')
+                .with_context(|| format!("{path}, line {number}: expected NAME=VALUE"))?;
+            let name = name.strip_prefix("export").unwrap_or(name).trim();
+            // The id of a webhook or a login, which ends a name, can have dots and dashes.
+            let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"_.-".contains(&byte);
+            if name.is_empty() || !name.bytes().all(is_allowed) {
+                warnings.push(format!(
+                    "{path}, line {number}: the text before = is not the name of a variable. Write \
+                     the line as NAME=VALUE, or as export NAME=VALUE"
+                ));
+            }
+            self.set(name, unquoted(value.trim()));
         }
         // Under systemd, the file is also the unit's environment, and so names itself.
         if let Some(named) = self.take("MINIO_CONFIG_ENV_FILE") {
@@ -239,35 +314,16 @@ impl Variables {
         Ok(Some(path.into()))
     }
 
-    fn disks(&mut self, arguments: &Arguments) -> Result<Disks> {
-        let words = |list: &str, separator| {
-            Vec::from_iter(
-                list.split(separator)
-                    .filter(|word| !word.is_empty())
-                    .map(String::from),
-            )
-        };
-        let listed = MINIO_DISKS
-            .map(|name| self.take(name))
-            .into_iter()
-            .flatten()
-            .next();
-        let usual = if Path::new(BITNAMI).is_dir() {
-            Some(BITNAMI.into())
-        } else {
-            self.0.get("KVFS_IMAGE_VOLUME").cloned()
-        };
-        let sources = [
-            Some(arguments.directories.clone()),
-            self.take("KVFS_DISKS").map(|list| words(&list, ',')),
-            listed.map(|list| words(&list, ' ')),
-            usual.map(|path| vec![path]),
-        ];
-        let patterns = sources
-            .into_iter()
-            .flatten()
-            .find(|patterns| !patterns.is_empty());
-        let mut disks = Disks::find(&patterns.context("name a directory: minio server /data")?)?;
+    fn disks(&mut self, drives: &[String], warnings: &mut Vec<String>) -> Result<Disks> {
+        let mut disks = Disks::find(drives)?;
+        ensure!(
+            !disks.is_new || drives.len() <= MAX_DISKS,
+            "this server has {} drives, but kvfs supports at most {MAX_DISKS} for each server",
+            drives.len()
+        );
+        let accepts_any_disk = ["MINIO_CI_CD", "KVFS_ALLOW_SHARED_DISK"]
+            .iter()
+            .any(|name| self.peek(name).is_some_and(|value| is_on(&value)));
 
         let shown = |path: &PathBuf| path.to_string_lossy().into_owned();
         self.set(
@@ -287,7 +343,22 @@ impl Variables {
             // The status names the disks that share a file system.
             self.fill("KVFS_ALLOW_SHARED_DISK", "true");
         }
+        if !accepts_any_disk {
+            warnings.extend(disks.check_mounts()?);
+        }
         Ok(disks)
+    }
+
+    /// Returns warnings about the defaults that a store from an earlier image keeps.
+    fn old_defaults(&mut self, disks: &Disks) -> Vec<&'static str> {
+        let mut warnings = Vec::from_iter(self.acl_grants(disks));
+        if !disks.has_new_defaults() && !self.has("KVFS_LOG") {
+            warnings.push(
+                "each request is logged, and Docker's log has no limit by default; set KVFS_LOG to \
+                 info,access=warn to end that, or to info to end this warning",
+            );
+        }
+        warnings
     }
 
     /// Returns the import, if MinIO's files are there. Call [`Self::disks`] first.
@@ -438,101 +509,17 @@ impl Variables {
         )
     }
 
-    /// Switches TLS on if there is a certificate. Returns warnings about the other files.
-    fn certificates(&mut self, arguments: &Arguments) -> Vec<String> {
-        let of_bitnami = self
-            .0
-            .get("MINIO_SCHEME")
-            .is_some_and(|scheme| scheme == "https");
-        let home = self.0.get("HOME").cloned().unwrap_or("/root".into());
-        let named = arguments.certs_dir.clone().or(self.take("MINIO_CERTS_DIR"));
-        let directory = match named {
-            Some(named) => PathBuf::from(named),
-            None if of_bitnami => "/certs".into(),
-            None => Path::new(&home).join(".minio/certs"),
-        };
-        // A file that this user cannot see must not mean plain HTTP, if the user has named it.
-        let has_certificate = directory.join("public.crt").try_exists();
-        if has_certificate.unwrap_or(arguments.certs_dir.is_some()) {
-            self.fill("KVFS_TLS_DIR", directory.to_string_lossy());
-            self.take("MINIO_SCHEME");
-        }
-
-        let entries = std::fs::read_dir(&directory)
-            .into_iter()
-            .flatten()
-            .flatten();
-        let has_files = |dir: &PathBuf| {
-            std::fs::read_dir(dir).is_ok_and(|mut entries| entries.next().is_some())
-        };
-        // Kubernetes keeps the files of a secret in directories that begin with two dots.
-        let inner = entries.filter(|entry| !entry.file_name().to_string_lossy().starts_with(".."));
-        let warning = |dir: PathBuf| {
-            format!(
-                "the certificates in {} are ignored: the server has only one, and the authorities \
-                 of webhooks come from KVFS_WEBHOOK_CA_FILE",
-                dir.display()
-            )
-        };
-        inner
-            .map(|entry| entry.path())
-            .filter(has_files)
-            .map(warning)
-            .collect()
-    }
-
-    /// Returns the file with the master key, unless a variable has the key.
-    fn master_key_file(&mut self) -> Option<PathBuf> {
-        let named = self.take("MINIO_KMS_SECRET_KEY_FILE");
-        let key = self.0.get("MINIO_KMS_SECRET_KEY");
-        if key.is_some_and(|key| !unquoted(text::trimmed(key)).is_empty()) {
-            return None;
-        }
-        let name = named.as_deref().unwrap_or("kms_master_key");
-        let mounted = Path::new(SECRETS).join(name);
-        if mounted.exists() && !Path::new(name).exists() {
-            return Some(mounted);
-        }
-        (named.is_some() || mounted.exists()).then(|| PathBuf::from(name))
-    }
-
-    /// Returns the name and the text of the master key.
-    fn encryption(&mut self, file: Option<&Path>) -> Result<Option<(String, String)>> {
-        if self
-            .take("MINIO_KMS_AUTO_ENCRYPTION")
-            .is_some_and(|value| is_on(&value))
-        {
-            self.fill("KVFS_ENCRYPT_NEW_BUCKETS", "true");
-        }
-        let value = match (self.take("MINIO_KMS_SECRET_KEY"), file) {
-            (Some(value), _) => value,
-            (None, Some(file)) => {
-                let about = || format!("MINIO_KMS_SECRET_KEY_FILE: reading {}", file.display());
-                text::read(file).with_context(about)?
-            }
-            (None, None) => return Ok(None),
-        };
-        let is_valid = |(name, key): &(&str, &str)| {
-            domain::secret::is_key_name(name)
-                && STANDARD.decode(key).is_ok_and(|bytes| bytes.len() == 32)
-        };
-        let (name, key) = text::trimmed(&value).split_once(':').filter(is_valid).context(
-            "MINIO_KMS_SECRET_KEY: expected NAME:KEY, with a key from `openssl rand -base64 32`",
-        )?;
-        ensure!(
-            !self.has("KVFS_MASTER_KEY_FILE"),
-            "set either MINIO_KMS_SECRET_KEY or KVFS_MASTER_KEY_FILE"
-        );
-        Ok(Some((name.into(), key.into())))
-    }
-
-    /// Reads `MINIO_NOTIFY_WEBHOOK_SETTING_ID`. The server warns about other settings.
-    fn webhooks(&mut self) -> Result<Vec<Webhook>> {
+    /// Removes the variables `PREFIX_KEY` and `PREFIX_KEY_ID`. Returns their values by id and key.
+    fn take_by_id(
+        &mut self,
+        prefix: &str,
+        keys: &[&str],
+    ) -> BTreeMap<String, BTreeMap<String, String>> {
         let mut by_id = BTreeMap::<String, BTreeMap<String, String>>::new();
         for name in Vec::from_iter(self.0.keys().cloned()) {
-            let found = webhooks::KEYS.into_iter().find_map(|key| {
+            let found = keys.iter().copied().find_map(|key| {
                 let rest = name
-                    .strip_prefix("MINIO_NOTIFY_WEBHOOK_")?
+                    .strip_prefix(prefix)?
                     .strip_prefix(&key.to_uppercase())?;
                 Some((
                     key,
@@ -549,6 +536,37 @@ impl Variables {
                     .insert(key.into(), value);
             }
         }
+        by_id
+    }
+
+    /// Reads the variables for OpenID, and adds their mistakes to `obstacles`.
+    fn logins(&mut self, obstacles: &mut Vec<String>) -> Vec<Login> {
+        let mut logins: Vec<Login> = Vec::new();
+        for (id, settings) in self.take_by_id(openid::PREFIX, &openid::KEYS) {
+            match openid::login(&id, settings) {
+                Ok(Some(login))
+                    if logins
+                        .iter()
+                        .any(|other| other.role.eq_ignore_ascii_case(&login.role)) =>
+                {
+                    obstacles.push(format!(
+                        "two logins in {}… would share the role {}. Give each its own client id",
+                        openid::PREFIX,
+                        login.role
+                    ));
+                }
+                // The console uses the first login of a provider.
+                Ok(Some(login)) if id == webhooks::NO_ID => logins.insert(0, login),
+                Ok(login) => logins.extend(login),
+                Err(error) => obstacles.push(error.to_string()),
+            }
+        }
+        logins
+    }
+
+    /// Reads `MINIO_NOTIFY_WEBHOOK_SETTING_ID`. The server warns about other settings.
+    fn webhooks(&mut self) -> Result<Vec<Webhook>> {
+        let by_id = self.take_by_id("MINIO_NOTIFY_WEBHOOK_", &webhooks::KEYS);
         let webhook = |(id, mut settings): (String, BTreeMap<_, _>)| {
             // Among variables, a webhook is off by default.
             settings
@@ -563,115 +581,4 @@ impl Variables {
 fn unquoted(value: &str) -> &str {
     let inside = |quote| value.strip_prefix(quote)?.strip_suffix(quote);
     inside('"').or(inside('\'')).unwrap_or(value)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    /// Returns the variables after a translation, or the error. `files` exist in the directory.
-    fn translated(files: &str, variables: &str) -> String {
-        let disk = tempfile::tempdir().unwrap();
-        for file in files.split_whitespace().map(|name| disk.path().join(name)) {
-            std::fs::create_dir_all(file.parent().unwrap()).unwrap();
-            let format = r#"{"format": "xl-single", "id": "1", "xl": {"sets": [["1"]]}}"#;
-            std::fs::write(file, format).unwrap();
-        }
-        let pairs = variables
-            .split_whitespace()
-            .map(|pair| pair.split_once('=').unwrap());
-        let variables = pairs
-            .map(|(name, value)| (name.into(), value.into()))
-            .collect();
-        let words = ["server".into(), disk.path().display().to_string()];
-        match translate(&words, variables) {
-            Ok(Command::Server(launch)) => launch
-                .variables
-                .iter()
-                .map(|(name, value)| format!("{name}={value} "))
-                .collect(),
-            Ok(Command::Print(text)) => text,
-            Err(error) => format!("error: {error:#}"),
-        }
-    }
-
-    #[test]
-    fn only_a_new_and_empty_store_gets_the_default_key() {
-        #[rustfmt::skip]
-        let cases = [
-            // files                   variables                     has it  error
-            ("",                       "",                           true,   ""),
-            ("",                       "MINIO_ROOT_PASSWORD=secret", false,  ""),
-            ("",                       "MINIO_ACCESS_KEY_FILE=f",    false,  ""),
-            ("",                       "KVFS_JOIN=a",                false,  ""),
-            ("",                       "MINIO_ROOT_USER=",           false,  "is empty"),
-            (".kvfs/server.toml",      "",                           false,  ""),
-            ("kvfs.label",             "",                           false,  ""),
-            ("server.toml",            "",                           false,  ""),
-            (".minio.sys/format.json", "",                           false,  "set MINIO_ROOT_USER"),
-        ];
-        for (files, variables, has_it, error) in cases {
-            let found = translated(files, variables);
-            assert_eq!(
-                found.contains("KVFS_ROOT_PASSWORD=minioadmin"),
-                has_it,
-                "{files} {variables}: {found}"
-            );
-            assert_eq!(found.starts_with("error"), !error.is_empty(), "{found}");
-            assert!(found.contains(error), "{found}");
-        }
-    }
-
-    #[test]
-    fn the_cluster_of_bitnami_needs_its_nodes() {
-        for (files, mode, is_refused) in [
-            ("", "yes", true),
-            ("", "\"TRUE\"", true),
-            ("", "no", false),
-            (".kvfs/server.toml", "yes", false),
-        ] {
-            let found = translated(files, &format!("MINIO_DISTRIBUTED_MODE_ENABLED={mode}"));
-            assert_eq!(found.starts_with("error"), is_refused, "{mode}: {found}");
-        }
-    }
-
-    #[test]
-    fn variables_are_translated_or_left_for_a_warning() {
-        #[rustfmt::skip]
-        let cases = [
-            // variables                              the result has                   and lacks
-            ("MINIO_CONFIG_ENV_FILE=config.env",      "KVFS_DISKS",                    "MINIO_"),
-            ("MINIO_CONFIG_ENV_FILE=other.env",       "reading other.env",             "KVFS_"),
-            ("MINIO_BROWSER=off",                     "KVFS_UI=false",                 "MINIO_"),
-            ("MINIO_CONSOLE_ADDRESS=\":9001\"",       "KVFS_UI_ADDR=:9001",            "MINIO_"),
-            ("MINIO_KMS_AUTO_ENCRYPTION=on",          "KVFS_ENCRYPT_NEW_BUCKETS=true", "MINIO_"),
-            ("MINIO_API_CORS_ALLOW_ORIGIN=http://a",  "ORIGIN=http://a",               "KVFS_CORS"),
-            ("KVFS_UI_PLAIN_HTTP=false",              "KVFS_UI_PLAIN_HTTP=false",      "MINIO_"),
-            ("MINIO_SCHEME=https",                    "MINIO_SCHEME",                  "KVFS_TLS"),
-            ("MINIO_NOTIFY_WEBHOOK_CLIENT_CERT_A=c",  "CLIENT_CERT_A",                 "error"),
-            ("MINIO_NOTIFY_WEBHOOK_ENABLE_A=on",      "needs an endpoint",             "KVFS_"),
-            ("MINIO_KMS_SECRET_KEY=name:c2hvcnQ=",    "expected NAME:KEY",             "c2hv"),
-        ];
-        for (variables, has, lacks) in cases {
-            let found = translated("", variables);
-            assert!(
-                found.contains(has) && !found.contains(lacks),
-                "{variables}: {found}"
-            );
-        }
-    }
-
-    #[test]
-    fn only_new_stores_refuse_acls() {
-        for (files, variables, refuses) in [
-            ("", "", true),
-            (".kvfs/server.toml .kvfs/minio-defaults", "", true),
-            (".kvfs/server.toml", "", false),
-            ("", "KVFS_ACL_GRANTS=true", false),
-            ("", "KVFS_IGNORE_ACL_HEADERS=false", false),
-        ] {
-            let found = translated(files, variables);
-            assert_eq!(found.contains("KVFS_ACL_GRANTS=false"), refuses, "{found}");
-        }
-    }
 }

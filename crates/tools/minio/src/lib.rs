@@ -5,6 +5,8 @@
 //! | [`launch`] | the arguments and variables of `minio server` | the settings of `kvfs server` |
 //! | [`mc`] | the commands of its client that scripts use | our commands and requests |
 //! | `admin` | the calls of `mc admin` | actions of IAM, and the admin API |
+//! | `openid` | its variables for OpenID | a provider and a role |
+//! | `metrics` | the status of the store | the metrics that alerts for MinIO use |
 //! | [`volume`] | the files of its drives | a source for `transfer` |
 //! | [`extras`] | users, quotas and webhooks of a source | the same as `admin` |
 //!
@@ -27,8 +29,9 @@ mod identities;
 pub mod launch;
 mod lifecycle;
 pub mod mc;
-mod names;
+mod metrics;
 pub mod obstacle;
+mod openid;
 mod policy;
 pub mod variables;
 pub mod volume;
@@ -36,3 +39,4 @@ pub mod wait_for_port;
 mod webhooks;
 
 pub use compatibility::Compatibility;
+use s3::iam::minio_names as names;

@@ -1,5 +1,7 @@
 //! The variables of MinIO that `kvfs server` reads, and the treatment of all others.
 
+use std::collections::BTreeMap;
+
 use Support::{Harmless, Protective, Unsupported};
 
 /// Other names of settings. The first one that is set counts.
@@ -37,6 +39,8 @@ const MINIO: &[(&str, Support)] = &[
     ("SKIP_CLIENT",                 Harmless),
     ("FORCE_NEW_KEYS",              Harmless),
     ("BROWSER_LOGIN_ANIMATION",     Harmless),
+    ("OPERATOR_",                   Harmless),
+    ("PROMETHEUS_JOB_ID",           Harmless),
     ("KMS_AUTO_ENCRYPTION",         Protective("KVFS_ENCRYPT_NEW_BUCKETS")),
     ("KMS_",                        Protective("KVFS_MASTER_KEY_FILE")),
     ("SSE_",                        Protective("KVFS_MASTER_KEY_FILE")),
@@ -49,6 +53,9 @@ const MINIO: &[(&str, Support)] = &[
     ("SCHEME",                      Protective("KVFS_TLS_DIR")),
     ("CERT",                        Protective("KVFS_TLS_DIR")),
     ("CONFIG_ENV_FILE",             Protective("variables, or KVFS_CONFIG")),
+    ("ARGS=",                       Protective("KVFS_DISKS")),
+    ("ENDPOINTS=",                  Protective("KVFS_DISKS")),
+    ("CONFIG=",                     Protective("KVFS_DISKS")),
     ("STORAGE_CLASS_",              Unsupported("KVFS_REDUNDANCY")),
     ("COMPRESS",                    Unsupported("KVFS_COMPRESSION")),
     ("ADDRESS",                     Unsupported("KVFS_ADDR")),
@@ -59,10 +66,100 @@ const MINIO: &[(&str, Support)] = &[
     ("BROWSER=off",                 Unsupported("KVFS_UI=false")),
     ("BROWSER",                     Harmless),
     ("DISTRIBUTED_",                Unsupported("KVFS_JOIN")),
+    ("SERVER_URL",                  Unsupported("KVFS_PUBLIC_URL")),
+    ("IDENTITY_OPENID_REDIRECT_URI", Unsupported("the redirect URI https://HOST/ui/ at the provider")),
     ("IDENTITY_OPENID_",            Unsupported("`kvfs oidc`")),
     ("NOTIFY_WEBHOOK_",             Unsupported("`kvfs target add`")),
     ("PROMETHEUS_",                 Unsupported("/metrics with KVFS_METRICS_TOKEN")),
 ];
+
+/// The variables that can name MinIO's drives, and that `kvfs server` does not read.
+pub const UNREAD_DRIVES: [&str; 3] = ["MINIO_ARGS", "MINIO_ENDPOINTS", "MINIO_CONFIG"];
+
+/// The variables that stop the first start in MinIO's place, with the harm of ignoring each. They
+/// match like those of [`MINIO`], so a name that ends with `=` has no suffix.
+#[rustfmt::skip]
+const OBSTACLES: [(&str, &str); 11] = [
+    ("CONFIG=", "the drives and the root key in that file would not be used. Name them in \
+        MINIO_VOLUMES, MINIO_ROOT_USER and MINIO_ROOT_PASSWORD instead"),
+    ("ETCD_ENDPOINTS=", "the users and policies in etcd would be missing. Copy them from the \
+        running MinIO with `kvfs import --from`"),
+    ("IDENTITY_LDAP_SERVER_ADDR", "the users in LDAP could not reach their data. Connect the \
+        directory through an OpenID provider"),
+    ("IDENTITY_TLS_ENABLE", "clients that sign in with a certificate could not reach their data. \
+        Give them access keys"),
+    ("IDENTITY_OPENID_KEYCLOAK_ADMIN_URL", "a person who is disabled in Keycloak would keep a \
+        running session for up to 12 hours"),
+    ("LAMBDA_WEBHOOK_ENABLE", "no function would redact or transform the objects that clients read"),
+    ("ROOTDRIVE_THRESHOLD_SIZE", SYSTEM_DISK),
+    ("ROOTDISK_THRESHOLD_SIZE", SYSTEM_DISK),
+    ("GROUPNAME=", "the server would run as root. Choose its user with `docker run --user` instead"),
+    ("BROWSER_SESSION_DURATION", LONGER_SESSIONS),
+    ("STS_DURATION", LONGER_SESSIONS),
+];
+
+const SYSTEM_DISK: &str =
+    "a new store could start on the system disk. Check that all drives are mounted";
+const LONGER_SESSIONS: &str = "sessions could last for 12 hours, which is longer than it allows";
+
+/// Removes the variables of [`OBSTACLES`] that are in effect, and returns a sentence about each.
+///
+/// The server refuses [`Protective`] variables later, when it has read its own settings. `--check`
+/// never gets that far, and sets `with_protective` to learn about them here.
+pub(crate) fn take_obstacles(
+    all: &mut BTreeMap<String, String>,
+    with_protective: bool,
+) -> Vec<String> {
+    let given = all.clone();
+    let value_of = |name: &str| {
+        let value = bootstrap::text::trimmed(given.get(name)?).trim_matches(['"', '\'']);
+        (!value.is_empty()).then(|| value.to_ascii_lowercase())
+    };
+    let mut obstacles = Vec::new();
+    for name in given.keys() {
+        let (Some(rest), Some(value)) = (name.strip_prefix("MINIO_"), value_of(name)) else {
+            continue;
+        };
+        let entry = format!("{rest}=");
+        if let Some((_, harm)) = OBSTACLES.iter().find(|(start, _)| entry.starts_with(start)) {
+            // The switch of a subsystem overrides its address. Other variables are their own
+            // switch.
+            let switch = name
+                .replace("SERVER_ADDR", "ENABLE")
+                .replace("KEYCLOAK_ADMIN_URL", "ENABLE");
+            let is_moot = value_of(&switch).is_some_and(|value| is_off(&value))
+                || (name.ends_with("_DURATION") && allows_our_sessions(&value));
+            if !is_moot {
+                obstacles.push(format!("kvfs does not support {name}, so {harm}"));
+                all.remove(name);
+            }
+        } else if with_protective
+            && let Protective(instead) = support(rest, is_off(&value))
+            && value_of(instead).is_none()
+            // Kubernetes adds such variables for a service with a name like `minio-kms`.
+            && !["_PORT", "_SERVICE_"].iter().any(|link| name.contains(link))
+        {
+            obstacles.push(format!(
+                "kvfs does not support {name}, which protects data. Use {instead}"
+            ));
+        }
+    }
+    obstacles
+}
+
+/// Returns whether a duration of MinIO, such as `8h` or `7d`, is at least our longest session.
+fn allows_our_sessions(value: &str) -> bool {
+    let days = value
+        .split_once('d')
+        .and_then(|(days, _)| days.parse::<u32>().ok());
+    days.is_some_and(|days| days > 0)
+        || bootstrap::durations::parse(value).is_ok_and(|limit| limit.as_secs() >= 12 * 3600)
+}
+
+/// Returns whether a value in lower case switches its setting off.
+pub fn is_off(value: &str) -> bool {
+    ["off", "false", "no", "0", "disabled", "http"].contains(&value)
+}
 
 /// Returns the treatment of a name without `MINIO_`.
 pub fn support(name: &str, is_off: bool) -> Support {

@@ -2,9 +2,9 @@
 
 mod bucket_rules;
 mod compression;
+mod policy_claim;
 mod replicas;
 mod replication_rules;
-mod policy_claim;
 
 use std::fs;
 use std::path::Path;

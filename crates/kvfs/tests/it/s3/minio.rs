@@ -215,6 +215,31 @@ async fn minio_admin() -> Result<()> {
 }
 
 #[test]
+fn settings_of_the_operator_give_one_store_with_logins_and_metrics() {
+    let needs = [
+        BOTO3,
+        Need::Python("cryptography"),
+        Need::Program("openssl"),
+        Need::Namespaces,
+        Need::Mounts,
+    ];
+    scenario::run(&needs, scripts::python("minio_operator.py namespaces"));
+}
+
+#[test]
+fn a_copy_that_root_prepares_belongs_to_the_user_of_minio() {
+    let needs = Vec::from_iter(WRITER.into_iter().chain([Need::Mounts, Need::Namespaces]));
+    scenario::run(&needs, scripts::python("minio_owner.py"));
+}
+
+#[test]
+#[ignore = "soak test"]
+fn the_printed_steps_move_a_real_cluster_soak() {
+    let needs = [BOTO3, MINIO, Need::Namespaces, Need::Mounts];
+    scenario::run(&needs, scripts::python("minio_side_by_side.py namespaces"));
+}
+
+#[test]
 fn urls_as_drives_form_a_cluster() {
     let needs = [BOTO3, Need::Namespaces, Need::Mounts];
     scenario::run(&needs, scripts::python("minio_cluster.py urls namespaces"));

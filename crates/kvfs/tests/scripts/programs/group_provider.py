@@ -21,10 +21,12 @@ def id_token(issuer, group, **others):
 class Provider(http.server.BaseHTTPRequestHandler):
     """Each first segment of a path is an issuer, whose people are in the group of that name."""
 
+    base = f"http://{PROVIDER}"
+
     def answer(self):
         self.rfile.read(int(self.headers.get("Content-Length", 0)))
         _, name, rest = self.path.split("/", 2)
-        url = f"http://{PROVIDER}/{name}"
+        url = f"{self.base}/{name}"
         public = PROVIDER_KEY.public_key().public_bytes(serialization.Encoding.Raw, serialization.PublicFormat.Raw)
         documents = {"keys": {"keys": [dict(kty="OKP", crv="Ed25519", kid="1", x=base64url(public))]}, "token": {"id_token": id_token(url, name)}}
         about = dict(issuer=url, jwks_uri=f"{url}/keys", token_endpoint=f"{url}/token", authorization_endpoint=f"{url}/page")

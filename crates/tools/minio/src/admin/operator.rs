@@ -5,6 +5,7 @@ use api::usage::BucketUsage;
 use axum::Json;
 use axum::response::{IntoResponse, Response};
 use domain::view::Health;
+use s3::iam::Identities;
 use serde_json::{Value, json};
 
 use super::call::Call;
@@ -98,6 +99,28 @@ pub(super) async fn service(call: &Call<'_>) -> Result<Response> {
         Json(json!({"action": "restart", "dryRun": is_dry_run, "results": results}))
             .into_response(),
     )
+}
+
+/// Reports the size of each bucket, for `mc stat`. The store counts each version as an object.
+pub(super) async fn usage(call: &Call<'_>) -> Result<Response> {
+    let buckets = quota::usage(&call.store.admin()).await?;
+    let size = |usage: &BucketUsage| usage.bytes.saturating_sub(usage.upload_bytes);
+    let by_name = buckets.iter().map(|usage| {
+        let described = json!({
+            "size": size(usage),
+            "objectsCount": usage.objects,
+            "versionsCount": usage.objects,
+        });
+        (usage.bucket.clone(), described)
+    });
+    let report = json!({
+        "lastUpdate": domain::timestamp::rfc3339(call.store.buckets().now_ms()),
+        "bucketsCount": buckets.len(),
+        "objectsCount": buckets.iter().map(|usage| usage.objects).sum::<u64>(),
+        "objectsTotalSize": buckets.iter().map(size).fold(0, u64::saturating_add),
+        "bucketsUsageInfo": by_name.collect::<Value>(),
+    });
+    Ok(Json(report).into_response())
 }
 
 pub(super) async fn info(call: &Call<'_>) -> Result<Response> {

@@ -15,6 +15,9 @@ use crate::error::{Refusal, Result};
 use crate::identities::ServiceAccount;
 use crate::policy;
 
+/// The expiry that MinIO lists for a key that has none.
+const NEVER: &str = "1970-01-01T00:00:00Z";
+
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
 struct New {
@@ -76,7 +79,14 @@ pub(super) async fn add(call: &Call<'_>) -> Result<Response> {
 
 pub(super) async fn info(call: &Call<'_>) -> Result<Response> {
     let (user, key) = named(call).await?;
-    call.encrypted(&describe(call, &user, &key)).await
+    let mut described = describe(call, &user, &key);
+    // In this response, `mc` would take the time that stands for "never" for a past expiry.
+    if let Some(fields) = described.as_object_mut() {
+        fields.retain(|name, value| name != "expiration" || *value != NEVER);
+    }
+    described["userType"] = "Service Account".into();
+    described["userProvider"] = "builtin".into();
+    call.encrypted(&described).await
 }
 
 pub(super) async fn list(call: &Call<'_>) -> Result<Response> {
@@ -258,6 +268,6 @@ fn describe(call: &Call<'_>, user: &str, key: &Key) -> Value {
         "policy": policy.map(|policy| policy.to_string()).unwrap_or_default(),
         "name": name,
         "description": description,
-        "expiration": end.as_deref().unwrap_or("1970-01-01T00:00:00Z"),
+        "expiration": end.as_deref().unwrap_or(NEVER),
     })
 }

@@ -12,6 +12,7 @@ use bootstrap::mounts;
 use rustix::fs::{Access, access};
 use server::data_dir::DataDir;
 
+use super::ranges::expand;
 use crate::folders::has_plain_store;
 use crate::volume::Volume;
 
@@ -32,8 +33,8 @@ pub const MINIO_DISKS: [&str; 2] = ["MINIO_VOLUMES", "MINIO_DATA_DIR"];
 /// It is no mark in the metadata, because settings are read before that is open.
 const DEFAULTS: &str = "minio-defaults";
 
-/// Maximum number of directories that patterns can stand for.
-const MAX_DISKS: usize = 256;
+/// Maximum number of drives of one server.
+pub(super) const MAX_DISKS: usize = 256;
 
 /// The places of a store.
 pub(super) struct Disks {
@@ -261,60 +262,4 @@ fn owner(path: &Path) -> Option<String> {
     path.metadata()
         .ok()
         .map(|metadata| format!("{}:{}", metadata.uid(), metadata.gid()))
-}
-
-/// Returns the names that a pattern such as `/data{1...4}` stands for.
-pub fn expand(pattern: &str) -> Result<Vec<String>> {
-    let Some((before, rest)) = pattern.split_once('{') else {
-        return Ok(vec![pattern.into()]);
-    };
-    let parts = || {
-        let (range, after) = rest.split_once('}')?;
-        let (first, last) = range.split_once("...")?;
-        let numbers = first.parse::<u16>().ok()?..=last.parse().ok()?;
-        let width = if first.starts_with('0') {
-            first.len()
-        } else {
-            0
-        };
-        (!numbers.is_empty()).then_some((numbers, width, after))
-    };
-    let (numbers, width, after) = parts().with_context(|| {
-        format!("{pattern}: expected a range with three dots, as in /data{{1...4}}")
-    })?;
-    let endings = expand(after)?;
-    ensure!(
-        numbers.len() * endings.len() <= MAX_DISKS,
-        "{pattern}: expected at most {MAX_DISKS} disks"
-    );
-    let names = numbers.flat_map(|number| {
-        endings
-            .iter()
-            .map(move |ending| format!("{before}{number:0width$}{ending}"))
-    });
-    Ok(names.collect())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn patterns_are_expanded_or_refused() {
-        #[rustfmt::skip]
-        let cases = [
-            ("/data",              Some("/data")),
-            ("/d{1...3}/x",        Some("/d1/x /d2/x /d3/x")),
-            ("/{09...10}{1...2}",  Some("/091 /092 /101 /102")),
-            ("/d{1..4}",           None),
-            ("/d{4...1}",          None),
-            ("/d{1...9999}",       None),
-        ];
-        for (pattern, expected) in cases {
-            assert_eq!(
-                expand(pattern).ok().map(|paths| paths.join(" ")).as_deref(),
-                expected
-            );
-        }
-    }
 }

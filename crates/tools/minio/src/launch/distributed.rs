@@ -2,16 +2,17 @@
 
 use std::collections::BTreeSet;
 use std::fs::{self, File};
-use std::net::{IpAddr, ToSocketAddrs, UdpSocket};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, ToSocketAddrs, UdpSocket};
 use std::path::Path;
 
 use anyhow::{Context, Result, ensure};
 
 use super::Variables;
 use super::arguments::Arguments;
-use super::disks::{BITNAMI, Disks, MINIO_DISKS, ON_DISK, expand};
+use super::disks::{Disks, ON_DISK};
+use super::drive_list::DriveList;
+use super::ranges::{Padding, expand};
 use crate::variables::is_on;
-use crate::volume::Volume;
 
 const MODE: &str = "MINIO_DISTRIBUTED_MODE_ENABLED";
 const NODES: &str = "MINIO_DISTRIBUTED_NODES";
@@ -41,25 +42,20 @@ struct Listed {
 }
 
 impl Cluster {
-    /// Replaces the URLs in `arguments` by this server's drives. `None` for a single server.
+    /// Puts this server's drives of `list` into `arguments`. Returns `None` for a single server.
     pub(super) fn read(
         variables: &mut Variables,
+        list: &mut DriveList,
         arguments: &mut Arguments,
         warnings: &mut Vec<String>,
     ) -> Result<Option<Self>> {
-        let peek = |name: &str| Variables(variables.0.clone()).take(name);
+        let peek = |name: &str| variables.peek(name);
         let address = arguments.address.clone().or(peek("MINIO_ADDRESS"));
         let address = address.or(peek("MINIO_API_PORT_NUMBER").map(|port| format!(":{port}")));
         let address = address.or(peek("KVFS_ADDR")).unwrap_or_default();
         let cluster_address = peek("KVFS_CLUSTER_ADDR");
-        let mut words = arguments.directories.clone();
-        if words.is_empty() {
-            let own = peek("KVFS_DISKS").map(|list| list.replace(',', " "));
-            let listed = own.or(MINIO_DISKS.into_iter().find_map(peek));
-            let usual = peek("KVFS_IMAGE_VOLUME").filter(|_| !Path::new(BITNAMI).is_dir());
-            let list = listed.or(usual).unwrap_or(BITNAMI.into());
-            words.extend(list.split_whitespace().map(String::from));
-        }
+        let mut words = list.drives.clone();
+        arguments.directories.clone_from(&words);
 
         let is_of_bitnami = variables.take(MODE).is_some_and(|value| is_on(&value));
         if !words.iter().any(|word| word.contains("://")) {
@@ -74,6 +70,14 @@ impl Cluster {
                 .take(NODES)
                 .with_context(|| format!("{MODE} needs {NODES}"))?;
             words = urls_of_bitnami(&nodes, &words);
+            list.source = NODES;
+            list.patterns.clone_from(&words);
+            // These ranges can name drives too, and a store of 0.6 must keep its directories.
+            if let Ok(former) = DriveList::new(NODES, words.clone(), Padding::ToFirst)
+                && former.has_former_store()
+            {
+                words = former.drives;
+            }
         }
 
         let own = host_and_port(&address, 9000)?;
@@ -84,18 +88,17 @@ impl Cluster {
             own,
         };
         arguments.directories = cluster.own_drives()?;
-        if cluster.servers.len() == 1 {
-            return Ok(None);
-        }
-        for drive in &arguments.directories {
-            ensure!(
-                !Volume::is_in(drive.as_ref()),
-                "{drive} has the data of a MinIO cluster, which kvfs cannot copy in place. Keep \
-                 it, and start on empty volumes: see \
-                 docs/operations/start/replace-minio.md#move-a-minio-cluster"
-            );
-        }
-        Ok(Some(cluster))
+        Ok((cluster.servers.len() > 1).then_some(cluster))
+    }
+
+    /// Returns the host and the S3 port of the first server.
+    pub(super) fn first_server(&self) -> (&str, u16) {
+        (&self.servers[0].host, self.servers[0].port)
+    }
+
+    /// Returns the S3 port of this server.
+    pub(super) fn own_port(&self) -> u16 {
+        self.own.1
     }
 
     /// Gives the server its cluster port and its peers, unless the user has.
@@ -133,7 +136,7 @@ impl Cluster {
         let host_name = bootstrap::system::host_name().to_ascii_lowercase();
         let is_local = |host: &str| {
             let mut addresses = format!("{host}:0").to_socket_addrs().into_iter().flatten();
-            addresses.any(|address| UdpSocket::bind(address).is_ok())
+            addresses.any(|address| is_own_address(address.ip()))
         };
         let only = |matches: &dyn Fn(&str) -> bool| {
             let all = self.servers.iter().enumerate();
@@ -183,12 +186,33 @@ impl Cluster {
         }
     }
 
-    fn port_for(&self, s3_port: u16) -> u16 {
+    /// Returns the cluster port of a server with this S3 port.
+    pub(super) fn port_for(&self, s3_port: u16) -> u16 {
         let usual = s3_port.checked_add(PORT_OFFSET);
         self.cluster_port
             .or(usual)
             .unwrap_or_else(|| s3_port - PORT_OFFSET)
     }
+}
+
+/// Returns whether an interface of this machine has an address. A successful bind would prove
+/// nothing, because machines with keepalived set `ip_nonlocal_bind`, and can then bind any address.
+fn is_own_address(address: IpAddr) -> bool {
+    // Connecting a UDP socket sends nothing, but makes the kernel choose the source address. That
+    // finds the addresses of IPv6, which the system's list lacks.
+    let source = || {
+        let any = match address {
+            IpAddr::V4(_) => IpAddr::from(Ipv4Addr::UNSPECIFIED),
+            IpAddr::V6(_) => IpAddr::from(Ipv6Addr::UNSPECIFIED),
+        };
+        let socket = UdpSocket::bind((any, 0))?;
+        socket.connect((address, 9000))?;
+        socket.local_addr()
+    };
+    address.is_loopback()
+        || address.is_unspecified()
+        || bootstrap::system::addresses().contains(&address.to_string())
+        || source().is_ok_and(|source| source.ip() == address)
 }
 
 /// Returns a warning if these directories have a store that began as a single server.

@@ -18,7 +18,7 @@ use crate::remotes::own_store;
 use crate::session::Session;
 
 /// Show an object. Without a name, show the totals of all objects and the space that deduplication
-/// saves.
+/// and compression save.
 #[derive(Args)]
 pub struct Stat {
     /// BUCKET/KEY.

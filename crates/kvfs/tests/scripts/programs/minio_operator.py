@@ -113,6 +113,10 @@ def check_logins(pod):
     assert [pod.sign_in(name) for name in ("KvfsOperator", "operator", "admin")] == [403] * 3
     assert pod.sign_in("readwrite", "another") == 400
 
+    attempt = dict(issuer=ISSUER, redirect_uri=f"{pod.store.url}/ui/", state="s" * 32, nonce="n" * 32, verifier="v" * 43, code="c")
+    code, body, _ = send(f"{pod.store.url}/v1/session/provider", "POST", json.dumps(attempt).encode(), {"Content-Type": "application/json"})
+    assert code == 200 and len(json.loads(body)["roles"]) == 1, body
+
 
 def main():
     first, second = Pod(0), Pod(1)

@@ -40,7 +40,7 @@ def undo_needs_no_time(start):
         run(f"undo {b}/d/", f"kvfs undo -r {b}/d/", code=3)
         run(f"undo -r {b}/d --dry-run", "would restore 2 objects (6 B)")
         run(f"undo -r {b}/d", "restored 2 objects (6 B)")
-        run(f"undo -r {b}/d", "nothing to bring back", code=3)
+        run(f"undo -r {b}/d", "nothing to bring back", "--no-clobber", code=3)
         assert contents(b) == {"d/a": "old", "d/again": "new", "d/new": "new", "d/sub/b": "old"}, b
 
 
@@ -51,7 +51,7 @@ def rm_prints_its_undo(start):
         S3.delete_object(Bucket=b, Key="it's/earlier")
         # A list of versions has whole seconds.
         time.sleep(1)
-        command = run(f"rm -r \"{b}/it's\"", "to take this back").split("run: kvfs ")[1]
+        command = run(f"rm -r \"{b}/it's\" --store default", "--no-clobber --store default").split("run: kvfs ")[1]
         put(b, "it's/again", body="new")
         run(command, "restored 1 object (3 B)")
         assert contents(b) == {"it's/a": "old", "it's/again": "new"}, b

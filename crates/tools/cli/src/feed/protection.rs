@@ -10,7 +10,7 @@ use super::{Keys, is_delete};
 use crate::moment::Moment;
 use crate::output::terminal::quoted;
 use crate::remotes::own_store;
-use crate::session::Session;
+use crate::session::{ClientOptions, Session};
 
 /// The largest difference between two clocks with which S3 accepts a signature.
 const MAX_SKEW_MS: i64 = 15 * 60_000;
@@ -69,7 +69,8 @@ impl Protection {
             None => None,
         };
         let path = quoted(&self.path());
-        Ok(time.map(|time| format!("kvfs undo -r {path} --since {time} --no-clobber")))
+        let store = store_flags(session.store);
+        Ok(time.map(|time| format!("kvfs undo -r {path} --since {time} --no-clobber{store}")))
     }
 
     /// Parses a time. Like `kvfs restore`, it counts back from the store's clock, if that is known.
@@ -121,4 +122,23 @@ impl Protection {
         }
         Ok(times_ms.into_iter().min().map(rfc3339))
     }
+}
+
+/// Returns the flags with which another command reaches the same store.
+fn store_flags(options: &ClientOptions) -> String {
+    let client = options
+        .client
+        .as_ref()
+        .map(|path| path.display().to_string());
+    let mut flags = String::new();
+    for (name, value) in [
+        ("store", &options.profile),
+        ("endpoint", &options.endpoint),
+        ("client", &client),
+    ] {
+        if let Some(value) = value {
+            flags += &format!(" --{name} {}", quoted(value));
+        }
+    }
+    flags
 }

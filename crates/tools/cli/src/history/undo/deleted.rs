@@ -306,9 +306,9 @@ fn explain_nothing(protection: &Protection, since: Option<&Moment>) -> String {
         None => format!("found nothing to bring back from the last deletion in {path}"),
     };
     let advice = if protection.history.is_some() {
-        "For earlier deletes, give --since an earlier time. To undo overwrites, use `kvfs restore`"
+        "For earlier deletes, use --since TIME --no-clobber. To undo overwrites, use `kvfs restore`"
     } else if protection.has_versions {
-        "For earlier deletes, give --since an earlier time. `kvfs ls --versions` shows the times"
+        "For earlier deletes, use --since TIME --no-clobber. `kvfs ls --versions` shows the times"
     } else {
         "The bucket has neither a history nor versioning, so it does not keep deleted objects. If \
          you have a backup, `kvfs backup get` can copy the objects out of it"

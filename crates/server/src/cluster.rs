@@ -48,6 +48,7 @@ mod root_key;
 mod secret_copies;
 mod seed;
 mod serving;
+mod shared_settings;
 mod start;
 mod state;
 mod status;

@@ -61,6 +61,9 @@ pub struct Report {
     /// A keyed hash of the root key in its settings, if it was started from a MinIO command line.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub root_key: Option<String>,
+    /// A keyed hash of its other settings that apply to the whole store, such as OpenID logins.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub shared_settings: Option<String>,
     /// The names of the other servers of its cluster.
     pub expects: BTreeSet<String>,
     /// The disks of `slots`.

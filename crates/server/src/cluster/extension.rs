@@ -35,6 +35,12 @@ pub trait Extension: Send + Sync {
 
     /// Runs when writes work, before the server is ready. It is repeated until it succeeds.
     async fn configure(&self, store: &Store) -> Result<()>;
+
+    /// Returns the settings that apply to the whole store, as a text that servers can compare.
+    fn shared_settings(&self) -> Option<String>;
+
+    /// Stores those settings. In a listed cluster, this runs only when most servers have them.
+    async fn apply_shared_settings(&self, store: &Store) -> Result<()>;
 }
 
 /// The extension of one start.

@@ -162,6 +162,7 @@ impl Serving {
         if let Some(Added { extension, .. }) = self.added.as_deref() {
             self.repeat("applying the settings", || extension.configure(&store))
                 .await;
+            super::shared_settings::start(&store, extension).await;
         }
 
         let is_unconfirmed = self

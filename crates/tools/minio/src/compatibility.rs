@@ -210,12 +210,23 @@ impl Extension for Compatibility {
         }
     }
 
+    fn shared_settings(&self) -> Option<String> {
+        serde_json::to_string(&self.in_place.as_ref()?.logins).ok()
+    }
+
+    async fn apply_shared_settings(&self, store: &Store) -> Result<()> {
+        let Some(in_place) = &self.in_place else {
+            return Ok(());
+        };
+        let applied = openid::apply(store, &in_place.logins).await;
+        applied.context("the settings for OpenID are not applied yet")
+    }
+
     async fn configure(&self, store: &Store) -> Result<()> {
         let Some(in_place) = &self.in_place else {
             return Ok(());
         };
         in_place.apply_variables(store).await?;
-        openid::apply(store, &in_place.logins).await?;
         in_place.folders.adopt_all(store).await;
 
         store.buckets().fresh_directory().await?;

@@ -101,13 +101,10 @@ pub(crate) fn login(id: &str, mut settings: BTreeMap<String, String>) -> Result<
 /// access keys must keep working without single sign-on.
 pub(crate) async fn apply(store: &Store, logins: &[Login]) -> Result<()> {
     let level = domain::level::POLICY_CLAIM_LEVEL;
-    if !logins.is_empty() && !store.buckets().try_require_level(level).await? {
-        store.warn(format!(
-            "the variables {PREFIX}… have no effect while older servers run. Restart this server \
-             when all servers are upgraded"
-        ));
-        return Ok(());
-    }
+    ensure!(
+        logins.is_empty() || store.buckets().try_require_level(level).await?,
+        "they take effect when all servers are upgraded"
+    );
     match declared_logins::apply(store.buckets(), logins).await {
         Ok(left_alone) => {
             for url in left_alone {

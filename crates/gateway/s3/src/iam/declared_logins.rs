@@ -24,6 +24,7 @@ const TAG: &str = "kvfs-declared";
 
 /// A client at an OIDC provider, and the policies for its tokens. It has no `Debug`, because of its
 /// secret.
+#[derive(serde::Serialize)]
 pub struct Login {
     /// The URL of the issuer, as in the claim `iss`.
     pub issuer: String,
@@ -60,7 +61,12 @@ pub async fn apply(store: &dyn Identities, logins: &[Login]) -> Result<Vec<Strin
         for login in logins {
             let host = host_of(&login.issuer);
             let known = account.providers.get(host);
-            if known.is_some_and(|provider| !provider.tags.contains_key(TAG)) {
+            let is_added_by_hand = match known {
+                Some(provider) => !provider.tags.contains_key(TAG),
+                // The issuer was added for another account.
+                None => directory.issuers.contains_key(host),
+            };
+            if is_added_by_hand {
                 left_alone.push(login.issuer.clone());
             } else {
                 by_host.entry(host).or_default().push(login);
@@ -182,7 +188,8 @@ fn provider_rows(store: &dyn Identities, directory: &Directory, logins: &[&Login
             provider.client_ids.push(login.client_id.clone());
         }
     }
-    if provider.client_ids.len() > count_before {
+    if provider.client_ids.len() > count_before || provider.url != first.issuer {
+        provider.url.clone_from(&first.issuer);
         rows.push(rows::row(
             rows::path(ADMIN, "provider", host),
             &provider,

@@ -105,7 +105,7 @@ def rights(s3):
 
 
 def check_logins(pod):
-    assert pod.sign_in("staff") == 403
+    until(lambda: pod.sign_in("staff") == 403)
     assert admin(pod.store, "PUT add-canned-policy?name=staff", json.dumps(policy("Allow s3:PutObject docs/*")).encode())[0] == 200
     assert rights(pod.sign_in("staff")) == (403, 200)
     assert rights(pod.sign_in("staff,readonly", RoleArn="arn:aws:iam::123456789012:role/dummy")) == (200, 200)
@@ -143,11 +143,14 @@ def main():
     first.start().ready()
     until(lambda: rights(session) == (200, 200))
 
+    # One pod without the variables ends no login, but both together do.
     second.kill()
     second.start(openid={}).ready()
-    assert first.sign_in("readwrite") == 400 and rights(session) == (400, 400)
-    second.kill()
-    assert rights(second.start().ready().sign_in("readonly")) == (200, 403)
+    until(lambda: "for OpenID differ" in json.dumps(second.status()))
+    assert rights(session) == rights(second.sign_in("readwrite")) == (200, 200)
+    first.kill()
+    first.start(openid={}).ready()
+    until(lambda: first.sign_in("readwrite") == 400 and "for OpenID differ" not in json.dumps(second.status()))
     assert rights(session) == (400, 400)
 
 

@@ -1,0 +1,91 @@
+//! Applies the settings of an extension that change the whole store, such as OpenID logins.
+//!
+//! As with the root key, a mistake on one server of a MinIO command line must not lock out the
+//! clients of all servers. So these servers compare keyed hashes of the settings through gossip,
+//! and a server applies its settings only when more than half of all servers have the same.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use membership::trust::derive;
+use membership::{gossip, names};
+
+use super::extension::{Extension, Store};
+
+const OUTVOTED: &str = "its variables for OpenID differ from those of other servers, and take \
+    effect only when more than half of the servers have them. Give all servers the same \
+    MINIO_IDENTITY_OPENID_… variables";
+
+/// The shared settings of one server.
+struct SharedSettings {
+    store: Store,
+    extension: Arc<dyn Extension>,
+    hash: String,
+    /// Whether they were applied since the server last lacked a majority.
+    is_applied: bool,
+    /// The warning that the status has about them.
+    warning: Option<String>,
+}
+
+/// Applies the settings now if that is possible, and otherwise as soon as it becomes possible.
+pub(super) async fn start(store: &Store, extension: &Arc<dyn Extension>) {
+    let Some(text) = extension.shared_settings() else {
+        return;
+    };
+    let state = &store.state;
+    let hash = derive(&state.keys.cluster, &format!("shared settings {text}")).expose_text();
+    state.gossiper.report.lock().shared_settings = Some(hash.clone());
+    let mut settings = SharedSettings {
+        store: store.clone(),
+        extension: extension.clone(),
+        hash,
+        is_applied: false,
+        warning: None,
+    };
+    settings.update().await;
+    state.process.loops.spawn("shared settings", async move {
+        loop {
+            tokio::time::sleep(gossip::EVERY).await;
+            settings.update().await;
+        }
+    });
+}
+
+impl SharedSettings {
+    async fn update(&mut self) {
+        let reports = self.store.state.reports();
+        let mut servers = BTreeSet::from_iter(reports.keys().cloned());
+        // A server that is down counts against a change.
+        for node in &self.store.view().nodes {
+            servers.extend(names::server(&node.addr).map(String::from));
+        }
+        let hashes = Vec::from_iter(
+            reports
+                .into_values()
+                .filter_map(|report| report.shared_settings),
+        );
+        let supporters = hashes.iter().filter(|hash| **hash == self.hash).count();
+
+        let mut warning = None;
+        if self.store.state.settings.list.is_some() && 2 * supporters <= servers.len() {
+            self.is_applied = false;
+            warning = (supporters < hashes.len()).then(|| OUTVOTED.to_string());
+        } else if !self.is_applied {
+            let applied = self.extension.apply_shared_settings(&self.store).await;
+            self.is_applied = applied.is_ok();
+            warning = applied.err().map(|error| format!("{error:#}"));
+        }
+
+        if warning != self.warning {
+            let old = std::mem::replace(&mut self.warning, warning.clone());
+            self.store
+                .state
+                .warnings
+                .lock()
+                .retain(|text| Some(text) != old.as_ref());
+            if let Some(text) = warning {
+                self.store.warn(text);
+            }
+        }
+    }
+}

@@ -13,11 +13,16 @@ pub fn read(reader: &mut RoleReader, notices: &mut Vec<String>) -> Option<Compre
     let is_enabled = switch(reader, ENABLE, notices);
     let allows_encryption = switch(reader, ALLOW_ENCRYPTION, notices);
     let of_minio = match (is_enabled, allows_encryption) {
-        (None, None) => None,
+        (None, Some(true)) => {
+            notices.push(format!(
+                "{ALLOW_ENCRYPTION} is ignored, because {ENABLE} is not set"
+            ));
+            None
+        }
+        (None, _) => None,
         (Some(false), _) => Some((CompressionMode::Off, ENABLE)),
-        (_, Some(true)) => Some((CompressionMode::WithEncryption, ALLOW_ENCRYPTION)),
+        (Some(true), Some(true)) => Some((CompressionMode::WithEncryption, ALLOW_ENCRYPTION)),
         (Some(true), _) => Some((CompressionMode::On, ENABLE)),
-        (None, Some(false)) => Some((CompressionMode::On, ALLOW_ENCRYPTION)),
     };
 
     if let Some((mode, source)) = of_minio {

@@ -178,10 +178,17 @@ async fn compression(state: &State) -> Result<()> {
         wanted = wanted.or(Some(CompressionMode::On));
     }
 
-    let wanted = wanted.map(|mode| mode.to_string());
-    if wanted.is_some() && wanted != row.name {
-        row.name = wanted;
+    if let Some(mode) = wanted
+        && row.name != Some(mode.to_string())
+    {
+        let before = row.name.replace(mode.to_string());
         row.write(state).await?;
+        if let Some(before) = before {
+            tracing::warn!(
+                "the settings of this server have changed the compression of the store from \
+                `{before}` to `{mode}`"
+            );
+        }
     }
     Ok(())
 }

@@ -126,17 +126,18 @@ def settings():
     assert server.kvfs("bucket", "compression", "docs")["is_inherited"]
     until(lambda: not compresses(server, "docs", **SSE))
 
-    # A start without any variable keeps the setting.
+    # A start that switches compression neither on nor off keeps the setting.
     usual = server.settings
     for variables, expected in [
         (dict(MINIO_COMPRESSION_ENABLE="off"), "off"),
-        ({}, "off"),
+        (dict(MINIO_COMPRESSION_ALLOW_ENCRYPTION="off"), "off"),
         (dict(MINIO_COMPRESSION_ENABLE="on", MINIO_COMPRESSION_ALLOW_ENCRYPTION="on"), "with-encryption"),
     ]:
         server.stop()
         server.settings = usual | variables
         assert server.start().ready().kvfs("cluster", "compression")["setting"] == expected, variables
         assert compresses(server, "docs") == (expected != "off"), variables
+    assert "from `off` to `with-encryption`" in server.log()
 
 
 {"objects": objects, "settings": settings}[sys.argv[1]]()

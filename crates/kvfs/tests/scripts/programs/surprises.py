@@ -3,6 +3,7 @@ import json
 from pathlib import Path
 
 from command_checks import BELOW_SERVER, PLAIN, S3, STORE, check, keys, on_terminal, put, run, run_checks, write
+from machines import Machine
 from stores import KVFS, free_address
 
 
@@ -231,6 +232,22 @@ def errors_name_the_next_step(b):
 @check
 def help_names_the_features(_):
     run("--help", "fork", "snapshot", "mirror", "plan")
+
+
+@check
+def removal_asks_before_it_lowers_the_protection(_):
+    server = Machine("a", 4).start()
+    try:
+        server.ready().until_safe()
+        remove = "cluster remove a --client a/kvfs-data/client.toml --disk"
+        # Three disks still hold three copies.
+        assert "[y/N]" not in run(f"{remove} 4", f"remove the disk a:{server.disks[3]}", reply="n")
+        run(f"{remove} 3", "only two copies", "[y/N]", reply="n", code=1)
+        assert [disk["state"] for disk in server.kvfs("disk", "list")] == ["In"] * 3
+        assert "[y/N]" not in run(f"{remove} 3 --yes", "removed", reply="n")
+        assert "[y/N]" not in run(f"{remove} 2", "one disk is left", "removed")
+    finally:
+        server.kill()
 
 
 @check

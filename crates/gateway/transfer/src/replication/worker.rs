@@ -135,7 +135,7 @@ impl Worker {
         if identity.is_none() {
             // A faulty proxy can look like another kind of store. Plain copies would then add a
             // second version for each object.
-            if state.progress.has_versions() && known.is_some_and(|known| known.url == url) {
+            if state.progress.has_versions() {
                 return Err(Stop::Failed(LOST_VERSIONS.into()));
             }
         }

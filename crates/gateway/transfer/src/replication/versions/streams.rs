@@ -19,9 +19,14 @@ use super::requests::{expect_done, probe, refusal, run_limited, send_item, send_
 use crate::error::{Result, TransferError};
 use crate::replication::Link;
 
-/// The number of versions and parts in flight. Each of them holds a few chunks of the memory that
-/// the gateway has for all its readers, so a slow target must not get many.
-const STREAMS: usize = 4;
+/// The greatest number of versions and parts in flight, each of which needs at least one permit.
+const STREAMS: usize = 32;
+
+/// A stream takes one permit for this many bytes, but at most [`MAX_PERMITS`]. So many short
+/// streams hide the round trip, whereas only four long ones run at once. Each of those holds a few
+/// chunks of the memory that the gateway has for all its readers.
+const PERMIT_BYTES: u64 = 512 << 10;
+const MAX_PERMITS: u64 = 8;
 
 /// The copy of one version.
 struct Copying<'a> {
@@ -126,8 +131,10 @@ impl Copying<'_> {
 
     /// Sends an item with its content, which begins at the byte `start` of the version.
     async fn stream(&self, action: Action, content: &Reader, start: u64) -> Result<()> {
+        let permits = action.content_bytes().div_ceil(PERMIT_BYTES);
+        let permits = permits.clamp(1, MAX_PERMITS) as u32;
         // The semaphore is never closed, so this cannot fail.
-        let _permit = self.streams.acquire().await;
+        let _permit = self.streams.acquire_many(permits).await;
         let item = self.item(action);
         let target = &self.link.job.transfer.target;
         let attempt = || self.attempt(&item, content, start).boxed();

@@ -381,7 +381,7 @@ impl fmt::Display for Story {
 
 /// Demos that need real processes: they measure memory, run commands, or use files and
 /// settings that the simulated processes do not have.
-pub const NOT_HERE: [&str; 15] = [
+pub const NOT_HERE: [&str; 16] = [
     "a-bucket-goes-back-in-time",
     "a-fork-copies-nothing",
     "a-feed-never-skips",

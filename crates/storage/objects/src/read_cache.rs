@@ -21,11 +21,15 @@ use api::sync::Mutex;
 use bytes::Bytes;
 use datapath::{Part, compute};
 use domain::stripe::Unit;
-use quick_cache::Weighter;
 use quick_cache::unsync::Cache;
+use quick_cache::{OptionsBuilder, Weighter};
 
 use crate::memory::{Memory, SHORT_PIECE_BYTES};
 use crate::parts::Wanted;
+
+/// The cache grows and shrinks in steps of this fraction of its limit. The same fraction of the
+/// cache is for pieces that have not had a hit yet.
+const STEPS: usize = 32;
 
 /// Names a range of the bytes of a chunk or stripe.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -118,9 +122,11 @@ impl RecentMisses {
     /// Records a miss, and returns whether the same piece was missed recently. A key is remembered
     /// at least until other pieces of `window_bytes` have been missed, and at most twice as long.
     fn is_repeated(&mut self, key: PieceKey, window_bytes: usize) -> bool {
-        if self.previous.contains(&key) || !self.current.insert(key) {
+        // A piece that is evicted later has to be missed twice again.
+        if self.previous.remove(&key) || self.current.remove(&key) {
             return true;
         }
+        self.current.insert(key);
         self.current_bytes += key.length;
         if self.current_bytes >= window_bytes {
             self.previous = std::mem::take(&mut self.current);
@@ -133,8 +139,13 @@ impl RecentMisses {
 impl ReadCache {
     /// Creates a cache that takes at most `limit` bytes together with the `requests`.
     pub fn new(limit: usize, requests: Memory) -> Self {
+        let options = OptionsBuilder::new()
+            .weight_capacity(whole_steps(limit))
+            .hot_allocation(1.0 - 1.0 / STEPS as f64)
+            .build()
+            .expect("the capacity is set");
         let state = State {
-            pieces: Cache::with_weighter(limit as u64, ByLength),
+            pieces: Cache::with_options(options, ByLength, Default::default(), Default::default()),
             misses: RecentMisses::default(),
         };
         Self {
@@ -207,9 +218,9 @@ impl ReadCache {
         }
         // At least one step stays free for what requests reserve before the next call. The steps
         // also keep the capacity from changing with each request.
-        let step = self.limit.div_ceil(32);
+        let step = self.limit.div_ceil(STEPS);
         let taken = self.requests.used().next_multiple_of(step) + step;
-        let capacity = self.limit.saturating_sub(taken) as u64;
+        let capacity = whole_steps(self.limit.saturating_sub(taken));
         let mut state = self.state.lock();
         if state.pieces.capacity() != capacity {
             state.pieces.set_capacity(capacity);
@@ -223,6 +234,12 @@ impl ReadCache {
             missed_bytes: self.missed_bytes.load(Ordering::Relaxed),
         }
     }
+}
+
+/// Rounds a capacity so that its fraction for new pieces is a whole number. Otherwise, each change
+/// of the capacity would add a rounding error to that fraction.
+fn whole_steps(bytes: usize) -> u64 {
+    ((bytes / STEPS).max(1) * STEPS) as u64
 }
 
 #[cfg(test)]

@@ -56,7 +56,7 @@ pub async fn check(machine: &Machine, numbers: Range<usize>) -> Result<()> {
 /// Reads one object, and compares it.
 pub async fn get(s3: &S3, nth: usize) -> Result<()> {
     let found = s3
-        .send_request(Method::GET, target(&nth.to_string()), HeaderMap::new(), "")
+        .send_request(Method::GET, target(&nth.to_string()), from_the_disks(), "")
         .await;
     let (headers, bytes) = found.with_context(|| format!("object {nth}"))?;
     let note = headers.get("x-amz-meta-note").map(|note| note.len());
@@ -180,4 +180,10 @@ pub fn target(key: &str) -> S3Path<'_> {
 /// Every hundredth object is too large for a segment.
 fn body(nth: usize) -> String {
     format!("object {nth}\n").repeat(if nth.is_multiple_of(100) { 20_000 } else { 10 })
+}
+
+/// Returns the headers of a get that bypasses the read cache, which could hide a loss.
+fn from_the_disks() -> HeaderMap {
+    let no_cache = http::HeaderValue::from_static("no-cache");
+    HeaderMap::from_iter([(http::header::CACHE_CONTROL, no_cache)])
 }

@@ -80,7 +80,7 @@ impl Cluster {
             "The bucket {bucket} is replicated to this target. Remove its rule first, with \
              `kvfs bucket replicate {bucket} --to {target} --off`."
         );
-        Err(S3Error::new(Code::InvalidArgument, message))
+        Err(S3Error::new(Code::InvalidBucketState, message))
     }
 
     /// Returns whether a rule may still need a version that was last changed at `changed_at`.

@@ -375,8 +375,7 @@ fn judge(report: &mut DataReport, facts: &Facts, cluster: &ClusterRow, is_planne
         facts.unreachable > 0 && facts.too_many_away,
         DataState::Reduced,
         Reason::HalfAway,
-        "half of the disks do not respond, so kvfs suspects the network, and does not rebuild \
-         their data automatically: if \
+        "half of the disks do not respond, which is too many for an automatic rebuild: if \
         a node is gone for good, \
          run `kvfs node lose ADDR`"
             .into(),

@@ -167,14 +167,14 @@ impl Advice<'_> {
             (
                 condition.unwrap_or(DiskCondition::Dead).phrase(),
                 format!(
-                    "check the cable and the kernel log of the disk. If it is broken, mount a new \
-                     disk at its path, and restart {name}"
+                    "check the cable of {disk} and the kernel log. If the disk is broken, mount a \
+                     new disk at its path, and restart {name}"
                 ),
             )
         } else {
             (
                 "is missing",
-                format!("start {name} with this disk, or with a new one"),
+                format!("start {name} with the disk {disk}, or with a new one"),
             )
         };
         let has_another = self
@@ -183,8 +183,8 @@ impl Advice<'_> {
             .any(|other| other.id != node.id && names::server(&other.addr) == Some(name));
         let step = if node.copies > 0 && !self.losses.now().has_all_data {
             Step::by_hand(format!(
-                "bring this disk back, because it may have the last copies: check its power, \
-                 cable and mount, and restart {name}"
+                "bring {disk} back, because it may have the last copies: check its power, cable \
+                 and mount, and restart {name}"
             ))
         } else if has_another && self.may_remove(|other| other.id == node.id) {
             Step::run(

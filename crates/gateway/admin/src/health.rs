@@ -72,7 +72,9 @@ pub fn summarize_local(local: &LocalStatus) -> Option<HealthSummary> {
         clients: format!("can neither read nor write through server {}", local.server),
         is_disrupted: true,
         failures: vec![
-            "what the store would survive is not known until it is available again".into(),
+            "the remaining disks may hold the last copies, so assume that any further failure can \
+             lose data"
+                .into(),
         ],
         advice: verdict.next.is_none().then(|| wait.into()),
         next: verdict.next.clone(),

@@ -143,7 +143,10 @@ const largest = buckets => when(buckets[0]?.bytes, () => html`<section aria-labe
 /** @param {Admin.Findings} [doctor] */
 function findings(doctor) {
   // The verdict above says the same as the finding about the data.
-  const all = doctor?.findings.filter(it => it.code !== 'data') ?? [];
+  const others = doctor?.findings.filter(it => it.code !== 'data') ?? [];
+  // One finding is enough for a server that is down.
+  const down = others.filter(it => it.code === 'server-down').map(it => it.subject);
+  const all = others.filter(it => !['coordinator-down', 'not-checked'].includes(it.code) || !down.includes(it.subject.split('.')[0]));
   /** @param {Admin.Finding} note */
   const alike = note => (note.is_warning ? [note] : all.filter(it => !it.is_warning && it.code === note.code));
   const shown = all.filter(it => alike(it).indexOf(it) < MOST_ALIKE).slice(0, MOST_FINDINGS);

@@ -71,9 +71,10 @@ function whatToDo({ health, warnings = [], nodes = [] }) {
     .map(({ text, next }) => text.replace(`: ${next.text}`, ''));
   const hasOneDisk = health.code === 'unprotected';
   const newDisk = nodes.find(hasNewDisk);
+  // A problem that begins with the name of a server or disk must not get a capital letter.
   return html`${when(health.advice, () => paragraph(health.advice))}
     ${when(hasOneDisk, () => quiet(acceptsOneDisk() ? 'Warn me again' : 'One disk is enough', toggleOneDisk))}
-    ${problems.slice(0, MOST_PROBLEMS).map(text => html`<p class="risk">${prose(text)}</p>`)}${step(health.next)}
+    ${problems.slice(0, MOST_PROBLEMS).map(text => html`<p class="risk">${prose(/^(a restore|the|server|disk) /.test(text) ? sentence(text) : `${text}.`)}</p>`)}${step(health.next)}
     ${when(newDisk, () => html`<p><a href=${`#/servers/${encodeURIComponent(newDisk.addr)}`}>Show the new disk</a></p>`)}`;
 }
 
@@ -100,7 +101,7 @@ export function summary(status, hasCounts) {
 function ladder({ complete, incomplete, unreadable }, { unreachable, health }) {
   const isUncounted = health.code === 'unreadable' && unreadable === 0;
   const rows = [
-    [3, 'complete', complete, unreachable ? 'at least' : ''],
+    [3, 'complete', complete, unreachable && complete ? 'at least' : ''],
     [2, 'missing a copy or shard', incomplete, unreachable ? 'up to' : ''],
     [0, 'unreadable', isUncounted ? undefined : unreadable, isUncounted ? 'not counted yet' : ''],
   ];

@@ -251,10 +251,14 @@ fn verdict(status: &ClusterStatus, losses: &Losses) -> Verdict {
             "kvfs cluster recover",
         )
     });
+    // No repair can help unreadable data before its disks are back.
+    let resume = verdict.next.take();
+    let is_readable = data.state != DataState::Unreadable;
     verdict.next = step_of(|code| urgency(code) == 0)
         .or(outdated)
-        .or(verdict.next)
+        .or(resume.clone().filter(|_| is_readable))
         .or(step_of(|code| urgency(code) == 1))
+        .or(resume)
         .or(end_of_hold(status))
         .or(end_of_removal(status))
         .or(step_of(|_| true));

@@ -55,8 +55,11 @@ pub(crate) fn usable(space: &SpaceReport) -> String {
     let mut text = format!("{} usable with {redundancy}", human(space.usable_bytes));
     // The disks of any store fill up at slightly different times.
     if space.protected_bytes < space.usable_bytes / 100 * 99 {
-        let protected = human(space.protected_bytes);
-        text += &format!(", but only {protected} with the full protection");
+        let protected = match space.protected_bytes {
+            0 => "none of it".into(),
+            bytes => format!("only {}", human(bytes)),
+        };
+        text += &format!(", but {protected} with the full protection");
     }
     text
 }

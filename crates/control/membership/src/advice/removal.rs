@@ -20,8 +20,8 @@ pub fn cost(nodes: &[NodeInfo], leaves: impl Fn(&NodeInfo) -> bool) -> Option<St
         _ if after == before => None,
         1 => Some("one server is left, so its loss destroys all data"),
         2 => Some(
-            "two servers are left and only one of them votes, so the store stops whenever that \
-             server is down",
+            "two servers are left and only one of them votes, so the store stops whenever the \
+             voter is down",
         ),
         _ => None,
     };

@@ -41,7 +41,9 @@ impl Advice<'_> {
         let Some(scheme) = self.stored.filter(|scheme| scheme.shards() > disks.len()) else {
             return String::new();
         };
-        if !self.losses.now().has_all_data {
+        // Rewriting all objects is not worth it for a disk that may be back in a few minutes.
+        let mut leaving = self.nodes.iter().filter(|node| leaves(node));
+        if !self.losses.now().has_all_data || leaving.any(|node| !self.overdue.contains(&node.id)) {
             return String::new();
         }
         match redundancy::narrower(&disks, scheme, self.widest_bytes) {

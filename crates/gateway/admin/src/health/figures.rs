@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use api::admin::{ClusterStatus, NodeInfo, OffsiteInfo};
 use api::health::HealthCounts;
-use api::repair::DataReport;
+use api::repair::{DataReport, Reason};
 use api::verdict::VerdictCode;
 use bootstrap::durations::span;
 use bootstrap::sizes::human;
@@ -21,7 +21,9 @@ pub fn repair(report: &DataReport) -> Option<String> {
     let mut parts = Vec::new();
     // Unreadable chunks count as work too, but there is nothing to copy them from.
     let is_rebuilding = report.critical + report.reduced > 0;
-    if report.copy_bytes > 0 && (is_rebuilding || report.misplaced > 0) {
+    // While a disk is down, new copies wait on other disks, and are not being moved yet.
+    let is_moving = report.misplaced > 0 && !report.reason_codes.contains(&Reason::Unreachable);
+    if report.copy_bytes > 0 && (is_rebuilding || is_moving) {
         let purpose = if is_rebuilding {
             "restore the redundancy"
         } else {

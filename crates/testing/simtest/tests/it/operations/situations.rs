@@ -176,7 +176,7 @@ fn removal_is_offered_after_the_repair_delay_with_its_cost() {
             "{early}"
         );
 
-        let cost = "the store stops whenever that server is down";
+        let cost = "the store stops whenever the voter is down";
         let late = until_printed(&site, 0, "`kvfs cluster remove server3`").await;
         assert!(late.contains(cost), "{late}");
         expect(&site, 0, "kvfs cluster remove server3", 0, cost).await;

@@ -64,14 +64,23 @@ pub(crate) fn check_native_flag(
 /// Prepares a bucket for an upload, and returns whether the bucket is new. On a terminal, it asks
 /// before it creates a bucket, because the name may be mistyped.
 pub(crate) async fn provide_bucket(store: &Store, bucket: &str, ask: Ask) -> Result<bool> {
-    // Any other error is left to the upload, which needs no permission to list the bucket.
-    if ask.prompts()
-        && let Err(error) = store.has_prefix(bucket, "").await
-        && error.status() == Some(StatusCode::NOT_FOUND)
-    {
+    if ask.prompts() && lacks_bucket(store, bucket).await {
         confirm(&format!("There is no bucket {bucket}. Create it?"))?;
     }
     Ok(store.provide_bucket(bucket).await?)
+}
+
+/// Returns whether a bucket is known to be missing. Any other error is left to the upload, which
+/// needs no permission to list.
+async fn lacks_bucket(store: &Store, bucket: &str) -> bool {
+    match store {
+        // With the native API, this only looks, and the upload creates the bucket.
+        Store::Native(_) => store.provide_bucket(bucket).await.unwrap_or(false),
+        Store::S3(_) => {
+            let listed = store.has_prefix(bucket, "").await;
+            listed.is_err_and(|error| error.status() == Some(StatusCode::NOT_FOUND))
+        }
+    }
 }
 
 /// Says that a command has created a bucket on its way.

@@ -23,7 +23,6 @@ const MEMORY: &str = "memory-does-not-grow-with-object-size";
 const OF_SERVERS: [&str; 5] = [
     "the-disks-are-enough",
     "a-backup-outlives-its-store",
-    "two-sites-converge",
     "ask-before-a-server-stops",
     "only-what-shrinks-is-compressed",
 ];
@@ -58,6 +57,7 @@ tests! {
     metadata_come_back_from_a_backup
     nodes_come_and_go_by_command
     replication_survives_a_dead_node
+    two_sites_converge
 }
 
 mod soak {

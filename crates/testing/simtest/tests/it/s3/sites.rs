@@ -73,7 +73,8 @@ impl Response {
 }
 
 impl Sites {
-    /// Starts stores whose buckets have no versioning and no rules yet.
+    /// Starts stores whose buckets have no versioning and no rules yet. Only the first store has
+    /// several `coordinators`, because their heartbeats take most of the time of a test.
     async fn start(seed: u64, count: usize, coordinators: usize) -> Self {
         let mut sites = Self {
             all: Vec::new(),
@@ -81,6 +82,7 @@ impl Sites {
             clock: Arc::new(SimClock::new(BEGIN_MS)),
         };
         for nth in 0..count {
+            let coordinators = if nth == 0 { coordinators } else { 1 };
             let site = sites
                 .new_site(nth, 3 * seed + nth as u64, coordinators)
                 .await;

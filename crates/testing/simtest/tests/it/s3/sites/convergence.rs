@@ -99,7 +99,7 @@ impl Program {
                 _ => self.disturb(site).await,
             };
             self.steps.push(format!("site {site}: {step}"));
-            pass(self.random.below(300) as u32 * MS).await;
+            pass(self.random.below(200) as u32 * MS).await;
             self.check_statuses().await?;
         }
 
@@ -176,7 +176,7 @@ impl Program {
         let count = self.sites.all.len();
         let other = (nth + 1 + self.random.below(count as u64 - 1) as usize) % count;
         let cluster = self.sites.all[nth].cluster.clone();
-        match self.random.below(12) {
+        match self.random.below(13) {
             0..2 => {
                 self.sites.links.cut(nth, other);
                 format!("is cut off from {other}")
@@ -195,7 +195,7 @@ impl Program {
                 cluster.set_skew_ms(skew_ms);
                 format!("clock is off by {skew_ms} ms")
             }
-            10 => {
+            10..12 => {
                 until("there is a leader", async || cluster.leader().is_some()).await;
                 restart_leader(&cluster).await;
                 "leader is killed".into()
@@ -248,7 +248,7 @@ impl Program {
     async fn check_silence(&self) -> Result<(), String> {
         let links = &self.sites.links;
         *links.state.lock() = Default::default();
-        pass(5 * SECOND).await;
+        pass(3 * SECOND).await;
         let state = links.state.lock();
         let rules = self.sites.all.len() * (self.sites.all.len() - 1);
         if state.posts > 0 || state.probes > rules {

@@ -174,7 +174,10 @@ impl Site {
                 key_settings(config).encrypts_new_buckets = shape.has_vault;
             });
             if shape.is_listed {
-                site.configure(nth, |config| config.refills_drives = true);
+                site.configure(nth, |config| {
+                    config.refills_drives = true;
+                    config.allows_shared_disk = true;
+                });
                 site.cluster
                     .configure(Server(nth), |config| config.secrets.cluster = None);
             }

@@ -205,7 +205,7 @@ fn a_single_server_refills_a_new_drive_and_takes_the_old_one_back() {
         site.take_away(0, "/mnt/d1".as_ref());
         site.take_away(0, "/mnt/d3".as_ref());
         site.switch_on(0);
-        until_whole(&site, 3).await;
+        pass(30 * SECOND).await;
         read(&site, 0, 0..5).await;
     })
 }

@@ -248,7 +248,11 @@ impl Machine<'_> {
         let feed = self.feed_with_room(&set.name, Needs::of_version(found.table))?;
 
         let origin = match clocks {
-            Some(clocks) => Some(Origin { clocks, ..origin }),
+            Some(clocks) => Some(Origin {
+                clocks,
+                last_merge: Some((self.at, self.now_ms)),
+                ..origin
+            }),
             None => self.number_change(&set.name.bucket, origin, kind, set.lock.is_held)?,
         };
         if let Some(origin) = origin {

@@ -79,6 +79,8 @@ pub enum Action {
     Delete(VersionId),
     /// Removes the version with this id only if it is a delete marker.
     Undelete(VersionId),
+    /// Aborts the unfinished upload of a version that the sender no longer has, if there is one.
+    Abandon(VersionId),
 }
 
 /// Everything about a version that is the same at all sites, apart from its bytes.
@@ -135,7 +137,7 @@ impl Action {
             | Self::Put(version)
             | Self::BeginUpload(version)
             | Self::Complete(version, _) => Some(version.replica.id()),
-            Self::Delete(id) | Self::Undelete(id) => Some(*id),
+            Self::Delete(id) | Self::Undelete(id) | Self::Abandon(id) => Some(*id),
             Self::Part { .. } => None,
         }
     }

@@ -20,7 +20,7 @@ const FIRST: &str = "replication-survives-a-dead-node";
 const MEMORY: &str = "memory-does-not-grow-with-object-size";
 
 /// The demos of `kvfs server`. They wait for its default intervals, which is too slow for CI.
-const OF_SERVERS: [&str; 5] = [
+const OF_SERVERS: [&str; 4] = [
     "the-disks-are-enough",
     "a-backup-outlives-its-store",
     "ask-before-a-server-stops",

@@ -34,6 +34,9 @@ pub struct Origin {
     pub has_local_change: bool,
     /// The order of the changes of its attributes.
     pub clocks: AttributeClocks,
+    /// The log position and the time at which another site has last changed the version's
+    /// attributes. Lifecycle rules that depend on tags count from then.
+    pub last_merge: Option<(LogPosition, u64)>,
 }
 
 /// The numbers of the last changes of a version's attributes, at any site. 0 means no change.

@@ -323,11 +323,17 @@ impl Cluster {
         // The age of an old version counts from the time of the next newer one. A replica can
         // arrive long after that, so no version counts as older than the replicas below it.
         let mut last_arrival_ms = 0;
+        let mut rules = bucket.lifecycle.iter();
+        let uses_tags = rules.any(|rule| rule.is_enabled && !rule.filter.tags.is_empty());
         let mut seen = Vec::with_capacity(versions.len());
         for version in versions.iter().rev() {
             let own_ms = pass.confirmed(version.origin.written_at, version.origin.arrived_ms);
             if version.origin.is_replica {
                 last_arrival_ms = own_ms.max(last_arrival_ms);
+            }
+            // Otherwise, another site could have a version deleted at once by giving it a tag.
+            if let Some((at, merged_ms)) = version.origin.last_merge.filter(|_| uses_tags) {
+                last_arrival_ms = pass.confirmed(at, merged_ms).max(last_arrival_ms);
             }
             seen.push(Seen {
                 modified_ms: own_ms.max(last_arrival_ms),

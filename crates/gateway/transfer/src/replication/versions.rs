@@ -291,10 +291,15 @@ async fn read_and_send(link: &Link, batch: &[Wanted]) -> Result<Vec<(Item, Reply
         .collect())
 }
 
-/// Returns the item for a version, unless the version is gone or stays at this site. Also returns
-/// whether its content may be copied.
+/// Returns the item for a version, unless there is nothing to send. Also returns whether its
+/// content may be copied.
 async fn read(link: &Link, wanted: &Wanted) -> Result<Option<(Outgoing, bool)>> {
     let found = streams::open(link, &wanted.key, wanted.id).await?;
+    if found.is_none() && wanted.is_new {
+        // An earlier attempt may have left some parts of this version at the target.
+        let abandon = Outgoing::new(wanted.key.clone(), Action::Abandon(wanted.id));
+        return Ok(Some((abandon, false)));
+    }
     let found = found.filter(|(local, _)| is_sent(link, local, wanted.with_replicas));
     let Some((local, content)) = found else {
         return Ok(None);

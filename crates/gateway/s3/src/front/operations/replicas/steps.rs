@@ -50,6 +50,14 @@ impl Receiver<'_> {
                 let stored = self.complete(&version, &upload).await;
                 self.settle(stored, version.replica, Some(&version)).await
             }
+            Action::Abandon(id) => {
+                for upload in self.uploads_of(id).await? {
+                    store
+                        .abort(&self.name, &upload.id, self.bucket.changed_at)
+                        .await?;
+                }
+                Ok(Reply::Done)
+            }
             Action::Delete(id) => self.delete(id, false).await,
             Action::Undelete(id) => self.delete(id, true).await,
         }
@@ -90,11 +98,23 @@ impl Receiver<'_> {
             _ => return Err(conflict(replica.id())),
         };
 
-        let new = merged(ours, theirs);
+        // The commit would refuse to end a retention in the mode COMPLIANCE. The other attributes
+        // are merged anyway, and the sender learns about the difference that remains.
+        let mut new = merged(ours, theirs);
+        let now_ms = self.call.front.clock.wall_ms();
+        let retention = ours.lock.allow_retention(new.lock.retention, now_ms, true);
+        if retention.is_err() {
+            new.lock.retention = ours.lock.retention;
+        }
         if new != *ours {
             self.allow_merge(ours, &new)?;
             let stored = store.store_merged(&self.name, &local, new, self.bucket.changed_at);
             stored.await.map_err(explain_lock)?;
+        }
+        if retention.is_err() {
+            let message = "A GOVERNANCE retention cannot replace the COMPLIANCE retention that the \
+                version has at the target. Extend the target's retention to the same date.";
+            return Err(S3Error::new(Code::AccessDenied, message));
         }
         Ok(Reply::Done)
     }
@@ -105,6 +125,24 @@ impl Receiver<'_> {
         let store = self.call.store();
         let attributes = self.allow_version(version).await?;
         let initiator = initiator(version);
+        for upload in self.uploads_of(version.replica.id()).await? {
+            if upload.initiator == initiator && encryption(&upload) == attributes.encryption {
+                let parts = self.received_parts(&upload.id).await?;
+                let numbers = parts.iter().map(|part| part.number).collect();
+                return Ok(Reply::Upload(upload.id, numbers));
+            }
+            // These parts have other content, or the default encryption of the bucket has changed.
+            store
+                .abort(&self.name, &upload.id, self.bucket.changed_at)
+                .await?;
+        }
+
+        let id = store.begin_upload(&self.name, &initiator, None, attributes);
+        Ok(Reply::Upload(id.await?, Vec::new()))
+    }
+
+    /// Returns the unfinished uploads of the replica with this id.
+    async fn uploads_of(&self, id: VersionId) -> Result<Vec<Upload>> {
         let request = ListRequest {
             what: Listed::Uploads,
             prefix: self.name.key.as_bytes().to_vec(),
@@ -113,26 +151,22 @@ impl Receiver<'_> {
             after_place: None,
             limit: SEARCHED_UPLOADS,
         };
-        for entry in store.browse(&self.name.bucket, &request).await?.entries {
-            let Entry::Upload { key, upload } = entry else {
-                continue;
-            };
-            if key != request.prefix || upload.initiator != initiator {
-                continue;
+        let page = self
+            .call
+            .store()
+            .browse(&self.name.bucket, &request)
+            .await?;
+        let start = format!("{MARK} {id} ");
+        let mut uploads = Vec::new();
+        for entry in page.entries {
+            if let Entry::Upload { key, upload } = entry
+                && key == request.prefix
+                && upload.initiator.starts_with(&start)
+            {
+                uploads.push(*upload);
             }
-            if encryption(&upload) == attributes.encryption {
-                let parts = self.received_parts(&upload.id).await?;
-                let numbers = parts.iter().map(|part| part.number).collect();
-                return Ok(Reply::Upload(upload.id, numbers));
-            }
-            // The default encryption of the bucket has changed, so these parts are of no use.
-            store
-                .abort(&self.name, &upload.id, self.bucket.changed_at)
-                .await?;
         }
-
-        let id = store.begin_upload(&self.name, &initiator, None, attributes);
-        Ok(Reply::Upload(id.await?, Vec::new()))
+        Ok(uploads)
     }
 
     async fn put_part(

@@ -154,6 +154,10 @@ async fn expire(site: &Site) -> usize {
         <NoncurrentVersionExpiration><NoncurrentDays>1</NoncurrentDays>\
         </NoncurrentVersionExpiration><Expiration><ExpiredObjectDeleteMarker>true\
         </ExpiredObjectDeleteMarker></Expiration></Rule></LifecycleConfiguration>";
+    apply(site, rules).await
+}
+
+async fn apply(site: &Site, rules: &str) -> usize {
     site.ok("PUT /docs?lifecycle", rules).await;
     let applied = site
         .run
@@ -257,6 +261,54 @@ fn an_outdated_copy_from_before_the_rule_does_not_become_current() {
         // This is what the reason of the failure advises.
         sites.all[0].put("k", "right").await;
         pass(30 * SECOND).await;
+        sites.compare().await.unwrap();
+    });
+}
+
+#[test]
+fn a_tag_from_another_site_starts_the_age_of_a_version_again() {
+    on_one_thread(async {
+        let rules = "<LifecycleConfiguration><Rule><Status>Enabled</Status><Filter><Tag><Key>t\
+            </Key><Value>trash</Value></Tag></Filter><NoncurrentVersionExpiration><NoncurrentDays>1\
+            </NoncurrentDays></NoncurrentVersionExpiration></Rule></LifecycleConfiguration>";
+        let sites = Sites::pair(false).await;
+        let old = sites.all[1].put("k", "old").await;
+        sites.all[1].put("k", "new").await;
+        pass(2 * DAY_SECONDS * SECOND).await;
+        assert_eq!(sites.all[0].set_tag(&old, "trash").await.status, 200);
+        sites.settle().await;
+
+        assert_eq!(apply(&sites.all[1], rules).await, 2);
+        pass(2 * DAY_SECONDS * SECOND).await;
+        assert_eq!(apply(&sites.all[1], rules).await, 1);
+    });
+}
+
+#[test]
+fn a_conflict_of_retentions_is_reported_and_does_not_stop_a_legal_hold() {
+    on_one_thread(async {
+        let sites = Sites::pair(false).await;
+        let path = sites.all[0].put("k", "x").await;
+        let retain = async |site: usize, mode: &str, year: u32| {
+            let date = format!("<RetainUntilDate>{year}-01-01T00:00:00Z</RetainUntilDate>");
+            let retention = format!("<Retention><Mode>{mode}</Mode>{date}</Retention>");
+            sites.all[site]
+                .ok(&format!("PUT {path}&retention"), &retention)
+                .await;
+        };
+        sites.settle().await;
+        sites.links.cut(0, 1);
+        retain(0, "GOVERNANCE", 2032).await;
+        retain(1, "COMPLIANCE", 2030).await;
+        sites.all[0].set_hold(&path, "ON").await;
+        sites.links.mend();
+        sites.settle().await;
+        assert_eq!(sites.all[1].head(&path).await.header(HOLD), "ON");
+        let failures = sites.all[0].failures().await;
+        assert!(failures.contains("to the same date"), "{failures}");
+
+        retain(1, "COMPLIANCE", 2032).await;
+        sites.settle().await;
         sites.compare().await.unwrap();
     });
 }

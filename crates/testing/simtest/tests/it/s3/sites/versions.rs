@@ -225,3 +225,26 @@ fn a_target_that_was_set_back_to_a_snapshot_is_filled_again() {
         assert_eq!(sites.all[1].head(&lost).await.status, 200);
     });
 }
+
+#[test]
+fn a_version_that_is_deleted_during_its_copy_leaves_no_upload() {
+    on_one_thread(async {
+        let sites = Sites::pair(false).await;
+        let has_upload = async || {
+            let uploads = sites.all[1].ok("GET /docs?uploads", "").await;
+            uploads.body.contains("<Upload>")
+        };
+        sites.settle().await;
+        sites.links.fail(0, 1, Fault::CutAfterStreams(1));
+        let id = sites.all[0].upload("k", "", &["1", "2"]).await.version();
+        pass(10 * SECOND).await;
+        assert!(has_upload().await);
+
+        sites.all[0]
+            .ok(&format!("DELETE /docs/k?versionId={id}"), "")
+            .await;
+        sites.links.mend();
+        sites.settle().await;
+        assert!(!has_upload().await);
+    });
+}

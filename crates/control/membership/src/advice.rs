@@ -95,7 +95,8 @@ impl Advice<'_> {
     fn server_down(&self, name: &str) -> Warning {
         let leaves = |node: &NodeInfo| names::server(&node.addr) == Some(name);
         let start = format!(
-            "start {name}. If its machine is broken, start a new machine with the same server name"
+            "start {name}. If its machine is broken, start a new machine with the same server \
+             name and settings"
         );
         let mut disks = self.nodes.iter().filter(|node| leaves(node));
         let step = if !disks.all(|node| self.overdue.contains(&node.id)) {
@@ -168,7 +169,7 @@ impl Advice<'_> {
                 condition.unwrap_or(DiskCondition::Dead).phrase(),
                 format!(
                     "check the cable of {disk} and the kernel log. If the disk is broken, mount a \
-                     new disk at its path, and restart {name}"
+                     new disk at its path, restart {name}, and read the status again"
                 ),
             )
         } else {
@@ -308,9 +309,14 @@ fn unready(name: &str, report: &Report) -> Option<Warning> {
         .as_ref()
         .filter(|_| report.uptime_seconds >= STARTS_WITHIN_SECONDS)?;
     let problem = format!("server {name} is not ready for clients ({why})");
-    let step = report.remedy.clone().unwrap_or(Step::by_hand(format!(
-        "check that {name} reaches the other servers, and read its log"
-    )));
+    let step = report
+        .remedy
+        .clone()
+        .unwrap_or(Step::by_hand(if report.expects.is_empty() {
+            format!("deal with any other warning first, and then read the log of {name}")
+        } else {
+            format!("check that {name} reaches the other servers, and read its log")
+        }));
     Some(Warning::new(Code::ServerUnready, name, problem).then(step))
 }
 

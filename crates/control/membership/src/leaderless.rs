@@ -138,8 +138,8 @@ fn without_leader(roster: &Roster, newest: &Report) -> (String, Option<Step>) {
     } else {
         Step::run(
             format!(
-                "{advice}. A recovery without them gives up whatever only they have stored. Only \
-                 if the disks of {} are gone for good, run",
+                "{advice}. Only if the disks of {} are gone for good, give up whatever no other \
+                 disk has, and recover the store with",
                 lost.join(" and ")
             ),
             format!("kvfs cluster recover --lost {}", lost.join(",")),

@@ -27,8 +27,8 @@ pub use self::figures::repair;
 
 /// The step for unreadable objects, if no disk or server can be brought back.
 const RESTORE_OBJECTS: &str = "reconnect any disk that was taken out, because it may have the \
-    missing data. Otherwise restore that data from a backup with `kvfs backup fill TARGET`, or \
-    upload the listed objects again. Delete only the objects that you cannot get back";
+    missing data. Otherwise upload the listed objects again or, if you have a backup, run `kvfs \
+    backup fill` with its location. Delete only the objects that you cannot get back";
 
 /// Returns the summary of a store that has a leader.
 pub fn summarize(status: &ClusterStatus) -> HealthSummary {
@@ -67,7 +67,8 @@ pub fn summarize_local(local: &LocalStatus) -> Option<HealthSummary> {
         code: verdict.code,
         data: vec![
             verdict.headline.clone(),
-            "this does not mean that objects are lost, but kvfs cannot check them now".into(),
+            "the outage itself has deleted no objects, but treat them as at risk until it is over"
+                .into(),
         ],
         clients: format!("can neither read nor write through server {}", local.server),
         is_disrupted: true,
@@ -122,7 +123,11 @@ impl Access {
         } else if outlook.can_write {
             Self::Full
         } else if outlook.has_all_data && !outlook.can_read {
-            Self::Stopped(reason)
+            // No server is ready. If that is for lack of disks for uploads, reads still work.
+            match &outlook.reasons[..] {
+                [of_uploads, _] => Self::NoUploads(of_uploads.clone()),
+                _ => Self::Stopped(reason),
+            }
         } else {
             Self::NoUploads(reason)
         }
@@ -181,6 +186,9 @@ fn data(status: &ClusterStatus, verdict: &Verdict, counts: HealthCounts) -> Vec<
         ),
         VerdictCode::Checking | VerdictCode::Unavailable => compat::state_of_data(verdict).into(),
     };
+    if verdict.code == VerdictCode::Reduced && report.disks_may_fail == Some(0) {
+        first += "; some data is at risk, because it may have no redundancy left";
+    }
     let log_replica = status.tails.as_ref().map(|tails| tails.state);
     if verdict.code != VerdictCode::Unprotected
         && matches!(log_replica, Some(TailState::Lapsed | TailState::Off))

@@ -122,7 +122,7 @@ function figures({ nodes, space, compression }, usage, traffic) {
   const tiles = [
     ['Stored', usage && `${isPartial ? 'over ' : ''}${size(sum(buckets, it => it.bytes))}`,
       `${count(sum(buckets, it => it.objects), 'object')} in ${count(buckets.length, 'bucket')}${saving}`],
-    space ? ['Usable', size(space.usable_bytes), aboutSpace(space)] : ['Free, for all copies', size(sum(disks, it => it.free_bytes)),
+    space ? ['Usable', size(space.usable_bytes), nodes.some(isAway) ? 'until all disks are back' : aboutSpace(space)] : ['Free, for all copies', size(sum(disks, it => it.free_bytes)),
       `of ${size(sum(disks, it => it.total_bytes))} on ${count(disks.length, 'disk')}`],
     ['Requests', samples.length && number(Math.round(requests)), 'measured in the last hour'],
     ['Failed requests', samples.length && share('server_errors_per_s'), `${share('client_errors_per_s')} refused or not found`],

@@ -73,7 +73,7 @@ function whatToDo({ health, warnings = [], nodes = [] }) {
   const newDisk = nodes.find(hasNewDisk);
   // A problem that begins with the name of a server or disk must not get a capital letter.
   return html`${when(health.advice, () => paragraph(health.advice))}
-    ${when(hasOneDisk, () => quiet(acceptsOneDisk() ? 'Warn me again' : 'One disk is enough', toggleOneDisk))}
+    ${when(hasOneDisk, () => quiet(acceptsOneDisk() ? 'Warn me again' : 'Accept the risk of one disk', toggleOneDisk))}
     ${problems.slice(0, MOST_PROBLEMS).map(text => html`<p class="risk">${prose(/^(a restore|the|server|disk) /.test(text) ? sentence(text) : `${text}.`)}</p>`)}${step(health.next)}
     ${when(newDisk, () => html`<p><a href=${`#/servers/${encodeURIComponent(newDisk.addr)}`}>Show the new disk</a></p>`)}`;
 }

@@ -380,6 +380,7 @@ async fn a_denial_on_one_server_is_explained_by_another() -> Result<()> {
     servers[1].kill();
     root.until("doctor", "were not checked").await?;
     servers[2].kill();
+    root.until("doctor", "can neither read nor write").await?;
     root.until("status", "unavailable").await
 }
 

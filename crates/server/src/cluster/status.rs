@@ -409,6 +409,18 @@ fn rename(status: &mut ClusterStatus, roster: &Roster) {
     for warning in &mut status.warnings {
         warning.text = match warning.code {
             WarningCode::CoordinatorDown => without_advice(&warning.text, ". "),
+            // The error of a write names the disks by their numbers.
+            WarningCode::BackupFails => {
+                status
+                    .nodes
+                    .iter()
+                    .fold(renamed(&warning.text), |text, node| {
+                        text.replace(
+                            &format!(" {}: ", node.id),
+                            &format!(" {}: ", renamed(&node.addr)),
+                        )
+                    })
+            }
             _ => renamed(&warning.text),
         };
     }

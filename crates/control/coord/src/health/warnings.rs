@@ -86,8 +86,10 @@ pub(crate) fn all(
             .is_some_and(|status| status.is_full())
         {
             let text = format!("disk {addr} is full and accepts no new data");
-            let step =
-                Step::by_hand("add a disk, or delete objects or other files to free some space");
+            let step = Step::by_hand(
+                "add a disk to the same server, or delete objects or other files to free some \
+                 space",
+            );
             warnings.push(Warning::new(Code::NodeFull, addr, text).then(step));
         }
         if row.state == NodeState::Draining

@@ -50,7 +50,8 @@ impl Advice<'_> {
             Ok(setting) => format!(
                 ". To shrink the store instead, which can lower its protection, first run `kvfs \
                  cluster redundancy {setting}`, `kvfs \
-                 bucket rewrite --all --wait` and `kvfs gc --apply`"
+                 bucket rewrite --all --wait` and `kvfs gc --apply`. The status then offers the \
+                 removal"
             ),
             Err(bytes) => format!(
                 ". The store cannot shrink instead, because the other disks have no room for {} \

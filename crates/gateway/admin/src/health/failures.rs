@@ -21,7 +21,8 @@ pub(super) fn describe(
     let only = match (code, disks_may_fail(status)) {
         (VerdictCode::Unprotected, _) => "all data in the store is lost if its disk fails",
         (VerdictCode::Unreadable, None | Some(0)) => {
-            "more data can be lost if another disk or server fails"
+            "kvfs promises nothing while data is unreadable, so assume that another failure can \
+             lose more"
         }
         (_, None) => "what the store would survive is not known until kvfs has checked its disks",
         (_, Some(disks)) => {

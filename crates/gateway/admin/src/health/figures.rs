@@ -112,7 +112,10 @@ pub(super) fn metadata(status: &ClusterStatus) -> String {
     let restore_test = status
         .rehearsal_age_seconds
         .map_or(String::new(), |seconds| {
-            format!("; a restore was rehearsed {} ago", span(seconds))
+            format!(
+                "; a restore was rehearsed with success {} ago",
+                span(seconds)
+            )
         });
     format!(
         "the internal copy of the metadata is {} old{restore_test}",

@@ -234,7 +234,7 @@ async function sessions({ browser, tab, store, step, isLong }) {
     await tab.load(`/ui/${new URL(url).hash}`);
     await tab.shows('h1', /unprotected/);
     assert.doesNotMatch(await tab.text('main'), /safe|does not (answer|respond)/i);
-    await tab.press('One disk is enough');
+    await tab.press('Accept the risk of one disk');
     await tab.load('/ui/?again');
     await tab.shows('h1', /runs on one disk/);
   });

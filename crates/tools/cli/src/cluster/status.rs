@@ -192,6 +192,12 @@ fn figures(out: &mut dyn Write, status: &ClusterStatus, summary: &HealthSummary)
     }
     write!(out, "store     {}", OneLine(&summary.hardware))?;
     match &status.space {
+        // While disks are down, new objects may not get the usual redundancy, so it is not named.
+        Some(space) if summary.counts.disks_up < status.nodes.len() as u64 => writeln!(
+            out,
+            "; {} usable until all are back",
+            human(space.usable_bytes)
+        )?,
         Some(space) => writeln!(out, "; {}", crate::output::usable(space))?,
         None => writeln!(out)?,
     }

@@ -4,7 +4,7 @@ use std::io::{self, Write};
 
 use anyhow::{Result, ensure};
 use api::doctor::Finding;
-use api::endpoints::DOCTOR;
+use api::endpoints::{DOCTOR, LOCAL_STATUS};
 use api::verdict::VerdictCode;
 use clap::Args;
 
@@ -30,7 +30,14 @@ pub struct Doctor {
 impl Doctor {
     /// Runs the command.
     pub async fn run(self, session: &mut Session<'_>) -> Result<()> {
-        let found = session.gateway_admin()?.fetch(&DOCTOR).await?;
+        let gateway = session.gateway_admin()?;
+        let mut found = gateway.fetch(&DOCTOR).await?;
+        // Without a leader, the server can still say why. The findings are useful without that.
+        if found.health.is_none()
+            && let Ok(local) = gateway.fetch(&LOCAL_STATUS).await
+        {
+            found.health = admin::health::summarize_local(&local);
+        }
         session.show(&found, |out, found| {
             let mut findings = found.findings.clone();
             if let Some(summary) = &found.health {

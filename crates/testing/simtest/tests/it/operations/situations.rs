@@ -51,6 +51,13 @@ const STORIES: &[(&[usize], &[Action])] = &[
         ],
     ),
     (
+        &[2],
+        &[
+            Swap(0, 1),
+            Look("One of two disks is empty after a restart"),
+        ],
+    ),
+    (
         &[4],
         &[
             Look("One server with four disks"),

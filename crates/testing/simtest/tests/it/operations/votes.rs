@@ -75,7 +75,7 @@ fn vote_leaves_a_lost_server_with_its_copies() {
         site.cluster.kill(Server(voters[0]));
 
         let check = format!("kvfs cluster check --without {}", Server(leader));
-        expect(&site, leader, &check, 11, "needs 2 of 3 votes").await;
+        expect(&site, leader, &check, 11, "needs 2 of its 3 voting servers").await;
         expect(&site, leader, &(check + " --wait 2m"), 0, "may stop").await;
         site.cluster.kill(Server(leader));
         pass(3 * SECOND).await;

@@ -79,6 +79,26 @@ def write_and_read(servers):
             assert server.store.s3.get_object(Bucket="docs", Key=key)["Body"].read() == body
 
 
+def lose_and_return_first_drive(server, servers):
+    """Without its first drive, a server joins as a new member. It then has two data directories."""
+    drive = Path(server.name, "data1")
+    server.kill()
+    drive.rename("unmounted")
+    drive.mkdir()
+    server.start()
+    publish(servers)
+    until(lambda: server.passes("cluster") and Path(server.name, "data2/.kvfs/meta/identity").exists())
+
+    server.kill()
+    shutil.rmtree(drive)
+    Path("unmounted").rename(drive)
+    server.start()
+    publish(servers)
+    write_and_read(servers)
+    until(lambda: servers[1].kvfs("status")["data"]["state"] == "safe")
+    assert len(servers[1].kvfs("status")["nodes"]) == 8
+
+
 def main(servers):
     *early, late = reversed(servers) if HAS_URLS else servers
     late.start(MINIO_ROOT_USER=KEY[0], MINIO_ROOT_PASSWORD="another password")
@@ -101,6 +121,9 @@ def main(servers):
     Path("hosts").write_text("")
     publish([server.start() for server in servers])
     write_and_read(servers)
+
+    if HAS_URLS:
+        lose_and_return_first_drive(late, servers)
 
     # An emptied server joins again with the root key, unless everybody knows that key.
     late.kill()

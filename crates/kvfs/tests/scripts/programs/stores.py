@@ -26,6 +26,8 @@ class Store:
         self.url, self.key, self.secret, self.region = url, key, secret, region
         config = Config(region_name=region, max_pool_connections=16, signature_version="s3v4")
         self.s3 = boto3.client("s3", endpoint_url=url, aws_access_key_id=key, aws_secret_access_key=secret, config=config)
+        # A get from the read cache could hide that the disks have lost an object.
+        self.s3.meta.events.register("before-send.s3.GetObject", lambda request, **_: request.headers.update({"Cache-Control": "no-cache"}))
         # boto3 returns versions and delete markers apart.
         self.s3.meta.events.register("after-call.s3.ListObjectVersions", keep_order)
 

@@ -5,7 +5,7 @@ use std::io::{self, Write};
 use std::path::{Component, Path, PathBuf};
 
 use domain::encryption::Envelope;
-use domain::record::{ObjectName, StripeRow};
+use domain::record::{BodyKind, ObjectName, StripeRow};
 use domain::stripe::Unit;
 use domain::{ChunkId, StripeId};
 use erasure::Codec;
@@ -141,7 +141,8 @@ fn copy<'a>(
     mut file: File,
 ) -> io::Result<Result<u64, Unsaved>> {
     let mut size = 0;
-    for body in bodies {
+    // A list of parts has no bytes of its own. Its encoding only sums up those of its parts.
+    for body in bodies.filter(|body| body.row.kind != BodyKind::Parts) {
         let decryptor = body
             .encoding
             .envelope

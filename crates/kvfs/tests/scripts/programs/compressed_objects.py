@@ -66,7 +66,9 @@ def check(server, bucket):
 
 
 def run(*arguments, cwd="."):
-    return subprocess.check_output([KVFS, *arguments], cwd=cwd, env=os.environ | SECRET)
+    done = subprocess.run([KVFS, *arguments], cwd=cwd, env=os.environ | SECRET, capture_output=True, check=False)
+    assert done.returncode == 0, (arguments[:2], done.returncode, done.stdout[:2000], done.stderr)
+    return done.stdout
 
 
 def check_files(directory):

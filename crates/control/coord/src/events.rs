@@ -96,7 +96,8 @@ async fn look(
     let mut news: Vec<_> = elected.iter().cloned().collect();
     news.extend(changed_nodes(core, &known.down));
     if is_reduced && !known.is_reduced {
-        news.push(Event::new(EventKind::DataReduced, "").with(lacking));
+        // Unlike the status, this does not count the copies on disks that are only down.
+        news.push(Event::new(EventKind::DataReduced, "").with(format!("at least {lacking}")));
     }
     if lacking == 0 && known.is_reduced {
         news.push(Event::new(EventKind::DataComplete, ""));

@@ -67,7 +67,7 @@ function heading(name, disks, server) {
     server?.address,
     count(disks.length, 'disk'),
     server && roleOf(server),
-    server?.version && `version ${server.version}`,
+    server?.version && `version ${server.version.replace(/ \(level \d+\)/, '')}`,
     domains.size > 0 && `domain ${[...domains].join(', ')}`,
   ];
   return html`<span class="server"><strong>${name}</strong>

@@ -90,6 +90,10 @@ fn of_data(status: &ClusterStatus, disks: u32) -> String {
         " more"
     };
     let survives = match disks {
+        // Servers on one machine can share a device, and then the store survives any one of them.
+        0 if shared_devices(status).is_some() => {
+            return "data can be lost if one physical device fails".into();
+        }
         0 => return format!("data can be lost if one{more} disk or its server fails"),
         1 => format!("the data survives the loss of any one{more} disk"),
         _ => format!("the data survives the loss of any {disks}{more} disks"),

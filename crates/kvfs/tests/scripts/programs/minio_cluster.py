@@ -145,6 +145,12 @@ def main(servers):
         os.mkdir(f"{late.name}/data2")
         publish([*early, late.start()])
         until(lambda: late.passes("cluster/read") and Path(f"{late.name}/data2/kvfs").is_dir())
+    else:
+        # A server that was added by hand can store the secret, and then do without the variable.
+        Path(late.name, "data1/.kvfs/secrets/cluster").write_text(early[0].kvfs("cluster", "secret")["secret"])
+        late.kill()
+        publish([*early, late.start()])
+        until(lambda: late.passes("cluster/read"))
     assert [bucket["Name"] for bucket in late.store.s3.list_buckets()["Buckets"]] == ["docs"]
 
     shell("mkdir -p used/data1/.minio.sys && echo {} > used/data1/.minio.sys/format.json")

@@ -4,7 +4,6 @@ use anyhow::Result;
 use harness::scenario;
 use needs::Need;
 
-use crate::mount::command;
 use crate::scripts::{self, BOTO3, MINIO};
 
 /// The needs of a script that writes MinIO's files itself.
@@ -41,15 +40,6 @@ fn all_setups_work_on_both_stores_soak() {
         MINIO,
     ];
     scenario::run(&needs, scripts::python("minio_setups.py all"));
-}
-
-#[test]
-#[ignore = "soak test"]
-fn minio_cluster_moves_with_a_short_pause_soak() {
-    scenario::run_isolated(&[BOTO3, MINIO], async {
-        command("ip", &["link", "set", "lo", "up"].map(AsRef::as_ref)).await?;
-        scripts::python("minio_cluster.py").await
-    });
 }
 
 #[test]

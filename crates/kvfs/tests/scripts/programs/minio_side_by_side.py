@@ -9,7 +9,7 @@ from pathlib import Path
 
 from machines import Place, isolate, shell
 from minio_tools import mc, policy_file, send, status, with_key
-from stores import KVFS, Store, start_server, until
+from stores import KVFS, Store, compare, start_server, until
 
 isolate()
 ROOT, DRIVES = ("admin", "the root password"), "http://minio{1...4}/run/host/data{1...2}"
@@ -53,6 +53,10 @@ def write(s3, objects, stop):
     return nth
 
 
+def times(store):
+    return {entry["Key"]: int(entry["LastModified"].timestamp()) for entry in store.s3.list_objects_v2(Bucket="photos")["Contents"]}
+
+
 def check(store, objects):
     ann, job = with_key(store, "ann").s3, with_key(store, "job").s3
     keys = [entry["Key"] for entry in ann.list_objects_v2(Bucket="photos")["Contents"]]
@@ -64,6 +68,7 @@ def check(store, objects):
 def main():
     old_servers, old = start(f"{os.environ['MINIO']} server '{DRIVES}'", 9000)
     for line in f"""mb s/photos s/private
+        version enable s/private
         admin policy create s gallery {policy_file("Allow s3:* photos photos/*")}
         admin user add s ann secret-of-ann
         admin group add s staff ann
@@ -77,14 +82,18 @@ def main():
         steps = run(f"minio server --check '{DRIVES}'").stdout
         port, drives = re.search(r"--address :(\d+)", steps)[1], re.search(r"^ +(http://.*)", steps, re.M)[1]
         exports = " && ".join(re.findall(r"^ +(export .*)", steps, re.M))
-        copy, last, compare = (f"{exports} && {line}" for line in re.findall(r"^ +(kvfs import .*)", steps, re.M))
+        copy, last, comparison = (f"{exports} && {line}" for line in re.findall(r"^ +(kvfs import .*)", steps, re.M))
         new_servers, new = start(f"minio server --address :{port} '{drives}'", port)
         until(lambda: len(objects) > 30)
         assert all(run(copy).returncode in (0, 10) for _ in range(2))
     finally:
         stop.set()
     print(writer.result(), "changes")
-    assert run(last).returncode == 0 and run(compare).returncode == 0
+    for body in b"first", b"second":
+        old.s3.put_object(Bucket="private", Key="k", Body=body)
+    old.s3.delete_object(Bucket="private", Key="k")
+    assert run(last).returncode == 0 and run(comparison).returncode == 0
+    assert compare(old, new, "private", True) == 3 and times(old) == times(new)
     check(new, objects)
     assert f"Objects count: {len(objects)}" in mc(new, "stat s/photos")
     assert "no-expiry" in mc(new, "admin user svcacct info s job") and "ann" in mc(new, "admin accesskey info s job")

@@ -155,8 +155,8 @@ def other_store(bucket, site, keeps_deleted):
 
 def minio():
     with stores.minio() as site:
-        create("minio", site)
-        other_store("minio", site, keeps_deleted=False)
+        create("to-minio", site)
+        other_store("to-minio", site, keeps_deleted=False)
 
 
 def garage():

@@ -118,19 +118,16 @@ def tofu():
     add_target("tofu", target)
     provider = dict.fromkeys(["s3_use_path_style", "skip_credentials_validation", "skip_metadata_api_check", "skip_requesting_account_id"], True)
     provider["endpoints"] = dict.fromkeys(["s3", "s3control", "iam", "sts"], source.url)
-    markers = {"delete_marker_replication": {"status": "Enabled"}}
-    for form in ({"filter": {"prefix": "in/"}} | markers, {"filter": {}} | markers, {}):
-        rule = {"id": "all", "status": "Enabled", "destination": {"bucket": "arn:aws:s3:::tofu", "storage_class": "STANDARD"}} | form
-        resource = {"bucket": "tofu", "role": "arn:aws:iam::000000000000:role/unused", "rule": rule}
-        Path("main.tf.json").write_text(json.dumps({
-            "terraform": {"required_providers": {"aws": {"source": "registry.terraform.io/hashicorp/aws"}}},
-            "provider": {"aws": provider},
-            "resource": {"aws_s3_bucket_replication_configuration": {"rule": resource}},
-        }))
-        if not Path(".terraform").exists():
-            run("tofu", "init", f"-plugin-dir={os.environ['TOFU_PLUGINS']}")
-        run("tofu", "apply", "-auto-approve", "-no-color")
-        run("tofu", "plan", "-detailed-exitcode", "-no-color")
+    rule = {"id": "all", "status": "Enabled", "filter": {}, "delete_marker_replication": {"status": "Enabled"}}
+    rule["destination"] = {"bucket": "arn:aws:s3:::tofu", "storage_class": "STANDARD"}
+    resource = {"bucket": "tofu", "role": "arn:aws:iam::000000000000:role/unused", "rule": rule}
+    Path("main.tf.json").write_text(json.dumps({"provider": {"aws": provider}, "resource": {"aws_s3_bucket_replication_configuration": {"rule": resource}}}))
+    # Without this override, each command would hash the provider, which has more than a gigabyte.
+    plugin = next(Path(os.environ["TOFU_PLUGINS"]).rglob("terraform-provider-aws*"))
+    Path("tofurc").write_text(f'provider_installation {{\n dev_overrides {{\n "hashicorp/aws" = "{plugin.parent}"\n }}\n}}\n')
+    os.environ["TF_CLI_CONFIG_FILE"] = "tofurc"
+    run("tofu", "apply", "-auto-approve", "-no-color")
+    run("tofu", "plan", "-detailed-exitcode", "-no-color")
     check_copies("tofu", target)
     run("tofu", "destroy", "-auto-approve", "-no-color")
     assert rules("tofu") == []

@@ -123,9 +123,15 @@ async fn describe(
     state: &RuleState,
 ) -> Result<RuleReport> {
     let mut lag_ms = 0;
-    if state.waiting > 0 && !state.is_lost {
+    if state.waiting > 0 {
+        // The feed may refuse a lost cursor, but it still has the newest of the waiting changes.
+        let start = if state.is_lost {
+            Start::Last(state.waiting)
+        } else {
+            Start::After(state.cursor)
+        };
         let query = PageQuery {
-            start: Start::After(state.cursor),
+            start,
             prefix: Vec::new(),
             limit: 1,
             is_for_restore: false,

@@ -66,7 +66,7 @@ def commands():
     check_copies("photos", target)
     assert target.s3.head_object(Bucket="photos", Key="in/old")["ReplicationStatus"] == "REPLICA"
     assert rules("photos", "--to", "photos")[0]["prefix"] == "in/"
-    assert "--off" in run(KVFS, "target", "remove", "photos", code=1)
+    assert "--off" in run(KVFS, "target", "remove", "photos", code=4)
     assert rules("photos", "--to", "photos", "--off") == []
 
     Path("store.toml").write_text('[buckets.photos]\nversions = true\nreplicate = [{ to = "photos" }]\n')

@@ -37,7 +37,7 @@ async fn repeated_gets_hit_the_cache_unless_they_forbid_it_or_memory_is_small() 
         let metrics = servers[0].metrics().await?;
         let hits = metrics
             .lines()
-            .find_map(|line| line.strip_prefix("kvfs_read_cache_hit_bytes_total "));
+            .find_map(|line| line.strip_prefix("kvfs_read_cache_hit_bytes_total{} "));
         let hits: usize = hits.context("no metric of the cache")?.parse()?;
         ensure!(hits == 2 * hit_bytes, "{hits} bytes of hits with {memory}");
     }

@@ -44,7 +44,7 @@ fn settings_and_disks_are_changed_by_name() {
     let path = site.servers[0].disks[1].clone();
     let disk = format!("a:{}", path.display());
     shell.says("disk list", 0, &disk);
-    shell.says(&format!("node relabel {disk} --weight 7"), 0, "2.a.kvfs");
+    shell.says(&format!("node relabel {disk} --weight 7"), 0, &disk);
     for flag in ["--drain", "--lose"] {
         shell.run(&format!("repair plan {flag} {disk}"));
     }

@@ -216,8 +216,8 @@ impl<'a> Reading<'a> {
 
     /// Requests the data shards that local parity should have replaced, after that has failed.
     fn read_skipped(&mut self, error: &ReadError) {
-        tracing::error!(%error, "the parity of a stripe does not match its data, so the data shards \
-            are read instead; this stripe would not survive the loss of a disk");
+        tracing::error!(%error, "the parity of a stripe does not match its data, so the data \
+            shards are read instead; this stripe would not survive the loss of a disk");
         self.skipped = ShardSet::default();
         self.have.retain(|index, _| self.wanted.contains(*index));
         self.widen(self.lacking());

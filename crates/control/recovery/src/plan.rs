@@ -163,18 +163,18 @@ pub async fn make(
              of later objects would be deleted: look for a newer data directory or backup"
         ));
     }
-    name_disks(&mut plan, survey);
-    Ok(plan)
+    Ok(with_disk_names(plan, survey))
 }
 
 /// Replaces the addresses in the sentences of a plan by servers and paths.
-fn name_disks(plan: &mut RecoveryPlan, survey: &Survey) {
+fn with_disk_names(mut plan: RecoveryPlan, survey: &Survey) -> RecoveryPlan {
     let disk_names = DiskNames::of_mounts(survey.mounts());
     plan.new_disk_names.clone_from(&plan.new_disks);
     let sentences = plan.obstacles.iter_mut().chain(&mut plan.may_lack);
     for text in sentences.chain(&mut plan.new_disk_names) {
         *text = disk_names.apply(text);
     }
+    plan
 }
 
 /// Names the objects of the history that the plan drops, and asks the operator to choose.

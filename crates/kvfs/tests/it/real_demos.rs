@@ -19,8 +19,9 @@ const FIRST: &str = "replication-survives-a-dead-node";
 /// The demo that measures memory. That needs the release binary, so it only has a soak test.
 const MEMORY: &str = "memory-does-not-grow-with-object-size";
 
-/// The demos of `kvfs server`. They wait for its default intervals, which is too slow for CI.
-const OF_SERVERS: [&str; 4] = [
+/// The demos of `kvfs server`. Most wait for its default intervals, which is too slow for CI.
+const OF_SERVERS: [&str; 5] = [
+    "two-sites-converge",
     "the-disks-are-enough",
     "a-backup-outlives-its-store",
     "ask-before-a-server-stops",

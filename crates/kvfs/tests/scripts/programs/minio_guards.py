@@ -46,7 +46,7 @@ def each_call_needs_its_right(root):
     temporary = with_key(root, session["AccessKeyId"], session["SecretAccessKey"])
     for method, path, needs_root in ROUTES:
         line = f"{method} {path}?accessKey=writer&name=x&bucket=docs&action=restart"
-        is_about_keys = "service-account" in path or "access-keys" in path
+        is_about_keys = "service-account" in path or "access-key" in path
         for caller in [*[writer] * (not is_about_keys), limited, with_key(root, root.key), *[manager] * bool(needs_root)]:
             assert admin(caller, line)[0] == 403, (caller.key, line)
         assert admin(temporary, line, token=session["SessionToken"])[0] == 403, line
@@ -100,6 +100,7 @@ def users_manage_only_their_own_keys(root):
     assert admin(user, "PUT add-service-account", encrypted(user, dict(targetUser="manager")))[0] == 403
     assert admin(user, "GET list-service-accounts?user=manager")[0] == admin(renewed, "PUT add-service-account")[0] == 403
     assert admin(user, "DELETE delete-service-account?accessKey=limited")[0] == 404
+    assert [admin(user, f"GET info-access-key?accessKey={name}")[0] for name in ("of-owner", "limited")] == [200, 404]
     ok(root, "PUT add-canned-policy?name=no-keys", {"Statement": [dict(Effect="Deny", Action="admin:CreateServiceAccount")]})
     ok(root, "PUT set-user-or-group-policy?userOrGroup=owner&policyName=readonly,no-keys")
     assert admin(user, "PUT add-service-account")[0] == 403

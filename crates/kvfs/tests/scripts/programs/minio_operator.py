@@ -57,7 +57,9 @@ class Pod:
 
     def status(self):
         """Works like `kubectl exec POD -- kvfs status`."""
-        command = ["nsenter", "--target", str(self.process.pid), "--mount", "--net", KVFS, "status", "--output", "json"]
+        # The command looks for its server in /proc, where it must not see the servers of other tests.
+        alone = ["unshare", "--pid", "--fork", "--mount-proc"]
+        command = ["nsenter", "--target", str(self.process.pid), "--mount", "--net", *alone, KVFS, "status", "--output", "json"]
         return json.loads(subprocess.check_output(command, env=self.variables))
 
     def sign_in(self, group, audience="kvfs", **more):

@@ -63,7 +63,7 @@ function describe(rule) {
 }
 
 /** @param {Element} rule Returns the name in its ARN. In the form of MinIO, a bucket follows that name. */
-const targetOf = rule => text(rule, 'Bucket').split(':').slice(4).find(Boolean);
+const targetOf = rule => text(rule, 'Destination > Bucket').split(':').slice(4).find(Boolean);
 
 /** @type {(bucket: string, target: string) => void} */
 const remove = (bucket, target) => askToChange({
@@ -73,7 +73,9 @@ const remove = (bucket, target) => askToChange({
   command: command('kvfs bucket replicate', bucket, '--to', target, '--off'),
   run: async () => {
     const rules = await readRules(bucket, 'replication');
-    await changeRules(bucket, 'replication', { remove: rules.find(it => it.localName === 'Rule' && targetOf(it) === target) });
+    const rule = rules.find(it => targetOf(it) === target);
+    if (!rule) throw new Error('Somebody has already removed this rule. Nothing was saved.');
+    await changeRules(bucket, 'replication', { remove: rule });
   },
 });
 

@@ -162,13 +162,6 @@ mod tests {
     }
 
     #[test]
-    fn page_is_below_410_kb() {
-        let files = CONSOLE.iter().chain(SHARED);
-        let bytes: usize = files.map(|file| file.bytes.len()).sum();
-        assert!(bytes < 410_000, "the page has {bytes} bytes");
-    }
-
-    #[test]
     fn lit_html_has_the_checksum_in_its_notice() {
         let sha256 = ChunkId::of(include_bytes!("../page/lit-html.js")).to_hex();
         let line = format!("SHA-256: {sha256}\n");

@@ -152,7 +152,7 @@ async function readStatus() {
   if (asked !== session()) return;
   if (news.problem?.status === 401) return leave('Your session has ended.');
   Object.assign(state, news);
-  if ('status' in news) repair.remember(news.status);
+  if ('status' in news && news.status.health) repair.remember({ ...news.status, health: news.status.health });
   drawBar();
   if (shown.page?.follow) draw();
 }

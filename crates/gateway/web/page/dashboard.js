@@ -71,9 +71,10 @@ export async function open({ draw }) {
   if (!local) await Promise.race([refresh(), new Promise(done => setTimeout(done, 1000))]);
 
   function view() {
-    const status = clusterStatus();
+    const report = clusterStatus();
+    const status = report?.health && { ...report, health: report.health };
     if (local) return overview.summary({ health: local }, false);
-    if (!status?.health || state.problem) return html`<h1>The state of the store is not known${state.problem ? '' : ' yet'}.</h1>`;
+    if (!status || state.problem) return html`<h1>The state of the store is not known${state.problem ? '' : ' yet'}.</h1>`;
     const { usage } = known;
     const isEmpty = usage && !usage.next && usage.buckets.every(it => it.is_counted && !it.objects && !it.bytes);
     return html`${repair.notice(status)}${(isEmpty && overview.welcome(status)) || overview.summary(status, !isEmpty)}

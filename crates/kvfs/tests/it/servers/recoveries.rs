@@ -19,26 +19,22 @@ fn disks_move_to_a_new_machine() {
 }
 
 #[test]
-#[ignore = "soak test"]
-fn store_is_recovered_after_losing_two_of_three_servers_soak() {
+fn store_is_recovered_after_losing_two_of_three_servers() {
     scenario::run(&[], lost_majority());
 }
 
 #[test]
-#[ignore = "soak test"]
-fn store_is_recovered_after_losing_its_only_voter_soak() {
+fn store_is_recovered_after_losing_its_only_voter() {
     scenario::run(&[], lost_first());
 }
 
 #[test]
-#[ignore = "soak test"]
-fn backup_from_before_new_servers_is_restored_soak() {
+fn backup_from_before_new_servers_is_restored() {
     scenario::run(&[], old_file());
 }
 
 #[test]
-#[ignore = "soak test"]
-fn disk_that_was_lost_with_the_metadata_is_removed_soak() {
+fn disk_that_was_lost_with_the_metadata_is_removed() {
     scenario::run(&[], replaced_first_disk());
 }
 

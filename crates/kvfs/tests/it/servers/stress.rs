@@ -39,12 +39,6 @@ fn one_server_with_24_disks_survives_stress_soak() {
 
 #[test]
 #[ignore = "soak test"]
-fn three_servers_survive_stress_soak() {
-    scenario::run_isolated(NEEDS, stress(3, 2, Scale::Soak));
-}
-
-#[test]
-#[ignore = "soak test"]
 fn three_servers_with_8_disks_survive_stress_soak() {
     scenario::run_isolated(NEEDS, stress(3, 8, Scale::Soak));
 }

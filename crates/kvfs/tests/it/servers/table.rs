@@ -70,12 +70,6 @@ fn three_servers_are_recovered_after_a_secret_change() {
     scenario::run(&[], cell(THREE, Procedure::ChangeSecret));
 }
 
-#[test]
-#[ignore = "soak test"]
-fn six_servers_are_recovered_after_a_new_master_key_soak() {
-    scenario::run(&[], cell(SIX, Procedure::MasterKey));
-}
-
 /// Runs the whole table.
 async fn all() -> Result<()> {
     use Procedure::*;

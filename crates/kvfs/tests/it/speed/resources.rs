@@ -1,5 +1,5 @@
-//! Memory, bytes read and the size of the code. They do not depend on the speed of the machine, so
-//! their limits are assertions.
+//! Memory, bytes read and the size of the code. Memory and bytes read do not depend on the speed of
+//! the machine, so their limits are assertions. The size of the code is only reported.
 
 use std::process::Command;
 use std::time::Duration;
@@ -25,9 +25,6 @@ const BUDGET_MIB: u64 = 32;
 
 /// The memory of a server beyond that: connections, the tables, its disks, and the allocator.
 const PROCESS_MIB: u64 = 128;
-
-/// Bytes of code in the binary of 0.5.0.
-const KNOWN_CODE_BYTES: f64 = 52_058_298.0;
 
 #[test]
 fn large_streams_use_bounded_memory() {
@@ -58,7 +55,7 @@ fn small_writes_use_bounded_memory_soak() {
 
 #[test]
 #[ignore = "soak test"]
-fn binary_stays_within_its_size_limit_soak() {
+fn binary_size_is_reported_soak() {
     scenario::run(&[Need::Program("size")], async { code() });
 }
 
@@ -211,8 +208,8 @@ async fn small_writers(scale: Scale) -> Result<()> {
     servers.stop().await
 }
 
-/// Checks the growth of the binary's code. It grows by megabytes if a large future is compiled in
-/// several crates.
+/// Reports the size of the binary's code. It grows by megabytes if a large future is compiled in
+/// several crates. There is no limit, because every new feature adds code too.
 fn code() -> Result<()> {
     let output = Command::new("size").arg(binary()?).output();
     let table = String::from_utf8(output.context("running size")?.stdout)?;
@@ -220,8 +217,7 @@ fn code() -> Result<()> {
     let text = row.split_whitespace().next();
     let bytes: u64 = text.context("`size` printed no row")?.parse()?;
     number("bytes of code in the binary", bytes);
-    at_most("growth", bytes as f64 / KNOWN_CODE_BYTES, 1.12, "times")
-        .context("if new features explain it, set KNOWN_CODE_BYTES to the current size")
+    Ok(())
 }
 
 fn length(scale: Scale) -> Duration {

@@ -41,6 +41,7 @@ mod processes;
 mod quotas;
 mod real_clients;
 mod real_demos;
+mod releases;
 mod repair;
 mod restores;
 mod rewrites;

@@ -1,13 +1,13 @@
 //! Users, roles, temporary credentials and single sign-on, with real clients.
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
-use anyhow::{Context, Result};
+use anyhow::Result;
 use harness::scenario;
 use needs::Need;
 
+use crate::releases::{LAST_RELEASE, RELEASE_0_3, Release};
 use crate::scripts::{self, BENCHMARK, BOTO3};
-use crate::support::path_in;
 
 #[test]
 fn users_and_temporary_credentials_work() {
@@ -30,12 +30,15 @@ fn revoked_credentials_fail_on_every_route_soak() {
 #[test]
 #[ignore = "soak test"]
 fn permissions_survive_a_rolling_upgrade_soak() {
-    let needs = [
-        BOTO3,
-        Need::Python("cryptography"),
-        Need::Variable("KVFS_OLD_BIN", "a kvfs of the release 9fb3279"),
-    ];
-    scenario::run(&needs, upgraded_access(path_in("KVFS_OLD_BIN")));
+    let needs = [BOTO3, Need::Python("cryptography"), LAST_RELEASE.need()];
+    scenario::run(&needs, upgraded_access(LAST_RELEASE, "last"));
+}
+
+#[test]
+#[ignore = "soak test"]
+fn permissions_of_release_0_3_are_migrated_soak() {
+    let needs = [BOTO3, Need::Python("cryptography"), RELEASE_0_3.need()];
+    scenario::run(&needs, upgraded_access(RELEASE_0_3, "0.3"));
 }
 
 #[test]
@@ -80,10 +83,10 @@ fn users_cost_little_more_than_accounts_timed_soak() {
     scenario::run(&[BENCHMARK, BOTO3], scripts::benchmark("identity_speed.py"));
 }
 
-/// Upgrades three servers from the binary `old`, while their credentials are in use.
-async fn upgraded_access(old: PathBuf) -> Result<()> {
-    let old = old.canonicalize().context("KVFS_OLD_BIN")?;
-    scripts::python(&format!("upgraded_access.py {}", old.display())).await
+/// Upgrades three servers while their credentials are in use. The script knows `release` as `name`.
+async fn upgraded_access(release: Release, name: &str) -> Result<()> {
+    let old = release.binary()?;
+    scripts::python(&format!("upgraded_access.py {} {name}", old.display())).await
 }
 
 /// Uses a mock with the rules of common OIDC providers.

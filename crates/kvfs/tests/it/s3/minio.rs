@@ -171,8 +171,8 @@ fn first_start_has_bounded_memory_soak() {
 
 #[test]
 #[ignore = "soak test"]
-fn first_start_is_twice_as_fast_timed_soak() {
-    let last = Need::Variable("KVFS_LAST_RELEASE_BIN", "the binary of 1db3519");
+fn first_start_keeps_up_with_the_last_release_timed_soak() {
+    let last = crate::releases::LAST_RELEASE.need();
     let needs = Vec::from_iter(WRITER.into_iter().chain([last, scripts::BENCHMARK]));
     scenario::run(&needs, scripts::benchmark("minio_many.py speed 50000"));
 }

@@ -1,7 +1,6 @@
-//! An upgrade without downtime: all processes run an earlier release, and are replaced one by one
+//! An upgrade without downtime: all processes run the last release, and are replaced one by one
 //! while S3 clients read and write. After each coordinator, all of them must have equal metadata.
 
-use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -16,12 +15,11 @@ use harness::content::Content;
 use harness::report::number;
 use harness::{ADMIN_TOKEN, LegacyCluster, Shape, Stopwatch, eventually_within, scenario};
 use http::{HeaderMap, Method};
-use needs::Need;
 use tokio::sync::RwLock;
 use tokio::task::JoinSet;
 
+use crate::releases::LAST_RELEASE;
 use crate::s3_load::retry::Gateways;
-use crate::support::path_in;
 
 const BUCKET: &str = "upgraded";
 const WRITERS: u64 = 8;
@@ -32,24 +30,18 @@ const WAIT_FOR: Duration = Duration::from_secs(30);
 #[test]
 #[ignore = "soak test"]
 fn processes_are_upgraded_under_load_soak() {
-    let needs = [Need::Variable(
-        "KVFS_OLD_BIN",
-        "a kvfs of an earlier release",
-    )];
-    scenario::run(&needs, run(&path_in("KVFS_OLD_BIN")));
+    scenario::run(&[LAST_RELEASE.need()], run());
 }
 
-/// `old` is the earlier `kvfs`.
-async fn run(old: &Path) -> Result<()> {
+async fn run() -> Result<()> {
     let home = tempfile::tempdir()?;
     let shape = Shape {
         coords: 3,
         edges: 2,
         nodes: 4,
     };
-    let old = old.canonicalize().context("KVFS_OLD_BIN")?;
     let mut group = LegacyCluster::of(shape)
-        .binary(old)
+        .binary(LAST_RELEASE.binary()?)
         .start(home.path())
         .await?;
     let gateways = Gateways::connect(group.s3_clients().await?).await?;

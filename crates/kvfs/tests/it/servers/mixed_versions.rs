@@ -7,14 +7,14 @@ use anyhow::{Context, Result, bail, ensure};
 use futures_util::future::try_join_all;
 use harness::report::number;
 use harness::{Machine, Servers, Stopwatch, scenario};
-use needs::Need;
 
-use super::contents::{check, put};
-use super::upgrade::{read, work};
+use super::contents::{check, lose_data_dirs, put, recover};
+use super::upgrade::{read, until_refused, work};
+use crate::releases::LAST_RELEASE;
 use crate::s3_load::retry::Gateways;
 
-/// The variable that names the binary of the last release.
-pub const BINARY: &str = "KVFS_LAST_RELEASE_BIN";
+/// A command that needs a higher level than the last release has.
+const NEW_FEATURE: &[&str] = &["cluster", "compression", "on"];
 
 /// Restarts in which a server must get the leadership, or a snapshot. Both depend on chance.
 const ATTEMPTS: usize = 20;
@@ -22,13 +22,12 @@ const ATTEMPTS: usize = 20;
 #[test]
 #[ignore = "soak test"]
 fn old_and_new_servers_exchange_leadership_and_snapshots_soak() {
-    let needs = [Need::Variable(BINARY, "a kvfs of the release 1db3519")];
-    scenario::run(&needs, roll());
+    scenario::run(&[LAST_RELEASE.need()], roll());
 }
 
-/// Upgrades three servers while clients write and read.
+/// Upgrades three servers while clients write and read, and then recovers them from their disks.
 async fn roll() -> Result<()> {
-    let old = std::fs::canonicalize(std::env::var(BINARY)?).context(BINARY)?;
+    let old = LAST_RELEASE.binary()?;
     let mut servers = Servers::new(3, 1)?;
     for machine in servers.iter_mut() {
         machine.binary.clone_from(&old);
@@ -59,8 +58,19 @@ async fn roll() -> Result<()> {
     for key in &written {
         read(&gateways, key).await?;
     }
-    roll.servers.until_safe().await?;
-    check(&roll.servers[0], 0..5).await
+    let mut servers = roll.servers;
+    servers.until_safe().await?;
+    check(&servers[0], 0..5).await?;
+
+    // Both versions have written the metadata backups that this recovery finds on the disks.
+    servers.stop().await?;
+    lose_data_dirs(&mut servers).await?;
+    recover(&servers[0], &[]).await?;
+    servers.start().await?;
+    for key in &written {
+        read(&gateways, key).await?;
+    }
+    check(&servers[0], 0..5).await
 }
 
 struct Roll<'a> {
@@ -74,12 +84,10 @@ impl Roll<'_> {
         let old = [(new + 1) % 3, (new + 2) % 3];
         self.servers[new].binary = harness::binary()?;
         self.force_snapshot(new).await.context("from old to new")?;
-        self.check_fork_is_refused().await?;
-        self.check_redundancy_is_refused(new).await?;
+        self.check_new_feature_is_refused().await?;
 
         self.make_leader(new).await?;
-        self.check_fork_is_refused().await?;
-        self.check_redundancy_is_refused(new).await?;
+        self.check_new_feature_is_refused().await?;
         self.force_snapshot(old[0])
             .await
             .context("from new to old")?;
@@ -90,35 +98,18 @@ impl Roll<'_> {
             self.servers[nth].binary = harness::binary()?;
             self.servers[nth].start().await?;
         }
+        let machine = &self.servers[new];
+        machine
+            .eventually("the new feature is accepted", || machine.kvfs(NEW_FEATURE))
+            .await?;
         Ok(())
     }
 
-    /// Runs the new command against each server.
-    async fn check_fork_is_refused(&mut self) -> Result<()> {
+    async fn check_new_feature_is_refused(&mut self) -> Result<()> {
         for machine in self.servers.iter_mut() {
-            let of_server = std::mem::replace(&mut machine.binary, harness::binary()?);
-            harness::eventually("a fork is refused with its reason", || async {
-                let output = machine.run(&["bucket", "fork", "data", "trial"]).await?;
-                let error = String::from_utf8_lossy(&output.stderr);
-                ensure!(error.contains(api::forks::NEEDS_UPGRADE), "{output:?}");
-                Ok(())
-            })
-            .await?;
-            machine.binary = of_server;
+            until_refused(machine, NEW_FEATURE, "upgrade").await?;
         }
         Ok(())
-    }
-
-    /// Only a new server has this endpoint.
-    async fn check_redundancy_is_refused(&self, new: usize) -> Result<()> {
-        let machine = &self.servers[new];
-        harness::eventually("the setting is refused with its reason", || async {
-            let output = machine.run(&["cluster", "redundancy", "auto"]).await?;
-            let error = String::from_utf8_lossy(&output.stderr);
-            ensure!(error.contains("upgrade all servers"), "{output:?}");
-            Ok(())
-        })
-        .await
     }
 
     /// Stops a follower until the leader has purged the entries that it needs.

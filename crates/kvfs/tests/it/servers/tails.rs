@@ -3,7 +3,7 @@
 use harness::scenario;
 use needs::Need;
 
-use super::mixed_versions::BINARY;
+use crate::releases::LAST_RELEASE;
 use crate::scripts::{BOTO3, python};
 
 const DRIVES: [Need; 5] = [
@@ -39,8 +39,7 @@ fn two_servers_lose_nothing_with_their_voter_soak() {
 #[test]
 #[ignore = "soak test"]
 fn two_servers_are_upgraded_in_both_orders_soak() {
-    let old = Need::Variable(BINARY, "a kvfs of a release before 0.6");
-    scenario::run(&[BOTO3, old], python("tails.py upgrade"));
+    scenario::run(&[BOTO3, LAST_RELEASE.need()], python("tails.py upgrade"));
 }
 
 #[test]

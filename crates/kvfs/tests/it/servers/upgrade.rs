@@ -1,4 +1,4 @@
-//! Stores of the release 9fb3279 are upgraded, and can then be recovered from their disks.
+//! Upgraded servers work among old ones, and the secrets and keys of release 0.3 are migrated.
 
 use std::cell::Cell;
 use std::ops::Range;
@@ -12,17 +12,14 @@ use futures_util::future::try_join_all;
 use harness::report::number;
 use harness::{Machine, Servers, Stopwatch, scenario};
 use http::{HeaderMap, Method};
-use needs::Need;
 
 use super::contents::{
     BUCKET, check, get, lose_data_dirs, obstacle, put, put_and_back_up, put_encrypted, recover,
     warning,
 };
 use super::rolls::replace;
+use crate::releases::{LAST_RELEASE, RELEASE_0_3, Release};
 use crate::s3_load::retry::Gateways;
-use crate::support::path_in;
-
-pub(super) const OLD_BINARY: Need = Need::Variable("KVFS_OLD_BIN", "a kvfs of the release 9fb3279");
 
 const SECRET: &str = "KVFS_CLUSTER_SECRET";
 const FIRST_TEXT: &str = "the first secret that a person has chosen";
@@ -39,24 +36,43 @@ const WRITERS: usize = 4;
 #[test]
 #[ignore = "soak test"]
 fn upgraded_servers_can_be_recovered_soak() {
-    scenario::run(&[OLD_BINARY], rolling(&path_in("KVFS_OLD_BIN")));
+    scenario::run(&[RELEASE_0_3.need()], rolling());
 }
 
 #[test]
 #[ignore = "soak test"]
 fn new_servers_become_ready_among_old_ones_soak() {
-    scenario::run(&[OLD_BINARY], old_peers(&path_in("KVFS_OLD_BIN")));
+    scenario::run(&[LAST_RELEASE.need()], async {
+        old_peers(mixed_store(LAST_RELEASE).await?).await
+    });
+}
+
+/// Release 0.3 does not stretch its secret, and knows neither forks nor the store's redundancy.
+#[test]
+#[ignore = "soak test"]
+fn new_servers_adapt_to_peers_of_release_0_3_soak() {
+    scenario::run(&[RELEASE_0_3.need()], async {
+        let mut servers = mixed_store(RELEASE_0_3).await?;
+        let fork = ["bucket", "fork", BUCKET, "trial"];
+        for machine in servers.iter_mut() {
+            until_refused(machine, &fork, api::forks::NEEDS_UPGRADE).await?;
+        }
+        // Only a new server has this endpoint.
+        let redundancy = ["cluster", "redundancy", "auto"];
+        until_refused(&mut servers[2], &redundancy, "upgrade all servers").await?;
+        old_peers(servers).await
+    });
 }
 
 #[test]
 #[ignore = "soak test"]
 fn upgraded_server_survives_losing_its_generated_secret_soak() {
-    scenario::run(&[OLD_BINARY], generated_secret(&path_in("KVFS_OLD_BIN")));
+    scenario::run(&[RELEASE_0_3.need()], generated_secret());
 }
 
 /// Replaces three servers under load, changes their secret, and recovers them.
-async fn rolling(old: &Path) -> Result<()> {
-    let mut servers = old_store(old, 3, FIRST_TEXT).await?;
+async fn rolling() -> Result<()> {
+    let mut servers = old_store(RELEASE_0_3, 3, FIRST_TEXT).await?;
     let derived = command_key(&servers[0]).await?;
     let gateways = Gateways::connect(servers.iter().map(Machine::s3).collect()).await?;
 
@@ -100,10 +116,7 @@ async fn rolling(old: &Path) -> Result<()> {
 }
 
 /// New servers become ready while two of the three voters are old.
-async fn old_peers(old: &Path) -> Result<()> {
-    let mut servers = old_store(old, 3, FIRST_TEXT).await?;
-    upgrade(&mut servers[2]).await?;
-
+async fn old_peers(mut servers: Servers) -> Result<()> {
     servers.kill();
     servers.start().await.context("a cold start")?;
     check(&servers[2], ALL).await?;
@@ -115,7 +128,7 @@ async fn old_peers(old: &Path) -> Result<()> {
         .context("an exchanged machine")?;
     check(&servers[2], ALL).await?;
 
-    // Only old servers can tell a new one that the secret is not stretched.
+    // Only old servers can tell a new one whether the secret is stretched.
     let old_ones = format!(
         "{},{}",
         servers[0].cluster_address, servers[1].cluster_address
@@ -137,8 +150,8 @@ async fn old_peers(old: &Path) -> Result<()> {
 }
 
 /// After one start of this version, the plain objects survive the loss of a generated secret.
-async fn generated_secret(old: &Path) -> Result<()> {
-    let mut servers = old_store(old, 1, "").await?;
+async fn generated_secret() -> Result<()> {
+    let mut servers = old_store(RELEASE_0_3, 1, "").await?;
     upgrade(&mut servers[0]).await?;
     servers.stop().await?;
 
@@ -157,10 +170,10 @@ async fn generated_secret(old: &Path) -> Result<()> {
 }
 
 /// Starts and fills a store with three disks in all. Without a `secret`, it generates one.
-pub(super) async fn old_store(old: &Path, count: usize, secret: &str) -> Result<Servers> {
+pub(super) async fn old_store(release: Release, count: usize, secret: &str) -> Result<Servers> {
     let mut servers = Servers::new(count, 3 / count)?;
     for machine in servers.iter_mut() {
-        machine.binary = old.canonicalize().context("KVFS_OLD_BIN")?;
+        machine.binary = release.binary()?;
     }
     servers.set(SECRET, secret);
     servers.start().await?;
@@ -170,6 +183,38 @@ pub(super) async fn old_store(old: &Path, count: usize, secret: &str) -> Result<
     put_and_back_up(&servers[0], ALL.end).await?;
     servers.until_safe().await?;
     Ok(servers)
+}
+
+/// Returns three servers of `release`, of which the last one has been upgraded.
+async fn mixed_store(release: Release) -> Result<Servers> {
+    let mut servers = old_store(release, 3, FIRST_TEXT).await?;
+    upgrade(&mut servers[2]).await?;
+    Ok(servers)
+}
+
+/// Runs a command of this version against a server of any version, until its error contains `why`.
+/// Other errors are possible during an election, but the command must never succeed.
+pub(super) async fn until_refused(
+    machine: &mut Machine,
+    command: &[&str],
+    why: &str,
+) -> Result<()> {
+    let of_server = std::mem::replace(&mut machine.binary, harness::binary()?);
+    let attempt = || async {
+        let output = machine.run(command).await?;
+        let error = String::from_utf8_lossy(&output.stderr);
+        ensure!(output.status.success() || error.contains(why), "{output:?}");
+        Ok(output)
+    };
+    let output = machine
+        .eventually("the command is refused", attempt)
+        .await?;
+    ensure!(
+        !output.status.success(),
+        "{command:?} was accepted: {output:?}"
+    );
+    machine.binary = of_server;
+    Ok(())
 }
 
 /// Restarts a server with this version, and waits for the `kvfs ready` of this version.

@@ -1,7 +1,6 @@
 //! Static websites, with real clients.
 
 use std::collections::BTreeMap;
-use std::path::Path;
 
 use anyhow::{Result, ensure};
 use client::HttpRequest;
@@ -12,7 +11,7 @@ use tokio::process::Command;
 
 use super::contents::{BUCKET, lose_data_dirs, recover};
 use super::upgrade;
-use crate::support::path_in;
+use crate::releases::RELEASE_0_3;
 
 #[test]
 fn site_is_published_and_rolled_back() {
@@ -23,7 +22,7 @@ fn site_is_published_and_rolled_back() {
 #[test]
 #[ignore = "soak test"]
 fn older_servers_keep_the_website_setting_soak() {
-    scenario::run(&[upgrade::OLD_BINARY], upgrade(&path_in("KVFS_OLD_BIN")));
+    scenario::run(&[RELEASE_0_3.need()], upgrade());
 }
 
 /// Publishes the directory `KVFS_BOOK`, such as `target/book`, or else a page with a script.
@@ -84,8 +83,8 @@ async fn deploy() -> Result<()> {
 }
 
 /// The setting is refused while an older server runs, and no such server starts afterwards.
-async fn upgrade(old: &Path) -> Result<()> {
-    let mut servers = upgrade::old_store(old, 3, RANDOM_SECRET).await?;
+async fn upgrade() -> Result<()> {
+    let mut servers = upgrade::old_store(RELEASE_0_3, 3, RANDOM_SECRET).await?;
     let set = ["bucket", "website", BUCKET, "--index", "start.html"];
     for nth in 0..2 {
         upgrade::upgrade(&mut servers[nth]).await?;
@@ -102,7 +101,7 @@ async fn upgrade(old: &Path) -> Result<()> {
         .await?;
 
     servers[2].stop().await?;
-    servers[2].binary = old.canonicalize()?;
+    servers[2].binary = RELEASE_0_3.binary()?;
     ensure!(
         servers[2].start().await.is_err(),
         "the older version serves again"

@@ -85,8 +85,8 @@ def new_data_dir(machine):
 
 
 def until_tails(machine, state):
-    """A release without tails passes with a backup, and so fails for the changes that it loses."""
-    machine.until(state, lambda status: status["backup_age_seconds"] is not None and status.get("tails", {"state": state})["state"] == state, "status")
+    """Waits until the disks have a metadata backup, and the log replicas are in the given state."""
+    machine.until(state, lambda status: status["backup_age_seconds"] is not None and status.get("tails", {}).get("state") == state, "status")
 
 
 def recover(machine, *options):

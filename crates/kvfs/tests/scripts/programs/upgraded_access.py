@@ -1,6 +1,6 @@
 """Policies and live credentials of an earlier release keep their meaning during and after a rolling upgrade.
 
-The argument is the binary of that release.
+The arguments are the binary of that release, and its name: `last` or `0.3`.
 """
 import atexit
 import json
@@ -14,6 +14,7 @@ from group_provider import PROVIDER, id_token, start_provider
 from machines import ROOT, Machine
 from stores import KVFS, refusal, until
 
+IS_FROM_0_3 = sys.argv[2] == "0.3"
 TOKEN, ISSUER = "the token of administrators", f"http://{PROVIDER}/staff"
 # Of these objects, each credential reads those that its row in `table` names.
 OBJECTS = ["shared", "of-ann", "not-for-ann", "of-role"]
@@ -77,8 +78,11 @@ def check(phase):
             assert readable(credential, server) == expected, f"{phase}: {kind} reads {readable(credential, server)} at {server.name}"
         assert link.send(server.place.s3, link.probe)[0] == 200, f"{phase}: the shared link at {server.name}"
         web_identity(server)
-        # Only a trust policy that was saved after the upgrade takes `azp` as the audience.
-        assert refusal(lambda server=server: web_identity(server, aud="account", azp="kvfs")), f"{phase}: the trust policy is wider at {server.name}"
+        if IS_FROM_0_3:
+            # Only a trust policy that a later release has saved takes `azp` as the audience.
+            assert refusal(lambda server=server: web_identity(server, aud="account", azp="kvfs")), f"{phase}: the trust policy is wider at {server.name}"
+        else:
+            web_identity(server, aud="account", azp="kvfs")
 
 
 def upgrade(server):
@@ -158,7 +162,8 @@ until(lambda: not readable(bob, servers[2]))
 check("two upgraded")
 upgrade(servers[2])
 check("all upgraded")
-assert [readable(of_root, it) for it in servers] == [[]] * 3
+# Only the upgrade from 0.3 signs administrators out of the console.
+assert [readable(of_root, it) for it in servers] == [[] if IS_FROM_0_3 else OBJECTS] * 3
 print(f"{len(table) + 1} credentials keep their rights at each step")
 
 # From here on, rights of the earlier release end with their holder.

@@ -3,6 +3,7 @@
 use harness::scenario;
 use needs::Need;
 
+use crate::releases::LAST_RELEASE;
 use crate::scripts::{self, BOTO3};
 
 #[test]
@@ -44,6 +45,13 @@ fn backup_survives_mistakes_and_kills() {
 #[ignore = "soak test"]
 fn backup_survives_mistakes_and_kills_soak() {
     scenario::run(&[BOTO3], scripts::python("offsite.py mishaps long"));
+}
+
+#[test]
+#[ignore = "soak test"]
+fn running_backup_survives_an_upgrade_soak() {
+    let needs = [BOTO3, LAST_RELEASE.need()];
+    scenario::run(&needs, scripts::python("offsite.py upgrade"));
 }
 
 #[test]

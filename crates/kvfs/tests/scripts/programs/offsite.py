@@ -1,4 +1,4 @@
-"""`kvfs backup` with real servers: `properties` or `mishaps`, each also `long`; `targets`; `golden`; `write PATH`."""
+"""`kvfs backup` with real servers: `properties` or `mishaps`, each also `long`; `targets`; `upgrade`; `golden`; `write PATH`."""
 import contextlib
 import http.client
 import json
@@ -417,6 +417,67 @@ def check_targets():
     offsite_targets.check_all(Server("source", KVFS_BUCKETS="docs").start().ready())
 
 
+def check_upgrade():
+    """Upgrades a store with two backups of the last release.
+
+    The backup `early` is upgraded before the store, as the manual says. The backup `late` keeps running with the old program.
+    """
+    server, old_site = Server("source", KVFS_BUCKETS="docs"), Machine("old-site")
+    server.binary = old_site.binary = os.environ["KVFS_LAST_RELEASE_BIN"]
+    s3, objects = server.start().ready().store().s3, {}
+
+    def put(key):
+        objects[key] = key.encode() * 100_000
+        s3.put_object(Bucket="docs", Key=key, Body=objects[key])
+
+    def backup_run(name):
+        return ["backup", "run", f"../{name}", "--key", f"../{name}.key", "--from", f"http://{server.place.s3}", "--keep", "30d"]
+
+    def until_point(name):
+        server.until(f"{name} has all objects", lambda listed: any(point["objects"] == len(objects) for point in listed["points"]), "backup", "list", f"../{name}", "--key", f"../{name}.key")
+
+    put("first")
+    for name in "early", "late":
+        Path(f"{name}.key").write_text(json.dumps(server.kvfs("backup", "add", name)))
+        assert old_site.kvfs(*backup_run(name), "--once")["check"]["failure"] is None
+    put("before the upgrade")
+    with (
+        stores.running([KVFS, *backup_run("early")], cwd="other-site"),
+        stores.running([old_site.binary, *backup_run("late")], cwd=old_site.name),
+    ):
+        until_point("early")
+        until_point("late")
+        assert server.backup("check ../early --content")["problems"] == []
+
+        server.stop()
+        server.binary = KVFS
+        server.start().ready().until("compression is on", lambda report: report["setting"] == "on", "cluster", "compression", "on")
+        # The gateway learns of the setting a moment later.
+        until(lambda: put("after the upgrade") or server.run("cluster compression")["store"]["compressed_bytes"])
+        until_point("early")
+        until_point("late")
+
+    # The old program has copied everything, but cannot read the newer metadata to check it.
+    old_point = server.newest_time("../late")
+    assert "upgrade" in old_site.kvfs("backup", "check", "../late", "--key", "../late.key", code=11)["failure"]
+    old_site.kvfs(*backup_run("late"), "--once", code=11)
+    assert [backup["name"] for backup in server.run("status")["offsite"] if backup["problem"]] == ["late"]
+    assert "offsite-behind" in server.warnings()
+
+    # The first backup run of the new program repeats the check, which ends the warning.
+    assert server.pull("../late", "late")["check"]["failure"] is None
+    assert "offsite-behind" not in server.warnings()
+    assert "failed" not in [point["state"] for point in server.backup("list ../late")["points"]]
+    server.kill()
+
+    for name, at in ("early", ""), ("late", f"--at {old_point}"):
+        restored = Server(f"from-{name}").restore(f"../{name} {at}")
+        restored.fill(f"../{name}")
+        restored.has(objects)
+        restored.kill()
+    print("both backups ran during the upgrade, and restore all objects")
+
+
 def write_golden():
     """Writes a monthly point, an expired point, and a forgotten base of the newest point. It needs libfaketime."""
 
@@ -477,4 +538,4 @@ def check_golden():
 os.mkdir("other-site")
 os.environ["TMPDIR"] = os.path.abspath("other-site")
 Path("master.key").write_text(MASTER_KEY)
-{"properties": check_properties, "mishaps": check_mishaps, "targets": check_targets, "golden": check_golden, "write": write_golden}[sys.argv[1]]()
+{"properties": check_properties, "mishaps": check_mishaps, "targets": check_targets, "upgrade": check_upgrade, "golden": check_golden, "write": write_golden}[sys.argv[1]]()

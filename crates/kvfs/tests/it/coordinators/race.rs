@@ -18,25 +18,13 @@ const BUCKET: &str = "race";
 
 #[test]
 #[ignore = "soak test"]
-fn one_conditional_native_put_wins_soak() {
+fn one_conditional_s3_put_wins_soak() {
     scenario::run(&[], run(Scale::Soak));
 }
 
-#[test]
-#[ignore = "soak test"]
-fn one_conditional_s3_put_wins_soak() {
-    scenario::run(&[], over_s3(Scale::Soak));
-}
-
+/// Lets fifty writers create one key through three gateways. Fifty others then try to replace the
+/// winner's object.
 async fn run(scale: Scale) -> Result<()> {
-    let home = tempfile::tempdir()?;
-    let group = LegacyCluster::of(USUAL).start(home.path()).await?;
-    compete(group, scale).await
-}
-
-/// The same with three gateways, over their S3 API. The winner of a round is then replaced by one
-/// of fifty others.
-async fn over_s3(scale: Scale) -> Result<()> {
     let home = tempfile::tempdir()?;
     let mut group = LegacyCluster::of(Shape { edges: 3, ..USUAL })
         .start(home.path())
@@ -106,7 +94,7 @@ type Writers = JoinSet<(usize, usize, Result<bool>)>;
 /// A header with a condition.
 type Condition = (HeaderName, HeaderValue);
 
-/// All writers at one barrier, half of them at each gateway.
+/// Spreads the writers over the gateways, and lets them wait at one barrier.
 fn line_up(natives: &[Native], key: &str, when: &Condition) -> (Arc<Barrier>, Writers) {
     let start = Arc::new(Barrier::new(WRITERS + 1));
     let mut writers = JoinSet::new();

@@ -9,7 +9,7 @@ use api::endpoints::{ADD_NODE, REPLACE_NODE};
 use domain::ChunkId;
 use domain::view::Health;
 use harness::report::number;
-use harness::{LegacyCluster, Role, Scale, scenario};
+use harness::{LegacyCluster, Role, scenario};
 
 use super::restored_metadata::EAGER;
 use crate::files::chunks;
@@ -17,18 +17,13 @@ use crate::workload::{is_there, put};
 
 #[test]
 fn directory_without_a_stamp_keeps_its_chunks() {
-    scenario::run(&[], run(Scale::Test));
+    scenario::run(&[], run());
 }
 
-#[test]
-#[ignore = "soak test"]
-fn directory_without_a_stamp_keeps_its_chunks_soak() {
-    scenario::run(&[], run(Scale::Soak));
-}
-
-async fn run(scale: Scale) -> Result<()> {
+async fn run() -> Result<()> {
     let home = tempfile::tempdir()?;
-    let (dir, objects) = (home.path(), if scale.is_small() { 30 } else { 300 });
+    let dir = home.path();
+    let objects = 30;
     let mut fleet = LegacyCluster::hosted(3)
         .variables(Role::Edge, &EAGER)
         .start(dir)

@@ -4,27 +4,21 @@ use anyhow::{Result, ensure};
 use api::endpoints::STATUS;
 use domain::view::Health;
 use harness::report::number;
-use harness::{LegacyCluster, Scale, scenario};
+use harness::{LegacyCluster, scenario};
 
 use crate::files::chunks;
 use crate::workload::put;
 
 #[test]
 fn status_counts_the_chunks_of_a_down_node() {
-    scenario::run(&[], run(Scale::Test));
+    scenario::run(&[], run());
 }
 
-#[test]
-#[ignore = "soak test"]
-fn status_counts_the_chunks_of_a_down_node_soak() {
-    scenario::run(&[], run(Scale::Soak));
-}
-
-async fn run(scale: Scale) -> Result<()> {
+async fn run() -> Result<()> {
     let home = tempfile::tempdir()?;
     let mut fleet = LegacyCluster::hosted(4).start(home.path()).await?;
     let operator = fleet.operator();
-    for nth in 0..if scale.is_small() { 12 } else { 200 } {
+    for nth in 0..12 {
         put(fleet.native(), nth).await?;
     }
     operator

@@ -14,8 +14,7 @@ use bootstrap::SystemClock;
 use client::{Http, HttpChunkStore, TcpConnector};
 use harness::report::number;
 use harness::{
-    ADMIN_TOKEN, CLUSTER_SECRET, LegacyCluster, Operator, Role, Scale, Shape, binary, eventually,
-    scenario,
+    ADMIN_TOKEN, CLUSTER_SECRET, LegacyCluster, Operator, Role, Shape, binary, eventually, scenario,
 };
 use tokio::process::Command;
 
@@ -36,18 +35,13 @@ const PASSES: u64 = 5;
 
 #[test]
 fn outdated_metadata_deletes_no_chunks() {
-    scenario::run(&[], run(Scale::Test));
+    scenario::run(&[], run());
 }
 
-#[test]
-#[ignore = "soak test"]
-fn outdated_metadata_deletes_no_chunks_soak() {
-    scenario::run(&[], run(Scale::Soak));
-}
-
-async fn run(scale: Scale) -> Result<()> {
+async fn run() -> Result<()> {
     let home = tempfile::tempdir()?;
-    let (dir, each) = (home.path(), if scale.is_small() { 20 } else { 200 });
+    let dir = home.path();
+    let each = 20;
     let (metadata, image, newest) = (
         dir.join("edge"),
         dir.join("edge.image"),

@@ -12,31 +12,13 @@ const EXECUTIONS: u64 = 1_000_000;
 /// Targets that must be there: fewer would mean that some were not found.
 const TARGETS: usize = 33;
 
-/// The same for the parsers of S3.
-const S3_TARGETS: usize = 15;
-
+/// Uses the dev profile, because it checks arithmetic for overflows.
 #[test]
 #[ignore = "soak test"]
 fn all_parsers_survive_a_million_inputs_soak() -> Result<()> {
-    run()
-}
-
-#[test]
-#[ignore = "soak test"]
-fn s3_parsers_survive_a_million_inputs_soak() -> Result<()> {
-    execute(&["--package", "s3", "--package", "simtest"], S3_TARGETS)
-}
-
-/// Runs them, on the dev profile, whose arithmetic is checked.
-fn run() -> Result<()> {
-    execute(&["--workspace"], TARGETS)
-}
-
-fn execute(packages: &[&str], targets: usize) -> Result<()> {
     let cargo = std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into());
     let output = Command::new(cargo)
-        .arg("test")
-        .args(packages)
+        .args(["test", "--workspace"])
         .args(["--locked", "--lib", "--tests", "fuzz::"])
         .env("BOLERO_RANDOM_ITERATIONS", EXECUTIONS.to_string())
         .output()
@@ -58,8 +40,8 @@ fn execute(packages: &[&str], targets: usize) -> Result<()> {
         String::from_utf8_lossy(&output.stderr)
     );
     ensure!(
-        passed >= targets,
-        "{passed} targets ran, expected {targets}"
+        passed >= TARGETS,
+        "{passed} targets ran, expected {TARGETS}"
     );
     Ok(())
 }

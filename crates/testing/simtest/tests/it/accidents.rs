@@ -2,24 +2,20 @@
 
 use std::ops::Range;
 
-use simio::entropy::first_seed;
 use simtest::notes::Counts;
 use simtest::run_seed::run_accidents;
 
+use crate::support::seeds;
+
 #[test]
 fn recoveries_are_honest_after_accidents() {
-    run(first_seed()..first_seed() + 10);
+    run(seeds(10));
 }
 
-/// `ACCIDENT_SEEDS=100..200` selects the seeds.
 #[test]
 #[ignore = "soak test"]
 fn recoveries_are_honest_after_accidents_soak() {
-    let chosen = std::env::var("ACCIDENT_SEEDS").ok().map(|text| {
-        let (first, end) = text.split_once("..").expect("a range such as 100..200");
-        first.parse().unwrap()..end.parse().unwrap()
-    });
-    run(chosen.unwrap_or(first_seed()..first_seed() + 1000));
+    run(seeds(1000));
 }
 
 /// Runs all seeds even if some fail, so that one run shows each kind of fault.

@@ -4,6 +4,7 @@
 //! `KVFS_SIM_SEED=17` runs that seed alone, and shows what led to its end if it ends
 //! badly.
 
+use std::ops::Range;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use anyhow::{Context, Result, anyhow, bail};
@@ -12,7 +13,8 @@ use harness::{Scale, Stopwatch};
 use sim::injected_bug::InjectedBug;
 use simtest::notes::Counts;
 use simtest::run_seed::{Finding, run_operator, run_seed, run_servers};
-use testkit::entropy::first_seed;
+
+use crate::support::seeds;
 
 /// Operations in one run: enough for some dozen faults on top of each other, few enough to look
 /// at.
@@ -48,12 +50,14 @@ fn run() -> Result<()> {
         return run_one(seed);
     }
 
-    let operations = 1_000_000;
+    let seeds = seeds(1_000_000 / OPERATIONS_PER_SEED);
+    let seed_count = seeds.end - seeds.start;
+    let operations = seed_count * OPERATIONS_PER_SEED;
     let begun = Stopwatch::start();
-    let (seeds, counts) = run_all(operations)?;
+    let counts = run_all(&seeds)?;
     let seconds = begun.elapsed().as_secs_f64();
     show(&counts);
-    number("seeds", seeds);
+    number("seeds", seed_count);
     number("seconds", format!("{seconds:.1}"));
     number(
         "operations a second",
@@ -67,9 +71,8 @@ fn run() -> Result<()> {
 
 /// Runs one, three and five servers with S3 clients.
 fn servers(scale: Scale) -> Result<()> {
-    let seeds = if scale.is_small() { 4 } else { 40 };
     let mut counts = Counts::default();
-    for seed in (first_seed()..).take(seeds) {
+    for seed in seeds(if scale.is_small() { 4 } else { 40 }) {
         for servers in [1, 3, 5] {
             let again = || format!("{servers} servers; KVFS_SEED={seed} repeats this");
             counts += run_servers(seed, servers, 20, None)
@@ -86,16 +89,13 @@ fn servers(scale: Scale) -> Result<()> {
 
 /// Runs the simulated operator for half an hour, or for as many seeds as `KVFS_SEEDS` says.
 fn operator(scale: Scale) -> Result<()> {
-    let seeds = match std::env::var("KVFS_SEEDS") {
-        Ok(count) => count.parse().context("KVFS_SEEDS")?,
-        Err(_) if scale.is_small() => 16,
-        Err(_) => usize::MAX,
-    };
+    let seeds = seeds(if scale.is_small() { 16 } else { u64::MAX });
+    let is_endless = seeds.end == u64::MAX;
     let begun = Stopwatch::start();
     let mut counts = Counts::default();
     let mut failed = Vec::new();
-    for seed in (first_seed()..).take(seeds) {
-        if seeds == usize::MAX && begun.elapsed().as_secs() >= 30 * 60 {
+    for seed in seeds {
+        if is_endless && begun.elapsed().as_secs() >= 30 * 60 {
             break;
         }
         match run_operator(seed, 3, None) {
@@ -126,19 +126,18 @@ fn run_one(seed: u64) -> Result<()> {
     Ok(())
 }
 
-/// Runs scenarios from the first seed on, until they are long enough together; how many there were,
-/// and what happened.
-fn run_all(operations: u64) -> Result<(u64, Counts)> {
-    let (next, failed) = (AtomicU64::new(0), AtomicBool::new(false));
-    let seeds = operations.div_ceil(OPERATIONS_PER_SEED);
+/// Runs a scenario for each seed, and returns the sum of their counts.
+fn run_all(seeds: &Range<u64>) -> Result<Counts> {
+    let next = AtomicU64::new(seeds.start);
+    let failed = AtomicBool::new(false);
     let some = || -> Result<Counts, Box<Finding>> {
         let mut counts = Counts::default();
         while !failed.load(Ordering::Relaxed) {
             let seed = next.fetch_add(1, Ordering::Relaxed);
-            if seed >= seeds {
+            if seed >= seeds.end {
                 break;
             }
-            let summary = run_seed(first_seed() + seed, OPERATIONS_PER_SEED, None)
+            let summary = run_seed(seed, OPERATIONS_PER_SEED, None)
                 .inspect_err(|_| failed.store(true, Ordering::Relaxed))?;
             counts += summary.counts;
         }
@@ -156,7 +155,7 @@ fn run_all(operations: u64) -> Result<(u64, Counts)> {
         }
         Ok::<_, anyhow::Error>(())
     })?;
-    Ok((seeds, all))
+    Ok(all)
 }
 
 /// Runs scenarios with a fault planted until one goes wrong.

@@ -1,8 +1,9 @@
 //! The status, its advice and moves, on unequal and full disks.
 
-use simio::entropy::first_seed;
 use simtest::layouts::{Event, Script};
 use simtest::run_seed::run_layout;
+
+use crate::support::seeds;
 
 #[test]
 fn drain_keeps_shards_in_their_server() {
@@ -57,9 +58,9 @@ fn drawn_layouts_keep_their_promises_soak() {
     draw(200);
 }
 
-fn draw(count: usize) {
+fn draw(count: u64) {
     let mut failed = Vec::new();
-    for seed in (first_seed()..).take(count) {
+    for seed in seeds(count) {
         match run_layout(seed, &Script::draw(seed)) {
             Ok(_) => println!("seed {seed} passes"),
             Err(finding) => {

@@ -16,11 +16,22 @@ use sim::cluster::Cluster;
 use sim::options::Options;
 use sim::process_id::ProcessId;
 use sim::random::Random;
+use simio::entropy::first_seed;
 use simtest::requests::{get_bytes, put_bytes, put_request};
 use tokio::time::Instant;
 
 pub const MS: Duration = Duration::from_millis(1);
 pub const SECOND: Duration = Duration::from_secs(1);
+
+/// Returns the seeds of a random test. `KVFS_SEED` selects the first seed, and `KVFS_SEEDS`
+/// replaces their usual number, so that a long test can run in parts or repeat a single seed.
+pub fn seeds(usual_count: u64) -> Range<u64> {
+    let count = std::env::var("KVFS_SEEDS").map_or(usual_count, |text| {
+        text.parse().expect("KVFS_SEEDS is a number")
+    });
+    assert!(count > 0, "KVFS_SEEDS must be at least 1");
+    first_seed()..first_seed().saturating_add(count)
+}
 
 /// Returns settings with direct calls. Scrubs and repeated audits are off: they cost processor
 /// time, and would repair what a scenario looks for.

@@ -6,7 +6,8 @@ use anyhow::{Result, anyhow};
 use harness::Scale;
 use harness::report::number;
 use simtest::disk_run::run_disks;
-use testkit::entropy::first_seed;
+
+use crate::support::seeds;
 
 #[test]
 fn failing_devices_are_never_reported_safe() -> Result<()> {
@@ -20,7 +21,7 @@ fn failing_devices_are_never_reported_safe_soak() -> Result<()> {
 }
 
 fn run(scale: Scale) -> Result<()> {
-    let seeds = first_seed()..first_seed() + if scale.is_small() { 2 } else { 200 };
+    let seeds = seeds(if scale.is_small() { 2 } else { 200 });
     let mut counts = BTreeMap::<String, u64>::new();
     for seed in seeds.clone() {
         for fault in run_disks(seed).map_err(|what| {

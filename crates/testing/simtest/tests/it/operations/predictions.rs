@@ -5,10 +5,10 @@ use api::endpoints::requests::WhichBucket;
 use sim::cluster::on_one_thread;
 use sim::mounts::MountFault;
 use sim::random::Random;
-use simio::entropy::first_seed;
 use simtest::site::RESERVE_BYTES;
 
 use super::*;
+use crate::support::seeds;
 
 #[test]
 fn puts_work_while_one_of_three_wide_servers_is_full() {
@@ -28,7 +28,7 @@ fn full_store_can_rewrite_its_copies_as_stripes() {
 #[test]
 #[ignore = "soak test"]
 fn predictions_of_puts_hold_on_drawn_layouts_soak() {
-    for seed in (first_seed()..).take(40) {
+    for seed in seeds(40) {
         let random = &mut Random::new(seed);
         let disks = Vec::from_iter((0..=random.below(4)).map(|_| 1 + random.below(7) as usize));
         let full = Vec::from_iter(disks.iter().map(|all| *random.pick(&[0, all - 1, *all])));
@@ -39,7 +39,7 @@ fn predictions_of_puts_hold_on_drawn_layouts_soak() {
 #[test]
 #[ignore = "soak test"]
 fn predictions_of_rewrites_hold_on_drawn_layouts_soak() {
-    for seed in (first_seed()..).take(12) {
+    for seed in seeds(12) {
         let random = &mut Random::new(seed);
         compare_rewrite(&Vec::from_iter(
             (0..6 + random.below(3)).map(|_| 4 + random.below(5)),

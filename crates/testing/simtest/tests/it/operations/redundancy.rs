@@ -4,11 +4,11 @@ use domain::policy::Redundancy;
 use domain::redundancy::COPIED_BYTES;
 use sim::cluster::on_one_thread;
 use sim::mounts::MountFault;
-use simio::entropy::first_seed;
 use simtest::operator::Task;
 use simtest::run_seed::run_growth;
 
 use super::*;
+use crate::support::seeds;
 
 const SHOW: &str = "kvfs cluster redundancy";
 const CODED: &str = "auto: new objects get 4+2";
@@ -130,7 +130,7 @@ fn operator_grows_and_shrinks_a_store_soak() {
         Task::Unmount,
         Task::LoseMetadata,
     ];
-    for seed in (first_seed()..).take(4) {
+    for seed in seeds(4) {
         let layout = |disks: usize| {
             let mut servers = vec![0; 3];
             for disk in 0..disks {

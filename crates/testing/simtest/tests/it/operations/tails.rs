@@ -13,12 +13,12 @@ use futures_util::future::join_all;
 use sim::cluster::on_one_thread;
 use sim::mounts::{MountFault, used_bytes};
 use sim::random::Random;
-use simio::entropy::first_seed;
 use simtest::server_client::ServerClient;
 use simtest::site::RESERVE_BYTES;
 use tokio::time::{Instant, timeout};
 
 use super::*;
+use crate::support::seeds;
 
 pub(super) const RECOVER: &str = "kvfs cluster recover";
 pub(super) const COMPLETE: &str = "every acknowledged change";
@@ -166,8 +166,8 @@ fn tails_follow_the_servers() {
     })
 }
 
-fn draw(count: usize) {
-    for seed in (first_seed()..).take(count) {
+fn draw(count: u64) {
+    for seed in seeds(count) {
         let lost = on_one_thread(lose_a_device(seed, true));
         assert!(lost.is_empty(), "seed {seed} loses {lost:?}");
     }

@@ -5,7 +5,7 @@
 //! restored onto a new server, and its objects are compared with those of its moment. Finally the
 //! faults end, and the backup must become healthy again.
 //!
-//! `KVFS_SEED` selects the first seed, and `BACKUP_SEEDS` the number of seeds. The test reports
+//! `KVFS_SEED` selects the first seed, and `KVFS_SEEDS` the number of seeds. The test reports
 //! all kinds of violation that these seeds show.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -14,11 +14,11 @@ use std::sync::Arc;
 use api::Disk;
 use offsite::{Depth, Name, Outcome, Selector, State};
 use sim::random::Random;
-use simio::entropy::first_seed;
 use simio::sim_disk::SimDisk;
 
 use super::faulty_target::{FaultyTarget, Outage};
 use super::*;
+use crate::support::seeds;
 
 /// Number of backup runs during which faults happen.
 const RUNS: usize = 24;
@@ -73,17 +73,16 @@ fn claims_equal_the_truth_soak() {
     run_seeds(200);
 }
 
-fn run_seeds(usual: usize) {
-    let count: usize = std::env::var("BACKUP_SEEDS").map_or(usual, |text| text.parse().unwrap());
-    let mut seeds = BTreeMap::<Violation, BTreeSet<u64>>::new();
-    for seed in (first_seed()..).take(count) {
+fn run_seeds(count: u64) {
+    let mut failed = BTreeMap::<Violation, BTreeSet<u64>>::new();
+    for seed in seeds(count) {
         println!("seed {seed}");
         for (violation, details) in on_one_thread(Box::pin(run_seed(seed))) {
             println!("seed {seed}: {violation:?}: {details}");
-            seeds.entry(violation).or_default().insert(seed);
+            failed.entry(violation).or_default().insert(seed);
         }
     }
-    assert!(seeds.is_empty(), "violations and their seeds: {seeds:?}");
+    assert!(failed.is_empty(), "violations and their seeds: {failed:?}");
 }
 
 async fn run_seed(seed: u64) -> BTreeMap<Violation, String> {

@@ -5,11 +5,10 @@ use std::sync::Arc;
 
 use fsck::{Nodes, RecordsReader, Verdict};
 use sim::random::Random;
-use simio::entropy::first_seed;
 use tokio::time::timeout;
 
 use super::*;
-use crate::support::MS;
+use crate::support::{MS, seeds};
 
 const KEYS: u64 = 6;
 
@@ -30,8 +29,8 @@ fn each_point_restores_to_its_moment_soak() {
     draw(40);
 }
 
-fn draw(count: usize) {
-    for seed in (first_seed()..).take(count) {
+fn draw(count: u64) {
+    for seed in seeds(count) {
         on_one_thread(Box::pin(run(seed)));
     }
 }

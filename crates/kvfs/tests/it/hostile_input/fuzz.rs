@@ -9,8 +9,8 @@ use harness::report::number;
 /// Executions of each target.
 const EXECUTIONS: u64 = 1_000_000;
 
-/// Targets that must be there: fewer would mean that some were not found.
-const TARGETS: usize = 33;
+/// Number of tests in the modules named `fuzz`. If fewer run, the filter has missed some.
+const TARGETS: usize = 40;
 
 /// Uses the dev profile, because it checks arithmetic for overflows.
 #[test]
@@ -20,6 +20,8 @@ fn all_parsers_survive_a_million_inputs_soak() -> Result<()> {
     let output = Command::new(cargo)
         .args(["test", "--workspace"])
         .args(["--locked", "--lib", "--tests", "fuzz::"])
+        // These are the unit tests of the fuzzing tools, which must not count as targets.
+        .args(["--", "--skip", "fuzz::tests::"])
         .env("BOLERO_RANDOM_ITERATIONS", EXECUTIONS.to_string())
         .output()
         .context("running cargo test")?;

@@ -268,35 +268,41 @@ fn rows_of_encrypted_bodies_keep_their_bytes() {
     assert_eq!(codec::encode(&encoding.into_row().unwrap()), released);
 }
 
-/// A damaged body gives an error or the right bytes, and no read leaves the body.
-#[test]
-fn fuzz_compressed_body() {
-    // The frames are short, so that the damage often hits a header or the table.
-    let original = [text(1024).repeat(2 * FRAME_BYTES / 1024), noise(50)].concat();
-    let payload = runtime()
-        .block_on(Object::of(std::slice::from_ref(&original), 1 << 20))
-        .payload;
-    testkit::fuzz_target!(|input: &[u8]| {
-        let [from, to, piece, edits @ ..] = input else {
-            return;
-        };
-        let damaged = testkit::fuzz::damage(&payload, edits);
-        let object = Object {
-            piece_bytes: usize::from(*piece) + 1,
-            bodies: vec![BodyForm::Compressed(Compressed {
-                codec: Codec::ZstdFrames,
-                original_bytes: original.len() as u64,
-                length: CompressedLength(damaged.len() as u64),
-            })],
-            payload: damaged,
-            read_bytes: AtomicU64::new(0),
-        };
-        let place = |byte: u8| (usize::from(byte) * 1200).min(original.len());
-        let range = place(*from.min(to))..place(*from.max(to));
-        match runtime().block_on(object.get(range.clone())) {
-            Ok(found) => assert!(found == original[range], "wrong bytes"),
-            Err(ObjectError::Undecodable(_)) => assert!(object.payload != payload),
-            Err(other) => panic!("{other}"),
-        }
-    });
+mod fuzz {
+    use testkit::fuzz_target;
+
+    use super::*;
+
+    /// A damaged body gives an error or the right bytes, and no read leaves the body.
+    #[test]
+    fn damaged_bodies_give_no_wrong_bytes() {
+        // The frames are short, so that the damage often hits a header or the table.
+        let original = [text(1024).repeat(2 * FRAME_BYTES / 1024), noise(50)].concat();
+        let payload = runtime()
+            .block_on(Object::of(std::slice::from_ref(&original), 1 << 20))
+            .payload;
+        fuzz_target!(|input: &[u8]| {
+            let [from, to, piece, edits @ ..] = input else {
+                return;
+            };
+            let damaged = testkit::fuzz::damage(&payload, edits);
+            let object = Object {
+                piece_bytes: usize::from(*piece) + 1,
+                bodies: vec![BodyForm::Compressed(Compressed {
+                    codec: Codec::ZstdFrames,
+                    original_bytes: original.len() as u64,
+                    length: CompressedLength(damaged.len() as u64),
+                })],
+                payload: damaged,
+                read_bytes: AtomicU64::new(0),
+            };
+            let place = |byte: u8| (usize::from(byte) * 1200).min(original.len());
+            let range = place(*from.min(to))..place(*from.max(to));
+            match runtime().block_on(object.get(range.clone())) {
+                Ok(found) => assert!(found == original[range], "wrong bytes"),
+                Err(ObjectError::Undecodable(_)) => assert!(object.payload != payload),
+                Err(other) => panic!("{other}"),
+            }
+        });
+    }
 }

@@ -77,6 +77,9 @@ const EXPECTED_FAILURES: &[(&str, &[&str])] = &[
 /// A day of lifecycle rules. The tests expect ten seconds.
 const DAY: &str = "10s";
 
+/// The directory of our pytest plugin, which removes a race from one of the tests.
+const PLUGINS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/scripts/ceph");
+
 /// Sections of the configuration, and the users that they are about.
 const USERS: [(&str, &str); 6] = [
     ("s3 main", "main"),
@@ -136,6 +139,11 @@ async fn run(tests: &Path) -> Result<()> {
         let mut pytest = Command::new(tools.join("python"));
         pytest.current_dir(tests).env("S3TEST_CONF", &settings);
         pytest.env("AWS_EC2_METADATA_DISABLED", "true");
+        pytest.env("PYTHONPATH", PLUGINS);
+        pytest.env("PYTEST_PLUGINS", "order_requests");
+        pytest.env("PYTHONDONTWRITEBYTECODE", "1");
+        // Pytest cuts the reason of a failure to the width of the terminal.
+        pytest.env("COLUMNS", "300");
         pytest.args(["-m", "pytest", "-q", "--tb=line", "-p", "no:cacheprovider"]);
         pytest.args(selection).stdin(Stdio::null());
         pytest.args(

@@ -16,6 +16,7 @@ import urllib.request
 import boto3
 from botocore.config import Config
 from operations import FUTURE, PAST, Fixture, call, leaves, lock, supported
+from stores import free_address
 
 # Patterns for `Operation.Member`, and why the member changes nothing in AWS either.
 INERT = {
@@ -87,9 +88,11 @@ EFFECTS = {
 os.environ["AWS_RESPONSE_CHECKSUM_VALIDATION"] = "when_required"
 s3 = boto3.client("s3", endpoint_url=os.environ["AWS_ENDPOINT_URL"], config=Config(retries={"total_max_attempts": 1}))
 seen = set()
-subprocess.run([os.environ["KVFS"], "target", "add", "hook", "http://127.0.0.1:1/"], check=True, capture_output=True)
+# The rules need targets, but no target has to respond.
+unused = free_address()
+subprocess.run([os.environ["KVFS"], "target", "add", "hook", f"http://{unused}/"], check=True, capture_output=True)
 for site in ("site", "other-site"):
-    command = [os.environ["KVFS"], "target", "add", site, "s3+http://127.0.0.1:1/copy", "--key-file", "/dev/stdin"]
+    command = [os.environ["KVFS"], "target", "add", site, f"s3+http://{unused}/copy", "--key-file", "/dev/stdin"]
     subprocess.run(command, input=b"id:secret", check=True, capture_output=True)
 
 

@@ -22,6 +22,7 @@ mod device_domains;
 mod disk_labels;
 mod drives;
 pub mod extension;
+pub mod formats;
 mod generation;
 mod growth;
 mod inspection;

@@ -33,8 +33,8 @@ use std::sync::{Arc, OnceLock};
 use anyhow::Result;
 use futures_util::future::BoxFuture;
 
-pub use crate::cluster::extension;
 use crate::cluster::extension::Extension;
+pub use crate::cluster::{extension, formats};
 pub use crate::config::{Config, Peers};
 pub use crate::gateway::replication::own_buckets;
 pub use crate::handle::Handle;

@@ -9,6 +9,7 @@ mod messages;
 mod migrate;
 mod responses;
 mod servers;
+mod texts;
 mod write;
 
 use std::fs::{self, Permissions};

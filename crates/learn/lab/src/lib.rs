@@ -19,7 +19,7 @@
 
 mod cluster;
 mod front;
-mod rules;
+pub mod rules;
 pub mod server;
 mod settings;
 pub mod story;

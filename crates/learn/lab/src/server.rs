@@ -102,15 +102,3 @@ fn json(value: &impl serde::Serialize) -> Response {
         Err(error) => (StatusCode::INTERNAL_SERVER_ERROR, error.to_string()).into_response(),
     }
 }
-
-#[cfg(test)]
-mod tests {
-    #[test]
-    fn each_demo_has_one_title() {
-        let titles = include_str!("../page/titles.js");
-        for script in demos::all().unwrap() {
-            let entry = format!("'{}': '", script.header.name);
-            assert_eq!(titles.matches(&entry).count(), 1, "{entry}");
-        }
-    }
-}

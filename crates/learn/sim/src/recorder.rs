@@ -342,7 +342,7 @@ impl Recorder {
     }
 
     /// A file got its name. If it is a chunk, its copy is complete, but not durable.
-    pub(crate) fn renamed(&self, who: ProcessId, path: &Path) {
+    pub fn renamed(&self, who: ProcessId, path: &Path) {
         self.with(|recording| {
             if let Some(chunk) = chunk_at(path) {
                 recording.named.insert((who, chunk));
@@ -351,7 +351,7 @@ impl Recorder {
     }
 
     /// A directory was synced, so the names in it are durable.
-    pub(crate) fn synced(&self, who: ProcessId, dir: &Path) {
+    pub fn synced(&self, who: ProcessId, dir: &Path) {
         self.with(|recording| {
             let is_inside = |(node, chunk): &(ProcessId, ChunkId)| {
                 *node == who && dir.ends_with(format!("chunks/{:02x}", chunk.as_bytes()[0]))
@@ -364,7 +364,7 @@ impl Recorder {
     }
 
     /// A file was removed.
-    pub(crate) fn removed(&self, who: ProcessId, path: &Path) {
+    pub fn removed(&self, who: ProcessId, path: &Path) {
         self.with(|recording| {
             if let Some(chunk) = chunk_at(path) {
                 recording.copy(who, chunk, CopyState::Gone);
@@ -417,49 +417,4 @@ fn chunk_at(path: &Path) -> Option<ChunkId> {
     let (name, bucket) = (path.file_name()?, path.parent()?);
     let id = format!("{}{}", bucket.file_name()?.to_str()?, name.to_str()?);
     id.parse().ok()
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    const NODE: ProcessId = ProcessId::Node(0);
-
-    fn states(recorder: &Recorder) -> Vec<CopyState> {
-        let events = recorder.events().into_iter();
-        events
-            .filter_map(|event| match event.what {
-                What::Copy { state, .. } => Some(state),
-                _ => None,
-            })
-            .collect()
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn copy_is_held_when_its_name_is_durable() {
-        let recorder = Recorder::started();
-        let chunk = ChunkId::of(b"bytes");
-        let hex = chunk.to_hex();
-        let dir = format!("/data/dn1/chunks/{}", &hex[..2]);
-        let file = format!("{dir}/{}", &hex[2..]);
-
-        recorder.writing(NODE, chunk);
-        recorder.renamed(NODE, Path::new(&file));
-        recorder.synced(NODE, Path::new("/data/dn1/tmp"));
-        recorder.synced(ProcessId::Node(1), Path::new(&dir));
-        assert_eq!(states(&recorder), [CopyState::Writing]);
-
-        recorder.synced(NODE, Path::new(&dir));
-        recorder.removed(NODE, Path::new(&file));
-        let all = [CopyState::Writing, CopyState::Held, CopyState::Gone];
-        assert_eq!(states(&recorder), all);
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn unfinished_copies_end_with_their_process() {
-        let recorder = Recorder::started();
-        recorder.writing(NODE, ChunkId::of(b"bytes"));
-        recorder.ended(NODE, "no power");
-        assert_eq!(states(&recorder), [CopyState::Writing, CopyState::Gone]);
-    }
 }

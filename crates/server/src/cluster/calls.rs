@@ -42,6 +42,7 @@ const RETRY: Duration = Duration::from_millis(100);
 pub struct Call {
     /// The process that is meant. Two clusters can have the same secret and the same names.
     pub run: u64,
+    /// What that process is asked to do.
     pub request: Request,
 }
 
@@ -272,46 +273,4 @@ pub async fn try_all_starts(state: &State) -> BTreeMap<String, Vec<Warning>> {
         Some((name, warnings))
     });
     join_all(trials).await.into_iter().flatten().collect()
-}
-
-#[cfg(test)]
-mod tests {
-    use api::recovery::RecoveryOptions;
-    use serde_json::json;
-
-    use super::*;
-
-    /// Servers of two versions call each other during an upgrade.
-    #[test]
-    fn calls_keep_their_json() {
-        let plan = RecoveryRequest::Plan(RecoveryOptions::default());
-        for request in [
-            Request::Flush,
-            Request::Backlog(vec![NodeId(3)]),
-            Request::Recover(plan),
-            Request::Choose(5),
-            Request::TryStart,
-            Request::Stopping(Vec::new()),
-            Request::Local(Topic::Traffic),
-            Request::Check(StopQuery {
-                without: vec!["b".into()],
-                max_units: 9,
-            }),
-        ] {
-            let expected = match request {
-                Request::Local(_) => json!({"Local": "Traffic"}),
-                Request::Flush => json!("Flush"),
-                Request::Choose(_) => json!({"Choose": 5}),
-                Request::Stopping(_) => json!({"Stopping": []}),
-                Request::TryStart => json!("TryStart"),
-                Request::Check(_) => json!({"Check": {"without": ["b"], "max_units": 9}}),
-                Request::Backlog(_) => json!({"Backlog": [3]}),
-                Request::Recover(_) => json!({"Recover": {
-                    "action": "plan", "dry_run": false, "force": false, "entry": null, "lost": []
-                }}),
-            };
-            let call = serde_json::to_value(Call { run: 7, request }).unwrap();
-            assert_eq!(call, json!({"run": 7, "request": expected}));
-        }
-    }
 }

@@ -28,13 +28,17 @@ pub struct Inspection {
     pub fault: Option<DiskCondition>,
     /// The server and the slot.
     pub label: Option<(String, u32)>,
+    /// The labels of the data node. A new disk has none.
     pub disk_labels: Option<DiskLabels>,
     /// `None` if the directory does not exist.
     pub file_system: Option<u64>,
+    /// Whether its parent directory is on another file system.
     pub is_mount_point: bool,
+    /// Whether it is a plain directory on the file system of `/` or of the data directory.
     pub is_on_system_disk: bool,
     /// Whether it is known to be a file system of its own; see `drives`.
     pub is_dedicated: bool,
+    /// Whether it contains the directory `.minio.sys`.
     pub has_minio: bool,
 }
 
@@ -73,7 +77,7 @@ pub async fn on_disk<T: Send + 'static>(
 
 impl Inspection {
     /// Blocks. `system` has the file systems of `/` and of the data directory.
-    fn read(mount: &DataDir, system: &[Option<u64>]) -> io::Result<Self> {
+    pub fn read(mount: &DataDir, system: &[Option<u64>]) -> io::Result<Self> {
         let DataDir { disk, path } = mount;
         let file_system = if_present(disk.file_system(path))?;
         let of_parent = path
@@ -120,18 +124,4 @@ fn if_present<T>(read: io::Result<T>) -> io::Result<Option<T>> {
 fn parse_label(text: &str) -> Option<(String, u32)> {
     let (name, slot) = text.trim().split_once('/')?;
     Some((name.into(), slot.parse().ok()?))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    /// This text never changes, because later versions must read it.
-    #[test]
-    fn the_first_format_of_the_label_is_read() {
-        let disk = tempfile::tempdir().unwrap();
-        std::fs::write(disk.path().join("kvfs.label"), "a/4\n").unwrap();
-        let found = Inspection::read(&DataDir::real(disk.path()), &[]).unwrap();
-        assert_eq!(found.label, Some(("a".into(), 4)));
-    }
 }

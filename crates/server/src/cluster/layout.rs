@@ -25,6 +25,7 @@ use crate::disks::Location;
 #[derive(Clone, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Layout {
+    /// The name of the server.
     pub name: String,
     /// The id of its cluster.
     pub cluster: Option<String>,
@@ -40,9 +41,11 @@ pub struct Layout {
     pub other_cluster: Option<String>,
     /// The last addresses of the other servers.
     pub servers: BTreeMap<String, String>,
+    /// The disks that the server has, or had.
     pub disks: Vec<Disk>,
     /// Directories without a slot that seem to lack their disks. They stay unused.
     pub unmounted: BTreeSet<PathBuf>,
+    /// What the server knows about other generations of the store.
     pub generations: Generations,
     /// The disks whose slots are unknown, because this start cannot read them.
     #[serde(skip)]
@@ -428,34 +431,5 @@ impl Layout {
              setting, or the flag --name"
         );
         Ok(())
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    /// These texts never change, because later versions must read them.
-    #[test]
-    fn the_first_format_of_the_file_is_read() {
-        let file = r#"
-            name = "a"
-            cluster = "0123"
-            root_key = "app"
-            servers = { b = "10.0.0.2:9002" }
-            disks = [
-                { slot = 1, is_registered = true },
-                { slot = 4, path = "/mnt/d", is_registered = false },
-            ]
-        "#;
-        let layout: Layout = toml::from_str(file).unwrap();
-        let ids = [layout.cluster.as_deref(), layout.root_key.as_deref()];
-        assert_eq!((&*layout.name, ids), ("a", [Some("0123"), Some("app")]));
-        assert_eq!(layout.servers["b"], "10.0.0.2:9002");
-        let disks = layout
-            .disks
-            .iter()
-            .map(|disk| (disk.slot, disk.path.as_deref(), disk.is_registered));
-        assert!(disks.eq([(1, None, true), (4, Some(Path::new("/mnt/d")), false)]));
     }
 }

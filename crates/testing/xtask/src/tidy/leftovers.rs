@@ -18,7 +18,32 @@ pub fn check(tree: &Tree) -> Vec<Finding> {
     tree.sources
         .iter()
         .flat_map(|source| in_code(source, &tree.files[&source.path]))
+        .chain(unbuilt_tests(tree))
         .collect()
+}
+
+/// Finds unit tests that never run, because their crate sets `test = false`.
+fn unbuilt_tests(tree: &Tree) -> Vec<Finding> {
+    let mut findings = Vec::new();
+    for (name, package) in &tree.packages {
+        let manifest = tree.files.get(&package.manifest);
+        if !manifest.is_some_and(|text| text.contains("\ntest = false")) {
+            continue;
+        }
+        for source in tree.sources_of(name) {
+            for (number, line) in source.numbered() {
+                if line.code.contains("#[test]") || line.code.contains("#[tokio::test") {
+                    findings.push(Finding::error(
+                        &source.path,
+                        number,
+                        "this test never runs, because its crate sets `test = false`",
+                        "Move the test to the place that the crate's Cargo.toml names.",
+                    ));
+                }
+            }
+        }
+    }
+    findings
 }
 
 fn in_code(source: &Source, text: &str) -> Vec<Finding> {
@@ -74,6 +99,18 @@ mod tests {
         assert!(lines("crates/kvfs/tests/it/a.rs", SOAK).is_empty());
         assert_eq!(lines("crates/kvfs/tests/it/a.rs", "#[ignore]"), [1]);
         assert_eq!(lines("crates/a/src/a.rs", SOAK), [1]);
+    }
+
+    #[test]
+    fn unit_test_that_cargo_does_not_build_is_found() {
+        for (manifest, findings) in [("[lib]\ntest = false", 1), ("[lib]\ndoctest = false", 0)] {
+            let files = [
+                ("crates/a/Cargo.toml", manifest),
+                ("crates/a/src/lib.rs", "#[test]"),
+                ("crates/a/tests/it.rs", "#[test]"),
+            ];
+            assert_eq!(check(&planted(&[("a", &[])], &files)).len(), findings);
+        }
     }
 
     #[test]

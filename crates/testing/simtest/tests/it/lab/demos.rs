@@ -30,3 +30,12 @@ fn check(name: &str) {
         assert_eq!(report.failed_line, report.break_line, "{report:#?}");
     }
 }
+
+#[test]
+fn each_demo_has_one_title() {
+    let titles = include_str!("../../../../../learn/lab/page/titles.js");
+    for script in demos::all().unwrap() {
+        let entry = format!("'{}': '", script.header.name);
+        assert_eq!(titles.matches(&entry).count(), 1, "{entry}");
+    }
+}

@@ -33,6 +33,7 @@ use state::{Change, Contents, Dir, DiskState, Entry, Renaming, Synced, broken, d
 mod device;
 mod seeks;
 mod state;
+mod usage;
 
 /// A simulated disk. Clones access the same disk.
 #[derive(Clone)]
@@ -249,12 +250,12 @@ impl Disk for SimDisk {
         if state.dirs[dir].seen.contains_key(&name) {
             return Err(ErrorKind::AlreadyExists.into());
         }
-        if state.named_files().len() as u64 >= state.inodes {
+        if state.usage.files() >= state.inodes {
             return Err(ErrorKind::StorageFull.into());
         }
         state.files.push(Contents::default());
         let file = state.files.len() - 1;
-        state.dirs[dir].apply(Renaming::Set(name, Entry::File(file)));
+        state.change_dir(dir, Renaming::Set(name, Entry::File(file)));
         Ok(Box::new(SimFile {
             disk: self.clone(),
             file,
@@ -267,10 +268,10 @@ impl Disk for SimDisk {
         let entry = state.find(from)?;
         let ((from_dir, from_name), (to_dir, to_name)) = (state.place(from)?, state.place(to)?);
         if from_dir == to_dir {
-            state.dirs[to_dir].apply(Renaming::Move(from_name, to_name, entry));
+            state.change_dir(to_dir, Renaming::Move(from_name, to_name, entry));
         } else {
-            state.dirs[to_dir].apply(Renaming::Set(to_name, entry));
-            state.dirs[from_dir].apply(Renaming::Unset(from_name));
+            state.change_dir(to_dir, Renaming::Set(to_name, entry));
+            state.change_dir(from_dir, Renaming::Unset(from_name));
         }
         Ok(())
     }
@@ -281,7 +282,7 @@ impl Disk for SimDisk {
             Entry::Dir(_) => Err(ErrorKind::IsADirectory.into()),
             Entry::File(_) => {
                 let (dir, name) = state.place(path)?;
-                state.dirs[dir].apply(Renaming::Unset(name));
+                state.change_dir(dir, Renaming::Unset(name));
                 Ok(())
             }
         }
@@ -303,7 +304,7 @@ impl Disk for SimDisk {
                 None => {
                     state.dirs.push(Dir::default());
                     let made = state.dirs.len() - 1;
-                    state.dirs[at].apply(Renaming::Set(name, Entry::Dir(made)));
+                    state.change_dir(at, Renaming::Set(name, Entry::Dir(made)));
                     made
                 }
             };
@@ -361,11 +362,9 @@ impl Disk for SimDisk {
             .iter()
             .flat_map(|(point, _)| point.as_os_str().as_encoded_bytes());
         Ok(Space {
-            free: total.saturating_sub(state.used()),
+            free: total.saturating_sub(state.usage.bytes()),
             total,
-            free_inodes: state
-                .inodes
-                .saturating_sub(state.named_files().len() as u64),
+            free_inodes: state.inodes.saturating_sub(state.usage.files()),
             total_inodes: state.inodes,
             device: name.fold(state.device, |hash, byte| {
                 hash.wrapping_mul(257).wrapping_add((*byte).into())
@@ -378,11 +377,12 @@ impl Disk for SimDisk {
     fn drop_cache(&self, path: &Path) -> io::Result<()> {
         let mut state = self.up()?;
         if let Entry::File(file) = state.find(path)? {
-            let contents = &mut state.files[file];
-            if contents.pending.is_empty() {
-                contents.seen = contents.durable.clone();
-                contents.is_evicted = true;
-            }
+            state.change_file(file, |contents| {
+                if contents.pending.is_empty() {
+                    contents.seen = contents.durable.clone();
+                    contents.is_evicted = true;
+                }
+            });
         }
         Ok(())
     }
@@ -533,16 +533,18 @@ impl DiskFile for SimFile {
         state.counters.writes += 1;
         let end = offset as usize + bytes.len();
         let growth = end.saturating_sub(state.files[self.file].seen.len()) as u64;
-        if growth > 0 && state.used() + growth > state.capacity {
+        if growth > 0 && state.usage.bytes() + growth > state.capacity {
             return Err(ErrorKind::StorageFull.into());
         }
-        state.files[self.file].apply(Change::Write(offset as usize, bytes.to_vec()));
+        let change = Change::Write(offset as usize, bytes.to_vec());
+        state.change_file(self.file, |contents| contents.apply(change));
         Ok(())
     }
 
     fn set_len(&self, bytes: u64) -> io::Result<()> {
         let mut state = self.alive(self.disk.change()?)?;
-        state.files[self.file].apply(Change::SetLen(bytes as usize));
+        let change = Change::SetLen(bytes as usize);
+        state.change_file(self.file, |contents| contents.apply(change));
         Ok(())
     }
 

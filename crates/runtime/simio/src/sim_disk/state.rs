@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, ErrorKind};
 use std::path::{Component, Path, PathBuf};
 
+use super::usage::Usage;
 use super::{Counters, Device};
 use crate::entropy::split_mix;
 
@@ -13,6 +14,7 @@ const SECTOR_BYTES: usize = 512;
 pub(super) struct DiskState {
     pub(super) dirs: Vec<Dir>,
     pub(super) files: Vec<Contents>,
+    pub(super) usage: Usage,
     pub(super) locks: BTreeSet<PathBuf>,
     /// Number of crashes. Handles from before the last crash are invalid.
     pub(super) life: u64,
@@ -92,6 +94,7 @@ impl DiskState {
         Self {
             dirs: vec![Dir::default()],
             files: Vec::new(),
+            usage: Usage::default(),
             locks: BTreeSet::new(),
             life: 0,
             down: false,
@@ -126,6 +129,7 @@ impl DiskState {
             dirs: self.dirs.clone(),
             mounts: self.mounts.clone(),
             files: self.files.iter().enumerate().map(copy).collect(),
+            usage: self.usage.clone(),
             ..Self::new(seed)
         }
     }
@@ -153,6 +157,7 @@ impl DiskState {
             .iter_mut()
             .for_each(|file| file.crash(&mut random));
         self.random = random;
+        self.usage = self.count_usage();
     }
 
     pub(super) fn find(&self, path: &Path) -> io::Result<Entry> {
@@ -178,28 +183,6 @@ impl DiskState {
         let name = names(path)?.pop().ok_or(ErrorKind::InvalidInput)?;
         Ok((self.find_dir(path.parent().unwrap_or(Path::new("")))?, name))
     }
-
-    /// Returns the total size of all files that have a name.
-    pub(super) fn used(&self) -> u64 {
-        self.named_files()
-            .iter()
-            .map(|file| self.files[*file].seen.len() as u64)
-            .sum()
-    }
-
-    /// Returns all files that have a name.
-    pub(super) fn named_files(&self) -> BTreeSet<usize> {
-        let entries = self.dirs.iter().flat_map(|dir| dir.seen.values());
-        entries
-            .filter_map(|entry| {
-                if let Entry::File(file) = entry {
-                    Some(*file)
-                } else {
-                    None
-                }
-            })
-            .collect()
-    }
 }
 
 impl Dir {
@@ -216,11 +199,6 @@ impl Dir {
         })
     }
 
-    pub(super) fn apply(&mut self, renaming: Renaming) {
-        renaming.apply(&mut self.seen);
-        self.pending.push(renaming);
-    }
-
     pub(super) fn crash(&mut self, random: &mut u64) {
         for renaming in std::mem::take(&mut self.pending) {
             if split_mix(random) & 1 == 0 {
@@ -232,14 +210,12 @@ impl Dir {
 }
 
 impl Renaming {
-    pub(super) fn apply(&self, names: &mut BTreeMap<String, Entry>) {
+    /// Changes `names`, and returns the entries that were removed or replaced.
+    pub(super) fn apply(&self, names: &mut BTreeMap<String, Entry>) -> [Option<Entry>; 2] {
         match self {
-            Self::Set(name, entry) => drop(names.insert(name.clone(), *entry)),
-            Self::Unset(name) => drop(names.remove(name)),
-            Self::Move(from, to, entry) => {
-                names.remove(from);
-                names.insert(to.clone(), *entry);
-            }
+            Self::Set(name, entry) => [None, names.insert(name.clone(), *entry)],
+            Self::Unset(name) => [names.remove(name), None],
+            Self::Move(from, to, entry) => [names.remove(from), names.insert(to.clone(), *entry)],
         }
     }
 }

@@ -45,3 +45,7 @@ mod slow_elections;
 mod slow_syncs;
 mod stalled_clients;
 mod support;
+
+/// The allocator of `kvfs`. Simulations allocate a lot, and the system's allocator is slower.
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;

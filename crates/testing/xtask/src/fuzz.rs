@@ -158,6 +158,8 @@ fn find_targets(root: &Path) -> Result<Vec<FuzzTarget>> {
 fn targets_in(path: &str, text: &str) -> Option<Vec<FuzzTarget>> {
     let (kind, folder) = if path.contains("/src/") {
         ("--lib", "/src/")
+    } else if path.contains("/simtest/") {
+        ("--test=simulator", "/tests/it/")
     } else {
         ("--test=it", "/tests/it/")
     };

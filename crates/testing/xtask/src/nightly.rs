@@ -31,7 +31,7 @@ pub fn run(root: &Path, filters: &[&str]) -> Result<bool> {
     let mut steps = Steps::default();
     steps.step("tools", || needs::provide(root).map(|()| Counts::default()));
     if matches!(filters, [] | ["--no-soak"]) {
-        steps.step("tests", || test::tests(root, &variables));
+        steps.step("tests", || test::tests(root, test::Part::All, &variables));
         steps.step("rustdoc", || {
             rustdoc::check(root).map(|()| Counts::default())
         });

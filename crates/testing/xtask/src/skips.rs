@@ -6,11 +6,15 @@
 use std::fs;
 use std::path::Path;
 use std::process::Command;
+use std::sync::atomic::{AtomicU32, Ordering};
 
 use anyhow::Result;
 
 use crate::steps;
 use crate::summary::Counts;
+
+/// The number of runs so far. Runs can overlap, so each has its own file.
+static RUNS: AtomicU32 = AtomicU32::new(0);
 
 /// Runs tests, prints why some were skipped, and returns the counts and the output. `count` gets
 /// the output, and whether the exit code was 0.
@@ -19,7 +23,8 @@ pub fn run_tests(
     mut command: Command,
     count: impl FnOnce(&str, bool) -> Result<Counts>,
 ) -> Result<(Counts, String)> {
-    let log = steps::target(root)?.join(format!("skipped-{}.txt", std::process::id()));
+    let run = RUNS.fetch_add(1, Ordering::Relaxed);
+    let log = steps::target(root)?.join(format!("skipped-{}-{run}.txt", std::process::id()));
     fs::write(&log, "")?;
     command.env(needs::SKIP_LOG, &log);
     let (output, success) = steps::run_and_keep(command)?;

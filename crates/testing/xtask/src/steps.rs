@@ -21,6 +21,8 @@ pub struct Steps {
     failures: Vec<String>,
     /// The title of each step, and its time in seconds.
     times: Vec<(String, f64)>,
+    /// The seconds of the whole run. Steps that run at the same time count once.
+    total: f64,
 }
 
 impl Steps {
@@ -32,6 +34,7 @@ impl Steps {
         let outcome = work();
         let taken = begun.elapsed().as_secs_f64();
         self.times.push((title.to_string(), taken));
+        self.total += taken;
         let failure = match outcome {
             Ok(counts) if counts.failed == 0 => {
                 self.counts = self.counts + counts;
@@ -54,6 +57,29 @@ impl Steps {
         false
     }
 
+    /// Runs two sequences of steps at the same time, and records the results of both.
+    pub fn in_parallel(
+        &mut self,
+        first: impl FnOnce(&mut Self),
+        second: impl FnOnce(&mut Self) + Send,
+    ) {
+        let mut other = Self {
+            total: self.total,
+            ..Self::default()
+        };
+        thread::scope(|scope| {
+            scope.spawn(|| second(&mut other));
+            first(self);
+        });
+
+        self.counts = self.counts + other.counts;
+        self.failures.extend(other.failures);
+        self.total = self.total.max(other.total);
+        for (title, seconds) in other.times {
+            self.times.push((format!("{title} (in parallel)"), seconds));
+        }
+    }
+
     /// Makes it a failure if anything was skipped.
     pub fn refuse_skips(&mut self) {
         if self.counts.skipped > 0 {
@@ -70,8 +96,7 @@ impl Steps {
         for (title, seconds) in &self.times {
             println!("{seconds:>7.1} s  {title}");
         }
-        let total: f64 = self.times.iter().map(|(_, seconds)| seconds).sum();
-        println!("{total:>7.1} s  in all");
+        println!("{:>7.1} s  in all", self.total);
 
         for failure in &self.failures {
             println!("failed: {failure}");
@@ -234,6 +259,17 @@ mod tests {
         assert_eq!(steps.counts.to_string(), "3 passed, 1 failed, 2 skipped");
         assert_eq!(steps.failures, ["clippy: a warning"]);
         assert!(!steps.finish());
+    }
+
+    #[test]
+    fn failures_of_both_parallel_sequences_are_counted() {
+        let mut steps = Steps::default();
+        steps.in_parallel(
+            |steps| assert!(!steps.step("build", || bail!("an error"))),
+            |steps| assert!(!steps.step("tidy", || bail!("a link"))),
+        );
+        assert_eq!(steps.counts.failed, 2);
+        assert_eq!(steps.failures, ["build: an error", "tidy: a link"]);
     }
 
     #[test]

@@ -1,10 +1,13 @@
-//! `cargo xtask test`: runs all checks that a change must pass, the fastest first.
+//! `cargo xtask test`: runs all checks that a change must pass.
+//!
+//! To keep all cores busy, the static checks run beside the build, and the simulator's tests run
+//! beside the tests with real processes, which often wait.
 //!
 //! Cargo compiles a dependency again for each set of features, which depends on the selected
-//! packages and targets. So all steps use the same selection: that of a plain `cargo test`, which
-//! can then repeat a failure without compiling.
+//! packages and targets. So all steps use the same selection: that of a plain `cargo test`.
 
 use std::path::Path;
+use std::process::Command;
 
 use anyhow::{Result, bail};
 
@@ -15,11 +18,55 @@ use crate::{docs, lint, needs, skips, tidy};
 /// Tests that run at the same time on each core. Many of them mostly wait.
 const TESTS_PER_CORE: usize = 3;
 
+/// Lets the allocator of rustc use huge pages, which saves page faults.
+const HUGE_PAGES: &str = "thp:always,metadata_thp:always";
+
+/// The tests of one run. Only nextest can run less than all.
+#[derive(Clone, Copy)]
+pub enum Part {
+    /// All tests, except for soak tests.
+    All,
+    /// The tests of `simtest`. Their time is simulated, so a low priority cannot make them fail.
+    Simulator,
+    /// The tests of all other crates.
+    Others,
+}
+
 /// Runs all steps. Returns whether all succeeded.
 pub fn run(root: &Path) -> Result<bool> {
     let mut steps = Steps::default();
-    let quiet = |work: Result<()>| work.map(|()| Counts::default());
-    steps.step("tools", || quiet(needs::provide(root)));
+    steps.step("tools", || needs::provide(root).map(|()| Counts::default()));
+
+    let mut variables = Vec::new();
+    if has_command(root, "clippy") {
+        let wrapper = root.join(".config/test-rustc.sh");
+        variables.push(("RUSTC_WORKSPACE_WRAPPER", wrapper.display().to_string()));
+    }
+    let mut output = None;
+    steps.in_parallel(
+        |steps| {
+            steps.step("build", || {
+                output = Some(build(root, &variables)?);
+                Ok(Counts::default())
+            });
+        },
+        |steps| static_checks(root, steps),
+    );
+    if let Some(output) = output {
+        steps.step("warnings", || {
+            with_component(root, "clippy", || no_warnings(&output))
+        });
+        test_build(root, &variables, &mut steps);
+    }
+
+    if std::env::var("CI").is_ok_and(|value| value == "true") {
+        steps.refuse_skips();
+    }
+    Ok(steps.finish())
+}
+
+/// Runs the steps that need no build.
+fn static_checks(root: &Path, steps: &mut Steps) {
     steps.step("format", || {
         with_component(root, "fmt", || {
             steps::run(cargo(root, &["fmt", "--all", "--check"]))
@@ -33,31 +80,36 @@ pub fn run(root: &Path) -> Result<bool> {
         }
     });
     steps.step("linters", || lint::run(root));
+}
 
-    let mut output = String::new();
-    if steps.step("build", || {
-        output = compile(root, "build")?;
-        Ok(Counts::default())
-    }) {
-        steps.step("warnings", || {
-            with_component(root, "clippy", || clippy(root, &output))
-        });
-        steps.step("doc tests", || doc_tests(root));
-        steps.step("book", || {
-            docs::check_output(root, &steps::target(root)?.join("debug"))
-        });
-        steps.step("tests", || tests(root, &[]));
-    }
+/// Runs the steps that need the build.
+fn test_build(root: &Path, variables: &[(&str, String)], steps: &mut Steps) {
+    let has_nextest = has_command(root, "nextest");
+    steps.in_parallel(
+        |steps| {
+            steps.step("book", || {
+                docs::check_output(root, &steps::target(root)?.join("debug"))
+            });
+            let part = if has_nextest { Part::Others } else { Part::All };
+            steps.step("tests", || tests(root, part, variables));
+        },
+        |steps| {
+            steps.step("doc tests", || doc_tests(root, variables));
+            if has_nextest {
+                steps.step("simulator", || tests(root, Part::Simulator, variables));
+            }
+        },
+    );
+}
 
-    if std::env::var("CI").is_ok_and(|value| value == "true") {
-        steps.refuse_skips();
-    }
-    Ok(steps.finish())
+/// Returns whether `cargo VERB` is installed.
+fn has_command(root: &Path, verb: &str) -> bool {
+    needs::is_there(root, &["cargo", verb, "--version"])
 }
 
 /// Runs a check, or skips it if the toolchain lacks `cargo VERB`.
 fn with_component(root: &Path, verb: &str, check: impl FnOnce() -> Result<()>) -> Result<Counts> {
-    if needs::is_there(root, &["cargo", verb, "--version"]) {
+    if has_command(root, verb) {
         return check().map(|()| Counts::default());
     }
     println!("skipped: {verb}: needs `cargo {verb}`, a component of the toolchain");
@@ -67,23 +119,18 @@ fn with_component(root: &Path, verb: &str, check: impl FnOnce() -> Result<()>) -
     })
 }
 
-/// Runs `cargo VERB` for all targets, and returns its output.
-fn compile(root: &Path, verb: &str) -> Result<String> {
-    let (output, success) = steps::run_and_keep(cargo(root, &[verb, "--all-targets", "--locked"]))?;
+/// Builds all targets, and returns the output of cargo.
+fn build(root: &Path, variables: &[(&str, String)]) -> Result<String> {
+    let mut command = cargo(root, &["build", "--all-targets", "--locked"]);
+    command.envs(variables.iter().cloned());
+    if Path::new("/sys/kernel/mm/transparent_hugepage").exists() {
+        command.env("MALLOC_CONF", HUGE_PAGES);
+    }
+    let (output, success) = steps::run_and_keep(command)?;
     if !success {
-        bail!("`cargo {verb}` failed");
+        bail!("`cargo build` failed");
     }
     Ok(output)
-}
-
-/// Fails if clippy warns. In CI, clippy has compiled the build, whose output has the warnings.
-fn clippy(root: &Path, build_output: &str) -> Result<()> {
-    let wrapper = std::env::var("RUSTC_WORKSPACE_WRAPPER").unwrap_or_default();
-    if wrapper.ends_with("clippy-driver") {
-        no_warnings(build_output)
-    } else {
-        no_warnings(&compile(root, "clippy")?)
-    }
 }
 
 /// Fails if the output of cargo contains a warning. Cargo also repeats those of earlier builds.
@@ -98,17 +145,20 @@ fn no_warnings(output: &str) -> Result<()> {
     Ok(())
 }
 
-/// Runs the tests of all crates, except for soak tests, with these variables. Then
-/// prints the slowest ones, and why tests were skipped.
-pub fn tests(root: &Path, variables: &[(&str, String)]) -> Result<Counts> {
-    let has_nextest = needs::is_there(root, &["cargo", "nextest", "--version"]);
+/// Runs tests with these variables. Then prints the slowest ones, and why tests were skipped.
+pub fn tests(root: &Path, part: Part, variables: &[(&str, String)]) -> Result<Counts> {
+    let has_nextest = has_command(root, "nextest");
     let mut command = if has_nextest {
-        cargo(root, &["nextest", "run", "--color", "never"])
+        nextest(root, part)
     } else {
         println!("   with cargo-nextest, the tests take less time, and the slowest are shown");
         cargo(root, &["test", "--tests"])
     };
-    let threads = std::thread::available_parallelism()?.get() * TESTS_PER_CORE;
+    let cores = std::thread::available_parallelism()?.get();
+    let threads = match part {
+        Part::Simulator => cores,
+        Part::All | Part::Others => cores * TESTS_PER_CORE,
+    };
     command.args(["--locked", "--no-fail-fast"]);
     command.args((!has_nextest).then_some("--"));
     command.args(["--test-threads", &threads.to_string()]);
@@ -138,9 +188,28 @@ pub fn tests(root: &Path, variables: &[(&str, String)]) -> Result<Counts> {
     Ok(counts)
 }
 
+/// Returns the command with which nextest runs a part of the tests.
+fn nextest(root: &Path, part: Part) -> Command {
+    let filter = match part {
+        Part::All => "all()",
+        Part::Simulator => "package(=simtest)",
+        Part::Others => "not package(=simtest)",
+    };
+    let command = cargo(root, &["nextest", "run", "--color", "never", "-E", filter]);
+    if !matches!(part, Part::Simulator) {
+        return command;
+    }
+    // Real servers get the cores first, so that they do not miss their heartbeats.
+    let mut nice = steps::command(root, "nice", &["-n", "10"]);
+    nice.arg(command.get_program()).args(command.get_args());
+    nice
+}
+
 /// Runs the examples in the documentation, because nextest does not.
-fn doc_tests(root: &Path) -> Result<Counts> {
-    let (output, success) = steps::run_and_keep(cargo(root, &["test", "--doc", "--locked"]))?;
+fn doc_tests(root: &Path, variables: &[(&str, String)]) -> Result<Counts> {
+    let mut command = cargo(root, &["test", "--doc", "--locked"]);
+    command.envs(variables.iter().cloned());
+    let (output, success) = steps::run_and_keep(command)?;
     summary::counts(&output, success, summary::libtest)
 }
 

@@ -26,6 +26,10 @@ const ADDRESS: &str = "127.0.0.1:9000";
 /// Polling interval while the store cannot write.
 const LOOK_EVERY: Duration = Duration::from_millis(100);
 
+/// Limits the wait for a log replica. If no disk can take one, the store must still start, and its
+/// status then has a warning.
+const LOG_REPLICA_WITHIN: Duration = Duration::from_secs(30);
+
 /// The APIs of a server. They work before it serves other clients.
 #[derive(Clone)]
 pub struct Store {
@@ -115,11 +119,19 @@ impl Store {
         }
     }
 
-    /// Waits until the backup on the disks has all changes so far.
+    /// Waits until the disks alone are enough to recover all changes so far.
+    ///
+    /// The backup on the disks has those changes, but only a log replica lets a recovery prove that
+    /// no later change is missing. Without that proof, the store would not recover by itself.
     pub async fn until_backed_up(&self) {
         while let Err(error) = calls::flush_once(&self.state).await {
             self.wait_for(format!("backing up the metadata: {error:#}"));
             tokio::time::sleep(10 * LOOK_EVERY).await;
+        }
+        if let Some(own) = self.state.leader.own() {
+            tokio::time::timeout(LOG_REPLICA_WITHIN, own.until_tail_exists())
+                .await
+                .ok();
         }
     }
 

@@ -32,10 +32,14 @@ impl SigV2 {
     /// Finds the signature of a request. Returns `None` if it has none of this version.
     pub fn find(request: &Request<'_>) -> Result<Option<Self>> {
         if let Some(header) = request.headers.get(http::header::AUTHORIZATION) {
-            let header = header.to_str().unwrap_or_default();
-            let Some(credentials) = header.strip_prefix("AWS ") else {
+            // Nearly all requests have the long header of version 4, which needs no check here.
+            if !header.as_bytes().starts_with(b"AWS ") {
+                return Ok(None);
+            }
+            let Ok(header) = header.to_str() else {
                 return Ok(None);
             };
+            let credentials = &header["AWS ".len()..];
             let (access_key, signature) = credentials.rsplit_once(':').ok_or_else(|| {
                 let message = "The authorization header must have the form AWS KEY:SIGNATURE.";
                 S3Error::new(Code::InvalidArgument, message)
@@ -90,7 +94,7 @@ impl SigV2 {
         let tail = subresources(request.query);
         let bucket = host_bucket.map_or(String::new(), |bucket| format!("/{bucket}"));
         let sent = format!("{bucket}{}", request.path);
-        let uniform = canonical_path(&sent, Spelling::Uniform);
+        let uniform = canonical_path(&sent, Spelling::Uniform).into_owned();
         // Clients sign a bucket with or without a slash, whichever they send.
         let other = match uniform.get(1..).unwrap_or_default().split_once('/') {
             None => format!("{uniform}/"),

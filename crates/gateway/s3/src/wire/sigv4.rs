@@ -558,21 +558,21 @@ pub(super) fn check_scope(
     }
 }
 
-pub(super) fn canonical_path(path: &str, spelling: Spelling) -> String {
+pub(super) fn canonical_path(path: &str, spelling: Spelling) -> Cow<'_, str> {
     match spelling {
-        Spelling::AsSent => path.to_string(),
-        Spelling::Uniform => {
-            let decoded: Cow<'_, [u8]> = if path.contains('%') {
-                percent_decode_str(path).into()
-            } else {
-                path.as_bytes().into()
-            };
-            percent_encode(&decoded, ENCODED_PATH).collect()
+        Spelling::AsSent => path.into(),
+        Spelling::Uniform if path.contains('%') => {
+            let decoded = Cow::from(percent_decode_str(path));
+            percent_encode(&decoded, ENCODED_PATH).to_string().into()
         }
+        Spelling::Uniform => percent_encode(path.as_bytes(), ENCODED_PATH).into(),
     }
 }
 
 fn canonical_query(query: &str, spelling: Spelling) -> String {
+    if query.is_empty() {
+        return String::new();
+    }
     let encode = |text: &str| match spelling {
         Spelling::AsSent => text.to_string(),
         Spelling::Uniform => percent_encode(&query::decode(text), ENCODED).to_string(),

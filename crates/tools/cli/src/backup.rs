@@ -78,7 +78,7 @@ impl Backup {
             Self::Resume => {
                 Store(session.admin()?).order::<()>(&Order::Resume).await?;
                 session.show(&json!({ "resumed": true }), |out, _| {
-                    writeln!(out, "webhooks and lifecycle rules run")
+                    writeln!(out, "replication, webhooks and lifecycle rules run")
                 })
             }
             Self::Run(run) => run.run(session).await,

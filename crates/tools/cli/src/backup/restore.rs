@@ -248,7 +248,7 @@ fn show_fill(out: &mut dyn Write, filled: &Filled) -> io::Result<()> {
     if filled.is_paused {
         writeln!(
             out,
-            "next      webhooks and lifecycle rules wait for `kvfs backup resume`"
+            "next      replication, webhooks and lifecycle rules wait for `kvfs backup resume`"
         )?;
     }
     Ok(())

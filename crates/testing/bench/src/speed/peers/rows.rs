@@ -42,6 +42,7 @@ pub enum Row {
     FirstGet,
     SecondGet,
     LargeGet,
+    PopularGet,
     ColdGet,
     Percentile,
     Memory,
@@ -65,7 +66,7 @@ impl Row {
         };
         let mut rows = small.to_vec();
         rows.extend([
-            LargePut, Stream, Upload, FirstGet, SecondGet, LargeGet, ColdGet,
+            LargePut, Stream, Upload, FirstGet, SecondGet, LargeGet, PopularGet, ColdGet,
         ]);
         rows
     }
@@ -87,7 +88,8 @@ impl Row {
             Self::LargePut =>   ("PUT 64 MiB × 8",                     "MiB/s", [1.0, 1.2]),
             Self::Stream =>     ("PUT 64 MiB × 1",                     "MiB/s", [1.0, 1.0]),
             Self::Upload =>     ("64 MiB in signed parts × 8",         "MiB/s", [1.0, 1.0]),
-            Self::LargeGet =>   ("later GET of 64 MiB × 8",            "MiB/s", [1.0, 1.0]),
+            Self::LargeGet =>   ("third GET of 64 MiB × 8",            "MiB/s", [1.0, 1.0]),
+            Self::PopularGet => ("popular GET of 64 MiB × 8",          "MiB/s", [1.2, 1.2]),
             Self::SecondGet =>  ("second GET of 64 MiB × 8",           "MiB/s", [1.0, 1.0]),
             Self::FirstGet =>   ("first GET of 64 MiB × 8",            "MiB/s", [1.0, 1.0]),
             Self::ColdGet =>    ("cold GET of 64 MiB × 8",             "MiB/s", [1.0, 1.0]),
@@ -246,7 +248,12 @@ impl Run<'_> {
 
     async fn large(&mut self) -> Result<()> {
         use Operation::{Get, Put, Upload};
-        let gets = [Row::FirstGet, Row::SecondGet, Row::LargeGet];
+        let gets = [
+            Row::FirstGet,
+            Row::SecondGet,
+            Row::LargeGet,
+            Row::PopularGet,
+        ];
         if self.wants_any(&gets) || self.wants_any(&[Row::LargePut, Row::ColdGet]) {
             let mut puts = self.load(Put, LARGE, 8);
             puts.count = (16, 16);
@@ -257,6 +264,11 @@ impl Run<'_> {
                 self.row(Row::FirstGet, once.clone(), &large).await?;
                 self.row(Row::SecondGet, once.clone(), &large).await?;
                 self.row(Row::LargeGet, self.load(Get, LARGE, 8), &large)
+                    .await?;
+            }
+            if self.wants_any(&[Row::PopularGet]) {
+                self.make_popular(&large).await?;
+                self.row(Row::PopularGet, self.load(Get, LARGE, 8), &large)
                     .await?;
             }
             if self.wants_any(&[Row::ColdGet]) {
@@ -277,6 +289,19 @@ impl Run<'_> {
         let mut uploads = self.load(Upload, LARGE, 8);
         uploads.count = (8, 8);
         self.write_if_wanted(Row::Upload, uploads).await
+    }
+
+    /// Reads each object three times through each server, because each has a cache of its own.
+    async fn make_popular(&self, objects: &Range<u64>) -> Result<()> {
+        let mut gets = self.load(Operation::Get, LARGE, 8);
+        let count = 3 * (objects.end - objects.start);
+        (gets.objects, gets.count) = (objects.clone(), (count, count));
+        let mut endpoint = self.store.endpoint.clone();
+        for address in &self.store.endpoint.addresses {
+            endpoint.addresses = vec![address.clone()];
+            gets.clone().run(&endpoint).await?;
+        }
+        Ok(())
     }
 
     async fn write_if_wanted(&mut self, row: Row, load: Load) -> Result<()> {

@@ -5,15 +5,14 @@
 //! each get still looks up its object. So permissions and encryption keys are checked as without
 //! the cache.
 //!
-//! To enter the cache, a piece must be copied into new memory, which takes nearly as much
-//! processor time as a read from a local SSD. So a piece is only admitted when it is read for the
-//! second time. The exception is a piece from another server, which is admitted at once if the
-//! cache has free space, because fetching it again would cost several times as much as the copy.
+//! To enter the cache, a piece must be copied into new memory, which takes more processor time than
+//! a read from a local SSD. That only pays for pieces that are read often. So a piece is admitted
+//! at its third read, and objects that are read only once or twice never pay for the cache.
 //! The library `quick_cache` chooses what to evict, with a variant of CLOCK-Pro that resists scans.
 //!
 //! The cache shares its memory with the bodies of requests, and shrinks when they need more.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use api::pages;
@@ -30,6 +29,9 @@ use crate::parts::Wanted;
 /// The cache grows and shrinks in steps of this fraction of its limit. The same fraction of the
 /// cache is for pieces that have not had a hit yet.
 const STEPS: usize = 32;
+
+/// A piece enters the cache when it has been missed this often within a short time.
+const MISSES_TO_ENTER: u8 = 3;
 
 /// Names a range of the bytes of a chunk or stripe.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -69,13 +71,6 @@ impl PieceKey {
     }
 }
 
-/// Where the bytes of a piece have come from.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Origin {
-    LocalDisks,
-    OtherServers,
-}
-
 /// The figures of a gateway's read cache.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ReadCacheUse {
@@ -110,29 +105,31 @@ impl Weighter<PieceKey, Vec<Bytes>> for ByLength {
     }
 }
 
-/// The keys of the latest misses, in two generations.
+/// Counts the latest misses of each piece, in two generations.
 #[derive(Default)]
 struct RecentMisses {
-    current: BTreeSet<PieceKey>,
+    current: BTreeMap<PieceKey, u8>,
     current_bytes: usize,
-    previous: BTreeSet<PieceKey>,
+    previous: BTreeMap<PieceKey, u8>,
 }
 
 impl RecentMisses {
-    /// Records a miss, and returns whether the same piece was missed recently. A key is remembered
-    /// at least until other pieces of `window_bytes` have been missed, and at most twice as long.
-    fn is_repeated(&mut self, key: PieceKey, window_bytes: usize) -> bool {
-        // A piece that is evicted later has to be missed twice again.
-        if self.previous.remove(&key) || self.current.remove(&key) {
-            return true;
-        }
-        self.current.insert(key);
-        self.current_bytes += key.length;
+    /// Records a miss, and returns whether the piece has now been missed often enough to enter the
+    /// cache. A count is remembered at least until other pieces of `window_bytes` have been missed,
+    /// and at most twice as long.
+    fn is_popular(&mut self, key: PieceKey, window_bytes: usize) -> bool {
+        let misses = self.current.entry(key).or_insert_with(|| {
+            self.current_bytes += key.length;
+            self.previous.remove(&key).unwrap_or(0)
+        });
+        // The count starts again, so a piece that is evicted later has to earn its place again.
+        *misses = (*misses + 1) % MISSES_TO_ENTER;
+        let is_popular = *misses == 0;
         if self.current_bytes >= window_bytes {
             self.previous = std::mem::take(&mut self.current);
             self.current_bytes = 0;
         }
-        false
+        is_popular
     }
 }
 
@@ -173,13 +170,13 @@ impl ReadCache {
     }
 
     /// Keeps a copy of a piece that was just read and verified, if the piece is worth the copy.
-    pub async fn offer(&self, key: PieceKey, buffers: &[Bytes], origin: Origin) {
+    pub async fn offer(&self, key: PieceKey, buffers: &[Bytes]) {
         let length: usize = buffers.iter().map(Bytes::len).sum();
         debug_assert_eq!(
             length, key.length,
             "a key must describe all bytes of its piece"
         );
-        if !self.admits(key, origin) {
+        if !self.admits(key) {
             return;
         }
         // The buffers of a read cannot be kept themselves. They can be twice as large as their
@@ -198,16 +195,9 @@ impl ReadCache {
         }
     }
 
-    fn admits(&self, key: PieceKey, origin: Origin) -> bool {
+    fn admits(&self, key: PieceKey) -> bool {
         let mut state = self.state.lock();
-        let free = state
-            .pieces
-            .capacity()
-            .saturating_sub(state.pieces.weight());
-        let is_repeated = state.misses.is_repeated(key, self.limit);
-        let is_worth_it =
-            is_repeated || origin == Origin::OtherServers && key.length as u64 <= free;
-        is_worth_it && !state.pieces.contains_key(&key)
+        state.misses.is_popular(key, self.limit) && !state.pieces.contains_key(&key)
     }
 
     /// Evicts pieces until the cache fits beside the running requests. Each upload and download
@@ -248,7 +238,6 @@ mod tests {
 
     use domain::ChunkId;
 
-    use super::Origin::{LocalDisks, OtherServers};
     use super::*;
 
     const PIECE: usize = SHORT_PIECE_BYTES as usize;
@@ -259,7 +248,7 @@ mod tests {
     }
 
     /// Reads the pieces with these numbers as a get does, and returns the number of hits.
-    async fn hits(cache: &ReadCache, numbers: Range<u32>, origin: Origin) -> usize {
+    async fn hits(cache: &ReadCache, numbers: Range<u32>) -> usize {
         let mut hits = 0;
         for number in numbers {
             let bytes = [Bytes::from(number.to_le_bytes().repeat(PIECE / 4))];
@@ -274,52 +263,52 @@ mod tests {
                     assert!(found == bytes, "piece {number} has other bytes");
                     hits += 1;
                 }
-                None => cache.offer(key, &bytes, origin).await,
+                None => cache.offer(key, &bytes).await,
             }
             assert!(cache.usage().bytes as usize + cache.requests.used() <= LIMIT);
         }
         hits
     }
 
-    #[tokio::test]
-    async fn local_pieces_enter_at_their_second_read_and_remote_ones_at_their_first() {
-        for (origin, expected) in [(LocalDisks, [0, 0, 40]), (OtherServers, [0, 40, 40])] {
-            let cache = cache();
-            for expected in expected {
-                assert_eq!(hits(&cache, 0..40, origin).await, expected, "{origin:?}");
-            }
+    /// Reads the pieces just often enough for them to enter the cache.
+    async fn read_often(cache: &ReadCache, numbers: Range<u32>) {
+        for _ in 0..MISSES_TO_ENTER {
+            hits(cache, numbers.clone()).await;
         }
     }
 
     #[tokio::test]
-    async fn a_scan_does_not_evict_popular_pieces() {
-        for origin in [LocalDisks, OtherServers] {
-            let cache = cache();
-            for _ in 0..3 {
-                hits(&cache, 0..30, origin).await;
-            }
-            for _ in 0..2 {
-                hits(&cache, 100..356, origin).await;
-            }
-            assert_eq!(hits(&cache, 0..30, origin).await, 30, "{origin:?}");
-        }
-    }
-
-    #[tokio::test]
-    async fn new_popular_pieces_replace_those_that_were_read_once() {
+    async fn pieces_enter_at_their_third_read() {
         let cache = cache();
-        hits(&cache, 100..200, OtherServers).await;
-        for _ in 0..5 {
-            hits(&cache, 0..20, OtherServers).await;
+        for expected in [0, 0, 0, 40] {
+            assert_eq!(hits(&cache, 0..40).await, expected);
         }
-        assert_eq!(hits(&cache, 0..20, OtherServers).await, 20);
+    }
+
+    #[tokio::test]
+    async fn repeated_scans_neither_enter_nor_evict_popular_pieces() {
+        let cache = cache();
+        read_often(&cache, 0..30).await;
+        read_often(&cache, 100..356).await;
+        assert_eq!(cache.usage().bytes as usize, 30 * PIECE);
+        assert_eq!(hits(&cache, 0..30).await, 30);
+    }
+
+    #[tokio::test]
+    async fn new_popular_pieces_replace_those_that_are_no_longer_read() {
+        let cache = cache();
+        read_often(&cache, 100..160).await;
+        for _ in 0..3 {
+            read_often(&cache, 0..20).await;
+        }
+        assert_eq!(hits(&cache, 0..20).await, 20);
     }
 
     #[tokio::test]
     async fn the_cache_gives_its_memory_to_requests_and_takes_it_back() {
         let cache = cache();
         let pieces = || cache.usage().bytes as usize / PIECE;
-        hits(&cache, 0..60, OtherServers).await;
+        read_often(&cache, 0..60).await;
         assert_eq!(pieces(), 60);
 
         let upload = cache.requests.uploads.reserve(32 * PIECE, 0).await;
@@ -327,7 +316,7 @@ mod tests {
         assert_eq!(pieces(), 30);
 
         drop(upload);
-        hits(&cache, 0..60, OtherServers).await;
+        read_often(&cache, 0..60).await;
         assert_eq!(pieces(), 60);
     }
 }

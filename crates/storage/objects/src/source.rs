@@ -9,7 +9,6 @@ use api::request_id;
 use api::sync::Mutex;
 use bytes::Bytes;
 use datapath::{Part, ReadError, Reservation, StripePart};
-use domain::NodeId;
 use domain::change::{BadCopy, Change};
 use domain::located::{LocatedChunk, LocatedStripe};
 use domain::record::ObjectName;
@@ -18,7 +17,7 @@ use domain::stripe::Unit;
 use crate::error::ObjectError;
 use crate::lease::FloorGuard;
 use crate::parts::{BodySpan, Wanted, WantedPart};
-use crate::read_cache::{Origin, PieceKey};
+use crate::read_cache::PieceKey;
 use crate::service::Objects;
 
 /// The bytes of a piece, divided for the response.
@@ -100,30 +99,8 @@ impl Source {
             return Ok(buffers);
         }
         let buffers = self.read(part).await?;
-        cache
-            .offer(key, &buffers, self.origin_of(&part.wanted))
-            .await;
+        cache.offer(key, &buffers).await;
         Ok(buffers)
-    }
-
-    fn origin_of(&self, wanted: &Wanted) -> Origin {
-        let nodes = &self.objects.inner.nodes;
-        let has_local = |holders: &[NodeId]| {
-            let mut stores = holders.iter().filter_map(|id| nodes.store(*id));
-            stores.any(|store| store.is_local())
-        };
-        let is_local = match wanted {
-            Wanted::Chunk(chunk, _) => has_local(&chunk.nodes),
-            Wanted::Stripe(stripe, part, _) => {
-                let mut shards = part.shards.clone();
-                shards.all(|index| has_local(&stripe.shards[usize::from(index)].nodes))
-            }
-        };
-        if is_local {
-            Origin::LocalDisks
-        } else {
-            Origin::OtherServers
-        }
     }
 
     /// Looks up a part that could not be read, and reads it if it is on other nodes now.

@@ -23,7 +23,7 @@ async fn repeated_gets_hit_the_cache_unless_they_forbid_it_or_memory_is_small() 
             let body = noise(LENGTH, seed);
             s3.send_request(Method::PUT, target("large"), HeaderMap::new(), body.clone())
                 .await?;
-            for directives in ["", "", "", "no-cache", "max-age=0, No-Cache"] {
+            for directives in ["", "", "", "", "no-cache", "max-age=0, No-Cache"] {
                 let mut headers = HeaderMap::new();
                 if !directives.is_empty() {
                     headers.insert(header::CACHE_CONTROL, directives.parse()?);

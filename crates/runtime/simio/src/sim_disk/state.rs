@@ -183,6 +183,41 @@ impl DiskState {
         let name = names(path)?.pop().ok_or(ErrorKind::InvalidInput)?;
         Ok((self.find_dir(path.parent().unwrap_or(Path::new("")))?, name))
     }
+
+    /// Changes the visible names of a directory. The change is not yet durable.
+    pub(super) fn change_dir(&mut self, dir: usize, renaming: Renaming) {
+        let dir = &mut self.dirs[dir];
+        if let Renaming::Set(_, Entry::File(file)) | Renaming::Move(_, _, Entry::File(file)) =
+            renaming
+        {
+            self.usage.link(file, self.files[file].seen.len());
+        }
+        for entry in renaming.apply(&mut dir.seen) {
+            if let Some(Entry::File(file)) = entry {
+                self.usage.unlink(file, self.files[file].seen.len());
+            }
+        }
+        dir.pending.push(renaming);
+    }
+
+    /// Changes a file in a way that can change its visible length.
+    pub(super) fn change_file(&mut self, file: usize, change: impl FnOnce(&mut Contents)) {
+        let contents = &mut self.files[file];
+        let before = contents.seen.len();
+        change(contents);
+        self.usage.resize(file, before, contents.seen.len());
+    }
+
+    /// Computes the totals from all directories.
+    pub(super) fn count_usage(&self) -> Usage {
+        let mut usage = Usage::default();
+        for entry in self.dirs.iter().flat_map(|dir| dir.seen.values()) {
+            if let Entry::File(file) = *entry {
+                usage.link(file, self.files[file].seen.len());
+            }
+        }
+        usage
+    }
 }
 
 impl Dir {

@@ -1,11 +1,9 @@
 //! Keeps count of the files and bytes on a simulated disk.
 //!
 //! Each write and each heartbeat asks for the free space, so it would be slow to walk all
-//! directories for the answer. Instead, each change of a name or of a length updates the totals.
+//! directories each time. Instead, each change of a name or of a length updates the totals.
 
 use std::collections::BTreeMap;
-
-use super::state::{Contents, DiskState, Entry, Renaming};
 
 /// The totals of all files that have a name.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -24,56 +22,28 @@ impl Usage {
         self.bytes as u64
     }
 
-    fn link(&mut self, entry: Entry, files: &[Contents]) {
-        let Entry::File(file) = entry else { return };
+    pub(super) fn link(&mut self, file: usize, length: usize) {
         let links = self.links.entry(file).or_default();
         *links += 1;
         if *links == 1 {
-            self.bytes += files[file].seen.len();
+            self.bytes += length;
         }
     }
 
-    fn unlink(&mut self, entry: Entry, files: &[Contents]) {
-        let Entry::File(file) = entry else { return };
+    pub(super) fn unlink(&mut self, file: usize, length: usize) {
         let links = self.links.get_mut(&file).expect("each name is counted");
         *links -= 1;
         if *links == 0 {
             self.links.remove(&file);
-            self.bytes -= files[file].seen.len();
-        }
-    }
-}
-
-impl DiskState {
-    /// Changes the visible names of a directory. The change is not yet durable.
-    pub(super) fn change_dir(&mut self, dir: usize, renaming: Renaming) {
-        let dir = &mut self.dirs[dir];
-        if let Renaming::Set(_, entry) | Renaming::Move(_, _, entry) = &renaming {
-            self.usage.link(*entry, &self.files);
-        }
-        for entry in renaming.apply(&mut dir.seen).into_iter().flatten() {
-            self.usage.unlink(entry, &self.files);
-        }
-        dir.pending.push(renaming);
-    }
-
-    /// Changes a file in a way that can change its visible length.
-    pub(super) fn change_file(&mut self, file: usize, change: impl FnOnce(&mut Contents)) {
-        let contents = &mut self.files[file];
-        let before = contents.seen.len();
-        change(contents);
-        if self.usage.links.contains_key(&file) {
-            self.usage.bytes = self.usage.bytes - before + contents.seen.len();
+            self.bytes -= length;
         }
     }
 
-    /// Computes the totals from all directories.
-    pub(super) fn count_usage(&self) -> Usage {
-        let mut usage = Usage::default();
-        for entry in self.dirs.iter().flat_map(|dir| dir.seen.values()) {
-            usage.link(*entry, &self.files);
+    /// Records a new length. A file that is open but has no name does not count.
+    pub(super) fn resize(&mut self, file: usize, before: usize, after: usize) {
+        if self.links.contains_key(&file) {
+            self.bytes = self.bytes - before + after;
         }
-        usage
     }
 }
 

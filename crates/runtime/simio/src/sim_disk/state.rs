@@ -192,8 +192,8 @@ impl DiskState {
         {
             self.usage.link(file, self.files[file].seen.len());
         }
-        for entry in renaming.apply(&mut dir.seen) {
-            if let Some(Entry::File(file)) = entry {
+        for entry in renaming.apply(&mut dir.seen).into_iter().flatten() {
+            if let Entry::File(file) = entry {
                 self.usage.unlink(file, self.files[file].seen.len());
             }
         }

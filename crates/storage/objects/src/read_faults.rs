@@ -230,11 +230,14 @@ async fn only_readers_that_ask_for_the_cache_can_miss_damage() {
         assert!(all == stored.bytes[range.clone()], "{range:?}");
         Ok::<_, ObjectError>(())
     };
-    read(stored.open().await, 0..size).await.unwrap();
+    for _ in 0..3 {
+        read(stored.open().await, 0..size).await.unwrap();
+    }
     assert_eq!(stored.objects.read_cache_use().bytes, 0);
 
     let ranges = [0..size, 5..MIB / 2 + 5, 6..MIB / 2 + 6, MIB..3 * MIB];
-    for fault in [Fault::None, Fault::WrongBytes] {
+    // The third read fills the cache.
+    for fault in [Fault::None, Fault::None, Fault::None, Fault::WrongBytes] {
         for node in &stored.nodes {
             node.set_fault(fault.clone());
         }

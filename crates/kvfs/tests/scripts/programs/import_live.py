@@ -147,7 +147,9 @@ def move(source, relayed, paths):
 
     paths.clear()
     relayed.imported("s3://")
-    asked = [path for path in paths if path.count(b"/") > 1 and not path.startswith(b"/minio/")]
+    # The import also reads the admin API of the source, but never for each object.
+    assert len(paths) < len(KEYS), paths
+    asked = [path for path in paths if path.count(b"/") > 1 and not path.startswith((b"/minio/", b"/v1/admin/"))]
     # One request for each kind of property finds out whether the key may read it, and one for each bucket
     # whether the source is this store.
     assert len(asked) <= 6, asked

@@ -129,9 +129,13 @@ impl Store {
             tokio::time::sleep(10 * LOOK_EVERY).await;
         }
         if let Some(own) = self.state.leader.own() {
-            tokio::time::timeout(LOG_REPLICA_WITHIN, own.until_tail_exists())
-                .await
-                .ok();
+            let waited = tokio::time::timeout(LOG_REPLICA_WITHIN, own.until_tail_exists()).await;
+            if waited.is_err() {
+                tracing::warn!(
+                    "no disk has a replica of the metadata log yet; keep the source of the copied \
+                     objects until `kvfs status` no longer warns of that"
+                );
+            }
         }
     }
 

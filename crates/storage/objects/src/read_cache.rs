@@ -295,6 +295,18 @@ mod tests {
     }
 
     #[tokio::test]
+    async fn a_scan_that_enters_the_cache_does_not_evict_popular_pieces() {
+        let cache = cache();
+        read_often(&cache, 0..30).await;
+        assert_eq!(hits(&cache, 0..30).await, 30);
+        for number in 100..356 {
+            read_often(&cache, number..number + 1).await;
+        }
+        assert!(cache.usage().bytes as usize > 50 * PIECE);
+        assert_eq!(hits(&cache, 0..30).await, 30);
+    }
+
+    #[tokio::test]
     async fn new_popular_pieces_replace_those_that_are_no_longer_read() {
         let cache = cache();
         read_often(&cache, 100..160).await;

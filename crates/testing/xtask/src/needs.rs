@@ -13,7 +13,6 @@ use crate::steps;
 const SOAK_PACKAGES: &[(Need, &str)] = &[
     (Need::Program("faketime"), "faketime"),
     (Need::Program("promtool"), "prometheus"),
-    (Need::Program("size"), "binutils"),
     (Need::Program("qemu-x86_64"), "qemu-user"),
     (Need::Program("docker-registry"), "docker-registry"),
 ];

@@ -1,7 +1,6 @@
-//! Memory, bytes read and the size of the code. Memory and bytes read do not depend on the speed of
-//! the machine, so their limits are assertions. The size of the code is only reported.
+//! Memory and bytes read. They do not depend on the speed of the machine, so their limits are
+//! assertions.
 
-use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
@@ -12,10 +11,9 @@ use bootstrap::{Process, RealDisk};
 use futures_util::future::try_join_all;
 use harness::content::Content;
 use harness::measure::{SMALL, measure_for};
-use harness::report::{at_most, goal, number};
-use harness::{Scale, Servers, binary, scenario};
+use harness::report::{at_most, goal};
+use harness::{Scale, Servers, scenario};
 use http::HeaderMap;
-use needs::Need;
 
 const BUCKET: &str = "data";
 const CONNECTIONS: usize = 16;
@@ -51,12 +49,6 @@ fn short_range_reads_few_bytes() {
 #[ignore = "soak test"]
 fn small_writes_use_bounded_memory_soak() {
     scenario::run(&[], small_writers(Scale::Soak));
-}
-
-#[test]
-#[ignore = "soak test"]
-fn binary_size_is_reported_soak() {
-    scenario::run(&[Need::Program("size")], async { code() });
 }
 
 /// Writes and reads large objects through one of three servers, which store stripes.
@@ -206,18 +198,6 @@ async fn small_writers(scale: Scale) -> Result<()> {
         "MiB",
     )?;
     servers.stop().await
-}
-
-/// Reports the size of the binary's code. It grows by megabytes if a large future is compiled in
-/// several crates. There is no limit, because every new feature adds code too.
-fn code() -> Result<()> {
-    let output = Command::new("size").arg(binary()?).output();
-    let table = String::from_utf8(output.context("running size")?.stdout)?;
-    let row = table.lines().nth(1).unwrap_or_default();
-    let text = row.split_whitespace().next();
-    let bytes: u64 = text.context("`size` printed no row")?.parse()?;
-    number("bytes of code in the binary", bytes);
-    Ok(())
 }
 
 fn length(scale: Scale) -> Duration {

@@ -30,7 +30,7 @@ use crate::parts::Wanted;
 /// cache is for pieces that have not had a hit yet.
 const STEPS: usize = 32;
 
-/// A piece enters the cache when it has been missed this often within a short time.
+/// A piece enters the cache when [`RecentMisses`] has counted this many misses of it.
 const MISSES_TO_ENTER: u8 = 3;
 
 /// Names a range of the bytes of a chunk or stripe.

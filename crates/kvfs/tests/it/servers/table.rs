@@ -204,8 +204,9 @@ async fn follow(procedure: Procedure, servers: &mut Servers, secret: &mut String
             let status = servers[last].admin()?.fetch(&STATUS).await?;
             let advice = warning(&status, WarningCode::SecretUnconfirmed).context("no warning")?;
             let (first_step, _) = advice.split_once("(2)").context("no second step")?;
-            servers[last].kvfs(&printed_command(first_step)?).await?;
-            servers[last].kvfs(&printed_command(advice)?).await?;
+            // Only the server that has generated the secret keeps it in its data directory.
+            servers[0].kvfs(&printed_command(first_step)?).await?;
+            servers[0].kvfs(&printed_command(advice)?).await?;
 
             let file = servers.home.path().join("master.key");
             std::fs::write(&file, RANDOM_SECRET)?;

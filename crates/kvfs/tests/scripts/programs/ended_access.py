@@ -210,6 +210,9 @@ def check(world, ending, phase, at_all_routes=False):
         kind, credential, route, server, has_ended = job
         status, body = credential.send(server.place.s3, route, next(turns) if route is not credential.probe else 0)
         is_right = is_ended(route, status, body) if has_ended else status == 200 or isinstance(credential, SignInLink) and credential.may_have_expired()
+        if kind == "admin token" and route.target == "/v1/admin/offsite":
+            # This route compares the token itself, and refuses a wrong token with 403 instead of 401.
+            is_right = status == 403 and b"only the admin token may do this" in body
         assert is_right, f"{ending.name}, {phase}: {kind} gets {status} for {route} at {server.name}: {body[:300]}"
 
     counts["requests"] += len(list(pool.map(attempt, jobs)))

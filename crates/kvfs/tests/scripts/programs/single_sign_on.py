@@ -86,7 +86,7 @@ def people(issuer):
     pathlib.Path("plan.txt").write_text("a plan")
     browser.upload("plan.txt")
     browser.click("plan.txt")
-    browser.shows(".details pre", "a plan")
+    browser.shows(".details pre[role=group]", "a plan")
     browser.shows(ALERT)
     assert s3.get_object(Bucket="drawings", Key="plan.txt")["Body"].read() == b"a plan"
     browser.open(f"{CONSOLE}#/buckets/ledger")
@@ -151,7 +151,7 @@ def confirm(*labels):
 
 def shown_key():
     browser.says("dialog", "Copy the secret now")
-    key = browser.texts(".secret code")
+    key = browser.texts(".secret pre")
     confirm("Close")
     return key
 
@@ -254,7 +254,7 @@ def administrator():
     browser.click("Groups")
     browser.click("staff")
     confirm("Remove staff", "Remove the group")
-    browser.shows("h1", "There are no groups yet.")
+    browser.shows(".head h2", "There are no groups yet.")
     print("it revokes sessions, disables and removes keys, and removes a user and a group")
 
     browser.click("Roles")
@@ -262,13 +262,13 @@ def administrator():
     browser.click("audit")
     browser.shows(rows("Buckets and folders"), "ledger")
     browser.open(f"{CONSOLE}#/keys")
-    browser.shows("h1", f"{len(kvfs('keys', 'list', '--all'))} access keys")
+    browser.shows(".head h2", f"{len(kvfs('keys', 'list', '--all'))} access keys")
     for nth in range(100):
         iam.create_user(UserName=f"user-{nth:03}")
     browser.click("Users")
-    browser.shows("h1", "More than 100 users")
+    browser.shows(".head h2", "More than 100 users")
     browser.click("Show more")
-    browser.shows("h1", "101 users")
+    browser.shows(".head h2", "101 users")
 
 
 def limited_users(issuer):
@@ -283,7 +283,7 @@ def limited_users(issuer):
     browser.tell("/refresh")
     browser.shows(".who", "nobody")
     browser.click("Access")
-    browser.shows("main h2", "Access keys")
+    browser.shows("main h2", "nobody", "Access keys")
     browser.click("Create a key")
     browser.click("Create")
     shown_key()

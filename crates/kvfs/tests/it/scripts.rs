@@ -62,6 +62,7 @@ const WITHOUT_SERVER: &[&str] = &[
     "minio_real_prepare.py",
     "minio_rights.py",
     "minio_setups.py",
+    "minio_side_by_side.py",
     "minio_volume.py",
     "mirror_live.py",
     "mirror_recovery.py",

@@ -33,7 +33,9 @@ const SHARD_BYTES: u64 = 2 << 20;
 /// Least speed, as a share of that of the plain loops.
 const LEAST_SHARE: f64 = 0.6;
 
-const LIMIT: u64 = 32 << 20;
+/// Bytes per second that a limited repair may read and write on each disk. The value is low, so
+/// that even a slow machine would exceed it if the limit had no effect.
+const LIMIT: u64 = 8 << 20;
 
 const REPAIRED_WITHIN: Duration = Duration::from_secs(240);
 
@@ -84,8 +86,9 @@ async fn run() -> Result<()> {
     };
     admin.send(&CHANGE_REPAIRS, &change).await?;
     let speed = lose(&mut store, &admin, 1).await?;
-    let share = speed / LIMIT as f64;
-    at_most("the speed with a limit", share, 1.05, "times the limit")?;
+    // Each repaired byte is read at least once and written once, on the disks that are left.
+    let share = 2.0 * speed / (NODES - 2) as f64 / LIMIT as f64;
+    at_most("the average load of a disk", share, 1.05, "times the limit")?;
     fleet::until_safe(&admin, REPAIRED_WITHIN).await?;
     for nth in 0..2 * objects {
         fleet::get(store.native(), nth, OBJECT_BYTES).await?;

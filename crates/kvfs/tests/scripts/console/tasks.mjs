@@ -19,8 +19,9 @@ export async function tasks({ tab, store, step, isLong }, servers) {
       if (!isLong && row.isLong) continue;
       await step(`${way}: ${row.task}`, async () => {
         await row.before?.();
-        const output = await (way === 'command' ? store.shell(row.command) : browse(tab, row));
-        await eventually(() => row.check(output));
+        const perform = () => (way === 'command' ? store.shell(row.command) : browse(tab, row));
+        const output = row.isRepeated ? undefined : await perform();
+        await eventually(async () => row.check(row.isRepeated ? await perform() : output));
       });
     }
   }
@@ -55,9 +56,10 @@ function table(tab, store, b, servers) {
   let app;
 
   return [
-    { task: 'see whether the data is safe', command: 'kvfs status',
+    // A metadata backup that began before the last server joined lacks a copy for some seconds.
+    { task: 'see whether the data is safe', command: 'kvfs status', isRepeated: true,
       at: '/', browser: () => tab.shows('.verdict', /one disk|survives the loss|can be lost if/i),
-      check: says(servers === 1 ? /one disk/i : /safe: no data is lost/) },
+      check: says(servers === 1 ? /one disk/i : /safe: no data is lost|No copies are missing\. No data is lost/) },
     { task: 'list the disks', command: 'kvfs disk list',
       at: '/', browser: () => tab.press('Servers').then(() => tab.shows('.list', /Drain/)),
       check: output => assert.equal(new Set(output.match(/(alpha|beta|gamma):\S*d1/g)).size, servers) },

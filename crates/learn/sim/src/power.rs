@@ -305,6 +305,14 @@ impl Disk for Fenced {
         Ok(())
     }
 
+    /// Removes the directories too, as the real disk does. The power can fail at each step.
+    fn remove_all(&self, path: &Path) -> io::Result<()> {
+        for entry in self.list(path)?.iter().map(|name| path.join(name)) {
+            self.remove(&entry).or_else(|_| self.remove_all(&entry))?;
+        }
+        self.change(path)?.remove_dir(path)
+    }
+
     fn create_dir_all(&self, path: &Path) -> io::Result<()> {
         if !self.look(path)?.exists(path) {
             self.mounts().change(path)?;

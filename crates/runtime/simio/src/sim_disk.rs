@@ -176,6 +176,17 @@ impl SimDisk {
             .collect()
     }
 
+    /// Removes an empty directory.
+    pub fn remove_dir(&self, path: &Path) -> io::Result<()> {
+        let mut state = self.change()?;
+        if !state.dirs[state.find_dir(path)?].seen.is_empty() {
+            return Err(ErrorKind::DirectoryNotEmpty.into());
+        }
+        let (parent, name) = state.place(path)?;
+        state.change_dir(parent, Renaming::Unset(name));
+        Ok(())
+    }
+
     /// Sets the capacity of the disk in bytes.
     pub fn set_capacity(&self, bytes: u64) {
         self.0.lock().capacity = bytes;

@@ -25,6 +25,7 @@
 pub(crate) mod backlog;
 pub(crate) mod feeds;
 mod history_space;
+mod incomplete;
 pub(crate) mod margin;
 pub(crate) mod offsite;
 mod passes;

@@ -12,7 +12,7 @@ use domain::view::{ClusterView, Health, NodeView};
 use domain::{NodeId, capacity};
 use meta::{Table, Tables, query};
 
-use super::{facts, warnings};
+use super::{facts, incomplete, warnings};
 use crate::core::Core;
 use crate::repair::{audit, sample};
 
@@ -86,7 +86,8 @@ pub(crate) async fn take(
         })
         .collect();
 
-    let margins = facts.margins_of_all();
+    let mut margins = facts.margins_of_all();
+    incomplete::refine(&mut margins, tables, &*core.layout(tables)?, &disks)?;
     let standings = margins.recorded.iter().chain(&margins.reachable);
     let margin = standings.map(|standing| usize::from(standing.margin)).min();
     let failed =

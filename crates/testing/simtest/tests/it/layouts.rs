@@ -47,6 +47,19 @@ fn copies_that_have_filled_the_store_become_stripes() {
     passes(&[&[8; 2][..]; 3], 50, Event::Replace((1, 1)));
 }
 
+/// The full disks keep five stripes from being repaired, and only one server has two of their
+/// shards.
+#[test]
+fn blocked_repairs_make_only_the_affected_servers_fatal() {
+    let servers: [&[u64]; 6] = [&[23], &[21, 15], &[11, 14], &[20], &[10, 9], &[18, 11]];
+    let script = Script {
+        servers: servers.map(<[u64]>::to_vec).into(),
+        full_percent: 95,
+        events: vec![Event::Lose((5, 1))],
+    };
+    run_layout(14, &script).unwrap_or_else(|finding| panic!("{finding}"));
+}
+
 #[test]
 fn drawn_layouts_keep_their_promises() {
     draw(1);

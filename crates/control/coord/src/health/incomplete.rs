@@ -1,0 +1,86 @@
+//! Finds the failure domains on which the incomplete chunks and stripes depend.
+//!
+//! The counters of the state machine say that a stripe has at most two shards in any server, but
+//! not which servers have two. For a complete stripe of 4+2, that does not matter. Once the stripe
+//! has lost a shard, however, the counters make every server with two disks look indispensable.
+//!
+//! That estimate is usually right while many stripes are incomplete. When only a few are left, for
+//! example because their repair waits for free space, this module reads their records instead.
+
+use std::collections::BTreeMap;
+
+use api::MetaError;
+use domain::NodeId;
+use domain::layout::Layout;
+use domain::margins::Margins;
+use domain::outlook::Disk;
+use domain::record::UnitRow;
+use domain::standing::{Rank, Spread, Standing};
+use domain::stripe::assign;
+use meta::{Tables, query};
+
+use crate::repair::queue_pass::QueuePass;
+
+/// Replaces the estimated margins of the incomplete units with margins from their records, if
+/// those units fit into one page of the queue of repairs.
+pub(super) fn refine(
+    margins: &mut Margins,
+    tables: &dyn Tables,
+    layout: &Layout,
+    disks: &[Disk],
+) -> Result<(), MetaError> {
+    let is_degraded = |rank: Rank| matches!(rank, Rank::Critical | Rank::Reduced);
+    let is_estimate = |standing: &Standing| standing.rank.is_some_and(is_degraded);
+    // Until an unreachable disk is given up, the queue lacks the units that have files on it.
+    if !margins.away.is_empty() || !margins.recorded.iter().any(is_estimate) {
+        return Ok(());
+    }
+    let mut pass = QueuePass::through(Rank::Reduced);
+    let page = pass.next_page(tables)?;
+    if !pass.is_done {
+        return Ok(());
+    }
+
+    let domains = BTreeMap::from_iter(disks.iter().map(|disk| (disk.id, disk.domain.as_str())));
+    margins.recorded.retain(|standing| !is_estimate(standing));
+    for queued in page.iter().filter(|queued| is_degraded(queued.rank)) {
+        if let Some(row) = query::unit(tables, queued.at)? {
+            let spread = spread_of(&row, layout, &domains).or(row.standing.spread);
+            margins.recorded.insert(Standing {
+                spread,
+                ..row.standing
+            });
+        }
+    }
+    Ok(())
+}
+
+/// Returns a spread that marks the domains which the unit cannot lose in its current state.
+/// Returns `None` if fewer disks have its files than a read needs, or if a disk is unknown.
+fn spread_of(row: &UnitRow, layout: &Layout, domains: &BTreeMap<NodeId, &str>) -> Option<Spread> {
+    // Each copy of a chunk counts as a shard that any disk with the chunk can provide.
+    let shards = row.files.iter().cycle().take(row.copies()).map(|file| {
+        let valid = file.replicas.iter().filter(|copy| layout.counts(copy));
+        valid.map(|copy| copy.node).collect()
+    });
+    let assigned = assign(&shards.collect::<Vec<Vec<_>>>());
+    let spare = assigned.len().checked_sub(row.data())?;
+
+    let mut files = BTreeMap::<&str, usize>::new();
+    for node in assigned.keys() {
+        *files.entry(domains.get(node)?).or_default() += 1;
+    }
+    let mut spread = Spread {
+        disks: u8::try_from(spare + 1).ok()?,
+        per_domain: 0,
+        crowded: 0,
+    };
+    for (domain, count) in files {
+        if count > spare {
+            spread.crowded |= Spread::bits(domain);
+        } else {
+            spread.per_domain = spread.per_domain.max(count as u8);
+        }
+    }
+    Some(spread)
+}

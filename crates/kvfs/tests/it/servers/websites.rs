@@ -91,7 +91,7 @@ async fn upgrade() -> Result<()> {
         let refused = servers[0].run(&set).await?;
         ensure!(
             !refused.status.success()
-                && String::from_utf8_lossy(&refused.stderr).contains("upgrade"),
+                && String::from_utf8_lossy(&refused.stderr).contains("Upgrade all servers"),
             "{refused:?}"
         );
     }

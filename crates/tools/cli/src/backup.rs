@@ -71,7 +71,7 @@ impl Backup {
                 session.show(&json!({ "removed": name }), |out, _| {
                     writeln!(
                         out,
-                        "removed the backup {name}; its target can still be restored"
+                        "removed the backup {name}; no data in its target was deleted"
                     )
                 })
             }

@@ -391,6 +391,11 @@ def check_new_secret(server):
     newest = Server("newest", KVFS_CLUSTER_SECRET=NEW_SECRET)
     assert [point["has_secret"] for point in newest.backup("list ../second")["points"]] == [False, True, True]
     assert "KVFS_OLD_CLUSTER_SECRET" in newest.backup(f"restore ../second --at {before}", 4)
+    # Only the old key file opens this copy of the target. The check must fail, because the restore does.
+    newest_key = newest.backup("list ../second")["points"][-1]["secret"]
+    shutil.copytree("second", "without-key", ignore=shutil.ignore_patterns(newest_key))
+    assert "no given key" in newest.backup("restore ../without-key --key ../old.key", 4)
+    assert "only the cluster secret" in newest.backup("check ../without-key --key ../old.key", 4)
     earlier = Server("earlier", **both)
     for restored, at in [(newest, ""), (earlier, f"--at {before}")]:
         restored.backup(f"restore ../second {at}")

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::io::{self, Write};
 
-use anyhow::{Result, ensure};
+use anyhow::{Context, Result, ensure};
 use api::AdminError;
 use clap::Args;
 use offsite::{Checked, Depth, Repository};
@@ -115,7 +115,7 @@ impl Check {
         } else {
             Depth::Index
         };
-        let mut repository = Repository::open(context).await?;
+        let mut repository = Repository::open(context.clone()).await?;
         let point = match &self.at {
             Some(at) => select(&repository, Some(at))?,
             None => offsite::newest_complete(&repository)?,
@@ -133,6 +133,14 @@ impl Check {
                  since the restore point was made, set KVFS_OLD_CLUSTER_SECRET too"
             ))
         );
+
+        if has_secret && context.keys.len() > secrets.len() {
+            // A restore ignores key files, so the target must open without them too.
+            context.keys = secrets;
+            Repository::open(context).await.context(
+                "the key file opens this target, but a restore uses only the cluster secret",
+            )?;
+        }
 
         let checked = offsite::check_point(&mut repository, point, depth).await?;
         progress.end();

@@ -86,8 +86,9 @@ async fn run() -> Result<()> {
     };
     admin.send(&CHANGE_REPAIRS, &change).await?;
     let speed = lose(&mut store, &admin, 1).await?;
-    // Each repaired byte is read at least once and written once, on the disks that are left.
-    let share = 2.0 * speed / (NODES - 2) as f64 / LIMIT as f64;
+    // Two thirds of the repaired bytes are copies, which are read once and written once. The rest
+    // are shards, which take four reads and one write. So each byte causes three bytes of load.
+    let share = 3.0 * speed / (NODES - 2) as f64 / LIMIT as f64;
     at_most("the average load of a disk", share, 1.05, "times the limit")?;
     fleet::until_safe(&admin, REPAIRED_WITHIN).await?;
     for nth in 0..2 * objects {

@@ -57,6 +57,7 @@ function table(tab, store, b, servers) {
 
   return [
     // A metadata backup that began before the last server joined lacks a copy for some seconds.
+    // With `isRepeated`, the task runs again until its check passes.
     { task: 'see whether the data is safe', command: 'kvfs status', isRepeated: true,
       at: '/', browser: () => tab.shows('.verdict', /one disk|survives the loss|can be lost if/i),
       check: says(servers === 1 ? /one disk/i : /safe: no data is lost|No copies are missing\. No data is lost/) },

@@ -115,7 +115,7 @@ def round_trip(kind, target):
         assert set(target.mirrored(source, bucket, "--no-tags", "--allow-plaintext", code=10)[1]) == {"sse-c"}
     for key in named:
         source.s3.delete_object(Bucket=bucket, Key=key)
-    if "a/" in copies:
+    if kind == "seaweed" and "a/" in copies:
         # If `a` arrives before `a/b`, SeaweedFS turns it into the object `a/`. The source has never had that key,
         # so the mirror must report it, and delete it only when it is told to.
         assert target.mirrored(source, bucket, "--delete", code=10)[1] == {"a/": "only the target has it; --once --prune deletes it"}

@@ -75,7 +75,10 @@ pub trait Disk: Send + Sync + 'static {
         self.len(path).is_ok()
     }
 
-    /// Removes all files below a directory. Empty directories may stay.
+    /// Removes a directory and everything in it.
+    ///
+    /// This default leaves the empty directories behind, which is enough for tests. The disk of a
+    /// server must override it, because a recovery refuses a directory that has subdirectories.
     fn remove_all(&self, path: &Path) -> io::Result<()> {
         for entry in self.list(path)?.iter().map(|name| path.join(name)) {
             self.remove(&entry).or_else(|_| self.remove_all(&entry))?;

@@ -59,7 +59,8 @@ pub struct Spread {
     pub disks: u8,
     /// Maximum number of files in a domain that is not crowded.
     pub per_domain: u8,
-    /// A Bloom filter of the domains with more files than the complete unit may lose.
+    /// A Bloom filter of the domains with more files than the unit may lose. In a stored record,
+    /// that refers to the complete unit.
     pub crowded: u64,
 }
 

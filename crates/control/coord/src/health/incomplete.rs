@@ -1,8 +1,9 @@
 //! Finds the failure domains on which the incomplete chunks and stripes depend.
 //!
-//! The counters of the state machine say that a stripe has at most two shards in any server, but
-//! not which servers have two. For a complete stripe of 4+2, that does not matter. Once the stripe
-//! has lost a shard, however, the counters make every server with two disks look indispensable.
+//! The counters of the state machine say how many shards of a stripe a server has at most, but not
+//! which servers have that many. For example, a complete stripe of 4+2 with at most two shards in
+//! each server survives the loss of any server. Once the stripe has lost a shard, however, the
+//! counters make every server with two disks look indispensable.
 //!
 //! That estimate is usually right while many stripes are incomplete. When only a few are left, for
 //! example because their repair waits for free space, this module reads their records instead.
@@ -55,7 +56,7 @@ pub(super) fn refine(
     Ok(())
 }
 
-/// Returns a spread that marks the domains which the unit cannot lose in its current state.
+/// Returns a spread in which `crowded` marks the domains whose loss makes the unit unreadable now.
 /// Returns `None` if fewer disks have its files than a read needs, or if a disk is unknown.
 fn spread_of(row: &UnitRow, layout: &Layout, domains: &BTreeMap<NodeId, &str>) -> Option<Spread> {
     // Each copy of a chunk counts as a shard that any disk with the chunk can provide.

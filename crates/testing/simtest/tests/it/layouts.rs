@@ -47,8 +47,8 @@ fn copies_that_have_filled_the_store_become_stripes() {
     passes(&[&[8; 2][..]; 3], 50, Event::Replace((1, 1)));
 }
 
-/// The full disks keep five stripes from being repaired, and only one server has two of their
-/// shards.
+/// The full disks keep five stripes from being repaired. Only one server has two shards of any
+/// such stripe, so the data survives the loss of each other server.
 #[test]
 fn blocked_repairs_make_only_the_affected_servers_fatal() {
     let servers: [&[u64]; 6] = [&[23], &[21, 15], &[11, 14], &[20], &[10, 9], &[18, 11]];

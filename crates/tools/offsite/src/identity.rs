@@ -17,8 +17,29 @@ pub fn ensure_same_key(context: &Context, info: &StoreInfo, expected: &Expectati
         ChunkId::of(context.keys[0].to_hex().as_bytes()) == expected.key_digest,
         AdminError::Invalid(format!(
             "the key file is damaged: its field `key` differs from the key of the store. Copy the \
-             file again, or get a new one with `kvfs backup remove {0}` and `kvfs backup add {0}`",
+             file again, or get a new one with `kvfs backup remove {0}` and `kvfs backup add {0}`. \
+             If the correct key file does not open the target, begin a new backup in an empty \
+             target",
             info.name
+        ))
+    );
+    Ok(())
+}
+
+/// Fails if a further key is a mistyped copy of the first key, or the other way round.
+///
+/// A target has one file for each key id. If the mistyped key opened that file, the backup would
+/// pass its checks, although the right key alone could not open the target.
+fn ensure_no_mistyped_copy(context: &Context) -> Result<()> {
+    let first = &context.keys[0];
+    let mut with_same_id = context.keys.iter().filter(|key| key.id() == first.id());
+    ensure!(
+        with_same_id.all(|key| key.expose() == first.expose()),
+        AdminError::Invalid(format!(
+            "two different keys have the id {}, so a key file has a mistyped digit. Give only the \
+             correct key file. If that file does not open the target, begin a new backup in an \
+             empty target, with a key file from `kvfs backup add NEW_NAME`",
+            first.id()
         ))
     );
     Ok(())
@@ -26,6 +47,7 @@ pub fn ensure_same_key(context: &Context, info: &StoreInfo, expected: &Expectati
 
 /// Opens the target of this store for writing, or begins a new target.
 pub async fn open_target(context: &Context, info: &StoreInfo) -> Result<Repository> {
+    ensure_no_mistyped_copy(context)?;
     let mut key = match TargetKey::find(context).await? {
         Some(key) => key,
         None if info.has_target => bail!(AdminError::Conflict(format!(

@@ -150,7 +150,10 @@ pub(super) fn session_token(headers: &HeaderMap, query: &str) -> Option<String> 
 /// Converts the bytes of a header to text, one character for each byte. Clients use different
 /// encodings, and get back what they have sent.
 pub(super) fn text(bytes: &[u8]) -> String {
-    bytes.iter().copied().map(char::from).collect()
+    match str::from_utf8(bytes) {
+        Ok(text) if text.is_ascii() => text.into(),
+        _ => bytes.iter().copied().map(char::from).collect(),
+    }
 }
 
 /// The reverse of [`text`]. Text with other characters, such as a file name in

@@ -8,7 +8,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use api::sync::Mutex;
-use subtle::ConstantTimeEq;
+use aws_lc_rs::constant_time::verify_slices_are_equal;
 
 use crate::access::Caller;
 
@@ -32,7 +32,10 @@ pub(super) struct Verified {
 impl Sessions {
     pub fn get(&self, id: &str, token: &str) -> Option<Arc<Verified>> {
         let found = self.0.lock().get(id).cloned();
-        found.filter(|session| session.token.as_bytes().ct_eq(token.as_bytes()).into())
+        // Tokens are long, and the comparison of `subtle` would call a function for each byte.
+        found.filter(|session| {
+            verify_slices_are_equal(session.token.as_bytes(), token.as_bytes()).is_ok()
+        })
     }
 
     pub fn keep(&self, id: &str, verified: &Arc<Verified>) {

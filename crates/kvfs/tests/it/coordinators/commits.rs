@@ -13,6 +13,10 @@ const AT_ONCE: [usize; 3] = [1, 16, 256];
 /// One and sixteen writers take turns, so that other work on the machine affects both.
 const TURNS: usize = 5;
 
+/// The store makes a few commits of its own. A fixed number of commits, unlike a fixed time, keeps
+/// the share of their syncs small on a slow machine too.
+const SINGLE_COMMITS: &str = "--objects=1000";
+
 /// A line of `kvfs bench meta --output json`.
 #[derive(Clone, Debug, Deserialize)]
 struct Measured {
@@ -56,7 +60,7 @@ async fn latency(coords: usize) -> Result<()> {
     let few = [1, 16].repeat(TURNS);
     // Last, since it grows the tables tenfold.
     let many = [256].repeat(TURNS);
-    let all = bench(&group, "4s", &[few, many].concat())
+    let all = bench(&group, "--length=4s", &[few, many].concat())
         .await
         .context("measuring")?;
     let mut medians = Vec::new();
@@ -108,7 +112,9 @@ async fn syncs(coords: usize) -> Result<()> {
         .trace_syncs()
         .start(home.path())
         .await?;
-    for one in bench(&group, "5s", &AT_ONCE).await.context("measuring")? {
+    let alone = bench(&group, SINGLE_COMMITS, &AT_ONCE[..1]).await?;
+    let together = bench(&group, "--length=5s", &AT_ONCE[1..]).await?;
+    for one in alone.into_iter().chain(together) {
         let leader = group.until_led().await?;
         let syncs = log_syncs(&group.trace_of(leader), one.began, one.began + one.seconds)?;
         let share = one.commits as f64 / syncs.max(1) as f64;
@@ -140,12 +146,12 @@ async fn syncs(coords: usize) -> Result<()> {
     Ok(())
 }
 
-/// Runs `kvfs bench meta` against the group.
-async fn bench(group: &LegacyCluster, length: &str, at_once: &[usize]) -> Result<Vec<Measured>> {
+/// Runs `kvfs bench meta` against the group. `limit` is the flag that ends each measurement.
+async fn bench(group: &LegacyCluster, limit: &str, at_once: &[usize]) -> Result<Vec<Measured>> {
     let at_once: Vec<_> = at_once.iter().map(usize::to_string).collect();
     let (at_once, coords) = (at_once.join(","), group.coord_addrs.join(","));
     let wanted = [
-        "bench", "meta", "--output", "json", "--chunks", "200", "--length", length,
+        "bench", "meta", "--output", "json", "--chunks", "200", limit,
     ];
     let reach = [
         "--concurrency",

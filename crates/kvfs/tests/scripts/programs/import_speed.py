@@ -48,6 +48,8 @@ with stores.minio() as source:
         memory[count] = ours[2]
         for name, (seconds, processor, mib) in [("import", ours), ("rclone", theirs)]:
             print(f"{count} x {size} bytes, {name}: {seconds:.1f} s, {processor:.1f} processor seconds, {mib:.0f} MiB", flush=True)
+        # Each program is measured only once, so the goal leaves a quarter for noise.
+        assert ours[0] <= 1.25 * theirs[0], "the import is slower than rclone"
 
     fill(source, "many", 100_000, 4)
     seconds, _, mib = measured(source.command("s3://many"), source.variables())

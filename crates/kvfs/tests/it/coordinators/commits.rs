@@ -112,8 +112,12 @@ async fn syncs(coords: usize) -> Result<()> {
         .trace_syncs()
         .start(home.path())
         .await?;
-    let alone = bench(&group, SINGLE_COMMITS, &AT_ONCE[..1]).await?;
-    let together = bench(&group, "--length=5s", &AT_ONCE[1..]).await?;
+    let alone = bench(&group, SINGLE_COMMITS, &AT_ONCE[..1])
+        .await
+        .context("measuring single commits")?;
+    let together = bench(&group, "--length=5s", &AT_ONCE[1..])
+        .await
+        .context("measuring concurrent commits")?;
     for one in alone.into_iter().chain(together) {
         let leader = group.until_led().await?;
         let syncs = log_syncs(&group.trace_of(leader), one.began, one.began + one.seconds)?;

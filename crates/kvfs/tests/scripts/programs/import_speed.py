@@ -39,7 +39,7 @@ with stores.minio() as source:
         values = dict(TYPE="s3", PROVIDER="Minio", ENDPOINT=store.url, ACCESS_KEY_ID=store.key, SECRET_ACCESS_KEY=store.secret)
         rclone |= {f"RCLONE_CONFIG_{name}_{field}": value for field, value in values.items()}
 
-    memory = {}
+    memory, ratios = {}, {}
     for bucket, count, size in [("small", 10_000, 4096), ("large", 8, 256 << 20)]:
         fill(source, bucket, count, size)
         here.s3.create_bucket(Bucket=f"{bucket}-rclone")
@@ -48,10 +48,11 @@ with stores.minio() as source:
         memory[count] = ours[2]
         for name, (seconds, processor, mib) in [("import", ours), ("rclone", theirs)]:
             print(f"{count} x {size} bytes, {name}: {seconds:.1f} s, {processor:.1f} processor seconds, {mib:.0f} MiB", flush=True)
-        # Each program is measured only once, so the goal leaves a quarter for noise.
-        assert ours[0] <= 1.25 * theirs[0], "the import is slower than rclone"
+        ratios[bucket] = ours[0] / theirs[0]
 
     fill(source, "many", 100_000, 4)
     seconds, _, mib = measured(source.command("s3://many"), source.variables())
     print(f"100000 keys: {seconds:.0f} s, {mib:.0f} MiB, {mib / memory[10_000]:.2f} times the memory of 10000")
     assert mib <= 1.5 * memory[10_000]
+    # Each program is measured only once, so the goal leaves a quarter for noise.
+    assert max(ratios.values()) <= 1.25, f"the import takes more than 1.25 times as long as rclone: {ratios}"

@@ -18,36 +18,28 @@ pub fn ensure_same_key(context: &Context, info: &StoreInfo, expected: &Expectati
         AdminError::Invalid(format!(
             "the key file is damaged: its field `key` differs from the key of the store. Copy the \
              file again, or get a new one with `kvfs backup remove {0}` and `kvfs backup add {0}`. \
-             If the correct key file does not open the target, begin a new backup in an empty \
-             target",
+             If the correct key file alone does not open the target, run the backup once with \
+             `--key CORRECT_FILE --key DAMAGED_FILE`",
             info.name
         ))
     );
     Ok(())
 }
 
-/// Fails if a further key is a mistyped copy of the first key, or the other way round.
-///
-/// A target has one file for each key id. If the mistyped key opened that file, the backup would
-/// pass its checks, although the right key alone could not open the target.
-fn ensure_no_mistyped_copy(context: &Context) -> Result<()> {
+/// Returns whether a further key has the id of the first key, but other digits.
+fn has_mistyped_copy(context: &Context) -> bool {
     let first = &context.keys[0];
-    let mut with_same_id = context.keys.iter().filter(|key| key.id() == first.id());
-    ensure!(
-        with_same_id.all(|key| key.expose() == first.expose()),
-        AdminError::Invalid(format!(
-            "two different keys have the id {}, so a key file has a mistyped digit. Give only the \
-             correct key file. If that file does not open the target, begin a new backup in an \
-             empty target, with a key file from `kvfs backup add NEW_NAME`",
-            first.id()
-        ))
-    );
-    Ok(())
+    let mut keys = context.keys.iter();
+    keys.any(|key| key.id() == first.id() && key.expose() != first.expose())
 }
 
-/// Opens the target of this store for writing, or begins a new target.
-pub async fn open_target(context: &Context, info: &StoreInfo) -> Result<Repository> {
-    ensure_no_mistyped_copy(context)?;
+/// Opens the target of this store for writing, or begins a new target. `is_key_confirmed` says that
+/// the first key has passed [`ensure_same_key`].
+pub async fn open_target(
+    context: &Context,
+    info: &StoreInfo,
+    is_key_confirmed: bool,
+) -> Result<Repository> {
     let mut key = match TargetKey::find(context).await? {
         Some(key) => key,
         None if info.has_target => bail!(AdminError::Conflict(format!(
@@ -59,6 +51,20 @@ pub async fn open_target(context: &Context, info: &StoreInfo) -> Result<Reposito
         None => TargetKey::derive(&context.keys[0], format!("{:032x}", info.cluster_id)),
     };
     ensure_same_store(&key, info)?;
+    if has_mistyped_copy(context) {
+        // A target has one file for each key id, and perhaps only the mistyped key opens that file.
+        // So the file is replaced, but only if the first key is certain to be the correct key.
+        ensure!(
+            is_key_confirmed,
+            AdminError::Invalid(
+                "one of the given key files has a mistyped digit, and servers of release 0.6 \
+                 cannot tell which. Give only the correct key file, or upgrade the servers and \
+                 repeat this command"
+                    .into()
+            )
+        );
+        key.stored.retain(|id| *id != context.keys[0].id());
+    }
     key.store(context, &context.keys[0]).await?;
 
     let repository = Repository::with_key(context.clone(), key).await?;
@@ -105,4 +111,59 @@ pub fn other_target_warning(name: &str) -> String {
          point. Give each target its own key file from `kvfs backup add NAME`. If this target \
          replaces the other one, first run `kvfs backup remove {name}`"
     )
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use bootstrap::BackupKey;
+    use simio::clock::SimClock;
+    use simio::entropy::SeededEntropy;
+    use simio::sim_disk::SimDisk;
+
+    use super::*;
+    use crate::target::Directory;
+
+    #[tokio::test]
+    async fn only_a_confirmed_key_replaces_its_mistyped_copy() {
+        let (correct, mistyped) = (1, 2);
+        let disk = Arc::new(SimDisk::new(0));
+        let key = |last_digit: &u8| BackupKey::from_hex(&format!("{last_digit:080}")).unwrap();
+        let with = |keys: &[u8]| Context {
+            target: Arc::new(Directory {
+                disk: disk.clone(),
+                root: "/backup".into(),
+            }),
+            keys: keys.iter().map(key).collect(),
+            clock: Arc::new(SimClock::new(0)),
+            entropy: Arc::new(SeededEntropy::new(0)),
+            disk: disk.clone(),
+            scratch: "/scratch".into(),
+            buffer_bytes: 0,
+            progress: Arc::new(drop),
+        };
+        let info = StoreInfo {
+            cluster_id: 1,
+            name: "far".into(),
+            has_target: false,
+            revision: (0, 0),
+        };
+        let old = open_target(&with(&[mistyped]), &info, false).await.unwrap();
+        let sealed = old.key.cipher("file").seal_document(&7);
+
+        let both = with(&[correct, mistyped]);
+        let error = open_target(&both, &info, false).await.err().unwrap();
+        assert!(error.to_string().contains("mistyped digit"), "{error}");
+        assert!(Repository::open(with(&[correct])).await.is_err());
+
+        open_target(&both, &info, true).await.unwrap();
+        let repaired = Repository::open(with(&[correct])).await.unwrap();
+        assert_eq!(repaired.key.cipher("file").open_document(&sealed), Some(7));
+
+        // A key file and the cluster secret give the same key twice, which is no mistake.
+        open_target(&with(&[correct, correct]), &info, false)
+            .await
+            .unwrap();
+    }
 }

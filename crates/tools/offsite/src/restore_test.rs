@@ -39,7 +39,8 @@ pub async fn test(repository: &Repository, packs: &Packs, point: Name) -> Result
         // All bytes that were read are authentic, so the target is not the cause.
         (Err(error), None) => Err(error.context(
             "no check was possible, which says nothing about the backup. TMPDIR needs free space \
-             for the metadata. If the store runs a newer release, upgrade this program",
+             for the metadata. If the store runs a newer release, upgrade this program. If the \
+             metadata cannot be decrypted, look for a mistyped digit in the key file",
         )),
     }
 }

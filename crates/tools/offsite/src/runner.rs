@@ -180,7 +180,7 @@ impl Runner {
         let is_remembered = remembered.is_some();
         let mut repository = match remembered {
             Some(repository) => repository,
-            None => identity::open_target(&self.context, &info).await?,
+            None => identity::open_target(&self.context, &info, expected.is_some()).await?,
         };
         identity::ensure_same_store(&repository.key, &info)?;
         self.checks.read(&repository);

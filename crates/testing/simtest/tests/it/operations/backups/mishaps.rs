@@ -249,31 +249,6 @@ fn weekly_backup_warns_only_when_it_is_overdue() {
     })
 }
 
-/// Returns the key with another digit at one position of its text.
-fn mistyped(key: &str, at: usize) -> BackupKey {
-    let digit = if key[at..].starts_with('0') { "1" } else { "0" };
-    BackupKey::from_hex(&[&key[..at], digit, &key[at + 1..]].concat()).unwrap()
-}
-
-#[test]
-fn mistyped_key_is_refused_as_the_old_key() {
-    on_one_thread(async {
-        let (_site, mut far) = start_backup(ONE).await;
-        let points = far.files("points").await;
-        let right = far.context.keys[0].clone();
-        let text = right.to_hex();
-        far.context.keys = vec![right.clone(), mistyped(&text, text.len() - 1)];
-        let error = far.run_once().await.unwrap_err().to_string();
-        assert!(error.contains("a key file has a mistyped digit"), "{error}");
-        assert_eq!(far.files("points").await, points);
-
-        // A key file and the cluster secret give the same key twice, which is no mistake.
-        far.context.keys = vec![right.clone(), right];
-        far.run_once().await.unwrap();
-        assert_ne!(far.files("points").await, points);
-    })
-}
-
 #[test]
 fn mistyped_key_writes_nothing() {
     on_one_thread(async {
@@ -281,7 +256,16 @@ fn mistyped_key_writes_nothing() {
         let mut far = OtherSite::add(&site, 1).await;
         let right = far.context.keys[0].to_hex();
         for at in 0..right.len() {
-            far.context.keys = vec![mistyped(&right, at)];
+            let mut wrong = right.clone();
+            wrong.replace_range(
+                at..=at,
+                if right[at..].starts_with('0') {
+                    "1"
+                } else {
+                    "0"
+                },
+            );
+            far.context.keys = vec![BackupKey::from_hex(&wrong).unwrap()];
             let error = far.run_once().await.unwrap_err().to_string();
             assert!(
                 error.contains("the key file is damaged"),

@@ -7,6 +7,8 @@
 //! Nothing is missing here. So conversions stop whenever moves do, and keep to the rate of repairs.
 //! They free room, so on full disks they borrow from the reserve, one extent at a time.
 
+mod spread;
+
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -156,9 +158,10 @@ impl<'a> Job<'a> {
         let BodyKind::Stripes(scheme) = body.kind else {
             return Ok(None);
         };
+        let view = spread::placement_view(core, tables, scheme)?;
         let with_lenders = |lenders| {
             let connect = core.connect.clone();
-            let (_, view) = watch::channel(core.view.get());
+            let (_, view) = watch::channel(view.clone());
             Nodes::new(view, Arc::new(InBackground { connect, lenders }))
         };
         let nodes = with_lenders(BTreeSet::new());

@@ -25,6 +25,17 @@ fn second_server_does_not_become_fatal() {
     passes(&[&[4; 6]], 60, Event::Join(vec![6; 3]));
 }
 
+/// The full server has stored ten objects as copies. They become stripes after the join.
+#[test]
+fn conversions_do_not_make_a_second_server_fatal() {
+    let script = Script {
+        servers: vec![vec![25, 13, 21, 17, 22, 24]],
+        full_percent: 95,
+        events: vec![Event::Join(vec![7, 10, 6])],
+    };
+    run_layout(162, &script).unwrap_or_else(|finding| panic!("{finding}"));
+}
+
 #[test]
 fn dead_disks_in_two_servers_cost_two_shards() {
     passes(&[&[4; 2][..]; 3], 20, Event::Unplug(vec![(1, 0), (2, 1)]));

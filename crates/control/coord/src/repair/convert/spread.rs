@@ -2,7 +2,7 @@
 //!
 //! Suppose that server a has stripes of 4+2, and server b joins. A new stripe would put three
 //! shards on each server, so the store would no longer survive the loss of b. A conversion
-//! therefore gives b only two shards, as a [move](domain::repair) does.
+//! therefore gives b only two shards, unless other data already depends on b.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};

@@ -208,7 +208,13 @@ def check(world, ending, phase, at_all_routes=False):
 
     def attempt(job):
         kind, credential, route, server, has_ended = job
-        status, body = credential.send(server.place.s3, route, next(turns) if route is not credential.probe else 0)
+        turn = next(turns) if route is not credential.probe else 0
+        status, body = credential.send(server.place.s3, route, turn)
+        if has_ended and route is not credential.probe and status in (400, 501) and not is_ended(route, status, body):
+            # A server rejects a malformed or unsupported request without reading the metadata, so it may not know of the revocation yet.
+            # The probe does read the metadata. After the probe, the same request must fail because of its credential.
+            attempt((kind, credential, credential.probe, server, True))
+            status, body = credential.send(server.place.s3, route, turn)
         is_right = is_ended(route, status, body) if has_ended else status == 200 or isinstance(credential, SignInLink) and credential.may_have_expired()
         if kind == "admin token" and route.target == "/v1/admin/offsite":
             # This route compares the token itself, and refuses a wrong token with 403 instead of 401.

@@ -1,4 +1,5 @@
 """Processor time of the store for a request of an account, of a user with ten policies, and with temporary credentials."""
+import ctypes
 import json
 import os
 import socket
@@ -12,7 +13,8 @@ from botocore.awsrequest import AWSRequest
 from botocore.credentials import Credentials
 from stores import KVFS, Store, free_address, running, until
 
-USERS, REQUESTS, CONNECTIONS, TURNS, GOAL = 10_000, {"GET": 16_000, "PUT": 3_200}, 16, 5, 1.1
+# The speed of a machine can change within seconds, so the callers take many short turns.
+USERS, REQUESTS, CONNECTIONS, TURNS, GOAL = 10_000, {"GET": 1_600, "PUT": 320}, 16, 50, 1.1
 BODY = os.urandom(4096)
 
 
@@ -26,9 +28,10 @@ def client(service, key, secret):
 
 
 def processor_seconds():
-    with open(f"/proc/{process.pid}/stat") as file:
-        fields = file.read().rsplit(")", 1)[1].split()
-    return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")
+    """Reads the processor clock of the store, because the ticks in /proc are too coarse for a short turn."""
+    clock = ctypes.c_int()
+    assert ctypes.CDLL(None).clock_getcpuclockid(process.pid, ctypes.byref(clock)) == 0
+    return time.clock_gettime(clock.value)
 
 
 def microseconds(key, method):
@@ -40,8 +43,10 @@ def microseconds(key, method):
     request = f"{method} /bench/key HTTP/1.1\r\n{headers}\r\n".encode() + body
     host, port = address.split(":")
     connections = [socket.create_connection((host, int(port))) for _ in range(CONNECTIONS)]
-    before = processor_seconds()
-    for _ in range(REQUESTS[method] // CONNECTIONS):
+    for nth in range(1 + REQUESTS[method] // CONNECTIONS):
+        # The first round includes the cost of new connections, so it is not measured.
+        if nth == 1:
+            before = processor_seconds()
         for connection in connections:
             connection.sendall(request)
         for connection in connections:

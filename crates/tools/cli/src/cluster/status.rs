@@ -277,8 +277,8 @@ fn contents(out: &mut dyn Write, report: &DataReport) -> io::Result<()> {
         let bytes = human(report.unconverted_bytes);
         writeln!(
             out,
-            "convert   {bytes} are stored as full copies until enough disks are up for erasure \
-             coding"
+            "convert   {bytes} are stored as full copies until enough disks are up and have room \
+             for erasure coding"
         )?;
     }
 

@@ -45,6 +45,8 @@ pub struct Endpoint {
     pub addresses: Vec<String>,
     pub key: AccessKey,
     pub connector: Arc<dyn Connector>,
+    /// Whether requests have the header `Cache-Control: no-cache`.
+    pub bypasses_cache: bool,
 }
 
 /// The body of a request.
@@ -68,6 +70,7 @@ pub struct Connection {
     sender: SendRequest<BoxBody<Bytes, Infallible>>,
     address: String,
     key: AccessKey,
+    bypasses_cache: bool,
     /// The last scope, and its key. The generator shares the processors with the store.
     day_key: (String, [u8; 32]),
 }
@@ -121,6 +124,7 @@ impl Endpoint {
             sender,
             address,
             key: self.key.clone(),
+            bypasses_cache: self.bypasses_cache,
             day_key: Default::default(),
         })
     }
@@ -190,6 +194,9 @@ impl Connection {
             .header("authorization", authorization)
             .header("x-amz-content-sha256", declared)
             .header("x-amz-date", date);
+        if self.bypasses_cache {
+            request = request.header("cache-control", "no-cache");
+        }
         if [Method::PUT, Method::POST].contains(method) {
             let length: usize = pieces.iter().map(Bytes::len).sum();
             request = request.header("content-length", length);

@@ -90,6 +90,7 @@ pub fn endpoint(machine: &Machine) -> Endpoint {
             region: "us-east-1".into(),
         },
         connector: Arc::new(TcpConnector),
+        bypasses_cache: false,
     }
 }
 

@@ -118,7 +118,9 @@ pub async fn long_links() -> Result<()> {
             round_trip: Some(Duration::from_millis(ms)),
             ..Shape::default()
         };
-        let store = start(shape).await?;
+        let mut store = start(shape).await?;
+        // The read cache would serve the repeated downloads without using the slow links.
+        store.endpoint.bypasses_cache = true;
         let (mut put, mut get) = (load(Put, SIZE, 1), load(Get, SIZE, 1));
         (put.count, get.objects) = ((1, 1), 0..1);
         put.run(&store.endpoint).await?;

@@ -142,6 +142,7 @@ impl Store {
                 addresses: Vec::new(),
                 key,
                 connector: Arc::new(TcpConnector),
+                bypasses_cache: false,
             },
             processes: Vec::new(),
             hard_disks: Vec::new(),

@@ -13,7 +13,7 @@
 
 /// The highest level that this version knows. A new command raises it. So does a change of what an
 /// existing command does, and a feature that older gateways would ignore.
-pub const LEVEL: u32 = 18;
+pub const LEVEL: u32 = 19;
 
 /// The level that every version with this record format knows.
 pub const LOWEST_LEVEL: u32 = 1;
@@ -156,6 +156,10 @@ pub const COMPRESSION_LEVEL: u32 = 18;
 /// From this level on, the sessions of a role can get their policies by name, for example from a
 /// claim of an OIDC token. An older gateway could read neither the role nor its session tokens.
 pub const POLICY_CLAIM_LEVEL: u32 = 18;
+
+/// From this level on, a store remembers removed versions, tells its own expiries from the deletes
+/// of clients, replaces lost content, and can be paired with a whole site.
+pub const SITES_LEVEL: u32 = 19;
 
 /// The longest name of a lease's holder, in characters, including its level.
 pub const MAX_HOLDER_CHARS: usize = 128;

@@ -12,7 +12,7 @@ use crate::support::path_in;
 /// The newest published release. Every test of an ordinary upgrade starts from it.
 pub const LAST_RELEASE: Release = Release {
     variable: "KVFS_LAST_RELEASE_BIN",
-    description: "a kvfs of the release 0.6.0 (commit 779b86b8)",
+    description: "a kvfs of the release 0.7.0 (commit 9ab94f0d)",
 };
 
 /// The first release with `kvfs server`. Its secrets, keys and policies need migrations that the

@@ -158,18 +158,7 @@ pub(crate) fn report(
             .checked_div(report.bytes_per_second)
             .filter(|_| !waits && report.unreadable == 0);
     }
-    let searched = report.unreadable.min(damaged_objects::MAX_UNITS as u64);
-    let damaged = core.damaged.lock();
-    // A search that began with other chunks does not count.
-    if let Some(damaged) = damaged
-        .as_ref()
-        .filter(|damaged| searched > 0 && damaged.units == searched)
-    {
-        report.unreadable_objects = Some(damaged.count);
-        let names = damaged.names.iter().map(|object| object.name.clone());
-        report.unreadable_names = names.collect();
-    }
-    drop(damaged);
+    name_unreadable(core, tables, &mut report)?;
 
     let is_automatic = !facts.too_many_away && report.paused != Paused::All && report.rate > 0;
     let again = facts.created_again_in.filter(|_| is_automatic);
@@ -181,6 +170,30 @@ pub(crate) fn report(
         .then(|| disks_may_fail(core, &facts, nodes))
         .flatten();
     Ok(report)
+}
+
+/// Adds the unreadable objects that the last search has found, and the buckets that can be healed.
+fn name_unreadable(
+    core: &Core,
+    tables: &dyn Tables,
+    report: &mut DataReport,
+) -> Result<(), MetaError> {
+    let searched = report.unreadable.min(damaged_objects::MAX_UNITS as u64);
+    let mut buckets = std::collections::BTreeSet::new();
+    let damaged = core.damaged.lock();
+    // A search that began with other chunks does not count.
+    if let Some(damaged) = damaged
+        .as_ref()
+        .filter(|damaged| searched > 0 && damaged.units == searched)
+    {
+        report.unreadable_objects = Some(damaged.count);
+        let names = damaged.names.iter().map(|object| object.name.clone());
+        report.unreadable_names = names.collect();
+        buckets = damaged.buckets.clone();
+    }
+    drop(damaged);
+    report.healable_buckets = damaged_objects::healable(tables, &buckets)?;
+    Ok(())
 }
 
 /// Returns how many of the first `reduced` entries of the queue wait for the late response of a

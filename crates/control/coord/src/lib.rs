@@ -24,6 +24,7 @@ mod admin;
 mod backups;
 mod config;
 mod core;
+mod damage;
 mod deletion;
 mod events;
 mod forks;

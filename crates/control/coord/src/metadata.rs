@@ -296,6 +296,10 @@ impl Coordinator {
                 clock: query::clock_history(tables)?,
             }),
             Read::Redundancy(body) => ReadResponse::Redundancy(redundancy(tables, *body)?),
+            Read::Damage(wanted) => {
+                let layout = self.core.layout(tables)?;
+                ReadResponse::Damage(crate::damage::find(tables, &layout, wanted)?)
+            }
             Read::Rewrites => {
                 let mut rewrites = meta::rewrites::all(tables)?;
                 rewrites.retain(|(_, row)| !row.progress.is_done);

@@ -14,6 +14,7 @@ pub mod chunk_store;
 pub mod clock;
 pub mod compression;
 pub mod conditions;
+pub mod damage;
 pub mod diagnostics;
 pub mod disk;
 pub mod doctor;

@@ -17,6 +17,8 @@ use domain::version::{
 use domain::{BucketName, ClassId, LogPosition, Scheme};
 use serde::{Deserialize, Serialize};
 
+use crate::damage::{Damage, DamageQuery};
+
 /// A request for metadata.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Read {
@@ -93,6 +95,8 @@ pub enum Read {
     Replication(Option<BucketName>, WantedFailures),
     /// The number of changes that a bucket has received from other sites. From level 18 on.
     Arrivals(BucketName),
+    /// Whether a body is lost, or needs nodes that are down. From level 19 on.
+    Damage(DamageQuery),
 }
 
 /// Stands for the known settings of a reader who needs none.
@@ -143,6 +147,7 @@ pub enum ReadResponse {
     CompressedVersion(Box<FoundObject>, Encoding),
     /// In place of `PartsOfBody`, if at least one part is compressed.
     CompressedParts(Vec<(PartRef, Encoding)>),
+    Damage(Damage),
 }
 
 /// The response to [`Read::Redundancy`].

@@ -121,6 +121,10 @@ pub struct DataReport {
     pub unreadable_objects: Option<u64>,
     /// The first of them, as `BUCKET/KEY`.
     pub unreadable_names: Vec<String>,
+    /// The first buckets with unreadable objects that send or receive replicas. A resync from the
+    /// other site can heal those objects.
+    #[serde(default)]
+    pub healable_buckets: Vec<String>,
     /// The repairs that an operator has paused.
     pub paused: Paused,
     /// Bytes that repairs may read and write on each disk in a second. 0 if they are switched off.

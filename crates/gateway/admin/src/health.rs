@@ -234,10 +234,12 @@ fn unreadable(status: &ClusterStatus) -> String {
     if report.unreadable > 0 {
         let objects = report.unreadable_objects.filter(|count| *count > 0);
         let objects = objects.map_or("some data".into(), |count| counted(count, "object"));
-        format!(
-            "{objects} cannot be read, and will stay lost unless an old disk or a backup has the \
-             data"
-        )
+        let sources = if report.healable_buckets.is_empty() {
+            "an old disk or a backup has the data"
+        } else {
+            "an old disk or a backup has the data, or a resync from the other site brings it back"
+        };
+        format!("{objects} cannot be read, and will stay lost unless {sources}")
     } else if report.reason_codes.contains(&Reason::MayBeUnreadable) {
         "so many disks are down that some objects may be unreadable. They are lost only if those \
          disks never return"
@@ -252,6 +254,9 @@ fn next_step(status: &ClusterStatus, verdict: &Verdict) -> Option<Step> {
     if verdict.code != VerdictCode::Unreadable || is_urgent(status, verdict.next.as_ref()) {
         return verdict.next.clone();
     }
+    if let Some(step) = resync_step(&status.data.healable_buckets) {
+        return Some(step);
+    }
     Some(Step::by_hand(if status.data.unreadable > 0 {
         RESTORE_OBJECTS
     } else if status.data.reason_codes.contains(&Reason::MayBeUnreadable) {
@@ -259,6 +264,22 @@ fn next_step(status: &ClusterStatus, verdict: &Verdict) -> Option<Step> {
     } else {
         "restart this server with the master key or the cluster secret that opens its keys"
     }))
+}
+
+/// Returns the step that heals these replicated buckets. The step has no `command`, because the
+/// resync must run at the other site.
+fn resync_step(buckets: &[String]) -> Option<Step> {
+    let (first, others) = buckets.split_first()?;
+    let repeat = if others.is_empty() {
+        String::new()
+    } else {
+        format!(", and do the same for {}", others.join(", "))
+    };
+    Some(Step::by_hand(format!(
+        "at the other site, run `kvfs bucket replicate {first} --to TARGET --resync`, where TARGET \
+         is its name for this site{repeat}. That sends the lost content again, so do not delete \
+         the objects. If some objects stay unreadable, {RESTORE_OBJECTS}"
+    )))
 }
 
 /// Returns whether there is a step, and it is more than a precaution.

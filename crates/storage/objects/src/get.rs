@@ -14,6 +14,7 @@
 //! replicas can move to other nodes, so a chunk that cannot be read is looked up again.
 
 mod compressed;
+mod healing;
 mod streaming;
 
 use std::ops::Range;
@@ -35,6 +36,7 @@ use domain::{BucketName, LogPosition, Scheme, packets};
 use futures_util::future::BoxFuture;
 use futures_util::{Stream, StreamExt, stream};
 
+pub use self::healing::{ContentState, Healing};
 use crate::encryption::{BodyKey, decrypt, plan};
 use crate::error::ObjectError;
 use crate::key_check::KeyCheck;

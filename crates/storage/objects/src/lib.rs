@@ -47,7 +47,9 @@ mod window;
 
 pub use datapath::{Connect, ReadError, WriteError};
 pub use error::{BodyError, FrameError, ObjectError};
-pub use get::{GetRequest, ObjectBody, ObjectHead, ObjectReader, Opened, OpenedVersion};
+pub use get::{
+    ContentState, GetRequest, Healing, ObjectBody, ObjectHead, ObjectReader, Opened, OpenedVersion,
+};
 pub use key_check::{Credentials, KeyCheck};
 pub use keys::FollowedKeys;
 pub use part_lists::PartList;

@@ -69,4 +69,6 @@ pub(crate) struct Damaged {
     pub count: u64,
     /// The first of them, by bucket and key.
     pub names: Vec<DamagedObject>,
+    /// The first of their buckets.
+    pub buckets: std::collections::BTreeSet<domain::BucketName>,
 }

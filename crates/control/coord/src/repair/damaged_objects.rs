@@ -11,10 +11,11 @@ use std::time::Duration;
 
 use api::MetaError;
 use api::meta_admin::DamagedObject;
-use domain::LogPosition;
+use domain::feed::replication::WantedFailures;
 use domain::repair::Rank;
 use domain::stripe::ClassUnit;
-use meta::{Tables, backups, holders, query};
+use domain::{BucketName, LogPosition};
+use meta::{Tables, backups, feed, holders, query};
 
 use crate::core::{Core, Damaged};
 
@@ -23,6 +24,9 @@ const PAGE: usize = 256;
 
 /// Maximum number of names of damaged objects that are kept.
 const MAX_NAMES: usize = 1000;
+
+/// Maximum number of buckets for which the status names a resync as the remedy.
+const MAX_HEALABLE: usize = 100;
 
 /// Maximum number of unreadable units that are kept in memory: 34 MiB.
 pub(crate) const MAX_UNITS: usize = 1 << 20;
@@ -119,6 +123,25 @@ pub(crate) async fn find(core: &Core, units: &BTreeSet<ClassUnit>) -> Result<Dam
     Ok(damaged)
 }
 
+/// Returns those of the `damaged` buckets that have a replication rule, or have received replicas.
+pub(crate) fn healable(
+    tables: &dyn Tables,
+    damaged: &BTreeSet<BucketName>,
+) -> Result<Vec<String>, MetaError> {
+    let mut buckets = Vec::new();
+    for bucket in damaged {
+        if query::arrivals(tables, bucket)? > 0
+            || !feed::rule_states(tables, Some(bucket), &WantedFailures::Nothing)?.is_empty()
+        {
+            buckets.push(bucket.to_string());
+        }
+        if buckets.len() == MAX_HEALABLE {
+            break;
+        }
+    }
+    Ok(buckets)
+}
+
 impl Damaged {
     /// Adds an object if it contains one of these units.
     fn add(
@@ -138,6 +161,12 @@ impl Damaged {
 
         let Some(unit) = first else { return Ok(()) };
         self.count += 1;
+        if self.buckets.len() < MAX_NAMES
+            && let Some((bucket, _)) = name.split_once('/')
+            && let Ok(bucket) = BucketName::parse(bucket)
+        {
+            self.buckets.insert(bucket);
+        }
         if self.names.len() < MAX_NAMES {
             self.names.push(DamagedObject {
                 name,

@@ -16,6 +16,7 @@ use domain::version::{ListRequest, Listing, PartRef, PartRow, UploadRow, Version
 use domain::{BucketName, LogPosition};
 
 use super::{MetaError, Metadata};
+use crate::damage::{Damage, DamageQuery};
 use crate::reads::{
     BodyRedundancy, ClusterFacts, Credential, FoundBucket, FoundObject, MAX_BUCKETS, Read,
     ReadResponse,
@@ -135,6 +136,10 @@ queries! {
         Read::Redundancy(body),
         Redundancy(found) => Some(found),
         Cluster(_) => None;
+
+    /// Reads whether a body is lost, or needs nodes that are down.
+    damage(wanted: DamageQuery) -> Damage:
+        Read::Damage(wanted), Damage(found) => found;
 
     /// Reads the configuration without identities.
     config() -> Config:

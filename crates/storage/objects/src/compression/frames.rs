@@ -33,7 +33,8 @@ pub(super) const SAMPLED_BYTES: usize = 4 << 10;
 /// The flag of a frame whose content is not compressed.
 const RAW: u32 = 1 << 31;
 
-/// On logs, JSON and tables, level 3 is slower and saves at most 9 % more.
+/// On logs, JSON and tables, level 3 is slower and saves at most 9 % more. Healing compresses a
+/// lost body again and needs the same bytes, so another level requires a new `Codec`.
 const ZSTD_LEVEL: i32 = 1;
 
 thread_local! {

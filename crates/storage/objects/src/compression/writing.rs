@@ -56,13 +56,7 @@ pub(crate) async fn probe<'a>(
     length: u64,
     memory: &FrameMemory,
 ) -> Result<Probed<'a>, ObjectError> {
-    let mut original = Original {
-        body,
-        length,
-        taken: 0,
-        frame: Vec::new(),
-        spare: Bytes::new(),
-    };
+    let mut original = Original::new(body, length);
 
     // Most data that does not shrink leaves here, before any of it is copied.
     if frames::looks_random(original.beginning().await?) {
@@ -86,6 +80,22 @@ pub(crate) async fn probe<'a>(
     }
 }
 
+/// Returns the frames and the table of a body that is known to have been compressed. They are the
+/// same bytes that [`probe`] has returned for this body.
+pub(crate) async fn compress_again<'a>(
+    body: Incoming<'a>,
+    length: u64,
+    memory: &FrameMemory,
+) -> Result<BoxStream<'a, Result<Bytes, BodyError>>, ObjectError> {
+    let mut original = Original::new(body, length);
+    let reservation = memory.first.try_reserve(original.frame_bytes(), 0);
+    let reservation = reservation.ok_or(ObjectError::Busy { waited_s: 0 })?;
+    let first = encode_later(0, original.next_frame().await?).await;
+    let (Probed::Compressed(frames, _) | Probed::Unchanged(frames)) =
+        Compressor::start(original, first, reservation, memory);
+    Ok(frames)
+}
+
 /// Cuts the bytes of a client into the originals of frames.
 struct Original<'a> {
     body: Incoming<'a>,
@@ -100,6 +110,16 @@ struct Original<'a> {
 }
 
 impl<'a> Original<'a> {
+    fn new(body: Incoming<'a>, length: u64) -> Self {
+        Self {
+            body,
+            length,
+            taken: 0,
+            frame: Vec::new(),
+            spare: Bytes::new(),
+        }
+    }
+
     /// Returns the original length of the next frame, which is 0 at the end of the body.
     fn frame_bytes(&self) -> usize {
         (self.length - self.taken).min(FRAME_BYTES as u64) as usize

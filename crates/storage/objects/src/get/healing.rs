@@ -1,0 +1,379 @@
+//! Restores the lost chunks and stripes of an object from a copy of its original bytes.
+//!
+//! The metadata outlives a disk. It still has the hash and the length of each lost chunk, and says
+//! how the body was compressed and encrypted. So the gateway can repeat the original put: it
+//! compresses the bytes, encrypts them with the same salt, and cuts them at the same places. A
+//! piece with the recorded hash is the lost chunk, and is written and confirmed as in a repair.
+//!
+//! **Guarantees:** only units that are recorded as lost are written, and only if their SHA-256 is
+//! the recorded one, so the source of the bytes need not be trusted. No version and no body
+//! changes. Therefore locks stay, and all copies, forks and histories that share the chunks become
+//! readable together.
+//!
+//! Encrypting wrong bytes reuses the nonces of the body. Such ciphertext must never leave memory,
+//! and it does not, because the hash of each piece is compared before the piece is written.
+//!
+//! **Limit:** a compressed body is healed only while zstd produces the frames that it did then.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::sync::Arc;
+
+use api::Query;
+use api::damage::{Damage, DamageQuery, LostUnit};
+use api::pages::Gathered;
+use bytes::Bytes;
+use datapath::{KeepAlive, Spread, StripeWrite, WriteRequest, compute};
+use domain::change::{Change, LateReplica, ShardAt};
+use domain::encryption::{Envelope, Parent};
+use domain::level::SITES_LEVEL;
+use domain::located::LocatedExtent;
+use domain::stripe::Unit;
+use domain::version::PartRef;
+use domain::view::Health;
+use domain::{Incarnation, NodeId, Scheme};
+use futures_util::future::BoxFuture;
+use futures_util::stream::BoxStream;
+use futures_util::{StreamExt, TryStreamExt};
+use tokio::time::timeout;
+
+use super::ObjectReader;
+use crate::compression::{BodyForm, compress_again};
+use crate::encryption::{BodyKey, KeyError, encrypt};
+use crate::error::{BodyError, ObjectError};
+use crate::incoming::{Frames, Incoming};
+use crate::service::Objects;
+
+/// Whether an object can be read, as far as the metadata tells.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum ContentState {
+    /// All of it can be read.
+    Readable,
+    /// Nothing is lost, but some of it is on disks that are down.
+    Unavailable,
+    /// Its bytes exist, but a key that the store keeps for them cannot be used.
+    NoKey(KeyError),
+    /// Some of it is recorded as lost. [`ObjectReader::heal`] needs these bytes of the object,
+    /// which are its first damaged part, or all of it if it has no parts.
+    Lost(Range<u64>),
+}
+
+/// The result of [`ObjectReader::heal`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Healing {
+    /// The bytes were right, or were not needed. The whole object has this state now.
+    Accepted(ContentState),
+    /// The bytes do not have the hash of a lost chunk or stripe, which therefore stays lost.
+    Differs,
+}
+
+/// A chunk or stripe in a body.
+struct Piece {
+    unit: Unit,
+    /// The number of bytes of the body in it.
+    length: usize,
+    /// The scheme of a stripe, and the length of each shard.
+    coding: Option<(Scheme, u32)>,
+}
+
+/// The nodes that have confirmed each shard of a stripe, or a chunk as its only shard.
+type Responses = Vec<Vec<(NodeId, Incarnation)>>;
+
+impl ObjectReader {
+    /// Returns whether the object can be read. This reads no bytes, so it misses a damaged file
+    /// that neither a reader nor a check has found yet.
+    pub fn state(&self) -> BoxFuture<'_, Result<ContentState, ObjectError>> {
+        Box::pin(self.state_from(0))
+    }
+
+    /// Restores the lost units of one part. `bytes` must be the range of the object that
+    /// [`ContentState::Lost`] has named.
+    pub fn heal(
+        &self,
+        range: Range<u64>,
+        bytes: BoxStream<'static, Result<Bytes, String>>,
+    ) -> BoxFuture<'_, Result<Healing, ObjectError>> {
+        Box::pin(async move {
+            let size = self.found.row.size;
+            let index = if range.is_empty() {
+                None
+            } else if self.has_parts() {
+                self.part_list().await?.index_of(&range)
+            } else {
+                (range == (0..size)).then_some(0)
+            };
+            let index = index.ok_or(ObjectError::Range { size })?;
+
+            // The part may have been healed meanwhile, through a version that shares its chunks.
+            let lost = match self.damage(index).await? {
+                Damage::Lost { part, units } if part == index => units,
+                _ => Vec::new(),
+            };
+            let mut bytes = bytes.map_err(BodyError::from).fuse();
+            if !self.heal_part(index, lost, &mut bytes).await? {
+                return Ok(Healing::Differs);
+            }
+
+            // The earlier parts are checked only after the last damaged one, which keeps the work
+            // for an object with thousands of parts low.
+            let mut state = self.state_from(index).await?;
+            if index > 0 && !matches!(state, ContentState::Lost(_)) {
+                state = self.state_from(0).await?;
+            }
+            Ok(Healing::Accepted(state))
+        })
+    }
+
+    async fn state_from(&self, first_part: usize) -> Result<ContentState, ObjectError> {
+        match self.damage(first_part).await? {
+            Damage::Readable => self.state_of_keys().await,
+            Damage::Unavailable => Ok(ContentState::Unavailable),
+            Damage::Lost { part, .. } => {
+                let range = self.part_list().await?.range_of(part);
+                Ok(ContentState::Lost(range.unwrap_or(0..self.found.row.size)))
+            }
+        }
+    }
+
+    async fn damage(&self, first_part: usize) -> Result<Damage, ObjectError> {
+        if self.found.row.size == 0 {
+            return Ok(Damage::Readable);
+        }
+        if !self.objects.has_level(SITES_LEVEL).await? {
+            let why = "content can be checked once all servers run kvfs 0.8.0 or later";
+            return Err(ObjectError::NotReady(why.into()));
+        }
+
+        let view = self.objects.view();
+        let down = view.nodes.iter().filter(|node| node.health == Health::Down);
+        let wanted = DamageQuery {
+            body: self.found.row.body,
+            first_part,
+            down: down.map(|node| node.id).collect(),
+        };
+        self.objects.query(Query::damage(wanted)).await
+    }
+
+    /// Returns the state of an object whose stored bytes can be read.
+    async fn state_of_keys(&self) -> Result<ContentState, ObjectError> {
+        let Some(whole) = self.envelope() else {
+            return Ok(ContentState::Readable);
+        };
+        let list = self.part_list().await?;
+        let mut envelopes: Vec<&Envelope> = list.envelopes.iter().collect();
+        envelopes.push(whole);
+        envelopes.retain(|envelope| matches!(envelope.parent, Parent::Named { .. }));
+        envelopes.dedup_by(|one, other| one.parent == other.parent);
+
+        for envelope in envelopes {
+            match self.objects.parent_key(envelope, None).await {
+                Ok(_) => {}
+                Err(ObjectError::Key(error)) => return Ok(ContentState::NoKey(error)),
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(ContentState::Readable)
+    }
+
+    /// Compresses and encrypts the `original` bytes of a part as its put has done, and restores the
+    /// `lost` units from the result. Returns whether all of them had their hashes.
+    async fn heal_part(
+        &self,
+        index: usize,
+        lost: Vec<LostUnit>,
+        original: Frames<'_>,
+    ) -> Result<bool, ObjectError> {
+        let objects = &self.objects;
+        let list = self.part_list().await?;
+        let body = self.stored_bodies().await?.swap_remove(index);
+        let mut envelope = self.envelope();
+        let mut compressed = self.found.compressed;
+        if self.has_parts() {
+            envelope = list.envelopes.get(index);
+            compressed = match list.forms(index..index + 1)[..] {
+                [BodyForm::Compressed(compressed)] => Some(compressed),
+                _ => None,
+            };
+        }
+
+        let mut stored = match compressed {
+            None => original.boxed(),
+            Some(compressed) => {
+                let memory = &objects.inner.frame_memory;
+                let original = objects.incoming(original);
+                compress_again(original, compressed.original_bytes, memory).await?
+            }
+        };
+        if let Some(envelope) = envelope {
+            let parent = objects.parent_key(envelope, None).await?;
+            let key = BodyKey::derive(&parent, &envelope.salt);
+            stored = encrypt(key, stored).boxed();
+        }
+
+        let mut stored = stored.fuse();
+        let mut incoming = objects.incoming(&mut stored);
+        // The compressor checks the speed of the original bytes.
+        incoming.checks_pace = compressed.is_none();
+        objects.restore_units(&body, lost, &mut incoming).await
+    }
+}
+
+impl Objects {
+    fn incoming<'a>(&self, bytes: Frames<'a>) -> Incoming<'a> {
+        let memory = self.inner.memory.clone();
+        Incoming::new(bytes, self.settings().stall_timeout, memory)
+    }
+
+    /// Cuts the stored bytes of a body at its recorded places, and restores the `lost` pieces.
+    /// Returns `false` at the first piece that has another length or hash.
+    async fn restore_units(
+        &self,
+        body: &PartRef,
+        lost: Vec<LostUnit>,
+        stored: &mut Incoming<'_>,
+    ) -> Result<bool, ObjectError> {
+        let mut lost = BTreeMap::from_iter(lost.into_iter().map(|lost| (lost.unit, lost)));
+        let mut received = 0;
+        let mut extent = 0;
+        while received < body.size {
+            let found = self.retrying(|| self.inner.meta.extent(body.body, extent));
+            for piece in pieces(found.await?.located) {
+                let Some((bytes, room)) = self.receive_piece(&piece, body, stored).await? else {
+                    return Ok(false);
+                };
+                received += piece.length as u64;
+                if let Some(lost) = lost.remove(&piece.unit)
+                    && !self.restore_unit(lost, &piece, bytes, room).await?
+                {
+                    return Ok(false);
+                }
+            }
+            extent += 1;
+        }
+        stored.must_be_over().await?;
+        Ok(true)
+    }
+
+    /// Receives a piece into memory of the budget. Returns `None` if the bytes end too early.
+    async fn receive_piece(
+        &self,
+        piece: &Piece,
+        body: &PartRef,
+        stored: &mut Incoming<'_>,
+    ) -> Result<Option<(Gathered, KeepAlive)>, ObjectError> {
+        let with_parity = match piece.coding {
+            Some((scheme, shard_bytes)) => scheme.shards() * shard_bytes as usize,
+            None => piece.length,
+        };
+        let limit = self.settings().stall_timeout;
+        let busy = |_| ObjectError::Busy {
+            waited_s: limit.as_secs(),
+        };
+
+        let room = self.inner.memory.upload(with_parity, Some(body.size));
+        let mut room = timeout(limit, room).await.map_err(busy)?;
+        let bytes = stored.next_run(piece.length, &mut room).await?;
+        let Some(bytes) = bytes.filter(|bytes| bytes.len() == piece.length) else {
+            return Ok(None);
+        };
+        room.cover(with_parity).await;
+        let kept = timeout(limit, room.keep(with_parity)).await.map_err(busy)?;
+        let kept: KeepAlive = Arc::new(kept);
+        Ok(Some((bytes, kept)))
+    }
+
+    /// Writes and confirms a unit. Returns `false`, and writes nothing, if its hash is wrong.
+    async fn restore_unit(
+        &self,
+        lost: LostUnit,
+        piece: &Piece,
+        bytes: Gathered,
+        room: KeepAlive,
+    ) -> Result<bool, ObjectError> {
+        // Until the new files are recorded, only the low watermark keeps them from being deleted.
+        let guard = Arc::new(self.begin()?);
+        let written = self.write_if_equal(lost, piece, bytes, room, guard.clone());
+        let Some(responses) = written.await? else {
+            return Ok(false);
+        };
+
+        let LostUnit { class, unit, .. } = lost;
+        let mut late = Vec::new();
+        for (index, nodes) in (0..=u8::MAX).zip(responses) {
+            late.extend(nodes.into_iter().map(|(node, incarnation)| LateReplica {
+                shard: ShardAt { class, unit, index },
+                node,
+                incarnation,
+            }));
+        }
+        self.change(&guard, Change::Confirm { late }).await?;
+        Ok(true)
+    }
+
+    async fn write_if_equal(
+        &self,
+        lost: LostUnit,
+        piece: &Piece,
+        bytes: Gathered,
+        room: KeepAlive,
+        hold: KeepAlive,
+    ) -> Result<Option<Responses>, ObjectError> {
+        let nodes = &self.inner.nodes;
+        let Some((scheme, shard_bytes)) = piece.coding else {
+            let bytes = bytes.finish();
+            let chunk = compute::describe(bytes.clone(), None).await;
+            if Unit::Chunk(chunk.id) != lost.unit {
+                return Ok(None);
+            }
+            // One copy is better than none, and a repair adds those that this write has missed.
+            let request = WriteRequest {
+                chunk,
+                class: lost.class,
+                bytes,
+                copies: lost.copies,
+                quorum: 1,
+                domains: 1,
+                room,
+                hold,
+            };
+            let written = nodes.write(request, &self.inner.late).await?;
+            return Ok(Some(vec![written.responses]));
+        };
+
+        let stripe = nodes.cut_stripe(scheme, bytes, shard_bytes).await?;
+        if Unit::Stripe(stripe.stripe.id) != lost.unit {
+            return Ok(None);
+        }
+        let request = StripeWrite {
+            stripe,
+            class: lost.class,
+            spread: Spread::IfPossible,
+            room,
+            hold,
+        };
+        let written = nodes.write_stripe(request, &self.inner.late).await?;
+        let shards = written.shards.into_iter();
+        Ok(Some(shards.map(|shard| shard.responses).collect()))
+    }
+}
+
+fn pieces(extent: LocatedExtent) -> Vec<Piece> {
+    match extent {
+        LocatedExtent::Chunks(chunks) => {
+            let pieces = chunks.into_iter().map(|located| Piece {
+                unit: Unit::Chunk(located.chunk.id),
+                length: located.chunk.length as usize,
+                coding: None,
+            });
+            pieces.collect()
+        }
+        LocatedExtent::Stripes(stripes) => {
+            let pieces = stripes.into_iter().map(|located| Piece {
+                unit: Unit::Stripe(located.stripe.id),
+                length: located.stripe.length as usize,
+                coding: Some((located.scheme, located.shard_bytes)),
+            });
+            pieces.collect()
+        }
+    }
+}

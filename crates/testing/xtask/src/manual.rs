@@ -5,8 +5,8 @@ use crate::markdown::resolve;
 /// The index. Each part is a heading with a list of links.
 pub const INDEX: &str = "docs/operations/README.md";
 
-/// The links that the binaries, charts and alerts of releases print, one per line. Add those of
-/// each new release, and never remove one.
+/// The links that the binaries, charts and alerts of releases print, one per line. Tidy demands
+/// each link that this version prints. Never remove a link that a release has printed.
 pub const RELEASED_LINKS: &str = include_str!("released_links.txt");
 
 /// Returns whether a page only leads from a released path to the current one.

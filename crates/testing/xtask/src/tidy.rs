@@ -14,6 +14,7 @@ mod links;
 mod machine;
 mod manual;
 mod plain;
+mod printed;
 mod purity;
 mod quotes;
 pub mod tree;
@@ -61,6 +62,8 @@ const RULES: &[Rule] = &[
     machine::check,
     manual::check,
     plain::check,
+    printed::check_links,
+    printed::check_quotes,
     quotes::check,
     vocabulary::check,
 ];

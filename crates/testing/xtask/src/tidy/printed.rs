@@ -1,0 +1,183 @@
+//! Checks that the manual and the messages of the program agree.
+//!
+//! A release prints its links for years, so each link must be in the list that protects its target.
+//! In the other direction, readers search the output for a message that the manual quotes. If the
+//! message was reworded, they conclude that the problem is gone.
+
+use super::Finding;
+use super::tree::Tree;
+use crate::manual::RELEASED_LINKS;
+use crate::markdown::replace_prose;
+
+const LIST: &str = "crates/testing/xtask/src/released_links.txt";
+
+const ALERTS: &str = "docs/operations/alerts.yml";
+
+/// The status and the alerts append the code of a warning to this path. A test of `cli` ensures
+/// that each code has an anchor there.
+const WARNINGS: &str = "docs/operations/recover/warnings.md";
+
+/// The words with which the manual introduces the text of a message.
+const INTRODUCTIONS: [&str; 8] = [
+    "error",
+    "message",
+    "prints",
+    "reports",
+    "says",
+    "warning",
+    "warns",
+    "warns that",
+];
+
+/// A shorter quote is usually a name or a value, and not the text of a message.
+const MIN_WORDS: usize = 3;
+
+/// Finds links to the manual that a message or an alert prints, and that the list lacks.
+pub fn check_links(tree: &Tree) -> Vec<Finding> {
+    let mut findings = Vec::new();
+    let mut demand = |path: &str, line: usize, link: &str| {
+        if !RELEASED_LINKS.lines().any(|listed| listed == link) {
+            let what = format!("users see the link `{link}`, but nothing protects its target");
+            findings.push(Finding::error(
+                path,
+                line,
+                what,
+                format!("Add it to {LIST}."),
+            ));
+        }
+    };
+    for (path, number, line) in shipped_lines(tree) {
+        for link in links_in(line) {
+            demand(path, number, link);
+        }
+    }
+
+    let warnings = tree.files.get(WARNINGS).map_or("", String::as_str);
+    for (number, line) in (1..).zip(warnings.lines()) {
+        let anchor = line.strip_prefix("<a id=\"");
+        if let Some((code, _)) = anchor.and_then(|rest| rest.split_once('"')) {
+            demand(WARNINGS, number, &format!("{WARNINGS}#{code}"));
+        }
+    }
+    findings
+}
+
+/// Finds messages that the manual quotes, and that the program does not contain.
+pub fn check_quotes(tree: &Tree) -> Vec<Finding> {
+    // A backslash at the end of a line continues a string after the next line's indentation.
+    let lines = shipped_lines(tree).into_iter();
+    let program: String = lines
+        .map(|(_, _, line)| line.trim_start().trim_end_matches('\\'))
+        .collect();
+
+    let mut findings = Vec::new();
+    for (path, page) in &tree.files {
+        if !path.starts_with("docs/operations/") || !path.ends_with(".md") {
+            continue;
+        }
+        replace_prose(page, |number, line| {
+            for text in quoted_texts(line).filter(|text| !program.contains(*text)) {
+                let what = format!("no message contains `{text}`");
+                let remedy = "Quote the real output, with `…` in place of the parts that vary.";
+                findings.push(Finding::error(path, number, what, remedy));
+            }
+            String::new()
+        });
+    }
+    findings
+}
+
+/// Returns the path, number and text of each line whose strings can reach a user.
+fn shipped_lines(tree: &Tree) -> Vec<(&str, usize, &str)> {
+    let mut lines = Vec::new();
+    for source in &tree.sources {
+        if source.path.starts_with("crates/testing/") {
+            continue;
+        }
+        let texts = tree.files[&source.path].lines();
+        for ((number, line), text) in source.numbered().zip(texts) {
+            let is_comment = line.code.trim().is_empty() && !line.comment.is_empty();
+            if !line.test && !is_comment {
+                lines.push((source.path.as_str(), number, text));
+            }
+        }
+    }
+    for (path, text) in &tree.files {
+        let is_console = path.starts_with("crates/gateway/web/page/");
+        if path == ALERTS || path.starts_with("packaging/") || is_console {
+            let numbered = (1..).zip(text.lines());
+            lines.extend(numbered.map(|(number, line)| (path.as_str(), number, line)));
+        }
+    }
+    lines
+}
+
+/// Returns the paths of pages in a line, with their anchors.
+fn links_in(line: &str) -> impl Iterator<Item = &str> {
+    let is_separator =
+        |character: char| !character.is_alphanumeric() && !"/.#-_".contains(character);
+    line.split(is_separator)
+        .filter_map(|word| Some(&word[word.find("docs/")?..]))
+        .map(|link| link.trim_end_matches(['.', '#']))
+        .filter(|link| link.ends_with(".md") || link.contains(".md#"))
+}
+
+/// Returns the fixed parts of the messages that a line of the manual quotes.
+fn quoted_texts(line: &str) -> impl Iterator<Item = &str> {
+    let introduces = |prose: &str| {
+        let prose = prose.trim_end();
+        INTRODUCTIONS.iter().any(|words| prose.ends_with(words))
+    };
+    let prose = line.split('`').step_by(2);
+    let quotes = line.split('`').skip(1).step_by(2);
+    prose
+        .zip(quotes)
+        .filter(move |(prose, quote)| introduces(prose) && !quote.starts_with("kvfs "))
+        .flat_map(|(_, quote)| quote.split(['…', ':']))
+        .map(str::trim)
+        .filter(|text| text.split(' ').count() >= MIN_WORDS)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::tidy::tree::planted;
+
+    const SOURCE: &str = "crates/a/src/lib.rs";
+
+    #[test]
+    fn printed_link_must_be_listed() {
+        #[rustfmt::skip]
+        let table = [
+            (SOURCE,                "f(\"see docs/operations/restore.md#limits.\");", 0),
+            (SOURCE,                "f(\"see docs/operations/restore.md#other\");",   1),
+            (SOURCE,                "f(\"text\\ndocs/operations/new.md says more\");", 1),
+            (SOURCE,                "f(\"kvfs get docs/plan.odt\");",                 0),
+            (SOURCE,                "//! See `docs/internals/format.md`.",            0),
+            ("crates/a/tests/a.rs", "f(\"docs/operations/new.md\");",                 0),
+            (ALERTS,                "url: docs/operations/new.md",                    1),
+            (ALERTS,                "url: docs/operations/restore.md#{{ code }}",     0),
+            (WARNINGS,              "<a id=\"disk-failed\"></a>",                     0),
+            (WARNINGS,              "<a id=\"new-code\"></a>",                        1),
+        ];
+        for (path, text, findings) in table {
+            let tree = planted(&[], &[(path, text)]);
+            assert_eq!(check_links(&tree).len(), findings, "{path}: {text}");
+        }
+    }
+
+    #[test]
+    fn quoted_message_must_exist() {
+        let source = "f(\"server {name}: the copy is \\\n    from before a change\");\n";
+        let table = [
+            ("It warns that `the copy is from before a change`.", 0),
+            ("It warns that `the backup is from before a change`.", 1),
+            ("It says `server a: the copy is … before a change`.", 0),
+            ("Use `any other long text`, which prints `kvfs a b c`.", 0),
+        ];
+        for (page, findings) in table {
+            let tree = planted(&[], &[(SOURCE, source), ("docs/operations/a.md", page)]);
+            assert_eq!(check_quotes(&tree).len(), findings, "{page}");
+        }
+    }
+}

@@ -50,7 +50,7 @@ usage: cargo xtask COMMAND
   lint                  check JavaScript, Python and shell scripts
   soak [--dev] [--small] [FILTER…]
                         run the soak tests, and the other end-to-end and simulator tests, one by
-                        one with the release build; --dev uses the dev build, --small fewer rounds
+                        one in optimized builds; --dev uses the dev build, --small fewer rounds
   soak --list           list these tests
   bench --list          list the benchmarks
   bench [FILTER…]       measure rates and times of the release binary; fail if a goal is missed

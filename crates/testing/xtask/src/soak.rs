@@ -1,4 +1,4 @@
-//! `cargo xtask soak` and `cargo xtask bench`: run long tests against the release binary.
+//! `cargo xtask soak` and `cargo xtask bench`: run long tests in optimized builds.
 //!
 //! Each test runs alone, in its own process, so that it has the machine to itself and its
 //! measurements appear while it runs.
@@ -15,6 +15,13 @@ use crate::summary::Counts;
 
 /// The file with the names of the tests that may be skipped in CI.
 const SKIPS: &str = ".config/nightly-skips.txt";
+
+/// The options of cargo for the soak tests. Tests of the real binary measure its memory and speed,
+/// so they need `release`. The simulator's tests reach rare states, so they need the assertions.
+const OPTIMIZED: &[&str] = &[
+    "--release -p kvfs --test it",
+    "--profile checked -p simtest --test simulator",
+];
 
 /// A test or a benchmark.
 #[derive(Default)]
@@ -40,7 +47,7 @@ pub fn add_steps(
     variables: &[(&str, String)],
     steps: &mut Steps,
 ) -> Result<()> {
-    let mut selection = "--release -p kvfs -p simtest --test it --test simulator";
+    let mut selections = OPTIMIZED;
     let mut variables = variables.to_vec();
     let mut filters = Vec::new();
     let mut wants_list = false;
@@ -48,7 +55,7 @@ pub fn add_steps(
     for &word in words {
         match word {
             // This is the build of `cargo xtask test`, so nothing is compiled again.
-            "--dev" => selection = "--all-targets",
+            "--dev" => selections = &["--all-targets"],
             "--small" => variables.push((SMALL_SOAK, "1".into())),
             "--list" => wants_list = true,
             _ if word.starts_with("--shard=") => shard = &word["--shard=".len()..],
@@ -59,7 +66,11 @@ pub fn add_steps(
 
     let is_ci = std::env::var("CI").is_ok_and(|value| value == "true");
     let skips = std::fs::read_to_string(root.join(SKIPS)).context(SKIPS)?;
-    for case in in_shard(select(build(root, selection)?, &filters)?, shard)? {
+    let mut cases = Vec::new();
+    for selection in selections {
+        cases.extend(build(root, selection)?);
+    }
+    for case in in_shard(select(cases, &filters)?, shard)? {
         if wants_list {
             println!("{}", case.name);
         } else {

@@ -12,9 +12,9 @@ use domain::version::{Origin, VersionRow};
 use domain::{BucketName, LogPosition};
 
 use crate::command::Reply;
-use crate::keys;
 use crate::machine::{self, CommandError, Machine};
 use crate::tables::Table;
+use crate::{keys, query};
 
 impl Machine<'_> {
     /// Gives clock numbers to all later versions of a bucket.
@@ -47,7 +47,7 @@ impl Machine<'_> {
     ) -> Result<(), CommandError> {
         let now = self.both_clocks();
         let clock = self.bucket_clock(bucket)?.unwrap_or(BucketClock::new(now));
-        if clock.accepts(number, now) {
+        if clock.accepts(number, now, query::level(&*self.tables)?) {
             return Ok(());
         }
         let why = "the version is more than a day ahead of the target's clock: check the clocks of \
@@ -62,7 +62,8 @@ impl Machine<'_> {
         number: VersionNumber,
     ) -> Result<(), CommandError> {
         let stored = self.bucket_clock(bucket)?;
-        match stored.and_then(|clock| clock.confirmed_by(number, self.both_clocks())) {
+        let level = query::level(&*self.tables)?;
+        match stored.and_then(|clock| clock.confirmed_by(number, self.both_clocks(), level)) {
             Some(clock) => self.put(Table::Settings, &keys::bucket_clock(bucket), &clock),
             None => Ok(()),
         }
@@ -137,7 +138,7 @@ impl Machine<'_> {
             return Ok(None);
         };
         let mut clock = stored;
-        let clock_ms = clock.read(self.both_clocks());
+        let clock_ms = clock.read(self.both_clocks(), query::level(&*self.tables)?);
         if clock != stored {
             self.put(Table::Settings, &keys::bucket_clock(bucket), &clock)?;
         }

@@ -24,6 +24,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::LogPosition;
 use crate::clock_history::{Now, is_jump, offset};
+use crate::level::SITES_LEVEL;
 use crate::sha256::Sha256;
 
 /// The latest time that a clock can contribute, in the year 2213. The rest of the 43 bits is left
@@ -36,11 +37,16 @@ const CLOCK_BIT: u64 = 1 << 63;
 /// The number of low bits that tell the sites apart.
 const SITE_BITS: u32 = 20;
 
-/// A site refuses a number that is further ahead of its clock. A day covers a wrong time zone.
+/// A site refuses a number that is further ahead of its clock, not counting [`MAX_OUTAGE_MS`]. A
+/// day covers a wrong time zone.
 const MAX_AHEAD_MS: u64 = 86_400_000;
 
-/// New numbers follow a sudden jump of the clock only this far, so that other sites accept them.
+/// New numbers follow a doubtful jump of the clock only this far, so that other sites accept them.
 const MAX_JUMP_MS: u64 = MAX_AHEAD_MS / 2;
+
+/// A jump of up to three weeks is taken for time during which the store did not run. That covers a
+/// long outage and the age of most restored backups, but not a date with the wrong month.
+const MAX_OUTAGE_MS: u64 = 21 * 86_400_000;
 
 /// A clock that has run without a jump for this long is taken to be right. The value is a guess at
 /// how long a wrong clock stays unnoticed, although it makes the signatures of clients fail.
@@ -85,7 +91,14 @@ pub fn site_bits(cluster_id: u128, generation: u64, at: LogPosition) -> u64 {
 ///
 /// The numbers of a key only grow. One write under a clock that is a year ahead would therefore
 /// make the other sites refuse that key for a year. So this clock compares the wall clock with the
-/// cluster ticks, which cannot jump (see [`crate::clock_history`]), and limits each jump at first.
+/// cluster ticks, which cannot jump (see [`crate::clock_history`]), and limits a long jump at first.
+///
+/// The ticks stand still while a store is switched off, and a restore sets them back. Both look
+/// like a jump, although the wall clock is right. Limiting such a jump would let a new write lose
+/// against an older one of another site. So a jump of up to [`MAX_OUTAGE_MS`] is followed at once,
+/// and sites accept numbers that are ahead by as much, in case the clock was wrong after all.
+///
+/// The methods take the level that the store has recorded, so that old log entries replay as before.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BucketClock {
     /// The last offset between the wall clock and the ticks that has lasted for [`STEADY_MS`].
@@ -108,7 +121,7 @@ impl BucketClock {
     }
 
     /// Returns the time for a new number, in Unix milliseconds.
-    pub fn read(&mut self, now: Now) -> u64 {
+    pub fn read(&mut self, now: Now, level: u32) -> u64 {
         let current = offset(now.wall_ms, now.ticks_ms);
         if is_jump(self.recent_offset, current) {
             self.recent_offset = current;
@@ -116,30 +129,44 @@ impl BucketClock {
         } else if now.ticks_ms.saturating_sub(self.jump_ticks) >= STEADY_MS {
             self.trusted_offset = self.recent_offset;
         }
-        let limit_ms = self.trusted_ms(now).saturating_add(MAX_JUMP_MS);
-        now.wall_ms.min(limit_ms)
+        let trusted_ms = self.trusted_ms(now);
+        if now.wall_ms.saturating_sub(trusted_ms) <= max_outage_ms(level) {
+            return now.wall_ms;
+        }
+        now.wall_ms.min(trusted_ms.saturating_add(MAX_JUMP_MS))
     }
 
-    /// Returns whether a number from another site is at most a day ahead. The later of the two
+    /// Returns whether a number from another site is not too far ahead. The later of the two
     /// times counts, because the ticks stand still while a store is switched off.
-    pub fn accepts(&self, number: VersionNumber, now: Now) -> bool {
+    pub fn accepts(&self, number: VersionNumber, now: Now, level: u32) -> bool {
         let own_ms = now.wall_ms.max(self.trusted_ms(now)).min(LATEST_MS);
         number
             .clock_ms()
-            .is_none_or(|ms| ms <= own_ms + MAX_AHEAD_MS)
+            .is_none_or(|ms| ms <= own_ms + MAX_AHEAD_MS + max_outage_ms(level))
     }
 
-    /// Returns a clock that trusts the last jump, if a number from another site shows the same
-    /// time. So a site that was switched off for days need not wait for another day.
-    pub fn confirmed_by(&self, number: VersionNumber, now: Now) -> Option<Self> {
+    /// Returns a clock that trusts the last jump, if a number from another site shows nearly the
+    /// same time. So a site that was switched off for months need not wait for another day.
+    pub fn confirmed_by(&self, number: VersionNumber, now: Now, level: u32) -> Option<Self> {
         let current = offset(now.wall_ms, now.ticks_ms);
         let theirs = offset(number.clock_ms()?, now.ticks_ms);
         // An old version must not confirm a clock that has gone back.
         let is_ahead = current > self.trusted_offset && is_jump(self.trusted_offset, current);
-        (is_ahead && !is_jump(theirs, current)).then(|| Self::new(now))
+        let is_close =
+            !is_jump(theirs, current) || theirs.abs_diff(current) <= max_outage_ms(level);
+        (is_ahead && is_close).then(|| Self::new(now))
     }
 
     fn trusted_ms(&self, now: Now) -> u64 {
         now.ticks_ms.saturating_add_signed(self.trusted_offset)
+    }
+}
+
+/// Returns the longest jump that a store with this level follows at once.
+fn max_outage_ms(level: u32) -> u64 {
+    if level >= SITES_LEVEL {
+        MAX_OUTAGE_MS
+    } else {
+        0
     }
 }

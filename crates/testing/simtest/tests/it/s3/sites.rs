@@ -4,6 +4,7 @@
 //! permissions of `kvfs user add --replicate`. The gateways always have the right time, so that
 //! signatures stay valid while a test sets the clocks of a site's coordinators wrong.
 
+mod clocks;
 mod convergence;
 mod links;
 mod protection;

@@ -1,14 +1,10 @@
 //! Versions keep their ids, their order and their attributes at another site.
 
-use domain::feed::Now;
-use domain::version::number::{BucketClock, VersionNumber};
 use sim::cluster::on_one_thread;
 
 use super::links::Fault;
 use super::{Sites, VERSIONING};
 use crate::support::{SECOND, pass, until};
-
-const HOUR_MS: u64 = 3_600_000;
 
 #[test]
 fn the_later_of_two_concurrent_writes_wins_and_the_other_stays() {
@@ -28,51 +24,6 @@ fn the_later_of_two_concurrent_writes_wins_and_the_other_stays() {
         let replica = sites.all[1].head(&later).await;
         assert_eq!(replica.header("x-amz-replication-status"), "REPLICA");
     });
-}
-
-#[test]
-fn a_clock_that_is_a_year_ahead_does_not_spoil_a_key() {
-    on_one_thread(async {
-        let sites = Sites::pair(false).await;
-        sites.all[0].cluster.set_skew_ms(365 * 86_400_000);
-        sites.all[0].put("k", "from the future").await;
-        sites.settle().await;
-        sites.all[1].put("k", "afterwards").await;
-        sites.settle().await;
-        assert_eq!(sites.all[0].ok("GET /docs/k", "").await.body, "afterwards");
-        sites.compare().await.unwrap();
-    });
-}
-
-#[test]
-fn numbers_follow_a_jump_of_the_clock_after_a_day() {
-    let now = |wall: u64, ticks: u64| Now {
-        wall_ms: wall * HOUR_MS,
-        ticks_ms: ticks * HOUR_MS,
-    };
-    let mut clock = BucketClock::new(now(1000, 0));
-    #[rustfmt::skip]
-    let cases = [
-        // case                           wall  ticks expected, in hours
-        ("the clock is right",            1001, 1,    1001),
-        ("it is a year ahead",            9762, 2,    1014),
-        ("it is right again",             1003, 3,    1003),
-        ("the store was off for 5 hours", 1009, 4,    1009),
-        ("it was off for 100 more",       1110, 5,    1017),
-        ("a day later",                   1134, 29,   1134),
-    ];
-    for (case, wall, ticks, expected) in cases {
-        assert_eq!(clock.read(now(wall, ticks)), expected * HOUR_MS, "{case}");
-    }
-    let accepts =
-        |hour: u64| clock.accepts(VersionNumber(0).next(hour * HOUR_MS, 0), now(1134, 29));
-    assert_eq!([1158, 1159].map(accepts), [true, false]);
-
-    let confirms = |hour: u64| {
-        let number = VersionNumber(0).next(hour * HOUR_MS, 0);
-        clock.confirmed_by(number, now(2000, 30)).is_some()
-    };
-    assert_eq!([1999, 2000].map(confirms), [false, true]);
 }
 
 #[test]
